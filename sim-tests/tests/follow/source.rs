@@ -226,6 +226,7 @@ impl Redis {
 
     pub fn source() -> Source {
         Source {
+            renamed: Default::default(),
             dial: Arc::new(Sockets),
             addresses: vec![format!("{IP}:{PORT}")],
             login: Login::default(),
@@ -325,7 +326,7 @@ impl Redis {
             ),
             ["CLUSTER", "NODES"] => Reply::bulk(""),
             ["MEMORY", "USAGE", _] => Reply::Integer((random_u64() % 200_000) as i64),
-            ["REPLCONF", ..] => Reply::ok(),
+            ["REPLCONF", ..] | ["CLIENT", "NO-TOUCH", "ON"] => Reply::ok(),
             ["SELECT", _] => {
                 *selected = database::parse(&words[1]).expect("a database");
                 Reply::ok()
@@ -363,6 +364,18 @@ impl Redis {
             ["CONFIG", "SET", "min-replicas-to-write", count] => {
                 master.is_blocked = count != "0";
                 Reply::ok()
+            }
+            [
+                "TYPE" | "GET" | "HGETALL" | "LRANGE" | "SMEMBERS" | "ZRANGE" | "XRANGE",
+                ..,
+            ] => {
+                let row = table::resolve(words).expect("a command");
+                let Action::Parse(parser) = row.action else {
+                    panic!("{texts:?} is not on keys")
+                };
+                let op = parser.parse(&row.in_database(*selected, words), Clock { unix_ms: 0 });
+                let Ok(reply) = op.expect("its arguments").execute(&mut master.data.keys);
+                reply
             }
             _ => panic!("a follower has sent {texts:?}"),
         }

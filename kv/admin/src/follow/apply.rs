@@ -1,6 +1,7 @@
 //! Applies the steps of a lane in [batches](super::batch), as large as the cluster takes them.
 
 use super::batch::{Batch, Verdict};
+use super::left::Left;
 use super::listing::Listing;
 use super::notice::{Notice, Stop, Tell, persist, wait_after};
 use super::spool::{History, failed};
@@ -74,11 +75,7 @@ impl Applier<'_> {
             }
         };
         let mut lane = self.enter(history).await?;
-        let mut steps = Steps::new(
-            history,
-            self.rules,
-            lane.position.as_ref().ok_or(Stop::Lost)?,
-        );
+        let mut steps = self.steps(history, &lane).await?;
         let mut most = self.batch;
         loop {
             let position = lane.position.as_ref().ok_or(Stop::Lost)?;
@@ -114,6 +111,11 @@ impl Applier<'_> {
                 }
                 // It may be a limit of all steps together. If not, those before it still count.
                 Ok(Verdict::Failed(place, _)) if count > 1 => place.max(1),
+                Ok(Verdict::Failed(_, why)) if self.may_skip(steps.queue.front()) => {
+                    lane = self.skip(history, steps, &why).await?;
+                    steps = self.steps(history, &lane).await?;
+                    1
+                }
                 Ok(Verdict::Failed(_, why)) => return Err(failure(steps.queue.front(), &why)),
                 Err(Stop::Refused(_)) if count > 1 => count / 2,
                 Err(stop) if stop.may_pass() => {
@@ -123,6 +125,41 @@ impl Applier<'_> {
                 Err(stop) => return Err(stop),
             };
         }
+    }
+
+    /// Those behind the position in a record.
+    async fn steps<'h>(&'h self, history: &'h History, lane: &Lane) -> Result<Steps<'h>, Stop> {
+        let position = lane.position.as_ref().ok_or(Stop::Lost)?;
+        Ok(Steps::new(
+            history,
+            self.rules,
+            position,
+            self.left().await?,
+        ))
+    }
+
+    async fn left(&self) -> Result<Left, Stop> {
+        persist(self.tell, || Left::load(self.client, self.lane)).await
+    }
+
+    fn may_skip(&self, step: Option<&Step>) -> bool {
+        let work = step.map(|step| &step.work);
+        self.rules.skips_bad && matches!(work, Some(Work::Run(..) | Work::Libraries(_)))
+    }
+
+    /// Leaves out what the first step writes, which has failed. Returns the record.
+    async fn skip(&self, history: &History, steps: Steps<'_>, why: &str) -> Result<Lane, Stop> {
+        let step = steps
+            .skip_first(self.left().await?, why)
+            .ok_or(Stop::Lost)?;
+        let lane = match persist(self.tell, || self.commit(history, vec![step.clone()])).await? {
+            Verdict::Done(lane) => lane,
+            Verdict::Failed(_, why) => return Err(Stop::Refused(why)),
+        };
+        if let (Work::Warn(warning), true) = (step.work, lane.stage() >= Some(step.after.0)) {
+            (self.tell)(Notice::Warning(warning));
+        }
+        Ok(lane)
     }
 
     /// Returns the record, with a position in a history. A new one begins before its copy.
@@ -257,8 +294,8 @@ impl Applier<'_> {
 /// What follows from a step that fails by itself.
 fn failure(step: Option<&Step>, why: &str) -> Stop {
     match step.map(|step| &step.work) {
-        Some(Work::Run(op, name)) => refused(
-            name,
+        Some(Work::Run(op, words)) => refused(
+            &words[0],
             op.key_list().first().map_or(&[], |key| database::name(key)),
             why,
         ),
@@ -284,6 +321,7 @@ mod tests {
             } else {
                 Work::Nothing
             },
+            writes: Vec::new(),
             after: (Stage::Copy(0), 0),
             is_open: letter == '(',
         };

@@ -57,15 +57,19 @@ impl Batch {
     }
 
     fn ops<'a>(&self, steps: impl Iterator<Item = (usize, &'a Step)>) -> (Vec<usize>, Vec<Op>) {
-        let op = |(place, step): (usize, &Step)| match &step.work {
-            Work::Run(op, _) => Some((place, Op::Redis(op.clone()))),
-            Work::Flush(_) if self.is_part => Some((
-                place,
-                Op::Redis(kv_redis::Op::Write(Write::Delete(self.listed.clone()))),
-            )),
-            _ => None,
+        let ops = |(place, step): (usize, &'a Step)| {
+            let own = match &step.work {
+                Work::Run(op, _) => Some(op.clone()),
+                Work::Flush(_) if self.is_part => {
+                    Some(kv_redis::Op::Write(Write::Delete(self.listed.clone())))
+                }
+                _ => None,
+            };
+            let further = if self.is_part { &[][..] } else { &step.writes };
+            let all = own.into_iter().chain(further.iter().cloned());
+            all.map(move |op| (place, Op::Redis(op)))
         };
-        steps.filter_map(op).unzip()
+        steps.flat_map(ops).unzip()
     }
 
     /// The keys that it uses besides those of its operations.

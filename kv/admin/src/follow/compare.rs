@@ -1,11 +1,12 @@
 //! Whether a key is the same on both sides. Pure.
 
+use super::plain;
 use crate::foreign::MAX_CONTENT;
 use bytes::Bytes;
 use kv_client::api::MAX_STRING;
 use kv_redis::collection::Content;
-use kv_redis::dump;
 use kv_redis::hyperloglog::Registers;
+use kv_redis::{Reply, dump};
 
 /// How a key of the cluster differs from that of the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,16 +30,33 @@ enum Value {
     String(Vec<u8>),
     Collection(Content),
     Foreign,
+    /// Ordinary commands show something else.
+    Misread,
 }
 
 /// What is left of a key at a time of day. A replica keeps an expired one until its master says.
-fn living(key: Option<&Dumped>, unix_ms: u64) -> Option<(Value, Option<u64>)> {
+/// `shown`: the key as an ordinary command has read it.
+fn living(
+    key: Option<&Dumped>,
+    shown: Option<&Reply>,
+    unix_ms: u64,
+) -> Option<(Value, Option<u64>)> {
     let (payload, deadline) = key.filter(|(_, deadline)| deadline.is_none_or(|at| at > unix_ms))?;
+    let shown = shown.filter(|reply| !plain::is_void(reply));
     let value = match dump::is_collection(payload) {
-        false => dump::read(payload, MAX_STRING).map_or(Value::Foreign, Value::String),
-        true => match dump::read_collection(payload, MAX_CONTENT) {
-            Ok(content) => Value::Collection(content.replicated(unix_ms)?),
-            Err(_) => Value::Foreign,
+        false => match (dump::read(payload, MAX_STRING), shown) {
+            (Err(_), _) => Value::Foreign,
+            (Ok(value), Some(reply)) if !matches!(reply, Reply::Bulk(own) if *own == value) => {
+                Value::Misread
+            }
+            (Ok(value), _) => Value::String(value),
+        },
+        true => match (dump::read_collection(payload, MAX_CONTENT), shown) {
+            (Err(_), _) => Value::Foreign,
+            (Ok(content), Some(reply)) if !plain::agrees(&content, reply, unix_ms) => {
+                Value::Misread
+            }
+            (Ok(content), _) => Value::Collection(content.replicated(unix_ms)?),
         },
     };
     Some((value, *deadline))
@@ -51,19 +69,22 @@ fn are_one_set(strings: [Vec<u8>; 2]) -> bool {
         .is_some_and(|(one, other)| one.is_same(&other))
 }
 
-/// `unix_ms` is the time of the source, just after its key was read.
+/// `unix_ms` is the time of the source, just after its key was dumped, and `shown` by an
+/// [ordinary command](plain::question).
 pub(super) fn compare(
-    source: Option<&Dumped>,
+    (source, shown): (Option<&Dumped>, Option<&Reply>),
     cluster: Option<&Dumped>,
     unix_ms: u64,
 ) -> Option<Difference> {
-    let ((theirs, their_end), (ours, our_end)) =
-        match (living(source, unix_ms), living(cluster, unix_ms)) {
-            (Some(theirs), Some(ours)) => (theirs, ours),
-            (Some((Value::Foreign, _)), None) => return Some(Difference::LeftOut),
-            (Some(_), None) => return Some(Difference::Missing),
-            (None, ours) => return ours.map(|_| Difference::Extra),
-        };
+    let ((theirs, their_end), (ours, our_end)) = match (
+        living(source, shown, unix_ms),
+        living(cluster, None, unix_ms),
+    ) {
+        (Some(theirs), Some(ours)) => (theirs, ours),
+        (Some((Value::Foreign, _)), None) => return Some(Difference::LeftOut),
+        (Some(_), None) => return Some(Difference::Missing),
+        (None, ours) => return ours.map(|_| Difference::Extra),
+    };
     let is_same = match (theirs, ours) {
         (Value::String(one), Value::String(other)) => one == other || are_one_set([one, other]),
         (Value::Collection(one), Value::Collection(other)) => one == other,
@@ -79,6 +100,28 @@ pub(super) fn compare(
 mod tests {
     use super::Difference::*;
     use super::*;
+
+    #[test]
+    fn equal_payloads_differ_if_an_ordinary_command_shows_something_else() {
+        let words = |line: &'static str| Reply::Array(line.split(' ').map(Reply::bulk).collect());
+        let [a, b] = ["a", "b"].map(Bytes::from);
+        let pairs = vec![(a.clone(), b.clone()), (b.clone(), a.clone())];
+        for (content, right, wrong) in [
+            (Content::List(vec![a.clone(), b.clone()]), "a b", "b a"),
+            (Content::Set(vec![a.clone(), b.clone()]), "b a", "a"),
+            (Content::Hash(pairs.clone()), "b a a b", "a b b b"),
+            (Content::TimedHash(pairs, vec![(b, 10)]), "a b", "b a"),
+            (
+                Content::SortedSet(vec![(a, 0.1)]),
+                "a 0.10000000000000001",
+                "a 1",
+            ),
+        ] {
+            let key = (dump::write_collection(&content), None);
+            let with = |line| compare((Some(&key), Some(&words(line))), Some(&key), 10);
+            assert_eq!([with(right), with(wrong)], [None, Some(Value)], "{right}");
+        }
+    }
 
     #[test]
     fn only_what_a_client_could_tell_apart_differs() {
@@ -125,7 +168,7 @@ mod tests {
             (Some(("\x07 of a module".into(), None)), None, Some(LeftOut)),
         ] {
             assert_eq!(
-                compare(source.as_ref(), cluster.as_ref(), 10),
+                compare((source.as_ref(), None), cluster.as_ref(), 10),
                 expected,
                 "{source:?}, {cluster:?}"
             );

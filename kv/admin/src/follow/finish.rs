@@ -263,7 +263,7 @@ async fn close(client: &Client, plan: &Plan, end: End, marks: Vec<Mark>) -> Resu
                 .then_some(())
                 .ok_or_else(unverified)?;
         }
-        (0..count).try_for_each(|lane| state::delete(keys, &lane_key(lane)))?;
+        (0..count).try_for_each(|lane| state::delete_lane(keys, lane))?;
         state::put(keys, &plan_key(), &ended)
     };
     let (retry, mut doubt) = (

@@ -90,6 +90,7 @@ impl Copier<'_> {
             has_libraries: lane == 0,
             skips_bad: options.skips_bad,
             part_bytes: options.part_bytes,
+            renamed: &source.renamed,
             tell,
         };
         let applier = Applier {

@@ -1,6 +1,7 @@
 //! A connection to one server of the source. It speaks RESP2, and lends its bytes to a replica.
 
 use super::notice::Stop;
+pub(super) use super::words::{command, elements, text};
 use crate::table::shown_bytes;
 use bytes::{Buf, Bytes, BytesMut};
 use kv_redis::{Protocol, Reply, number};
@@ -38,27 +39,28 @@ pub struct Login {
     pub sentinel_password: Option<String>,
 }
 
-/// A command whose words are separated by spaces, with further arguments.
-pub(super) fn command(words: &str, args: impl IntoIterator<Item = Bytes>) -> Vec<Bytes> {
-    let words = words.split(' ').map(|word| Bytes::from(word.to_owned()));
-    words.chain(args).collect()
-}
+/// The commands that the source knows by other names: each usual name, with that one.
+#[derive(Clone, Default)]
+pub struct Renamed(pub Vec<(Bytes, Bytes)>);
 
-/// The text of a reply; none if it is no string.
-pub(super) fn text(reply: &Reply) -> String {
-    match reply {
-        Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into(),
-        Reply::Simple(text) => text.clone(),
-        Reply::Integer(number) => number.to_string(),
-        _ => String::new(),
+impl Renamed {
+    fn at_source<'a>(&'a self, name: &'a Bytes) -> &'a Bytes {
+        let found = self
+            .0
+            .iter()
+            .find(|(usual, _)| usual.eq_ignore_ascii_case(name));
+        found.map_or(name, |(_, own)| own)
     }
-}
 
-/// The elements of a reply; none if it is no array.
-pub(super) fn elements(reply: &Reply) -> &[Reply] {
-    match reply {
-        Reply::Array(all) => all,
-        _ => &[],
+    /// Gives a command of the source its usual name.
+    pub(super) fn restore(&self, name: &mut Bytes) {
+        if let Some((usual, _)) = self
+            .0
+            .iter()
+            .find(|(_, own)| own.eq_ignore_ascii_case(name))
+        {
+            *name = usual.clone();
+        }
     }
 }
 
@@ -88,6 +90,7 @@ impl Info {
 pub(super) struct Link {
     pub address: String,
     stream: Box<dyn Stream>,
+    renamed: Renamed,
     /// What was read, and not taken yet.
     pub buffer: BytesMut,
     /// The longest silence while an answer is awaited.
@@ -100,7 +103,7 @@ impl Link {
     pub async fn open(
         dial: &dyn Dial,
         address: &str,
-        login: &Login,
+        (login, renamed): (&Login, &Renamed),
         patience: Duration,
     ) -> Result<Link, Stop> {
         let stream = timeout(patience, dial.dial(address)).await;
@@ -110,6 +113,7 @@ impl Link {
         let mut link = Link {
             address: address.into(),
             stream,
+            renamed: renamed.clone(),
             buffer: BytesMut::new(),
             patience,
             is_unknown: false,
@@ -161,9 +165,9 @@ impl Link {
 
     pub async fn send(&mut self, commands: &[Vec<Bytes>]) -> Result<(), Stop> {
         let mut bytes = BytesMut::new();
-        for words in commands {
-            Reply::Array(words.iter().cloned().map(Reply::Bulk).collect())
-                .write(Protocol::V2, &mut bytes);
+        for (name, args) in commands.iter().filter_map(|words| words.split_first()) {
+            let words = [self.renamed.at_source(name)].into_iter().chain(args);
+            Reply::Array(words.cloned().map(Reply::Bulk).collect()).write(Protocol::V2, &mut bytes);
         }
         let sent = timeout(self.patience, async {
             self.stream.write_all(&bytes).await?;
@@ -265,17 +269,14 @@ impl Link {
         Ok(replies)
     }
 
-    /// The same if none is an error.
+    /// The same if none is an error, other than `WRONGTYPE`.
     pub async fn ask_all(&mut self, commands: &[Vec<Bytes>]) -> Result<Vec<Reply>, Stop> {
         let replies = self.exchange(commands).await?;
         let inner = replies.iter().flat_map(elements);
-        match replies
-            .iter()
-            .chain(inner)
-            .find(|reply| matches!(reply, Reply::Error(_)))
-        {
-            Some(Reply::Error(error)) => Err(self.judge(error)),
-            _ => Ok(replies),
-        }
+        let error = replies.iter().chain(inner).find_map(|reply| match reply {
+            Reply::Error(error) if !error.starts_with("WRONGTYPE") => Some(self.judge(error)),
+            _ => None,
+        });
+        error.map_or(Ok(replies), Err)
     }
 }

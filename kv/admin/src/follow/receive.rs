@@ -5,6 +5,7 @@ use super::link::{Info, Link, command};
 use super::notice::{Notice, Stop, Tell, wait_after};
 use super::source::{Finder, Slots, Source};
 use super::spool::{History, Spool};
+use kv_redis::Reply;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -101,8 +102,13 @@ impl Receiver<'_> {
     async fn greet(&self, link: &mut Link) -> Result<Arc<History>, Stop> {
         // Without a version, Valkey hangs up at the deadline of a field. Redis refuses that one.
         let offers = ["REPLCONF capa eof capa psync2", "REPLCONF version 9.1.0"];
-        link.exchange(&offers.map(|words| command(words, [])))
+        let replies = link
+            .exchange(&offers.map(|words| command(words, [])))
             .await?;
+        // It would send its copy all the same, and hang up at each sign of life.
+        if let Reply::Error(error) = &replies[0] {
+            return Err(forbidden(link.judge(error)));
+        }
         let known = self.history.borrow().clone();
         let from = known
             .as_ref()
@@ -142,15 +148,10 @@ impl Receiver<'_> {
                 self.history.send_replace(Some(history.clone()));
                 Ok(history)
             }
-            _ => Err(
-                match line.strip_prefix('-').map(|error| link.judge(error)) {
-                    Some(Stop::Refused(why)) => Stop::Refused(format!(
-                        "{why}. To follow needs PSYNC and REPLCONF. If a service has renamed the first, use \
-                     --psync-command. If it forbids it, stop the writers and use `kvctl import`"
-                    )),
-                    other => other.unwrap_or_else(|| link.garbled()),
-                },
-            ),
+            _ => Err(match line.strip_prefix('-') {
+                Some(error) => forbidden(link.judge(error)),
+                None => link.garbled(),
+            }),
         }
     }
 
@@ -185,5 +186,16 @@ impl Receiver<'_> {
             }
             link.fill().await?;
         }
+    }
+}
+
+/// Adds advice to the refusal of a command that a replica needs.
+fn forbidden(stop: Stop) -> Stop {
+    match stop {
+        Stop::Refused(why) => Stop::Refused(format!(
+            "{why}. To follow needs PSYNC and REPLCONF. If a service has renamed one, use --rename-command. \
+             If it forbids them, stop the writers and use `kvctl import`"
+        )),
+        other => other,
     }
 }

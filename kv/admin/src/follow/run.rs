@@ -228,7 +228,7 @@ impl Copier<'_> {
                             ..Lane::default()
                         },
                     )?,
-                    false => state::delete(keys, &lane_key(lane))?,
+                    false => state::delete_lane(keys, lane)?,
                 }
             }
             state::put(keys, &plan_key(), &new)

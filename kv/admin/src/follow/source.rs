@@ -1,6 +1,6 @@
 //! Finds the masters of the source: among its addresses, through a Sentinel, or in a cluster.
 
-use super::link::{Dial, Info, Link, Login, command, elements, text};
+use super::link::{Dial, Info, Link, Login, Renamed, command, elements, text};
 use super::notice::Stop;
 use bytes::Bytes;
 use kv_client::slot::{self, SLOTS};
@@ -22,6 +22,8 @@ pub struct Source {
     pub addresses: Vec<String>,
     /// The login at all of them.
     pub login: Login,
+    /// What its `rename-command` says.
+    pub renamed: Renamed,
     /// The master that Sentinels are asked for, if they watch several.
     pub master_name: Option<String>,
     /// The longest silence while an answer is awaited.
@@ -30,7 +32,7 @@ pub struct Source {
 
 impl Source {
     pub(super) async fn link(&self, address: &str, patience: Duration) -> Result<Link, Stop> {
-        Link::open(&*self.dial, address, &self.login, patience).await
+        Link::open(&*self.dial, address, (&self.login, &self.renamed), patience).await
     }
 }
 
@@ -118,7 +120,12 @@ impl<'a> Finder<'a> {
     ) -> Result<Vec<Reply>, Stop> {
         let mut link = match self.links.remove(address) {
             Some(link) => link,
-            None => self.source.link(address, time).await?,
+            None => {
+                let mut link = self.source.link(address, time).await?;
+                // A cache must go on knowing its cold keys. Before Redis 7.2 this is an error.
+                link.exchange(&[command("CLIENT NO-TOUCH ON", [])]).await?;
+                link
+            }
         };
         link.patience = time;
         let replies = link.ask_all(commands).await?;

@@ -96,6 +96,16 @@ pub(super) fn lane_key(lane: usize) -> Bytes {
     database::key(database::CODE, &format!("follow:{lane}").into())
 }
 
+/// That of the keys which a lane has [left out](super::left).
+pub(super) fn left_key(lane: usize) -> Bytes {
+    database::key(database::CODE, &format!("follow:{lane}:left").into())
+}
+
+/// Deletes all that a lane has stored.
+pub(super) fn delete_lane(keys: &mut Scratch, lane: usize) -> Result<(), Stop> {
+    delete(keys, &lane_key(lane)).and(delete(keys, &left_key(lane)))
+}
+
 /// Whether a key is that of the plan or of a lane.
 pub(crate) fn is_record(key: &[u8]) -> bool {
     let (number, name) = database::split(key);
@@ -104,7 +114,8 @@ pub(crate) fn is_record(key: &[u8]) -> bool {
 
 /// That of the plan, and those of so many lanes.
 pub(super) fn all_keys(lanes: usize) -> Vec<Bytes> {
-    (0..lanes).map(lane_key).chain([plan_key()]).collect()
+    let own = (0..lanes).flat_map(|lane| [lane_key(lane), left_key(lane)]);
+    own.chain([plan_key()]).collect()
 }
 
 fn decoded<T: DeserializeOwned>(bytes: Option<Bytes>) -> Result<Option<T>, Stop> {

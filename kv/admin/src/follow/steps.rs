@@ -2,12 +2,14 @@
 //!
 //! The same history always gives the same steps, so a [`Stage`] says which are done.
 
+use super::left::{Left, Used};
+use super::link::Renamed;
 use super::notice::{Notice, Stop, Tell};
 use super::source::Slots;
 use super::spool::{History, failed};
 use super::state::{Position, Stage};
 use super::tape::Cursor;
-use crate::foreign::commands::{self, Effect, is_of_other_type, known_database, no_database};
+use crate::foreign::commands::{self, Effect, is_of_other_type, known_database};
 use crate::foreign::forgets_producers;
 use crate::foreign::libraries::Edit;
 use crate::foreign::rdb::{Entries, Next};
@@ -17,8 +19,9 @@ use kv_client::api::{MAX_STRING, check_key};
 use kv_redis::collection::Content;
 use kv_redis::dump::file::{Entry, Key, Value};
 use kv_redis::request::{Limits, Parser};
-use kv_redis::{Op, database, dump, number};
+use kv_redis::{Op, dump, number, table};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// The limits of Redis at its defaults.
 const LIMITS: Limits = Limits {
@@ -33,8 +36,8 @@ const RESHARDING: [&str; 3] = ["cluster", "sflush", "trimslots"];
 #[derive(Clone)]
 pub(super) enum Work {
     Nothing,
-    /// With the name of its command.
-    Run(Op, Bytes),
+    /// With the words of its command.
+    Run(Op, Arc<[Bytes]>),
     /// One database or all, within the lane's slots.
     Flush(Option<u8>),
     Swap([u8; 2]),
@@ -48,6 +51,8 @@ pub(super) enum Work {
 #[derive(Clone)]
 pub(super) struct Step {
     pub work: Work,
+    /// What it writes besides, for the keys that are left out.
+    pub writes: Vec<Op>,
     /// The stage and the selected database behind it.
     pub after: (Stage, u64),
     /// A transaction of the source goes on behind it.
@@ -73,6 +78,7 @@ pub(super) struct Rules<'a> {
     pub skips_bad: bool,
     /// Bytes of a collection above which it is built in parts.
     pub part_bytes: usize,
+    pub renamed: &'a Renamed,
     pub tell: Tell<'a>,
 }
 
@@ -88,6 +94,7 @@ pub(super) struct Steps<'a> {
     database: u64,
     is_open: bool,
     has_warned: bool,
+    left: Left,
     /// The steps up to here are done.
     done: Stage,
     pub queue: VecDeque<Step>,
@@ -96,8 +103,8 @@ pub(super) struct Steps<'a> {
 }
 
 impl<'a> Steps<'a> {
-    /// Those behind a position.
-    pub fn new(history: &'a History, rules: Rules<'a>, from: &Position) -> Steps<'a> {
+    /// Those behind a position, at which some keys are left out.
+    pub fn new(history: &'a History, rules: Rules<'a>, from: &Position, left: Left) -> Steps<'a> {
         let (copy, offset, database) = match from.stage {
             Stage::Copy(_) => (Some(Default::default()), 0, 0),
             Stage::Commands(offset) => (None, offset, from.database),
@@ -112,13 +119,14 @@ impl<'a> Steps<'a> {
             database,
             is_open: false,
             has_warned: false,
+            left,
             done: from.stage,
             queue: VecDeque::new(),
             bytes: 0,
         };
         if steps.copy.is_some() {
-            steps.push_of_copy(Work::Flush(None));
-            steps.push_of_copy(steps.libraries(vec![Edit::Flush]));
+            steps.push_of_copy(|steps| steps.flush(None));
+            steps.push_of_copy(|steps| steps.libraries(vec![Edit::Flush]));
         }
         steps
     }
@@ -127,11 +135,13 @@ impl<'a> Steps<'a> {
         self.copy.is_some()
     }
 
-    fn push(&mut self, work: Work, stage: Stage) {
+    /// Only a step that is not done may change what is left out.
+    fn push(&mut self, work: impl FnOnce(&mut Self) -> Work, stage: Stage) {
         self.stage = stage;
         if stage > self.done {
             let step = Step {
-                work,
+                work: work(self),
+                writes: self.left.take_writes(),
                 after: (stage, self.database),
                 is_open: self.is_open,
             };
@@ -140,10 +150,26 @@ impl<'a> Steps<'a> {
         }
     }
 
-    fn push_of_copy(&mut self, work: Work) {
+    fn push_of_copy(&mut self, work: impl FnOnce(&mut Self) -> Work) {
         if let Stage::Copy(count) = self.stage {
             self.push(work, Stage::Copy(count + 1));
         }
+    }
+
+    /// In the place of all that are read: the first one, which has failed, leaves out what it
+    /// writes. `left` is as before it. The steps behind it must be read again.
+    pub fn skip_first(mut self, left: Left, why: &str) -> Option<Step> {
+        let mut step = self.queue.pop_front()?;
+        self.left = left;
+        step.work = match &step.work {
+            Work::Run(_, words) => {
+                let why = format!("{} fails here: {why}", shown_start(&words[0]));
+                self.leave_out(&Used::all(words, step.after.1), &why)
+            }
+            _ => Work::Warn(format!("a library of functions is left out: {why}")),
+        };
+        step.writes = self.left.take_writes();
+        Some(step)
     }
 
     /// Takes the first, if it leads no further than a stage.
@@ -184,10 +210,14 @@ impl<'a> Steps<'a> {
         match entry {
             Entry::Key(key) if self.rules.slots.have(&key.name) => self.take_key(key),
             Entry::Select(number) => self.database = number,
-            Entry::Library(source) => self.push_of_copy(self.libraries(vec![Edit::Load(source)])),
-            Entry::Module(name) => self.push_of_copy(Work::Warn(format!(
-                "what the module of {name} keeps outside of keys, such as an index, is left out"
-            ))),
+            Entry::Library(source) => {
+                self.push_of_copy(|steps| steps.libraries(vec![Edit::Load(source)]))
+            }
+            Entry::Module(name) => self.push_of_copy(|_| {
+                Work::Warn(format!(
+                    "what the module of {name} keeps outside of keys, such as an index, is left out"
+                ))
+            }),
             Entry::Property(name, value) if name == "repl-stream-db" => {
                 if let (Some((_, first)), Some(number @ 0..)) =
                     (&mut self.copy, number::integer(&value))
@@ -199,7 +229,7 @@ impl<'a> Steps<'a> {
             Entry::End(_) => {
                 self.database = self.copy.take().map_or(0, |(_, first)| first);
                 self.cursor = Cursor::at(self.history.start());
-                self.push(Work::Nothing, Stage::Commands(self.history.start()));
+                self.push(|_| Work::Nothing, Stage::Commands(self.history.start()));
             }
         }
     }
@@ -227,15 +257,16 @@ impl<'a> Steps<'a> {
                 }
             }
             Value::Module(kind) => {
-                return self
-                    .push_of_copy(self.leave_out(&name, &format!("it has the type {kind}")));
+                let used = [Used::changed(self.database, &name)];
+                return self.push_of_copy(|steps| {
+                    steps.leave_out(&used, &format!("it has the type {kind}"))
+                });
             }
             Value::Empty => return,
         };
         all.extend(at.map(|at| vec!["PEXPIREAT".into(), name, at]));
         for words in all {
-            let work = self.work(&words);
-            self.push_of_copy(work);
+            self.push_of_copy(|steps| steps.work(words));
         }
     }
 
@@ -246,17 +277,19 @@ impl<'a> Steps<'a> {
             .read(&mut self.cursor, &mut self.commands.1);
         let has_read = read.await.map_err(failed)?;
         let garbled = |error| Stop::Refused(format!("a command of the source: {error}"));
-        while let Some(words) = self
+        while let Some(mut words) = self
             .commands
             .0
             .next(&mut self.commands.1, LIMITS)
             .map_err(garbled)?
         {
+            self.rules.renamed.restore(&mut words[0]);
             let is = |name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
             self.is_open = is("multi") || self.is_open && !is("exec");
-            let work = match RESHARDING.into_iter().any(is) {
+            let moves_slots = RESHARDING.into_iter().any(is);
+            let work = |steps: &mut Self| match moves_slots {
                 true => Work::Stop(Stop::Anew("slots of the source are moving".into())),
-                false => self.work(&words),
+                false => steps.work(words),
             };
             self.push(
                 work,
@@ -266,16 +299,17 @@ impl<'a> Steps<'a> {
         Ok(has_read)
     }
 
-    fn work(&mut self, words: &[Bytes]) -> Work {
+    fn work(&mut self, words: Vec<Bytes>) -> Work {
         let key = words.get(1).cloned().unwrap_or_default();
-        let op = match commands::effect(words, self.database, world::clock::unix_ms() as u64) {
+        let op = match commands::effect(&words, self.database, world::clock::unix_ms() as u64) {
             Ok(Effect::Nothing) => return Work::Nothing,
             Ok(Effect::Select(number)) => {
                 self.database = number;
                 return Work::Nothing;
             }
-            Ok(Effect::Flush(database)) => return Work::Flush(database),
-            Ok(Effect::Swap(databases)) => return Work::Swap(databases),
+            Ok(Effect::Flush(database)) => return self.flush(database),
+            Ok(Effect::Swap(both)) if self.left.has_any_in(both) => return swapped_with_left(),
+            Ok(Effect::Swap(both)) => return Work::Swap(both),
             Ok(Effect::Libraries(edits)) => return self.libraries(edits),
             Ok(Effect::Produce(op)) => {
                 self.warn_of_producers(&key);
@@ -283,32 +317,69 @@ impl<'a> Steps<'a> {
                 op
             }
             Ok(Effect::Run(op)) => op,
-            Err(_) if known_database(self.database).is_none() => {
-                return self.leave_out(&key, &format!("it is in {}", no_database(self.database)));
-            }
-            Err(_) if is_of_other_type(&words[0]) => {
-                return self.leave_out(&key, &format!("{} writes it", shown_start(&words[0])));
-            }
-            Err(why) => return Work::Stop(refused(&words[0], &key, &why)),
+            Err(why) => return self.instead_of(&words, &why),
         };
         let keys = op.key_list();
         // The keys of a slot on its way are the old master's until a new copy begins. And PFCOUNT
         // writes in Redis, but only reads here.
         if matches!(op, Op::Read(_)) || !keys.iter().all(|key| self.rules.slots.have(key)) {
             return Work::Nothing;
-        } else if let [only] = keys[..]
-            && let Err(why) = check_key(only)
-        {
-            return self.leave_out(database::name(only), &why);
-        } else if keys.len() == 1
-            && words.len() == 3
-            && words[0].eq_ignore_ascii_case(b"set")
-            && words[2].len() > MAX_STRING
-        {
-            return self.leave_out(&key, &format!("its value has more than {MAX_STRING} bytes"));
+        }
+        let is_long = words[0].eq_ignore_ascii_case(b"set") && words[2].len() > MAX_STRING;
+        if is_long || !self.left.is_empty() || keys.iter().any(|key| check_key(key).is_err()) {
+            let used = Used::all(&words, self.database);
+            let long = is_long.then(|| format!("its value has more than {MAX_STRING} bytes"));
+            match self.left.obstacle(&used).or(long) {
+                Some(why) => return self.leave_out(&used, &why),
+                None => self.left.pass(&used),
+            }
         }
         drop(keys);
-        Work::Run(op, words[0].clone())
+        Work::Run(op, words.into())
+    }
+
+    /// For a command that has no effect here.
+    fn instead_of(&mut self, words: &[Bytes], why: &str) -> Work {
+        let (name, key) = (
+            words[0].to_ascii_lowercase(),
+            words.get(1).cloned().unwrap_or_default(),
+        );
+        let (used, skips_bad) = (Used::all(words, self.database), self.rules.skips_bad);
+        let is_here = |word: &Bytes| {
+            number::integer(word).is_some_and(|number| known_database(number as u64).is_some())
+        };
+        match &name[..] {
+            b"flushdb" => Work::Nothing,
+            b"swapdb" if !words.iter().any(is_here) => Work::Nothing,
+            b"swapdb" if skips_bad => swapped_with_left(),
+            // Its first argument is no key.
+            [b'f', b't', b'.', ..] if skips_bad => {
+                Work::Warn(format!("the index {} is left out", shown_start(&key)))
+            }
+            _ if is_of_other_type(&name) => {
+                let why = format!("{} writes it", shown_start(&words[0]));
+                self.leave_out(&[Used::changed(self.database, &key)], &why)
+            }
+            _ if table::resolve(words).is_err() => {
+                let why = format!(
+                    "{why}. If the source has renamed the command, say so with --rename-command"
+                );
+                Work::Stop(refused(&words[0], &key, &why))
+            }
+            _ => match self.left.obstacle(&used) {
+                Some(why) => self.leave_out(&used, &why),
+                None if skips_bad && !used.is_empty() => self.leave_out(
+                    &used,
+                    &format!("{} fails here: {why}", shown_start(&words[0])),
+                ),
+                None => Work::Stop(refused(&words[0], &key, why)),
+            },
+        }
+    }
+
+    fn flush(&mut self, database: Option<u8>) -> Work {
+        self.left.flush(database);
+        Work::Flush(database)
     }
 
     fn warn_of_producers(&mut self, key: &[u8]) {
@@ -325,15 +396,24 @@ impl<'a> Steps<'a> {
         }
     }
 
-    fn leave_out(&self, key: &[u8], why: &str) -> Work {
-        let key = shown_start(key);
+    /// In the place of a command with these keys.
+    fn leave_out(&mut self, used: &[Used], why: &str) -> Work {
+        let names = self.left.skip(used);
+        let keys = Vec::from_iter(names.iter().map(|name| shown_start(name))).join(" and the key ");
         match self.rules.skips_bad {
-            true => Work::Warn(format!("the key {key} is left out: {why}")),
+            _ if names.is_empty() => Work::Nothing,
+            true => Work::Warn(format!("the key {keys} is left out: {why}")),
             false => Work::Stop(Stop::Refused(format!(
-                "Holdfast cannot hold the key {key}: {why}. --skip-bad leaves such keys out"
+                "Holdfast cannot hold the key {keys}: {why}. --skip-bad leaves such keys out"
             ))),
         }
     }
+}
+
+fn swapped_with_left() -> Work {
+    Work::Stop(Stop::Anew(
+        "the source has swapped a database whose keys are left out".into(),
+    ))
 }
 
 /// Those of a stream are few for their bytes, and are not counted.

@@ -124,6 +124,7 @@ async fn verify_once(
             tell,
             found: &mut all,
             told: BTreeSet::new(),
+            left: None,
         };
         let (copy, before) = (
             pass.catch_up().await?.position.map(|at| at.copy),

@@ -1,5 +1,6 @@
 //! What the commands mean that a Redis sends to its replicas, and writes into its append-only file.
 
+use super::accepted::in_own_words;
 use super::libraries::Edit;
 use super::reason;
 use bytes::Bytes;
@@ -79,7 +80,7 @@ pub fn effect(words: &[Bytes], selected: u64, unix_ms: u64) -> Result<Effect, St
             (_, Some(id)) if id == "*" => Effect::Produce(None),
             (words, Some(_)) => Effect::Produce(Some(op(&words, own()?, unix_ms)?)),
         },
-        _ => Effect::Run(op(words, own()?, unix_ms)?),
+        _ => Effect::Run(op(&in_own_words(words), own()?, unix_ms)?),
     })
 }
 

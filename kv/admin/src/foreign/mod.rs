@@ -1,6 +1,7 @@
 //! What a Redis writes for its replicas and into its files. Imports and
 //! [followers](crate::follow) both read it here.
 
+mod accepted;
 pub mod commands;
 pub mod libraries;
 pub mod rdb;

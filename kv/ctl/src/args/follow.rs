@@ -63,6 +63,9 @@ pub struct Followed {
     /// File with the password of the Sentinels, if it is not that of the master
     #[arg(long, value_name = "FILE")]
     pub sentinel_password_file: Option<PathBuf>,
+    /// A command that the Redis knows by another name, as in its configuration; may be repeated
+    #[arg(long, num_args = 2, value_names = ["USUAL", "NAME"])]
+    pub rename_command: Vec<String>,
 }
 
 /// `follow verify`

@@ -126,9 +126,13 @@ pub struct RedisAccess {
     /// File with the password of that Redis [default: the variable KV_REDIS_PASSWORD]
     #[arg(long, env = "KV_REDIS_PASSWORD_FILE", value_name = "FILE")]
     pub redis_password_file: Option<PathBuf>,
-    /// Authority of the certificate of that Redis, as PEM [default: the system's authorities]
+    /// The certificate of that Redis or its authority, as PEM [default: the system's authorities]
     #[arg(long, value_name = "FILE", requires = "redis")]
     pub redis_ca: Option<PathBuf>,
+    /// Less safe: take any certificate of that authority, whichever host it names, as redis-cli
+    /// does
+    #[arg(long, requires = "redis_ca")]
+    pub redis_any_host: bool,
     /// Certificate to show to it, as PEM
     #[arg(long, value_name = "FILE", requires_all = ["redis", "redis_key"])]
     pub redis_cert: Option<PathBuf>,

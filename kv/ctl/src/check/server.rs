@@ -9,7 +9,7 @@ use crate::import::redis::{Found, Login, Node, databases, each_master, libraries
 use crate::import::{MAX_CONTENT, Stop, counted};
 use crate::table::size;
 use bytes::Bytes;
-use kv_redis::table;
+use kv_redis::{MAX_STRING, table};
 use redis::{FromRedisValue, Value, cmd, pipe};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// Bytes that a key takes on disk besides its name and value.
 const KEY_BYTES: u64 = 35;
+/// About the bytes that a short string takes in Redis besides its name and value.
+const ENTRY_BYTES: u64 = 48;
 /// Bytes of a key that is named as an example.
 const SHOWN: usize = 60;
 /// Commands with which people and other servers run a Redis. Applications do not need them.
@@ -47,6 +49,7 @@ struct Survey {
     /// By the name of the command.
     calls: BTreeMap<String, u64>,
     modules: BTreeSet<String>,
+    renamed: BTreeSet<String>,
     libraries: BTreeSet<Bytes>,
     keys: u64,
     bytes: u64,
@@ -140,6 +143,10 @@ impl Survey {
             self.refused.extend(found.is_none().then_some("CONFIG GET"));
             self.settings.extend(found.unwrap_or_default());
         }
+        let renamed = renamed(node)?;
+        self.refused
+            .extend((renamed.is_none() && node.major_version() >= 7).then_some("COMMAND"));
+        self.renamed.extend(renamed.unwrap_or_default());
         let libraries = libraries(node)?;
         self.refused
             .extend(libraries.is_none().then_some("FUNCTION DUMP"));
@@ -160,19 +167,29 @@ impl Survey {
                     .or_insert_with(example)
                     .0 += 1;
             };
-            scan(node, (number, b"*"), &mut leave, |node, found| {
-                for (key, bytes) in weighed(node, found, &mut weighs)? {
-                    (self.keys, self.bytes) = (
-                        self.keys + 1,
-                        self.bytes + key.len() as u64 + bytes + KEY_BYTES,
-                    );
-                    large.extend((bytes > MAX_CONTENT as u64).then_some(key));
-                }
-                Ok(())
-            })?;
-            large
-                .into_iter()
-                .for_each(|key| leave(key, "large collection"));
+            // STRLEN counts as a use of its key.
+            scan(
+                node,
+                (number, b"*", node.spares_keys),
+                &mut leave,
+                |node, found| {
+                    for (key, is_string, bytes) in weighed(node, found, &mut weighs)? {
+                        if is_string && bytes > MAX_STRING as u64 {
+                            large.push((key, "long value"));
+                            continue;
+                        }
+                        (self.keys, self.bytes) = (
+                            self.keys + 1,
+                            self.bytes + key.len() as u64 + bytes + KEY_BYTES,
+                        );
+                        large.extend(
+                            (bytes > MAX_CONTENT as u64).then_some((key, "large collection")),
+                        );
+                    }
+                    Ok(())
+                },
+            )?;
+            large.into_iter().for_each(|(key, why)| leave(key, why));
         }
         self.refused
             .extend((weighs == Some(false)).then_some("MEMORY USAGE"));
@@ -201,6 +218,13 @@ impl Survey {
             Weight::Note.of("disk", disk),
         ];
         all.extend(commands(&self.calls));
+        for name in &self.renamed {
+            let name = shown_bytes(name.as_bytes());
+            let text = format!(
+                "the source has renamed {name}. Here it keeps its name, and `follow` needs --rename-command {name} NAME"
+            );
+            all.push(Weight::Problem.of("rename-command", text));
+        }
         for (why, (keys, first)) in &self.left {
             all.push(Weight::Problem.of(
                 "keys",
@@ -248,39 +272,60 @@ impl Survey {
     }
 }
 
-/// Each key with the bytes of its value: of a collection, those that it takes in Redis. `weighs`:
-/// whether the server tells those, once that is known.
+/// Each key, whether it has a string, and the bytes of its value: unless they are measured, about
+/// those that it takes in Redis. `weighs`: whether the server tells those, once that is known.
 fn weighed(
     node: &mut Node<'_>,
     found: Vec<Found>,
     weighs: &mut Option<bool>,
-) -> Result<Vec<(Bytes, u64)>, Stop> {
+) -> Result<Vec<(Bytes, bool, u64)>, Stop> {
     if let (None, Some((key, ..))) = (*weighs, found.first()) {
         *weighs = Some(
             node.ask_if_allowed::<Value>(cmd("MEMORY").arg("USAGE").arg(&key[..]))?
                 .is_some(),
         );
     }
-    let weighs = *weighs == Some(true);
+    let (weighs, is_measured) = (*weighs == Some(true), node.spares_keys);
     let mut questions = pipe();
     for (key, ..) in found
         .iter()
-        .filter(|(_, is_string, _)| weighs && !is_string)
+        .filter(|(_, is_string, _)| weighs && !(*is_string && is_measured))
     {
         questions.cmd("MEMORY").arg("USAGE").arg(&key[..]);
     }
     let mut answers = node.ask_all(&mut questions)?.into_iter();
-    let weigh = |(key, is_string, len): Found| match is_string {
-        true => (key, len as u64),
-        false => (
-            key,
-            answers
-                .next()
-                .and_then(|bytes| u64::from_redis_value(bytes).ok())
-                .unwrap_or(0),
-        ),
+    let weigh = |(key, is_string, len): Found| {
+        if is_string && is_measured {
+            return Ok((key, true, len as u64));
+        }
+        let bytes = answers
+            .next()
+            .and_then(|bytes| u64::from_redis_value(bytes).ok());
+        let bytes = match bytes.unwrap_or(0) {
+            bytes if is_string && bytes > MAX_STRING as u64 => {
+                node.ask(cmd("STRLEN").arg(&key[..]))?
+            }
+            bytes if is_string => bytes.saturating_sub(key.len() as u64 + ENTRY_BYTES),
+            bytes => bytes,
+        };
+        Ok((key, is_string, bytes))
     };
-    Ok(found.into_iter().map(weigh).collect())
+    found.into_iter().map(weigh).collect()
+}
+
+/// The commands that a server lists, and does not know by those names.
+fn renamed(node: &mut Node<'_>) -> Result<Option<Vec<String>>, Stop> {
+    if node.major_version() < 7 {
+        return Ok(None);
+    }
+    let Some(mut names) = node.ask_if_allowed::<Vec<String>>(cmd("COMMAND").arg("LIST"))? else {
+        return Ok(None);
+    };
+    names.retain(|name| !name.contains('|'));
+    let rows = node.ask_if_allowed::<Vec<Value>>(cmd("COMMAND").arg("INFO").arg(&names))?;
+    let unknown =
+        |(name, row): (String, Value)| (row == Value::Nil).then(|| name.to_ascii_uppercase());
+    Ok(rows.map(|rows| names.into_iter().zip(rows).filter_map(unknown).collect()))
 }
 
 /// About the commands that the source has served, and Holdfast lacks.

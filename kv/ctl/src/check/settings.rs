@@ -81,13 +81,14 @@ const NEEDLESS: [(&str, &[&str]); 3] = [
 ];
 
 /// Those that are judged together, or by their values.
-const SPECIAL: [&str; 8] = [
+const SPECIAL: [&str; 9] = [
     "bind",
     "databases",
     "loadmodule",
     "maxmemory",
     "maxmemory-policy",
     "port",
+    "protected-mode",
     "rename-command",
     "tls-port",
 ];
@@ -98,28 +99,56 @@ const MAX_FILES: usize = 100;
 pub(super) fn of_file(path: &Path) -> Result<Vec<Finding>, Failure> {
     let (mut settings, mut findings) = (BTreeMap::new(), Vec::new());
     read(path, &mut settings, &mut 0, &mut findings)?;
-    let port = ["tls-port", "port"]
-        .into_iter()
-        .find_map(|name| settings.get(name).filter(|port| *port != "0"));
-    let hosts = settings.get("bind").map_or("", |all| all);
-    let host = Some(hosts.trim_start_matches('-'))
-        .filter(|host| !host.contains([' ', '*']) && *host != "0.0.0.0");
-    let host = host.or(hosts
-        .split(' ')
-        .all(|one| matches!(one, "127.0.0.1" | "::1" | "-::1"))
-        .then_some("127.0.0.1"));
-    let host = host.map_or(String::new(), |host| {
-        if host.contains(':') {
-            format!("[{host}]")
-        } else {
-            host.into()
-        }
-    });
-    let address = format!("{host}:{}", port.map_or("6379", |port| port));
-    findings.push(Weight::Setting.of("port", format!("kv --redis-proxy {}", quoted(&address))));
+    findings.push(Weight::Setting.of("port", address(&settings)));
     findings.extend(matches(&settings));
     findings.extend(others(&settings));
     Ok(findings)
+}
+
+/// Where the proxy port should listen: nowhere else than the source does.
+fn address(settings: &BTreeMap<String, String>) -> String {
+    let get = |name: &str, usual| settings.get(name).map_or(usual, String::as_str);
+    let ports = [get("tls-port", "0"), get("port", "6379")];
+    let Some(port) = ports.into_iter().find(|port| *port != "0") else {
+        return "kv --redis-proxy 127.0.0.1:6379. The source has no port, and here a socket needs one: \
+                set a password if other users of this machine must not get in"
+            .into();
+    };
+    let has_password = ["requirepass", "aclfile", "user"]
+        .iter()
+        .any(|name| !get(name, "").is_empty());
+    let hosts = get("bind", "*")
+        .split(' ')
+        .map(|host| host.trim_start_matches('-'));
+    let (near, far): (Vec<_>, Vec<_>) =
+        hosts.partition(|host| host.starts_with("127.") || matches!(*host, "::1" | "localhost"));
+    let is_protected = get("protected-mode", "yes").eq_ignore_ascii_case("yes") && !has_password;
+    let is_any = |host: &&str| matches!(*host, "*" | "0.0.0.0" | "::*" | "::");
+    let (host, more) = match (far.iter().copied().find(is_any), &far[..]) {
+        (_, []) => (near[0], String::new()),
+        _ if is_protected => (
+            "127.0.0.1",
+            ", since protected mode lets no other machine in".into(),
+        ),
+        (Some(any), _) => (
+            match any {
+                "*" => "",
+                "::*" => "::",
+                _ => any,
+            },
+            ", which is every interface. A new cluster has no passwords, so set one first".into(),
+        ),
+        (None, [only]) if near.is_empty() => (*only, String::new()),
+        (None, [first, ..]) => (
+            *first,
+            format!(", or one other of {}", quoted(get("bind", ""))),
+        ),
+    };
+    let address = match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    };
+    format!("kv --redis-proxy {}{more}", quoted(&address))
 }
 
 /// The last value of each setting counts, as in Redis. `files`: how many were read.
@@ -197,7 +226,10 @@ pub(super) fn matches(settings: &BTreeMap<String, String>) -> Vec<Finding> {
             "CONFIG SET maxmemory {} maxmemory-policy {}, in each database that may lose keys; the size is that database's alone",
             quoted(bytes), quoted(policy)
         ))),
-        (Some(_), None) => all.push(Weight::Note.of("maxmemory", "data are limited by the disks, not by maxmemory; `kv --memory` limits a server's memory")),
+        (Some(bytes), None) => all.push(Weight::Setting.of("maxmemory", format!(
+            "CONFIG SET maxmemory {}, in each database whose writes shall get OOM at that size; without it, the disks limit the data",
+            quoted(bytes)
+        ))),
         (None, _) => {}
     }
     all
@@ -217,7 +249,7 @@ fn others(settings: &BTreeMap<String, String>) -> Vec<Finding> {
         ("loadmodule", "Holdfast has no modules"),
         (
             "rename-command",
-            "commands keep their names; ACL rules can deny them",
+            "commands keep their names, and ACL rules can deny them; `follow` needs --rename-command",
         ),
     ] {
         all.extend(
@@ -254,6 +286,37 @@ fn others(settings: &BTreeMap<String, String>) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_wider_address_is_advised_than_the_source_has() {
+        for (lines, expected) in [
+            (
+                "port 0;unixsocket /s",
+                "127.0.0.1:6379. The source has no port",
+            ),
+            ("port 7", "127.0.0.1:7, since protected"),
+            (
+                "bind * -::*;requirepass p",
+                ":6379, which is every interface",
+            ),
+            (
+                "bind 127.0.0.1 10.0.0.5;protected-mode no",
+                "10.0.0.5:6379, or one other",
+            ),
+            ("bind -fd00::5;aclfile f;tls-port 8", "'[fd00::5]:8'"),
+        ] {
+            let pairs = lines.split(';').filter_map(|line| line.split_once(' '));
+            let said = address(
+                &pairs
+                    .map(|(name, value)| (name.into(), value.into()))
+                    .collect(),
+            );
+            assert!(
+                said.starts_with(&format!("kv --redis-proxy {expected}")),
+                "{said}"
+            );
+        }
+    }
 
     #[test]
     fn every_setting_is_matched_or_named_and_no_secret_is_repeated() {

@@ -1,16 +1,12 @@
 //! The way to a Redis that is followed: its addresses, its login and TLS.
 
 use crate::Failure;
-use crate::args::RedisAccess;
 use crate::args::follow::Followed;
 use crate::data::usage;
-use crate::import::redis::{Login, first_line, read};
+use crate::import::redis::{Login, explained, first_line, read};
 use kv_admin::follow::{self, Dial, Source, Stream};
 use redis::ConnectionAddr;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
-use std::error::Error;
+use rustls::pki_types::ServerName;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,39 +31,14 @@ impl Dial for Sockets {
                 .map_or(address, |(host, _)| host)
                 .trim_matches(['[', ']']);
             let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-            Ok(Box::new(tls.connect(name, socket).await?) as _)
+            Ok(Box::new(tls.connect(name, socket).await.map_err(explained)?) as _)
         })
     }
-}
-
-#[allow(
-    deprecated,
-    reason = "the servers use ring too, which builds with a C compiler alone"
-)]
-fn connector(access: &RedisAccess) -> Result<TlsConnector, Box<dyn Error>> {
-    let certificates = |path| CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>();
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match &access.redis_ca {
-        Some(path) => certificates(path)?,
-        None => rustls_native_certs::load_native_certs().certs,
-    });
-    let config =
-        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots);
-    let config = match (&access.redis_cert, &access.redis_key) {
-        (Some(cert), Some(key)) => {
-            config.with_client_auth_cert(certificates(cert)?, PrivateKeyDer::from_pem_file(key)?)?
-        }
-        _ => config.with_no_client_auth(),
-    };
-    Ok(Arc::new(config).into())
 }
 
 /// `timeout`: of one request to it.
 pub(super) fn source(args: &Followed, timeout: Duration) -> Result<Source, Failure> {
     let first = Login::new(&args.redis[0], &args.access, timeout)?;
-    let has_tls = |login: &Login| matches!(login.address(), ConnectionAddr::TcpTls { .. });
     let mut addresses = Vec::new();
     for url in &args.redis {
         let login = Login::new(url, &args.access, timeout)?;
@@ -75,7 +46,7 @@ pub(super) fn source(args: &Followed, timeout: Duration) -> Result<Source, Failu
             return Err(usage(
                 "a copier copies all databases: expected a URL without one",
             ));
-        } else if has_tls(&login) != has_tls(&first) {
+        } else if login.tls.is_some() != first.tls.is_some() {
             return Err(usage("expected rediss:// in all URLs, or in none"));
         }
         addresses.push(match login.address() {
@@ -87,8 +58,7 @@ pub(super) fn source(args: &Followed, timeout: Duration) -> Result<Source, Failu
             other => other.to_string(),
         });
     }
-    let tls = has_tls(&first).then(|| connector(&args.access)).transpose();
-    let tls = tls.map_err(|error| usage(&format!("the certificates for the Redis: {error}")))?;
+    let pair = |pair: &[String]| (pair[0].clone().into(), pair[1].clone().into());
     let sentinel_password = args
         .sentinel_password_file
         .as_deref()
@@ -96,7 +66,8 @@ pub(super) fn source(args: &Followed, timeout: Duration) -> Result<Source, Failu
         .transpose()?;
     let [user, password] = first.credentials();
     Ok(Source {
-        dial: Arc::new(Sockets(tls)),
+        dial: Arc::new(Sockets(first.tls.map(Into::into))),
+        renamed: follow::Renamed(args.rename_command.chunks(2).map(pair).collect()),
         addresses,
         login: follow::Login {
             user,

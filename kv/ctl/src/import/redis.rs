@@ -4,9 +4,12 @@
 mod cluster;
 mod login;
 mod node;
+mod secure;
+mod tls;
 
 pub(crate) use login::{Login, first_line, read};
 pub(crate) use node::Node;
+pub(crate) use tls::explained;
 
 use super::queue::{Item, Left, Sender, Stop};
 use super::record::{Change, Record, check_length, database};
@@ -69,10 +72,10 @@ pub(crate) fn databases(node: &mut Node<'_>) -> Result<Option<Vec<(i64, u64)>>, 
 }
 
 /// Visits the keys of a database that Holdfast can hold, some at a time. `leave` gets each other
-/// key, and the reason.
+/// key, and the reason. Unless it `measures` strings, their length is given as 0.
 pub(crate) fn scan(
     node: &mut Node<'_>,
-    (number, pattern): (i64, &[u8]),
+    (number, pattern, measures): (i64, &[u8], bool),
     leave: &mut dyn FnMut(Bytes, &str),
     mut visit: impl FnMut(&mut Node<'_>, Vec<Found>) -> Result<(), Stop>,
 ) -> Result<(), Stop> {
@@ -84,7 +87,9 @@ pub(crate) fn scan(
         let keys: Vec<Vec<u8>>;
         (cursor, keys) = node.ask(scan.arg("MATCH").arg(pattern))?;
         match database(number) {
-            Ok(own) => sizes(node, (own, keys), leave).and_then(|found| visit(node, found))?,
+            Ok(own) => {
+                sizes(node, (own, keys), measures, leave).and_then(|found| visit(node, found))?
+            }
             Err(_) => keys
                 .into_iter()
                 .for_each(|key| leave(key.into(), &format!("database {number}"))),
@@ -169,7 +174,7 @@ impl Source {
         let mut has_warned = false;
         for number in wanted {
             let leave = &mut |key, kind: &str| leave_out(queue, key, kind);
-            scan(node, (number, &self.pattern), leave, |node, found| {
+            scan(node, (number, &self.pattern, true), leave, |node, found| {
                 let mut runs = runs(found, SCAN_KEYS, READ_BYTES, |key| key.2).into_iter();
                 runs.try_for_each(|run| {
                     values(node, run, (number as u8, has_dates), &mut has_warned, queue)
@@ -201,30 +206,39 @@ pub(crate) type Found = (Bytes, bool, usize);
 fn sizes(
     node: &mut Node<'_>,
     (database, keys): (u8, Vec<Vec<u8>>),
+    measures: bool,
     leave: &mut dyn FnMut(Bytes, &str),
 ) -> Result<Vec<Found>, Stop> {
     let mut questions = pipe();
     for key in &keys {
-        questions.cmd("TYPE").arg(key).cmd("STRLEN").arg(key);
+        questions.cmd("TYPE").arg(key);
+        if measures {
+            questions.cmd("STRLEN").arg(key);
+        }
     }
     let answers = node.ask_all(&mut questions)?;
     let mut found = Vec::new();
-    for (key, answers) in keys.into_iter().map(Bytes::from).zip(answers.chunks(2)) {
+    for (key, answers) in keys
+        .into_iter()
+        .map(Bytes::from)
+        .zip(answers.chunks(1 + usize::from(measures)))
+    {
         match answers {
-            [Value::SimpleString(kind), _] if kind == "none" => {}
-            [Value::SimpleString(kind), _] if Kind::named(kind.as_bytes()).is_none() => {
+            [Value::SimpleString(kind), ..] if kind == "none" => {}
+            [Value::SimpleString(kind), ..] if Kind::named(kind.as_bytes()).is_none() => {
                 leave(key, kind)
             }
             _ if check_key(&kv_redis::database::key(database, &key)).is_err() => {
                 leave(key, "long key")
             }
-            [Value::SimpleString(kind), _] if kind != "string" => {
+            [Value::SimpleString(kind), ..] if kind != "string" => {
                 found.push((key, false, READ_BYTES / COLLECTIONS))
             }
             [_, Value::Int(length)] if check_length(*length as usize).is_err() => {
                 leave(key, "long value")
             }
             [_, Value::Int(length)] => found.push((key, true, *length as usize)),
+            [_] => found.push((key, true, 0)),
             _ => leave(key, "changed its type"),
         }
     }

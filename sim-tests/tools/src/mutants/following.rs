@@ -58,8 +58,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "writes that the source has lost stay",
         edits: &[edit(
             "kv-admin::new",
-            "steps.push_of_copy(Work::Flush(None));",
-            "steps.push_of_copy(Work::Nothing);",
+            "steps.push_of_copy(|steps| steps.flush(None));",
+            "steps.push_of_copy(|_| Work::Nothing);",
         )],
         tests: &["sim-tests/follow::a_new_master_goes_on"],
     },

@@ -2,9 +2,11 @@
 
 use super::{Verified, reach};
 use crate::follow::compare::{Difference, Dumped, compare};
+use crate::follow::left::Left;
 use crate::follow::link::{Info, command, elements, text};
 use crate::follow::listing::Listing;
 use crate::follow::notice::{Notice, Stop, Tell};
+use crate::follow::plain;
 use crate::follow::source::{Finder, Mark, Master};
 use crate::follow::state::{self, Lane, Stage, lane_key};
 use crate::foreign::MAX_CONTENT;
@@ -36,6 +38,8 @@ pub(super) struct Pass<'a, 'source> {
     pub(super) found: &'a mut Verified,
     /// The first keys that differ. A scan may return one twice.
     pub(super) told: BTreeSet<(u64, Bytes)>,
+    /// What the copier had left out at an offset.
+    pub(super) left: Option<(u64, Left)>,
 }
 
 impl Pass<'_, '_> {
@@ -155,7 +159,8 @@ impl Pass<'_, '_> {
     async fn compare_page(&mut self, database: u8, names: &[Bytes]) -> Result<(), Stop> {
         // A transaction of a cluster has one slot.
         let mut suspects = BTreeMap::<_, Vec<_>>::new();
-        let replies = self.ask(database.into(), dumps(names)).await?;
+        let questions = self.questions(database, names).await?;
+        let replies = self.ask(database.into(), questions).await?;
         let ours = self.look(database, names, false).await?.1;
         for (name, _) in differences(names, &replies, &ours) {
             suspects
@@ -180,24 +185,24 @@ impl Pass<'_, '_> {
     /// While the lane is held.
     async fn compare_exactly(&mut self, database: u8, names: &[Bytes]) -> Result<(), Stop> {
         for _ in 0..TRIES {
-            let around = [
-                vec![command("MULTI", [])],
-                dumps(names),
-                ["INFO replication", "EXEC"]
-                    .map(|words| command(words, []))
-                    .into(),
-            ];
-            let replies = self.ask(database.into(), around.concat()).await?;
-            let Some((info, replies)) = replies.last().and_then(|all| elements(all).split_last())
-            else {
+            let Some((mark, replies)) = self.at_one_offset(database, names).await? else {
+                if let [first, second] = Vec::from_iter(names.chunks(names.len().div_ceil(2)))[..] {
+                    Box::pin(self.compare_exactly(database, first)).await?;
+                    self.hold(Some(0)).await?;
+                    return Box::pin(self.compare_exactly(database, second)).await;
+                }
                 continue;
             };
-            let mark = Mark::of(&Info::of(info));
             self.hold(Some(mark.offset)).await?;
             reach(self.client, self.lane, &mark, self.patience).await?;
             let (stage, ours) = self.look(database, names, true).await?;
             if stage == Some(Stage::Commands(mark.offset)) {
-                for (name, difference) in differences(names, replies, &ours) {
+                for (name, mut difference) in differences(names, &replies, &ours) {
+                    if difference == Difference::Missing
+                        && self.is_left(database, &name, mark.offset).await?
+                    {
+                        difference = Difference::LeftOut;
+                    }
                     self.differs(database.into(), name, difference);
                 }
                 return Ok(());
@@ -207,6 +212,64 @@ impl Pass<'_, '_> {
         Err(Stop::Unavailable(
             "the copier does not wait for the comparison: is another one running?".into(),
         ))
+    }
+
+    /// What [`differences`] needs of the source.
+    async fn questions(&mut self, database: u8, names: &[Bytes]) -> Result<Vec<Vec<Bytes>>, Stop> {
+        let kinds = names.iter().map(|name| command("TYPE", [name.clone()]));
+        let kinds = self.ask(database.into(), kinds.collect()).await?;
+        let each = names.iter().zip(kinds).flat_map(|(name, kind)| {
+            let [dump, deadline] =
+                ["DUMP", "PEXPIRETIME"].map(|words| command(words, [name.clone()]));
+            [dump, deadline, plain::question(name, &text(&kind))]
+        });
+        Ok(each.chain([command("TIME", [])]).collect())
+    }
+
+    /// The replies to those questions, and their place in the source's history. `None`: a write has
+    /// come between them.
+    async fn at_one_offset(
+        &mut self,
+        database: u8,
+        names: &[Bytes],
+    ) -> Result<Option<(Mark, Vec<Reply>)>, Stop> {
+        let info = || vec![command("INFO replication", [])];
+        let questions = [info(), self.questions(database, names).await?, info()].concat();
+        let [multi, exec] = ["MULTI", "EXEC"].map(|name| vec![command(name, [])]);
+        let mut replies = match self
+            .ask(
+                database.into(),
+                [multi, questions[1..].to_vec(), exec].concat(),
+            )
+            .await
+        {
+            Ok(mut all) => match all.pop() {
+                Some(Reply::Array(replies)) => replies,
+                _ => return Ok(None),
+            },
+            // A full Redis 7.0 refuses all within a transaction. It takes what arrives together
+            // without a pause, though.
+            Err(stop) if stop.to_string().contains("OOM") => {
+                let mut all = self.ask(database.into(), questions).await?;
+                if Mark::of(&Info::of(&all.remove(0))) != Mark::of(&Info::of(&all[all.len() - 1])) {
+                    return Ok(None);
+                }
+                all
+            }
+            Err(stop) => return Err(stop),
+        };
+        Ok(replies
+            .pop()
+            .map(|info| (Mark::of(&Info::of(&info)), replies)))
+    }
+
+    /// Whether the copier has left a key out. It is held at this offset.
+    async fn is_left(&mut self, database: u8, name: &Bytes, offset: u64) -> Result<bool, Stop> {
+        if self.left.as_ref().is_none_or(|(at, _)| *at != offset) {
+            self.left = Some((offset, Left::load(self.client, self.lane).await?));
+        }
+        let key = database::key(database, name);
+        Ok(self.left.as_ref().is_some_and(|(_, left)| left.has(&key)))
     }
 
     async fn hold(&mut self, hold: Option<u64>) -> Result<(), Stop> {
@@ -306,16 +369,6 @@ impl Pass<'_, '_> {
     }
 }
 
-/// What [`differences`] needs of the source.
-fn dumps(names: &[Bytes]) -> Vec<Vec<Bytes>> {
-    let both = |name: &Bytes| ["DUMP", "PEXPIRETIME"].map(|words| command(words, [name.clone()]));
-    names
-        .iter()
-        .flat_map(both)
-        .chain([command("TIME", [])])
-        .collect()
-}
-
 fn differences(
     names: &[Bytes],
     replies: &[Reply],
@@ -328,21 +381,21 @@ fn differences(
             .unwrap_or(0)
     };
     let unix_ms = part(0).saturating_mul(1000).saturating_add(part(1) / 1000);
-    let differs = |((name, both), ours): ((&Bytes, &[Reply]), &Option<Dumped>)| {
-        let theirs = match both {
-            [Reply::Bulk(payload), Reply::Integer(at @ -1..)] => {
+    let differs = |((name, own), ours): ((&Bytes, &[Reply]), &Option<Dumped>)| {
+        let theirs = match own {
+            [Reply::Bulk(payload), Reply::Integer(at @ -1..), _] => {
                 Some((payload.clone(), u64::try_from(*at).ok()))
             }
             _ => None,
         };
         Some((
             name.clone(),
-            compare(theirs.as_ref(), ours.as_ref(), unix_ms)?,
+            compare((theirs.as_ref(), own.last()), ours.as_ref(), unix_ms)?,
         ))
     };
     names
         .iter()
-        .zip(replies.chunks(2))
+        .zip(replies.chunks(3))
         .zip(ours)
         .filter_map(differs)
         .collect()

@@ -1,13 +1,17 @@
 //! Where the source is, and how to log in there. No error repeats the URL or the password.
 
+use super::secure::Secure;
+use super::tls;
 use crate::Failure;
 use crate::args::{RedisAccess, Url};
 use crate::data::usage;
 use redis::{
-    Client, ClientTlsConfig, Connection, ConnectionAddr, ConnectionInfo, IntoConnectionInfo,
-    ProtocolVersion, RedisResult, TlsCertificates,
+    Client, ConnectionAddr, ConnectionInfo, ConnectionLike, IntoConnectionInfo, ProtocolVersion,
+    RedisResult,
 };
+use rustls::ClientConfig;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The variable with the password. `REDISCLI_AUTH` is not read: it often has that of this cluster,
@@ -16,6 +20,7 @@ const VARIABLE: &str = "KV_REDIS_PASSWORD";
 
 pub(crate) struct Login {
     info: ConnectionInfo,
+    pub tls: Option<Arc<ClientConfig>>,
     timeout: Duration,
 }
 
@@ -45,8 +50,17 @@ impl Login {
                  --redis-password-file",
             ));
         }
-        let info = with_certificates(info.set_redis_settings(settings), args)?;
-        Ok(Login { info, timeout })
+        let has_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
+        if !has_tls && (args.redis_ca.is_some() || args.redis_cert.is_some()) {
+            return Err(usage(
+                "--redis-ca and --redis-cert need a URL with rediss://",
+            ));
+        }
+        let tls = has_tls.then(|| tls::config(args)).transpose();
+        let tls =
+            tls.map_err(|error| usage(&format!("the certificates for the Redis: {error}")))?;
+        let info = info.set_redis_settings(settings);
+        Ok(Login { info, tls, timeout })
     }
 
     pub fn address(&self) -> ConnectionAddr {
@@ -63,12 +77,21 @@ impl Login {
         self.info.redis_settings().db()
     }
 
-    pub fn connect(&self, address: ConnectionAddr) -> RedisResult<Connection> {
+    pub fn connect(&self, address: ConnectionAddr) -> RedisResult<Box<dyn ConnectionLike>> {
+        if let (ConnectionAddr::TcpTls { host, port, .. }, Some(tls)) = (&address, &self.tls) {
+            let login = self.info.redis_settings();
+            return Ok(Box::new(Secure::connect(
+                (host, *port),
+                tls.clone(),
+                login,
+                self.timeout,
+            )?));
+        }
         let client = Client::open(self.info.clone().set_addr(address))?;
         let connection = client.get_connection_with_timeout(self.timeout)?;
         connection.set_read_timeout(Some(self.timeout))?;
         connection.set_write_timeout(Some(self.timeout))?;
-        Ok(connection)
+        Ok(Box::new(connection))
     }
 
     /// A server's words without the password: one that does not know `AUTH` repeats it.
@@ -109,28 +132,4 @@ pub(crate) fn first_line(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let line = text.trim_start_matches('\u{feff}').lines().next();
     line.unwrap_or_default().to_owned()
-}
-
-fn with_certificates(info: ConnectionInfo, args: &RedisAccess) -> Result<ConnectionInfo, Failure> {
-    let root_cert = args.redis_ca.as_deref().map(read).transpose()?;
-    let client_tls = match (&args.redis_cert, &args.redis_key) {
-        (Some(cert), Some(key)) => Some(ClientTlsConfig {
-            client_cert: read(cert)?,
-            client_key: read(key)?,
-        }),
-        _ if root_cert.is_none() => return Ok(info),
-        _ => None,
-    };
-    if !matches!(info.addr(), ConnectionAddr::TcpTls { .. }) {
-        return Err(usage(
-            "--redis-ca and --redis-cert need a URL with rediss://",
-        ));
-    }
-    let certificates = TlsCertificates {
-        client_tls,
-        root_cert,
-    };
-    let client = Client::build_with_tls(info, certificates)
-        .map_err(|error| usage(&format!("the certificates for --redis: {error}")))?;
-    Ok(client.get_connection_info().clone())
 }

@@ -5,7 +5,8 @@ use super::login::Login;
 use crate::data::shown_bytes;
 use crate::exit;
 use redis::{
-    Cmd, Connection, ConnectionAddr, ErrorKind, FromRedisValue, Pipeline, RedisError, Value, cmd,
+    Cmd, ConnectionAddr, ConnectionLike, ErrorKind, FromRedisValue, Pipeline, RedisError, Value,
+    cmd,
 };
 use std::collections::BTreeMap;
 
@@ -16,10 +17,12 @@ pub(super) const RESHARDING: &str = "keys may be missed while slots move or a ma
 pub(crate) struct Node<'a> {
     login: &'a Login,
     pub address: ConnectionAddr,
-    connection: Connection,
+    connection: Box<dyn ConnectionLike>,
     mode: String,
     pub version: String,
     database: i64,
+    /// Its commands do not count as uses of their keys.
+    pub spares_keys: bool,
 }
 
 impl<'a> Node<'a> {
@@ -32,6 +35,7 @@ impl<'a> Node<'a> {
             mode: String::new(),
             version: String::new(),
             database: login.database(),
+            spares_keys: false,
         };
         // Every user may send HELLO. Redis 5 and some proxies do not know it.
         match node.ask_if_allowed::<BTreeMap<String, Value>>(cmd("HELLO").arg(2))? {
@@ -46,10 +50,15 @@ impl<'a> Node<'a> {
                 node.mode = mode.map_or("", |(_, mode)| mode).to_owned();
             }
         }
-        match node.mode.as_str() {
-            "sentinel" => Err(node.refusal("it is a sentinel: expected the address of its master")),
-            _ => Ok(node),
+        if node.mode == "sentinel" {
+            return Err(node.refusal("it is a sentinel: expected the address of its master"));
         }
+        // A cache must go on knowing its cold keys. Redis has this from 7.2 on.
+        if node.major_version() >= 7 && !node.version.starts_with("7.0.") {
+            let reply = node.ask_if_allowed::<Value>(cmd("CLIENT").arg("NO-TOUCH").arg("ON"))?;
+            node.spares_keys = reply.is_some();
+        }
+        Ok(node)
     }
 
     pub fn is_cluster(&self) -> bool {
@@ -70,13 +79,13 @@ impl<'a> Node<'a> {
     }
 
     pub fn ask<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<T, Stop> {
-        let answer = command.query(&mut self.connection);
+        let answer = command.query(&mut *self.connection);
         answer.map_err(|error| stop(self.login, &self.address, &error))
     }
 
     /// `None` if the server does not know the command, or does not let this user send it.
     pub fn ask_if_allowed<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<Option<T>, Stop> {
-        match command.query(&mut self.connection) {
+        match command.query(&mut *self.connection) {
             Ok(answer) => Ok(Some(answer)),
             Err(error) if matches!(error.code(), Some("ERR" | "NOPERM")) => Ok(None),
             Err(error) => Err(stop(self.login, &self.address, &error)),
@@ -89,7 +98,7 @@ impl<'a> Node<'a> {
             return Ok(Vec::new());
         }
         let fail = |error: RedisError| stop(self.login, &self.address, &error);
-        let answers = commands.ignore_errors().query(&mut self.connection);
+        let answers = commands.ignore_errors().query(&mut *self.connection);
         let answers: Vec<Value> = answers.map_err(fail)?;
         for answer in &answers {
             if let Value::ServerError(error) = answer
