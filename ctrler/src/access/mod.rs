@@ -55,6 +55,7 @@ struct Inner {
     logins: Logins,
     denials: denials::Denials,
     file: UsersFile,
+    changed: Notify,
 }
 
 impl Guard {
@@ -70,6 +71,7 @@ impl Guard {
                 logins: Logins::new(disk, threads),
                 denials: Default::default(),
                 file,
+                changed: Notify::new(),
             })))
         })
     }
@@ -163,6 +165,7 @@ impl Guard {
         self.0.logins.checks.sweep(known.users());
         let (change, users) = (known.users().change, known.users().by_name.len());
         drop(slot);
+        self.0.changed.notify_waiters();
         if change != 0 {
             info!(users, "the users have changed");
         }
@@ -216,6 +219,11 @@ impl Guard {
         while self.change() == Some(change) && now() < until {
             sleep(LOOK / 10).await;
         }
+    }
+
+    /// Resolves at the first change of the users after this call.
+    pub fn next_change(&self) -> impl Future<Output = ()> {
+        self.0.changed.notified()
     }
 
     /// What a caller may do now.

@@ -49,7 +49,7 @@ struct Interpreter {
     lua: Lua,
 }
 
-/// What the runner returns: whether it has succeeded, the result or the error, and the line.
+/// What the runner returns: true, the result and its protocol; or false, the error and its line.
 type Ran = (bool, Value, Option<u64>);
 
 /// Runs a script or a function. An error of the script is a reply, and its writes stand.
@@ -94,7 +94,7 @@ pub fn run(invocation: &Invocation, host: &mut dyn Host, limits: &Limits) -> Res
             ))
         })?;
         if is_done {
-            return replies::from_lua(lua, &result);
+            return replies::from_lua(lua, &result, line == Some(3));
         }
         let name = function.as_ref().unwrap_or(&code.digest);
         // `return redis.call(…)` leaves no frame of the script, and so no line.
@@ -230,6 +230,7 @@ impl Interpreter {
         )?;
         let draw =
             |seed: f64| (Rng::new(seed.to_bits()).next_u64() >> 11) as f64 / (1u64 << 53) as f64;
+        let born = world::clock::now();
         let native = lua.create_table_from([
             ("survive", lua.create_function(survive)?),
             (
@@ -238,6 +239,10 @@ impl Interpreter {
             ),
             ("moves", lua.create_function(limits::moves)?),
             ("line", lua.create_function(line)?),
+            (
+                "clock",
+                lua.create_function(move |_, ()| Ok(born.elapsed().as_secs_f64()))?,
+            ),
             ("draw", lua.create_function(move |_, seed| Ok(draw(seed)))?),
             (
                 "digest",

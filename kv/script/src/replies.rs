@@ -99,14 +99,20 @@ pub(crate) fn to_lua(lua: &Lua, reply: Reply, protocol: Protocol) -> Result<Valu
     }
 }
 
-/// What a script has returned.
-pub(crate) fn from_lua(lua: &Lua, value: &Value) -> Result<Reply> {
-    Returned { lua, size: 0 }.value(value, 0)
+/// What a script has returned. `is_v3`: it has chosen RESP3.
+pub(crate) fn from_lua(lua: &Lua, value: &Value, is_v3: bool) -> Result<Reply> {
+    Returned {
+        lua,
+        is_v3,
+        size: 0,
+    }
+    .value(value, 0)
 }
 
 /// A table may stand in a result many times, so its size is counted.
 struct Returned<'a> {
     lua: &'a Lua,
+    is_v3: bool,
     size: usize,
 }
 
@@ -114,6 +120,7 @@ impl Returned<'_> {
     fn value(&mut self, value: &Value, depth: usize) -> Result<Reply> {
         let reply = match value {
             Value::String(text) => Reply::Bulk(bytes(text)),
+            Value::Boolean(is) if self.is_v3 => Reply::Boolean(*is),
             Value::Boolean(true) => Reply::Integer(1),
             Value::Table(_) if depth >= DEPTH => Reply::error("reached lua stack limit"),
             Value::Table(table) => self.table(table, depth + 1)?,

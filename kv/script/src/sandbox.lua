@@ -50,7 +50,7 @@ end
 local globals = {
   _VERSION = _VERSION, assert = assert, error = error, getmetatable = getmetatable,
   ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal, rawget = rawget,
-  select = select, tonumber = tonumber, tostring = tostring, type = type,
+  gcinfo = gcinfo, select = select, tonumber = tonumber, tostring = tostring, type = type,
   rawset = respecting_views(rawset), setmetatable = respecting_views(setmetatable),
 }
 
@@ -142,7 +142,8 @@ end
 local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
-  REDIS_VERSION = "7.0.15", REDIS_VERSION_NUM = 0x07000f,
+  REDIS_VERSION = "7.4.0", REDIS_VERSION_NUM = 0x070400,
+  SERVER_NAME = "holdfast", VALKEY_VERSION = "7.2.4", VALKEY_VERSION_NUM = 0x070204,
 }
 
 local function fail(text)
@@ -166,6 +167,10 @@ function redis.replicate_commands() return true end
 
 -- What users write stays out of the server's log.
 function redis.log() end
+
+-- There is no debugger.
+function redis.breakpoint() return false end
+function redis.debug() end
 
 function redis.set_repl(flags)
   if flags ~= redis.REPL_ALL then fail("Invalid replication flags: every write is replicated") end
@@ -216,9 +221,11 @@ function redis.register_function(given, callback)
 end
 
 libraries.math, libraries.redis, libraries.string, libraries.table = math, redis, string, table
+libraries.os = { clock = native.clock }
 for name, library in pairs(libraries) do
   globals[name] = readonly(library)
 end
+globals.server = globals.redis
 globals._G = readonly(setmetatable(globals, {
   __index = function(_, name)
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
@@ -226,7 +233,7 @@ globals._G = readonly(setmetatable(globals, {
 }))
 
 -- `wanted`: nil for a script; for a library the name of a function, or "" for the table of all.
--- Returns true and the result, or false, the error and its line.
+-- Returns true, the result and its protocol, or false, the error and its line.
 return compile, function(chunk, wanted, keys, args, first_seed, call)
   host, protocol, registry, seed, json = call, 2, wanted and {}, first_seed, {}
   globals.KEYS, globals.ARGV = not wanted and keys or nil, not wanted and args or nil
@@ -242,7 +249,7 @@ return compile, function(chunk, wanted, keys, args, first_seed, call)
     return problem
   end)
   globals.KEYS, globals.ARGV = nil, nil
-  if ok then return true, result end
+  if ok then return true, result, protocol end
   result = native.survive(result)
   if message(result) ~= result then return false, result.err, line end
   local is_text = type(result) == "string" or type(result) == "number"

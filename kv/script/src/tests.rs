@@ -99,9 +99,25 @@ fn values_are_converted_as_in_redis() {
 }
 
 #[test]
+fn booleans_stay_booleans_in_resp3() {
+    let both = "return {true, false}";
+    let chosen = eval(&format!("redis.setresp(3) {both}"));
+    assert_eq!(chosen.as_deref(), Ok("Boolean(true) Boolean(false)"));
+    assert_eq!(eval(both).as_deref(), Ok("1 Null"));
+}
+
+#[test]
+fn scripts_that_are_written_for_valkey_run() {
+    let source =
+        "return {server.call('ping'), server == redis, os.clock() >= 0, server.SERVER_NAME}";
+    assert_eq!(eval(source).as_deref(), Ok("ping 1 1 holdfast"));
+}
+
+#[test]
 fn a_script_reaches_nothing_and_leaves_nothing() {
     for source in [
-        "return os",
+        "os.getenv('HOME')",
+        "assert(os.execute or os.remove or os.exit)",
         "return io",
         "return dofile",
         "loadstring('return getfenv')()",

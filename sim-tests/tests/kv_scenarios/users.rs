@@ -141,7 +141,8 @@ async fn a_change_reaches_every_open_connection_within_a_second() {
         .await;
         sleep(SECOND).await;
         for connection in &mut connections {
-            assert_eq!(ask(connection, "get a").await, "NOAUTH");
+            let end = timeout(Duration::from_millis(1), connection.reply()).await;
+            assert!(matches!(end, Ok(Err(_))), "it is not closed: {end:?}");
         }
         let mut again = connect((1, 1)).await;
         assert_eq!(ask(&mut again, "auth ann word").await, "WRONGPASS");

@@ -77,12 +77,14 @@ async fn rules_hold_on_every_server_and_in_transactions_scripts_and_the_rust_cli
             ],
         )
         .await;
+        app.send(&commands("blpop a 0")).await.expect("it is open");
         assert_eq!(
             ask(&mut admin, "acl deluser app nobody").await,
             Reply::Integer(1)
         );
-        sleep(Duration::from_secs(1)).await;
-        check(&mut app, &[("strlen a", "NOAUTH")]).await;
+        let end = async { while app.reply().await.is_ok() {} };
+        let closed = tokio::time::timeout(Duration::from_secs(1), end).await;
+        closed.expect("the connection of a removed user is closed");
     })
     .await;
 }

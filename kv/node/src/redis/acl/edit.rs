@@ -12,10 +12,18 @@ type Word = Vec<u8>;
 
 /// Most passwords of a user. A wrong login tries them all.
 const MAX_PASSWORDS: usize = 8;
-/// What Redis has and this server has not. Rules about them are kept, and decide nothing.
-const ABSENT: &str = "migrate sync psync replconf failover pfdebug pfselftest acl|load client|pause \
-module|load module|loadex module|unload script|debug @array @json @search @timeseries \
-@bloom @cuckoo @cms @topk @tdigest";
+/// What Redis 8.8 or Valkey 9.1 has and this server has not, besides the commands of modules. Rules
+/// about them are kept, and decide nothing.
+const ABSENT: &str = "acl|load arcount ardel ardelrange arget argetrange argrep arinfo arinsert \
+arlastitems arlen armget armset arnext arop arring arscan arseek arset client|import-source \
+client|pause cluster|cancelslotmigrations cluster|count-failure-reports cluster|flushslot \
+cluster|getslotmigrations cluster|migrateslots cluster|migration cluster|slot-stats \
+cluster|syncslots clusterscan commandlog commandlog|get commandlog|help commandlog|len \
+commandlog|reset failover hotkeys hotkeys|get hotkeys|help hotkeys|reset hotkeys|start hotkeys|stop \
+migrate module|load module|loadex module|unload pfdebug pfselftest psync replconf script|debug \
+script|show sync trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange \
+vrem vsetattr vsim xcfgset xidmprecord @array @json @search @timeseries @bloom @cuckoo @cms @topk \
+@tdigest";
 const SYNTAX: &str = "Syntax error";
 pub(super) const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub \
 admin fast slow blocking dangerous connection transaction scripting";
@@ -237,6 +245,10 @@ fn change(line: &mut Vec<Word>, rule: &[u8]) -> Result<(), String> {
     let mut remove = |firsts: &[u8]| line.retain(|word| !firsts.contains(&word[0]));
     let word: Word = match (&lower[..], rule) {
         _ if rule.iter().any(is_blank) => return Err(SYNTAX.into()),
+        (b"alldbs", _) => return Ok(()),
+        (b"resetdbs" | [b'd', b'b', b'=', ..], _) => {
+            return Err("Users cannot be limited to some databases".into());
+        }
         (b"resetkeys", _) => {
             remove(b"~%");
             return Ok(());
@@ -308,6 +320,7 @@ fn key_pattern(line: &mut Vec<Word>, rule: &[u8]) -> Result<Word, String> {
 fn is_known(name: &[u8]) -> bool {
     let mut absent = ABSENT.split_whitespace();
     absent.any(|own| own.as_bytes() == name)
+        || matches!(name, [b'a'..=b'z' | b'_', ..]) && name.contains(&b'.')
         || match name {
             [b'@', name @ ..] => CATEGORIES.split(' ').any(|own| own.as_bytes() == name),
             _ => table::rows().any(|row| row.name.as_bytes() == name),
@@ -408,9 +421,17 @@ mod tests {
             "#12",
             "~a\nb",
             "other",
+            "db=0,1",
+            "(resetdbs +get)",
         ] {
             assert!(set(None, wrong).is_err(), "{wrong}");
         }
-        assert!(set(None, "-migrate -@json").is_ok());
+        assert!(
+            set(
+                None,
+                "alldbs -migrate -@json -json.set -commandlog|get (alldbs +vadd)"
+            )
+            .is_ok()
+        );
     }
 }

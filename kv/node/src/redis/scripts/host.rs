@@ -34,6 +34,8 @@ pub(super) struct Host<'a, 'source> {
     pub(super) levels: crate::redis::levels::Levels,
     pub(super) database: u8,
     pub(super) writes: bool,
+    /// As in Redis, its first write must not add data.
+    pub(super) is_full: bool,
     /// The time of day of the whole run, microseconds since 1970.
     pub(super) unix_us: i64,
     pub(super) rng: Rng,
@@ -141,12 +143,15 @@ impl Host<'_, '_> {
         }
         if !self.writes && matches!(op, Op::Write(_)) {
             return Err(only_reads());
+        } else if self.is_full && row.has("denyoom") {
+            return Err(crate::redis::fullness::out_of_memory());
         } else if Blocking::of(&op).is_some_and(|of| of.kind == kv_redis::Kind::Stream) {
             return Err(Reply::error(format!(
                 "{} command is not allowed with BLOCK option from scripts",
                 row.name
             )));
         }
+        self.is_full &= !row.has("write");
         Ok(op)
     }
 

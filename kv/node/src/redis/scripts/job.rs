@@ -39,7 +39,7 @@ impl Program {
 impl Job for Program {
     fn kind(&self) -> Kind {
         let is_followed = self.fate.trace.is_some() || self.fate.footprint.is_some();
-        match !is_followed && self.steps.iter().all(light::takes) {
+        match !is_followed && !self.fate.is_full && self.steps.iter().all(light::takes) {
             true => Kind::Script,
             false => Kind::Program,
         }

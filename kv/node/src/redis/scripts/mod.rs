@@ -63,6 +63,8 @@ pub(super) struct Caller {
     pub(super) monitored: Option<Arc<super::instruments::Instruments>>,
     /// Gets what its scripts read and change, if it caches keys.
     pub(super) footprint: Option<Arc<super::tracking::Footprint>>,
+    /// Its database has reached a `maxmemory` that refuses writes.
+    pub(super) is_full: bool,
 }
 
 /// A command of a transaction that this server coordinates.
@@ -211,7 +213,7 @@ impl Scripts {
             listings: Listings::default(),
             inquiries: Default::default(),
             runs: self.runs.clone(),
-            fate: program::Fate::followed(caller.monitored.is_some(), footprint),
+            fate: program::Fate::followed(caller.monitored.is_some(), footprint, caller.is_full),
         })
     }
 

@@ -46,16 +46,22 @@ pub(super) struct Fate {
     pub(super) denied: OnceLock<crate::redis::acl::Denial>,
     /// See [`Program::find_first_key`].
     first_key: OnceLock<Bytes>,
-    /// With either of these, it runs on its own server.
+    /// With any of these, it runs on its own server.
     pub(super) trace: Option<Trace>,
     pub(super) footprint: Option<Arc<Footprint>>,
+    pub(super) is_full: bool,
 }
 
 impl Fate {
-    pub(super) fn followed(is_traced: bool, footprint: Option<Arc<Footprint>>) -> Fate {
+    pub(super) fn followed(
+        is_traced: bool,
+        footprint: Option<Arc<Footprint>>,
+        is_full: bool,
+    ) -> Fate {
         Fate {
             trace: is_traced.then(Trace::default),
             footprint,
+            is_full,
             ..Fate::default()
         }
     }
@@ -259,6 +265,7 @@ impl Program {
                     },
                     database,
                     writes,
+                    is_full: self.fate.is_full,
                     unix_us,
                     rng,
                 };

@@ -13,6 +13,7 @@ use kv_redis::Reply;
 use kv_redis::table::{self, Action, Cluster, Command, Control, Local, Remote};
 use std::convert::Infallible;
 use std::sync::Arc;
+use tokio::sync::Notify;
 use world::clock::{Duration, sleep};
 use world::net::BoxFuture;
 use world::sync::lock;
@@ -251,7 +252,14 @@ impl Session {
     /// From now on the connection is this user's, or nobody's.
     pub(super) fn set_login(&mut self, login: Option<Login>) {
         self.login = login;
-        lock(&self.client.shown).user = self.login.as_ref().map(|login| login.name.clone());
+        let mut shown = lock(&self.client.shown);
+        shown.user = self.login.as_ref().map(|login| login.name.clone());
+        shown.ticket = self.login.as_ref().and_then(|login| login.ticket);
+    }
+
+    /// Resolves when its user is removed, or has got another password.
+    pub(in crate::redis) fn logged_out(&self) -> Arc<Notify> {
+        self.client.logged_out.clone()
     }
 
     /// The name of this connection's user.
