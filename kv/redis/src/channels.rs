@@ -15,7 +15,7 @@ pub const KEYSPACE: &[u8] = b"__keyspace@";
 pub const KEYEVENT: &[u8] = b"__keyevent@";
 
 /// What stands before a channel that is [`ordered`]: a hash tag of 96 random bits.
-const ORDERED: &[u8; 14] = b"{\xf7\x92\x0c\xe1\xb8\x85\xd3\x1e\xa6\xcf\x99\x04}";
+pub const ORDERED: &[u8] = b"{\xf7\x92\x0c\xe1\xb8\x85\xd3\x1e\xa6\xcf\x99\x04}";
 /// Longest name of a channel, as of a key.
 const MAX_NAME: usize = 64 << 10;
 

@@ -237,3 +237,51 @@ async fn a_server_whose_group_has_not_joined_sends_its_messages_the_same_way() {
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
 }
+
+#[madsim::test]
+async fn the_messages_of_a_staged_transaction_keep_their_order() {
+    counts::on(2, |cluster| async move {
+        let (mut redis, mut subscriber) = (proxy(1).await, proxy(2).await);
+        let ([low, high], long) = (two_keys(&cluster).await, "v".repeat(20_000));
+        ask(&mut redis, &format!("mset {low} {long} {high} {long}")).await;
+        ask(&mut subscriber, "psubscribe *").await;
+        // The second are many slices.
+        for (count, padding) in [(5, 1), (1200, 3000)] {
+            let message = |n| format!("{n:0padding$}");
+            let messages = (0..count).map(|n| format!("publish c{} {};", 9 - n % 7, message(n)));
+            let messages = String::from_iter(messages);
+            pipe(
+                &mut redis,
+                &format!("multi;setbit {low} 7 1;setbit {high} 7 1;{messages}exec"),
+            )
+            .await;
+            for n in 0..count {
+                let got = subscriber.reply().await.expect("a message");
+                assert!(
+                    matches!(got, Reply::Array(parts) if parts[3] == Reply::bulk(message(n))),
+                    "{n}"
+                );
+            }
+        }
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_confirmation_does_not_overtake_an_acknowledged_message() {
+    counts::on(2, |_| async move {
+        let (mut redis, mut subscriber) = (proxy(1).await, proxy(2).await);
+        ask(&mut subscriber, "subscribe c0").await;
+        for n in 0..50 {
+            let published = ask(&mut redis, &format!("publish c{n} hello")).await;
+            assert_eq!(published, Reply::Integer(1));
+            let first = ask(&mut subscriber, &format!("subscribe c{}", n + 1)).await;
+            assert!(
+                matches!(&first, Reply::Array(parts) if parts[0] == Reply::bulk("message")),
+                "{n}"
+            );
+            subscriber.reply().await.expect("the confirmation");
+        }
+    })
+    .await;
+}

@@ -7,7 +7,7 @@ use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, MAX_VALUE};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::Patch;
-use kv_redis::channels::Note;
+use kv_redis::channels::{Note, ORDERED};
 use kv_redis::collection::CUT_PAGE;
 use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
@@ -170,6 +170,8 @@ struct Cutter {
     done: Vec<Slice>,
     part: Part,
     weight: usize,
+    /// That of all messages, until the first has come.
+    messages: usize,
 }
 
 impl Cutter {
@@ -189,6 +191,11 @@ impl Cutter {
     }
 
     fn note(&mut self, note: Note) {
+        if place(&note) == ORDERED {
+            let all = take(&mut self.messages);
+            self.room_for(all);
+            self.weight -= all;
+        }
         self.room_for(note_weight(&note)).notes.push(note);
     }
 }
@@ -201,10 +208,42 @@ pub fn needs_one(part: &Part) -> bool {
         .any(|change| change.is_partial() || cuts(change))
 }
 
+/// Where a note stands among the keys. The messages that have one order stand together.
+fn place(note: &Note) -> &[u8] {
+    match note {
+        Note::Published(message) if is_ordered(&message.channel) => ORDERED,
+        _ => note.subject(),
+    }
+}
+
+fn is_ordered(name: &[u8]) -> bool {
+    name.starts_with(ORDERED)
+}
+
+fn messages_weight(part: &Part) -> usize {
+    let messages = part.notes.iter().filter(|note| place(note) == ORDERED);
+    messages.map(note_weight).sum()
+}
+
 fn sorted(mut part: Part) -> Part {
     part.changes.sort_by(|a, b| a.0.cmp(&b.0));
-    part.notes.sort_by(|a, b| a.subject().cmp(b.subject()));
+    part.notes.sort_by(|a, b| place(a).cmp(place(b)));
     part
+}
+
+/// Whether [`of_part`] needs feature level 5 for a part. Below that, a shard frees all keys and
+/// channels that sort before a message, and drops what comes for them later.
+pub fn needs_level_5(part: &Part) -> bool {
+    let weight = messages_weight(part);
+    weight > Threshold::SliceBytes.get()
+        || weight > 0 && part.changes.iter().any(|(key, _)| is_ordered(key))
+}
+
+/// Its slices for a group below that level. Messages then go by the names of their channels.
+pub fn of_part_by_channel(mut part: Part, stored: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
+    part.changes.sort_by(|a, b| a.0.cmp(&b.0));
+    part.notes.sort_by(|a, b| a.subject().cmp(b.subject()));
+    cut(part, |note| note.subject(), 0, stored)
 }
 
 /// All of a part as one slice, unless it is empty.
@@ -217,11 +256,28 @@ pub fn whole(part: Part) -> Vec<Slice> {
 }
 
 /// The slices of a part. Each key keeps the order of its changes, and behind them of its notes.
+/// Messages keep theirs, and share a slice if they fit into one.
 pub fn of_part(part: Part, stored: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
-    let part = sorted(part);
-    let (mut cutter, mut notes) = (Cutter::default(), part.notes.into_iter().peekable());
+    let messages = messages_weight(&part);
+    cut(sorted(part), place, messages, stored)
+}
+
+/// `messages`: the weight of those that are to begin in a slice with room for all.
+fn cut(
+    part: Part,
+    place: fn(&Note) -> &[u8],
+    messages: usize,
+    stored: impl Fn(&Bytes) -> usize,
+) -> Vec<Slice> {
+    let (mut cutter, mut notes) = (
+        Cutter {
+            messages,
+            ..Cutter::default()
+        },
+        part.notes.into_iter().peekable(),
+    );
     for (key, change) in part.changes {
-        while let Some(note) = notes.next_if(|note| *note.subject() < key) {
+        while let Some(note) = notes.next_if(|note| place(note) < &key[..]) {
             cutter.note(note);
         }
         for (number, fragment) in fragments(change).into_iter().enumerate() {
@@ -333,6 +389,38 @@ mod tests {
             own.dedup();
             let [first, middle] = [true, false].map(|fresh| (fresh, true, false));
             assert_eq!(own, [first, middle, (false, false, true)], "{key}");
+        }
+    }
+
+    #[test]
+    fn messages_keep_their_order_and_share_a_slice_if_they_fit() {
+        let message = |n: usize| {
+            Note::Published(kv_redis::channels::Message {
+                channel: kv_redis::channels::ordered(&[9 - (n % 7) as u8]).expect("a short name"),
+                payload: n.to_string().into(),
+                sharded: false,
+            })
+        };
+        for (count, are_many) in [(1000, false), (10_000, true)] {
+            let value = || Change::Set(vec![7; 1000].into(), None);
+            let changes = (0..1000u16).map(|n| (n.to_le_bytes().to_vec().into(), value()));
+            let notes = Vec::from_iter((0..count).map(message));
+            let part = Part {
+                changes: changes.collect(),
+                notes: notes.clone(),
+            };
+            assert_eq!(needs_level_5(&part), are_many);
+            let mut slices = of_part(part.clone(), |_| 0);
+            slices.retain(|slice| !slice.part.notes.is_empty());
+            assert_eq!(slices.len() > 1, are_many);
+            assert!(slices.iter().flat_map(|slice| &slice.part.notes).eq(&notes));
+            let older = of_part_by_channel(part, |_| 0);
+            assert!(
+                older
+                    .iter()
+                    .flat_map(|slice| &slice.part.notes)
+                    .is_sorted_by_key(Note::subject)
+            );
         }
     }
 

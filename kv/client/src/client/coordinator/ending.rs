@@ -26,12 +26,16 @@ const IN_LINE: Duration = Duration::from_millis(200);
 /// The least time that a slice is expected to take. One lock may have been lucky.
 const ROUND_TRIP: Duration = Duration::from_millis(4);
 
-/// The last channel that gets a message in each shard but the home. It is locked until then.
+/// The highest channel that gets a message in each shard but the home. It is locked until all are
+/// sent.
 fn channels(parts: &Parts, home: ShardId) -> Vec<(ShardId, Bytes)> {
     let last = |(shard, part): (&ShardId, &Arc<Part>)| {
-        let mut notes = part.notes.iter();
-        let note = notes.rfind(|note| matches!(note, Note::Published(_)))?;
-        (*shard != home).then(|| (*shard, note.subject().clone()))
+        let messages = part
+            .notes
+            .iter()
+            .filter(|note| matches!(note, Note::Published(_)));
+        let highest = messages.map(Note::subject).max()?;
+        (*shard != home).then(|| (*shard, highest.clone()))
     };
     parts.iter().filter_map(last).collect()
 }

@@ -169,11 +169,16 @@ impl Coordinator<'_> {
             self.patience.lengthen().await;
             self.keep_alive();
         }
+        let lacks_level = is_cut && parts.values().any(|part| slices::needs_level_5(part)) && {
+            let level = self.client.ctrlers().level(self.client.timeout() / 4);
+            !matches!(self.alive(level).await, Ok(Some(5..)))
+        };
         let (adds, empty) = (scratch.adds, Arc::<Part>::default());
         let left = parts.keys().map(|shard| (*shard, empty.clone())).collect();
         let (stored, mut groups) = (scratch.stored_lens(), BTreeMap::<_, Vec<_>>::new());
         for (shard, part) in parts {
             let slices = match (Arc::unwrap_or_clone(part), is_cut) {
+                (part, true) if lacks_level => slices::of_part_by_channel(part, stored),
                 (part, true) => slices::of_part(part, stored),
                 (part, false) => slices::whole(part),
             };

@@ -98,10 +98,10 @@ impl<'a> Report<'a> {
 
     /// Whether anybody may want to know of a change.
     pub(crate) fn is_heard(&self) -> bool {
-        let evicts = |feed: &Feed| feed.limits.values().any(|limit| limit.order().is_some());
+        let weighs = |feed: &Feed| feed.limits.values().any(|limit| limit.needs_size());
         self.hearers
             .0
-            .is_some_and(|feed| !feed.is_silent() || evicts(feed))
+            .is_some_and(|feed| !feed.is_silent() || weighs(feed))
     }
 
     /// A key has these sizes, before its change and after.
@@ -110,7 +110,7 @@ impl<'a> Report<'a> {
             .hearers
             .0
             .and_then(|feed| feed.limits.get(&database::of(key)));
-        if limit.is_some_and(|limit| limit.order().is_some()) {
+        if limit.is_some_and(|limit| limit.needs_size()) {
             self.sizes.push((Bytes::copy_from_slice(key), sizes()));
         }
     }

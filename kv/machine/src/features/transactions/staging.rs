@@ -24,6 +24,7 @@ use ctrler_client::config::ShardId;
 use kv_client::step::{Obstacle, Stepped};
 use kv_client::txn::slices::Slice;
 use kv_client::txn::{Claim, TxnId};
+use kv_redis::channels::Note;
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 use std::cell::Cell;
@@ -247,8 +248,13 @@ impl Transactions {
                     found.map(|at| next.set(at + 1)).is_some()
                 };
                 store_part(keys, feeds, rows, target, (id.into(), &part, is_cut), holds)?;
-                // The last key may have further changes.
-                let last = part.subjects().max().cloned().unwrap_or_default();
+                // The last key may have further changes. From level 5 on, messages come in the
+                // order in which they were sent, and so say nothing of those that follow.
+                let counts =
+                    |note: &&Note| shards.level() < 5 || !matches!(note, Note::Published(_));
+                let noted = part.notes.iter().filter(counts).map(Note::subject);
+                let changed = part.changes.iter().map(|(key, _)| key);
+                let last = changed.chain(noted).max().cloned().unwrap_or_default();
                 below = (!staging.slices.is_empty()).then_some(last);
             }
         }

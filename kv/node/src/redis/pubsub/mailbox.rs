@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use kv_redis::Reply;
 use kv_redis::channels::{Filter, Kind, Message};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
@@ -74,8 +74,6 @@ impl Delivery {
 
 enum Mail {
     Delivery(Delivery),
-    /// What follows waits until [`Mailbox::resume`].
-    Pause,
     /// Somebody waits until all before it is taken.
     Receipt(oneshot::Sender<()>),
 }
@@ -83,9 +81,17 @@ enum Mail {
 #[derive(Default)]
 struct State {
     waiting: VecDeque<Mail>,
+    /// Filters whose confirmation is yet to be sent. Their first message holds up all behind it.
+    unconfirmed: BTreeSet<Filter>,
     bytes: usize,
     is_closed: bool,
     waker: Option<Waker>,
+}
+
+impl State {
+    fn holds(&self, mail: &Mail) -> bool {
+        matches!(mail, Mail::Delivery(one) if self.unconfirmed.contains(&one.filter))
+    }
 }
 
 pub(in crate::redis) struct Mailbox {
@@ -135,19 +141,23 @@ impl Mailbox {
         self.change(|state| state.is_closed = true);
     }
 
-    /// Keeps later messages behind a confirmation that is yet to be sent.
-    pub(in crate::redis) fn pause(&self) {
-        self.change(|state| state.waiting.push_back(Mail::Pause));
+    /// Keeps the messages of new filters behind a confirmation that is yet to be sent.
+    pub(in crate::redis) fn pause(&self, filters: impl Iterator<Item = Filter>) {
+        self.change(|state| state.unconfirmed.extend(filters));
     }
 
     pub(in crate::redis) fn resume(&self) {
-        self.change(|state| state.waiting.retain(|mail| !matches!(mail, Mail::Pause)));
+        self.change(|state| state.unconfirmed.clear());
     }
 
-    /// Waits until the messages that it has now are taken.
+    /// Waits until the messages that it has now are taken, up to the first that is held.
     pub(in crate::redis) async fn drained(&self) {
         let (receipt, taken) = oneshot::channel();
-        self.change(|state| state.waiting.push_back(Mail::Receipt(receipt)));
+        self.change(|state| {
+            let held = state.waiting.iter().position(|mail| state.holds(mail));
+            let place = held.unwrap_or(state.waiting.len());
+            state.waiting.insert(place, Mail::Receipt(receipt));
+        });
         let _ = taken.await;
     }
 
@@ -162,12 +172,12 @@ impl Mailbox {
         let mut state = lock(&self.state);
         loop {
             match state.waiting.pop_front() {
+                Some(mail) if state.holds(&mail) => break state.waiting.push_front(mail),
                 Some(Mail::Delivery(delivery)) => {
                     state.bytes -= delivery.letter.bytes;
                     return Some(delivery);
                 }
                 Some(Mail::Receipt(receipt)) => _ = receipt.send(()),
-                Some(Mail::Pause) => break state.waiting.push_front(Mail::Pause),
                 None => break state.waiting.shrink_to(4),
             }
         }

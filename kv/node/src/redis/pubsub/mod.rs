@@ -53,8 +53,17 @@ impl Drop for Announced {
 impl Hub {
     /// For a server that may use `memory` bytes.
     pub(super) fn new(memory: u64) -> Arc<Hub> {
+        Hub::with(Registry::new(memory))
+    }
+
+    /// One for the events of this server alone, of which no shard hears.
+    pub(super) fn of_events() -> Arc<Hub> {
+        Hub::with(Registry::of_events())
+    }
+
+    fn with(registry: Registry) -> Arc<Hub> {
         Arc::new(Hub {
-            registry: Mutex::new(Registry::new(memory)),
+            registry: Mutex::new(registry),
             changed: Notify::new(),
             advanced: Notify::new(),
         })

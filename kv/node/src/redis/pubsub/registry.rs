@@ -86,6 +86,8 @@ pub(in crate::redis) struct Registry {
     /// The number of shards of the cluster.
     shards: u32,
     messages: Unsent,
+    /// Its subscribers get only the events of this server.
+    is_local: bool,
 }
 
 impl Registry {
@@ -93,6 +95,13 @@ impl Registry {
     pub(super) fn new(memory: u64) -> Registry {
         Registry {
             room: (memory / 32).min(MAX_HELD as u64) as usize,
+            ..Registry::default()
+        }
+    }
+
+    pub(super) fn of_events() -> Registry {
+        Registry {
+            is_local: true,
             ..Registry::default()
         }
     }
@@ -228,6 +237,7 @@ impl Registry {
             .map(|filter| sources(filter, self.shards))
             .collect();
         match each {
+            _ if self.is_local => BTreeSet::new(),
             Some(each) => {
                 let ordered = filters
                     .iter()
@@ -397,30 +407,37 @@ impl Registry {
         }
     }
 
-    fn listeners(&self, channel: &'static [u8]) -> Option<(&Filter, &Members)> {
-        let (kind, name) = (Kind::Channel, Bytes::from_static(channel));
-        self.filters.get_key_value(&Filter { kind, name })
+    /// The filters that get this server's events on a channel. Among the messages of applications,
+    /// patterns do not.
+    fn listeners<'a>(
+        &'a self,
+        channel: &'a Bytes,
+    ) -> impl Iterator<Item = (&'a Filter, &'a Members)> {
+        let all = matching(&self.filters, channel, false);
+        all.filter(|(filter, _)| self.is_local || filter.kind == Kind::Channel)
     }
 
-    /// Whether a connection has subscribed to a channel by its name.
+    /// Whether any connection gets them.
     pub(in crate::redis) fn has_listeners(&self, channel: &'static [u8]) -> bool {
-        self.listeners(channel).is_some_and(|(_, of)| of.count > 0)
+        self.listeners(&channel.into()).any(|(_, of)| of.count > 0)
     }
 
-    /// Sends those a message of this server's own, which every user may read.
+    /// Sends those an event, which every user may read.
     pub(in crate::redis) fn tell_listeners(&self, channel: &'static [u8], payload: Bytes) {
-        let Some((filter, members)) = self.listeners(channel) else {
-            return;
-        };
-        let message = Message {
-            channel: filter.name.clone(),
-            payload,
-            sharded: false,
-        };
-        let letter = self.messages.keep(message, None);
-        for (mailbox, _) in members.all.values() {
-            let (filter, letter) = (filter.clone(), letter.clone());
-            mailbox.put(Delivery { filter, letter });
+        let (channel, sharded) = (Bytes::from(channel), false);
+        let letter = self.messages.keep(
+            Message {
+                channel,
+                payload,
+                sharded,
+            },
+            None,
+        );
+        for (filter, members) in self.listeners(&letter.message.channel) {
+            for (mailbox, _) in members.all.values() {
+                let (filter, letter) = (filter.clone(), letter.clone());
+                mailbox.put(Delivery { filter, letter });
+            }
         }
     }
 

@@ -2,10 +2,11 @@
 //! to a write waits for its [echo](crate::redis::tracking::Tracking::echo).
 
 use super::{Begun, Phase, Session};
+use crate::redis::instruments::Request;
 use crate::redis::tracking::{Footprint, Proof, Tracker, names};
 use bytes::Bytes;
 use kv_client::Op;
-use kv_redis::table::{Action, AllKeys, Command, Control, Remote};
+use kv_redis::table::{Action, AllKeys, Client, Command, Control, Local, Remote};
 use kv_redis::{Reply, database};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -138,7 +139,7 @@ impl Session {
         let follows = |own: &&Tracked| concern.has_scripts && (own.tracks_next() || own.is_quiet);
         concern.footprint = own
             .filter(follows)
-            .map(|own| own.tracker.footprint().into());
+            .map(|_| self.port.shared.tracking.footprint().into());
         // Only a connection that caches pays for asking all shards after each script.
         concern.is_open = concern.is_open && own.is_some() || concern.flushes;
         Some(concern)
@@ -158,7 +159,9 @@ impl Session {
             if is_done {
                 return begun;
             }
-            self.client.invalidations.begin(self.begun);
+            let keys = concern.read.iter().chain(&concern.written);
+            let named = keys.map(|key| key.slice_ref(database::name(key)));
+            (self.client.invalidations).begin(self.begun, named, concern.is_open);
             if !concern.read.is_empty() {
                 own.spare(&concern.read);
             }
@@ -194,6 +197,36 @@ impl Session {
                 self.echoed(concern.written, concern.is_open, command),
             ),
             begun => begun,
+        }
+    }
+
+    /// For a transaction that changes what is tracked: it gets all that the transaction reads, so
+    /// that [`Session::track_after`] can follow.
+    pub(super) fn footprint_of(&mut self, requests: &[Request]) -> Option<Arc<Footprint>> {
+        let decides = |one: &Request| {
+            matches!(
+                one.command.action,
+                Action::Local(Local::Client(Client::Tracking | Client::Caching))
+            )
+        };
+        let first = requests.iter().position(decides)?;
+        let new = || self.port.shared.tracking.footprint().into();
+        let footprint = self.footprint.get_or_insert_with(new);
+        for Request { command, words } in requests[first..]
+            .iter()
+            .filter(|one| !one.command.has("write"))
+        {
+            footprint.add(command, words, &Reply::Null);
+        }
+        Some(footprint.clone())
+    }
+
+    /// Follows the commands about the connection in such a transaction.
+    pub(super) fn track_after(&mut self, footprint: &Footprint) {
+        if let Some(own) = &mut self.tracked {
+            own.is_excepted = false;
+            own.tracker
+                .track_scripts(footprint, self.port.instruments.most_tracked());
         }
     }
 
@@ -247,6 +280,7 @@ impl Session {
         let Some(own) = &mut self.tracked else {
             return;
         };
+        self.client.invalidations.end(self.finished);
         let is_due = own
             .awaited
             .front()

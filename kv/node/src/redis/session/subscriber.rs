@@ -4,6 +4,7 @@ use super::change::Change;
 use super::{Begun, Done, Phase, Session, Shown};
 use crate::redis::acl;
 use crate::redis::names::SWITCH;
+use crate::redis::port::Port;
 use crate::redis::pubsub::{Announced, Hub, Mailbox};
 use bytes::Bytes;
 use ctrler::access::{Denied, Rights};
@@ -69,13 +70,15 @@ fn done(reply: Shown, dropped: Vec<Filter>) -> Done {
     }
 }
 
-fn check_filter(rights: &Rights, kind: Kind, name: &[u8]) -> Result<(), Reply> {
+/// Every user may have the events of a Sentinel port.
+fn check_filter((port, rights): (&Port, &Rights), kind: Kind, name: &[u8]) -> Result<(), Reply> {
     check_key(name).map_err(Reply::error)?;
     match kind {
         Kind::Pattern if name.len() > MAX_PATTERN => Err(Reply::error(format_args!(
             "a pattern may have {MAX_PATTERN} bytes, not {}",
             name.len()
         ))),
+        _ if port.is_sentinel => Ok(()),
         _ => acl::may_listen(rights, kind, name),
     }
 }
@@ -105,17 +108,17 @@ impl Session {
         // At a server that does not know the users yet, the request waits for them.
         let rights = self.present_rights();
         let allowed = names.filter(|name| match &rights {
-            Ok(rights) => check_filter(rights, kind, name).is_ok(),
+            Ok(rights) => check_filter((&self.port, rights), kind, name).is_ok(),
             Err(denied) => matches!(denied, Denied::NotYet),
         });
-        Some((self.port.shared.hub).announce(allowed.map(|name| Filter { kind, name })))
+        Some((self.port.hub).announce(allowed.map(|name| Filter { kind, name })))
     }
 
     fn subscriber(&mut self) -> &mut Subscriber {
         self.subscriber.get_or_insert_with(|| {
             Box::new(Subscriber {
-                hub: self.port.shared.hub.clone(),
-                mailbox: self.port.shared.hub.registry().mailbox(),
+                hub: self.port.hub.clone(),
+                mailbox: self.port.hub.registry().mailbox(),
                 filters: BTreeSet::new(),
                 counts: [0; 3],
             })
@@ -125,11 +128,13 @@ impl Session {
     pub(super) fn subscribe(&mut self, kind: Kind, names: &[Bytes]) -> Begun {
         if let Err(refusal) = names
             .iter()
-            .try_for_each(|name| check_filter(&self.rights, kind, name))
+            .try_for_each(|name| check_filter((&self.port, &self.rights), kind, name))
         {
             return self.now(refusal);
         }
-        let is_told = kind == Kind::Channel && names.iter().any(|name| name == SWITCH);
+        let is_sentinel = self.port.is_sentinel;
+        let is_told =
+            is_sentinel || kind == Kind::Channel && names.iter().any(|name| name == SWITCH);
         let sentinel = is_told.then(|| self.port.shared.sentinel.clone());
         let (store, own) = (self.store(), self.subscriber());
         let (mut new, mut confirmations) = (Vec::new(), Vec::new());
@@ -150,13 +155,17 @@ impl Session {
             ));
         }
         let (hub, mailbox) = (own.hub.clone(), own.mailbox.clone());
-        mailbox.pause();
+        mailbox.pause(new.iter().cloned());
         let announced =
             (self.announced.take()).unwrap_or_else(|| hub.announce(new.iter().cloned()));
         let command = async move {
             announced.begin();
             let join = async {
-                let shards = store.shards().await?;
+                let shards = if is_sentinel {
+                    1
+                } else {
+                    store.shards().await?
+                };
                 let registered = hub.change(|all| all.join(&mailbox, new.clone(), shards));
                 drop(announced);
                 sentinel.inspect(|sentinel| sentinel.watch());
@@ -179,7 +188,10 @@ impl Session {
                 outcome.map_err(Reply::error)?.map_err(Reply::error)
             };
             match join.await {
-                Ok(()) => done(Shown::Pushes(confirmations), Vec::new()),
+                Ok(()) => {
+                    mailbox.drained().await;
+                    done(Shown::Pushes(confirmations), Vec::new())
+                }
                 Err(error) => done(Shown::Reply(error), new),
             }
         };
@@ -270,7 +282,8 @@ impl Session {
             let Some(Filter { kind, name }) = own.filters.get(&delivery.filter) else {
                 continue;
             };
-            let may_listen = |rights: &Rights| check_filter(rights, *kind, name).is_ok();
+            let may_listen =
+                |rights: &Rights| check_filter((&self.port, rights), *kind, name).is_ok();
             let Some(rights) = self.present_rights().ok().filter(may_listen) else {
                 return Some(Err(()));
             };
