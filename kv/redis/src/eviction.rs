@@ -80,6 +80,19 @@ pub struct Limit {
 }
 
 impl Limit {
+    /// Set in the stamps from feature level 5 on.
+    pub const BINDING: u64 = 1 << 63;
+
+    /// Whether writes get `OOM` beyond it. One that an earlier level has stored refuses none.
+    pub fn refuses(self) -> bool {
+        self.policy == Policy::NoEviction && self.bytes > 0 && self.stamp >= Limit::BINDING
+    }
+
+    /// Whether the size of its database must be known.
+    pub fn needs_size(self) -> bool {
+        self.refuses() || self.order().is_some()
+    }
+
     /// The order in which keys go. `None`: none does.
     pub fn order(self) -> Option<Order> {
         match self.policy {

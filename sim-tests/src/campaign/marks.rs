@@ -239,6 +239,10 @@ pub const EXPECTED: &[&str] = &[
 /// races of a few milliseconds, and guards of the state machine that correct leaders never trigger.
 pub const ELSEWHERE: &[(&str, &str)] = &[
     (
+        "eviction: a write waits for room below the quota",
+        "sim-tests/tests/kv_scenarios/quota.rs::a_full_group_evicts_from_its_cache_before_it_refuses_anybody",
+    ),
+    (
         "string: it gets pages",
         "sim-tests/tests/redis/large/values.rs::a_long_string_is_changed_in_part_moved_and_restored",
     ),

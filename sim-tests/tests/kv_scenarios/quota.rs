@@ -239,3 +239,50 @@ async fn a_group_of_level_3_keeps_to_its_quota_and_goes_on() {
     assert!(!is_refused(&cluster, &format!("del {one} {other}")).await);
     cluster.nodes.finish().await;
 }
+
+#[madsim::test]
+async fn a_full_group_evicts_from_its_cache_before_it_refuses_anybody() {
+    let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
+    (1..=3).for_each(|node| resize(&cluster, 1, node, DISK));
+    sleep(NOTICE).await;
+    let address = sim_tests::sim::redis::redis_address(RedisPort::Proxy, 1, 1);
+    let test = async move {
+        let open = || sim_tests::sim::redis::Connection::open(&address);
+        let (mut cache, mut queue) = (open().await.expect("open"), open().await.expect("open"));
+        let limit = [
+            "config",
+            "set",
+            "maxmemory",
+            "1gb",
+            "maxmemory-policy",
+            "allkeys-lru",
+        ];
+        let setup = [
+            command(&[b"select", b"1"]),
+            command(&limit.map(str::as_bytes)),
+        ];
+        cache.exchange(&setup, LONG).await;
+        sleep(NOTICE).await;
+        for round in 0..150 {
+            let page = |n| command(&[b"set", &key(20 * round + n), &[7; VALUE]]);
+            let pages = cache
+                .exchange(&Vec::from_iter((0..20).map(page)), LONG)
+                .await;
+            assert!(
+                pages.iter().all(|reply| *reply == Ok(Reply::ok())),
+                "{round}: {pages:?}"
+            );
+            let job = queue
+                .exchange(&[command(&[b"rpush", b"jobs", &[7; 1000]])], LONG)
+                .await;
+            assert_eq!(job, [Ok(Reply::count(round + 1))]);
+        }
+        let kept = cache.exchange(&[command(&[b"dbsize"])], LONG).await;
+        assert!(
+            matches!(kept[..], [Ok(Reply::Integer(400..1500))]),
+            "{kept:?}"
+        );
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}

@@ -72,3 +72,97 @@ async fn a_volatile_policy_takes_only_keys_with_a_deadline() {
     })
     .await;
 }
+
+#[madsim::test]
+async fn keys_of_one_group_get_what_the_others_leave_unused() {
+    on(2, |_| async move {
+        let mut cache = proxy(1).await;
+        let limit = "config set maxmemory 100k maxmemory-policy allkeys-lru";
+        ask(&mut cache, limit).await;
+        sleep(Duration::from_secs(1)).await;
+        for n in 0..180 {
+            ask(&mut cache, &format!("set {{tag}}{n} {:0400}", 0)).await;
+        }
+        assert_eq!(size(&mut cache).await, 180);
+        fill(&mut cache, 0..300).await;
+        sleep(Duration::from_secs(1)).await;
+        // A key weighs 466 bytes at least.
+        let kept = size(&mut cache).await;
+        assert!((180..=100_000 / 466).contains(&kept), "{kept}");
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_read_at_a_follower_keeps_its_key() {
+    on(1, |cluster| async move {
+        let follower = redis_address(RedisPort::Cluster, 1, cluster.leader(1).await % 3 + 1);
+        let mut reader = Connection::open(&follower).await.expect("it is open");
+        let mut cache = proxy(1).await;
+        ask(&mut reader, "readonly").await;
+        ask(
+            &mut cache,
+            "config set maxmemory 100k maxmemory-policy allkeys-lru",
+        )
+        .await;
+        sleep(Duration::from_secs(1)).await;
+        fill(&mut cache, 0..20).await;
+        let reads = String::from_iter((0..20).map(|n| format!("strlen k{n};")));
+        for batch in 1..40 {
+            pipe(&mut reader, &reads).await;
+            fill(&mut cache, 20 * batch..20 * batch + 20).await;
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(
+            pipe(&mut cache, &reads).await,
+            vec![Reply::Integer(400); 20]
+        );
+        assert!(size(&mut cache).await < 220);
+    })
+    .await;
+}
+
+/// The first word of each reply, or `+` for one that is no error.
+async fn errors(redis: &mut Connection, lines: &str) -> String {
+    let mut all = Vec::new();
+    for command in commands(lines) {
+        redis.send(&[command]).await.expect("it is open");
+        all.push(match redis.reply().await.expect("a reply") {
+            Reply::Error(text) => text.split(' ').take(1).collect(),
+            _ => "+".to_owned(),
+        });
+    }
+    all.join(" ")
+}
+
+#[madsim::test]
+async fn without_eviction_a_full_database_refuses_what_adds_data() {
+    on(2, |_| async move {
+        let (mut full, mut other) = (proxy(1).await, proxy(2).await);
+        ask(&mut other, "config set maxmemory 10k").await;
+        sleep(Duration::from_secs(1)).await;
+        let sets = String::from_iter((0..40).map(|n| format!("set k{n} {:0400};", 0)));
+        let said = errors(&mut full, &sets).await;
+        assert_eq!(said.matches('+').count(), 22, "{said}");
+        let lines = "set a 1;get k0;expire k0 1000;multi;set a 1;exec;\
+                     eval return\tredis.call('incr','a') 0;eval return\tredis.call('strlen','k0') 0";
+        assert_eq!(errors(&mut full, lines).await, "OOM + + + + EXECABORT OOM +");
+        assert_eq!(errors(&mut other, "select 1;set a 1;select 0;del k0 k1").await, "+ + + +");
+        assert_eq!(errors(&mut full, "set a 1").await, "+");
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_size_that_level_4_has_stored_refuses_nothing() {
+    let cluster = at_level(4, 2).await;
+    let test = async move {
+        let mut redis = proxy(1).await;
+        ask(&mut redis, "config set maxmemory 10k").await;
+        fill(&mut redis, 0..100).await;
+        assert_eq!(size(&mut redis).await, 100);
+        assert_eq!(errors(&mut redis, "set a 1").await, "+");
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}

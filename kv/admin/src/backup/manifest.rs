@@ -66,6 +66,9 @@ pub struct Eviction {
     pub maxmemory: u64,
     /// The name of its policy.
     pub maxmemory_policy: String,
+    /// Writes get `OOM` at that size.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refuses_writes: bool,
 }
 
 /// A file of keys: those that came from one group.

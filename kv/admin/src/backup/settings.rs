@@ -69,13 +69,14 @@ pub(super) async fn eviction(groups: &Groups<'_>) -> Result<BTreeMap<u8, Evictio
     }
     let shards = Shards::of(groups)?;
     for database in 0..database::COUNT {
-        let Limit { bytes, policy, .. } = shards.limit(database, 1).await?;
+        let limit @ Limit { bytes, policy, .. } = shards.limit(database, 1).await?;
         if (bytes, policy) != Default::default() {
             all.insert(
                 database,
                 Eviction {
                     maxmemory: bytes,
                     maxmemory_policy: policy.to_string(),
+                    refuses_writes: limit.refuses(),
                 },
             );
         }
@@ -107,8 +108,9 @@ pub(super) async fn restore(groups: &Groups<'_>, saved: &Settings) -> Result<(),
             .filter(|_| database < database::COUNT)
             .ok_or_else(unknown)?;
         let stamp = shards.limit(database, total).await?.stamp.saturating_add(1);
+        let binds = saved.refuses_writes && groups.ctrlers.level(groups.deadline).await? >= Some(5);
         let limit = Limit {
-            stamp,
+            stamp: stamp | if binds { Limit::BINDING } else { 0 },
             bytes: saved.maxmemory,
             policy,
         };

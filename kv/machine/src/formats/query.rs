@@ -188,6 +188,10 @@ pub struct Chosen {
     pub bytes: [u64; kv_redis::database::COUNT as usize],
     /// For each: the shard that was sampled last.
     pub shards: [ShardId; kv_redis::database::COUNT as usize],
+    /// For each: its bytes in other groups, if they are known.
+    pub elsewhere: [Option<u64>; kv_redis::database::COUNT as usize],
+    /// Bytes that are to go for the sake of the quota.
+    pub lacking: u64,
 }
 
 /// [`Questions`], as the machine needs them.

@@ -46,9 +46,9 @@ pub(super) async fn get(store: &Store, database: u8) -> Limit {
     }
 }
 
-/// Bytes of a database that evicts, if all shards answer in time.
+/// Bytes of a database that has a limit, if all shards answer in time.
 pub(super) async fn size(store: &Store, database: u8) -> Option<u64> {
-    store.limit(database).order()?;
+    store.limit(database).needs_size().then_some(())?;
     let all = timeout(WAIT, async {
         ask(store, database, store.shards().await?).await
     });
@@ -139,6 +139,9 @@ impl Change {
             policy: self.policy.unwrap_or(old.policy),
             ..old
         };
+        if store.level() >= 5 && new.bytes > 0 {
+            new.stamp |= Limit::BINDING;
+        }
         if new == old && all.iter().all(|(limit, _)| *limit == old) {
             return Ok(());
         } else if store.level() < 4 {
@@ -146,7 +149,7 @@ impl Change {
                 "eviction needs feature level 4",
             )));
         }
-        new.stamp = old.stamp.saturating_add(1);
+        new.stamp = new.stamp.saturating_add(1);
         store
             .errand(Errand::new(Call::SetLimit(database, new), 0..shards))
             .await

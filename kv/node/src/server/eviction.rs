@@ -1,47 +1,168 @@
-//! Every member weighs the databases that evict, so that a new leader knows their sizes. The leader
-//! deletes keys of those that are too large. Without such a database the task sleeps.
+//! Every member weighs the databases that have a limit, so that a new leader knows their sizes. The
+//! leader deletes keys of those that are too large, and the others tell it what they have read.
+//! Without such a database the task sleeps.
 
+use super::local::Local;
+use super::peers;
+use super::service::KvService;
 use futures_util::future::join_all;
+use kv_client::Client;
+use kv_client::feed::{Call, Errand, Told};
 use kv_machine::KvMachine;
 use kv_machine::command::Command;
 use kv_machine::inspect::inspect;
 use kv_machine::query::{Chosen, Query};
 use kv_machine::wakeup::Wakeup;
+use kv_redis::database::COUNT;
 use raft::Replica;
-use std::sync::Arc;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use world::clock::{now, sleep};
+use world::codec::encode_versioned;
+use world::net::Hello;
+use world::sync::lock;
 
 /// Time between two looks for keys to evict, after one has found none.
 const TICK: Duration = Duration::from_millis(20);
 /// The same for keys to weigh. It is also the time in which the table of uses follows their number.
 const WEIGHING: Duration = Duration::from_millis(250);
+/// The same for a follower's reads, and for each group whose sizes a leader asks for.
+const TELLING: Duration = Duration::from_millis(100);
 /// Most commands of one round.
 const MAX_WIDTH: usize = 8;
 /// Time limit for one command.
 const PROPOSE: Duration = Duration::from_secs(5);
+/// The same for a question to another server.
+const ANSWER: Duration = Duration::from_secs(1);
+
+/// See [`Chosen::elsewhere`].
+type Sizes = Mutex<[Option<u64>; COUNT as usize]>;
 
 /// Runs until the future is dropped.
-pub(super) async fn run(replica: Replica<KvMachine>, wakeup: Arc<Wakeup>) {
-    let mut chosen = Box::<Chosen>::default();
-    wakeup.limits().raised().await;
+pub(super) async fn run(service: KvService, controllers: Vec<String>) {
+    let (limits, local) = (
+        service.wakeup.limits(),
+        Arc::new(Local::new(service.clone())),
+    );
+    limits.raised().await;
+    let builder = Client::builder(controllers).hello(Hello::server);
+    let inside = Arc::downgrade(&local);
+    let Ok(client) = builder.timeout(ANSWER).build_inside(inside) else {
+        return;
+    };
     loop {
-        let evicts = wakeup.limits().evict();
-        if inspect(&replica, Query::Weigh).await == Some(1u64) {
-            // What is weighed may be too much already.
-            evict(&replica, &wakeup, &mut chosen).await;
-            continue;
-        } else if !evicts {
-            wakeup.limits().raised().await;
-            continue;
+        let elsewhere = Sizes::default();
+        tokio::select! {
+            biased;
+            () = keep_sizes(&service, &elsewhere) => limits.raised().await,
+            never = survey(&service, &client, &elsewhere) => match never {},
+            never = tell_reads(&service) => match never {},
         }
+    }
+}
+
+/// Ends when no database has a limit.
+async fn keep_sizes(service: &KvService, elsewhere: &Sizes) {
+    let KvService {
+        replica,
+        wakeup,
+        headroom,
+        ..
+    } = service;
+    let (mut chosen, mut may_evict) = (Box::<Chosen>::default(), true);
+    loop {
+        let has_limits = wakeup.limits().evict() || wakeup.limits().refuse();
+        let is_weighing = inspect(replica, Query::Weigh).await == Some(1u64);
         let weighed = now();
-        while weighed.elapsed() < WEIGHING {
+        // What is weighed may be too much already.
+        loop {
             let began = now();
-            if !evict(&replica, &wakeup, &mut chosen).await {
+            let leads = replica.is_leader() && wakeup.limits().evict();
+            let usage = async {
+                match leads {
+                    true => inspect(replica, Query::Usage).await,
+                    false => None,
+                }
+            };
+            chosen.lacking = headroom.look(usage, may_evict).await;
+            chosen.elsewhere = *lock(elsewhere);
+            let has_evicted = evict(replica, wakeup, &mut chosen).await;
+            may_evict = has_evicted
+                || chosen.lacking == 0
+                || is_weighing
+                || !chosen.bytes.iter().all(|bytes| *bytes == 0);
+            if is_weighing {
+                break;
+            } else if !has_limits {
+                return;
+            } else if !has_evicted {
                 // Samples in which no key may go take at most a twentieth of the time.
                 sleep((20 * began.elapsed()).clamp(TICK, WEIGHING)).await;
             }
+            if weighed.elapsed() >= WEIGHING {
+                break;
+            }
+        }
+    }
+}
+
+/// Asks, while this member leads, what the other groups have of the databases that evict. The last
+/// answer stands while one is down.
+async fn survey(service: &KvService, client: &Client, elsewhere: &Sizes) -> Infallible {
+    loop {
+        let mut groups = 1;
+        for database in
+            (0..COUNT).filter(|number| service.wakeup.limits().of(*number).order().is_some())
+        {
+            if !service.replica.is_leader() {
+                *lock(elsewhere) = Default::default();
+                break;
+            }
+            let Ok(config) = client.config().await else {
+                break;
+            };
+            groups = config.groups.len().max(1) as u32;
+            let others = (0..)
+                .zip(&config.shards)
+                .filter(|(_, owner)| **owner != Some(service.group));
+            let errand = Errand::new(Call::Limit(database), others.map(|(shard, _)| shard));
+            let size = |told| match told {
+                Told::Limit(_, bytes) => bytes,
+                _ => 0,
+            };
+            if let Ok(all) = client.errand(errand).await {
+                lock(elsewhere)[usize::from(database)] = Some(all.into_iter().map(size).sum());
+            }
+        }
+        sleep(TELLING * groups).await;
+    }
+}
+
+async fn tell_reads(service: &KvService) -> Infallible {
+    let KvService {
+        replica,
+        wakeup,
+        forwarder,
+        ..
+    } = service;
+    loop {
+        sleep(TELLING).await;
+        let reads = wakeup.limits().own_reads.take();
+        let leader = replica
+            .leader()
+            .0
+            .filter(|leader| *leader != replica.identity().node);
+        if let Some(leader) = leader.filter(|_| !reads.is_empty() && wakeup.level() >= peers::LEVEL)
+            && let Some(address) = replica.address(leader)
+        {
+            let (link, used) = (
+                forwarder.link((leader, address)),
+                peers::Request::Used(reads),
+            );
+            let _ = link
+                .call(peers::CHANNEL, encode_versioned(&used), ANSWER)
+                .await;
         }
     }
 }

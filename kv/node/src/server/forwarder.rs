@@ -28,7 +28,7 @@ impl Forwarder {
     }
 
     /// The link to the leader, by its number and address.
-    fn link(&self, (leader, address): (NodeId, String)) -> Link {
+    pub(super) fn link(&self, (leader, address): (NodeId, String)) -> Link {
         let mut known = lock(&self.link);
         if let Some((node, link)) = &*known
             && (*node, link.target()) == (leader, &address)

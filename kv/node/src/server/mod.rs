@@ -7,10 +7,12 @@ mod expiry;
 mod families;
 mod forwarder;
 mod guarded;
+mod headroom;
 mod janitor;
 mod lists;
 pub(crate) mod local;
 mod measuring;
+pub(crate) mod peers;
 mod proposer;
 mod served;
 pub(crate) mod service;
@@ -96,7 +98,11 @@ fn run_with_restarts(
 ) -> Boxed<'static, Result<(), Fatal>> {
     Box::pin(async move {
         // A spare that could not open its ports must not be counted on until it gets a group.
-        let ports = [&options.redis.cluster, &options.redis.proxy];
+        let ports = [
+            &options.redis.cluster,
+            &options.redis.proxy,
+            &options.redis.sentinel,
+        ];
         for address in (ports.into_iter().flatten()).filter(|_| options.replica.group == SPARE) {
             let tried = Server::bind(address, options.replica.limits.clone()).await;
             tried.map_err(|error| Fatal::Other(error.to_string()))?;
@@ -244,7 +250,7 @@ impl Member {
         let mover = Arc::new(self.mover(ctrlers.clone(), hello));
 
         let mut identified = false;
-        let mut identifying = Box::pin(self.identify_cluster(ctrlers.clone(), anonymous));
+        let mut identifying = Box::pin(self.identify_cluster(ctrlers.clone(), anonymous, &finder));
         let mut caught_up = false;
         let mut catching_up = Box::pin(mover.catch_up());
         let mut converted = false;
@@ -261,7 +267,7 @@ impl Member {
         let mut cancelling = Box::pin(mover.follow_cancels());
         let mut counting = Box::pin(count_uses(self.wakeup.clone()));
         let mut guarding = Box::pin(follow_users(self.guard.clone(), ctrlers.clone()));
-        let mut finding = Box::pin(finding::as_member(finder, replica, flags));
+        let mut finding = Box::pin(finding::as_member(finder.clone(), replica, flags));
         let mut expiring = Box::pin(expiry::run(
             self.replica.clone(),
             self.wakeup.clone(),
@@ -273,7 +279,7 @@ impl Member {
             self.limits.clone(),
         ));
         let mut trimming = Box::pin(service.clone().trim_feeds());
-        let mut evicting = Box::pin(eviction::run(self.replica.clone(), self.wakeup.clone()));
+        let mut evicting = Box::pin(eviction::run(service.clone(), controllers.clone()));
         let mut listing = Box::pin(lists::run(self.replica.clone()));
         let mut keeping = Box::pin(self.wakeup.kept().run(self.disk.clone()));
         let mut sampling = Box::pin(self.reporter.sample());
@@ -336,6 +342,8 @@ impl Member {
             proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
             arrivals: Arc::default(),
             families: Arc::default(),
+            headroom: Arc::default(),
+            standing: Arc::default(),
             forwarder: Arc::new(forwarder),
             guard: self.guard.clone(),
             finder,
@@ -361,10 +369,15 @@ impl Member {
 
     /// Learns the id of the cluster, or checks the known one. Fails if the controllers belong to
     /// another cluster.
-    async fn identify_cluster(&self, ctrlers: Client, anonymous: Client) -> Result<(), String> {
+    async fn identify_cluster(
+        &self,
+        ctrlers: Client,
+        anonymous: Client,
+        finder: &Finder,
+    ) -> Result<(), String> {
         match self.replica.identity().cluster {
             None => stamp(self.replica.clone(), ctrlers, self.group).await,
-            Some(cluster) => same_cluster(cluster, anonymous).await,
+            Some(cluster) => same_cluster(cluster, anonymous, finder).await,
         }
     }
 }
@@ -414,10 +427,19 @@ async fn follow_users(guard: Guard, ctrlers: Client) -> String {
 
 /// Compares the cluster id on this server's disk with that of the controllers, when they answer.
 /// Until then the server serves what it has.
-async fn same_cluster(own: u128, ctrlers: Client) -> Result<(), String> {
+async fn same_cluster(own: u128, ctrlers: Client, finder: &Finder) -> Result<(), String> {
     loop {
         match ctrlers.cluster(STAMP_DEADLINE).await {
             Ok((theirs, _, _)) if theirs == own => return Ok(()),
+            // Controllers that were replaced and emptied begin a cluster that no group has joined.
+            Ok((_, _, 0)) if finds_controllers(finder).await => {
+                let present = finder.addresses(0, &[]).join(",");
+                warn!(
+                    present,
+                    "--ctrlers names controllers that have begun another cluster"
+                );
+                return Ok(());
+            }
             Ok((theirs, _, _)) => {
                 return Err(format!(
                     "the data directory belongs to cluster {own:032x}, and --ctrlers are of \
@@ -428,4 +450,13 @@ async fn same_cluster(own: u128, ctrlers: Client) -> Result<(), String> {
             Err(_) => world::clock::sleep(STAMP_PAUSE).await,
         }
     }
+}
+
+/// Whether a controller of the finder's cluster answers soon.
+async fn finds_controllers(finder: &Finder) -> bool {
+    let began = world::clock::now();
+    while !finder.has_partner() && began.elapsed() < STAMP_DEADLINE {
+        world::clock::sleep(STAMP_PAUSE).await;
+    }
+    finder.has_partner()
 }

@@ -7,6 +7,7 @@
 mod feeds;
 mod keys;
 mod locks;
+mod peers;
 mod questions;
 mod status;
 mod waits;
@@ -64,6 +65,9 @@ pub(crate) struct KvService {
     pub(crate) group: GroupId,
     pub(crate) replica: Replica<KvMachine>,
     pub(crate) guard: Guard,
+    pub(super) headroom: Arc<super::headroom::Headroom>,
+    /// Without the members that it hears.
+    pub(crate) standing: Arc<std::sync::Mutex<super::peers::Standing>>,
     pub(crate) finder: Finder,
     pub(crate) wakeup: Arc<Wakeup>,
     pub(super) proposer: Arc<Proposer>,
@@ -117,6 +121,7 @@ impl Service for KvService {
                 };
                 asked.answer(&body).await.to_bytes()
             }),
+            super::peers::CHANNEL => Box::pin(async move { service.answer_peer(&body) }),
             level::CHANNEL => Box::pin(async move { service.build(&body).to_bytes() }),
             kv_machine::wire::backups::CHANNEL => {
                 Box::pin(async move { service.backups.respond(body, deadline).await })

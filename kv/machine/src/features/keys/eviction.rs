@@ -2,8 +2,9 @@
 //!
 //! Each member weighs such a database in memory: once by a scan, and then with each change. The
 //! leader picks the worst keys of samples, and proposes their deletion. Only that is in the log,
-//! and each member judges it again by the limit in its state. A group's share of a limit is that of
-//! its shards.
+//! and each member judges it again by the limit in its state. A group has the share of a limit that
+//! its shards have, and what other groups leave unused. Near the quota it evicts whatever the
+//! limits are.
 
 use super::Keys;
 use super::budget::Failure;
@@ -24,6 +25,7 @@ use kv_redis::{Keyspace, KeyspaceMut, Now, database};
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// Fewest and most keys of a sample.
@@ -50,7 +52,7 @@ pub(super) struct Weight {
 /// Keys with their rows, and the place of the next.
 type Step = (Vec<(Bytes, Head)>, Option<Place>);
 
-/// The served shards in which a database evicts.
+/// The served shards in which a database is weighed.
 fn limited<'a>(
     shards: &'a Shards,
     feeds: &'a Feeds,
@@ -59,11 +61,11 @@ fn limited<'a>(
     let all = shards
         .all_served()
         .map(move |(shard, _)| (*shard, feeds.limit(*shard, database)));
-    all.filter(|(_, limit)| limit.order().is_some())
+    all.filter(|(_, limit)| limit.needs_size())
 }
 
 impl Keys {
-    /// Bytes of a database that evicts, as far as it is weighed.
+    /// Bytes of a database that has a limit, as far as it is weighed.
     pub(crate) fn weight(&self, shard: ShardId, database: u8) -> u64 {
         let weights = self.copies.get(&shard).map(|stock| stock.weights.borrow());
         weights
@@ -94,7 +96,7 @@ impl Keys {
         for key in keys {
             self.wakeup.heat.note(key, false);
             if databases > 0 && databases >> database::of(key) & 1 == 1 {
-                usage.touch(key);
+                self.wakeup.limits().own_reads.add([usage.touch(key)]);
             }
         }
     }
@@ -129,12 +131,12 @@ impl Keys {
         let (mut keys, mut of_reads, mut left) = (None, 0, Threshold::ScanKeys.get());
         for database in 0..database::COUNT {
             for (shard, limit) in limited(shards, feeds, database) {
-                let counts = self.databases(shards, rows, shard)?.into_iter();
-                *keys.get_or_insert(0) += counts
-                    .filter(|of| of.0 == database)
-                    .map(|of| of.1)
-                    .sum::<u64>();
-                of_reads |= u16::from(limit.order() != Some(Order::Lrm)) << database;
+                if let Some(order) = limit.order() {
+                    let counts = self.databases(shards, rows, shard)?.into_iter();
+                    let own = counts.filter(|of| of.0 == database).map(|of| of.1);
+                    *keys.get_or_insert(0) += own.sum::<u64>();
+                    of_reads |= u16::from(order != Order::Lrm) << database;
+                }
                 let (mut weights, start) =
                     (self.copies[&shard].weights.borrow_mut(), Place::default());
                 let new = Weight {
@@ -176,14 +178,34 @@ impl Keys {
             victims: Vec::new(),
             ..*chosen
         };
-        for database in 0..database::COUNT {
+        for hash in self.wakeup.limits().other_reads.take() {
+            self.usage.borrow_mut().touch_hash(hash);
+        }
+        let evicting = |database| {
             let running = limited(shards, feeds, database).filter(|of| !shards.is_paused(of.0));
-            let all = std::collections::BTreeMap::from_iter(running);
-            let used: u64 = all.keys().map(|shard| self.weight(*shard, database)).sum();
-            let room: u128 = all.values().map(|limit| u128::from(limit.bytes)).sum();
-            let room = (room / u128::from(shards.total().max(1))) as u64;
+            running.filter(|(_, limit)| limit.order().is_some())
+        };
+        let used = |database| {
+            evicting(database)
+                .map(|(shard, _)| self.weight(shard, database))
+                .sum::<u64>()
+        };
+        let lacking = chosen.lacking.saturating_sub(chosen.bytes.iter().sum());
+        let caches = (0..database::COUNT).map(used).sum::<u64>().max(1);
+        for database in 0..database::COUNT {
+            let (all, used) = (BTreeMap::from_iter(evicting(database)), used(database));
+            let share: u128 = all.values().map(|limit| u128::from(limit.bytes)).sum();
+            let share = (share / u128::from(shards.total().max(1))) as u64;
+            let whole = all.values().map(|limit| limit.bytes).min().unwrap_or(0);
+            let elsewhere = chosen.elsewhere[usize::from(database)];
+            let room = share.max(elsewhere.map_or(0, |bytes| whole.saturating_sub(bytes)));
             let freed = &mut chosen.bytes[usize::from(database)];
-            let excess @ 1.. = used.saturating_sub(room).saturating_sub(*freed) else {
+            let for_quota = (u128::from(lacking) * u128::from(used)).div_ceil(caches.into()) as u64;
+            let excess @ 1.. = used
+                .saturating_sub(room)
+                .saturating_sub(*freed)
+                .max(for_quota)
+            else {
                 continue;
             };
             let (mut sample, last) = (Vec::new(), chosen.shards[usize::from(database)]);
@@ -219,7 +241,7 @@ impl Keys {
                 sample.extend(found.into_iter().filter(may_go).map(judged));
             }
             sample.sort_by_key(|(badness, ..)| Reverse(*badness));
-            let part = if excess > room / FAR {
+            let part = if excess > room.min(used) / FAR {
                 TAKEN.1
             } else {
                 TAKEN.0

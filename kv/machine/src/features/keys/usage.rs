@@ -64,8 +64,14 @@ impl Usage {
         (hash as usize).checked_rem(self.sets.len())
     }
 
-    pub(super) fn touch(&mut self, key: &[u8]) {
+    /// Returns the key's hash.
+    pub(super) fn touch(&mut self, key: &[u8]) -> u64 {
         let hash = xxh3_64(key);
+        self.touch_hash(hash);
+        hash
+    }
+
+    pub(super) fn touch_hash(&mut self, hash: u64) {
         let Some(set) = self.set(hash) else { return };
         let marks = self.sets[set];
         let own = marks.iter().position(|mark| mark.is_of(hash));

@@ -6,6 +6,7 @@ use crate::server::proposer::Unfit;
 use crate::server::served::Served;
 use ctrler_client::config::ShardId;
 use kv_client::api::Response;
+use kv_client::step::Share;
 use kv_machine::command::Command;
 use kv_machine::line::Intent;
 use kv_machine::query::{Answer, Query};
@@ -103,6 +104,18 @@ impl KvService {
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
+        let (mut deadline, mut _admitted) = (deadline, None);
+        if grows && self.wakeup.limits().evict() {
+            let bytes = match &*command {
+                Command::Step { step, .. } => step
+                    .bytes()
+                    .max(step.shares().iter().map(Share::bytes).sum()),
+                command => command.sizes().sum(),
+            };
+            let began = now();
+            _admitted = Some(Box::pin(self.headroom.admit(bytes as u64, deadline / 2)).await);
+            deadline = deadline.saturating_sub(began.elapsed());
+        }
         let (brake, shards) = (self.wakeup.brake(), self.wakeup.shards());
         let passed = match &*command {
             Command::Step { step, .. } => Box::pin(brake.pass_step(step, shards, deadline)).await,
