@@ -11,10 +11,11 @@
 # Clients of Redis use 127.0.0.1:6379 on the host, and redis:6379 in containers: a load balancer, which survives
 # the death of any server. HOLDFAST_REDIS_PORT chooses another port of the host.
 #
-# Member M of group G has port 90GM for any client of Redis, 80GM for clients of Redis Cluster on the host, and
-# 100GM for HTTP: http://127.0.0.1:10011/ shows the cluster. The controllers have HTTP on 10000 to 10002.
+# Member M of group G has port 90GM for any client of Redis, 80GM for clients of Redis Cluster on the host, 95GM for
+# those of Sentinel there, and 100GM for HTTP: http://127.0.0.1:10011/ shows the cluster.
+# The controllers have HTTP on 10000 to 10002.
 #
-# Spare N has the ports 70N0, 80N0, 90N0 and 100N0. With COMPOSE_PROFILES=3 or 4, there are so many spares that the
+# Spare N has the ports 70N0, 80N0, 90N0, 95N0 and 100N0. With COMPOSE_PROFILES=3 or 4, there are so many spares that the
 # autopilot forms a third and a fourth group. Put that into .env, and never lower it: those groups have data.
 #
 # kv/deploy/compose.secure.yml adds TLS and a password.
@@ -103,7 +104,7 @@ services:
 
   kv1-1:
     <<: *after-image
-    ports: ["127.0.0.1:7011:7011", "127.0.0.1:8011:8011", "127.0.0.1:9011:9011", "127.0.0.1:10011:10011"]
+    ports: ["127.0.0.1:7011:7011", "127.0.0.1:8011:8011", "127.0.0.1:9011:9011", "127.0.0.1:9511:9511", "127.0.0.1:10011:10011"]
     networks: { default: { aliases: [kv1-1.localhost] } }
     command: ["kv"]
     environment:
@@ -111,13 +112,14 @@ services:
       KV_ID: 1
       KV_REDIS: 0.0.0.0:8011
       KV_REDIS_PROXY: 0.0.0.0:9011
+      KV_SENTINEL: 0.0.0.0:9511
       KV_REDIS_ANNOUNCE: 127.0.0.1:8011
       KV_HTTP: 0.0.0.0:10011
     volumes: ["kv1-1:/data"]
     healthcheck: *kv-health
   kv1-2:
     <<: *after-image
-    ports: ["127.0.0.1:7012:7012", "127.0.0.1:8012:8012", "127.0.0.1:9012:9012", "127.0.0.1:10012:10012"]
+    ports: ["127.0.0.1:7012:7012", "127.0.0.1:8012:8012", "127.0.0.1:9012:9012", "127.0.0.1:9512:9512", "127.0.0.1:10012:10012"]
     networks: { default: { aliases: [kv1-2.localhost] } }
     command: ["kv"]
     environment:
@@ -125,13 +127,14 @@ services:
       KV_ID: 2
       KV_REDIS: 0.0.0.0:8012
       KV_REDIS_PROXY: 0.0.0.0:9012
+      KV_SENTINEL: 0.0.0.0:9512
       KV_REDIS_ANNOUNCE: 127.0.0.1:8012
       KV_HTTP: 0.0.0.0:10012
     volumes: ["kv1-2:/data"]
     healthcheck: *kv-health
   kv1-3:
     <<: *after-image
-    ports: ["127.0.0.1:7013:7013", "127.0.0.1:8013:8013", "127.0.0.1:9013:9013", "127.0.0.1:10013:10013"]
+    ports: ["127.0.0.1:7013:7013", "127.0.0.1:8013:8013", "127.0.0.1:9013:9013", "127.0.0.1:9513:9513", "127.0.0.1:10013:10013"]
     networks: { default: { aliases: [kv1-3.localhost] } }
     command: ["kv"]
     environment:
@@ -139,6 +142,7 @@ services:
       KV_ID: 3
       KV_REDIS: 0.0.0.0:8013
       KV_REDIS_PROXY: 0.0.0.0:9013
+      KV_SENTINEL: 0.0.0.0:9513
       KV_REDIS_ANNOUNCE: 127.0.0.1:8013
       KV_HTTP: 0.0.0.0:10013
     volumes: ["kv1-3:/data"]
@@ -146,7 +150,7 @@ services:
 
   kv2-1:
     <<: *after-image
-    ports: ["127.0.0.1:7021:7021", "127.0.0.1:8021:8021", "127.0.0.1:9021:9021", "127.0.0.1:10021:10021"]
+    ports: ["127.0.0.1:7021:7021", "127.0.0.1:8021:8021", "127.0.0.1:9021:9021", "127.0.0.1:9521:9521", "127.0.0.1:10021:10021"]
     networks: { default: { aliases: [kv2-1.localhost] } }
     command: ["kv"]
     environment:
@@ -154,13 +158,14 @@ services:
       KV_ID: 1
       KV_REDIS: 0.0.0.0:8021
       KV_REDIS_PROXY: 0.0.0.0:9021
+      KV_SENTINEL: 0.0.0.0:9521
       KV_REDIS_ANNOUNCE: 127.0.0.1:8021
       KV_HTTP: 0.0.0.0:10021
     volumes: ["kv2-1:/data"]
     healthcheck: *kv-health
   kv2-2:
     <<: *after-image
-    ports: ["127.0.0.1:7022:7022", "127.0.0.1:8022:8022", "127.0.0.1:9022:9022", "127.0.0.1:10022:10022"]
+    ports: ["127.0.0.1:7022:7022", "127.0.0.1:8022:8022", "127.0.0.1:9022:9022", "127.0.0.1:9522:9522", "127.0.0.1:10022:10022"]
     networks: { default: { aliases: [kv2-2.localhost] } }
     command: ["kv"]
     environment:
@@ -168,13 +173,14 @@ services:
       KV_ID: 2
       KV_REDIS: 0.0.0.0:8022
       KV_REDIS_PROXY: 0.0.0.0:9022
+      KV_SENTINEL: 0.0.0.0:9522
       KV_REDIS_ANNOUNCE: 127.0.0.1:8022
       KV_HTTP: 0.0.0.0:10022
     volumes: ["kv2-2:/data"]
     healthcheck: *kv-health
   kv2-3:
     <<: *after-image
-    ports: ["127.0.0.1:7023:7023", "127.0.0.1:8023:8023", "127.0.0.1:9023:9023", "127.0.0.1:10023:10023"]
+    ports: ["127.0.0.1:7023:7023", "127.0.0.1:8023:8023", "127.0.0.1:9023:9023", "127.0.0.1:9523:9523", "127.0.0.1:10023:10023"]
     networks: { default: { aliases: [kv2-3.localhost] } }
     command: ["kv"]
     environment:
@@ -182,6 +188,7 @@ services:
       KV_ID: 3
       KV_REDIS: 0.0.0.0:8023
       KV_REDIS_PROXY: 0.0.0.0:9023
+      KV_SENTINEL: 0.0.0.0:9523
       KV_REDIS_ANNOUNCE: 127.0.0.1:8023
       KV_HTTP: 0.0.0.0:10023
     volumes: ["kv2-3:/data"]
@@ -189,7 +196,7 @@ services:
 
   spare1:
     <<: *spare
-    ports: ["127.0.0.1:7010:7010", "127.0.0.1:8010:8010", "127.0.0.1:9010:9010", "127.0.0.1:10010:10010"]
+    ports: ["127.0.0.1:7010:7010", "127.0.0.1:8010:8010", "127.0.0.1:9010:9010", "127.0.0.1:9510:9510", "127.0.0.1:10010:10010"]
     networks: { default: { aliases: [spare1.localhost] } }
     environment:
       <<: *ctrlers
@@ -197,13 +204,14 @@ services:
       KV_DATA: /data
       KV_REDIS: 0.0.0.0:8010
       KV_REDIS_PROXY: 0.0.0.0:9010
+      KV_SENTINEL: 0.0.0.0:9510
       KV_REDIS_ANNOUNCE: 127.0.0.1:8010
       KV_HTTP: 0.0.0.0:10010
     volumes: ["spare1:/data"]
   spare2:
     <<: *spare
     profiles: ["3", "4"]
-    ports: ["127.0.0.1:7020:7020", "127.0.0.1:8020:8020", "127.0.0.1:9020:9020", "127.0.0.1:10020:10020"]
+    ports: ["127.0.0.1:7020:7020", "127.0.0.1:8020:8020", "127.0.0.1:9020:9020", "127.0.0.1:9520:9520", "127.0.0.1:10020:10020"]
     networks: { default: { aliases: [spare2.localhost] } }
     environment:
       <<: *ctrlers
@@ -211,13 +219,14 @@ services:
       KV_DATA: /data
       KV_REDIS: 0.0.0.0:8020
       KV_REDIS_PROXY: 0.0.0.0:9020
+      KV_SENTINEL: 0.0.0.0:9520
       KV_REDIS_ANNOUNCE: 127.0.0.1:8020
       KV_HTTP: 0.0.0.0:10020
     volumes: ["spare2:/data"]
   spare3:
     <<: *spare
     profiles: ["3", "4"]
-    ports: ["127.0.0.1:7030:7030", "127.0.0.1:8030:8030", "127.0.0.1:9030:9030", "127.0.0.1:10030:10030"]
+    ports: ["127.0.0.1:7030:7030", "127.0.0.1:8030:8030", "127.0.0.1:9030:9030", "127.0.0.1:9530:9530", "127.0.0.1:10030:10030"]
     networks: { default: { aliases: [spare3.localhost] } }
     environment:
       <<: *ctrlers
@@ -225,13 +234,14 @@ services:
       KV_DATA: /data
       KV_REDIS: 0.0.0.0:8030
       KV_REDIS_PROXY: 0.0.0.0:9030
+      KV_SENTINEL: 0.0.0.0:9530
       KV_REDIS_ANNOUNCE: 127.0.0.1:8030
       KV_HTTP: 0.0.0.0:10030
     volumes: ["spare3:/data"]
   spare4:
     <<: *spare
     profiles: ["3", "4"]
-    ports: ["127.0.0.1:7040:7040", "127.0.0.1:8040:8040", "127.0.0.1:9040:9040", "127.0.0.1:10040:10040"]
+    ports: ["127.0.0.1:7040:7040", "127.0.0.1:8040:8040", "127.0.0.1:9040:9040", "127.0.0.1:9540:9540", "127.0.0.1:10040:10040"]
     networks: { default: { aliases: [spare4.localhost] } }
     environment:
       <<: *ctrlers
@@ -239,13 +249,14 @@ services:
       KV_DATA: /data
       KV_REDIS: 0.0.0.0:8040
       KV_REDIS_PROXY: 0.0.0.0:9040
+      KV_SENTINEL: 0.0.0.0:9540
       KV_REDIS_ANNOUNCE: 127.0.0.1:8040
       KV_HTTP: 0.0.0.0:10040
     volumes: ["spare4:/data"]
   spare5:
     <<: *spare
     profiles: ["4"]
-    ports: ["127.0.0.1:7050:7050", "127.0.0.1:8050:8050", "127.0.0.1:9050:9050", "127.0.0.1:10050:10050"]
+    ports: ["127.0.0.1:7050:7050", "127.0.0.1:8050:8050", "127.0.0.1:9050:9050", "127.0.0.1:9550:9550", "127.0.0.1:10050:10050"]
     networks: { default: { aliases: [spare5.localhost] } }
     environment:
       <<: *ctrlers
@@ -253,13 +264,14 @@ services:
       KV_DATA: /data
       KV_REDIS: 0.0.0.0:8050
       KV_REDIS_PROXY: 0.0.0.0:9050
+      KV_SENTINEL: 0.0.0.0:9550
       KV_REDIS_ANNOUNCE: 127.0.0.1:8050
       KV_HTTP: 0.0.0.0:10050
     volumes: ["spare5:/data"]
   spare6:
     <<: *spare
     profiles: ["4"]
-    ports: ["127.0.0.1:7060:7060", "127.0.0.1:8060:8060", "127.0.0.1:9060:9060", "127.0.0.1:10060:10060"]
+    ports: ["127.0.0.1:7060:7060", "127.0.0.1:8060:8060", "127.0.0.1:9060:9060", "127.0.0.1:9560:9560", "127.0.0.1:10060:10060"]
     networks: { default: { aliases: [spare6.localhost] } }
     environment:
       <<: *ctrlers
@@ -267,13 +279,14 @@ services:
       KV_DATA: /data
       KV_REDIS: 0.0.0.0:8060
       KV_REDIS_PROXY: 0.0.0.0:9060
+      KV_SENTINEL: 0.0.0.0:9560
       KV_REDIS_ANNOUNCE: 127.0.0.1:8060
       KV_HTTP: 0.0.0.0:10060
     volumes: ["spare6:/data"]
   spare7:
     <<: *spare
     profiles: ["4"]
-    ports: ["127.0.0.1:7070:7070", "127.0.0.1:8070:8070", "127.0.0.1:9070:9070", "127.0.0.1:10070:10070"]
+    ports: ["127.0.0.1:7070:7070", "127.0.0.1:8070:8070", "127.0.0.1:9070:9070", "127.0.0.1:9570:9570", "127.0.0.1:10070:10070"]
     networks: { default: { aliases: [spare7.localhost] } }
     environment:
       <<: *ctrlers
@@ -281,6 +294,7 @@ services:
       KV_DATA: /data
       KV_REDIS: 0.0.0.0:8070
       KV_REDIS_PROXY: 0.0.0.0:9070
+      KV_SENTINEL: 0.0.0.0:9570
       KV_REDIS_ANNOUNCE: 127.0.0.1:8070
       KV_HTTP: 0.0.0.0:10070
     volumes: ["spare7:/data"]

@@ -93,6 +93,14 @@ pub struct Args {
         requires = "redis_proxy"
     )]
     pub redis_socket: Option<std::path::PathBuf>,
+    /// Address to listen on for clients of Redis Sentinel
+    #[arg(long, env = "KV_SENTINEL", value_name = "[HOST]:PORT", value_parser = startup::parse_listen)]
+    #[arg(requires = "redis_proxy")]
+    pub sentinel: Option<String>,
+    /// Where clients reach --sentinel [default: the host in --redis-announce or --peers, at the
+    /// port of --sentinel]
+    #[arg(long, env = "KV_SENTINEL_ANNOUNCE", value_name = "HOST:PORT", value_parser = startup::parse_address)]
+    pub sentinel_announce: Option<String>,
     /// The master's name for clients of Redis Sentinel [default: mymaster]
     #[arg(long, env = "KV_SENTINEL_NAMES", value_name = "NAME,…", value_parser = parse_names)]
     pub sentinel_names: Option<Names>,
@@ -189,10 +197,12 @@ async fn start(args: Args) -> Result<(), String> {
     startup::warn_of_wildcards("--ctrlers", &args.ctrlers.0);
     startup::warn_of_wildcards("--redis-announce", &args.redis_announce);
     startup::warn_of_wildcards("--redis-proxy-announce", &args.redis_proxy_announce);
+    startup::warn_of_wildcards("--sentinel-announce", &args.sentinel_announce);
     let listens = [&listen]
         .into_iter()
         .chain(&args.redis)
         .chain(&args.redis_proxy)
+        .chain(&args.sentinel)
         .chain(&args.monitoring.http);
     let checked = startup::watch_tls(tls, group, &peers.0[&id], listens);
     checked.map_err(|why| why.replace(&format!("group {SPARE}"), "any group, as a spare needs"))?;
@@ -217,6 +227,8 @@ async fn start(args: Args) -> Result<(), String> {
             socket: args.redis_socket,
             announce: args.redis_announce,
             proxy_announce: args.redis_proxy_announce,
+            sentinel: args.sentinel,
+            sentinel_announce: args.sentinel_announce,
             sentinel_names: args.sentinel_names.unwrap_or_default().0,
             timeout: args.redis_timeout,
             idle_timeout: args.idle_timeout,

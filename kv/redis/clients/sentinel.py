@@ -12,7 +12,7 @@ from up import Cluster
 
 
 def work_off(cluster: Cluster, jobs: int, kills: int) -> None:
-    sentinel = Sentinel([("127.0.0.1", cluster.port + 2000 + server) for server in (11, 12, 21)])
+    sentinel = Sentinel([("127.0.0.1", cluster.port + 2500 + server) for server in (11, 12, 21)])
     redis = sentinel.master_for("mymaster")
     redis.rpush("todo", *range(jobs))
     killers: list[threading.Thread] = []

@@ -21,6 +21,8 @@ use world::sync::lock;
 /// The highest feature level that the previous release reads. It stands for the oldest one that
 /// runs beside this build, which differs most from it.
 pub const PREVIOUS: u32 = LEAST_LEVEL;
+/// The Sentinel port of every kv server.
+pub const SENTINEL_PORT: u16 = 26379;
 /// The port of every server.
 const PORT: u16 = 7000;
 /// The kv servers' port for Redis clients that know where keys are.
@@ -128,6 +130,7 @@ impl KvOptions {
                     redis: RedisOptions {
                         cluster: Some(format!("0.0.0.0:{REDIS_PORT}")),
                         proxy: Some(format!("0.0.0.0:{REDIS_PROXY_PORT}")),
+                        sentinel: Some(format!("0.0.0.0:{SENTINEL_PORT}")),
                         timeout,
                         ..RedisOptions::default()
                     },

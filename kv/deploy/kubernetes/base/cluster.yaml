@@ -20,3 +20,4 @@ spec:
   selector: { app.kubernetes.io/component: kv }
   ports:
     - { name: redis, port: 6379, targetPort: redis }
+    - { name: sentinel, port: 26379, targetPort: sentinel }

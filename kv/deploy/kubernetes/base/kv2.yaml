@@ -95,11 +95,13 @@ spec:
             - { name: KV_HTTP, value: ":10000" }
             - { name: KV_LOG_FORMAT, value: json }
             - { name: KV_REDIS_PROXY, value: ":6379" }
+            - { name: KV_SENTINEL, value: ":26379" }
             - { name: KV_REDIS, value: ":8000" }
           ports:
             - { name: native, containerPort: 7000 }
             - { name: http, containerPort: 10000 }
             - { name: redis, containerPort: 6379 }
+            - { name: sentinel, containerPort: 26379 }
             - { name: redis-cluster, containerPort: 8000 }
           # It answers while the server replays its log, and without a leader.
           livenessProbe:

@@ -73,7 +73,9 @@ pub(super) async fn role(port: &Port) -> Reply {
         let offset = Reply::Integer(status.commit as i64);
         Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(replicas)])
     };
-    if port.kind == Kind::Proxy {
+    if port.is_sentinel {
+        return port.shared.sentinel.role();
+    } else if port.kind == Kind::Proxy {
         return master(Vec::new());
     }
     let view = port.topology.view().await;

@@ -111,7 +111,15 @@ pub(super) async fn info(
             b"default" => is_default,
             word => word == section.as_bytes(),
         };
-        (wanted.is_empty() && is_default) || wanted.iter().any(names)
+        let exists = match section {
+            "server" | "clients" | "stats" | "cpu" => true,
+            _ => port.is_sentinel == (section == "sentinel"),
+        };
+        exists && ((wanted.is_empty() && is_default) || wanted.iter().any(names))
+    };
+    let masters = match wants("sentinel") {
+        true => port.shared.sentinel.lines().await,
+        false => Vec::new(),
     };
     let keyspace = match wants("keyspace") {
         true => keyspace(port).await,
@@ -136,11 +144,10 @@ pub(super) async fn info(
     };
     let status = port.store.status();
     let is_cluster = port.kind == Kind::Cluster;
-    let mode = if is_cluster { "cluster" } else { "standalone" };
     let leads = port.kind == Kind::Proxy || port.store.leads();
     let followers = if leads { port.topology.followers() } else { 0 };
     let stats = &port.instruments.stats;
-    section("Server", &|| server(port, mode));
+    section("Server", &|| server(port));
     section("Clients", &|| clients(port));
     section("Memory", &|| used_memory(port, store.limit(database), size));
     section("Persistence", &persistence);
@@ -188,16 +195,17 @@ pub(super) async fn info(
         vec![format!("cluster_enabled:{}", i32::from(is_cluster))]
     });
     section("Keyspace", &|| keyspace.clone());
+    section("Sentinel", &|| masters.clone());
     Reply::Text(text)
 }
 
-fn server(port: &Port, mode: &str) -> Vec<String> {
+fn server(port: &Port) -> Vec<String> {
     let uptime = port.started.elapsed().as_secs();
     vec![
         format!("redis_version:{}", redis_version(port)),
         "redis_git_sha1:00000000".into(),
         "redis_git_dirty:0".into(),
-        format!("redis_mode:{mode}"),
+        format!("redis_mode:{}", port.mode()),
         "server_name:holdfast".into(),
         format!("holdfast_version:{}", env!("CARGO_PKG_VERSION")),
         format!("os:{}", std::env::consts::OS),

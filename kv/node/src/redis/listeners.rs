@@ -20,6 +20,7 @@ use std::future::pending;
 use std::sync::Arc;
 use tracing::info;
 use world::net::{Hello, Limits, Refusals, Server, StreamPort};
+use world::sync::lock;
 
 /// Sent to a connection that is not served.
 const REFUSALS: Refusals = Refusals {
@@ -31,6 +32,8 @@ const REFUSALS: Refusals = Refusals {
 pub(crate) struct RedisPorts {
     cluster: Option<StreamPort>,
     proxy: Option<StreamPort>,
+    /// With the address at which clients reach it.
+    sentinel: Option<(StreamPort, String)>,
     addresses: PortAddresses,
     options: RedisOptions,
     running: Running,
@@ -71,9 +74,12 @@ impl RedisPorts {
             },
             proxy: at(&proxy).map(|own| options.proxy_announce.clone().unwrap_or(own)),
         };
+        let sentinel = bind(&options.sentinel).await?;
+        let announced = options.sentinel_announce.clone().or(at(&sentinel));
         Ok(RedisPorts {
             cluster,
             proxy,
+            sentinel: sentinel.zip(announced),
             addresses,
             options: options.clone(),
             running,
@@ -82,7 +88,8 @@ impl RedisPorts {
 
     /// The addresses on which they listen.
     pub(crate) fn listening(&self) -> impl Iterator<Item = std::net::SocketAddr> {
-        let ports = self.cluster.iter().chain(&self.proxy);
+        let sentinel = self.sentinel.iter().map(|(port, _)| port);
+        let ports = self.cluster.iter().chain(&self.proxy).chain(sentinel);
         ports.map(StreamPort::local_addr)
     }
 
@@ -98,7 +105,9 @@ impl RedisPorts {
             return pending().await;
         }
         let PortAddresses { redis, proxy } = &self.addresses;
-        info!(redis, proxy, "Redis ports");
+        let (asked, sentinel) = self.sentinel.unzip();
+        info!(redis, proxy, sentinel, "Redis ports");
+        lock(&service.standing).port = sentinel;
         let local = Arc::new(Local::new(service.clone()));
         let inside = Arc::downgrade(&local);
         let build = || {
@@ -123,7 +132,7 @@ impl RedisPorts {
         let dismissal = Dismissal::new();
         let sentinel = Sentinel::new(
             &self.options,
-            (topology.clone(), proxy.clone()),
+            (topology.clone(), proxy.clone(), service.standing.clone()),
             (hub.clone(), dismissal.clone()),
         );
         let shared = Shared::new(
@@ -147,20 +156,26 @@ impl RedisPorts {
                     &self.options,
                 );
                 let start = |connection| serve(port.clone(), connection, running.clone());
-                listener.serve(REFUSALS, start).await;
+                tokio::select! {
+                    biased;
+                    () = listener.serve(REFUSALS, start) => {}
+                    never = port.clients.follow_users(&service.guard) => match never {},
+                }
             }
             None => pending().await,
         };
         tokio::select! {
             biased;
-            () = run(Kind::Cluster, self.cluster) => return,
-            () = run(Kind::Proxy, self.proxy) => return,
+            () = run((Kind::Cluster, false), self.cluster) => return,
+            () = run((Kind::Proxy, false), self.proxy) => return,
+            () = run((Kind::Proxy, true), asked) => return,
             never = &mut reading => match never {},
             never = following => match never {},
             never = watching => match never {},
             // Last, so that connections which the kernel has completed are accepted and not reset.
             () = running.stops() => {}
         }
+        lock(&service.standing).turns_away = true;
         drop(running);
         match reading.await {}
     }

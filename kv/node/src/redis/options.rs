@@ -15,6 +15,10 @@ pub struct RedisOptions {
     pub announce: Option<String>,
     /// The same for the proxy port.
     pub proxy_announce: Option<String>,
+    /// Address to listen on for clients of Redis Sentinel.
+    pub sentinel: Option<String>,
+    /// Where they reach that, like `announce`.
+    pub sentinel_announce: Option<String>,
     /// What clients call the cluster when they ask for its master; by default `mymaster`.
     pub sentinel_names: Vec<String>,
     /// How long a command waits for other servers before it gets an error; by default 4 s.

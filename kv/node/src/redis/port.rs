@@ -2,6 +2,7 @@
 
 use super::acl::Acl;
 use super::clients::Clients;
+use super::fullness::Fullness;
 use super::instruments::Instruments;
 use super::options::RedisOptions;
 use super::pubsub::Hub;
@@ -16,6 +17,7 @@ use super::tracking::Tracking;
 use super::waits::Waits;
 use crate::server::service::KvService;
 use kv_client::Client;
+use kv_redis::table::Command;
 use kv_thresholds::Threshold;
 use raft::measure;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -26,7 +28,10 @@ use world::net::{FLOOR, Limited, Limits, Pressure, StreamPort};
 use world::random::random_u64;
 use world::sync::lock;
 
-/// What both ports of a server share.
+/// The commands of the Sentinel port.
+const OF_SENTINELS: &str = "auth client command hello info ping psubscribe punsubscribe quit reset role sentinel subscribe unsubscribe";
+
+/// What the ports of a server share.
 pub(super) struct Shared {
     pub(super) hub: Arc<Hub>,
     pub(super) sentinel: Arc<Sentinel>,
@@ -35,6 +40,7 @@ pub(super) struct Shared {
     pub(super) tracking: Arc<Tracking>,
     pub(super) acl: Acl,
     pub(super) scripts: Scripts,
+    pub(super) fullness: Fullness,
     pub(super) routing: Arc<Routing>,
     /// Bytes for long transactions that are being carried out.
     executing: Arc<Semaphore>,
@@ -56,6 +62,7 @@ impl Shared {
             tracking,
             acl,
             scripts: Scripts::new(memory),
+            fullness: Fullness::default(),
             routing: Routing::new(service, client, options.timeout.unwrap_or(TIMEOUT)),
             executing: Arc::new(Semaphore::new((memory / 8) as usize)),
         })
@@ -72,6 +79,10 @@ impl Shared {
 /// What the connections of a port share.
 pub(super) struct Port {
     pub(super) kind: Kind,
+    /// It is the Sentinel port: a proxy port without commands on keys.
+    pub(super) is_sentinel: bool,
+    /// Its subscribers.
+    pub(super) hub: Arc<Hub>,
     pub(super) store: Store,
     /// For what any server takes on either port: the keys as the proxy port sees them.
     pub(super) relay: Store,
@@ -90,13 +101,13 @@ pub(super) struct Port {
     pub(super) number: u16,
     pub(super) instruments: Arc<Instruments>,
     /// What [`Port::totals`] were at the last CONFIG RESETSTAT.
-    reset: Mutex<[u64; 12]>,
+    reset: Mutex<[u64; 13]>,
 }
 
 impl Port {
     /// A port of the server that `service` belongs to. `client` reaches all groups.
     pub(super) fn new(
-        kind: Kind,
+        (kind, is_sentinel): (Kind, bool),
         service: KvService,
         client: Client,
         topology: Arc<Topology>,
@@ -123,6 +134,12 @@ impl Port {
         };
         Arc::new(Port {
             kind,
+            is_sentinel,
+            hub: if is_sentinel {
+                shared.sentinel.hub()
+            } else {
+                shared.hub.clone()
+            },
             store: store(kind),
             relay: store(Kind::Proxy),
             shared,
@@ -144,6 +161,23 @@ impl Port {
         })
     }
 
+    /// What `HELLO` and `INFO` call it.
+    pub(super) fn mode(&self) -> &'static str {
+        match self.kind {
+            _ if self.is_sentinel => "sentinel",
+            Kind::Cluster => "cluster",
+            Kind::Proxy => "standalone",
+        }
+    }
+
+    /// Whether it knows a command.
+    pub(super) fn has(&self, command: &Command) -> bool {
+        !self.is_sentinel
+            || OF_SENTINELS
+                .split(' ')
+                .any(|name| command.name.split('|').next() == Some(name))
+    }
+
     /// Names this port until its server ends. Clients tell servers and restarts apart by it.
     pub(super) fn run_id(&self) -> &str {
         (self.run_id).get_or_init(|| super::names::id(random_u64(), random_u64()))
@@ -163,7 +197,7 @@ impl Port {
 
     /// The counts of INFO that others keep, and that cannot be cleared. The limits are those of all
     /// ports of the server.
-    fn totals(&self) -> [(&'static str, u64); 12] {
+    fn totals(&self) -> [(&'static str, u64); 13] {
         let [keys, fields, evicted] = self.store.deleted();
         let met = |limited| self.pressure.count(limited);
         [
@@ -179,6 +213,7 @@ impl Port {
             ("refused_pipelines", met(Limited::LongPipeline)),
             ("slow_disconnections", met(Limited::Slow)),
             ("idle_disconnections", met(Limited::Idle)),
+            ("abandoned_pops", self.shared.waits.abandoned.get()),
         ]
     }
 

@@ -1,38 +1,67 @@
-//! Answers as a Sentinel would, so that a client with several addresses finds a proxy port.
-//!
-//! All proxy ports are masters, and nothing has to be agreed on. A server names its own, unless it
-//! is cut off from its group. When another one is gone, it tells its subscribers to come to it.
+//! Answers as a Sentinel would, so that a client with several addresses finds a proxy port. Servers
+//! look at each other only while clients ask or listen.
+
+mod choosing;
 
 use super::names::{SWITCH, host_and_port, id};
 use super::options::RedisOptions;
 use super::pubsub::Hub;
 use super::stop::Dismissal;
-use super::topology::{Proxy, Topology};
+use super::topology::{Candidate, Reach, Topology};
+use crate::server::peers::Standing;
 use bytes::Bytes;
+use choosing::{Chooser, SILENCE, works};
+use ctrler_client::config::GroupId;
 use kv_redis::Reply;
 use kv_redis::table::Sentinel as Asked;
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use world::clock::{Duration, sleep};
-use world::sync::spawn;
+use raft::protocol::NodeId;
+use std::sync::{Arc, Mutex};
+use world::clock::{Duration, Instant, now, sleep, timeout};
+use world::sync::{lock, spawn};
 
 /// The name of the cluster, unless flags give others. The examples of all clients have it.
 const NAME: &str = "mymaster";
 /// Most other servers that a client is told of. Some connect to all of them.
 const PEERS: usize = 8;
-/// Time between two looks for servers that are gone, while somebody listens.
+/// Time between two looks while somebody listens. An answer of this age is not looked up again.
 const PERIOD: Duration = Duration::from_millis(350);
-/// Looks in a row that must miss a server. One late answer would make clients reconnect in vain.
-const MISSES: u32 = 2;
+/// The same while the master does not answer.
+const DOUBTING: Duration = Duration::from_millis(50);
+/// Clients often give a Sentinel a tenth of a second. After this time a look is not waited for,
+const QUICK: Duration = Duration::from_millis(40);
+/// if the last one is no older than this.
+const RECENT: Duration = Duration::from_secs(3);
+
+/// A port of a server.
+#[derive(Clone, PartialEq)]
+struct Address {
+    place: (GroupId, NodeId),
+    address: String,
+}
+
+/// What a look has found.
+struct Found {
+    at: Instant,
+    master: Option<Address>,
+    /// Since when that has not answered.
+    missed: Option<Instant>,
+    /// The other servers that can be asked.
+    others: Vec<Address>,
+}
 
 pub(super) struct Sentinel {
     names: Vec<String>,
     topology: Arc<Topology>,
-    /// This server, if it has a proxy port.
-    own: Option<Proxy>,
-    hub: Arc<Hub>,
+    /// Where clients reach this server's proxy port, if it has one.
+    own: Option<String>,
+    standing: Arc<Mutex<Standing>>,
+    /// The subscribers of the other ports, and those of the Sentinel port.
+    hubs: [Arc<Hub>; 2],
     dismissal: Arc<Dismissal>,
-    /// Held by the task that tells the subscribers.
+    /// With the last master that subscribers know of. Locked during a look.
+    chooser: tokio::sync::Mutex<(Chooser, Option<Address>)>,
+    found: Mutex<Option<Arc<Found>>>,
+    /// Held by the task that looks for the subscribers.
     watching: tokio::sync::Mutex<()>,
 }
 
@@ -40,50 +69,145 @@ impl Sentinel {
     /// `own`: where clients reach this server's proxy port.
     pub(super) fn new(
         options: &RedisOptions,
-        (topology, own): (Arc<Topology>, Option<String>),
+        (topology, own, standing): (Arc<Topology>, Option<String>, Arc<Mutex<Standing>>),
         (hub, dismissal): (Arc<Hub>, Arc<Dismissal>),
     ) -> Arc<Sentinel> {
-        let (group, node) = (topology.group(), topology.node());
         Arc::new(Sentinel {
             names: match &options.sentinel_names[..] {
                 [] => vec![NAME.to_owned()],
                 names => names.to_vec(),
             },
-            own: own.map(|address| Proxy {
-                group,
-                node,
-                address,
-            }),
+            own,
+            standing,
             topology,
-            hub,
+            hubs: [hub, Hub::of_events()],
             dismissal,
+            chooser: Default::default(),
+            found: Mutex::default(),
             watching: Default::default(),
         })
     }
 
-    /// The proxy port that this server names, among those that work. `None`: it knows of none.
-    fn choose<'a>(&'a self, working: Option<&'a [Proxy]>) -> Option<&'a Proxy> {
-        let is_cut_off = self.dismissal.is_cut_off();
-        let works = |own: &&Proxy| !is_cut_off && working.is_none_or(|all| all.contains(own));
-        let other = || working?.iter().find(|it| Some(*it) != self.own.as_ref());
-        self.own.as_ref().filter(works).or_else(other)
+    /// The subscribers of the Sentinel port.
+    pub(super) fn hub(&self) -> Arc<Hub> {
+        self.hubs[1].clone()
+    }
+
+    fn place(&self) -> (GroupId, NodeId) {
+        (self.topology.group(), self.topology.node())
+    }
+
+    /// Looks at the servers, unless that has just been done, and tells of a new master.
+    async fn look(&self) -> Arc<Found> {
+        let (chooser, told) = &mut *self.chooser.lock().await;
+        let is_fresh =
+            |found: &Arc<Found>| found.at.elapsed() < found.missed.map_or(PERIOD, |_| DOUBTING);
+        if let Some(found) = lock(&self.found).clone().filter(is_fresh) {
+            return found;
+        }
+        let (began, doubted) = (now(), chooser.choice.map(|choice| choice.master.0));
+        let all = self.topology.candidates(doubted).await;
+        let at = |place, address: Option<&String>| {
+            Some(Address {
+                place,
+                address: address?.clone(),
+            })
+        };
+        let master = match all.iter().any(|one| one.place.0 == self.place().0) {
+            true => chooser
+                .choose(&all, [began, now()])
+                .and_then(|one| at(one.place, one.proxy.as_ref())),
+            // No controller has told it of a cluster with its group.
+            false => at(self.place(), self.own.as_ref()).filter(|_| !self.dismissal.is_cut_off()),
+        };
+        lock(&self.standing).choice = chooser.choice;
+        if let Some(new) = &master
+            && let Some(old) = told
+                .replace(new.clone())
+                .filter(|old| old.address != new.address)
+        {
+            self.tell(&old, new);
+        }
+        let mut others = Vec::from_iter(
+            all.iter()
+                .filter(|one| one.place != self.place() && works(one, &all)),
+        );
+        // A client would take a proxy port among Sentinel ports for a wrong answer.
+        if others.iter().any(|one| one.standing.port.is_some()) {
+            others.retain(|one| one.standing.port.is_some());
+        }
+        let sentinel =
+            |one: &Candidate| at(one.place, one.standing.port.as_ref().or(one.proxy.as_ref()));
+        let is_unreached = |one: &Candidate| {
+            master
+                .as_ref()
+                .is_some_and(|master| master.place == one.place)
+                && one.reach != Reach::Answers
+        };
+        let is_lost = self.dismissal.is_cut_off() && all.iter().any(is_unreached);
+        let found = Arc::new(Found {
+            at: now(),
+            master: master.filter(|_| !is_lost),
+            missed: chooser.missed,
+            others: others
+                .into_iter()
+                .filter_map(sentinel)
+                .take(PEERS)
+                .collect(),
+        });
+        lock(&self.found).insert(found).clone()
+    }
+
+    fn tell(&self, old: &Address, new: &Address) {
+        tracing::info!(
+            old = old.address,
+            new = new.address,
+            "Sentinel clients get another master"
+        );
+        let (old, new) = (host_and_port(&old.address), host_and_port(&new.address));
+        for (name, hub) in self
+            .names
+            .iter()
+            .flat_map(|name| self.hubs.iter().map(move |hub| (name, hub)))
+        {
+            let event = format!("{name} {} {} {} {}", old.0, old.1, new.0, new.1);
+            hub.registry().tell_listeners(SWITCH, event.into());
+        }
+    }
+
+    /// What clients are told. While the master may be failing, they wait for the outcome.
+    async fn present(self: &Arc<Self>) -> Arc<Found> {
+        loop {
+            let (sentinel, last) = (self.clone(), lock(&self.found).clone());
+            // It goes on for the next caller.
+            let looking = spawn(async move { sentinel.look().await });
+            let found = match last.filter(|last| last.at.elapsed() < RECENT) {
+                Some(last) => timeout(QUICK, looking)
+                    .await
+                    .ok()
+                    .and_then(Result::ok)
+                    .unwrap_or(last),
+                None => self.look().await,
+            };
+            if found.master.is_none()
+                || found
+                    .missed
+                    .is_none_or(|since| since.elapsed() > 2 * SILENCE)
+            {
+                return found;
+            }
+            sleep(DOUBTING).await;
+        }
     }
 
     /// Answers a subcommand. `args`: those behind it.
-    pub(super) async fn answer(&self, asked: Asked, args: &[Bytes]) -> Reply {
-        let own = (self.topology.group(), self.topology.node());
-        let view = self.topology.glance().await;
-        let working = view.and_then(|view| view.working_proxies(own.0));
-        let master = self.choose(working.as_deref());
-        let others = working
-            .iter()
-            .flatten()
-            .filter(|other| (other.group, other.node) != own);
-        let others = Vec::from_iter(others.take(PEERS));
+    pub(super) async fn answer(self: &Arc<Self>, asked: Asked, args: &[Bytes]) -> Reply {
+        let found = self.present().await;
+        let (master, others) = (found.master.as_ref(), &found.others);
         let describe = |name: &String| describe_master(name, master, others.len());
         let is_asked = |name: &&String| args.first().is_some_and(|asked| asked == name.as_bytes());
         match (asked, self.names.iter().find(is_asked)) {
-            (Asked::MyId, _) => Reply::bulk(id(own.0, own.1)),
+            (Asked::MyId, _) => Reply::bulk(id(self.place().0, self.place().1)),
             (Asked::Masters, _) => Reply::Array(self.names.iter().map(describe).collect()),
             (Asked::Address, name) => match master.filter(|_| name.is_some()) {
                 Some(master) => {
@@ -96,9 +220,9 @@ impl Sentinel {
             (Asked::Master, Some(name)) => describe(name),
             (Asked::Replicas, _) => Reply::Array(Vec::new()),
             (Asked::Sentinels, _) => {
-                let describe = |other: &&Proxy| {
+                let describe = |other: &Address| {
                     Reply::Map(fields(
-                        &id(other.group, other.node),
+                        &id(other.place.0, other.place.1),
                         Some(other),
                         "sentinel",
                     ))
@@ -114,7 +238,36 @@ impl Sentinel {
         }
     }
 
-    /// Tells the subscribers of [`SWITCH`] of each proxy port that is gone, while there are any.
+    /// `ROLE` on the Sentinel port.
+    pub(super) fn role(&self) -> Reply {
+        let names = self.names.iter().cloned().map(Reply::bulk);
+        Reply::Array(vec![Reply::bulk("sentinel"), Reply::Array(names.collect())])
+    }
+
+    /// Its section of `INFO` there.
+    pub(super) async fn lines(self: &Arc<Self>) -> Vec<String> {
+        let found = self.present().await;
+        let (status, address) = found
+            .master
+            .as_ref()
+            .map_or(("sdown", ""), |master| ("ok", &master.address));
+        let count = found.others.len() + 1;
+        let master = |(number, name)| {
+            format!(
+                "master{number}:name={name},status={status},address={address},slaves=0,sentinels={count}"
+            )
+        };
+        let first = [
+            format!("sentinel_masters:{}", self.names.len()),
+            "sentinel_tilt:0".into(),
+        ];
+        first
+            .into_iter()
+            .chain(self.names.iter().enumerate().map(master))
+            .collect()
+    }
+
+    /// Looks again and again while anybody listens to [`SWITCH`].
     pub(super) fn watch(self: &Arc<Self>) {
         let sentinel = self.clone();
         spawn(async move {
@@ -122,36 +275,21 @@ impl Sentinel {
             let Ok(_only) = sentinel.watching.try_lock() else {
                 return;
             };
-            let mut misses = BTreeMap::new();
-            while sentinel.hub.registry().has_listeners(SWITCH) {
-                sentinel.look(&mut misses).await;
-                sleep(PERIOD).await;
+            while sentinel
+                .hubs
+                .iter()
+                .any(|hub| hub.registry().has_listeners(SWITCH))
+            {
+                let found = sentinel.look().await;
+                sleep(found.missed.map_or(PERIOD, |_| PERIOD / 2)).await;
             }
         });
     }
-
-    /// `misses`: for each port that has worked, the looks that have missed it since.
-    async fn look(&self, misses: &mut BTreeMap<String, u32>) {
-        let view = self.topology.view().await;
-        let working = view.working_proxies(self.topology.group());
-        let Some(master) = self.choose(working.as_deref()) else {
-            return;
-        };
-        misses.values_mut().for_each(|count| *count += 1);
-        misses.extend(working.iter().flatten().map(|one| (one.address.clone(), 0)));
-        for (gone, _) in misses.extract_if(.., |_, count| *count >= MISSES) {
-            let (old, new) = (host_and_port(&gone), host_and_port(&master.address));
-            for name in &self.names {
-                let event = format!("{name} {} {} {} {}", old.0, old.1, new.0, new.1);
-                self.hub.registry().tell_listeners(SWITCH, event.into());
-            }
-        }
-    }
 }
 
-fn fields(name: &str, of: Option<&Proxy>, flags: &str) -> Vec<(Reply, Reply)> {
+fn fields(name: &str, of: Option<&Address>, flags: &str) -> Vec<(Reply, Reply)> {
     let (host, port) = host_and_port(of.map_or("", |of| &of.address));
-    let run_id = of.map(|of| id(of.group, of.node)).unwrap_or_default();
+    let run_id = of.map(|of| id(of.place.0, of.place.1)).unwrap_or_default();
     let pairs = [
         ("name", name.to_owned()),
         ("ip", host),
@@ -165,7 +303,7 @@ fn fields(name: &str, of: Option<&Proxy>, flags: &str) -> Vec<(Reply, Reply)> {
 }
 
 /// Without a port that works it is down, and clients ask the next server.
-fn describe_master(name: &str, master: Option<&Proxy>, others: usize) -> Reply {
+fn describe_master(name: &str, master: Option<&Address>, others: usize) -> Reply {
     let flags = master.map_or("s_down,master", |_| "master");
     let more = [
         ("role-reported", "master".to_owned()),

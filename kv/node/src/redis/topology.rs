@@ -5,10 +5,11 @@ mod moving;
 mod proxies;
 mod stranded;
 
-pub(super) use proxies::Proxy;
+pub(super) use proxies::{Candidate, Reach};
 
 use crate::server::service::{KvService, PortAddresses};
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
+use ctrler_client::directory::Location;
 use kv_client::api::{CHANNEL, Request, Response};
 use kv_client::slot;
 use raft::protocol::{NodeId, Term};
@@ -30,12 +31,12 @@ const ANSWER: Duration = Duration::from_millis(500);
 pub(super) struct Member {
     pub(super) group: GroupId,
     /// Where it is reached by other servers.
-    server: String,
+    pub(super) server: String,
     pub(super) node: NodeId,
     /// The address of the cluster port, if there is one.
     pub(super) redis: Option<String>,
     /// The same for the proxy port.
-    proxy: Option<String>,
+    pub(super) proxy: Option<String>,
     /// It says so itself, and no member knows a leader of a later term.
     pub(super) leads: bool,
     /// It answered the last time.
@@ -206,6 +207,7 @@ struct Told {
     config: Config,
     /// Has the present addresses of the groups. Those in the configuration are of their join.
     records: BTreeMap<GroupId, Record>,
+    at: Instant,
 }
 
 /// What a member says of itself and its group.
@@ -218,8 +220,8 @@ struct Said {
 
 impl Told {
     /// The servers of all groups that have joined, or have left and still hold shards. The
-    /// controllers limit their number.
-    fn servers(&self) -> Vec<(GroupId, String)> {
+    /// controllers limit their number. `located`: where a group is, if that is known better.
+    fn servers(&self, located: impl Fn(GroupId) -> Option<Location>) -> Vec<(GroupId, String)> {
         let records = self.records.iter();
         let leaving =
             records.filter(|(id, r)| !self.config.groups.contains_key(id) && !r.has_left());
@@ -227,7 +229,8 @@ impl Told {
         let groups = self.config.groups.iter().chain(leaving);
         let servers = groups.flat_map(|(id, joined)| {
             let present = self.records.get(id).map_or(joined, |record| &record.group);
-            present.servers.iter().map(|server| (*id, server.clone()))
+            let present = located(*id).map_or_else(|| present.servers.clone(), |at| at.addresses());
+            present.into_iter().map(|server| (*id, server))
         });
         servers.collect()
     }
@@ -293,7 +296,9 @@ impl Topology {
         let Some(told) = self.ask_controllers().await else {
             return before;
         };
-        let servers = told.servers();
+        // The directory follows replacements while no controller answers.
+        let finder = Some(&self.service.finder).filter(|_| told.at < began);
+        let servers = told.servers(|group| finder?.location(group));
         lock(&self.state).keep_links_to(&servers);
         let asked = servers
             .iter()
@@ -314,27 +319,33 @@ impl Topology {
         let told = futures_util::future::join(config, records).await;
         let mut state = lock(&self.state);
         if let (Ok(config), Ok(records)) = told {
-            state.told = Some(Arc::new(Told { config, records }));
+            let at = now();
+            state.told = Some(Arc::new(Told {
+                config,
+                records,
+                at,
+            }));
         }
         state.told.clone()
     }
 
+    fn link(&self, group: GroupId, server: &str) -> Link {
+        let hello: HelloSource = Arc::new(Hello::server);
+        let check = move |peer: &Hello| match peer.group == Some(group) {
+            true => Ok(()),
+            false => Err(format!("expected a member of group {group}")),
+        };
+        let link = || Link::new(server, self.limits.clone(), hello, Arc::new(check));
+        let links = &mut lock(&self.state).links;
+        links
+            .entry((group, server.to_owned()))
+            .or_insert_with(link)
+            .clone()
+    }
+
     /// The answer of a member, if it comes in time.
     async fn call(&self, group: GroupId, server: &str, request: &Request) -> Option<Response> {
-        let link = {
-            let mut state = lock(&self.state);
-            let hello: HelloSource = Arc::new(Hello::server);
-            let check = move |peer: &Hello| match peer.group == Some(group) {
-                true => Ok(()),
-                false => Err(format!("expected a member of group {group}")),
-            };
-            let link = || Link::new(server, self.limits.clone(), hello, Arc::new(check));
-            state
-                .links
-                .entry((group, server.to_owned()))
-                .or_insert_with(link)
-                .clone()
-        };
+        let link = self.link(group, server);
         let asked = link.call(CHANNEL, encode(request), ANSWER);
         let answer = timeout(ANSWER, asked).await.ok()?.ok()?;
         world::codec::decode(&answer)
@@ -440,9 +451,13 @@ mod tests {
             groups: ids.clone().map(|id| (id, group(id))).collect(),
             ..Config::default()
         };
-        let records = BTreeMap::new();
-        let told = Told { config, records };
-        let asked = told.servers().into_iter().zip((1..=3).cycle());
+        let (records, at) = (BTreeMap::new(), now());
+        let told = Told {
+            config,
+            records,
+            at,
+        };
+        let asked = told.servers(|_| None).into_iter().zip((1..=3).cycle());
         let answers = asked.map(|(place, node)| {
             let (_, said) = heard(&place.1, node, 2, 1);
             (place, said)

@@ -167,6 +167,7 @@ fn start(server: &Server, dir: &Disk) -> io::Result<(Child, Log)> {
         .env_remove("CTRLER_LISTEN")
         .env_remove("KV_CONFIG")
         .env_remove("CTRLER_CONFIG")
+        .env_remove("KV_SENTINEL")
         .env_remove("KV_HTTP")
         .env_remove("CTRLER_HTTP")
         .kill_on_drop(true);

@@ -1,7 +1,7 @@
 //! The command line: data, groups, status and benchmark of a cluster, and `up`, which runs one.
 
 mod child;
-mod http;
+mod extra_ports;
 mod manuals;
 mod output;
 mod secure;

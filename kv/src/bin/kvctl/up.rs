@@ -57,7 +57,7 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
         server.args.extend(up.settings.args(server.group));
     }
     check_ports(&servers).await?;
-    let page = crate::http::assign(&mut servers, up.settings.http_offset()).await;
+    let page = crate::extra_ports::assign(&mut servers, up.settings.http_offset()).await;
     upgrade::check(&plan, &up.data).await?;
     if !is_recorded {
         let text = serde_json::to_vec_pretty(&plan).map_err(|e| Failure::no(e.to_string()))?;

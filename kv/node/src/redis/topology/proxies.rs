@@ -1,57 +1,77 @@
-//! The proxy ports that work, for clients that have no time to wait for a look-up.
+//! The servers as a Sentinel sees them.
 
-use super::{Topology, View};
+use super::{ANSWER, Member, Topology};
+use crate::server::peers::{self, Standing};
 use ctrler_client::config::GroupId;
+use futures_util::future::join_all;
 use raft::protocol::NodeId;
-use std::sync::Arc;
-use world::clock::{Duration, timeout};
-use world::sync::{lock, spawn};
+use world::clock::now;
+use world::codec::{decode_versioned, encode_versioned};
 
-/// The time for a look-up. Clients often give a Sentinel a tenth of a second.
-const QUICK: Duration = Duration::from_millis(40);
-/// An earlier view of this age stands in for one that waits for a silent server.
-const RECENT: Duration = Duration::from_secs(3);
-
-/// The proxy port of a server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::redis) struct Proxy {
-    pub(in crate::redis) group: GroupId,
-    pub(in crate::redis) node: NodeId,
-    pub(in crate::redis) address: String,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::redis) enum Reach {
+    Answers,
+    /// Nothing listens at its address.
+    Refuses,
+    Silent,
 }
 
-impl View {
-    /// Those of the servers that answer, in groups of which a majority does. The ones of the group
-    /// `own` come first. `None`: that group has not joined, or no controller has answered yet.
-    pub(in crate::redis) fn working_proxies(&self, own: GroupId) -> Option<Vec<Proxy>> {
-        self.of(own).next()?;
-        let has_majority = |group| {
-            let answering = self.of(group).filter(|member| member.answers).count();
-            2 * answering > self.of(group).count()
-        };
-        let working =
-            (self.members.iter()).filter(|member| member.answers && has_majority(member.group));
-        let mut all = Vec::from_iter(working.filter_map(|member| {
-            Some(Proxy {
-                group: member.group,
-                node: member.node,
-                address: member.proxy.clone()?,
-            })
-        }));
-        all.sort_by_key(|proxy| proxy.group != own);
-        Some(all)
-    }
+/// A member of a group.
+#[derive(Clone, Debug)]
+pub(in crate::redis) struct Candidate {
+    pub(in crate::redis) place: (GroupId, NodeId),
+    /// Where clients reach its proxy port.
+    pub(in crate::redis) proxy: Option<String>,
+    pub(in crate::redis) reach: Reach,
+    /// Empty if it does not answer, or is of an older build.
+    pub(in crate::redis) standing: Standing,
 }
 
 impl Topology {
-    /// The view, if a recent one is at hand. A look-up goes on for the next caller.
-    pub(in crate::redis) async fn glance(self: &Arc<Self>) -> Option<Arc<View>> {
-        let topology = self.clone();
-        let looking = spawn(async move { topology.view().await });
-        if let Ok(Ok(view)) = timeout(QUICK, looking).await {
-            return Some(view);
+    /// All, by their places. There are none until a controller has answered. One that is `doubted`
+    /// and has not answered is tried again, to learn how it fails.
+    pub(in crate::redis) async fn candidates(
+        &self,
+        doubted: Option<(GroupId, NodeId)>,
+    ) -> Vec<Candidate> {
+        let view = self.view().await;
+        join_all(
+            view.members
+                .iter()
+                .map(|member| self.candidate(member, doubted)),
+        )
+        .await
+    }
+
+    async fn candidate(&self, member: &Member, doubted: Option<(GroupId, NodeId)>) -> Candidate {
+        let (place, link) = (
+            (member.group, member.node),
+            self.link(member.group, &member.server),
+        );
+        let mut own = Candidate {
+            place,
+            proxy: member.proxy.clone(),
+            reach: if member.answers {
+                Reach::Answers
+            } else {
+                Reach::Silent
+            },
+            standing: Standing::default(),
+        };
+        let is_older = link.peer().is_some_and(|peer| peer.level < peers::LEVEL);
+        if !is_older && (member.answers || doubted == Some(place)) {
+            let (began, question) = (now(), encode_versioned(&peers::Request::Standing));
+            match link.call(peers::CHANNEL, question, ANSWER).await {
+                Ok(answer) => {
+                    (own.reach, own.standing) = (
+                        Reach::Answers,
+                        decode_versioned(&answer).unwrap_or_default(),
+                    )
+                }
+                Err(_) if began.elapsed() < ANSWER / 2 => own.reach = Reach::Refuses,
+                Err(_) => own.reach = Reach::Silent,
+            }
         }
-        let state = lock(&self.state);
-        (state.looked_up?.elapsed() < RECENT).then(|| state.view.clone())
+        own
     }
 }
