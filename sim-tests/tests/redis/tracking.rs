@@ -163,3 +163,60 @@ async fn a_server_that_cannot_hear_a_group_invalidates_everything() {
     })
     .await;
 }
+
+#[madsim::test]
+async fn a_read_is_tracked_by_what_was_sent_before_it_also_within_a_transaction() {
+    on(2, |_| async move {
+        for (options, lines) in [
+            (" optin", "multi;client caching yes;get k;exec"),
+            (
+                " optin",
+                "client tracking off;multi;client tracking on redirect ID;get k;exec",
+            ),
+            (
+                " optin",
+                "client caching yes;client tracking on redirect ID optin;get k",
+            ),
+            (" optout", "multi;client caching no;exec;get k"),
+            (" optout", "client caching no;unknown;get k"),
+        ] {
+            let (mut reader, mut listener) = caching(options).await;
+            let id = number(&ask(&mut reader, "client getredir").await).to_string();
+            reader
+                .exchange(&commands(&lines.replace("ID", &id)), Duration::from_secs(5))
+                .await;
+            ask(&mut proxy(2).await, "incr k").await;
+            assert_eq!(told(&mut listener, 1000).await, "k", "{lines}");
+        }
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn an_invalidation_does_not_wait_for_a_read_of_another_key() {
+    on(2, |cluster| async move {
+        let ([near, far], owners) = (two_keys(&cluster).await, cluster.config().await.shards);
+        let [cached, slow] = if owners[0] == Some(1) {
+            [near, far]
+        } else {
+            [far, near]
+        };
+        let (mut reader, mut listener) = caching("").await;
+        ask(&mut reader, &format!("get {cached}")).await;
+        cluster
+            .group(2)
+            .into_iter()
+            .for_each(|member| cluster.nodes.pause(member));
+        reader
+            .send(&commands(&format!("get {slow}")))
+            .await
+            .expect("it is open");
+        ask(&mut proxy(1).await, &format!("set {cached} new")).await;
+        assert_eq!(told(&mut listener, 200).await, cached);
+        cluster
+            .group(2)
+            .into_iter()
+            .for_each(|member| cluster.nodes.resume(member));
+    })
+    .await;
+}

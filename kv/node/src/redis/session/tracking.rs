@@ -173,9 +173,9 @@ impl Session {
                 .tracking
                 .add(self.client.invalidations.clone())
         };
-        let (tracker, awaited) = match self.tracked.take() {
-            Some(own) => (own.tracker, own.awaited),
-            None => (add(), VecDeque::new()),
+        let (tracker, awaited, is_excepted) = match self.tracked.take() {
+            Some(own) => (own.tracker, own.awaited, own.is_excepted),
+            None => (add(), VecDeque::new(), false),
         };
         let Asked {
             redirect, is_quiet, ..
@@ -187,7 +187,7 @@ impl Session {
             redirect,
             is_broken: false,
             is_quiet,
-            is_excepted: false,
+            is_excepted,
             awaited,
         }));
         lock(&self.client.shown).tracks = Some((redirect, mode == Mode::Broadcast));

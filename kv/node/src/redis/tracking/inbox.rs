@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::Context;
 use world::sync::lock;
 
@@ -14,36 +14,91 @@ const MAX_BYTES: usize = 4 << 20;
 /// The names in one message. `None`: all.
 pub(in crate::redis) type Names = Option<Vec<Bytes>>;
 
-fn bytes(names: &Names) -> usize {
-    names.iter().flatten().map(|name| name.len() + 64).sum()
+fn bytes(names: &[Bytes]) -> usize {
+    names.iter().map(|name| name.len() + 64).sum()
 }
 
-/// Messages, each with the number of the command whose reply must be sent before it.
+/// Messages, by the number of the command whose reply must be sent before them, and their own.
 #[derive(Default)]
 struct Queue {
-    messages: VecDeque<(u64, Names)>,
+    messages: BTreeMap<(u64, u64), Names>,
     bytes: usize,
+    last: u64,
 }
 
 impl Queue {
-    fn push(&mut self, behind: u64, mut names: Names) {
-        self.bytes += bytes(&names);
-        if self.bytes > MAX_BYTES {
-            (*self, names) = Default::default();
-        } else if names.is_none() && matches!(self.messages.back(), Some((_, None))) {
-            self.messages.pop_back();
+    fn push(&mut self, behind: u64, names: Names) {
+        let before = self
+            .messages
+            .range((behind, 0)..=(behind, self.last))
+            .next_back();
+        if names.is_some() || before.is_none_or(|(_, before)| before.is_some()) {
+            (self.bytes, self.last) = (
+                self.bytes + bytes(names.as_deref().unwrap_or_default()),
+                self.last + 1,
+            );
+            self.messages.insert((behind, self.last), names);
         }
-        self.messages.push_back((behind, names));
     }
 
     fn pop(&mut self, finished: u64) -> Option<Names> {
-        self.messages.front().filter(|first| first.0 <= finished)?;
-        let (_, names) = self.messages.pop_front()?;
-        self.bytes -= bytes(&names);
-        if self.messages.is_empty() {
-            self.messages.shrink_to(4);
+        let first = self
+            .messages
+            .first_entry()
+            .filter(|first| first.key().0 <= finished)?;
+        self.bytes -= bytes(first.get().as_deref().unwrap_or_default());
+        Some(first.remove())
+    }
+}
+
+/// The commands of a connection that have no reply yet. A client may cache a reply, so a message
+/// about one of its names must follow it. Each is known by its number; 0 is none.
+#[derive(Default)]
+struct UnderWay {
+    /// The last for each name, and all in their order.
+    by_name: BTreeMap<Bytes, u64>,
+    order: VecDeque<(u64, Bytes)>,
+    /// The last that may change any name, and is to hear of that behind its reply.
+    open: u64,
+    last: u64,
+}
+
+#[derive(Default)]
+struct State {
+    queues: [Queue; 2],
+    under_way: UnderWay,
+}
+
+impl State {
+    fn put(&mut self, origin: Origin, names: Names) {
+        let (queue, idle) = (&mut self.queues[origin as usize], UnderWay::default());
+        let under_way = match origin {
+            Origin::Own => &self.under_way,
+            Origin::Other => &idle,
+        };
+        match names {
+            Some(names) if queue.bytes + bytes(&names) <= MAX_BYTES => {
+                let mut parts = BTreeMap::<_, Vec<_>>::new();
+                for name in names {
+                    let last = under_way.by_name.get(&name).copied().unwrap_or(0);
+                    parts
+                        .entry(last.max(under_way.open))
+                        .or_default()
+                        .push(name);
+                }
+                parts
+                    .into_iter()
+                    .for_each(|(behind, names)| queue.push(behind, Some(names)));
+            }
+            names => {
+                if names.is_some() {
+                    *queue = Queue::default();
+                }
+                // For what is cached already, and for what is about to be.
+                queue.push(under_way.open, None);
+                queue.push(under_way.last, None);
+            }
         }
-        Some(names)
     }
 }
 
@@ -58,21 +113,43 @@ pub(in crate::redis) enum Origin {
 
 #[derive(Default)]
 pub(in crate::redis) struct Inbox {
-    queues: Mutex<[Queue; 2]>,
+    state: Mutex<State>,
     is_used: AtomicBool,
     waker: AtomicWaker,
-    /// The number of the last command that the connection has begun. A client may cache its reply,
-    /// so a message that arrives meanwhile must follow that.
-    begun: AtomicU64,
 }
 
 impl Inbox {
-    pub(in crate::redis) fn begin(&self, number: u64) {
-        self.begun.store(number, SeqCst);
+    /// A command about some names begins, or about any if it `is_open`.
+    pub(in crate::redis) fn begin(
+        &self,
+        number: u64,
+        names: impl Iterator<Item = Bytes>,
+        is_open: bool,
+    ) {
+        let own = &mut lock(&self.state).under_way;
+        for name in names {
+            own.by_name.insert(name.clone(), number);
+            own.order.push_back((number, name));
+        }
+        (own.last, own.open) = (number, if is_open { number } else { own.open });
+    }
+
+    /// The commands up to a number have their replies.
+    pub(in crate::redis) fn end(&self, finished: u64) {
+        let own = &mut lock(&self.state).under_way;
+        if own.last <= finished {
+            return *own = UnderWay::default();
+        }
+        while let Some((number, name)) = own.order.front().filter(|first| first.0 <= finished) {
+            if own.by_name.get(name) == Some(number) {
+                own.by_name.remove(name);
+            }
+            own.order.pop_front();
+        }
     }
 
     pub(in crate::redis) fn put(&self, origin: Origin, names: Names) {
-        lock(&self.queues)[origin as usize].push(self.begun.load(SeqCst), names);
+        lock(&self.state).put(origin, names);
         self.is_used.store(true, SeqCst);
         self.waker.wake();
     }
@@ -85,29 +162,50 @@ impl Inbox {
 
     pub(in crate::redis) fn has_any(&self) -> bool {
         self.is_used.load(SeqCst)
-            && lock(&self.queues)
+            && lock(&self.state)
+                .queues
                 .iter()
                 .any(|queue| !queue.messages.is_empty())
     }
 
     /// The next message that may be sent when the commands up to a number have their replies.
     pub(in crate::redis) fn take(&self, origin: Origin, finished: u64) -> Option<Names> {
-        lock(&self.queues)[origin as usize].pop(finished)
+        lock(&self.state).queues[origin as usize].pop(finished)
     }
 
     /// Drops a name once, from the messages that have arrived since a command began.
     pub(in crate::redis) fn withdraw(&self, name: &Bytes, since: u64) {
-        let queue = &mut lock(&self.queues)[Origin::Own as usize];
-        let later = queue
-            .messages
-            .iter_mut()
-            .rev()
-            .take_while(|(behind, _)| *behind >= since);
+        let queue = &mut lock(&self.state).queues[Origin::Own as usize];
+        let later = queue.messages.range_mut((since, 0)..).rev();
         for names in later.filter_map(|(_, names)| names.as_mut()) {
             if let Some(at) = names.iter().position(|one| one == name) {
-                queue.bytes -= bytes(&Some(vec![names.remove(at)]));
+                queue.bytes -= bytes(&[names.remove(at)]);
                 return;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_waits_only_for_replies_that_may_have_its_names() {
+        let inbox = Inbox::default();
+        let due =
+            |finished| Vec::from_iter(std::iter::from_fn(|| inbox.take(Origin::Own, finished)));
+        let only = |name: &'static str| Some(vec![Bytes::from(name)]);
+        inbox.begin(1, ["a".into()].into_iter(), false);
+        inbox.begin(2, ["b".into()].into_iter(), false);
+        inbox.put(Origin::Own, Some(["b", "a", "c"].map(Bytes::from).into()));
+        inbox.put(Origin::Own, None);
+        assert_eq!(due(0), [only("c"), None]);
+        assert_eq!(due(1), [only("a")]);
+        assert_eq!(due(2), [only("b"), None]);
+        inbox.end(2);
+        inbox.begin(3, [].into_iter(), true);
+        inbox.put(Origin::Own, None);
+        assert_eq!([due(2), due(3)], [vec![], vec![None]]);
     }
 }

@@ -85,12 +85,7 @@ impl Tracker {
         })
     }
 
-    /// For scripts that are about to run.
-    pub(super) fn footprint(&self) -> Footprint {
-        Footprint::new(self.0.now())
-    }
-
-    /// Tracks what they have read. Must come before their reply is sent.
+    /// Tracks what scripts or a transaction have read. Must come before their reply is sent.
     pub(super) fn track_scripts(&self, footprint: &Footprint, most: usize) {
         let mut table = lock(&self.0.table);
         for name in footprint.read() {
@@ -137,6 +132,11 @@ impl Tracking {
 
     pub(super) fn now(&self) -> Moment {
         lock(&self.table).recent.now()
+    }
+
+    /// For scripts, or a transaction, that are about to run.
+    pub(super) fn footprint(&self) -> Footprint {
+        Footprint::new(self.now())
     }
 
     /// Tells all connections to forget everything.
