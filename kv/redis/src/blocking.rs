@@ -73,6 +73,17 @@ impl Blocking {
         Some(probe)
     }
 
+    /// The same before its first try.
+    pub fn first_probe_at(&self, unix_ms: i64) -> Option<Read> {
+        if self.kind != Kind::Stream || self.rivals.is_none() || self.words.sent().stamp.level.0 < 5
+        {
+            return self.probe_at(unix_ms);
+        }
+        let mut words = self.words.in_attempt(Attempt::FirstProbe);
+        words.set_time(unix_ms as u64);
+        Some(Read::Words(words))
+    }
+
     /// A read that comes before the first try at streams. [`Blocking::probed`] takes its reply.
     pub fn probe(&self) -> Option<Read> {
         let is_needed =

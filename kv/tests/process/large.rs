@@ -1,15 +1,20 @@
 //! What the simulation cannot see of large requests: real sockets, and the memory of a server.
 
 use crate::cluster::Up;
-use crate::machine::turn;
+use crate::machine::{signal, turn, until};
 use crate::memory::peak;
 use crate::redis::{Redis, proxy};
 use std::io::Write;
+use std::net::Shutdown;
+use std::time::Duration;
+
+fn request(words: &[String]) -> String {
+    let word = |word: &String| format!("${}\r\n{word}\r\n", word.len());
+    format!("*{}\r\n", words.len()) + &String::from_iter(words.iter().map(word))
+}
 
 fn ask(redis: &mut Redis, words: &[String]) -> String {
-    let word = |word: &String| format!("${}\r\n{word}\r\n", word.len());
-    let request = format!("*{}\r\n", words.len()) + &String::from_iter(words.iter().map(word));
-    let sent = redis.0.get_mut().write_all(request.as_bytes());
+    let sent = redis.0.get_mut().write_all(request(words).as_bytes());
     sent.expect("the server reads");
     redis.reply()
 }
@@ -53,6 +58,50 @@ fn little_memory_takes_what_it_can_and_refuses_the_rest_on_an_open_connection() 
     if cfg!(target_os = "linux") {
         let peaks = Vec::from_iter(up.pids().into_values().map(peak));
         assert!(peaks.iter().all(|peak| *peak < 256), "{peaks:?} MiB");
+    }
+}
+
+#[test]
+fn a_reset_ends_a_large_write_and_what_follows_it_but_half_a_close_does_not() {
+    let _turn = turn();
+    let up = Up::start(2, 1, 1);
+    up.settled();
+    let (port, other) = (proxy(&up, 1, 1), up.pids()["kv-2-1"]);
+    let mut redis = Redis::connect(port);
+    for resets in [true, false] {
+        // Nothing commits while the other group is stopped.
+        signal("STOP", &[other]);
+        let mut writer = Redis::connect(port);
+        let all = format!(
+            "ping\r\n{}set a 1\r\nget a\r\nset b 1\r\n",
+            request(&mset(20_000))
+        );
+        let sent = writer.0.get_mut().write_all(all.as_bytes());
+        sent.expect("the server reads");
+        let mut clients = |text| redis.ask("client list").contains(text);
+        until("the write is begun", Duration::from_secs(60), || {
+            (clients("cmd=mset") || clients("cmd=set") || clients("cmd=get")).then_some(())
+        });
+        if resets {
+            // A socket that is closed with an unread reply resets its connection.
+            writer.0.get_ref().peek(&mut [0]).expect("a reply");
+            drop(writer);
+            std::thread::sleep(Duration::from_millis(200));
+            signal("CONT", &[other]);
+            until("the connection ends", Duration::from_secs(60), || {
+                (redis.ask("client list").matches("id=").count() == 1).then_some(())
+            });
+        } else {
+            let closed = writer.0.get_ref().shutdown(Shutdown::Write);
+            closed.expect("it is open");
+            signal("CONT", &[other]);
+            let replies = [(); 5].map(|()| writer.reply());
+            assert_eq!(replies, ["PONG", "OK", "OK", "1", "OK"]);
+        }
+        let size = until("the keys are free", Duration::from_secs(60), || {
+            redis.ask("dbsize").parse::<u32>().ok()
+        });
+        assert_eq!(size, if resets { 0 } else { 20_002 });
     }
 }
 

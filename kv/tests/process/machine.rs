@@ -115,8 +115,8 @@ pub fn text_of(path: &Path) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
-/// [`RANGE`] free ports from `base` on, and as many 1000, 2000 and 3000 above them, for clients of
-/// Redis and for HTTP. A listener on the last one keeps other tests out.
+/// [`RANGE`] free ports from `base` on, and as many 1000, 2000, 2500 and 3000 above them, for
+/// clients of Redis and for HTTP. A listener on the last one keeps other tests out.
 pub struct Ports {
     pub base: u16,
     _claim: TcpListener,
@@ -133,14 +133,15 @@ impl Ports {
         let start = world::random::random_u64();
         let ranges = PORTS.step_by(RANGE.into());
         // The others are those above them.
-        let ranges: Vec<u16> = ranges.filter(|base| base % 4000 + RANGE <= 1000).collect();
+        let ranges: Vec<u16> = ranges.filter(|base| base % 4000 + RANGE <= 500).collect();
         for n in 0..ranges.len() {
             let base = ranges[(start as usize).wrapping_add(n) % ranges.len()];
             let free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
             let Ok(claim) = free(base + RANGE - 1) else {
                 continue;
             };
-            let others = [0, 1000, 2000, 3000].map(|more| base + more..base + more + RANGE - 1);
+            let others =
+                [0, 1000, 2000, 2500, 3000].map(|more| base + more..base + more + RANGE - 1);
             if others.into_iter().flatten().all(|port| free(port).is_ok()) {
                 return Ports {
                     base,

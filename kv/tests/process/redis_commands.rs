@@ -238,19 +238,21 @@ fn tools_find_the_fields_that_they_need_and_may_set_what_holds() {
 fn the_subscribers_of_a_sentinel_hear_where_to_go_when_a_server_is_silent() {
     let _turn = crate::machine::turn();
     let up = Up::start(1, 3, 1);
-    let (own, other) = (proxy(&up, 1, 1), proxy(&up, 1, 3));
+    let [first, second, own] = [1, 2, 3].map(|member| proxy(&up, 1, member));
     let (mut redis, mut subscriber) = (Redis::connect(own), Redis::connect(own));
+    let mut sentinel = Redis::connect(own + 500);
+    assert_eq!(sentinel.ask("psubscribe *"), "[psubscribe * 1]");
     assert_eq!(
         subscriber.ask("subscribe +switch-master"),
         "[subscribe +switch-master 1]"
     );
     let named = redis.ask("sentinel get-master-addr-by-name mymaster");
-    assert_eq!(named, format!("[127.0.0.1 {own}]"));
+    assert_eq!(named, format!("[127.0.0.1 {first}]"));
     redis.ask("publish +switch-master elsewhere");
     // By then the subscriber's server has seen all three.
     std::thread::sleep(Duration::from_secs(1));
     let signal = |name: &str| {
-        let pid = up.pids()["kv-1-3"].to_string();
+        let pid = up.pids()["kv-1-1"].to_string();
         assert!(
             std::process::Command::new("kill")
                 .args([name, &pid])
@@ -259,8 +261,12 @@ fn the_subscribers_of_a_sentinel_hear_where_to_go_when_a_server_is_silent() {
         );
     };
     signal("-STOP");
-    let event = subscriber.reply();
+    let (event, by_pattern) = (subscriber.reply(), sentinel.reply());
     signal("-CONT");
-    let expected = format!("mymaster 127.0.0.1 {other} 127.0.0.1 {own}");
+    let expected = format!("mymaster 127.0.0.1 {first} 127.0.0.1 {second}");
+    assert_eq!(
+        by_pattern,
+        format!("[pmessage * +switch-master {expected}]")
+    );
     assert_eq!(event, format!("[message +switch-master {expected}]"));
 }

@@ -203,7 +203,11 @@ fn strangers_are_refused_on_every_port_and_told_why() {
             // A request may cross the end of its connection.
             error.filter(|error| !error.contains("no answer"))
         });
-        let reasons = ["has been removed", "wrong user name or password"];
+        let reasons: &[&str] = match port {
+            // They end at once, unless a command comes first.
+            Redis | Proxy => &["closed", "reset", "Broken pipe", "has been removed"],
+            _ => &["has been removed", "wrong user name or password"],
+        };
         assert!(
             reasons.iter().any(|r| error.contains(r)),
             "{port:?}: {error}"

@@ -274,6 +274,12 @@ impl RaftCluster {
         self.replica(node).map(|replica| replica.status())
     }
 
+    /// Whether a node is up, and takes its disk for sick.
+    pub fn is_sick(&self, node: u64) -> bool {
+        self.replica(node)
+            .is_some_and(|replica| replica.health().ailment.is_some())
+    }
+
     /// The leader of the highest term among these nodes. A leader counts only once its no-op is
     /// committed.
     pub fn leader_among(&self, nodes: &[u64]) -> Option<u64> {

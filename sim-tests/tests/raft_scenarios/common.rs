@@ -1,5 +1,6 @@
 //! Steps that the scenarios share.
 
+use sim_tests::sim::nodes::eventually;
 use sim_tests::sim::{RaftCluster, RaftOptions};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -96,9 +97,10 @@ pub async fn heal_and_settle(c: &RaftCluster) {
 }
 
 /// Reads all commands on one node of a healthy cluster. A read whose messages were lost with an old
-/// connection is refused, and is repeated.
+/// connection is refused, and is repeated. So is one at a follower whose disk has just stalled.
 pub async fn read(c: &RaftCluster, node: u64) -> Vec<Vec<u8>> {
     for _ in 0..20 {
+        eventually("its disk is well", LONG, || async { !c.is_sick(node) }).await;
         if let Some(state) = c.read(node, LONG).await {
             return state;
         }

@@ -1,6 +1,7 @@
 //! Workers that wait: in their order, without log entries, and across failovers and moves.
 
 use super::*;
+use sim_tests::campaign::fault::Sickness;
 use sim_tests::sim::campaign::network::{self, Vanish};
 use std::sync::Mutex;
 use tokio::task::JoinHandle;
@@ -107,6 +108,7 @@ async fn those_that_wait_or_have_left_write_nothing() {
     ] {
         assert_eq!(worker(&cluster, &lines, 1000).await.await.unwrap(), None);
     }
+    assert_eq!(*writes.lock().unwrap(), 0);
     let reader = worker(
         &cluster,
         "xreadgroup group g c block 12000 streams s >",
@@ -114,11 +116,12 @@ async fn those_that_wait_or_have_left_write_nothing() {
     )
     .await;
     assert_eq!(reader.await.unwrap(), Some(Reply::NullArray));
-    assert_eq!(*writes.lock().unwrap(), 0);
+    // Each of the three members notes the new consumer, once.
+    assert_eq!(*writes.lock().unwrap(), 3);
     let last = worker(&cluster, &format!("blpop {key} 5"), 60_000).await;
     say(&cluster, RedisPort::Proxy, &format!("rpush {key} x")).await;
     assert_eq!(last.await.unwrap(), job(&key, "x"));
-    assert!(*writes.lock().unwrap() > 0);
+    assert!(*writes.lock().unwrap() > 3);
     cluster.nodes.finish().await;
 }
 
@@ -164,4 +167,55 @@ async fn a_pop_that_is_under_way_waits_for_its_outcome() {
         sleep(Duration::from_secs(10)).await;
     }
     cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn a_consumer_that_waits_at_a_quiet_stream_is_seen_and_not_active() {
+    counts::on(1, |_| async move {
+        let mut redis = proxy(1).await;
+        ask(&mut redis, "xgroup create jobs g $ mkstream").await;
+        for _ in 0..10 {
+            ask(&mut redis, "xreadgroup group g c block 300 streams jobs >").await;
+        }
+        let Reply::Array(all) = ask(&mut redis, "xinfo consumers jobs g").await else {
+            panic!("no list")
+        };
+        assert!(
+            matches!(&all[..], [Reply::Array(of)] if matches!(of[5..], [Reply::Integer(300..1000), _, Reply::Integer(-1)])),
+            "{all:?}"
+        );
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_pop_is_not_sent_again_for_a_worker_that_has_hung_up() {
+    counts::on(2, |cluster| async move {
+        let key = String::from_utf8(cluster.key_of(a_shard(&cluster).await, 0)).expect("text");
+        let (mut redis, mut worker) = (proxy(2).await, proxy(2).await);
+        ask(&mut redis, &format!("rpush {key} job")).await;
+        // So the pop is under way, and on no disk, when the group goes down.
+        let hang = |member| cluster.sicken(member, Sickness::Hangs, Duration::from_secs(86_400));
+        let cures = Vec::from_iter(cluster.group(1).into_iter().map(hang));
+        worker
+            .send(&commands(&format!("blpop {key} 0")))
+            .await
+            .expect("it is open");
+        sleep(Duration::from_millis(100)).await;
+        cluster.kill_group(1);
+        drop(worker);
+        sleep(Duration::from_secs(2)).await;
+        for (member, cure) in cluster.group(1).into_iter().zip(cures) {
+            cluster.nodes.disk(member).set_options(cure);
+            cluster.nodes.start(member);
+        }
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(
+            ask(&mut redis, &format!("llen {key}")).await,
+            Reply::Integer(1)
+        );
+        let stats = format!("{:?}", ask(&mut redis, "info stats").await);
+        assert!(stats.contains("abandoned_pops:1"), "{stats}");
+    })
+    .await;
 }

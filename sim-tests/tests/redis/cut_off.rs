@@ -2,6 +2,7 @@
 
 use super::counts::on;
 use super::*;
+use sim_tests::campaign::fault::Sickness;
 use sim_tests::sim::nodes::Key;
 use tokio::time::timeout;
 
@@ -92,6 +93,34 @@ async fn a_command_that_is_under_way_gets_its_reply_before_the_end() {
                 break;
             }
         }
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_pop_that_may_have_taken_a_job_keeps_its_connection() {
+    on(1, |cluster| async move {
+        let leader = cluster.leader(1).await;
+        let place = leader % 3 + 1;
+        let address = redis_address(RedisPort::Proxy, 1, place);
+        let mut worker = Connection::open(&address).await.expect("it is open");
+        ask(&mut worker, "rpush jobs first;lrange jobs 0 -1").await;
+        // So the pop is in the log, and not committed yet, when the way is cut.
+        for member in cluster.group(1) {
+            cluster.sicken(member, Sickness::Slow, Duration::ZERO);
+        }
+        let pop = commands("blmove jobs taken left right 0");
+        worker.send(&pop).await.expect("it is open");
+        sleep(Duration::from_millis(200)).await;
+        let own = [cluster.key(1, place)];
+        part(&cluster, &own, &all_but(&cluster, &own));
+        sleep(SOON).await;
+        let elsewhere = redis_address(RedisPort::Proxy, 1, leader);
+        let mut other = Connection::open(&elsewhere).await.expect("it is open");
+        assert_eq!(ask(&mut other, "llen taken").await, Reply::Integer(1));
+        cluster.nodes.heal();
+        let reply = worker.reply().await.expect("it is answered");
+        assert_eq!(reply, Reply::bulk("first"));
     })
     .await;
 }

@@ -5,9 +5,11 @@ use super::tracking::Inbox;
 use super::waits::Interrupt;
 use bytes::Bytes;
 use ctrler::access::Guard;
+use ctrler::access::{Caller, Denied};
 use ctrler_client::users::DEFAULT;
 use kv_redis::{Protocol, Reply, number};
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -24,6 +26,8 @@ pub(super) struct Client {
     since: Instant,
     pub(super) shown: Mutex<Shown>,
     killed: Arc<Notify>,
+    /// Its login holds no more.
+    pub(super) logged_out: Arc<Notify>,
     pub(super) interrupt: Interrupt,
     pub(super) invalidations: Arc<Inbox>,
 }
@@ -33,6 +37,8 @@ pub(super) struct Shown {
     pub(super) name: Bytes,
     /// `None`: it has not logged in.
     pub(super) user: Option<String>,
+    /// That of its login.
+    pub(super) ticket: Option<u128>,
     pub(super) library: Bytes,
     pub(super) library_version: Bytes,
     pub(super) last_command: Option<&'static str>,
@@ -105,6 +111,7 @@ impl Clients {
             since: now(),
             shown: Mutex::default(),
             killed: Arc::default(),
+            logged_out: Arc::default(),
             interrupt: Interrupt::default(),
             invalidations: Arc::default(),
         });
@@ -114,6 +121,24 @@ impl Clients {
 
     pub(super) fn remove(&self, id: u64) {
         lock(&self.open).remove(&id);
+    }
+
+    /// Tells the connections whose users are removed, or have got another password.
+    pub(super) async fn follow_users(&self, guard: &Guard) -> Infallible {
+        loop {
+            let changed = guard.next_change();
+            for client in self.all() {
+                let shown = lock(&client.shown);
+                let rights = |name| guard.rights(Caller::User(name, shown.ticket));
+                if matches!(
+                    shown.user.as_deref().map(rights),
+                    Some(Err(Denied::LoggedOut))
+                ) {
+                    client.logged_out.notify_one();
+                }
+            }
+            changed.await;
+        }
     }
 
     fn all(&self) -> Vec<Arc<Client>> {

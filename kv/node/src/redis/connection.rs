@@ -172,11 +172,17 @@ impl<'a> Served<'a> {
     async fn run(&mut self, running: &Running, is_large: &AtomicBool) -> io::Result<()> {
         let mut stops = pin!(seldom(running.stops()));
         let mut dismissed = pin!(seldom(self.port.shared.dismissal.next()));
+        let user = self.session.logged_out();
+        let mut logged_out = pin!(seldom(user.notified()));
         loop {
             let poll = |cx: &mut Context<'_>| {
+                if self.is_open() && logged_out.as_mut().poll(cx).is_ready() {
+                    self.close_intake();
+                    self.session.end_waits();
+                }
                 if self.watch.stops.is_none() && stops.as_mut().poll(cx).is_ready() {
                     self.watch.leave("the server is stopping");
-                    self.session.hang_up();
+                    self.session.stop();
                 }
                 if self.watch.stops.is_none() && dismissed.as_mut().poll(cx).is_ready() {
                     self.watch.leave("the server is cut off from the cluster");
@@ -228,6 +234,9 @@ impl<'a> Served<'a> {
             }
             if matches!(self.intake, Intake::Closed) && self.is_idle() {
                 return Poll::Ready(Ok(None));
+            }
+            if self.is_reset() {
+                return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             }
             match self.judge() {
                 Verdict::Continue => {}

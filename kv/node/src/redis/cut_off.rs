@@ -70,6 +70,7 @@ pub(super) async fn watch(service: &KvService, dismissal: &Dismissal) -> Infalli
             _ => {}
         }
         dismissal.set_cut_off(is_cut_off);
+        world::sync::lock(&service.standing).turns_away = is_cut_off;
     }
 }
 

@@ -21,6 +21,7 @@ mod connection;
 mod cut_off;
 mod errors;
 mod eviction;
+mod fullness;
 mod info;
 mod instruments;
 mod keys;

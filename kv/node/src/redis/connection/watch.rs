@@ -39,6 +39,9 @@ const SLOW_CONTENDED: Duration = Duration::from_secs(5);
 /// Least time for the rest of a request after the connection did not read.
 const GRACE: Duration = Duration::from_secs(2);
 
+/// Silence after which a connection that does not read asks whether it was reset.
+const UNREAD: Duration = Duration::from_millis(50);
+
 /// Silence after which a client is taken to have sent all of its pipeline.
 const QUIET: Duration = Duration::from_millis(250);
 /// Bytes of the last replies that are held back until then.
@@ -106,6 +109,15 @@ impl Served<'_> {
     /// Whether the client takes no replies, perhaps because it is still sending.
     pub(super) fn is_stalled(&self) -> bool {
         longer(self.outbox.blocked(), STALL)
+    }
+
+    /// Whether the client has reset the connection, which no read has shown: the reset lies behind
+    /// requests that wait for a long command, or behind the end of the stream.
+    pub(super) fn is_reset(&self) -> bool {
+        !self.is_drained
+            && self.is_under_way()
+            && self.watch.active.elapsed() >= UNREAD
+            && (self.socket.socket()).is_some_and(|socket| socket.peer_addr().is_err())
     }
 
     /// Bytes of the last replies that are not sent yet.

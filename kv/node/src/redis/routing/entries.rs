@@ -1,12 +1,14 @@
 //! The writes of all connections for one group share a log entry, a session number and a timer.
 //!
 //! The step is repeated under its number like any other, and an unknown outcome reaches everybody
-//! in it. It is never taken back before its time is over: a late copy of it could still arrive.
+//! in it. It is not taken back before its time is over, since a late copy of it could still arrive,
+//! unless it has only pops whose clients are gone.
 
 use super::{PATIENT, To};
 use crate::gather::{Carrier, Gatherer};
 use crate::server::service::KvService;
 use ctrler_client::config::{GroupId, ShardId};
+use futures_util::future::join_all;
 use kv_client::api::{MAX_BATCH, Op, Response};
 use kv_client::route::Stop;
 use kv_client::step::{Batch, MAX_RUN, Ran, SHARED_RUNS, Share, Step, Stepped, Written};
@@ -124,7 +126,11 @@ impl Carrier for Sender {
         items.iter().take_while(fits).count()
     }
 
-    async fn send(&self, (to, _): (To, bool), items: Vec<Item>) {
+    async fn send(&self, (to, are_pops): (To, bool), mut items: Vec<Item>) {
+        items.retain(|item| !(are_pops && item.owner.done.is_closed()));
+        if items.is_empty() {
+            return;
+        }
         let home = {
             let (slow, mut shards) = (lock(&self.slow), items.iter().map(|item| item.shard));
             shards
@@ -132,7 +138,7 @@ impl Carrier for Sender {
                 .unwrap_or(items[0].shard)
         };
         let split = |item: Item| (item.share, item.owner);
-        let (shares, owners): (Vec<_>, Vec<_>) = items.into_iter().map(split).unzip();
+        let (shares, mut owners): (Vec<_>, Vec<_>) = items.into_iter().map(split).unzip();
         if shares.len() > 1 {
             world::mark!("write: several connections share an entry");
         }
@@ -146,7 +152,12 @@ impl Carrier for Sender {
         let left = first.map_or(Duration::ZERO, |at| at.saturating_duration_since(now()));
         let answer = match to {
             To::Here => self.propose(home, &step, left).await,
-            To::Group(group) => self.send_numbered((group, home), &step, left).await,
+            To::Group(group) => tokio::select! {
+                biased;
+                answer = self.send_numbered((group, home), &step, left) => answer,
+                // An empty step takes its number.
+                _ = join_all(owners.iter_mut().map(|owner| owner.done.closed())), if are_pops => return,
+            },
         };
         let (results, late) = match answer {
             Ok(Stepped::Shared(all)) => (all, None),

@@ -17,6 +17,7 @@ use kv_redis::{Kind, Op, Read, Reply, Words, Write, table};
 use raft::measure::Measures;
 use std::pin::pin;
 use std::sync::Arc;
+use tracing::warn;
 use world::clock::{Duration, Instant, now, sleep, timeout, unix_ms};
 
 /// The next waiter tries when a try has taken this long.
@@ -25,8 +26,9 @@ const TURN: Duration = Duration::from_millis(50);
 const LONGEST_READ: Duration = Duration::from_secs(60);
 /// Longest time for a pop. After it, the group may have forgotten the session that has its outcome.
 const LONGEST_POP: Duration = Duration::from_secs(3600);
-/// A wait of this length has heard of an element that moved while its keys were read one by one.
-const HEARD: Duration = Duration::from_secs(1);
+/// For this long a pop goes on after its client has hung up, which may have closed only its own
+/// direction.
+const GRACE: Duration = Duration::from_secs(1);
 /// In the place of no timeout.
 const FOREVER: Duration = Duration::from_secs(1 << 30);
 
@@ -41,18 +43,23 @@ struct Blocked {
     read_only: bool,
     /// Time between its tries, which makes no command slow.
     waited: Duration,
-    emptiness: Emptiness,
+    /// One operation on all its keys has found nothing.
+    was_empty: bool,
 }
 
-/// What a command knows of a moment at which none of its keys had anything for it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Emptiness {
-    /// Each key was empty at a moment of its own.
-    Likely,
-    /// A try of the first keys has come too late, and the element may be in another by now.
-    Doubtful,
-    /// One operation on all its keys has found nothing.
-    Seen,
+/// Counts and logs a pop whose connection ends before its outcome is known.
+struct Unanswered<'a>(Option<&'a Blocked>);
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some(blocked) = self.0 {
+            blocked.port.shared.waits.abandoned.add(1);
+            warn!(
+                client = blocked.client.peer(),
+                "a connection has ended during its pop: if that takes effect, the element is lost"
+            );
+        }
+    }
 }
 
 /// Counts a command as blocked while it exists.
@@ -82,7 +89,7 @@ impl Session {
             relay: self.relay(),
             read_only: self.read_only,
             waited: Duration::ZERO,
-            emptiness: Emptiness::Likely,
+            was_empty: false,
         };
         let command = async move {
             let (Ok(reply) | Err(reply)) = blocked.try_and_wait().await;
@@ -103,6 +110,11 @@ impl Session {
     /// See [`Interrupt::hang_up`](crate::redis::waits::Interrupt::hang_up).
     pub(in crate::redis) fn hang_up(&self) {
         self.client.interrupt.hang_up();
+    }
+
+    /// The server stops.
+    pub(in crate::redis) fn stop(&self) {
+        self.client.interrupt.stop();
     }
 
     /// See [`Interrupt::end_waits`](crate::redis::waits::Interrupt::end_waits).
@@ -157,7 +169,7 @@ impl Blocked {
             match self.try_again(&place, keys, end).await? {
                 reply if Blocking::is_nothing(&reply) => {
                     place.found_nothing();
-                    self.emptiness = self.emptiness.max(self.emptiness_of(keys));
+                    self.was_empty |= keys >= self.command.keys.len();
                 }
                 reply if is_unavailable(&reply) => {
                     place.let_pass();
@@ -186,7 +198,7 @@ impl Blocked {
                     .zip(found)
                     .filter_map(|(keys, exists)| exists.then_some(keys)),
             );
-        } else if let Some(probe) = self.command.probe_at(unix_ms()) {
+        } else if let Some(probe) = self.command.first_probe_at(unix_ms()) {
             let reply = self.perform(&self.store, Op::Read(probe)).await;
             tries.extend(self.command.probed(reply)?.then_some(usize::MAX));
         } else {
@@ -203,37 +215,23 @@ impl Blocked {
             if !Blocking::is_nothing(&reply) {
                 return Ok(Some(reply));
             }
-            self.emptiness = self.emptiness.max(self.emptiness_of(*keys));
+            self.was_empty |= *keys >= self.command.keys.len();
         }
         Ok(None)
-    }
-
-    /// What it knows after a try of its first `keys` has found nothing.
-    fn emptiness_of(&self, keys: usize) -> Emptiness {
-        match keys >= self.command.keys.len() {
-            true => Emptiness::Seen,
-            false => Emptiness::Doubtful,
-        }
     }
 
     /// Its time is over. It may say so only if all its keys were empty at one moment.
     async fn time_out(&self, place: &Place<'_>, end: Instant) -> Result<Reply, Reply> {
         let keys = &self.command.keys;
-        let is_known = match self.emptiness {
-            _ if keys.len() == 1 || self.command.kind == Kind::Stream => true,
-            Emptiness::Likely => self.command.timeout >= Some(HEARD),
-            known => known == Emptiness::Seen,
-        };
-        let (store, exist) = (self.store.anew(Duration::ZERO), Read::Exists(keys.clone()));
-        if is_known
-            || !matches!(
-                self.perform(&store, Op::Read(exist)).await,
-                Reply::Integer(1..)
-            )
-        {
+        if self.was_empty || keys.len() == 1 || self.command.kind == Kind::Stream {
             return Ok(Reply::NullArray);
         }
-        self.try_again(place, keys.len(), end).await
+        let (store, exist) = (self.store.anew(Duration::ZERO), Read::Exists(keys.clone()));
+        match self.perform(&store, Op::Read(exist)).await {
+            Reply::Integer(0) => Ok(Reply::NullArray),
+            Reply::Integer(_) => self.try_again(place, keys.len(), end).await,
+            error => Err(error),
+        }
     }
 
     /// Tries the first `keys`. Nothing ends a try that is under way: its element would be lost.
@@ -277,18 +275,25 @@ impl Blocked {
     async fn pop(&self, write: Write) -> Reply {
         world::mark!("blocked: a pop begins");
         let store = self.relay.anew(LONGEST_POP);
-        // A client that has closed only its own direction still takes the reply.
+        let mut unanswered = Unanswered(Some(self));
         let gone = async {
-            self.client.interrupt.gone().await;
-            sleep(self.store.timeout()).await;
+            let interrupt = &self.client.interrupt;
+            interrupt.gone().await;
+            let grace = match interrupt.is_stopped() {
+                true => self.store.timeout(),
+                false => GRACE,
+            };
+            sleep(grace).await;
             self.client.killed().notify_one();
             std::future::pending().await
         };
-        tokio::select! {
+        let reply = tokio::select! {
             biased;
             reply = keys::write(&store, write) => reply,
             never = gone => never,
-        }
+        };
+        unanswered.0.take();
+        reply
     }
 
     async fn perform(&self, store: &Store, op: Op) -> Reply {

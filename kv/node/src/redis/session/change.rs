@@ -1,17 +1,19 @@
 //! What commands leave behind in their connection.
 
 use super::user::Login;
+use crate::redis::tracking::Footprint;
 use bytes::Bytes;
 use kv_redis::channels::Filter;
 use kv_redis::table::{self, Command};
+use std::sync::Arc;
 
 /// What a command does to its connection when it is done.
 pub(super) enum Change {
     /// These keys are watched if the reply has their versions.
     Watch(Vec<Bytes>),
     /// If the transaction was carried out, so are its commands about the connection. Each has its
-    /// place in the reply.
-    Commands(Vec<(usize, Local)>),
+    /// place in the reply. With what it has read, if they change what is tracked.
+    Commands(Vec<(usize, Local)>, Option<Arc<Footprint>>),
     /// The connection is this user's. With the other arguments of HELLO, if that has logged in.
     Login(Login, Option<Vec<Bytes>>),
     /// A command about channels has ended. The connection lacks these now.

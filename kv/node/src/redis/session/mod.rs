@@ -5,6 +5,7 @@ mod blocked;
 mod change;
 mod echoes;
 mod login;
+mod maxmemory;
 mod piped;
 mod publisher;
 mod queued;
@@ -250,6 +251,8 @@ impl Session {
         self.begun += u64::from(!matches!(begun, Begun::Now(_) | Begun::Quit(_)));
         if let (Some(concern), Some(command)) = (concern, named) {
             begun = self.track(concern, (command, &arguments), begun);
+        } else if let Some(own) = &mut self.tracked {
+            own.is_excepted &= self.transaction.is_some();
         }
         let reply = match &begun {
             Begun::Now(done) | Begun::Quit(done) => done.reply.reply(),
@@ -275,6 +278,12 @@ impl Session {
         }
         let fitting = named.filter(|command| command.takes(arguments.len()));
         let command = match fitting.map_or_else(|| table::resolve(arguments), Ok) {
+            Ok(found) if !self.port.has(found) => {
+                let name = found.name.split('|').next().unwrap_or_default();
+                return self.refuse(Reply::error(format_args!(
+                    "unknown command '{name}': this is a Sentinel port"
+                )));
+            }
             Ok(found) => found,
             Err(reply) => return self.refuse(reply),
         };
@@ -292,8 +301,13 @@ impl Session {
         if self.transaction.is_some() && command.in_transaction != InTransaction::AtOnce {
             return Begun::Now(Done::reply(self.enqueue(command, arguments)));
         }
+        let doubtful = self.doubtful_bytes(command, arguments);
         let begun = self.dispatch(command, arguments);
-        self.behind_subscribers(command, begun)
+        let begun = self.behind_subscribers(command, begun);
+        match doubtful {
+            Some(bytes) => self.unless_full(command, bytes, begun),
+            None => begun,
+        }
     }
 
     /// A request that is wrong. Within a transaction EXEC will refuse the others.
@@ -344,7 +358,13 @@ impl Session {
         let (port, rights) = (self.port.clone(), self.rights.clone());
         let (store, from, is_long) = (self.relay(), self.from, are_many(tasks.len()));
         let (denied, footprint) = (Box::new(self.denials("lua")), self.footprint.clone());
+        let has_scripts = tasks.iter().any(|task| matches!(task, Task::Script(_)));
+        let limited = Some(self.database).filter(|_| has_scripts && store.has_binding_limits());
         let computing = async move {
+            let is_full = match limited {
+                Some(database) => Box::pin(port.shared.fullness.is_full(&store, database, 0)).await,
+                None => false,
+            };
             let (own, keys) = (port.clone(), store.apart());
             let ask = move |asked: Inquiry| -> BoxFuture<Reply> {
                 let (port, store) = (own.clone(), keys.apart());
@@ -359,6 +379,7 @@ impl Session {
                 denied,
                 port: port.kind,
                 footprint,
+                is_full,
                 ask: Box::new(ask),
                 monitored: port
                     .instruments

@@ -237,10 +237,6 @@ impl Session {
         }
         self.set_protocol(protocol);
         let version = if protocol == Protocol::V3 { 3 } else { 2 };
-        let mode = match self.port.kind {
-            Kind::Cluster => "cluster",
-            Kind::Proxy => "standalone",
-        };
         let role = match self.port.kind == Kind::Proxy || self.port.store.leads() {
             true => "master",
             false => "replica",
@@ -250,7 +246,7 @@ impl Session {
             ("version", Reply::bulk(info::redis_version(&self.port))),
             ("proto", Reply::Integer(version)),
             ("id", Reply::Integer(self.client.id as i64)),
-            ("mode", Reply::bulk(mode)),
+            ("mode", Reply::bulk(self.port.mode())),
             ("role", Reply::bulk(role)),
             ("modules", Reply::Array(Vec::new())),
         ];

@@ -241,6 +241,7 @@ impl Session {
         {
             return self.now(refusal);
         }
+        let footprint = self.footprint_of(&transaction.requests);
         self.calls.executes(transaction.requests);
         let mut ops: Vec<Op> = watched
             .versions
@@ -288,7 +289,7 @@ impl Session {
         };
         match begun {
             Begun::Later(_, done) if !local.is_empty() => {
-                let change = Some(Box::new(Change::Commands(local)));
+                let change = Some(Box::new(Change::Commands(local, footprint)));
                 Begun::Later(
                     Phase::Alone,
                     Box::pin(async {
@@ -387,9 +388,12 @@ impl Session {
                 self.watched.refused = true;
                 refusal
             }
-            (Some(Change::Commands(commands)), Reply::Array(mut replies)) => {
+            (Some(Change::Commands(commands, footprint)), Reply::Array(mut replies)) => {
                 for (place, (local, command, request)) in commands {
                     replies[place] = self.answer(local, command, &request);
+                }
+                if let Some(footprint) = footprint {
+                    self.track_after(&footprint);
                 }
                 Reply::Array(replies)
             }

@@ -12,7 +12,9 @@ pub(in crate::redis) struct Interrupt {
     is_logging_in: AtomicBool,
     /// The client has closed the connection, or the server stops.
     is_gone: AtomicBool,
-    /// That, or the server is cut off.
+    /// It is the latter.
+    is_stopped: AtomicBool,
+    /// Either, or the server is cut off.
     waits_no_more: AtomicBool,
     reply: Mutex<Option<Reply>>,
     changed: Notify,
@@ -56,6 +58,16 @@ impl Interrupt {
         if !self.is_gone.swap(true, Relaxed) {
             self.end_waits();
         }
+    }
+
+    /// The same, though the client still listens.
+    pub(in crate::redis) fn stop(&self) {
+        self.is_stopped.store(true, Relaxed);
+        self.hang_up();
+    }
+
+    pub(in crate::redis) fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Relaxed)
     }
 
     /// Resolves when the client has closed the connection, or the server stops.
