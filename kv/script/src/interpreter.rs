@@ -2,14 +2,14 @@
 
 use crate::code::FLAGS;
 use crate::{
-    Code, Limits, Registered, bit, cjson, cmsgpack, digest, limits, packing, pattern, replies,
+    Code, Limits, Registered, bit, cjson, cmsgpack, digest, limits, packing, pattern, rand48,
+    replies,
 };
 use bytes::Bytes;
 use kv_redis::{Protocol, Reply};
 use mlua::{Error, Function, IntoLua, Lua, LuaOptions, LuaString, StdLib, Table, Value};
 use std::cell::Cell;
 use std::sync::Arc;
-use world::rng::Rng;
 
 /// An interpreter that has more bytes after a run is not used again.
 const KEPT_BYTES: usize = 8 << 20;
@@ -89,7 +89,7 @@ pub fn run(invocation: &Invocation, host: &mut dyn Host, limits: &Limits) -> Res
                 function.as_deref(),
                 keys?,
                 args?,
-                (seed >> 12) as f64,
+                (seed >> 16) as f64,
                 call,
             ))
         })?;
@@ -228,8 +228,6 @@ impl Interpreter {
             StdLib::TABLE | StdLib::STRING | StdLib::MATH,
             LuaOptions::new(),
         )?;
-        let draw =
-            |seed: f64| (Rng::new(seed.to_bits()).next_u64() >> 11) as f64 / (1u64 << 53) as f64;
         let born = world::clock::now();
         let native = lua.create_table_from([
             ("survive", lua.create_function(survive)?),
@@ -243,7 +241,14 @@ impl Interpreter {
                 "clock",
                 lua.create_function(move |_, ()| Ok(born.elapsed().as_secs_f64()))?,
             ),
-            ("draw", lua.create_function(move |_, seed| Ok(draw(seed)))?),
+            (
+                "sow",
+                lua.create_function(|_, number| Ok(rand48::sow(number)))?,
+            ),
+            (
+                "draw",
+                lua.create_function(|_, state| Ok(rand48::draw(state)))?,
+            ),
             (
                 "digest",
                 lua.create_function(|_, text: LuaString| Ok(digest(&text.as_bytes())))?,

@@ -9,6 +9,7 @@ mod interpreter;
 mod limits;
 mod packing;
 mod pattern;
+mod rand48;
 mod replies;
 pub mod stored;
 #[cfg(test)]

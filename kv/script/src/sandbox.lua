@@ -96,12 +96,12 @@ end
 table.insert = respecting_views(table.insert)
 
 function math.randomseed(number)
-  seed = math.floor(number)
+  seed = native.sow(number)
 end
 
 function math.random(low, high)
-  seed = seed + 1
-  local fraction = native.draw(seed)
+  local fraction
+  seed, fraction = native.draw(seed)
   if not low then return fraction end
   if not high then low, high = 1, low end
   low, high = math.floor(low), math.floor(high)

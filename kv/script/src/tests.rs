@@ -152,6 +152,20 @@ fn a_script_reaches_nothing_and_leaves_nothing() {
 }
 
 #[test]
+fn a_seed_gives_the_numbers_that_it_gives_in_redis() {
+    for (seed, numbers) in [
+        ("7", "266445"),
+        ("-3.7", "558422"),
+        ("'1700000000123'", "779959"),
+    ] {
+        let source = format!("math.randomseed({seed}) return math.random(1000000)");
+        assert_eq!(eval(&source).as_deref(), Ok(numbers));
+    }
+    let second = "math.randomseed(7) math.random() return math.random(5, 900)";
+    assert_eq!(eval(second).as_deref(), Ok("616"));
+}
+
+#[test]
 fn no_script_catches_its_limit() {
     let endless = "function() while true do end end";
     for (source, reason) in [
