@@ -43,6 +43,7 @@ use crate::execute::is_heavy;
 use crate::local::LocalServer;
 use crate::router::Router;
 use crate::step::{Lane, Step, Stepped};
+use crate::stream::Revocable;
 use crate::writers::Writers;
 use crate::{api, limits};
 use bytes::Bytes;
@@ -199,7 +200,7 @@ struct Inner {
     router: Arc<Router>,
     writers: Writers<Vec<Op>>,
     /// They have sessions of their own, so they never queue behind a write.
-    steps: Writers<Step>,
+    steps: Writers<Revocable>,
     /// Bytes of long values that transactions may have fetched together.
     values: Arc<Semaphore>,
     /// Computations that may be heavy at a time.
@@ -468,8 +469,21 @@ impl Client {
     /// For Holdfast's own servers: carries out a step whose home is `shard`, exactly once.
     #[doc(hidden)]
     pub async fn step(&self, shard: ShardId, step: Arc<Step>) -> Result<Stepped, WriteError> {
+        let wanted = Vec::new();
+        self.revocable_step(shard, Revocable { step, wanted }).await
+    }
+
+    /// The same for a step whose shares may be withdrawn.
+    #[doc(hidden)]
+    pub async fn revocable_step(
+        &self,
+        shard: ShardId,
+        step: Revocable,
+    ) -> Result<Stepped, WriteError> {
         let (steps, deadline) = (&self.inner.steps, now() + self.timeout);
-        steps.write(shard, step, deadline, self.timeout).await
+        steps
+            .write(shard, step.into(), deadline, self.timeout)
+            .await
     }
 
     /// For Holdfast's own servers: waits until all that was sent in a session has its outcome.

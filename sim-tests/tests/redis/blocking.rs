@@ -188,34 +188,56 @@ async fn a_consumer_that_waits_at_a_quiet_stream_is_seen_and_not_active() {
     .await;
 }
 
+/// Three workers pop at three jobs, and group 1 goes down with their pops on no disk. The first
+/// has a step to itself, the others may share one. Those hang up that do not `stay`. Returns the
+/// number of jobs that are left in the end.
+async fn jobs_left(cluster: &KvCluster, stay: [bool; 3]) -> Reply {
+    let key = String::from_utf8(cluster.key_of(a_shard(cluster).await, 0)).expect("text");
+    let (mut redis, mut workers) = (proxy(2).await, Vec::new());
+    ask(&mut redis, &format!("del {key};rpush {key} job job job")).await;
+    let hang = |member| cluster.sicken(member, Sickness::Hangs, Duration::from_secs(86_400));
+    let cures = Vec::from_iter(cluster.group(1).into_iter().map(hang));
+    for stays in stay {
+        workers.push((proxy(2).await, stays));
+    }
+    for (worker, _) in &mut workers {
+        let pop = commands(&format!("blpop {key} 0"));
+        worker.send(&pop).await.expect("it is open");
+    }
+    sleep(Duration::from_millis(100)).await;
+    cluster.kill_group(1);
+    workers.retain(|(_, stays)| *stays);
+    sleep(Duration::from_secs(2)).await;
+    for (member, cure) in cluster.group(1).into_iter().zip(cures) {
+        cluster.nodes.disk(member).set_options(cure);
+        cluster.nodes.start(member);
+    }
+    sleep(Duration::from_secs(20)).await;
+    for (worker, _) in &mut workers {
+        assert_eq!(worker.reply().await.ok(), job(&key, "job"));
+    }
+    // The next write of the session takes along all that has no answer yet.
+    ask(&mut redis, &format!("rpush {key} last")).await;
+    Reply::Integer(number(&ask(&mut redis, &format!("llen {key}")).await) - 1)
+}
+
 #[madsim::test]
 async fn a_pop_is_not_sent_again_for_a_worker_that_has_hung_up() {
     counts::on(2, |cluster| async move {
-        let key = String::from_utf8(cluster.key_of(a_shard(&cluster).await, 0)).expect("text");
-        let (mut redis, mut worker) = (proxy(2).await, proxy(2).await);
-        ask(&mut redis, &format!("rpush {key} job")).await;
-        // So the pop is under way, and on no disk, when the group goes down.
-        let hang = |member| cluster.sicken(member, Sickness::Hangs, Duration::from_secs(86_400));
-        let cures = Vec::from_iter(cluster.group(1).into_iter().map(hang));
-        worker
-            .send(&commands(&format!("blpop {key} 0")))
-            .await
-            .expect("it is open");
-        sleep(Duration::from_millis(100)).await;
-        cluster.kill_group(1);
-        drop(worker);
-        sleep(Duration::from_secs(2)).await;
-        for (member, cure) in cluster.group(1).into_iter().zip(cures) {
-            cluster.nodes.disk(member).set_options(cure);
-            cluster.nodes.start(member);
+        assert_eq!(jobs_left(&cluster, [false; 3]).await, Reply::Integer(3));
+        let stats = format!("{:?}", ask(&mut proxy(2).await, "info stats").await);
+        assert!(stats.contains("abandoned_pops:3"), "{stats}");
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn nor_does_it_go_along_with_that_of_a_worker_who_stays() {
+    counts::on(2, |cluster| async move {
+        for stay in [[true, false, true], [false, true, false]] {
+            let gone = stay.iter().filter(|stays| !**stays).count();
+            assert_eq!(jobs_left(&cluster, stay).await, Reply::count(gone));
         }
-        sleep(Duration::from_secs(20)).await;
-        assert_eq!(
-            ask(&mut redis, &format!("llen {key}")).await,
-            Reply::Integer(1)
-        );
-        let stats = format!("{:?}", ask(&mut redis, "info stats").await);
-        assert!(stats.contains("abandoned_pops:1"), "{stats}");
     })
     .await;
 }

@@ -19,7 +19,7 @@ use crate::error::WriteError;
 use crate::write_handle::WriteHandle;
 use numbered::Numbered;
 pub use numbered::{Attempt, Sending};
-pub use payload::Payload;
+pub use payload::{Payload, Revocable};
 use raft_api::WINDOW_REPLIES;
 use std::collections::VecDeque;
 use std::sync::Arc;

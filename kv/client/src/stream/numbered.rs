@@ -70,9 +70,12 @@ impl<T: WriteHandle<P::Done>, P: Payload> Numbered<T, P> {
         }
     }
 
-    /// Starts another attempt. False when the caller gave up while no attempt could have an effect:
-    /// the write must not be sent.
+    /// Starts another attempt. False when the caller gave up while no attempt could have an effect,
+    /// or when it gave up a pop: the write must not be sent.
     pub fn start(&self) -> bool {
+        if !self.wanted() && self.ops.pops() {
+            return false;
+        }
         self.in_flight > 0 || self.in_doubt || self.handle.as_ref().is_none_or(WriteHandle::start)
     }
 

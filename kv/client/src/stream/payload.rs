@@ -3,10 +3,11 @@
 use crate::answer::Answer;
 use crate::api::{Op, Outcome, Request};
 use crate::limits::size;
-use crate::step::{Step, Stepped};
+use crate::step::{Share, Step, Stepped};
 use ctrler_client::config::ShardId;
+use kv_redis::Words;
 use raft_api::Seq;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The content of a numbered request. The default one is a filler, which does nothing.
 pub trait Payload: Default + Send + Sync + 'static {
@@ -19,6 +20,8 @@ pub trait Payload: Default + Send + Sync + 'static {
     fn bytes(&self) -> usize;
     /// Whether it may make the stored data grow.
     fn stores(&self) -> bool;
+    /// Whether it may take elements out, which are lost if nobody gets the reply.
+    fn pops(&self) -> bool;
     /// The request that carries it.
     fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request;
     /// The result in an answer. The error is any other answer.
@@ -42,6 +45,10 @@ impl Payload for Vec<Op> {
         self.iter().any(Op::stores)
     }
 
+    fn pops(&self) -> bool {
+        self.iter().any(pops)
+    }
+
     fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request {
         let ops = self.to_vec();
         Request::Write { shard, seq, ops }
@@ -59,19 +66,60 @@ impl Payload for Vec<Op> {
     }
 }
 
-impl Payload for Step {
+fn pops(op: &Op) -> bool {
+    op.words().is_some_and(Words::returns_elements)
+}
+
+/// A step, whose shares may be withdrawn while it is under way.
+///
+/// Its copies then differ. Whichever comes first uses the number, and has a result for each share
+/// that is still wanted.
+#[derive(Default)]
+pub struct Revocable {
+    /// The step with all its shares.
+    pub step: Arc<Step>,
+    /// For the first shares: each is wanted as long as this lives.
+    pub wanted: Vec<Weak<()>>,
+}
+
+impl Revocable {
+    /// The step with empty runs in the places of the withdrawn shares.
+    fn rest(&self) -> Arc<Step> {
+        let is_gone = |wanted: &Weak<()>| wanted.strong_count() == 0;
+        match &*self.step {
+            Step::Shared(shares) if self.wanted.iter().any(is_gone) => {
+                let mut shares = shares.clone();
+                for (share, _) in shares
+                    .iter_mut()
+                    .zip(&self.wanted)
+                    .filter(|of| is_gone(of.1))
+                {
+                    *share = Share::Run(Vec::new());
+                }
+                Arc::new(Step::Shared(shares))
+            }
+            _ => self.step.clone(),
+        }
+    }
+}
+
+impl Payload for Revocable {
     type Done = Stepped;
 
     fn is_empty(&self) -> bool {
-        *self == Step::Nothing
+        *self.step == Step::Nothing
     }
 
     fn bytes(&self) -> usize {
-        Step::bytes(self)
+        self.step.bytes()
     }
 
     fn stores(&self) -> bool {
-        Step::stores(self)
+        self.step.stores()
+    }
+
+    fn pops(&self) -> bool {
+        self.step.ops().any(pops)
     }
 
     fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request {
@@ -80,7 +128,7 @@ impl Payload for Step {
             let ops = Vec::new();
             return Request::Write { shard, seq, ops };
         }
-        let step = self;
+        let step = self.rest();
         Request::Step { shard, seq, step }
     }
 

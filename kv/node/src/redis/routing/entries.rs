@@ -1,8 +1,8 @@
 //! The writes of all connections for one group share a log entry, a session number and a timer.
 //!
 //! The step is repeated under its number like any other, and an unknown outcome reaches everybody
-//! in it. It is not taken back before its time is over, since a late copy of it could still arrive,
-//! unless it has only pops whose clients are gone.
+//! in it. It is not taken back before its time is over, since a late copy of it could still arrive.
+//! Only the blocking pop of a client that is gone is left out of its further copies.
 
 use super::{PATIENT, To};
 use crate::gather::{Carrier, Gatherer};
@@ -12,13 +12,14 @@ use futures_util::future::join_all;
 use kv_client::api::{MAX_BATCH, Op, Response};
 use kv_client::route::Stop;
 use kv_client::step::{Batch, MAX_RUN, Ran, SHARED_RUNS, Share, Step, Stepped, Written};
+use kv_client::stream::Revocable;
 use kv_client::{Client, Novelty, WriteError};
 use kv_machine::command::Command;
 use kv_redis::Words;
 use kv_thresholds::Threshold;
 use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::oneshot;
 use world::clock::{Duration, Instant, now, timeout};
 use world::sync::lock;
@@ -39,6 +40,8 @@ pub(in crate::redis) enum Carried {
 struct Owner {
     deadline: Instant,
     done: oneshot::Sender<Carried>,
+    /// Of a blocking pop. It lives as long as its command.
+    wanted: Option<Weak<()>>,
 }
 
 impl Owner {
@@ -85,9 +88,14 @@ impl Entries {
         deadline: Instant,
     ) -> Carried {
         let (done, carried) = oneshot::channel();
-        let owner = Owner { deadline, done };
         // A step has the time of its most hurried owner, which is too little for a blocking pop.
         let is_patient = deadline > now() + PATIENT;
+        let wanted = is_patient.then(|| Arc::new(()));
+        let owner = Owner {
+            deadline,
+            done,
+            wanted: wanted.as_ref().map(Arc::downgrade),
+        };
         self.0.add(
             (to, is_patient),
             Item {
@@ -150,11 +158,15 @@ impl Carrier for Sender {
         });
         let first = owners.iter().map(|owner| owner.deadline).min();
         let left = first.map_or(Duration::ZERO, |at| at.saturating_duration_since(now()));
+        let wanted = owners
+            .iter()
+            .map_while(|owner| owner.wanted.clone())
+            .collect();
         let answer = match to {
             To::Here => self.propose(home, &step, left).await,
             To::Group(group) => tokio::select! {
                 biased;
-                answer = self.send_numbered((group, home), &step, left) => answer,
+                answer = self.send_numbered((group, home), Revocable { step: step.clone(), wanted }, left) => answer,
                 // An empty step takes its number.
                 _ = join_all(owners.iter_mut().map(|owner| owner.done.closed())), if are_pops => return,
             },
@@ -217,11 +229,11 @@ impl Sender {
     async fn send_numbered(
         &self,
         (group, home): (GroupId, ShardId),
-        step: &Arc<Step>,
+        step: Revocable,
         left: Duration,
     ) -> Result<Stepped, WriteError> {
         let client = self.client.with_timeout(left);
-        let mut stepping = pin!(client.step(home, step.clone()));
+        let mut stepping = pin!(client.revocable_step(home, step));
         let answer = match timeout(SLOW, &mut stepping).await {
             Ok(answer) => answer,
             Err(_) => {
