@@ -393,8 +393,9 @@ async fn stamp(replica: Replica<KvMachine>, ctrlers: Client, group: GroupId) -> 
         {
             if record.group.uid == uid {
                 if let Ok((cluster, _, _)) = ctrlers.cluster(STAMP_DEADLINE).await {
+                    replica.set_cluster(cluster).await?;
                     info!(group, cluster = %format_args!("{cluster:032x}"), "cluster known");
-                    return replica.set_cluster(cluster).await;
+                    return Ok(());
                 }
             } else if !warned {
                 warned = true;
