@@ -3,7 +3,7 @@
 use super::Collection;
 use super::db::{Db, Run};
 use super::sorted::Scored;
-use super::stream::{ALL, Entry, Group, Pending, Stream, Totals, id_text};
+use super::stream::{ALL, Entry, Group, Pending, Presence, Stream, Totals, id_text};
 use super::table::Pair;
 use crate::{Kind, double};
 use bytes::Bytes;
@@ -44,7 +44,10 @@ pub struct History {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Readers {
     pub(crate) group: Group,
+    /// Each with the time at which it was last seen.
     pub(crate) consumers: Vec<(Bytes, u64)>,
+    /// When they were last active, where a payload of Redis 7.2 or later tells it.
+    pub(crate) active: BTreeMap<Bytes, Option<u64>>,
     pub(crate) pending: Vec<Pending>,
 }
 
@@ -102,7 +105,7 @@ impl Content {
             Content::Stream(History { groups, .. }) => {
                 groups.sort_unstable_by(|one, other| one.group.name.cmp(&other.group.name));
                 for readers in groups {
-                    (readers.group.read, readers.consumers) = Default::default();
+                    (readers.group.read, readers.consumers, readers.active) = Default::default();
                     readers.pending.sort_unstable_by_key(|one| one.id);
                     for one in &mut readers.pending {
                         (one.delivered_ms, one.deliveries) = (0, 0);
@@ -123,6 +126,14 @@ impl Content {
             }
         }
         Some(self)
+    }
+
+    /// The same as a group of this feature level stores it.
+    pub(crate) fn at_level(mut self, level: u32) -> Content {
+        if let (Content::Stream(History { groups, .. }), ..5) = (&mut self, level) {
+            groups.iter_mut().for_each(|readers| readers.active.clear());
+        }
+        self
     }
 
     /// Whether commands could have made it.
@@ -223,6 +234,7 @@ impl History {
         let readers = |group: Group| {
             Ok(Readers {
                 consumers: stream.consumers(&group.name)?,
+                active: BTreeMap::new(),
                 pending: stream.pending_list(&group.name, None, ALL, u64::MAX)?,
                 group,
             })
@@ -247,12 +259,20 @@ impl History {
         for Readers {
             group,
             consumers,
+            active,
             pending,
         } in &self.groups
         {
             stream.put_group(group)?;
-            for (consumer, seen_ms) in consumers {
-                stream.put_consumer(&group.name, consumer, *seen_ms)?;
+            for &(ref consumer, seen_ms) in consumers {
+                match active.get(consumer) {
+                    Some(&active_ms) => stream.put_presence(
+                        &group.name,
+                        consumer,
+                        Presence { seen_ms, active_ms },
+                    )?,
+                    None => stream.put_consumer(&group.name, consumer, seen_ms)?,
+                }
             }
             pending
                 .iter()
@@ -291,6 +311,7 @@ impl History {
             group,
             consumers,
             pending,
+            ..
         } in self.groups
         {
             let (name, read) = (group.name, number(group.read.unwrap_or(u64::MAX)));

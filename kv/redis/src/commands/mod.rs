@@ -24,7 +24,7 @@ pub mod transactions;
 
 mod conditional;
 mod geo;
-pub mod hash_lifetimes;
+mod hash_lifetimes;
 mod hashes;
 mod lists;
 mod members;

@@ -351,7 +351,7 @@ fn describe(cx: &Cx) -> Run<Reply> {
 #[cfg(test)]
 mod tests {
     use crate::memory::Memory;
-    use crate::testing::{check, check_corrected};
+    use crate::testing::{check, check_corrected, run_words};
 
     #[test]
     fn a_read_that_finds_nothing_shows_that_its_consumer_lives() {
@@ -374,6 +374,25 @@ mod tests {
         check(
             db,
             "xinfo consumers x g => [[name new pending 0 idle 5] [name old pending 1 idle 5]]",
+        );
+    }
+
+    #[test]
+    fn a_restored_consumer_that_was_never_active_stays_so() {
+        let of_redis_8_8 =
+            b"\x1b\x01\x10\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00\x1d\x1d\
+            \x00\x00\x00\x0a\x00\x01\x01\x00\x01\x01\x01\x81a\x02\x00\x01\x02\x01\x00\x01\x00\
+            \x01\x81b\x02\x04\x01\xff\x01\x01\x00\x01\x00\x00\x00\x01\x01\x01g\x00\x00\x81\xff\
+            \xff\xff\xff\xff\xff\xff\xff\x00\x01\x01cZ\x0b\x03\xd9\xa2\x01\x00\x00\xff\xff\xff\
+            \xff\xff\xff\xff\xff\x00\x00\x40d\x40d\x00\x00\x00\x0e\x00\x5d\xf4\x21\xe8\x29mo\x3c";
+        let (db, request) = (
+            &mut Memory::default(),
+            [&b"restore"[..], b"x", b"0", of_redis_8_8],
+        );
+        assert_eq!(run_words(db, &request.map(Into::into)), crate::Reply::ok());
+        check_corrected(
+            db,
+            "xinfo consumers x g => [[name c pending 0 idle 0 inactive -1]]",
         );
     }
 

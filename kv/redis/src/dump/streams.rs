@@ -47,6 +47,7 @@ pub(super) fn write(
         group,
         consumers,
         pending,
+        ..
     } in groups
     {
         put_string(&mut out, &group.name);
@@ -203,10 +204,12 @@ fn read_group(input: &mut Input<'_>, version: u8) -> Option<Readers> {
         }
         Some(ids.len())
     };
+    let mut active = BTreeMap::new();
     let mut consumers = input.list(|input| {
         let (name, seen_ms) = (input.string()?, u64::from_le_bytes(input.array()?));
         if version >= 3 {
-            input.take(8)?;
+            let active_ms = i64::from_le_bytes(input.array()?);
+            active.insert(name.clone(), active_ms.try_into().ok());
         }
         take(input, &name).map(|_| (name, seen_ms))
     })?;
@@ -221,6 +224,7 @@ fn read_group(input: &mut Input<'_>, version: u8) -> Option<Readers> {
     unowned.is_empty().then_some(Readers {
         group,
         consumers,
+        active,
         pending,
     })
 }

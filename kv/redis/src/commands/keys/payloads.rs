@@ -119,7 +119,7 @@ impl RestoreCollection {
             content = read(room);
         }
         let content = match content {
-            Ok(content) => content,
+            Ok(content) => content.at_level(db.level()),
             Err(error) => return Ok(unreadable(error)),
         };
         let Ok(deadline) = expiry::deadline(db.now(), self.lifetime, None) else {
