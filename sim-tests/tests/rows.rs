@@ -21,6 +21,7 @@ fn judge(deadline: Option<u64>, index: &[u64]) -> Result<(), String> {
     }
     let head = Head {
         change: 1,
+        noticed: None,
         deadline,
         unix_ms: None,
         value: Stored::Whole(Bytes::new()),

@@ -156,6 +156,11 @@ pub trait KeyspaceMut: Keyspace {
     /// Creates or changes a collection. The key keeps its deadline.
     fn patch(&mut self, key: &Bytes, patch: Patch) -> Result<(), Self::Error>;
 
+    /// The same for a change that leaves the entries of a stream alone. `WATCH` may ignore it.
+    fn patch_groups(&mut self, key: &Bytes, patch: Patch) -> Result<(), Self::Error> {
+        self.patch(key, patch)
+    }
+
     /// Gives a collection, or a string above [`MAX_VALUE`](crate::MAX_VALUE), another key if that
     /// needs no copy of its pages. Returns whether it has.
     fn relink(&mut self, _from: &Bytes, _to: &Bytes) -> Result<bool, Self::Error> {

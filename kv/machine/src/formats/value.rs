@@ -9,7 +9,9 @@
 //!  │ version │ kind │ 1     │ change u64 │ [deadline u64] │ bytes u32 │  longer: only its length
 //!  └─────────┴──────┴───────┴────────────┴────────────────┴───────────┘
 //!  flags: 1 the value is in pieces, 2 the key has a deadline, 4 a time of day (u64) follows it,
-//!         8 the string has pages (level 4): their number (u64) and its length (u32) follow
+//!         8 the string has pages (level 4): their number (u64) and its length (u32) follow,
+//!         16 a stream has changed only in its groups since a version (u64, level 5), which
+//!            follows the times
 //! ```
 //!
 //! The value of any [kind](Kind) but a string is the number of its pages (u64)
@@ -46,6 +48,8 @@ const EXPIRES: u8 = 2;
 const DATED: u8 = 4;
 /// Flag, from level 4 on: the string has pages.
 const PAGED: u8 = 8;
+/// Flag, from level 5 on: the version of the last change that `WATCH` notices follows the times.
+const NOTICED: u8 = 16;
 /// Version, kind and flags of a short string without a deadline.
 const PLAIN: [u8; 3] = [VERSION, Kind::String as u8, 0];
 
@@ -54,6 +58,8 @@ const PLAIN: [u8; 3] = [VERSION, Kind::String as u8, 0];
 pub struct Head {
     /// The version: the number of the last change.
     pub change: u64,
+    /// That of the last change that `WATCH` notices, if it is an earlier one.
+    pub noticed: Option<u64>,
     /// Log time at which the key expires, milliseconds.
     pub deadline: Option<u64>,
     /// Time of day at which it expires if that comes first, milliseconds since 1970. Only with a
@@ -210,16 +216,20 @@ impl Head {
                 (PAGED, &number.to_be_bytes(), &(*len as u32).to_be_bytes())
             }
         };
-        let times = [self.deadline, self.unix_ms].into_iter().flatten();
-        let flags =
-            pieces | self.deadline.map_or(0, |_| EXPIRES) | self.unix_ms.map_or(0, |_| DATED);
+        let optional = [self.deadline, self.unix_ms, self.noticed]
+            .into_iter()
+            .flatten();
+        let flags = pieces
+            | self.deadline.map_or(0, |_| EXPIRES)
+            | self.unix_ms.map_or(0, |_| DATED)
+            | self.noticed.map_or(0, |_| NOTICED);
         // Exact, or `Bytes` needs a second allocation.
         let mut row =
-            Vec::with_capacity(HEADER + 8 * times.clone().count() + number.len() + rest.len());
+            Vec::with_capacity(HEADER + 8 * optional.clone().count() + number.len() + rest.len());
         row.extend_from_slice(&[VERSION, self.value.kind() as u8, flags]);
         row.extend_from_slice(&self.change.to_be_bytes());
-        for time in times {
-            row.extend_from_slice(&time.to_be_bytes());
+        for field in optional {
+            row.extend_from_slice(&field.to_be_bytes());
         }
         row.extend_from_slice(number);
         row.extend_from_slice(rest);
@@ -253,6 +263,14 @@ impl Head {
             (*time, rest) = (Some(u64::from_be_bytes(*found)), behind);
             others &= !flag;
         }
+        let mut noticed = None;
+        if others & NOTICED != 0
+            && kind == Kind::Stream
+            && let Some((found, behind)) = rest.split_first_chunk::<8>()
+        {
+            (noticed, rest) = (Some(u64::from_be_bytes(*found)), behind);
+            others &= !NOTICED;
+        }
         let value = match others {
             _ if kind != Kind::String => match rest.split_first_chunk() {
                 Some((number, head)) if others == 0 && (1..=PIECE_BYTES).contains(&head.len()) => {
@@ -283,6 +301,7 @@ impl Head {
         };
         Ok(Head {
             change: u64::from_be_bytes(*change),
+            noticed,
             deadline,
             unix_ms,
             value,

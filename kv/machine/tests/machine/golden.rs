@@ -241,6 +241,7 @@ fn golden_rows_of_keys() {
     for (deadline, value, golden) in golden {
         let head = Head {
             change: 300,
+            noticed: None,
             deadline,
             unix_ms: None,
             value,
@@ -248,8 +249,19 @@ fn golden_rows_of_keys() {
         assert_eq!(head.to_row(), golden, "{head:?}");
         assert_eq!(Head::from_row(&golden.to_vec().into()), Ok(head));
     }
+    let regrouped = Head {
+        change: 300,
+        noticed: Some(9),
+        deadline: None,
+        unix_ms: None,
+        value: Stored::Collection(kv_redis::Kind::Stream, 2, "hi".into()),
+    };
+    let golden = b"\x01\x06\x10\0\0\0\0\0\0\x01\x2c\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x02hi";
+    assert_eq!(regrouped.to_row(), &golden[..]);
+    assert_eq!(Head::from_row(&golden[..].into()), Ok(regrouped));
     let dated = Head {
         change: 300,
+        noticed: None,
         deadline: Some(258),
         unix_ms: Some(7),
         value: Stored::Whole("hi".into()),

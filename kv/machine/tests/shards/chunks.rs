@@ -91,6 +91,7 @@ fn head(change: u64) -> Bytes {
     let value = Stored::Whole("v".into());
     Head {
         change,
+        noticed: None,
         deadline: None,
         unix_ms: None,
         value,

@@ -20,6 +20,7 @@ mod collections;
 mod commands;
 mod fixed;
 mod growth;
+mod watched;
 mod wire;
 
 use bytes::{Bytes, BytesMut};
@@ -66,6 +67,9 @@ fn main() {
     }
     if let (Some(other), false) = (&other, is_new) {
         different += fixed::compare(&redis, other);
+    }
+    if let (Some(other), true) = (&other, is_new) {
+        different += watched::compare(&redis, other, seed);
     }
     // Fewer connections rather than keys that end young.
     let connections = (count / (4 * growth::LIFE)).clamp(2, CONNECTIONS);

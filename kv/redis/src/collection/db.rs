@@ -20,6 +20,7 @@ pub(crate) trait Db {
     fn is_copy(&self) -> bool;
     fn may_cut(&self) -> bool;
     fn patch(&self, key: &Bytes, patch: Patch) -> Run<()>;
+    fn patch_groups(&self, key: &Bytes, patch: Patch) -> Run<()>;
     /// Sets a string. `is_renewed`: see [`KeyspaceMut::renew`].
     fn set(
         &self,
@@ -137,6 +138,11 @@ impl<K: Keyspace> Db for Erased<'_, K> {
     fn patch(&self, key: &Bytes, patch: Patch) -> Run<()> {
         let mutable = self.mutable()?;
         self.with(|keys| mutable(keys).patch(key, patch))
+    }
+
+    fn patch_groups(&self, key: &Bytes, patch: Patch) -> Run<()> {
+        let mutable = self.mutable()?;
+        self.with(|keys| mutable(keys).patch_groups(key, patch))
     }
 
     fn set(

@@ -73,6 +73,8 @@ pub(crate) struct Collection<'a> {
     /// The order of a sorted set, the groups of a stream, or the deadlines of a hash.
     pub(crate) index: Tree<'a>,
     rest: Bytes,
+    /// Of a stream that has got no entry since it was opened: its length then.
+    entries: Option<u64>,
 }
 
 impl<'a> Collection<'a> {
@@ -92,6 +94,7 @@ impl<'a> Collection<'a> {
             before: None,
             fresh: true,
             rest: Bytes::new(),
+            entries: None,
         }
     }
 
@@ -187,7 +190,10 @@ impl<'a> Collection<'a> {
             // With the deadline of what it replaces.
             self.pages.db.delete(&self.pages.key)?;
         }
-        self.pages.db.patch(&self.pages.key, patch)
+        match self.entries == Some(self.len()) {
+            true => self.pages.db.patch_groups(&self.pages.key, patch),
+            false => self.pages.db.patch(&self.pages.key, patch),
+        }
     }
 
     /// Deletes its key, without reading its pages.

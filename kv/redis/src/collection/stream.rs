@@ -139,8 +139,10 @@ fn pending(id: Id, value: Bytes) -> Run<Pending> {
 
 impl<'a> Stream<'a> {
     pub(crate) fn open(db: &'a dyn Db, key: &Bytes) -> Run<Stream<'a>> {
-        let (stored, mut totals) = (Collection::open(db, key, Kind::Stream)?, Totals::default());
+        let mut stored = Collection::open(db, key, Kind::Stream)?;
+        let mut totals = Totals::default();
         if stored.exists() {
+            stored.entries = Some(stored.len());
             let mut reader = Reader(&stored.rest);
             totals = Totals {
                 last: reader.id()?,
@@ -212,6 +214,7 @@ impl<'a> Stream<'a> {
     pub(crate) fn append(&mut self, id: Id, words: &[Bytes]) -> Run<()> {
         let mut item = id.to_be_bytes().to_vec();
         words.iter().for_each(|word| put_bytes(&mut item, word));
+        self.stored.entries = None;
         self.stored.main.insert(self.len(), &item)
     }
 

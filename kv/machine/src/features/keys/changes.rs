@@ -96,6 +96,7 @@ impl<'a> Changes<'a> {
             row,
             before,
             changed: false,
+            only_groups: false,
             created: false,
         });
         if position > 0 {
@@ -109,7 +110,7 @@ impl<'a> Changes<'a> {
     /// their contents.
     fn replace(&mut self, key: &Bytes, value: Option<Value>) -> Result<bool, Failure> {
         let touched = self.touch(key)?;
-        touched.changed = true;
+        touched.change();
         touched.created |= touched.now.is_none() && value.is_some();
         let before = std::mem::replace(&mut touched.now, value);
         let dropped = before.as_ref().map_or(0, |before| before.kept);
@@ -140,6 +141,9 @@ impl<'a> Changes<'a> {
                 } = &self.touched[position];
                 let last = absence::last_version(self.rows, &self.target, key, before.as_ref())?;
                 Ok(!changed && last <= seen - absence::ABSENT)
+            }
+            (Some(found), Some(seen)) if seen < found && self.target.level >= 5 => {
+                Ok(self.touch(key)?.noticed().is_some_and(|last| last <= seen))
             }
             _ => Ok(found == version),
         }
@@ -228,7 +232,7 @@ impl KeyspaceMut for Changes<'_> {
         let position = self.position(key)?;
         let rows = &*self.rows;
         let touched = &mut self.touched[position];
-        touched.changed = true;
+        touched.change();
         touched.created |= touched.now.is_none();
         let now = touched.now.get_or_insert_default();
         let (before, len) = (now.len, now.len.max(end));
@@ -294,9 +298,16 @@ impl KeyspaceMut for Changes<'_> {
         self.replace(key, Some(value)).map(drop)
     }
 
+    fn patch_groups(&mut self, key: &Bytes, patch: Patch) -> Result<(), Failure> {
+        let only_groups = self.touch(key)?.noticed().is_some() && self.target.level >= 5;
+        self.patch(key, patch)?;
+        self.touch(key)?.only_groups = only_groups;
+        Ok(())
+    }
+
     fn relink(&mut self, from: &Bytes, to: &Bytes) -> Result<bool, Failure> {
         let source = self.touch(from)?;
-        source.changed = true;
+        source.change();
         let value = source.now.take();
         self.replace(to, value).map(|_| true)
     }
@@ -312,7 +323,7 @@ impl KeyspaceMut for Changes<'_> {
         let touched = self.touch(key)?;
         if let Some(now) = &mut touched.now {
             now.deadline = deadline;
-            touched.changed = true;
+            touched.change();
         }
         Ok(())
     }

@@ -150,6 +150,7 @@ impl Changes<'_> {
 
     fn store_key(&mut self, touched: Touched) -> Result<(), StoreError> {
         self.store_deadline(&touched.data, touched.dues())?;
+        let noticed = touched.noticed();
         let Touched {
             data,
             row,
@@ -179,6 +180,7 @@ impl Changes<'_> {
         let change = self.target.change;
         let row = Head {
             change,
+            noticed,
             deadline: deadline.map(|at| at.log_ms),
             unix_ms: deadline.and_then(|at| at.unix_ms),
             value,

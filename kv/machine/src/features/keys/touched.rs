@@ -108,11 +108,23 @@ pub(super) struct Touched {
     /// Its value with the changes so far. `None`: it does not exist, or has expired.
     pub(super) now: Option<Value>,
     pub(super) changed: bool,
+    /// It has changed, in nothing but the groups of a stream.
+    pub(super) only_groups: bool,
     /// The write has given it a value while it had none.
     pub(super) created: bool,
 }
 
 impl Touched {
+    pub(super) fn change(&mut self) {
+        (self.changed, self.only_groups) = (true, false);
+    }
+
+    /// The version of its last change that `WATCH` notices, unless that is one of this write.
+    pub(super) fn noticed(&self) -> Option<u64> {
+        let before = self.before.as_ref()?;
+        (!self.changed || self.only_groups).then(|| before.noticed.unwrap_or(before.change))
+    }
+
     /// Its places in the indices of deadlines, before the write and now.
     pub(super) fn dues(&self) -> (Due, Due) {
         (

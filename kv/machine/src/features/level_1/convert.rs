@@ -178,6 +178,7 @@ fn stage(
     };
     let head = Head {
         change,
+        noticed: None,
         deadline: None,
         unix_ms: None,
         value,
