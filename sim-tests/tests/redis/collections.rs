@@ -80,3 +80,15 @@ async fn watch_on_a_stream_notices_its_entries_and_not_its_groups() {
     })
     .await;
 }
+
+#[madsim::test]
+async fn a_bit_that_is_set_again_breaks_no_watch() {
+    counts::on(1, |_| async move {
+        let mut redis = proxy(1).await;
+        for (bit, is_noticed) in [("3 0", true), ("3 1", true), ("3 1", false), ("8 0", true)] {
+            let reply = ask(&mut redis, &format!("watch b;setbit b {bit};multi;exec")).await;
+            assert_eq!(reply == Reply::NullArray, is_noticed, "{bit}");
+        }
+    })
+    .await;
+}

@@ -17,7 +17,7 @@ pub fn compare(redis: &str, other: &str, seed: u64) -> usize {
             0 => tagged(commands::command(&mut rng), tag),
             kind => collections::command(&mut rng, tag, kind == 1),
         };
-        let all = Vec::from_iter((0..BATCH).map(&mut draw));
+        let all = Vec::from_iter((0..BATCH).map(&mut draw).filter(|one| !overflows(one)));
         let around = Vec::from_iter(all.iter().flat_map(|command| watching(command, tag)));
         let [theirs, ours] = wires.each_mut().map(|wire| wire.ask(&around));
         for (command, (theirs, ours)) in all.iter().zip(theirs.chunks(4).zip(ours.chunks(4))) {
@@ -31,6 +31,11 @@ pub fn compare(redis: &str, other: &str, seed: u64) -> usize {
         }
     }
     different
+}
+
+/// Redis 8.8 takes this index for 1, and overwrites that element.
+fn overflows(command: &[Bytes]) -> bool {
+    command[0] == "lset" && command[2] == "-9223372036854775807"
 }
 
 fn watching(command: &[Bytes], tag: &str) -> [Vec<Bytes>; 4] {

@@ -64,8 +64,11 @@ pub(crate) fn run_set_bit<K: KeyspaceMut>(
     let before = window(db, key, at, 1)?[0];
     let mask = 0x80 >> (offset % 8);
     let byte = if bit { before | mask } else { before & !mask };
-    db.write(key, at, &[byte])?;
-    db.notify(Classes::STRING, "setbit", key);
+    // One that changes nothing breaks no `WATCH`.
+    if db.level() < 5 || byte != before || db.stat(key)?.is_none_or(|stat| stat.len <= at) {
+        db.write(key, at, &[byte])?;
+        db.notify(Classes::STRING, "setbit", key);
+    }
     Ok(Reply::Integer(i64::from(before & mask != 0)))
 }
 
