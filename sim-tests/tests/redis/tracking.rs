@@ -220,3 +220,34 @@ async fn an_invalidation_does_not_wait_for_a_read_of_another_key() {
     })
     .await;
 }
+
+#[madsim::test]
+async fn a_broadcast_does_not_overtake_a_reply_that_may_have_the_old_value() {
+    on(2, |cluster| async move {
+        let ([near, far], owners) = (two_keys(&cluster).await, cluster.config().await.shards);
+        let [cached, slow] = if owners[0] == Some(1) {
+            [near, far]
+        } else {
+            [far, near]
+        };
+        for reads in [
+            format!("get {slow};get {cached}"),
+            format!("eval_ro return\tredis.call('get',KEYS[1]) 1 {slow}"),
+        ] {
+            let (mut reader, mut listener) = caching(" bcast").await;
+            let members = cluster.group(2);
+            members
+                .iter()
+                .for_each(|member| cluster.nodes.pause(*member));
+            reader.send(&commands(&reads)).await.expect("it is open");
+            sleep(Duration::from_millis(50)).await;
+            ask(&mut proxy(1).await, &format!("set {cached} new")).await;
+            assert_eq!(told(&mut listener, 100).await, "", "{reads}");
+            members
+                .iter()
+                .for_each(|member| cluster.nodes.resume(*member));
+            assert!(told(&mut listener, 3000).await.contains(&cached), "{reads}");
+        }
+    })
+    .await;
+}

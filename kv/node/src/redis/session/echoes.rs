@@ -45,6 +45,8 @@ pub(super) struct Tracked {
 pub(super) struct Concern {
     /// Those whose values it may return, if they are tracked. Without those of its scripts.
     read: Vec<Bytes>,
+    /// The same for a connection with `BCAST`, which hears of them anyway.
+    heard: Vec<Bytes>,
     written: Vec<Bytes>,
     has_scripts: bool,
     /// It may write keys that it does not name.
@@ -133,7 +135,9 @@ impl Session {
             _ => {}
         }
         let own = self.tracked.as_deref();
-        if !own.is_some_and(Tracked::tracks_next) {
+        if own.is_some_and(|own| own.mode == Mode::Broadcast) {
+            concern.heard = std::mem::take(&mut concern.read);
+        } else if !own.is_some_and(Tracked::tracks_next) {
             concern.read.clear();
         }
         let follows = |own: &&Tracked| concern.has_scripts && (own.tracks_next() || own.is_quiet);
@@ -159,9 +163,11 @@ impl Session {
             if is_done {
                 return begun;
             }
-            let keys = concern.read.iter().chain(&concern.written);
-            let named = keys.map(|key| key.slice_ref(database::name(key)));
-            (self.client.invalidations).begin(self.begun, named, concern.is_open);
+            let keys = [&concern.read, &concern.heard, &concern.written];
+            let named = (keys.into_iter().flatten()).map(|key| key.slice_ref(database::name(key)));
+            // With `BCAST` nothing records what a script reads.
+            let is_open = concern.is_open || concern.has_scripts && own.mode == Mode::Broadcast;
+            (self.client.invalidations).begin(self.begun, named, is_open);
             if !concern.read.is_empty() {
                 own.spare(&concern.read);
             }

@@ -58,7 +58,7 @@ struct UnderWay {
     /// The last for each name, and all in their order.
     by_name: BTreeMap<Bytes, u64>,
     order: VecDeque<(u64, Bytes)>,
-    /// The last that may change any name, and is to hear of that behind its reply.
+    /// The last that may read or change any name, and is to hear of that behind its reply.
     open: u64,
     last: u64,
 }
