@@ -241,3 +241,23 @@ async fn nor_does_it_go_along_with_that_of_a_worker_who_stays() {
     })
     .await;
 }
+
+#[madsim::test]
+async fn a_server_that_has_stood_still_pops_nothing_for_a_worker_who_has_left_meanwhile() {
+    counts::on(2, |cluster| async move {
+        let key = String::from_utf8(cluster.key_of(a_shard(&cluster).await, 0)).expect("text");
+        let (mut redis, mut worker) = (proxy(1).await, proxy(2).await);
+        ask(&mut worker, &format!("llen {key}")).await;
+        cluster.nodes.pause(cluster.key(2, 1));
+        let pop = commands(&format!("brpop {key} 0"));
+        worker.send(&pop).await.expect("it is open");
+        sleep(Duration::from_secs(1)).await;
+        drop(worker);
+        ask(&mut redis, &format!("rpush {key} job")).await;
+        sleep(Duration::from_secs(2)).await;
+        cluster.nodes.resume(cluster.key(2, 1));
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(number(&ask(&mut redis, &format!("llen {key}")).await), 1);
+    })
+    .await;
+}

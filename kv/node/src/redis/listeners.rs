@@ -143,7 +143,7 @@ impl RedisPorts {
         );
         let mut reading = Box::pin(async { join(hub.run(client.clone()), tracking.run()).await.0 });
         let following = Box::pin(shared.routing.level.follow(&service, asking));
-        let watching = Box::pin(cut_off::watch(&service, &dismissal));
+        let watching = Box::pin(cut_off::watch(&service, &dismissal, &shared.stalls));
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {
                 let port = Port::new(

@@ -37,6 +37,7 @@ mod routing;
 mod scripts;
 mod sentinel;
 mod session;
+mod stalls;
 mod stop;
 mod store;
 mod timeouts;

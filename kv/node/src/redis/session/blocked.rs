@@ -273,6 +273,12 @@ impl Blocked {
 
     /// Waits for the outcome while the connection lives. With `UNKNOWN` the element would be lost.
     async fn pop(&self, write: Write) -> Reply {
+        // The end of its stream has waited with the request, so its grace may be long over.
+        if self.client.interrupt.has_hung_up() && self.port.shared.stalls.is_recent() {
+            return Reply::error(
+                "not executed: the client has hung up while the server stood still",
+            );
+        }
         world::mark!("blocked: a pop begins");
         let store = self.relay.anew(LONGEST_POP);
         let mut unanswered = Unanswered(Some(self));

@@ -70,6 +70,11 @@ impl Interrupt {
         self.is_stopped.load(Relaxed)
     }
 
+    /// Whether the client has closed the connection.
+    pub(in crate::redis) fn has_hung_up(&self) -> bool {
+        self.is_gone.load(Relaxed) && !self.is_stopped()
+    }
+
     /// Resolves when the client has closed the connection, or the server stops.
     pub(in crate::redis) async fn gone(&self) {
         while !self.is_gone.load(Relaxed) {
