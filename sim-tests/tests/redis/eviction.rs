@@ -166,3 +166,24 @@ async fn a_size_that_level_4_has_stored_refuses_nothing() {
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
 }
+
+#[madsim::test]
+async fn a_read_under_locks_keeps_its_key() {
+    on(2, |_| async move {
+        let mut cache = proxy(1).await;
+        let limit = "config set maxmemory 100k maxmemory-policy allkeys-lru";
+        ask(&mut cache, limit).await;
+        sleep(Duration::from_secs(1)).await;
+        fill(&mut cache, 0..20).await;
+        let hot = Vec::from_iter((0..20).map(|n| format!("k{n}"))).join(" ");
+        let script = "redis.call('incr','n')\treturn#redis.call('mget',unpack(KEYS))";
+        for batch in 1..40 {
+            ask(&mut cache, &format!("eval {script} 20 {hot}")).await;
+            fill(&mut cache, 20 * batch..20 * batch + 20).await;
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(number(&ask(&mut cache, &format!("exists {hot}")).await), 20);
+        assert!(size(&mut cache).await < 220);
+    })
+    .await;
+}

@@ -40,6 +40,7 @@ impl KvMachine {
         {
             return Ok(instead);
         }
+        step.claims().for_each(|claim| self.keys.note_locked(claim));
         let target = || self.shards.target_at(home, at);
         let response = Response::Stepped(match step {
             Step::Nothing => Stepped::Nothing,

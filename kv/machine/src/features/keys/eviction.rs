@@ -101,6 +101,17 @@ impl Keys {
         }
     }
 
+    /// The same for keys that are locked. Every member applies that, and tells no other.
+    pub(crate) fn note_locked(&mut self, claim: &kv_client::txn::Claim) {
+        let usage = self.usage.get_mut();
+        let databases = u32::from(usage.of_reads);
+        for key in claim.keys.keys() {
+            if databases > 0 && databases >> database::of(key) & 1 == 1 {
+                usage.touch(key);
+            }
+        }
+    }
+
     fn step(
         &self,
         shards: &Shards,
