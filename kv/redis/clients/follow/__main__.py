@@ -149,9 +149,12 @@ def refusals(scene: Scene) -> None:
     scene.verify("--skip-bad")
     if scene.cluster.ctl("follow", "verify", *scene.source).returncode != 1 or scene.holdfast.fcall("version", 0) != 7:
         sys.exit("a missing key is accepted, or a function is missing")
+    scene.follow()
     scene.holdfast.rpush("other", "kind")
     source.client.incr("other")
     scene.ends(1, "`INCRBY other` of the source fails here: WRONGTYPE")
+    scene.follow("--skip-bad")
+    until("the warning", lambda: "the key other is left out: INCRBY fails here" in scene.log.read_text())
     scene.follow("--skip-bad", "--anew")
     until("the new copy", lambda: scene.holdfast.get("other") == b"1" and scene.holdfast.exists("near"))
     if "[follow]" not in scene.cluster.ctl("doctor").stdout:
