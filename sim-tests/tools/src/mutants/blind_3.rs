@@ -172,7 +172,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a server that stops does not end the waits of its blocked connections",
         seen: "a blocked client gets no nil from a stopping server, and loses its connection",
-        edits: &[edit("kv-node::run", "self.session.hang_up();", "")],
+        edits: &[edit("kv-node::run", "self.session.stop();", "")],
         tests: &[],
     },
     Mutant {
