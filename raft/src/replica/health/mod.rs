@@ -65,6 +65,8 @@ struct State {
     synced: Option<Instant>,
     /// When each running job has begun.
     jobs: Vec<Instant>,
+    /// How long the last one has taken.
+    took: Duration,
     /// When the disk last had no room for an entry that the group has room for.
     refused: Option<Instant>,
     own: Pulse,
@@ -79,7 +81,8 @@ pub(crate) struct Job<'a>(&'a Vitals, Instant);
 
 impl Drop for Job<'_> {
     fn drop(&mut self) {
-        let jobs = &mut lock(&self.0.0).jobs;
+        let State { jobs, took, .. } = &mut *lock(&self.0.0);
+        *took = now().saturating_duration_since(self.1);
         if let Some(at) = jobs.iter().position(|began| *began == self.1) {
             jobs.swap_remove(at);
         }
@@ -134,8 +137,12 @@ impl Vitals {
             .zip(usual)
             .is_some_and(|(own, usual)| pace::is_slow(own, usual, was_slow));
         let hangs = |began: &Instant| !is_within(symptoms.hangs_after, *began, now);
+        // The job behind one that has hung may hang as well.
+        let still_hangs = state.own.ailment == Some(Ailment::Hangs)
+            && state.took >= symptoms.hangs_after
+            && !state.jobs.is_empty();
         let is_full = symptoms.is_full || state.refused.is_some();
-        let ailment = if symptoms.is_stuck || state.jobs.iter().any(hangs) {
+        let ailment = if symptoms.is_stuck || still_hangs || state.jobs.iter().any(hangs) {
             Some(Ailment::Hangs)
         } else if is_full || symptoms.is_outgrown {
             Some(Ailment::Full)
