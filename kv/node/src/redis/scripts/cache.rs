@@ -198,7 +198,11 @@ impl Cache {
                 return Err(store.unavailable("the library of the function is being replaced"));
             }
             if let Some(source) = field(store, FUNCTIONS, library_field(&function.library)).await? {
-                self.add(Code::library(&source)?.into(), STORED);
+                // Not by way of the cache, which a flush of scripts may clear at any time.
+                let (code, _) = self.add(Code::library(&source)?.into(), STORED);
+                if code.digest == function.digest {
+                    return Ok(Some((function.writes, code)));
+                }
             }
         }
     }
