@@ -55,14 +55,7 @@ pub struct Executable {
 /// Has cargo build the executables. Cargo's progress and errors go to stderr. Errors: cargo cannot
 /// be run, or the tree does not compile.
 pub fn build(what: &Build) -> Result<Vec<Executable>, String> {
-    let mut command = command(what, &["test", "--no-run"]);
-    for program in &what.programs {
-        match program.as_str() {
-            LIB => command.arg("--lib"),
-            test => command.args(["--test", test]),
-        };
-    }
-    let output = command
+    let output = tests(what)
         .output()
         .map_err(|e| format!("cannot run cargo: {e}"))?;
     if !output.status.success() {
@@ -72,6 +65,24 @@ pub fn build(what: &Build) -> Result<Vec<Executable>, String> {
     let mut executables: Vec<Executable> = messages.filter_map(executable).collect();
     executables.sort();
     Ok(executables)
+}
+
+/// Like [`build`], but returns what the compiler has said if the tree does not compile.
+pub fn errors(what: &Build) -> Result<Option<String>, String> {
+    let output = tests(what).stderr(Stdio::piped()).output();
+    let output = output.map_err(|e| format!("cannot run cargo: {e}"))?;
+    Ok((!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into()))
+}
+
+fn tests(what: &Build) -> Command {
+    let mut command = command(what, &["test", "--no-run"]);
+    for program in &what.programs {
+        match program.as_str() {
+            LIB => command.arg("--lib"),
+            test => command.args(["--test", test]),
+        };
+    }
+    command
 }
 
 /// Has cargo build `kv`, `ctrler` and `kvctl` where the tests of `what` look for them. Errors: as

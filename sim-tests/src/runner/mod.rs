@@ -8,7 +8,7 @@
 mod cargo;
 mod process;
 
-pub use cargo::{Build, Executable, build, build_programs, check};
+pub use cargo::{Build, Executable, build, build_programs, check, errors};
 pub use process::{KEEP_OUTPUT, Outcome, Run, Test, Verdict, list, run};
 
 use std::path::{Path, PathBuf};

@@ -1,5 +1,9 @@
-//! The kill matrix, behind the program `kill-matrix`: [`mutants`] are known bugs, and [`matrix`]
-//! puts them back one at a time and requires that a test notices each.
+//! Two measures of the tests. Both change a copy of the tree, and ask whether a test notices.
+//!
+//! - [`matrix`] puts back the known bugs of [`mutants`], and requires that each is noticed.
+//! - [`grade`] draws mechanical changes, and counts those that the campaign notices.
 
+pub mod grade;
 pub mod matrix;
 pub mod mutants;
+mod tree;

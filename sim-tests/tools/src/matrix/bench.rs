@@ -1,8 +1,8 @@
 //! Provides the test executables of the unchanged tree and of the mutants.
 
 use super::switch::{self, Switched};
-use super::tree::{self, Copy, Target};
 use crate::mutants::{self, Mutant, Sources};
+use crate::tree::{self, Copy, Target};
 use sim_tests::runner::Executable;
 use std::collections::BTreeMap;
 use std::path::Path;

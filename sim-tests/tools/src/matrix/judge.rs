@@ -4,8 +4,8 @@
 use super::bench::{Bench, Subject};
 use super::stages::{self, Stage};
 use super::table::Kill;
-use super::tree::Target;
 use crate::mutants::Mutant;
+use crate::tree::Target;
 use sim_tests::campaign::draw;
 use sim_tests::packages::LIB;
 use sim_tests::runner::{self, CAMPAIGN, Run};

@@ -16,4 +16,3 @@ pub mod program;
 mod stages;
 mod switch;
 mod table;
-mod tree;

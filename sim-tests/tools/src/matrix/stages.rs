@@ -1,7 +1,7 @@
 //! The tests that run against a mutant, and their order.
 
-use super::tree::Target;
 use crate::mutants::Mutant;
+use crate::tree::Target;
 use sim_tests::packages::{self, LIB, REAL};
 use sim_tests::runner::{CAMPAIGN, Test};
 

@@ -20,17 +20,17 @@ const COPIED: &[&str] = &[
 
 /// A test program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Target {
-    pub(super) package: &'static str,
+pub(crate) struct Target {
+    pub(crate) package: &'static str,
     /// As in [`Build::programs`].
-    pub(super) program: &'static str,
+    pub(crate) program: &'static str,
     /// It is built for the simulation.
-    pub(super) simulated: bool,
+    pub(crate) simulated: bool,
 }
 
 /// A copy of the tree, with its own target directories. They are kept between mutants and between
 /// runs, so that cargo builds incrementally.
-pub(super) struct Copy {
+pub(crate) struct Copy {
     /// Root of the repository that is copied.
     source: PathBuf,
     place: PathBuf,
@@ -42,7 +42,7 @@ pub(super) struct Copy {
 impl Copy {
     /// A copy in the directory `place`, built with optimisation if `release`. Nothing is copied
     /// yet.
-    pub(super) fn new(source: &Path, place: &Path, release: bool, is_shared: bool) -> Copy {
+    pub(crate) fn new(source: &Path, place: &Path, release: bool, is_shared: bool) -> Copy {
         Copy {
             source: source.into(),
             place: place.into(),
@@ -51,12 +51,12 @@ impl Copy {
         }
     }
 
-    fn root(&self) -> PathBuf {
+    pub(crate) fn root(&self) -> PathBuf {
         self.place.join("tree")
     }
 
     /// A directory for executables that must survive the next build. Created if necessary.
-    pub(super) fn kept(&self) -> Result<PathBuf, String> {
+    pub(crate) fn kept(&self) -> Result<PathBuf, String> {
         let kept = self.place.join("clean");
         std::fs::create_dir_all(&kept).map_err(|e| said(&kept, e))?;
         Ok(kept)
@@ -64,7 +64,7 @@ impl Copy {
 
     /// Makes the copy equal to the tree, except for the files in `changed` (path and text). Errors
     /// name the file.
-    pub(super) fn bring_up<'a>(
+    pub(crate) fn bring_up<'a>(
         &self,
         changed: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<(), String> {
@@ -81,12 +81,12 @@ impl Copy {
     }
 
     /// Has the compiler check the libraries of the copy. Errors: it does not compile.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         runner::check(&self.root(), &self.place.join("target-check"))
     }
 
     /// Builds a test program from the copy. Errors: the copy does not compile.
-    pub(super) fn build(&self, target: Target) -> Result<Executable, String> {
+    pub(crate) fn build(&self, target: Target) -> Result<Executable, String> {
         let directory = if target.simulated {
             "target"
         } else {
@@ -118,7 +118,7 @@ impl Copy {
     }
 }
 
-pub(super) fn said(path: &Path, error: io::Error) -> String {
+pub(crate) fn said(path: &Path, error: io::Error) -> String {
     format!("{}: {error}", path.display())
 }
 
