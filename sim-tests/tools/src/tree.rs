@@ -1,7 +1,6 @@
-//! A copy of the tree, into which mutants are put, and the executables built from it.
+//! A copy of the tree, into which mutants are put.
 
-use sim_tests::packages::{self, LIB};
-use sim_tests::runner::{self, Build, Executable};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use walkdir::WalkDir;
@@ -18,36 +17,19 @@ const COPIED: &[&str] = &[
     "sim-tests",
 ];
 
-/// A test program.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Target {
-    pub(crate) package: &'static str,
-    /// As in [`Build::programs`].
-    pub(crate) program: &'static str,
-    /// It is built for the simulation.
-    pub(crate) simulated: bool,
-}
-
-/// A copy of the tree, with its own target directories. They are kept between mutants and between
-/// runs, so that cargo builds incrementally.
+/// It is kept between runs, so that cargo builds only what has changed.
 pub(crate) struct Copy {
     /// Root of the repository that is copied.
     source: PathBuf,
     place: PathBuf,
-    release: bool,
-    /// It is built once, for many mutants.
-    is_shared: bool,
 }
 
 impl Copy {
-    /// A copy in the directory `place`, built with optimisation if `release`. Nothing is copied
-    /// yet.
-    pub(crate) fn new(source: &Path, place: &Path, release: bool, is_shared: bool) -> Copy {
+    /// A copy in the directory `place`. Nothing is copied yet.
+    pub(crate) fn new(source: &Path, place: &Path) -> Copy {
         Copy {
             source: source.into(),
             place: place.into(),
-            release,
-            is_shared,
         }
     }
 
@@ -55,66 +37,16 @@ impl Copy {
         self.place.join("tree")
     }
 
-    /// A directory for executables that must survive the next build. Created if necessary.
-    pub(crate) fn kept(&self) -> Result<PathBuf, String> {
-        let kept = self.place.join("clean");
-        std::fs::create_dir_all(&kept).map_err(|e| said(&kept, e))?;
-        Ok(kept)
-    }
-
-    /// Makes the copy equal to the tree, except for the files in `changed` (path and text). Errors
-    /// name the file.
-    pub(crate) fn bring_up<'a>(
-        &self,
-        changed: impl IntoIterator<Item = (&'a str, &'a str)>,
-    ) -> Result<(), String> {
-        let changed: Vec<(PathBuf, &str)> = changed
-            .into_iter()
-            .map(|(file, text)| (self.source.join(file), text))
-            .collect();
+    /// Makes the copy equal to the tree, except for the `changed` texts, by their paths from its
+    /// root. Errors name the file.
+    pub(crate) fn bring_up(&self, changed: &BTreeMap<String, String>) -> Result<(), String> {
         let (source, root) = (&self.source, self.root());
+        let changed = changed
+            .iter()
+            .map(|(file, text)| (source.join(file), text.as_str()));
+        let changed = Vec::from_iter(changed);
         std::fs::create_dir_all(&root).map_err(|e| said(&root, e))?;
-        for name in COPIED {
-            mirror(&source.join(name), &root.join(name), &changed)?;
-        }
-        Ok(())
-    }
-
-    /// Has the compiler check the libraries of the copy. Errors: it does not compile.
-    pub(crate) fn check(&self) -> Result<(), String> {
-        runner::check(&self.root(), &self.place.join("target-check"))
-    }
-
-    /// Builds a test program from the copy. Errors: the copy does not compile.
-    pub(crate) fn build(&self, target: Target) -> Result<Executable, String> {
-        let directory = if target.simulated {
-            "target"
-        } else {
-            "target-real"
-        };
-        let what = Build {
-            root: self.root(),
-            target: self.place.join(directory),
-            simulated: target.simulated,
-            release: self.release,
-            packages: self.packages(target),
-            programs: vec![target.program.into()],
-        };
-        if target.package == "kv-tests" {
-            runner::build_programs(&what)?;
-        }
-        let mut built = runner::build(&what)?.into_iter();
-        let found = built.find(|executable| executable.package == target.package);
-        found.ok_or_else(|| format!("there is no {target:?}"))
-    }
-
-    /// Outside the simulation, another selection of packages builds the libraries again, with other
-    /// features. That pays off only if the copy changes for each mutant.
-    fn packages(&self, target: Target) -> Vec<String> {
-        match self.is_shared && !target.simulated && target.program != LIB {
-            true => packages::all().map(String::from).collect(),
-            false => vec![target.package.into()],
-        }
+        (COPIED.iter()).try_for_each(|name| mirror(&source.join(name), &root.join(name), &changed))
     }
 }
 

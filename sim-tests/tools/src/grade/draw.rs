@@ -49,7 +49,7 @@ pub(super) fn build(place: &Path, rng: &mut Rng, count: usize) -> Result<Built, 
     let draw = |number| (number, all.swap_remove(rng.index(all.len())));
     let mut mutants = BTreeMap::from_iter((0..drawn).map(draw));
 
-    let copy = Copy::new(packages::root(), place, false, true);
+    let copy = Copy::new(packages::root(), place);
     let selected = [CHANGED, ABOVE].concat();
     let what = Build::simulation(&copy.root(), &place.join("target"), false, &selected);
     loop {
@@ -61,9 +61,8 @@ pub(super) fn build(place: &Path, rng: &mut Rng, count: usize) -> Result<Built, 
                 false => text,
             }
         };
-        let texts = Vec::from_iter(sources.iter().map(switched));
-        let files = sources.keys().map(String::as_str);
-        copy.bring_up(files.zip(texts.iter().map(String::as_str)))?;
+        let files = sources.keys().cloned().zip(sources.iter().map(switched));
+        copy.bring_up(&files.collect())?;
         let Some(errors) = runner::errors(&what)? else {
             break;
         };

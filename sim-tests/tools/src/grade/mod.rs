@@ -7,13 +7,13 @@
 mod draw;
 mod sites;
 
+use crate::case::Case;
+use crate::cores::on_all_cores;
 use clap::Parser;
-use sim_tests::runner::{self, CAMPAIGN, Executable, Outcome, Run};
+use sim_tests::runner::{self, CAMPAIGN};
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use world::rng::Rng;
 use world::sync::lock;
@@ -22,8 +22,6 @@ use world::sync::lock;
 const BY_SEEDS: Duration = Duration::from_secs(20);
 /// That of the written tests.
 const BY_TESTS: Duration = Duration::from_secs(10);
-/// Real time after which a run is ended.
-const WATCHDOG: Duration = Duration::from_secs(600);
 
 /// Draws mechanical mutants, and counts how many the campaign and the other tests notice
 #[derive(Parser)]
@@ -56,13 +54,6 @@ const VERDICTS: [&str; 4] = [
     "survived",
     "not reached",
 ];
-
-/// A test under a seed.
-struct Case<'a> {
-    executable: &'a Executable,
-    test: String,
-    seed: u64,
-}
 
 /// A case that passes without a mutant.
 struct Clean<'a> {
@@ -135,7 +126,7 @@ fn grade(arguments: &Arguments) -> Result<(), String> {
             },
         };
         let words = VERDICTS[verdict as usize];
-        println!("{number:3} {words}: {site} ({reaching} seeds reach it){how}");
+        println!("{number:3} {words}: {site} ({reaching} seeds reach it) {how}");
         Ok(verdict)
     })?;
     for (index, words) in VERDICTS.iter().enumerate() {
@@ -162,7 +153,7 @@ fn clean<'a>(
         let _ = std::fs::remove_file(file);
         *lock(&spent) += outcome.cpu;
         if !outcome.passed() {
-            println!("FAILS without a mutant{}", case.failure(&outcome));
+            println!("FAILS without a mutant: {}", case.failure(&outcome));
         }
         Ok(outcome.passed().then(|| Clean {
             case,
@@ -191,50 +182,4 @@ fn kill(number: usize, cases: &[Clean<'_>], budget: Duration) -> Result<Option<S
         }
     }
     Ok(None)
-}
-
-impl Case<'_> {
-    /// A name for a file of one run.
-    fn scratch(&self) -> PathBuf {
-        static SERIAL: AtomicU64 = AtomicU64::new(0);
-        let (process, serial) = (std::process::id(), SERIAL.fetch_add(1, Relaxed));
-        (self.executable.path).with_extension(format!("{process}.{serial}.grade"))
-    }
-
-    fn run(&self, variable: (&str, String), limit: Option<Duration>) -> Result<Outcome, String> {
-        // With a summary to write, a seed that fails does not look for a smaller plan.
-        let file = self.scratch();
-        let summary = ("HOLDFAST_SUMMARY", file.display().to_string());
-        let outcome = runner::run(&Run {
-            executable: self.executable,
-            test: &self.test,
-            seed: self.seed,
-            environment: &[variable, summary].map(|(name, value)| (name.into(), value)),
-            limit: WATCHDOG,
-            cpu_limit: limit,
-        });
-        let _ = std::fs::remove_file(file);
-        outcome
-    }
-
-    fn failure(&self, outcome: &Outcome) -> String {
-        let complaint: String = outcome.complaint().chars().take(120).collect();
-        format!(": {}, seed {}: {complaint}", self.test, self.seed)
-    }
-}
-
-/// The results of a job for each item, in any order. Errors: the first of a job.
-fn on_all_cores<T, R: Send>(
-    items: impl Iterator<Item = T> + Send,
-    job: impl Fn(T) -> Result<R, String> + Sync,
-) -> Result<Vec<R>, String> {
-    let items = Mutex::new(items);
-    let next = || lock(&items).next();
-    let work = || Vec::from_iter(std::iter::from_fn(next).map(&job));
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| {
-        let workers = Vec::from_iter((0..cores).map(|_| scope.spawn(work)));
-        let ended = workers.into_iter().map(|worker| worker.join());
-        ended.flat_map(|all| all.expect("no job panics")).collect()
-    })
 }

@@ -1,7 +1,7 @@
 //! The tests that run against a mutant, and their order.
 
+use super::bench::Target;
 use crate::mutants::Mutant;
-use crate::tree::Target;
 use sim_tests::packages::{self, LIB, REAL};
 use sim_tests::runner::{CAMPAIGN, Test};
 
@@ -20,7 +20,7 @@ pub(super) struct Stage {
     /// The programs that may have its tests. A test is taken from the first that has it.
     pub(super) targets: Vec<Target>,
     /// Prefixes of the names of the tests that run; empty: all.
-    pub(super) tests: Vec<&'static str>,
+    pub(super) tests: Vec<String>,
     /// All tests run under the first seed, then all under the second, and so on.
     pub(super) seeds: std::ops::RangeInclusive<u64>,
     /// Fraction of the mutant's CPU limit after which this stage is skipped or left.
@@ -28,11 +28,11 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    fn new(name: &'static str, targets: Vec<Target>, tests: &[&'static str]) -> Stage {
+    fn new(name: &'static str, targets: Vec<Target>, tests: &[&str]) -> Stage {
         Stage {
             name,
             targets,
-            tests: tests.to_vec(),
+            tests: tests.iter().map(|test| test.to_string()).collect(),
             seeds: 1..=1,
             share: SCENARIOS_SHARE,
         }
@@ -79,12 +79,34 @@ fn unit(package: &'static str) -> Vec<Target> {
     programs(package).filter(|t| t.program == LIB).collect()
 }
 
+/// The stages of a mutant, in their order.
+pub(super) fn all(mutant: &Mutant, campaign_only: bool) -> Vec<Stage> {
+    let campaign = Stage {
+        seeds: 1..=u64::MAX,
+        share: 1.0,
+        ..Stage::new(CAMPAIGN, integration("sim-tests"), &[CAMPAIGN])
+    };
+    match campaign_only {
+        true => vec![campaign],
+        false => [
+            named(mutant),
+            models(mutant),
+            scenarios(mutant),
+            vec![campaign],
+        ]
+        .concat(),
+    }
+}
+
 /// One stage for each test that a mutant names.
-pub(super) fn named(mutant: &Mutant) -> Vec<Stage> {
-    let names = mutant.tests.iter().filter_map(|test| test.split_once('/'));
-    let stage = |(package, name): (&'static str, &'static str)| match name.split_once("::") {
+fn named(mutant: &Mutant) -> Vec<Stage> {
+    let names = mutant.tests.iter().filter_map(|test| {
+        let (package, name) = test.split_once('/')?;
+        Some((packages::all().find(|known| *known == package)?, name))
+    });
+    let stage = |(package, name): (&'static str, &str)| match name.split_once("::") {
         Some(("lib", name)) => Stage::new("named", unit(package), &[name]),
-        Some((own @ "process", name)) => Stage::new("named", vec![real(package, own)], &[name]),
+        Some(("process", name)) => Stage::new("named", vec![real(package, "process")], &[name]),
         _ => Stage {
             seeds: 1..=if package == "sim-tests" {
                 NAMED_SEEDS
@@ -101,13 +123,13 @@ pub(super) fn named(mutant: &Mutant) -> Vec<Stage> {
 fn packages(mutant: &Mutant) -> Vec<&'static str> {
     let changed = |package: &&str| {
         let mut edits = mutant.edits.iter();
-        edits.any(|edit| edit.package_and_item().0 == *package)
+        edits.any(|edit| edit.package == *package)
     };
     packages::all().filter(changed).collect()
 }
 
 /// Unit tests, models and exhaustive searches of the packages that a mutant changes.
-pub(super) fn models(mutant: &Mutant) -> Vec<Stage> {
+fn models(mutant: &Mutant) -> Vec<Stage> {
     let all = |package| Stage::new("models", programs(package).collect(), &[]);
     let search = |prefix| Stage::new("models", integration("explore"), &[prefix]);
     let stages = |package| match package {
@@ -123,8 +145,8 @@ pub(super) fn models(mutant: &Mutant) -> Vec<Stage> {
     packages(mutant).into_iter().flat_map(stages).collect()
 }
 
-/// Scenarios of whole systems, those nearest to the change first; then the campaign.
-pub(super) fn simulation(mutant: &Mutant) -> Vec<Stage> {
+/// Scenarios of whole systems, those nearest to the change first.
+fn scenarios(mutant: &Mutant) -> Vec<Stage> {
     let near: &[&str] = match packages(mutant)[..] {
         ["raft-protocol" | "raft" | "world", ..] => &["raft_scenarios::", "kv_scenarios::"],
         _ => &["kv_scenarios::"],
@@ -135,15 +157,5 @@ pub(super) fn simulation(mutant: &Mutant) -> Vec<Stage> {
         seeds: 2..=u64::MAX,
         ..scenarios(near)
     });
-    stages.push(campaign(u64::MAX));
     stages
-}
-
-/// The campaign under the seeds from 1 to `seeds`.
-pub(super) fn campaign(seeds: u64) -> Stage {
-    Stage {
-        seeds: 1..=seeds,
-        share: 1.0,
-        ..Stage::new(CAMPAIGN, integration("sim-tests"), &[CAMPAIGN])
-    }
 }

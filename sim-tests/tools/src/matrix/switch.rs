@@ -1,14 +1,14 @@
 //! Puts many mutants into one tree and chooses among them when a program starts.
 //!
-//! A mutant whose replacements all lie inside function bodies needs no build of its own. Each such
-//! body is kept once unchanged and once per mutant, and the number in [`VARIABLE`] chooses:
+//! Each function body that a mutant changes is kept once unchanged and once per mutant, and the
+//! number in [`VARIABLE`] chooses:
 //!
 //! ```text
 //!   fn f(…) -> T { match mutant_switch::among(&[17, 40]) { 17 => {…}, 40 => {…}, _ => {…} } }
 //! ```
 //!
-//! A mutant that changes anything else (a constant, a signature, a `const fn`, a function that
-//! returns `impl Trait`, a macro) has to be built alone.
+//! So a mutant cannot change a constant, a signature, a `const fn`, a function that returns
+//! `impl Trait`, or a macro.
 
 use crate::mutants::{Located, Mutant, Sources};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,14 +18,6 @@ use std::ops::Range;
 /// The environment variable that chooses: the numbers of mutants, between commas; 0 or unset is the
 /// unchanged tree. Of two that change the same body, the lower one holds there.
 pub(super) const VARIABLE: &str = "HOLDFAST_MUTANT";
-
-/// A tree with mutants behind the switch.
-pub(super) struct Switched {
-    /// New texts of the changed files, by path from the root of the repository.
-    pub(super) files: BTreeMap<String, String>,
-    /// Numbers of the mutants behind the switch, by id.
-    pub(super) numbers: BTreeMap<&'static str, u32>,
-}
 
 /// The module appended to the root of each crate that contains a mutant.
 fn reader() -> String {
@@ -50,20 +42,17 @@ type Body = (String, usize);
 /// The bodies that one mutant changes, with their new texts.
 type Changes = BTreeMap<Body, String>;
 
-/// Puts all mutants that allow it behind the switch, numbered from 1. Errors: a replacement does
-/// not apply.
+/// The changed files, by path from the root, with all mutants behind the switch, numbered from 1.
+/// Errors: a replacement does not apply, or lies outside a body.
 pub(super) fn switched(
-    mutants: impl Iterator<Item = &'static Mutant>,
+    mutants: &[Mutant],
     sources: &Sources,
-) -> Result<Switched, String> {
-    let mut numbers = BTreeMap::new();
+) -> Result<BTreeMap<String, String>, String> {
     let mut versions: BTreeMap<Body, Vec<(u32, String)>> = BTreeMap::new();
-    for (mutant, number) in mutants.zip(1..) {
-        if let Some(changes) = changes(sources.locate(mutant)?, sources) {
-            numbers.insert(mutant.id, number);
-            for (body, text) in changes {
-                versions.entry(body).or_default().push((number, text));
-            }
+    for (mutant, number) in mutants.iter().zip(1..) {
+        let outside = || format!("{}: it changes more than bodies of functions", mutant.id);
+        for (body, text) in changes(sources.locate(mutant)?, sources).ok_or_else(outside)? {
+            versions.entry(body).or_default().push((number, text));
         }
     }
     let mut files = BTreeMap::new();
@@ -94,7 +83,7 @@ pub(super) fn switched(
         };
         files.insert(root, text + &reader());
     }
-    Ok(Switched { files, numbers })
+    Ok(files)
 }
 
 /// The root file of the library that a file belongs to; `None` for a file of a program.
@@ -128,103 +117,49 @@ fn changes(located: Located<'_>, sources: &Sources) -> Option<Changes> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mutants::{Edit, edit};
 
     const TEXT: &str = "
-use std::fmt;
-const LIMIT: u32 = 3;
 const fn fixed() -> u32 { 4 + 0 }
 fn many() -> impl Iterator<Item = u32> { (0..5).map(|n| n + 1) }
-mod inner {
-    impl Thing {
-        fn plain(&self) -> u32 {
-            fn nested() -> u32 { 6 }
-            nested() + 1
-        }
-        fn other(&self) {}
-    }
-}
+impl Thing { fn plain(&self) -> u32 { 6 + 1 } }
 ";
 
-    const fn bug(id: &'static str, edits: &'static [Edit]) -> Mutant {
-        Mutant {
-            id,
-            star: false,
-            what: "",
-            seen: "",
-            edits,
-            tests: &[],
-        }
-    }
-
-    static BUGS: [Mutant; 7] = [
-        bug("constant", &[edit("a::LIMIT", "u32 = 3", "u32 = 4")]),
-        bug("nested", &[edit("a::plain", "{ 6 }", "{ 7 }")]),
-        bug("plain", &[edit("a::plain", "nested() + 1", "nested() + 2")]),
-        bug("const fn", &[edit("a::fixed", "4 + 0", "4 + 1")]),
-        bug("opaque", &[edit("a::many", "n + 1", "n + 2")]),
-        bug(
-            "half",
-            &[
-                edit("a::plain", "6 }", "7 }"),
-                edit("a::LIMIT", "= 3", "= 4"),
-            ],
-        ),
-        bug(
-            "unbalanced",
-            &[edit("a::plain", "nested() + 1", "1 } fn more() { 2;")],
-        ),
-    ];
-
-    #[test]
-    fn bodies_are_chosen_among_and_nothing_else_is() {
+    fn switch(edits: &[&str]) -> Result<BTreeMap<String, String>, String> {
         let mut sources = Sources::default();
         for (file, text) in [("a/src/thing.rs", TEXT), ("a/src/lib.rs", "mod thing;\n")] {
             sources.add("a", file, text.into()).unwrap();
         }
-        let switched = switched(BUGS.iter(), &sources).unwrap();
-        let numbers: Vec<_> = switched.numbers.into_iter().collect();
-        assert_eq!(numbers, [("nested", 2), ("plain", 3)]);
-        let files: Vec<&String> = switched.files.keys().collect();
-        assert_eq!(files, ["a/src/lib.rs", "a/src/thing.rs"]);
-        assert!(switched.files["a/src/lib.rs"].contains("mod mutant_switch {"));
-
-        let text = &switched.files["a/src/thing.rs"];
-        let (head, body) = TEXT.split_once("fn plain(&self) -> u32 ").unwrap();
-        let body = &body[..body.find("fn other").unwrap()];
-        let spaces = body.len() - body.trim_end().len();
-        let body = body.trim_end();
-        let tail = &TEXT[head.len() + "fn plain(&self) -> u32 ".len() + body.len()..];
-        assert!(spaces > 0 && text.starts_with(head) && text.ends_with(tail));
-        for (arm, version) in [
-            ("2 => ", body.replace("{ 6 }", "{ 7 }")),
-            ("3 => ", body.replace("+ 1", "+ 2")),
-            ("_ => ", body.into()),
-        ] {
-            assert!(text.contains(&format!("{arm}{version}")), "{arm}: {text}");
-        }
-        syn::parse_file(text).unwrap();
+        let bug = |edit| Mutant::parse("X", &format!("what: w\ntest: a/b::c\n@ a::{edit}"));
+        switched(&Vec::from_iter(edits.iter().flat_map(bug)), &sources)
     }
 
     #[test]
-    fn a_program_has_no_root_to_read_the_variable_in() {
-        assert_eq!(root_of("kv/src/bin/kvctl/main.rs"), None);
-        assert_eq!(root_of("kv/src/main.rs"), None);
-        assert_eq!(
-            root_of("raft/world/src/net/wire.rs").unwrap(),
-            "raft/world/src/lib.rs"
-        );
-    }
-
-    #[test]
-    fn nearly_all_of_todays_bugs_are_behind_the_switch() {
-        let sources = Sources::read(sim_tests::packages::root()).unwrap();
-        let switched = switched(crate::mutants::all(), &sources).unwrap();
-        let all = crate::mutants::all().count();
+    fn bodies_are_chosen_among_and_nothing_else_is() {
+        let files = switch(&["plain\n- 6\n+ 7", "plain\n- + 1"]).unwrap();
+        assert!(files["a/src/lib.rs"].contains("mod mutant_switch {"));
+        let text = files["a/src/thing.rs"].replace(char::is_whitespace, "");
         assert!(
-            switched.numbers.len() * 20 >= all * 19,
-            "{:?}",
-            switched.numbers
+            text.ends_with("among(&[1,2]){1=>{7+1}2=>{6}_=>{6+1}}}}"),
+            "{text}"
         );
+        for edit in [
+            "fixed\n- 4\n+ 5",
+            "many\n- 5\n+ 6",
+            "plain\n- 6\n+ } fn more() { 2",
+        ] {
+            assert!(switch(&[edit]).unwrap_err().contains("more than bodies"));
+        }
+    }
+
+    #[test]
+    fn every_known_bug_applies_to_the_present_tree() {
+        let root = sim_tests::packages::root();
+        let all = crate::mutants::read(root).unwrap();
+        let sources = Sources::read(root, &all).unwrap();
+        let stale = all
+            .chunks(1)
+            .filter_map(|one| switched(one, &sources).err());
+        let stale = Vec::from_iter(stale);
+        assert!(stale.is_empty(), "stale:\n{}", stale.join("\n"));
     }
 }

@@ -1,167 +1,128 @@
-//! Known bugs ("mutants"). Each is a small textual replacement that puts the bug back into the
-//! tree.
-//!
-//! `cargo matrix` puts them back one at a time, in a copy of the tree, and requires that a test
-//! notices each. `tests/mutants_apply.rs` checks that the replacements still apply.
-//!
-//! The first letter of an id is the family:
-//! - Bugs that real systems or many student implementations had, with a reference: E elections,
-//!   R replication, Q reads, L log, S snapshots, C sessions, H shards, B controllers.
-//! - W: bugs of earlier implementations.
-//! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
-//!   leadership), U (upgrades), A (backups, following), G (users and TLS), P (runs of the state),
-//!   J (moves in rounds), D (quota, dropped families, cold reads), T (transactions), F (feeds), Y
-//!   (collections and scripts), O (routes and batches), I (large writes) and X: bugs that this code
-//!   base had, and shortcuts that would lose data or availability in this design. Instead of a
-//!   reference they name the consequence or the broken rule.
-//! - Z: bugs that were written without sight of the tests.
+//! Known bugs ("mutants"). Each is a file in `sim-tests/mutants`, with replacements of text that
+//! put the bug back. `sim-tests/docs/mutants.md` has the format.
 
-mod access;
-mod backups;
-mod blind;
-mod blind_2;
-mod blind_3;
-mod caching;
-mod collections;
-mod controller;
-mod election;
-mod fed;
-mod feeds;
-mod following;
-mod found;
-mod guarantees;
-mod keys;
-mod known_bugs;
-mod leadership;
-mod log;
-mod membership;
-mod mutant;
-mod net;
-mod own;
-mod own_kv;
-mod planner;
-mod reads;
-mod redis;
-mod replication;
-mod rounds;
-mod routes;
-mod runs;
-mod sessions;
-mod shards;
 mod sources;
-mod space;
-mod staging;
-mod state;
-mod transactions;
-mod upgrades;
-mod values;
 
-pub use mutant::{Edit, Mutant, edit};
 pub use sources::{Located, Source, Sources};
 
-/// Bugs that the campaign cannot notice, grouped by the reason. Other tests cover them: with real
-/// sockets, with golden bytes, or by counting.
-pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
-    (
-        "the campaign has no hostile clients on the native port",
-        &[
-            "N01", "N02", "N03", "N04", "N05", "N06", "N07", "N08", "N09", "N10", "N11", "N12",
-        ],
-    ),
-    (
-        "all servers run the same code and belong to the same cluster",
-        &["X28", "X56", "X60", "V06", "U06", "U07"],
-    ),
-    (
-        "the campaign has no group of level 1, and none joins during an upgrade",
-        &["U05", "U08", "U09", "U10", "U11", "U12", "U13"],
-    ),
-    (
-        "the campaign never continues a group without its majority, which may lose writes",
-        &["M20", "M27", "M28", "M31", "M32", "M34"],
-    ),
-    (
-        "the campaign has no TLS, and only two users, which never change",
-        &[
-            "G01", "G02", "G03", "G04", "G05", "G06", "G07", "G08", "G09", "G10", "G11", "G12",
-            "G13",
-        ],
-    ),
-    (
-        "in the campaign, no dropped family is written again",
-        &["D06"],
-    ),
-    (
-        "the driver stores the planner's whole record, under a condition of its own",
-        &["B06"],
-    ),
-    (
-        "the campaign's groups are never all emptied, nor near their quotas with spares",
-        &["B18", "B23", "B29"],
-    ),
-    ("the bug costs at most an election", &["M41", "M43"]),
-    ("the campaign never restores", &["A13", "A14", "A15"]),
-    (
-        "the campaign follows no Redis",
-        &[
-            "A16", "A17", "A18", "A19", "A20", "A21", "A22", "A23", "A24", "A25", "A26", "A27",
-            "A28", "A29",
-        ],
-    ),
-    (
-        "the bug costs only refusals that clients may get for other reasons",
-        &["A11", "D03", "D04", "D08"],
-    ),
-    (
-        "the bug costs only time or memory",
-        &[
-            "S07", "V04", "X55", "X95", "X97", "X117", "N13", "J09", "J10", "J11", "D07", "O03",
-            "O13", "O14", "O19", "O20",
-        ],
-    ),
-];
+use crate::tree::said;
+use std::path::Path;
 
-const FAMILIES: &[&[Mutant]] = &[
-    election::MUTANTS,
-    replication::MUTANTS,
-    reads::MUTANTS,
-    log::MUTANTS,
-    fed::MUTANTS,
-    net::MUTANTS,
-    state::MUTANTS,
-    runs::MUTANTS,
-    space::MUTANTS,
-    sessions::MUTANTS,
-    shards::MUTANTS,
-    rounds::MUTANTS,
-    controller::MUTANTS,
-    planner::MUTANTS,
-    known_bugs::MUTANTS,
-    own::MUTANTS,
-    found::MUTANTS,
-    own_kv::MUTANTS,
-    values::MUTANTS,
-    redis::MUTANTS,
-    keys::MUTANTS,
-    leadership::MUTANTS,
-    membership::MUTANTS,
-    upgrades::MUTANTS,
-    backups::MUTANTS,
-    access::MUTANTS,
-    transactions::MUTANTS,
-    feeds::MUTANTS,
-    collections::MUTANTS,
-    guarantees::MUTANTS,
-    routes::MUTANTS,
-    staging::MUTANTS,
-    caching::MUTANTS,
-    following::MUTANTS,
-    blind::MUTANTS,
-    blind_2::MUTANTS,
-    blind_3::MUTANTS,
-];
+/// A known bug.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Mutant {
+    /// The name of its file, such as `E01`.
+    pub id: String,
+    /// The wrong behaviour.
+    pub what: String,
+    /// Where the bug occurred, or its consequence.
+    pub seen: String,
+    /// The tests most likely to notice it, the cheapest first: `package/module::prefix of a name`.
+    /// Unit tests are in the module `lib`.
+    pub tests: Vec<String>,
+    /// The replacements that put it back.
+    pub edits: Vec<Edit>,
+}
 
-/// All known bugs, in the order of the table.
-pub fn all() -> impl Iterator<Item = &'static Mutant> {
-    FAMILIES.iter().flat_map(|family| family.iter())
+/// A textual replacement.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Edit {
+    /// The package.
+    pub package: String,
+    /// The function in which the text begins, in whatever file.
+    pub function: String,
+    /// The text to replace. It must occur exactly once in the functions of that name.
+    pub before: String,
+    /// The new text.
+    pub after: String,
+}
+
+impl Mutant {
+    /// Reads the text of its file. Errors name the line.
+    pub fn parse(id: &str, text: &str) -> Result<Mutant, String> {
+        let mut mutant = Mutant {
+            id: id.into(),
+            ..Mutant::default()
+        };
+        for (line, number) in text.lines().zip(1..) {
+            let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
+            match (word, mutant.edits.last_mut(), rest.split_once("::")) {
+                ("", ..) if rest.is_empty() => {}
+                ("what:", None, _) => mutant.what = rest.into(),
+                ("seen:", None, _) => mutant.seen = rest.into(),
+                ("test:", None, Some((module, _))) if module.contains('/') => {
+                    mutant.tests.push(rest.into())
+                }
+                ("@", _, Some((package, function))) => mutant.edits.push(Edit {
+                    package: package.into(),
+                    function: function.into(),
+                    ..Edit::default()
+                }),
+                ("-", Some(edit), _) => edit.before.extend([rest, "\n"]),
+                ("+", Some(edit), _) => edit.after.extend([rest, "\n"]),
+                _ => return Err(format!("{id}, line {number}: unexpected `{line}`")),
+            }
+        }
+        match mutant.what.is_empty() || mutant.tests.is_empty() || mutant.edits.is_empty() {
+            true => Err(format!("{id}: expected `what:`, `test:` and `@`")),
+            false => Ok(mutant),
+        }
+    }
+}
+
+/// All known bugs of the repository at `root`, by their ids. Errors name a file.
+pub fn read(root: &Path) -> Result<Vec<Mutant>, String> {
+    let mut all = Vec::new();
+    let directory = walkdir::WalkDir::new(root.join("sim-tests/mutants"));
+    for entry in directory.min_depth(1).sort_by_file_name() {
+        let path = entry.map_err(|e| e.to_string())?.into_path();
+        let text = std::fs::read_to_string(&path).map_err(|e| said(&path, e))?;
+        let id = path.file_stem().unwrap_or_default().to_string_lossy();
+        all.push(Mutant::parse(&id, &text)?);
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sim_tests::packages;
+
+    #[test]
+    fn a_file_is_read_and_a_stray_line_is_named() {
+        let text = "what: w\nseen: s\ntest: a/b::c\n\n@ a::f\n- one\n-   two\n+\n";
+        let edit = Edit {
+            package: "a".into(),
+            function: "f".into(),
+            before: "one\n  two\n".into(),
+            after: "\n".into(),
+        };
+        assert_eq!(Mutant::parse("X", text).unwrap().edits, [edit]);
+        let stray = Mutant::parse("X", &format!("{text}three"));
+        assert_eq!(stray, Err("X, line 9: unexpected `three`".into()));
+        assert!(Mutant::parse("X", "what: w\n@ a::f\n- one").is_err());
+    }
+
+    #[test]
+    fn every_test_that_a_mutant_names_is_there() {
+        for mutant in read(packages::root()).unwrap() {
+            for test in &mutant.tests {
+                let (package, test) = test.split_once('/').unwrap();
+                let (module, name) = test.split_once("::").unwrap();
+                let package = packages::root().join(packages::directory(package));
+                let places = match module {
+                    "lib" => vec!["src".into()],
+                    "process" => vec!["process".into()],
+                    _ => vec![format!("tests/{module}"), format!("tests/{module}.rs")],
+                };
+                let files = (places.iter()).flat_map(|p| walkdir::WalkDir::new(package.join(p)));
+                let mut texts = files.filter_map(|f| std::fs::read_to_string(f.ok()?.path()).ok());
+                // The name may be that of a module, or the beginning of a test's name.
+                let last = name.rsplit("::").next().unwrap_or_default();
+                let (function, module) = (format!("fn {last}"), format!("mod {last}"));
+                let found = texts.any(|text| text.contains(&function) || text.contains(&module));
+                assert!(found, "{}: there is no test {test}", mutant.id);
+            }
+        }
+    }
 }

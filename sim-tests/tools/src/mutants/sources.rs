@@ -5,15 +5,14 @@ use sim_tests::packages;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
-use syn::spanned::Spanned;
-use syn::visit::{self, Visit};
+use syn::visit::Visit;
 
 /// A source file.
 pub struct Source {
-    package: &'static str,
+    package: String,
     /// Its text.
     pub text: String,
-    /// Its functions, constants and types, by name.
+    /// Its functions, by name.
     items: Vec<(String, Range<usize>)>,
     /// Its outermost function bodies that can have several versions, in order.
     pub bodies: Vec<Range<usize>>,
@@ -24,13 +23,13 @@ pub struct Source {
 pub struct Sources(pub BTreeMap<String, Source>);
 
 /// The replacements of one mutant, by file and in the order of their places.
-pub type Located<'a> = BTreeMap<&'a str, Vec<(Range<usize>, &'static str)>>;
+pub type Located<'a> = BTreeMap<&'a str, Vec<(Range<usize>, &'a str)>>;
 
 impl Sources {
     /// Reads the packages that mutants change. Errors name a file that is unreadable or not Rust.
-    pub fn read(root: &Path) -> Result<Sources, String> {
-        let edits = super::all().flat_map(|mutant| mutant.edits);
-        let changed: BTreeSet<&str> = edits.map(|edit| edit.package_and_item().0).collect();
+    pub fn read(root: &Path, mutants: &[Mutant]) -> Result<Sources, String> {
+        let edits = mutants.iter().flat_map(|mutant| &mutant.edits);
+        let changed: BTreeSet<&str> = edits.map(|edit| edit.package.as_str()).collect();
         let mut sources = Sources::default();
         for package in changed {
             let directory = root.join(packages::directory(package)).join("src");
@@ -48,10 +47,10 @@ impl Sources {
     }
 
     /// Adds a file. Errors: it is not Rust.
-    pub fn add(&mut self, package: &'static str, name: &str, text: String) -> Result<(), String> {
+    pub fn add(&mut self, package: &str, name: &str, text: String) -> Result<(), String> {
         let parsed = syn::parse_file(&text).map_err(|e| format!("{name}: {e}"))?;
         let mut source = Source {
-            package,
+            package: package.into(),
             text,
             items: Vec::new(),
             bodies: Vec::new(),
@@ -62,21 +61,21 @@ impl Sources {
     }
 
     /// Finds a mutant's replacements. Errors: a text does not occur exactly once, or two overlap.
-    pub fn locate(&self, mutant: &Mutant) -> Result<Located<'_>, String> {
+    pub fn locate<'a>(&'a self, mutant: &'a Mutant) -> Result<Located<'a>, String> {
         let mut located = Located::new();
-        for edit in mutant.edits {
+        for edit in &mutant.edits {
             let places = self.places(edit);
             let ([(file, place)], true) = (&places[..], edit.before != edit.after) else {
                 return Err(format!(
                     "{}: the text to replace occurs {} times in {}, expected once:\n{}",
                     mutant.id,
                     places.len(),
-                    edit.place,
+                    edit.function,
                     edit.before
                 ));
             };
             let edits = located.entry(file).or_default();
-            edits.push((place.clone(), edit.after));
+            edits.push((place.clone(), &edit.after));
             edits.sort_by_key(|(place, _)| place.start);
             if edits.windows(2).any(|two| two[0].0.end > two[1].0.start) {
                 return Err(format!("{}: two replacements overlap", mutant.id));
@@ -85,27 +84,15 @@ impl Sources {
         Ok(located)
     }
 
-    /// The files that a mutant changes: path and new text. Errors: as for [`Sources::locate`].
-    pub fn mutated(&self, mutant: &Mutant) -> Result<Vec<(&str, String)>, String> {
-        let files = self.locate(mutant)?.into_iter().map(|(file, edits)| {
-            let mut text = self.0[file].text.clone();
-            for (place, after) in edits.into_iter().rev() {
-                text.replace_range(place, after);
-            }
-            (file, text)
-        });
-        Ok(files.collect())
-    }
-
     fn places(&self, edit: &Edit) -> Vec<(&str, Range<usize>)> {
-        let (package, item) = edit.package_and_item();
+        let (package, item) = (&edit.package, &edit.function);
         let mut places = Vec::new();
-        for (file, source) in self.0.iter().filter(|(_, s)| s.package == package) {
+        for (file, source) in self.0.iter().filter(|(_, s)| s.package == *package) {
             let items = source.items.iter().filter(|(name, _)| name == item);
             let items: Vec<&Range<usize>> = items.map(|(_, range)| range).collect();
             if !items.is_empty() {
                 let inside = |place: &Range<usize>| items.iter().any(|i| i.contains(&place.start));
-                let found = find(edit.before, &source.text).into_iter().filter(inside);
+                let found = find(&edit.before, &source.text).into_iter().filter(inside);
                 places.extend(found.map(|place| (file.as_str(), place)));
             }
         }
@@ -151,11 +138,6 @@ fn code(text: &str) -> Vec<(usize, char)> {
 }
 
 impl Source {
-    fn item(&mut self, name: &syn::Ident, whole: &impl Spanned) {
-        self.items
-            .push((name.to_string(), whole.span().byte_range()));
-    }
-
     fn function(&mut self, signature: &syn::Signature, block: &syn::Block) {
         let body = block.brace_token.span.join().byte_range();
         let start = signature.fn_token.span.byte_range().start;
@@ -185,23 +167,12 @@ fn is_opaque(kind: &syn::Type) -> bool {
 }
 
 impl<'a> Visit<'a> for Source {
-    fn visit_item(&mut self, item: &'a syn::Item) {
-        match item {
-            syn::Item::Fn(function) => self.function(&function.sig, &function.block),
-            syn::Item::Const(constant) => self.item(&constant.ident, item),
-            syn::Item::Static(value) => self.item(&value.ident, item),
-            syn::Item::Struct(kind) => self.item(&kind.ident, item),
-            syn::Item::Enum(kind) => self.item(&kind.ident, item),
-            _ => visit::visit_item(self, item),
-        }
+    fn visit_item_fn(&mut self, function: &'a syn::ItemFn) {
+        self.function(&function.sig, &function.block);
     }
 
-    fn visit_impl_item(&mut self, item: &'a syn::ImplItem) {
-        match item {
-            syn::ImplItem::Fn(function) => self.function(&function.sig, &function.block),
-            syn::ImplItem::Const(constant) => self.item(&constant.ident, item),
-            _ => {}
-        }
+    fn visit_impl_item_fn(&mut self, function: &'a syn::ImplItemFn) {
+        self.function(&function.sig, &function.block);
     }
 
     fn visit_trait_item_fn(&mut self, function: &'a syn::TraitItemFn) {
@@ -214,7 +185,6 @@ impl<'a> Visit<'a> for Source {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mutants::edit;
 
     #[test]
     fn the_layout_does_not_matter() {
@@ -233,32 +203,22 @@ mod tests {
 
     #[test]
     fn a_replacement_follows_its_function_into_any_file_of_the_package() {
-        let mutant = Mutant {
-            id: "T",
-            star: false,
-            what: "",
-            seen: "",
-            edits: const { &[edit("a::wanted", "1 + 1", "3")] },
-            tests: &[],
-        };
+        let mutant = Mutant::parse("T", "what: w\ntest: a/b::c\n@ a::wanted\n- 1 + 1").unwrap();
         let mut sources = Sources::default();
         let mut add = |package, file, text: &str| {
             sources.add(package, file, text.into()).unwrap();
-            let files = sources.mutated(&mutant).ok()?;
             Some(
-                files
-                    .into_iter()
-                    .map(|(f, text)| format!("{f}: {text}"))
-                    .collect(),
+                sources
+                    .locate(&mutant)
+                    .ok()?
+                    .into_keys()
+                    .collect::<String>(),
             )
         };
         assert_eq!(add("a", "a/x.rs", "fn other() { 1 + 1 }"), None);
         assert_eq!(add("b", "b/x.rs", "fn wanted() { 1 + 1 }"), None);
-        let changed = "a/deep/y.rs: impl T { fn wanted() { 3 } }".to_owned();
-        assert_eq!(
-            add("a", "a/deep/y.rs", "impl T { fn wanted() { 1 + 1 } }"),
-            Some(changed)
-        );
+        let found = add("a", "a/deep/y.rs", "impl T { fn wanted() { 1 + 1 } }");
+        assert_eq!(found.as_deref(), Some("a/deep/y.rs"));
         assert_eq!(add("a", "a/z.rs", "fn wanted() { 1 + 1 }"), None, "twice");
     }
 }
