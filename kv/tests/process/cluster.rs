@@ -1,12 +1,14 @@
 //! Clusters: one that `kvctl up` runs, and groups whose members are started by hand.
 
 use crate::machine::{Ports, TempDir, runs, signal, text_of, until};
-use crate::program::{KV, KVCTL, Said, Server, bare, ended_within, path_of, say};
+use crate::program::{KV, KVCTL, Said, Server, bare, path_of, say};
+use processes::Process;
+pub use processes::peers;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 /// Runs `kvctl` with these controllers to its end.
@@ -18,7 +20,7 @@ pub fn kvctl(ctrlers: &str, args: &[&str], stdin: &[u8]) -> Said {
 
 /// A cluster that `kvctl up` runs. Killed when dropped.
 pub struct Up {
-    child: Option<Child>,
+    child: Option<Process>,
     program: PathBuf,
     flags: Vec<String>,
     /// Files with the output of each start.
@@ -106,24 +108,17 @@ impl Up {
     pub fn again(&mut self) {
         assert!(self.child.is_none(), "it runs already");
         let out = self.dir.path().join(format!("up-{}.log", self.outs.len()));
-        let file = || {
-            let file = fs::OpenOptions::new().create(true).append(true).open(&out);
-            file.expect("a file for its output")
-        };
-        let child = bare(self.program.to_str().expect("a plain path"))
-            .arg("up")
+        let mut up = processes::bare(&self.program);
+        up.arg("up")
             .arg("--data")
             .arg(self.data())
-            .args(&self.flags)
-            .stdin(Stdio::null())
-            .stdout(file())
-            .stderr(file())
-            .spawn();
+            .args(&self.flags);
+        let child = Process::logging(&mut up, &out);
         self.child = Some(child.expect("kvctl starts"));
         self.outs.push(out);
         let mut ended = None;
         until("`up` is ready", Duration::from_secs(40), || {
-            ended = self.child.as_mut().and_then(|c| c.try_wait().ok()?);
+            ended = self.child.as_mut().and_then(Process::ended);
             (ended.is_some() || self.said().contains("\nready\n")).then_some(())
         });
         assert_eq!(ended, None, "`up` ended: {}", self.said());
@@ -210,7 +205,7 @@ impl Up {
     }
 
     pub fn ended_within(&mut self, patience: Duration) -> Option<ExitStatus> {
-        let status = ended_within(self.child.as_mut()?, patience)?;
+        let status = self.child.as_mut()?.ended_within(patience)?;
         self.child = None;
         Some(status)
     }
@@ -222,9 +217,7 @@ impl Up {
             pids.push(child.id());
         }
         signal("KILL", &pids);
-        if let Some(mut child) = self.child.take() {
-            let _ = child.wait();
-        }
+        self.child = None;
         until("the processes end", Duration::from_secs(5), || {
             pids.iter().all(|pid| !runs(*pid)).then_some(())
         });
@@ -236,10 +229,7 @@ impl Drop for Up {
         // Only processes that name this directory: the system may have reused an id.
         let pids: Vec<u32> = self.pids().into_values().collect();
         let ours = self.data().display().to_string();
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.child = None;
         for pid in pids {
             let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             if String::from_utf8_lossy(&line).contains(&ours) {
@@ -328,12 +318,6 @@ impl Small {
             },
         );
     }
-}
-
-/// "1=HOST:PORT,…", the value of `--peers`.
-pub fn peers(addresses: &[String]) -> String {
-    let peers = (1..).zip(addresses).map(|(id, at)| format!("{id}={at}"));
-    peers.collect::<Vec<_>>().join(",")
 }
 
 /// The flags of `kv`, without `--data`.

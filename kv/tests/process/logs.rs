@@ -1,36 +1,26 @@
 //! Logs that cannot be written, and panics.
 
 use crate::cluster::page;
-use crate::machine::{Ports, TempDir, signal, turn, until};
-use crate::program::{KV, KVCTL, bare, ended_within, say};
+use crate::machine::{Ports, TempDir, turn, until};
+use crate::program::{KV, KVCTL, bare, say};
+use processes::Process;
 use std::fs::File;
 use std::io::{self, Write};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Killed when dropped.
-struct Owned(Child);
-
-impl Drop for Owned {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// Runs a program whose only server of a group is at `address`, with all its output into `sink`. It
 /// must elect a leader and stop cleanly.
 fn serves_and_stops(mut command: Command, address: &str, sink: impl Fn() -> Stdio) {
     command.stdin(Stdio::null()).stdout(sink()).stderr(sink());
-    let mut program = Owned(command.spawn().expect("it starts"));
+    let mut program = Process::start(&mut command).expect("it starts");
     until("a leader", PATIENCE, || {
-        assert_eq!(program.0.try_wait().expect("its state"), None);
+        assert_eq!(program.ended(), None);
         page(address)?.replica.leader
     });
-    signal("TERM", &[program.0.id()]);
-    let ended = ended_within(&mut program.0, PATIENCE);
+    let ended = program.stop(PATIENCE);
     assert_eq!(ended.and_then(|status| status.code()), Some(0));
 }
 

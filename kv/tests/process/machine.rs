@@ -1,5 +1,6 @@
 //! The machine that runs a test: turns, temporary directories, free ports, signals.
 
+pub use processes::signal;
 use std::cell::RefCell;
 use std::fs;
 use std::io;
@@ -151,16 +152,6 @@ impl Ports {
         }
         panic!("no {RANGE} free ports in a row in {PORTS:?}");
     }
-}
-
-/// Sends a signal, such as "TERM", to processes. Ignores those that have ended.
-pub fn signal(name: &str, pids: &[u32]) {
-    let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
-    let _ = Command::new("sh")
-        .arg("-c")
-        .arg(format!("kill -{name} {}", pids.join(" ")))
-        .stderr(Stdio::null())
-        .status();
 }
 
 /// True while a process runs. A zombie does not.

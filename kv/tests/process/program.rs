@@ -1,10 +1,10 @@
 //! Programs as child processes: commands that run to their end, and servers started by hand.
 
-use crate::machine::{TempDir, signal, text_of, until};
+use crate::machine::{TempDir, text_of, until};
+use processes::Process;
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 pub const KVCTL: &str = "kvctl";
@@ -23,20 +23,6 @@ pub fn path_of(program: &str) -> PathBuf {
     let shown = path.display();
     assert!(path.is_file(), "no {shown}: `.ci/run release` builds it");
     path
-}
-
-/// Waits until a child exits; `None` if it still runs after `patience`.
-pub fn ended_within(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
-    let end = Instant::now() + patience;
-    loop {
-        if let Some(status) = child.try_wait().expect("waiting for a child") {
-            return Some(status);
-        }
-        if Instant::now() >= end {
-            return None;
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 /// The outcome of a program that has ended.
@@ -78,15 +64,7 @@ impl Said {
 
 /// A command whose flags cannot come from the environment.
 pub fn bare(program: &str) -> Command {
-    let mut command = Command::new(path_of(program));
-    for (name, _) in std::env::vars_os() {
-        let name_text = name.to_string_lossy();
-        if name_text.starts_with("KV_") || name_text.starts_with("CTRLER_") {
-            command.env_remove(&name);
-        }
-    }
-    command.env_remove("RUST_LOG");
-    command
+    processes::bare(path_of(program))
 }
 
 /// Runs a program to its end. Its streams are files, so that it cannot block on a pipe.
@@ -102,17 +80,12 @@ pub fn say_into(mut command: Command, stdin: &[u8], out: Option<Stdio>) -> Said 
     let make = |name: &str| fs::File::create(file(name)).expect("a file for output");
     let since = Instant::now();
     let kept = make("out");
-    let mut child = command
+    command
         .stdin(fs::File::open(file("in")).expect("standard input"))
         .stdout(out.unwrap_or_else(|| kept.into()))
-        .stderr(make("err"))
-        .spawn()
-        .expect("the program starts");
-    let ended = ended_within(&mut child, Duration::from_secs(60));
-    if ended.is_none() {
-        let _ = child.kill();
-        let _ = child.wait();
-    }
+        .stderr(make("err"));
+    let mut child = Process::start(&mut command).expect("the program starts");
+    let ended = child.ended_within(Duration::from_secs(60));
     let said = Said {
         code: ended.and_then(|status| status.code()),
         out: fs::read(file("out")).expect("its output"),
@@ -125,7 +98,7 @@ pub fn say_into(mut command: Command, stdin: &[u8], out: Option<Stdio>) -> Said 
 
 /// A program that runs beside the test; killed when dropped.
 pub struct Running {
-    child: Child,
+    child: Process,
     dir: TempDir,
 }
 
@@ -133,12 +106,8 @@ impl Running {
     pub fn start(mut command: Command) -> Running {
         let dir = TempDir::new();
         let make = |name: &str| fs::File::create(dir.path().join(name)).expect("a file");
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(make("out"))
-            .stderr(make("err"))
-            .spawn()
-            .expect("the program starts");
+        let child = Process::start(command.stdout(make("out")).stderr(make("err")));
+        let child = child.expect("the program starts");
         Running { child, dir }
     }
 
@@ -154,7 +123,7 @@ impl Running {
 
     fn has(&mut self, file: &str, part: &str) {
         until(part, Duration::from_secs(40), || {
-            let ended = self.child.try_wait().expect("waiting for a child");
+            let ended = self.child.ended();
             let said = text_of(&self.dir.path().join(file));
             let has = said.contains(part);
             assert!(has || ended.is_none(), "{ended:?} without {part:?}: {said}");
@@ -165,7 +134,7 @@ impl Running {
     /// Waits for its end, at most 20 s.
     pub fn ends(mut self) -> Said {
         let since = Instant::now();
-        let ended = ended_within(&mut self.child, Duration::from_secs(20));
+        let ended = self.child.ended_within(Duration::from_secs(20));
         let said = Said {
             code: ended.and_then(|status| status.code()),
             out: fs::read(self.dir.path().join("out")).expect("its output"),
@@ -177,13 +146,6 @@ impl Running {
     }
 }
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// A server that the test starts and stops; killed when dropped.
 pub struct Server {
     pub name: String,
@@ -191,7 +153,7 @@ pub struct Server {
     log: PathBuf,
     program: String,
     pub args: Vec<String>,
-    child: Option<Child>,
+    child: Option<Process>,
 }
 
 impl Server {
@@ -221,17 +183,7 @@ impl Server {
     /// Starts it with another command than its own.
     pub fn start_as(&mut self, mut command: Command) {
         assert!(self.child.is_none(), "{} runs already", self.name);
-        let log = || -> io::Result<fs::File> {
-            fs::OpenOptions::new()
-                .create(true)
-                .append(true)
-                .open(&self.log)
-        };
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(log().expect("a log"))
-            .stderr(log().expect("a log"))
-            .spawn();
+        let child = Process::logging(command.stdin(Stdio::null()), &self.log);
         self.child = Some(child.expect("the server starts"));
     }
 
@@ -245,7 +197,7 @@ impl Server {
     }
 
     pub fn ended_within(&mut self, patience: Duration) -> Option<ExitStatus> {
-        let status = ended_within(self.child.as_mut()?, patience)?;
+        let status = self.child.as_mut()?.ended_within(patience)?;
         self.child = None;
         Some(status)
     }
@@ -253,8 +205,8 @@ impl Server {
     /// Stops it with SIGTERM, which must succeed, and returns how long that took.
     pub fn stop(&mut self) -> Duration {
         let since = Instant::now();
-        signal("TERM", &[self.pid()]);
-        let Some(status) = self.ended_within(Duration::from_secs(20)) else {
+        let mut child = self.child.take().expect("it runs");
+        let Some(status) = child.stop(Duration::from_secs(20)) else {
             panic!("{} does not stop", self.name);
         };
         assert!(status.success(), "{}: {status}\n{}", self.name, self.said());
@@ -262,15 +214,6 @@ impl Server {
     }
 
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.kill();
+        self.child = None;
     }
 }

@@ -2,12 +2,12 @@
 use crate::cluster::{Up, kvctl};
 use crate::load::{Done, Load};
 use crate::machine::{Ports, TempDir, runs, signal, text_of, turn, until};
-use crate::program::{KVCTL, Running, bare, ended_within, path_of, say};
+use crate::program::{KVCTL, Running, bare, path_of, say};
+use processes::Process;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 const SHARDS: u32 = 10;
@@ -197,11 +197,7 @@ fn a_cluster_keeps_running_when_nobody_reads_its_output() {
     command.arg(format!("--port={}", ports.base));
     let (reader, pipe) = std::io::pipe().expect("a pipe");
     // Reads one line and closes the pipe, like `kvctl up | head -1`.
-    let mut up = command
-        .stdin(Stdio::null())
-        .stdout(pipe)
-        .spawn()
-        .expect("kvctl starts");
+    let mut up = Process::start(command.stdout(pipe)).expect("kvctl starts");
     drop(command);
     let mut line = String::new();
     let mut reader = BufReader::new(reader);
@@ -209,9 +205,7 @@ fn a_cluster_keeps_running_when_nobody_reads_its_output() {
     drop(reader);
     let put = kvctl(&ctrler, &["put", "k", "v", "--timeout=30"], b"");
     let got = kvctl(&ctrler, &["get", "k"], b"");
-    signal("TERM", &[up.id()]);
-    let status = ended_within(&mut up, PATIENT);
-    let _ = up.kill();
+    let status = up.stop(PATIENT);
     assert!(read.is_ok() && line.starts_with("SERVER"), "{line}");
     put.ok();
     assert_eq!(got.ok(), "v\n");

@@ -3,9 +3,9 @@
 use kv::ctl::args::GroupSpec;
 use kv::ctl::groups::{find, join_surely};
 use kv_client::Client;
+pub use processes::Process;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use world::clock::{now, sleep};
 
@@ -32,31 +32,6 @@ impl Target {
             server: args.next()?,
             ctrlers: args.collect(),
         })
-    }
-}
-
-/// A child process. Dropping it kills the process.
-pub struct Process(Child);
-
-impl Process {
-    /// Its processor time so far, in the kernel and outside of it.
-    pub fn processor_time(&self) -> Result<Duration, String> {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.0.id()));
-        let stat = stat.map_err(|e| format!("the server has ended: {e}"))?;
-        // Fields 14 and 15, in hundredths of a second. Field 2 may contain spaces.
-        let (_, fields) = stat.rsplit_once(") ").ok_or("no name in its stat")?;
-        let time = |field: &str| match field.parse::<u64>() {
-            Ok(ticks) => Ok(Duration::from_millis(10 * ticks)),
-            Err(error) => Err(format!("{stat:?}: {error}")),
-        };
-        fields.split(' ').skip(11).take(2).map(time).sum()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 
@@ -126,11 +101,7 @@ impl Cluster {
         let (ctrler, servers) = (addresses[0].clone(), addresses[1..].to_vec());
         let data = |name: &str| directory.join(name).display().to_string();
         let own = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>();
-        let peers: Vec<String> = (1..)
-            .zip(&servers)
-            .map(|(id, at)| format!("{id}={at}"))
-            .collect();
-        let peers = peers.join(",");
+        let peers = processes::peers(&servers);
         let memory = connection_memory.map(|mib| mib.to_string());
         let flags = |id: usize| {
             let (id, data) = (id.to_string(), data(&format!("kv-{id}")));
@@ -214,14 +185,9 @@ impl Cluster {
         let Some(mut process) = self.members[member].0.take() else {
             return Ok(());
         };
-        let pid = process.0.id().to_string();
-        let mut kill = std::process::Command::new("kill");
-        let sent = kill.args(["-TERM", &pid]).status();
-        sent.map_err(|e| format!("kill: {e}"))?;
-        while matches!(process.0.try_wait(), Ok(None)) {
-            world::clock::sleep(Duration::from_millis(5)).await;
-        }
-        Ok(())
+        let stopped = tokio::task::spawn_blocking(move || process.stop(PATIENCE)).await;
+        let status = stopped.ok().flatten();
+        status.map(drop).ok_or("it does not stop".into())
     }
 
     /// Starts an attack on the first member, in its own process.
@@ -244,14 +210,6 @@ impl Cluster {
         self.resident_of(0)
     }
 
-    /// A file in which Linux describes the process of a member.
-    fn proc_file(&self, member: usize, name: &str) -> Result<String, String> {
-        let process = self.members[member].0.as_ref();
-        let pid = process.ok_or("it was killed")?.0.id();
-        let text = std::fs::read_to_string(format!("/proc/{pid}/{name}"));
-        text.map_err(|e| format!("the kv server has ended: {e}"))
-    }
-
     /// Processor time of all members so far, in the kernel and outside of it.
     pub fn processor_time(&self) -> Result<Duration, String> {
         let of = |(process, _): &(Option<Process>, _)| {
@@ -262,12 +220,11 @@ impl Cluster {
 
     /// Resident memory of a member in MiB; the first is 0.
     pub fn resident_of(&self, member: usize) -> Result<u64, String> {
-        let status = self.proc_file(member, "status")?;
-        let kib = status
-            .lines()
-            .find_map(|line| line.strip_prefix("VmRSS:"))
-            .and_then(|rest| rest.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-        Ok(kib.ok_or("the kv server has ended")? >> 10)
+        self.members[member]
+            .0
+            .as_ref()
+            .ok_or("it was killed")?
+            .resident()
     }
 
     /// The maximum of [`Cluster::resident`] during `time`.
@@ -284,23 +241,10 @@ impl Cluster {
 /// Starts a child process. It logs to the file `log`, or only its errors to this program's stderr.
 pub fn start(role: &str, args: &[String], log: Option<PathBuf>) -> Result<Process, String> {
     let program = std::env::current_exe().map_err(|e| e.to_string())?;
-    let mut command = Command::new(program);
-    command.args(args).env(ROLE, role).stdin(Stdio::null());
+    let mut command = processes::bare(program);
+    command.args(args).env(ROLE, role);
     match log {
-        None => command.env("RUST_LOG", "error"),
-        Some(path) => {
-            let open = || {
-                std::fs::create_dir_all(path.parent()?).ok()?;
-                let mut options = std::fs::OpenOptions::new();
-                options.create(true).append(true).open(&path).ok()
-            };
-            let file = open().ok_or_else(|| format!("cannot write {}", path.display()))?;
-            let err = file.try_clone().map_err(|e| e.to_string())?;
-            command.env("RUST_LOG", "info").stdout(file).stderr(err)
-        }
-    };
-    let child = command
-        .spawn()
-        .map_err(|e| format!("cannot start a {role}: {e}"))?;
-    Ok(Process(child))
+        None => Process::start(command.env("RUST_LOG", "error")),
+        Some(path) => Process::logging(command.env("RUST_LOG", "info"), &path),
+    }
 }

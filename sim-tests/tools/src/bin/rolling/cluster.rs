@@ -1,12 +1,13 @@
 //! Three controllers and two groups of three members, each a process of either build.
 
 use crate::Result;
+use processes::{Process, bare, peers, signal};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 /// For anything that a cluster does by itself.
@@ -50,7 +51,7 @@ pub struct Cluster {
     new: PathBuf,
     dir: PathBuf,
     port: u16,
-    running: BTreeMap<Server, Child>,
+    running: BTreeMap<Server, Process>,
 }
 
 impl Cluster {
@@ -83,20 +84,11 @@ impl Cluster {
         (1..=3).map(address).collect()
     }
 
-    /// A command whose flags cannot come from the environment.
     fn program(&self, build: Build, name: &str) -> Command {
-        let mut command = Command::new(match build {
+        bare(match build {
             Build::Old => self.old.join(name),
             Build::New => self.new.join(name),
-        });
-        for (name, _) in std::env::vars_os() {
-            let text = name.to_string_lossy();
-            if text.starts_with("KV_") || text.starts_with("CTRLER_") {
-                command.env_remove(&name);
-            }
-        }
-        command.stdin(Stdio::null());
-        command
+        })
     }
 
     fn command(&self, build: Build, server: Server) -> Command {
@@ -106,10 +98,9 @@ impl Cluster {
             command.arg(format!("--ctrlers={}", self.addresses(0).join(",")));
         }
         let addresses = self.addresses(server.group);
-        let peers = (1..).zip(&addresses).map(|(id, at)| format!("{id}={at}"));
         command
             .arg(format!("--id={}", server.id))
-            .arg(format!("--peers={}", peers.collect::<Vec<_>>().join(",")))
+            .arg(format!("--peers={}", peers(&addresses)))
             .arg(format!(
                 "--listen={}",
                 addresses[usize::from(server.id) - 1]
@@ -130,12 +121,7 @@ impl Cluster {
     }
 
     pub fn start(&mut self, build: Build, server: Server) -> Result {
-        let log = fs::File::options()
-            .create(true)
-            .append(true)
-            .open(self.log(server));
-        let child = log.and_then(|log| self.command(build, server).stderr(log).spawn());
-        let child = child.map_err(|error| format!("{server} does not start: {error}"))?;
+        let child = Process::logging(&mut self.command(build, server), &self.log(server))?;
         self.running.insert(server, child);
         Ok(())
     }
@@ -151,41 +137,26 @@ impl Cluster {
     /// With SIGTERM, after which the server must exit with 0.
     pub fn stop(&mut self, server: Server) -> Result {
         self.all_run()?;
-        let pid = self.running[&server].id();
-        output(Command::new("sh").args(["-c", &format!("kill -TERM {pid}")]))?;
-        let end = Instant::now() + PATIENCE;
-        while Instant::now() < end {
-            match self
-                .running
-                .get_mut(&server)
-                .and_then(|c| c.try_wait().ok()?)
-            {
-                Some(status) if status.success() => {
-                    self.running.remove(&server);
-                    return Ok(());
-                }
-                Some(_) => return self.all_run(),
-                None => std::thread::sleep(Duration::from_millis(20)),
-            }
+        match (self.running.get_mut(&server)).and_then(|child| child.stop(PATIENCE)) {
+            Some(status) if status.success() => drop(self.running.remove(&server)),
+            Some(_) => self.all_run()?,
+            None => return Err(format!("{server} does not stop")),
         }
-        Err(format!("{server} does not stop"))
+        Ok(())
     }
 
     /// With SIGKILL, all at once.
     pub fn kill(&mut self, servers: &[Server]) -> Result {
         self.all_run()?;
-        end(servers
-            .iter()
-            .filter_map(|s| self.running.remove(s))
-            .collect());
+        let killed = Vec::from_iter(servers.iter().filter_map(|s| self.running.remove(s)));
+        signal("KILL", &Vec::from_iter(killed.iter().map(Process::id)));
         Ok(())
     }
 
     /// Fails if a server has ended by itself.
     pub fn all_run(&mut self) -> Result {
         let mut running = self.running.iter_mut();
-        let Some((server, status)) = running.find_map(|(s, c)| Some((*s, c.try_wait().ok()??)))
-        else {
+        let Some((server, status)) = running.find_map(|(s, c)| Some((*s, c.ended()?))) else {
             return Ok(());
         };
         let log = fs::read_to_string(self.log(server)).unwrap_or_default();
@@ -269,21 +240,6 @@ impl Cluster {
             }
             Ok(true)
         })
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        end(std::mem::take(&mut self.running).into_values().collect());
-    }
-}
-
-fn end(mut children: Vec<Child>) {
-    for child in &mut children {
-        let _ = child.kill();
-    }
-    for child in &mut children {
-        let _ = child.wait();
     }
 }
 

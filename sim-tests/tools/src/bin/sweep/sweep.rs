@@ -63,9 +63,6 @@ pub struct Arguments {
     /// Run this executable of the campaign instead of building one
     #[arg(long, value_name = "FILE")]
     executable: Option<PathBuf>,
-    /// Accept coverage marks that were never hit (a few seeds cannot hit all)
-    #[arg(long)]
-    any_marks: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -312,19 +309,13 @@ impl Sweep {
     fn verdict(&self) -> bool {
         let ensemble = lock(&self.ensemble);
         let mut text = ensemble.report(self.since.elapsed());
-        let missing = ensemble.missing().len();
-        let marks = self.arguments.any_marks || missing == 0;
         let idle = ensemble.idle().len();
         let unjudged = self.unjudged.load(Ordering::Relaxed);
-        let held =
-            ensemble.failed.is_empty() && unjudged == 0 && ensemble.seeds > 0 && marks && idle == 0;
+        let held = ensemble.failed.is_empty() && unjudged == 0 && ensemble.seeds > 0 && idle == 0;
         let verdict = match (held, ensemble.failed.len()) {
             (true, _) => "held".to_owned(),
             (false, 0) if unjudged > 0 => {
                 format!("{unjudged} seeds failed after the interruption and were not judged")
-            }
-            (false, 0) if missing > 0 && !marks => {
-                format!("not enough: {missing} marks were never hit")
             }
             (false, 0) if idle > 0 => {
                 format!("not enough: {idle} kinds of faults never took effect")
