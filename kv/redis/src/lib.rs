@@ -25,6 +25,7 @@ pub mod number;
 mod older;
 mod only_strings;
 pub mod parse;
+pub mod patterns;
 pub mod reply;
 pub mod request;
 pub mod table;

@@ -1,7 +1,10 @@
 //! A keyspace in memory: what the store must do, without the store. For tests, and for tools that
 //! convert files.
 
-use crate::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat, level};
+use crate::channels::Classes;
+use crate::parse::Clock;
+use crate::table::{self, Action};
+use crate::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Protocol, Reply, Stat, level};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -29,11 +32,26 @@ pub struct Memory {
     pub is_heavy: bool,
     /// Commands may copy collections of any size.
     pub is_boundless: bool,
+    /// If there is a list, it gets what commands [notify](KeyspaceMut::notify) of.
+    pub notified: Option<Vec<(Classes, &'static str, Bytes)>>,
     keys: BTreeMap<Bytes, Entry>,
     changes: u64,
 }
 
 impl Memory {
+    /// The reply of a server at the newest level to a command on keys, with its name.
+    pub fn run(&mut self, request: &[Bytes], protocol: Protocol) -> Reply {
+        let unix_ms = self.unix_ms as i64;
+        let op = table::resolve(request).and_then(|row| match row.action {
+            Action::Parse(parser) => parser.parse(request, Clock { unix_ms }),
+            _ => Err(Reply::error("it is no command on keys")),
+        });
+        let op = op.map(|op| op.corrected(level::NEWEST).for_client(protocol, || 0));
+        match op.map(|op| op.execute(self)) {
+            Ok(Ok(reply)) | Err(reply) => reply.at(unix_ms),
+        }
+    }
+
     /// The keys that exist, in their order.
     pub fn keys(&self) -> Vec<Bytes> {
         let living = self.keys.keys().filter(|key| self.live(key).is_some());
@@ -162,6 +180,12 @@ impl KeyspaceMut for Memory {
             };
         }
         Ok(())
+    }
+
+    fn notify(&mut self, class: Classes, event: &'static str, key: &Bytes) {
+        if let Some(notified) = &mut self.notified {
+            notified.push((class, event, key.clone()));
+        }
     }
 
     fn capacity(&self) -> usize {

@@ -26,8 +26,7 @@ mod wire;
 use bytes::{Bytes, BytesMut};
 use commands::command;
 use kv_redis::memory::Memory;
-use kv_redis::parse::{self, Clock};
-use kv_redis::{Protocol, Reply, table};
+use kv_redis::{Protocol, table};
 use std::thread;
 use wire::Wire;
 use world::rng::Rng;
@@ -43,9 +42,7 @@ const UNORDERED: [&str; 7] = [
     "hgetall", "hkeys", "hvals", "smembers", "sinter", "sunion", "sdiff",
 ];
 /// The time of day of the map.
-const CLOCK: Clock = Clock {
-    unix_ms: 1_700_000_000_000,
-};
+const UNIX_MS: u64 = 1_700_000_000_000;
 
 fn main() {
     let (addresses, numbers): (Vec<String>, Vec<String>) =
@@ -106,7 +103,7 @@ fn compare(
     let mut rng = Rng::new(seed);
     let mut different = 0;
     let mut memory = Memory::default();
-    memory.unix_ms = CLOCK.unix_ms as u64;
+    memory.unix_ms = UNIX_MS;
     for batch in 0..count.div_ceil(BATCH) {
         // The keys of a batch are in one slot, as commands on several keys demand.
         let (tag, commands): (_, Vec<_>) = if batch % 2 == 0 {
@@ -192,34 +189,8 @@ fn is_near(one: &[u8], other: &[u8]) -> bool {
 fn over_a_map(memory: &mut Memory, commands: &[Vec<Bytes>], protocol: Protocol) -> Vec<Vec<u8>> {
     let replies = commands.iter().map(|command| {
         let mut bytes = BytesMut::new();
-        execute(memory, command, protocol).write(protocol, &mut bytes);
+        memory.run(command, protocol).write(protocol, &mut bytes);
         bytes.to_vec()
     });
     replies.collect()
-}
-
-fn execute(memory: &mut Memory, arguments: &[Bytes], protocol: Protocol) -> Reply {
-    let name = arguments[0].to_ascii_lowercase();
-    let name = std::str::from_utf8(&name).expect("names are text");
-    match table::find(name.as_bytes()) {
-        Some(command) if !command.takes(arguments.len()) => {
-            return Reply::error(format_args!(
-                "wrong number of arguments for '{name}' command"
-            ));
-        }
-        Some(_) => {}
-        None => panic!("{name} is not known"),
-    }
-    match parse::op(name, arguments, CLOCK) {
-        Some(Ok(op)) => match op
-            .corrected(kv_redis::level::NEWEST)
-            .for_client(protocol, || 0)
-            .execute(memory)
-        {
-            Ok(reply) => reply,
-            Err(never) => match never {},
-        },
-        Some(Err(reply)) => reply,
-        None => panic!("{name} is no command on keys"),
-    }
 }

@@ -14,10 +14,12 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("bitfield", -2, "write denyoom", (1, 1, 1), "write bitmap slow", "3.2.0", "bitmap", "Perform arbitrary bitfield integer operations on strings")
+        .like("T overflow,sat|overflow,fail? set,u8,3,i|incrby,i5,#2,i|get,u4,17+")
         .using(&["RW access update variable_flags"])
         .without(2, &["set", "incrby"], "RO access")
         .parsed(Level(2), bit_field),
     command("bitfield_ro", -2, "readonly fast", (1, 1, 1), "read bitmap fast", "6.0.0", "bitmap", "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD")
+        .like("T get,u8,3|get,i64,100+")
         .using(&["RO access"])
         .parsed(Level(2), read_bit_field),
 ];

@@ -14,18 +14,23 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("bitcount", -2, "readonly", (1, 1, 1), "read bitmap slow", "2.6.0", "bitmap", "Count set bits in a string")
+        .like("T i,i|i,i,bit?")
         .using(&["RO access"])
         .parsed(Level(2), |call| bit_count(call).or_else(|error| Ok(if_present(call.args, Some(0), error)))),
     command("bitop", -4, "write denyoom", (2, -1, 1), "write bitmap slow", "2.6.0", "bitmap", "Perform bitwise operations between strings")
+        .like("8: diff|diff1|andor|one T T T? T?; and|or|xor T T T?; not T T")
         .using(&["OW update", "RO access"])
         .parsed(Level(4), bit_op),
     command("bitpos", -3, "readonly", (1, 1, 1), "read bitmap slow", "2.8.7", "bitmap", "Find first bit set or clear in a string")
+        .like("T 0|1 i?")
         .using(&["RO access"])
         .parsed(Level(2), bit_position),
     command("getbit", 3, "readonly fast", (1, 1, 1), "read bitmap fast", "2.2.0", "bitmap", "Returns the bit value at offset in the string value stored at key")
+        .like("T 0|9|3000")
         .using(&["RO access"])
         .parsed(Level(2), |call| read(Read::GetBit(call.key(), bit_offset(&call.args[1])?))),
     command("setbit", 4, "write denyoom", (1, 1, 1), "write bitmap slow", "2.2.0", "bitmap", "Sets or clears the bit at offset in the string value stored at key")
+        .like("T 0|9|3000|200000 0|1")
         .using(&["RW access update"])
         .parsed(Level(2), set_bit),
 ];

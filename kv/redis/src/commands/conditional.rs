@@ -19,12 +19,16 @@ use xxhash_rust::xxh3::xxh3_64;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("delex", -2, "write fast", (1, 1, 1), "write string fast", "8.4.0", "string", "Delete a key, if its value passes a comparison")
+        .like("8: T|H ifeq,m|ifne,m|ifdne,0123456789abcdef?")
         .using(&["RW delete"]).executed(Level(4), delete),
     command("digest", 2, "readonly fast", (1, 1, 1), "read string fast", "8.4.0", "string", "Return the XXH3 hash of a string")
+        .like("8: T")
         .using(&["RO access"]).executed(Level(4), |cx| Ok(Reply::value(string(cx, &cx.args[0])?.map(|(value, _)| digest(&value).into())))),
     command("increx", -2, "write denyoom fast", (1, 1, 1), "write string fast", "8.8.0", "string", "Add to a number within bounds, and set its lifetime")
+        .like("8: T byint,i? lbound,i~ ubound,i~ saturate? exat,t|persist? enx?; 8: T byfloat 0.5|-2.25 lbound,i? ubound,i? saturate?; T ex,e enx?")
         .using(&["RW access update"]).dated().executed(Level(4), increment),
     command("msetex", -4, "write denyoom movablekeys", (0, 0, 0), "write string slow", "8.4.0", "string", "Set several keys with one condition and lifetime")
+        .like("8: 2 T m T m nx|xx~ exat,t|keepttl~; 2 T m T m ex,e")
         .movable("OW update", Movable::Pairs(1)).dated().executed(Level(4), set_all),
 ];
 

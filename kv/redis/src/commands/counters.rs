@@ -13,18 +13,23 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("decr", 2, "write denyoom fast", (1, 1, 1), "write string fast", "1.0.0", "string", "Decrement the integer value of a key by one")
+        .like("T")
         .using(&["RW access update"])
         .parsed(Level(2), |call| write(Write::Increment(call.key(), -1))),
     command("decrby", 3, "write denyoom fast", (1, 1, 1), "write string fast", "1.0.0", "string", "Decrement the integer value of a key by the given number")
+        .like("T i")
         .using(&["RW access update"])
         .parsed(Level(2), decrement),
     command("incr", 2, "write denyoom fast", (1, 1, 1), "write string fast", "1.0.0", "string", "Increment the integer value of a key by one")
+        .like("T")
         .using(&["RW access update"])
         .parsed(Level(2), |call| write(Write::Increment(call.key(), 1))),
     command("incrby", 3, "write denyoom fast", (1, 1, 1), "write string fast", "1.0.0", "string", "Increment the integer value of a key by the given amount")
+        .like("T i")
         .using(&["RW access update"])
         .parsed(Level(2), |call| write(Write::Increment(call.key(), integer(&call.args[1])?))),
     command("incrbyfloat", 3, "write denyoom fast", (1, 1, 1), "write string fast", "2.6.0", "string", "Increment the float value of a key by the given amount")
+        .like("T f")
         .using(&["RW access update"])
         .parsed(Level(2), |call| write(Write::IncrementFloat(call.key(), call.args[1].clone()))),
 ];

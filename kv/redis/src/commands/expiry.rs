@@ -12,30 +12,39 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("expire", -3, "write fast", (1, 1, 1), "keyspace write fast", "1.0.0", "generic", "Set a key's time to live in seconds")
+        .like("K e|e|0 nx|xx|gt|lt?")
         .using(&["RW update"])
         .parsed(Level(2), |call| expire(call, Unit::EX)),
     command("expireat", -3, "write fast", (1, 1, 1), "keyspace write fast", "1.2.0", "generic", "Set the expiration for a key as a UNIX timestamp")
+        .like("K t nx|xx|gt|lt?")
         .using(&["RW update"])
         .parsed(Level(3), |call| expire(call, Unit::EXAT)),
     command("expiretime", 2, "readonly fast", (1, 1, 1), "keyspace read fast", "7.0.0", "generic", "Get the expiration Unix timestamp for a key")
+        .like("8~: T; ~: K")
         .using(&["RO access"])
         .parsed(Level(2), |call| read(Read::Deadline { key: call.key(), seconds: true })),
     command("persist", 2, "write fast", (1, 1, 1), "keyspace write fast", "2.2.0", "generic", "Remove the expiration from a key")
+        .like("7: K")
         .using(&["RW update"])
         .parsed(Level(2), |call| write(Write::Persist(call.key()))),
     command("pexpire", -3, "write fast", (1, 1, 1), "keyspace write fast", "2.6.0", "generic", "Set a key's time to live in milliseconds")
+        .like("K j nx|xx|gt|lt?")
         .using(&["RW update"])
         .parsed(Level(2), |call| expire(call, Unit::PX)),
     command("pexpireat", -3, "write fast", (1, 1, 1), "keyspace write fast", "2.6.0", "generic", "Set the expiration for a key as a UNIX timestamp specified in milliseconds")
+        .like("K w")
         .using(&["RW update"])
         .parsed(Level(3), |call| expire(call, Unit::PXAT)),
     command("pexpiretime", 2, "readonly fast", (1, 1, 1), "keyspace read fast", "7.0.0", "generic", "Get the expiration Unix timestamp for a key in milliseconds")
+        .like("~: K")
         .using(&["RO access"])
         .parsed(Level(2), |call| read(Read::Deadline { key: call.key(), seconds: false })),
     command("pttl", 2, "readonly fast", (1, 1, 1), "keyspace read fast", "2.6.0", "generic", "Get the time to live for a key in milliseconds")
+        .like("~: K")
         .using(&["RO access"]).tips("nondeterministic_output")
         .parsed(Level(2), |call| read(Read::Remaining { key: call.key(), seconds: false })),
     command("ttl", 2, "readonly fast", (1, 1, 1), "keyspace read fast", "1.0.0", "generic", "Get the time to live for a key in seconds")
+        .like("~: K")
         .using(&["RO access"]).tips("nondeterministic_output")
         .parsed(Level(2), |call| read(Read::Remaining { key: call.key(), seconds: true })),
 ];

@@ -20,28 +20,38 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("geoadd", -5, "write denyoom", (1, 1, 1), "write geo slow", "3.2.0", "geo", "Set the places of members")
+        .like("7: G nx|xx|ch~ p,m+; G p,0|p,1+")
         .using(&["RW update"]).executed(Level(3), add),
     command("geodist", -4, "readonly", (1, 1, 1), "read geo slow", "3.2.0", "geo", "Return the distance between two members")
+        .like("7: G m m km|mi?")
         .using(&["RO access"]).executed(Level(3), distance),
     command("geohash", -2, "readonly", (1, 1, 1), "read geo slow", "3.2.0", "geo", "Return the places of members as geohashes")
+        .like("7: G m m")
         .using(&["RO access"])
         .executed(Level(3), |cx| places(cx, Reply::Null, |at| Reply::bulk(geohash::text(at)))),
     command("geopos", -2, "readonly", (1, 1, 1), "read geo slow", "3.2.0", "geo", "Return the places of members")
+        .like("7: G m m")
         .using(&["RO access"]).executed(Level(3), |cx| places(cx, Reply::NullArray, coordinates)),
     command("georadius", -6, "write denyoom movablekeys", (1, 1, 1), "write geo slow", "3.2.0", "geo", "Find or store the members around a place")
+        .like("7: G p 50|5000 km count 3 withhash?; G p 5000 km store,G|storedist,G")
         .using(&["RO access"]).movable("OW update", Movable::Stored(6)).returns_elements()
         .executed(Level(3), |cx| search(cx, Form::Point)),
     command("georadius_ro", -6, "readonly", (1, 1, 1), "read geo slow", "3.2.10", "geo", "GEORADIUS that stores nothing")
+        .like("G p 5000 km asc withdist?")
         .using(&["RO access"]).executed(Level(3), |cx| search(cx, Form::Point)),
     command("georadiusbymember", -5, "write denyoom movablekeys", (1, 1, 1), "write geo slow", "3.2.0", "geo", "Find or store the members around a member")
+        .like("G 0|1 5000 km asc withdist|store,G?")
         .using(&["RO access"]).movable("OW update", Movable::Stored(5)).returns_elements()
         .executed(Level(3), |cx| search(cx, Form::Member)),
     command("georadiusbymember_ro", -5, "readonly", (1, 1, 1), "read geo slow", "3.2.10", "geo", "GEORADIUSBYMEMBER that stores nothing")
+        .like("G 0|1 5000 km desc withcoord?")
         .using(&["RO access"]).executed(Level(3), |cx| search(cx, Form::Member)),
     command("geosearch", -7, "readonly", (1, 1, 1), "read geo slow", "6.2.0", "geo", "Find the members in a circle or a box")
+        .like("7: G fromlonlat,p byradius,900,km|bybox,3000,700,mi asc|desc withdist~ withcoord~")
         .using(&["RO access"])
         .revised(Level(3), |cx| search(cx, Form::Search), &[repeats(|cx| search_with(cx, Form::Search, true))]),
     command("geosearchstore", -8, "write denyoom", (1, 2, 1), "write geo slow", "6.2.0", "geo", "Store what GEOSEARCH finds")
+        .like("G G fromlonlat,p byradius,9000,km asc count,3? storedist?")
         .using(&["OW update", "RO access"])
         .revised(Level(3), |cx| search(cx, Form::Store), &[repeats(|cx| search_with(cx, Form::Store, true))]),
 ];

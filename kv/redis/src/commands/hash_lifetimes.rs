@@ -15,26 +15,37 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("hexpire", -6, "write fast", (1, 1, 1), "write hash fast", "7.4.0", "hash", "Let fields expire in some seconds")
+        .like("H e|e|0 nx|xx|gt|lt? F")
         .using(&["RW update"]).dated().executed(Level(4), |cx| expire(cx, Unit::EX)),
     command("hexpireat", -6, "write fast", (1, 1, 1), "write hash fast", "7.4.0", "hash", "Let fields expire at a Unix time")
+        .like("8: H t nx|xx|gt|lt~ F; 8: H t F nx|xx|gt|lt?")
         .using(&["RW update"]).dated().executed(Level(4), |cx| expire(cx, Unit::EXAT)),
     command("hpexpire", -6, "write fast", (1, 1, 1), "write hash fast", "7.4.0", "hash", "HEXPIRE in milliseconds")
+        .like("H j F")
         .using(&["RW update"]).dated().executed(Level(4), |cx| expire(cx, Unit::PX)),
     command("hpexpireat", -6, "write fast", (1, 1, 1), "write hash fast", "7.4.0", "hash", "HEXPIREAT in milliseconds")
+        .like("H w F")
         .using(&["RW update"]).dated().executed(Level(4), |cx| expire(cx, Unit::PXAT)),
     command("httl", -5, "readonly fast", (1, 1, 1), "read hash fast", "7.4.0", "hash", "Return the seconds that fields have left")
+        .like("~: H F")
         .using(&["RO access"]).tips("nondeterministic_output").dated().executed(Level(4), |cx| report(cx, cx.unix_ms(), 1000)),
     command("hpttl", -5, "readonly fast", (1, 1, 1), "read hash fast", "7.4.0", "hash", "HTTL in milliseconds")
+        .like("~: H F")
         .using(&["RO access"]).tips("nondeterministic_output").dated().executed(Level(4), |cx| report(cx, cx.unix_ms(), 1)),
     command("hexpiretime", -5, "readonly fast", (1, 1, 1), "read hash fast", "7.4.0", "hash", "Return the Unix times at which fields expire")
+        .like("8~: H F")
         .using(&["RO access"]).executed(Level(4), |cx| report(cx, 0, 1000)),
     command("hpexpiretime", -5, "readonly fast", (1, 1, 1), "read hash fast", "7.4.0", "hash", "HEXPIRETIME in milliseconds")
+        .like("8~: H F")
         .using(&["RO access"]).executed(Level(4), |cx| report(cx, 0, 1)),
     command("hpersist", -5, "write fast", (1, 1, 1), "write hash fast", "7.4.0", "hash", "Remove the deadlines of fields")
+        .like("8: H F")
         .using(&["RW update"]).executed(Level(4), persist),
     command("hgetex", -5, "write fast", (1, 1, 1), "write hash fast", "8.0.0", "hash", "Return the values of fields, and change their deadlines")
+        .like("8: H exat,t|persist~ F; H ex,e F")
         .using(&["RW access update"]).dated().returns_elements().executed(Level(4), get_and_expire),
     command("hsetex", -6, "write denyoom fast", (1, 1, 1), "write hash fast", "8.0.0", "hash", "Set fields with a deadline")
+        .like("8: H fnx|fxx~ exat,t|keepttl~ fields 2 m m m m; H ex,e fields 1 m m")
         .using(&["RW update"]).dated().executed(Level(4), set_and_expire),
 ];
 

@@ -15,41 +15,58 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("hdel", -3, "write fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "Remove fields")
+        .like("78: H m+")
         .using(&["RW delete"]).executed(Level(3), delete),
     command("hexists", 3, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Tell whether a field exists")
+        .like("7: H m")
         .using(&["RO"]).returns_a_number().executed(Level(3), |cx| Ok(int(get(cx)?.is_some()))),
     command("hget", 3, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Return the value of a field")
+        .like("7: H m")
         .using(&["RO access"]).executed(Level(3), |cx| get(cx).map(Reply::value)),
     command("hgetall", 2, "readonly", (1, 1, 1), "read hash slow", "2.0.0", "hash", "Return all fields with their values")
+        .like("78: H")
         .using(&["RO access"]).tips("nondeterministic_output_order").executed(Level(3), get_all),
     command("hgetdel", -5, "write fast", (1, 1, 1), "write hash fast", "8.0.0", "hash", "Remove fields, and return their values")
+        .like("8: H F")
         .using(&["RW access delete"]).returns_elements().executed(Level(4), get_and_delete),
     command("hincrby", 4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "Add an integer to a field")
+        .like("78: H m i")
         .using(&["RW access update"]).executed(Level(3), increment),
     command("hincrbyfloat", 4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.6.0", "hash", "Add a decimal number to a field")
+        .like("7: H m f")
         .using(&["RW access update"]).executed(Level(3), increment_float),
     command("hkeys", 2, "readonly", (1, 1, 1), "read hash slow", "2.0.0", "hash", "Return all fields")
+        .like("7: H")
         .using(&["RO access"]).tips("nondeterministic_output_order")
         .executed(Level(3), |cx| Ok(bulks(cx.open(Hash)?.fields()?.into_iter().map(|pair| pair.0)))),
     command("hlen", 2, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Count the fields")
+        .like("78: H")
         .using(&["RO"]).returns_a_number().executed(Level(3), |cx| cx.open(Hash)?.living_len().map(int)),
     command("hmget", -3, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Return the values of some fields")
+        .like("7: H m+")
         .using(&["RO access"]).executed(Level(3), get_some),
     command("hmset", -4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "HSET that answers OK")
+        .like("7: H m,m+")
         .using(&["RW update"]).executed(Level(3), |cx| set(cx).map(|_| Reply::ok())),
     command("hrandfield", -2, "readonly", (1, 1, 1), "read hash slow", "6.2.0", "hash", "Draw fields")
+        .like("~: H 9999 withvalues?")
         .using(&["RO access"]).tips("nondeterministic_output").draws()
         .executed(Level(3), |cx| members::random(cx, Hash, Some("withvalues"))),
     command("hscan", -3, "readonly", (1, 1, 1), "read hash slow", "2.8.0", "hash", "Return the fields in steps")
+        .like("H 0 count,i? match,1*? novalues?")
         .using(&["RO access"]).tips("nondeterministic_output")
         .revised(Level(3), |cx| members::scan(cx, Hash), &[members::only_names(|cx| members::scan_with(cx, Hash, true))]),
     command("hset", -4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "Set fields")
+        .like("78: H m,m+; 7: H m,i+; 8: H m,i")
         .using(&["RW update"]).executed(Level(3), set),
     command("hsetnx", 4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "Set a field that does not exist")
+        .like("78: H m m")
         .using(&["RW insert"]).executed(Level(3), set_absent),
     command("hstrlen", 3, "readonly fast", (1, 1, 1), "read hash fast", "3.2.0", "hash", "Return the length of a field's value")
+        .like("7: H m")
         .using(&["RO"]).executed(Level(3), |cx| Ok(Reply::count(get(cx)?.map_or(0, |value| value.len())))),
     command("hvals", 2, "readonly", (1, 1, 1), "read hash slow", "2.0.0", "hash", "Return all values")
+        .like("7: H")
         .using(&["RO access"]).tips("nondeterministic_output_order")
         .executed(Level(3), |cx| Ok(bulks(cx.open(Hash)?.fields()?.into_iter().map(|pair| pair.1)))),
 ];

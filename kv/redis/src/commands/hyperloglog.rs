@@ -12,12 +12,15 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("pfadd", -2, "write denyoom fast", (1, 1, 1), "write hyperloglog fast", "2.8.9", "hyperloglog", "Adds the specified elements to the specified HyperLogLog")
+        .like("P m+")
         .using(&["RW insert"])
         .parsed(Level(2), |call| write(Write::PfAdd(call.key(), call.args[1..].to_vec()))),
     command("pfcount", -2, "readonly", (1, -1, 1), "read hyperloglog slow", "2.8.9", "hyperloglog", "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s)")
+        .like("P P?")
         .using(&["RW access"])
         .parsed(Level(2), |call| read(Read::PfCount(call.args.to_vec()))),
     command("pfmerge", -2, "write denyoom", (1, -1, 1), "write hyperloglog slow", "2.8.9", "hyperloglog", "Merge N different HyperLogLogs into a single one")
+        .like("P P? P?")
         .using(&["RW access insert", "RO access"])
         .parsed(Level(2), |call| write(Write::PfMerge(call.key(), call.args[1..].to_vec()))),
 ];

@@ -21,38 +21,50 @@ use serde::{Deserialize, Serialize};
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("copy", -3, "write denyoom", (1, 2, 1), "keyspace write slow", "6.2.0", "generic", "Copy a key")
+        .like("7: L L; 78: H H replace; K K db,9? replace?")
         .using(&["RO access", "OW update"])
         .parsed(Level(2), copy),
     command("del", -2, "write", (1, -1, 1), "keyspace write slow", "1.0.0", "generic", "Delete a key")
+        .like("7: K; 8: H|T|X; K K K?")
         .using(&["RM delete"]).tips("request_policy:multi_shard response_policy:agg_sum")
         .parsed(Level(2), |call| write(Write::Delete(call.args.to_vec()))),
     command("dump", 2, "readonly", (1, 1, 1), "keyspace read slow", "2.6.0", "generic", "Return a serialized version of the value stored at the specified key")
+        .like("N|O|P")
         .using(&["RO access"]).tips("nondeterministic_output")
         .parsed(Level(2), |call| read(Read::Dump(call.key()))),
     command("exists", -2, "readonly fast", (1, -1, 1), "keyspace read fast", "1.0.0", "generic", "Determine if a key exists")
+        .like("7: K; 7: K; 8: H; K K K?")
         .using(&["RO"]).tips("request_policy:multi_shard response_policy:agg_sum")
         .parsed(Level(2), |call| read(Read::Exists(call.args.to_vec()))),
     command("move", 3, "write fast", (1, 1, 1), "keyspace write fast", "1.0.0", "generic", "Move a key to another database")
+        .like("K 9")
         .using(&["RW access update"]).parsed(Level(3), move_key),
     command("rename", 3, "write", (1, 2, 1), "keyspace write slow", "1.0.0", "generic", "Rename a key")
+        .like("7: L L; K K")
         .using(&["RW access delete", "OW update"])
         .parsed(Level(2), |call| write(Write::Rename { from: call.key(), to: call.args[1].clone(), absent: false })),
     command("renamenx", 3, "write fast", (1, 2, 1), "keyspace write fast", "1.0.0", "generic", "Rename a key, only if the new key does not exist")
+        .like("7: L L; K K")
         .using(&["RW access delete", "OW insert"])
         .parsed(Level(2), |call| write(Write::Rename { from: call.key(), to: call.args[1].clone(), absent: true })),
     command("restore", -4, "write denyoom", (1, 1, 1), "keyspace write slow dangerous", "2.6.0", "generic", "Create a key using the provided serialized value, previously obtained using DUMP")
+        .like("K 0|j b replace?")
         .using(&["OW update"])
         .parsed(Level(4), restore),
     command("restore-asking", -4, "write denyoom asking", (1, 1, 1), "keyspace write slow dangerous", "3.0.0", "server", "RESTORE, as a node of Redis Cluster sends it for MIGRATE")
+        .like("K 0|j b replace?")
         .using(&["OW update"])
         .parsed(Level(4), restore),
     command("touch", -2, "readonly fast", (1, -1, 1), "keyspace read fast", "3.2.1", "generic", "Alters the last access time of a key(s). Returns the number of existing keys specified")
+        .like("K K K?")
         .using(&["RO"]).tips("request_policy:multi_shard response_policy:agg_sum")
         .parsed(Level(2), |call| read(Read::Exists(call.args.to_vec()))),
     command("type", 2, "readonly fast", (1, 1, 1), "keyspace read fast", "1.0.0", "generic", "Determine the type stored at key")
+        .like("7: K; 7: K; 8: H")
         .using(&["RO"])
         .parsed(Level(2), |call| read(Read::Type(call.key()))),
     command("unlink", -2, "write fast", (1, -1, 1), "keyspace write fast", "4.0.0", "generic", "Delete a key asynchronously in another thread. Otherwise it is just as DEL, but non blocking")
+        .like("K K K?")
         .using(&["RM delete"]).tips("request_policy:multi_shard response_policy:agg_sum")
         .parsed(Level(2), |call| write(Write::Delete(call.args.to_vec()))),
 ];

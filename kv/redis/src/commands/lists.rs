@@ -18,56 +18,78 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("blmove", 6, "write denyoom noscript blocking", (1, 2, 1), "write list slow blocking", "6.2.0", "list", "LMOVE that waits for an element")
+        .like("L L left|right left|right 0.01")
         .using(&["RW access delete", "RW insert"]).returns_elements().waits(Wait::Move)
         .executed(Level(3), |cx| move_one(cx, ends(cx)?)),
     command("blmpop", -5, "write blocking movablekeys", (0, 0, 0), "write list slow blocking", "7.0.0", "list", "LMPOP that waits for an element")
+        .like("0.01 2 L L left|right count,i?")
         .movable("RW access delete", Movable::Counted(2)).returns_elements().waits(Wait::MultiPop(List))
         .executed(Level(3), |cx| pop_many(cx, 1)),
     command("blpop", -3, "write noscript blocking", (1, -2, 1), "write list slow blocking", "2.0.0", "list", "Take the first element of one of some lists, or wait for one")
+        .like("L L? 0.01")
         .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(List))
         .executed(Level(3), |cx| pop_any(cx, LEFT)),
     command("brpop", -3, "write noscript blocking", (1, -2, 1), "write list slow blocking", "2.0.0", "list", "Take the last element of one of some lists, or wait for one")
+        .like("L L? 0.01")
         .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(List))
         .executed(Level(3), |cx| pop_any(cx, RIGHT)),
     command("brpoplpush", 4, "write denyoom noscript blocking", (1, 2, 1), "write list slow blocking", "2.2.0", "list", "RPOPLPUSH that waits for an element")
+        .like("L L 0.01")
         .using(&["RW access delete", "RW insert"]).returns_elements().waits(Wait::Move)
         .executed(Level(3), |cx| move_one(cx, [RIGHT, LEFT])),
     command("lindex", 3, "readonly", (1, 1, 1), "read list slow", "1.0.0", "list", "Return the element at a position")
+        .like("7: L i")
         .using(&["RO access"]).executed(Level(3), get),
     command("linsert", 5, "write denyoom", (1, 1, 1), "write list slow", "2.2.0", "list", "Add an element beside another")
+        .like("7: L before|after m m")
         .using(&["RW insert"]).executed(Level(3), insert),
     command("llen", 2, "readonly fast", (1, 1, 1), "read list fast", "1.0.0", "list", "Count the elements")
+        .like("7: L")
         .using(&["RO"]).returns_a_number().executed(Level(3), |cx| Ok(int(cx.open(List)?.len()))),
     command("lmove", 5, "write denyoom", (1, 2, 1), "write list slow", "6.2.0", "list", "Move an element from an end of one list to an end of another")
+        .like("7: L L left|right left|right|up")
         .using(&["RW access delete", "RW insert"]).returns_elements()
         .executed(Level(3), |cx| move_one(cx, ends(cx)?)),
     command("lmpop", -4, "write movablekeys", (0, 0, 0), "write list slow", "7.0.0", "list", "Take elements from the first list that has any")
+        .like("7: 2 L L left|right count,i?")
         .movable("RW access delete", Movable::Counted(1)).returns_elements()
         .executed(Level(3), |cx| pop_many(cx, 0)),
     command("lpop", -2, "write fast", (1, 1, 1), "write list fast", "1.0.0", "list", "Take the first elements")
+        .like("7: L i?")
         .using(&["RW access delete"]).returns_elements().executed(Level(3), |cx| pop(cx, LEFT)),
     command("lpos", -3, "readonly", (1, 1, 1), "read list slow", "6.0.6", "list", "Find the positions of an element")
+        .like("7: L m rank,i~ count,i~ maxlen,i~")
         .using(&["RO access"]).executed(Level(3), find),
     command("lpush", -3, "write denyoom fast", (1, 1, 1), "write list fast", "1.0.0", "list", "Add elements at the beginning")
+        .like("7: L m+; 7: L m+; 7: O m")
         .using(&["RW insert"]).executed(Level(3), |cx| push(cx, LEFT, true)),
     command("lpushx", -3, "write denyoom fast", (1, 1, 1), "write list fast", "2.2.0", "list", "LPUSH to a list that exists")
+        .like("7: L m+")
         .using(&["RW insert"]).executed(Level(3), |cx| push(cx, LEFT, false)),
     command("lrange", 4, "readonly", (1, 1, 1), "read list slow", "1.0.0", "list", "Return the elements between two positions")
+        .like("7: L i i; 7: L 0 -1")
         .using(&["RO access"]).executed(Level(3), range),
     command("lrem", 4, "write", (1, 1, 1), "write list slow", "1.0.0", "list", "Remove elements that have a value")
+        .like("7: L i m")
         .using(&["RW delete"]).executed(Level(3), remove),
     command("lset", 4, "write denyoom", (1, 1, 1), "write list slow", "1.0.0", "list", "Replace the element at a position")
+        .like("7: L i m")
         .using(&["RW update"]).executed(Level(3), set),
     command("ltrim", 4, "write", (1, 1, 1), "write list slow", "1.0.0", "list", "Keep only the elements between two positions")
+        .like("7: L 0|1|2|i -1|-2|-3|i")
         .using(&["RW delete"]).executed(Level(3), trim),
     command("rpop", -2, "write fast", (1, 1, 1), "write list fast", "1.0.0", "list", "Take the last elements")
+        .like("7: L i?")
         .using(&["RW access delete"]).returns_elements().executed(Level(3), |cx| pop(cx, RIGHT)),
     command("rpoplpush", 3, "write denyoom", (1, 2, 1), "write list slow", "1.2.0", "list", "Move the last element of one list to the beginning of another")
+        .like("7: L L")
         .using(&["RW access delete", "RW insert"]).returns_elements()
         .executed(Level(3), |cx| move_one(cx, [RIGHT, LEFT])),
     command("rpush", -3, "write denyoom fast", (1, 1, 1), "write list fast", "1.0.0", "list", "Add elements at the end")
+        .like("7: L m+; 7: L m+")
         .using(&["RW insert"]).executed(Level(3), |cx| push(cx, RIGHT, true)),
     command("rpushx", -3, "write denyoom fast", (1, 1, 1), "write list fast", "2.2.0", "list", "RPUSH to a list that exists")
+        .like("7: L m+")
         .using(&["RW insert"]).executed(Level(3), |cx| push(cx, RIGHT, false)),
 ];
 

@@ -22,17 +22,21 @@ pub(super) const COMMANDS: &[Command] = &[
 #[rustfmt::skip]
 const OBJECT: &[Command] = &[
     command("object|encoding", 3, "readonly", (2, 2, 1), "keyspace read slow", "2.2.3", "generic", "Name the encoding that Redis would use for a value")
+        .like("K")
         .using(&["RO"]).tips("nondeterministic_output")
         .parsed(Level(2), |call| read(Read::Encoding(call.key()))),
     command("object|freq", 3, "readonly", (2, 2, 1), "keyspace read slow", "4.0.0", "generic", "Always 0")
+        .like("K")
         .using(&["RO"]).tips("nondeterministic_output")
         .parsed(Level(2), |call| read(Read::Constant(call.key(), 0))),
     command("object|help", 2, "loading stale", (0, 0, 0), "keyspace slow", "6.2.0", "generic", "List the subcommands")
         .local(Local::Help),
     command("object|idletime", 3, "readonly", (2, 2, 1), "keyspace read slow", "2.2.3", "generic", "Always 0")
+        .like("K")
         .using(&["RO"]).tips("nondeterministic_output")
         .parsed(Level(2), |call| read(Read::Constant(call.key(), 0))),
     command("object|refcount", 3, "readonly", (2, 2, 1), "keyspace read slow", "2.2.3", "generic", "Always 1")
+        .like("K")
         .using(&["RO"]).tips("nondeterministic_output")
         .parsed(Level(2), |call| read(Read::Constant(call.key(), 1))),
 ];
@@ -53,6 +57,7 @@ const MEMORY: &[Command] = &[
         .tips("nondeterministic_output request_policy:all_shards response_policy:special")
         .local(Local::MemoryStats),
     command("memory|usage", -3, "readonly", (2, 2, 1), "read slow", "4.0.0", "server", "Estimate the bytes that a key takes")
+        .like("~: K")
         .using(&["RO"])
         .parsed(Level(2), usage),
 ];

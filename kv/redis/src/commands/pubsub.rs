@@ -14,12 +14,14 @@ pub(super) const COMMANDS: &[Command] = &[
     command("psubscribe", -2, "pubsub noscript loading stale", (0, 0, 0), "pubsub slow", "2.0.0", "pubsub", "Receive the messages of all channels that match")
         .remote(Remote::Pubsub(Pubsub::Subscribe(Kind::Pattern))),
     command("publish", 3, "pubsub loading stale fast", (0, 0, 0), "pubsub fast", "2.0.0", "pubsub", "Send a message to the subscribers of a channel")
+        .like("~: C m")
         .parsed(Level(3), |call| publish(call, false)),
     command("pubsub", -2, "", (0, 0, 0), "slow", "2.8.0", "pubsub", "Ask who has subscribed")
         .container(PUBSUB),
     command("punsubscribe", -1, "pubsub noscript loading stale", (0, 0, 0), "pubsub slow", "2.0.0", "pubsub", "Give up patterns")
         .remote(Remote::Pubsub(Pubsub::Unsubscribe(Kind::Pattern))),
     command("spublish", 3, "pubsub loading stale fast", (1, 1, 1), "pubsub fast", "7.0.0", "pubsub", "Send a message to the subscribers of a shard channel")
+        .like("~: C m")
         .using(&["not_key"])
         .parsed(Level(3), |call| publish(call, true)),
     command("ssubscribe", -2, "pubsub noscript loading stale", (1, -1, 1), "pubsub slow", "7.0.0", "pubsub", "Receive the messages of shard channels")

@@ -15,27 +15,37 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("sadd", -3, "write denyoom fast", (1, 1, 1), "write set fast", "1.0.0", "set", "Add members")
+        .like("78: S m+; 7: S i+")
         .using(&["RW insert"]).executed(Level(3), add),
     command("scard", 2, "readonly fast", (1, 1, 1), "read set fast", "1.0.0", "set", "Count the members")
+        .like("7: S")
         .using(&["RO"]).returns_a_number().executed(Level(3), |cx| Ok(int(cx.open(Set)?.len()))),
     command("sismember", 3, "readonly fast", (1, 1, 1), "read set fast", "1.0.0", "set", "Tell whether something is a member")
+        .like("7: S m")
         .using(&["RO"]).returns_a_number().executed(Level(3), |cx| has(&cx.open(Set)?, &cx.args[1])),
     command("smembers", 2, "readonly", (1, 1, 1), "read set slow", "1.0.0", "set", "Return all members")
+        .like("7: S")
         .using(&["RO access"]).tips("nondeterministic_output_order")
         .executed(Level(3), |cx| cx.open(Set)?.main.pairs().map(shown)),
     command("smismember", -3, "readonly fast", (1, 1, 1), "read set fast", "6.2.0", "set", "Tell of each whether it is a member")
+        .like("7: S m+")
         .using(&["RO access"]).executed(Level(3), has_each),
     command("smove", 4, "write fast", (1, 2, 1), "write set fast", "1.0.0", "set", "Move a member to another set")
+        .like("7: S S m")
         .using(&["RW access delete", "RW insert"]).returns_elements().executed(Level(3), move_one),
     command("spop", -2, "write fast", (1, 1, 1), "write set fast", "1.0.0", "set", "Draw members and remove them")
+        .like("~: S 9999")
         .using(&["RW access delete"]).tips("nondeterministic_output").draws().returns_elements()
         .executed(Level(3), pop),
     command("srandmember", -2, "readonly", (1, 1, 1), "read set slow", "1.0.0", "set", "Draw members")
+        .like("~: S 9999")
         .using(&["RO access"]).tips("nondeterministic_output").draws()
         .executed(Level(3), |cx| members::random(cx, Set, None)),
     command("srem", -3, "write fast", (1, 1, 1), "write set fast", "1.0.0", "set", "Remove members")
+        .like("7: S m+")
         .using(&["RW delete"]).executed(Level(3), remove),
     command("sscan", -3, "readonly", (1, 1, 1), "read set slow", "2.8.0", "set", "Return the members in steps")
+        .like("S 0 count,i? match,1*?")
         .using(&["RO access"]).tips("nondeterministic_output").executed(Level(3), |cx| members::scan(cx, Set)),
 ];
 

@@ -14,14 +14,18 @@ use crate::collection::stream::{ALL, Group, Id, Pending, Stream};
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("xack", -4, "write fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Acknowledge pending entries")
+        .like("78: X g|h d+")
         .using(&["RW update"]).dated().executed(Level(3), acknowledge),
     command("xautoclaim", -6, "write fast", (1, 1, 1), "write stream fast", "6.2.0", "stream", "Take over pending entries that are idle, in steps")
+        .like("78: X g|h u|v 0 -|d count,i~ justid~")
         .using(&["RW delete"]).tips("nondeterministic_output").dated().returns_elements()
         .revised(Level(3), claim_idle, &[Revision::corrected(claim_idle)]),
     command("xclaim", -6, "write fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Take over some pending entries")
+        .like("78: X g|h u|v 0 d force~ justid~")
         .using(&["RW update"]).tips("nondeterministic_output").dated().returns_elements()
         .revised(Level(3), claim, &[Revision::corrected(claim)]),
     command("xpending", -3, "readonly", (1, 1, 1), "read stream slow", "5.0.0", "stream", "Describe the pending entries of a group")
+        .like("78: X g|h; ~: X g|h - + 10 u?")
         .using(&["RO access"]).tips("nondeterministic_output").dated().executed(Level(3), pending),
 ];
 

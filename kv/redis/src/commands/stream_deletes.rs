@@ -14,10 +14,13 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("xackdel", -6, "write fast", (1, 1, 1), "write stream fast", "8.2.0", "stream", "Acknowledge entries, and remove them")
+        .like("8: X g|h keepref|delref|acked~ D")
         .using(&["RW update delete"]).dated().executed(Level(4), |cx| delete(cx, Some(&cx.args[1]))),
     command("xdelex", -5, "write fast", (1, 1, 1), "write stream fast", "8.2.0", "stream", "XDEL with regard to groups")
+        .like("8: X keepref|delref|acked~ D")
         .using(&["RW delete"]).dated().executed(Level(4), |cx| delete(cx, None)),
     command("xnack", -7, "write fast", (1, 1, 1), "write stream fast", "8.8.0", "stream", "Give pending entries back to their group")
+        .like("X g|h silent|fail|fatal D force?")
         .using(&["RW update"]).dated().executed(Level(4), give_back),
 ];
 

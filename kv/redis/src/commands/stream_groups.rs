@@ -24,28 +24,36 @@ pub(super) const COMMANDS: &[Command] = &[
 #[rustfmt::skip]
 const XGROUP: &[Command] = &[
     command("xgroup|create", -5, "write denyoom", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Add a group")
+        .like("78: X g|h d|$ mkstream?; X g 0 mkstream")
         .using(&["RW insert"]).dated().executed(Level(3), |cx| place(cx, true)),
     command("xgroup|createconsumer", 5, "write denyoom", (2, 2, 1), "write stream slow", "6.2.0", "stream", "Add a consumer to a group")
+        .like("8: X g|h u|v")
         .using(&["RW insert"]).dated().revised(Level(3), add_consumer, &[Revision::corrected(add_consumer)]),
     command("xgroup|delconsumer", 5, "write", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Remove a consumer with its pending entries")
+        .like("78: X g|h u|v")
         .using(&["RW delete"]).dated().executed(Level(3), remove_consumer),
     command("xgroup|destroy", 4, "write", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Remove a group")
+        .like("7: X h")
         .using(&["RW delete"]).dated().executed(Level(3), destroy),
     command("xgroup|help", 2, "loading stale", (0, 0, 0), "stream slow", "5.0.0", "stream", "List the subcommands")
         .local(Local::Help),
     command("xgroup|setid", -5, "write", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Set the id behind which a group reads")
+        .like("78: X g|h d|$")
         .using(&["RW update"]).dated().executed(Level(3), |cx| place(cx, false)),
 ];
 
 #[rustfmt::skip]
 const XINFO: &[Command] = &[
     command("xinfo|consumers", 4, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the consumers of a group")
+        .like("~: X g|h")
         .using(&["RO access"]).tips("nondeterministic_output").dated().revised(Level(3), consumers, &[Revision::corrected(consumers)]),
     command("xinfo|groups", 3, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the groups")
+        .like("8: X; 8: X")
         .using(&["RO access"]).dated().revised(Level(3), groups, &[Revision::corrected(groups)]),
     command("xinfo|help", 2, "loading stale", (0, 0, 0), "stream slow", "5.0.0", "stream", "List the subcommands")
         .local(Local::Help),
     command("xinfo|stream", -3, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the stream")
+        .like("~: X full?")
         .using(&["RO access"]).dated().revised(Level(3), describe, &[Revision::corrected(describe)]),
 ];
 

@@ -20,9 +20,11 @@ use std::time::Duration;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("xread", -4, "readonly blocking movablekeys", (0, 0, 0), "read stream slow blocking", "5.0.0", "stream", "Return the entries behind an id of each stream, or wait for one")
+        .like("7: count,i? streams X X d|$ d; 8: streams X +")
         .movable("RO access", Movable::Streams(1)).dated().returns_elements().waits(Wait::Entries)
         .revised(Level(3), read, &[Revision::of_options(is_new, read)]),
     command("xreadgroup", -7, "write blocking movablekeys", (0, 0, 0), "write stream slow blocking", "5.0.0", "stream", "XREAD for a consumer of a group")
+        .like("7: group g|h u|v count,i~ noack~ streams X >|>|d; 8: group g|h u|v count,i~ noack~ streams X >")
         .movable("RO access", Movable::Streams(4)).dated().returns_elements().waits(Wait::Entries)
         .revised(Level(3), read, &[Revision::of_options(is_new, read), Revision::corrected(read)]),
 ];

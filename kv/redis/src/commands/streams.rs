@@ -14,17 +14,23 @@ use std::ops::RangeInclusive;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("xadd", -5, "write denyoom fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Append an entry")
+        .like("7: X nomkstream? maxlen,300|minid,d? 5-*|d m,m; 7: X 5-* m,m+; 78: X 5-* m,m; 78: X 5-* m,m; 8: X keepref|delref|acked? maxlen,i|minid,d 5-* m,m")
         .using(&["RW update"]).tips("nondeterministic_output").dated()
         .revised(Level(3), add, &[Revision::of_options(names_references, add)]),
     command("xdel", -3, "write fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Remove entries")
+        .like("78: X d")
         .using(&["RW delete"]).dated().executed(Level(3), delete),
     command("xlen", 2, "readonly fast", (1, 1, 1), "read stream fast", "5.0.0", "stream", "Count the entries")
+        .like("78: X")
         .using(&["RO"]).dated().returns_a_number().executed(Level(3), |cx| Ok(int(open(cx)?.len()))),
     command("xrange", -4, "readonly", (1, 1, 1), "read stream slow", "5.0.0", "stream", "Return the entries between two ids")
+        .like("7: X -|d +|d count,i?; 8: X - +")
         .using(&["RO access"]).dated().executed(Level(3), |cx| range(cx, false)),
     command("xrevrange", -4, "readonly", (1, 1, 1), "read stream slow", "5.0.0", "stream", "XRANGE from the last")
+        .like("7: X +|d -|d count,i?")
         .using(&["RO access"]).dated().executed(Level(3), |cx| range(cx, true)),
     command("xsetid", -3, "write denyoom fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Set the last id of a stream")
+        .like("X d|5-99 entriesadded,i?")
         .using(&["RW update"]).dated().revised(Level(3), set_id, &[Revision {
             level: Level(5),
             needed_by: is_forced,
@@ -32,6 +38,7 @@ pub(super) const COMMANDS: &[Command] = &[
             run: set_id,
         }]),
     command("xtrim", -4, "write", (1, 1, 1), "write stream slow", "5.0.0", "stream", "Remove the oldest entries")
+        .like("7: X maxlen,i|minid,d; 8: X maxlen,i|minid,d keepref|delref|acked~")
         .using(&["RW delete"]).tips("nondeterministic_output").dated()
         .revised(Level(3), trim, &[Revision::of_options(names_references, trim)]),
 ];

@@ -14,43 +14,56 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("delifeq", 3, "write fast", (1, 1, 1), "write string fast", "", "string", "Delete a key if it has this value")
+        .like("T m")
         .using(&["RW access delete"])
         .parsed(Level(2), |call| write(Write::DeleteEqual(call.key(), call.args[1].clone()))),
     command("get", 2, "readonly fast", (1, 1, 1), "read string fast", "1.0.0", "string", "Get the value of a key")
+        .like("7: K; 8: T")
         .using(&["RO access"])
         .parsed(Level(2), |call| read(Read::Get(call.key()))),
     command("getdel", 2, "write fast", (1, 1, 1), "write string fast", "6.2.0", "string", "Get the value of a key and delete the key")
+        .like("T")
         .using(&["RW access delete"])
         .parsed(Level(2), |call| write(Write::GetDelete(call.key()))),
     command("getex", -2, "write fast", (1, 1, 1), "write string fast", "6.2.0", "string", "Get the value of a key and optionally set its expiration")
+        .like("T ex,e|px,j|exat,t|persist?")
         .using(&["RW access update"])
         .parsed(Level(3), get_and_expire),
     command("getset", 3, "write denyoom fast", (1, 1, 1), "write string fast", "1.0.0", "string", "Set the string value of a key and return its old value")
+        .like("T m")
         .using(&["RW access update"])
         .parsed(Level(2), |call| plain_set(call, Condition::Always, SetReply::Before)),
     command("getv", 2, "readonly fast", (1, 1, 1), "read string fast", "", "string", "Get the value of a key and the number of its last change")
+        .like("~: T")
         .using(&["RO access"])
         .parsed(Level(2), |call| read(Read::GetVersion(call.key()))),
     command("mget", -2, "readonly fast", (1, -1, 1), "read string fast", "1.0.0", "string", "Get the values of all the given keys")
+        .like("7: K; T T T? K?")
         .using(&["RO access"]).tips("request_policy:multi_shard")
         .parsed(Level(2), |call| read(Read::GetAll(call.args.to_vec()))),
     command("mset", -3, "write denyoom", (1, -1, 2), "write string slow", "1.0.1", "string", "Set multiple keys to multiple values")
+        .like("T,m T,m? K,m?")
         .using(&["OW update"]).tips("request_policy:multi_shard response_policy:all_succeeded")
         .parsed(Level(2), |call| write(Write::SetAll(pairs(call)?))),
     command("msetnx", -3, "write denyoom", (1, -1, 2), "write string slow", "1.0.1", "string", "Set multiple keys to multiple values, only if none of the keys exist")
+        .like("T,m T,m? K,m?")
         .using(&["OW insert"]).tips("request_policy:multi_shard response_policy:agg_min")
         .parsed(Level(2), |call| write(Write::SetAllAbsent(pairs(call)?))),
     command("psetex", 4, "write denyoom", (1, 1, 1), "write string slow", "2.6.0", "string", "Set the value and expiration in milliseconds of a key")
+        .like("T j m")
         .using(&["OW update"])
         .parsed(Level(2), |call| set_with_lifetime(call, Unit::PX)),
     command("set", -3, "write denyoom", (1, 1, 1), "write string slow", "1.0.0", "string", "Set the string value of a key")
+        .like("8: T m ifeq,m|ifne,m|ifdeq,0123456789abcdef|ifdne,0123456789abcdef? get?; 8: T m ifdeq 1; T|U m|i; T|K m nx|xx? get? ex,e|px,j|exat,t|pxat,w|keepttl?")
         .using(&["RW access update variable_flags"])
         .without(3, &["get"], "OW update")
         .parsed(Level(4), set),
     command("setex", 4, "write denyoom", (1, 1, 1), "write string slow", "2.0.0", "string", "Set the value and expiration of a key")
+        .like("T e m")
         .using(&["OW update"])
         .parsed(Level(2), |call| set_with_lifetime(call, Unit::EX)),
     command("setnx", 3, "write denyoom fast", (1, 1, 1), "write string fast", "1.0.0", "string", "Set the value of a key, only if the key does not exist")
+        .like("T m")
         .using(&["OW insert"])
         .parsed(Level(2), |call| plain_set(call, Condition::Absent, SetReply::Number)),
 ];

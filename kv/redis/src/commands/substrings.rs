@@ -13,21 +13,27 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("append", 3, "write denyoom fast", (1, 1, 1), "write string fast", "2.0.0", "string", "Append a value to a key")
+        .like("T m")
         .using(&["RW insert"])
         .parsed(Level(2), |call| write(Write::Append(call.key(), call.args[1].clone()))),
     command("getrange", 4, "readonly", (1, 1, 1), "read string slow", "2.4.0", "string", "Get a substring of the string stored at a key")
+        .like("T i i")
         .using(&["RO access"])
         .parsed(Level(2), get_range),
     command("lcs", -3, "readonly", (1, 2, 1), "read string slow", "7.0.0", "string", "Find longest common substring")
+        .like("U U len|idx?")
         .using(&["RO access"])
         .parsed(Level(2), common_subsequence),
     command("setrange", 4, "write denyoom", (1, 1, 1), "write string slow", "2.2.0", "string", "Overwrite part of a string at key starting at the specified offset")
+        .like("T 0|3|300|20000 m")
         .using(&["RW update"])
         .parsed(Level(2), set_range),
     command("strlen", 2, "readonly fast", (1, 1, 1), "read string fast", "2.2.0", "string", "Get the length of the value stored in a key")
+        .like("7: K; T")
         .using(&["RO"])
         .parsed(Level(2), |call| read(Read::Length(call.key()))),
     command("substr", 4, "readonly", (1, 1, 1), "read string slow", "1.0.0", "string", "Get a substring of the string stored at a key")
+        .like("T i i")
         .using(&["RO access"])
         .parsed(Level(2), get_range),
 ];

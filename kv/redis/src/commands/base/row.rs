@@ -43,6 +43,8 @@ pub struct Command {
     pub action: Action,
     /// What becomes of it between `MULTI` and `EXEC`.
     pub in_transaction: InTransaction,
+    /// See [`crate::patterns`].
+    pub(crate) patterns: &'static str,
     subcommands: &'static [Subcommand],
     /// Words of its name.
     words: usize,
@@ -123,6 +125,7 @@ pub(crate) const fn command(
         summary,
         action: Action::Container,
         in_transaction: InTransaction::Refused,
+        patterns: "",
         subcommands: &[],
         words,
         without: None,
@@ -161,6 +164,12 @@ const fn has_word(list: &str, word: &str) -> bool {
 }
 
 impl Row {
+    /// The forms in which tests send it: see [`crate::patterns`]. A command on keys must have some.
+    pub(crate) const fn like(mut self, patterns: &'static str) -> Row {
+        self.row.patterns = patterns;
+        self
+    }
+
     /// See [`Command::uses`]. A command with keys must say it.
     pub(crate) const fn using(mut self, uses: &'static [&'static str]) -> Row {
         self.row.uses = uses;
