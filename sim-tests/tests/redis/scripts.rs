@@ -180,6 +180,23 @@ async fn a_script_that_creates_and_deletes_a_key_ends_its_watch() {
     cluster.nodes.finish().await;
 }
 
+#[madsim::test]
+async fn a_script_notifies_of_a_result_that_it_stores_in_a_new_key() {
+    let cluster = groups(1).await;
+    let test = async move {
+        let (mut hearing, mut other) = (proxy(1).await, proxy(1).await);
+        ask(&mut other, "sadd a 1;config set notify-keyspace-events EA").await;
+        ask(&mut hearing, "psubscribe __keyevent@0__:*").await;
+        let script = "return(redis.call('sunionstore','b','a'))";
+        ask(&mut other, &format!("eval {script} 0")).await;
+        sleep(Duration::from_secs(1)).await;
+        let heard = format!("{:?}", ask(&mut hearing, "ping").await);
+        assert!(heard.contains("sunionstore"), "{heard}");
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
 /// Scripts that wait for one key share a transaction.
 #[madsim::test]
 async fn each_script_on_a_collection_is_an_event() {

@@ -195,9 +195,12 @@ impl KeyspaceMut for Scratch<'_> {
     }
 
     fn notify(&mut self, class: Classes, event: &'static str, name: &Bytes) {
-        if let Some(key) = self.keys.get(name).filter(|key| key.classes.has(class)) {
+        // A command that replaces a key may not have used it yet.
+        if let Ok(&mut Key { shard, classes, .. }) = self.key(name)
+            && classes.has(class)
+        {
             let note = Note::Happened(class, event.into(), name.clone());
-            Arc::make_mut(self.parts.entry(key.shard).or_default())
+            Arc::make_mut(self.parts.entry(shard).or_default())
                 .notes
                 .push(note);
         }
