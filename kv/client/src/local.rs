@@ -20,6 +20,11 @@ pub trait LocalServer: Send + Sync {
         None
     }
 
+    /// The feature level of its group, as far as it knows.
+    fn level(&self) -> u32 {
+        0
+    }
+
     /// Answers a request as its port would. Writes keep the order in which their futures are first
     /// polled.
     fn call(self: Arc<Self>, request: Request, deadline: Duration) -> BoxFuture<Response>;

@@ -2,7 +2,7 @@
 
 use super::Client;
 use super::coordinator::Coordinator;
-use super::looks::{Fetching, LEVEL, unexpected};
+use super::looks::{Fetching, unexpected};
 use super::patience::Patience;
 use crate::capacity::are_many;
 use crate::error::{ReadError, WriteError};
@@ -237,7 +237,7 @@ impl Client {
         let (mut home, mut searches) = (0, 0);
         let attempts = async {
             let shards = self.config().await?.shards.len() as u32;
-            let (mut widened, mut earlier) = (None, Scratch::new(LEVEL));
+            let (mut widened, mut earlier) = (None, self.scratch(Fetching::Blocks));
             loop {
                 let (mut clean, memory) = match widened.take() {
                     // A job that finds new keys at each new time of day would never end.

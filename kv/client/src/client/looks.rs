@@ -22,8 +22,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
 use world::clock::{Instant, now, timeout};
 
-/// The feature level whose behaviour a coordinator's commands have.
-pub(super) const LEVEL: u32 = 4;
+/// The least feature level whose behaviour a coordinator's commands have.
+const LEVEL: u32 = 4;
 
 /// Bytes of values that come with the look at each of many keys, and save a second one.
 const ROOM_PER_KEY: u64 = 128;
@@ -262,9 +262,9 @@ impl Client {
         })
     }
 
-    /// An empty copy.
+    /// An empty copy. Its commands behave as they do in the entries of the server's own group.
     pub(super) fn scratch(&self, fetching: Fetching) -> Scratch<'static> {
-        let mut scratch = Scratch::new(LEVEL);
+        let mut scratch = Scratch::new(self.inner.router.local_level().max(LEVEL));
         scratch.is_whole = fetching == Fetching::Whole;
         if !scratch.is_whole {
             scratch.capacity = self.capacity();

@@ -24,9 +24,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use timing::attempt_deadline;
 use tokio::sync::Notify;
-use world::clock::{Instant, timeout};
+use world::clock::{Duration, Instant, sleep, timeout};
 use world::codec::encode;
 use world::net::{Hello, Limits, Link};
+use world::observe::up_to;
 use world::sync::lock;
 
 /// Number of links kept. Above it, links to servers that belong to no known group are dropped.
@@ -172,6 +173,12 @@ impl Router {
         })
     }
 
+    /// The feature level of the server in whose process this client runs, or 0.
+    pub(crate) fn local_level(&self) -> u32 {
+        let local = self.local.as_ref().and_then(Weak::upgrade);
+        local.map_or(0, |local| local.level())
+    }
+
     /// The server in whose process this client runs, and its address, if it leads the group.
     fn local_leader(&self, group: GroupId) -> Option<(String, Arc<dyn LocalServer>)> {
         let local = self.local.as_ref()?.upgrade()?;
@@ -227,6 +234,25 @@ impl Route {
     /// Sends a request. `failures` in a row lengthen the time that the server gets. The error says
     /// why there is no response.
     pub async fn call(&self, request: Request, failures: u32) -> Result<Response, Answer> {
+        let silent = || Answer::RouteError(RouteError::Silent("sent, and no answer".into()));
+        if world::perhaps!("call: it is lost") {
+            return Err(silent());
+        } else if world::perhaps!("call: it is given up, and arrives later") {
+            let (route, late) = (self.clone(), up_to(Duration::from_secs(3)));
+            world::sync::spawn(async move {
+                sleep(late).await;
+                route.send(request, failures).await
+            });
+            return Err(silent());
+        }
+        let response = self.send(request, failures).await;
+        if world::perhaps!("call: its caller is slow to take the answer") {
+            sleep(up_to(Duration::from_millis(40))).await;
+        }
+        response
+    }
+
+    async fn send(&self, request: Request, failures: u32) -> Result<Response, Answer> {
         let held = request.hold().unwrap_or_default();
         if let Some(local) = &self.local {
             let bytes = match &request {

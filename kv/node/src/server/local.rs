@@ -49,6 +49,10 @@ impl LocalServer for Local {
         Some(&self.service.finder)
     }
 
+    fn level(&self) -> u32 {
+        self.service.wakeup.level()
+    }
+
     fn call(self: Arc<Self>, request: Request, deadline: Duration) -> BoxFuture<Response> {
         world::mark!("proxy: its own server leads, and is called directly");
         Box::pin(async move { self.service.answer(request, deadline).await })

@@ -151,7 +151,7 @@ impl Session {
             return refuse("The client ID you want redirect to does not exist");
         }
         match &args[0].to_ascii_lowercase()[..] {
-            b"on" if self.port.store.level() < 4 => {
+            b"on" if self.port.store.levels().cluster < 4 => {
                 return refuse(kv_client::older::refusal(
                     "client-side caching needs feature level 4",
                 ));
