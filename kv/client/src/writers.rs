@@ -46,7 +46,10 @@ impl<P: Payload> Writers<P> {
     ) -> WriteResult<P::Done> {
         let writer = self.writer(shard);
         let (held, mut waiting) = write_handle::pair();
-        let left = deadline.saturating_duration_since(now());
+        let mut left = deadline.saturating_duration_since(now());
+        if world::perhaps!("write: its time runs out") {
+            left /= 500 + world::random::random_u64() as u32 % 4000;
+        }
         let answer = world::clock::timeout(left, async {
             match writer.inbox.send(Message::Write(ops, held)).await {
                 Ok(()) => waiting.result().await,

@@ -235,6 +235,10 @@ impl<M: Machine> Applier<M> {
             self.store.applied(entry.index, entry.term, self.time_ms);
             self.unflushed += entry.size();
             self.trace();
+            if world::perhaps!("apply: the machine is built anew from its rows") {
+                self.machine.load(self.store.rows())?;
+            }
+            world::show!(self.store.rows());
             if let Some(waiter) = waiter {
                 replies.push((waiter, reply));
             }

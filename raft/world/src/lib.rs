@@ -34,7 +34,7 @@
 //! | [`disk`] | one directory tree of files; explicit syncs; blocking jobs; the simulated disk |
 //! | [`clock`] | monotonic time, sleeps and timeouts |
 //! | [`random`], [`rng`] | unpredictable numbers; a reproducible generator for tests |
-//! | [`observe`](mod@observe) | events and coverage marks for the simulation |
+//! | [`observe`](mod@observe) | events, coverage marks, checks and fault sites for the simulation |
 //! | [`codec`] | plain data to bytes and back (postcard) |
 //! | [`memory`], [`files`], [`signal`] | the process's memory, open files, termination signals |
 //! | [`process`] | its processor time and its open files, for metrics |

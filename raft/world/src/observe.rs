@@ -1,4 +1,4 @@
-//! Trace events and coverage marks: what servers report to a simulation's harness.
+//! What servers have for a simulation's harness: events, coverage marks, checks and fault sites.
 //!
 //! In production all of it compiles to nothing.
 
@@ -30,8 +30,8 @@ pub fn observe(site: Site, event: Event) {
 
 /// Counts that execution reached a rare situation: `world::mark!("text")`.
 ///
-/// A campaign of simulated runs passes only when it reached every mark. A fault that stops reaching
-/// the code it was made for is noticed that way. Each name must be used in one place only.
+/// Plans aim faults at marks, and a sweep prints those that it never reached. Each name must be
+/// used in one place only.
 #[macro_export]
 macro_rules! mark {
     ($name:literal) => {
@@ -48,6 +48,74 @@ pub fn marked(name: &'static str) {
     let _ = name;
 }
 
+/// Fails a simulated run in which a rule does not hold: `world::check!(condition, "rule")`.
+///
+/// The condition is evaluated only where the harness [looks inside](is_looking), so it may be slow.
+#[macro_export]
+macro_rules! check {
+    ($holds:expr, $rule:literal) => {
+        if $crate::observe::is_looking() {
+            assert!($holds, concat!("I55: ", $rule));
+        }
+    };
+}
+
+/// Shows a value to the harness, which knows its type: `world::show!(&value)`. It is evaluated only
+/// where the harness [looks inside](is_looking).
+#[macro_export]
+macro_rules! show {
+    ($value:expr) => {
+        if $crate::observe::is_looking() {
+            $crate::observe::shown($value);
+        }
+    };
+}
+
+/// A fault site: `if world::perhaps!("who: what") { … }`. It is false in production, and often true
+/// in a plan that has turned it on. What follows must be something that the real world can do.
+#[macro_export]
+macro_rules! perhaps {
+    ($name:literal) => {
+        $crate::observe::fires($name)
+    };
+}
+
+/// Whether a harness takes what is [shown](crate::show).
+#[inline(always)]
+pub fn is_looking() -> bool {
+    #[cfg(madsim)]
+    return sink::is_looking();
+    #[cfg(not(madsim))]
+    false
+}
+
+/// The function behind [`show!`](crate::show).
+#[inline]
+pub fn shown(value: &dyn std::any::Any) {
+    #[cfg(madsim)]
+    sink::shown(value);
+    #[cfg(not(madsim))]
+    let _ = value;
+}
+
+/// The function behind [`perhaps!`](crate::perhaps).
+#[inline(always)]
+pub fn fires(name: &'static str) -> bool {
+    #[cfg(madsim)]
+    return sink::fires(name);
+    #[cfg(not(madsim))]
+    {
+        let _ = name;
+        false
+    }
+}
+
+/// For a fault site: a random time of at most `most`, and as likely a thousandth of that as a half.
+pub fn up_to(most: std::time::Duration) -> std::time::Duration {
+    let random = crate::random::random_u64();
+    most.mul_f64((random >> 32) as f64 / f64::from(u32::MAX)) / (1 << (random % 10))
+}
+
 /// The harness's end: receives events and counts marks.
 #[cfg(madsim)]
 pub mod sink {
@@ -59,7 +127,13 @@ pub mod sink {
 
     type Trigger = Box<dyn FnMut(&'static str)>;
 
+    type Looker = Box<dyn FnMut(&dyn std::any::Any)>;
+
+    type Sites = Box<dyn FnMut(&'static str) -> bool>;
+
     thread_local! {
+        static LOOKER: RefCell<Option<Looker>> = const { RefCell::new(None) };
+        static SITES: RefCell<Option<Sites>> = const { RefCell::new(None) };
         static TRIGGER: RefCell<Option<Trigger>> = const { RefCell::new(None) };
         static LISTENER: RefCell<Option<Listener>> = const { RefCell::new(None) };
         static MARKS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
@@ -73,6 +147,38 @@ pub mod sink {
     /// Sets (or removes) what is called at each mark, in the task that has reached it.
     pub fn at_marks(trigger: Option<Trigger>) {
         TRIGGER.set(trigger);
+    }
+
+    /// Sets (or removes) what takes the values that are shown. With one, checks run too.
+    pub fn look(looker: Option<Looker>) {
+        LOOKER.set(looker);
+    }
+
+    /// Sets (or removes) what decides whether a fault site fires. One that does counts as a mark.
+    pub fn at_sites(sites: Option<Sites>) {
+        SITES.set(sites);
+    }
+
+    /// How often a mark was reached on this thread since the last [`clear_marks`].
+    pub fn hits(mark: &str) -> u64 {
+        MARKS.with_borrow(|all| all.get(mark).copied().unwrap_or(0))
+    }
+
+    pub(super) fn is_looking() -> bool {
+        let has_one = |looker: &RefCell<Option<_>>| looker.try_borrow().is_ok_and(|l| l.is_some());
+        LOOKER.try_with(has_one).unwrap_or(false) && !std::thread::panicking()
+    }
+
+    pub(super) fn shown(value: &dyn std::any::Any) {
+        LOOKER.with_borrow_mut(|looker| looker.as_mut().map(|look| look(value)));
+    }
+
+    pub(super) fn fires(name: &'static str) -> bool {
+        let fires = SITES.with_borrow_mut(|sites| sites.as_mut().is_some_and(|fires| fires(name)));
+        if fires {
+            marked(name);
+        }
+        fires
     }
 
     /// How often each mark was reached on this thread since the last [`clear_marks`].

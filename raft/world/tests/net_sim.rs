@@ -72,7 +72,8 @@ fn mail_is_dropped_duplicated_delayed_or_reset_as_judged() {
 fn requests_and_replies_are_judged_too() {
     let cases = [
         (Kind::Request, Verdict::Drop, false, 0),
-        (Kind::Request, Verdict::Duplicate, true, 2),
+        (Kind::Request, Verdict::Duplicate, true, 1),
+        (Kind::Request, Verdict::Hold(50 * MS), false, 1),
         (Kind::Request, Verdict::Delay(50 * MS), true, 1),
         (Kind::Request, Verdict::Reset, false, 0),
         (Kind::Reply, Verdict::Drop, false, 1),

@@ -64,8 +64,6 @@ pub(super) struct Coordinator<'a> {
     began: Instant,
     /// The time that it has waited for locks.
     waited: Duration,
-    /// The time that its last request for locks has taken.
-    round_trip: Duration,
     patience: Arc<Patience>,
     way: Way,
     /// It takes the first locks of each shard, and then the slices of all groups side by side. Once
@@ -95,7 +93,6 @@ impl<'a> Coordinator<'a> {
             client,
             began: now(),
             waited: Duration::ZERO,
-            round_trip: Duration::ZERO,
             patience,
             way: Way::Usual,
             is_hasty: true,

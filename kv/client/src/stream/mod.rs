@@ -153,6 +153,11 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
             self.resend = self.writes.len() > self.window;
         }
         self.send_new(session, &mut out);
+        world::check!(
+            self.writes.len() <= WINDOW as usize
+                && self.bytes == self.writes.iter().map(|write| write.bytes).sum::<usize>(),
+            "a session has no more unanswered writes than its server keeps replies"
+        );
         match out.is_empty() {
             true => Step::Idle,
             false => Step::Send(out),

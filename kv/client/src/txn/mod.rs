@@ -6,6 +6,7 @@
 mod claimed;
 mod decoding;
 pub mod effects;
+mod fact;
 pub mod locking;
 pub(crate) mod look;
 pub mod scratch;
@@ -13,6 +14,7 @@ pub mod slices;
 
 pub use claimed::Claimed;
 pub(crate) use decoding::few;
+pub use fact::{Fact, Reading};
 pub use look::{ABSENT, Audience, Claim, Claims, Found, Look, Looks, Remaining};
 
 use crate::capacity::Capacity;

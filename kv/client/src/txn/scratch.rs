@@ -16,7 +16,7 @@ mod undo;
 pub use lack::Lack;
 pub use source::Source;
 
-use super::{ABSENT, Claim, Found, Look, Part, Parts, Remaining};
+use super::{ABSENT, Claim, Found, Look, Part, Parts, Reading, Remaining};
 use crate::capacity::Capacity;
 use crate::execute;
 use crate::op::{MAX_FOUND_BYTES, Op, Outcome, check_key};
@@ -221,6 +221,16 @@ impl Scratch<'_> {
     /// Its keys.
     pub fn found(&self) -> impl Iterator<Item = (&Bytes, &Found)> {
         self.keys.iter().map(|(name, key)| (name, &key.found))
+    }
+
+    /// Its keys, as their looks have found them.
+    pub fn readings(&self) -> Vec<Reading> {
+        let seen = |key: &Key| (key.seen < ABSENT).then_some(key.seen);
+        Vec::from_iter(
+            self.keys
+                .iter()
+                .map(|(name, key)| (name.clone(), seen(key))),
+        )
     }
 
     /// One of them. That does not count as using it.

@@ -10,6 +10,7 @@ use crate::formats::sets;
 use bytes::Bytes;
 use kv_client::api::Response;
 use kv_client::slot;
+use kv_client::txn::Fact;
 use raft::store::{Key, Rows, StoreError};
 use raft::{LogPosition, Machine, TypedMachine};
 use world::codec::{decode, encode};
@@ -88,6 +89,7 @@ impl TypedMachine for KvMachine {
         if self.shards.is_at_level_1() {
             return self.apply_at_level_1(rows, at, command);
         }
+        world::show!(&Fact::Entry(self.shards.group(), at.index));
         // A group has no level until it is bootstrapped: that command sets it.
         let level = self.shards.level().max(LEAST_LEVEL);
         let unreadable = StoreError::Unreadable { index: at.index };
@@ -114,6 +116,18 @@ impl TypedMachine for KvMachine {
                 machine.feeds.shed(&machine.space, rows)
             })?;
         }
+        world::check!(
+            self.keys.unstored_bytes() == 0,
+            "an entry stores the sizes that it changes"
+        );
+        world::check!(
+            self.txns.add_up(),
+            "the line and the limits know of all locks and records"
+        );
+        world::check!(
+            self.feeds.add_up(&self.shards),
+            "feeds are counted, and of served shards"
+        );
         Ok(reply)
     }
 

@@ -28,6 +28,18 @@ pub struct Target {
 }
 
 impl Target {
+    /// Shows the simulation that a key changes. If it `lasts`, it exists and has no deadline.
+    #[inline]
+    pub(crate) fn show_change(&self, key: &[u8], lasts: bool) {
+        let key = || bytes::Bytes::copy_from_slice(key);
+        world::show!(&kv_client::txn::Fact::Changed(
+            self.shard,
+            key(),
+            self.change,
+            lasts
+        ));
+    }
+
     pub(crate) fn pages(&self) -> Pages {
         Pages(self.shard, self.generation)
     }

@@ -74,6 +74,16 @@ impl State {
         }
     }
 
+    /// Whether `by_key` and `bytes` follow from the sets.
+    fn is_indexed(&self) -> bool {
+        let of_sets =
+            (self.sets.iter()).flat_map(|(id, set)| set.keys.keys().map(move |k| (k, id)));
+        let pairs = BTreeSet::from_iter(of_sets);
+        let of_keys = (self.by_key.iter()).flat_map(|(k, ids)| ids.iter().map(move |id| (k, id)));
+        let bytes = pairs.iter().map(|(key, _)| key.len() + KEY_BYTES);
+        self.bytes == bytes.sum::<usize>() && of_keys.eq(pairs)
+    }
+
     fn drop_sets(&mut self, ends: impl Fn(u64, &Set) -> bool) {
         let ended = self.sets.iter().filter(|(id, set)| ends(**id, set));
         for id in Vec::from_iter(ended.map(|(id, _)| *id)) {
@@ -98,7 +108,8 @@ impl Awaited {
     /// The set does not exist here afterwards.
     pub fn take_in(&self, interest: &Interest) -> Result<(), Untaken> {
         let (state, id) = (&mut *lock(&self.state), interest.id);
-        state.drop_sets(|_, set| set.used.elapsed() > LAPSE);
+        let has_lapsed = world::perhaps!("blocked: the awaited keys count as old");
+        state.drop_sets(|_, set| set.used.elapsed() > LAPSE || has_lapsed);
         let last = state.sets.get(&id).map_or(0, |set| set.number);
         let more = interest.added.iter().map(|key| key.len() + KEY_BYTES);
         let untaken = match interest.number {
@@ -135,6 +146,10 @@ impl Awaited {
             }
             set.change(key);
         }
+        world::check!(
+            state.is_indexed(),
+            "a change of an awaited key reaches all its sets"
+        );
         Ok(())
     }
 

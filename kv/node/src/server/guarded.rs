@@ -23,8 +23,6 @@ pub(super) struct Guarded {
     inner: KvService,
     /// The first bytes of the requests that read and write keys.
     about_keys: [u8; 3],
-    /// Those of the answers after which a client may report that a write was not carried out.
-    refusals: [u8; 4],
 }
 
 impl Service for Guarded {
@@ -79,11 +77,6 @@ impl Service for Guarded {
             Box::pin(ready(refusal(channel, why)))
         })
     }
-
-    fn refuses(&self, channel: u8, reply: &[u8]) -> bool {
-        matches!(channel, CHANNEL | FORWARD_CHANNEL)
-            && reply.first().is_some_and(|b| self.refusals.contains(b))
-    }
 }
 
 impl Guarded {
@@ -104,18 +97,10 @@ impl Guarded {
             },
             Request::Write { shard, seq, ops },
         ];
-        let (config, owner) = (0, None);
-        let refusals = [
-            Response::NotLeader(None),
-            Response::Busy,
-            Response::WrongGroup { config, owner },
-            Response::Refused(raft_api::Refusal::Busy),
-        ];
         Guarded {
             guard: inner.guard.clone(),
             inner,
             about_keys: about_keys.map(|request| encode(&request)[0]),
-            refusals: refusals.map(|response| encode(&response)[0]),
         }
     }
 

@@ -1,6 +1,7 @@
 //! An established connection of a link: a single task sends requests and mail, hands out replies
 //! and pings. The other end is [`Serving`](super::serving::Serving).
 
+use super::CallError;
 use super::frame::{Frame, FrameError, Head, Kind};
 use super::heartbeat::{TICKS, Ticker};
 use super::hello::Hello;
@@ -206,12 +207,18 @@ impl Calling {
         match verdict {
             Verdict::Pass => self.wire.put(head, out.body),
             Verdict::Drop => {}
-            Verdict::Duplicate => {
+            Verdict::Duplicate if head.kind == Kind::Mail => {
                 self.wire.put(head, out.body.clone());
                 state.queue.push_front(out.into_judged(head));
             }
-            Verdict::Echo(time) => {
-                self.wire.put(head, out.body.clone());
+            Verdict::Duplicate => self.wire.put(head, out.body),
+            Verdict::Hold(time) => {
+                if let Some(call) = state.calls.remove(&head.id) {
+                    let (target, reason) = (self.shared.target.clone(), "it is held".into());
+                    let _ = call
+                        .answer
+                        .send(Err(CallError::NoAnswer { target, reason }));
+                }
                 self.delay(out.into_judged(head), time);
             }
             Verdict::Delay(time) => self.delay(out.into_judged(head), time),

@@ -29,12 +29,13 @@ pub enum Verdict {
     Pass,
     /// It is lost. A request counts as sent.
     Drop,
-    /// It is sent twice. A request is then served twice.
+    /// Mail or a reply is sent twice. A request passes: only its caller can repeat it.
     Duplicate,
     /// It is sent later, if the connection still exists. Frames behind it overtake it.
     Delay(Duration),
-    /// It is sent, and a request or mail once more after this time.
-    Echo(Duration),
+    /// Like `Delay`, but the caller of a request hears at once that no answer has come. A reply
+    /// passes.
+    Hold(Duration),
     /// The connection breaks before it.
     Reset,
     /// It is sent with this bit flipped, modulo the frame's length.

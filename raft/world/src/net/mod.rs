@@ -35,7 +35,6 @@ mod budget;
 mod calling;
 mod completions;
 mod connect;
-mod copies;
 pub mod credentials;
 mod dial;
 mod drain;
@@ -227,11 +226,6 @@ pub trait Service: Send + Sync + 'static {
     /// has ended. The body is a slice of a read buffer of 64 KiB or more, which it keeps in memory:
     /// copy what is kept for long.
     fn call(&self, peer: &Hello, channel: u8, deadline: Duration, body: Bytes) -> BoxFuture<Bytes>;
-    /// Whether a reply promises that its request has no effect. No copy of the request's frame is
-    /// served beside such a reply.
-    fn refuses(&self, _channel: u8, _reply: &[u8]) -> bool {
-        false
-    }
 }
 
 /// Why a call failed.

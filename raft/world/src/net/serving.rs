@@ -7,7 +7,6 @@
 
 use super::budget::{CALL_BYTES, FLOOR, REPLY_BYTES, SEAT, Share};
 use super::completions::{Completions, Finished, Reply, serve_one};
-use super::copies::Copies;
 use super::drain::Drain;
 use super::frame::{Frame, FrameError, Head, Kind};
 use super::heartbeat::{TICKS, Ticker};
@@ -62,8 +61,6 @@ pub(super) struct Serving {
     running: BTreeMap<u64, Running>,
     /// The serial number of the last request.
     serial: u64,
-    /// `None`: the peer is of a protocol in which it may use an id again.
-    copies: Option<Copies>,
     /// Replies to be sent, oldest first.
     replies: VecDeque<Reply>,
     reply_bytes: usize,
@@ -112,7 +109,6 @@ impl Serving {
             scratch: Vec::new(),
             running: BTreeMap::new(),
             serial: 0,
-            copies: (protocol >= Some(4)).then(Copies::default),
             replies: VecDeque::new(),
             reply_bytes: 0,
             ticker,
@@ -248,9 +244,6 @@ impl Serving {
 
     /// Starts to serve a request.
     fn request(&mut self, head: Head, body: Bytes, at: Instant) {
-        if self.copies.as_mut().is_some_and(|of| !of.admits(head.id)) {
-            return;
-        }
         let deadline = Duration::from_millis(head.deadline_ms.into());
         let bytes = body.len();
         let mut future = self.service.call(&self.peer, head.channel, deadline, body);
@@ -302,14 +295,6 @@ impl Serving {
         if reply.head.kind == Kind::Mail && self.reply_bytes >= self.limits.send_queue {
             return;
         }
-        if let Some(copies) = &mut self.copies
-            && reply.head.kind == Kind::Reply
-            && !reply.judged
-            && let is_refusal = self.service.refuses(reply.head.channel, &reply.body)
-            && !copies.answers(reply.head.id, is_refusal)
-        {
-            return;
-        }
         self.reply_bytes += reply.body.len();
         self.replies.push_back(reply);
     }
@@ -350,7 +335,7 @@ impl Serving {
             }),
         };
         match verdict {
-            Verdict::Pass | Verdict::Echo(_) => self.wire.put(head, reply.body),
+            Verdict::Pass | Verdict::Hold(_) => self.wire.put(head, reply.body),
             Verdict::Drop => {}
             Verdict::Duplicate => {
                 self.wire.put(head, reply.body.clone());

@@ -6,7 +6,7 @@ use crate::op::{MAX_BATCH, MAX_VALUE};
 use crate::router::Novelty;
 use crate::step::{Step, Stepped};
 use crate::txn::scratch::Scratch;
-use crate::txn::{Addressed, Notice, Part, Parts, TxnId, check_recorded, slices};
+use crate::txn::{Addressed, Fact, Notice, Part, Parts, TxnId, check_recorded, slices};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
@@ -21,10 +21,6 @@ use world::clock::{Duration, now, sleep, timeout};
 
 /// How long a caller waits for the release of its locks. That goes on without it.
 const RELEASE: Duration = Duration::from_millis(100);
-/// The most time that waiting for locks and staging may take together, if there is a choice.
-const IN_LINE: Duration = Duration::from_millis(200);
-/// The least time that a slice is expected to take. One lock may have been lucky.
-const ROUND_TRIP: Duration = Duration::from_millis(4);
 
 /// The highest channel that gets a message in each shard but the home. It is locked until all are
 /// sent.
@@ -58,14 +54,17 @@ impl Coordinator<'_> {
             );
             if scratch.shows_time {
                 let shown = scratch.now().unix_ms;
-                self.alive(sleep(self.moments.until_past(shown, &self.looks)))
-                    .await;
+                let behind = self.moments.until_past(shown, &self.looks);
+                world::show!(&Fact::AwaitsClocks(behind));
+                self.alive(sleep(behind)).await;
             }
             let parts = scratch.take_parts_after(|shard| self.moments.age_ms(shard));
+            world::show!(&Fact::Computed(id, scratch.readings(), parts.clone()));
             let changes = parts.values().any(|part| part.subjects().next().is_some());
             let messages = channels(&parts, id.home);
-            let is_cut =
-                (scratch.weight_in_one_entry(&parts)).is_none_or(|weight| self.stages(weight));
+            // Slices spare the other keys a long entry.
+            let is_long = |weight| weight > slices::AT_ONCE * Threshold::SliceBytes.get();
+            let is_cut = scratch.weight_in_one_entry(&parts).is_none_or(is_long);
             let is_staged = self.way != Way::Whole
                 && (is_cut || parts.values().any(|part| slices::needs_one(part)));
             heavy.take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
@@ -87,6 +86,7 @@ impl Coordinator<'_> {
             };
             let result = match answer {
                 Ok(Stepped::Done) => {
+                    world::show!(&Fact::Told(id, true));
                     self.pulse.take();
                     if self.turn.is_some() {
                         self.client.inner.admission.note_commit();
@@ -123,14 +123,6 @@ impl Coordinator<'_> {
         join_all(channels.into_iter().map(free)).await;
     }
 
-    /// Whether it cuts changes that one entry could take. That spares the other keys a long
-    /// entry, but costs the next writers of its own keys about a round trip for each slice.
-    fn stages(&self, weight: usize) -> bool {
-        let slices = weight.div_ceil(Threshold::SliceBytes.get());
-        let staging = self.round_trip.max(ROUND_TRIP) * slices as u32;
-        slices > slices::AT_ONCE && self.waited + staging <= IN_LINE
-    }
-
     /// Sends the commit. `adds`: it does more than move data or change deadlines.
     async fn decide(&self, id: TxnId, parts: Parts, adds: bool) -> Result<Stepped, WriteError> {
         let send = async |step: Step| {
@@ -158,6 +150,7 @@ impl Coordinator<'_> {
                 return;
             };
             world::mark!("txn: an attempt gives up its locks");
+            world::show!(&Fact::Told(id, false));
             let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
             for shard in held {
                 let notice = match shard == id.home {

@@ -77,7 +77,7 @@ impl Coordinator<'_> {
         let sent = now();
         let locks = join_all(steps.iter().map(|shards| self.lock_step(shards, by)));
         let (answers, mut result, mut all) = (self.alive(locks).await, Ok(()), true);
-        self.round_trip = sent.elapsed();
+        let round_trip = sent.elapsed();
         for answer in answers {
             all &= matches!(answer, Ok(Stepped::GrantedAll(..)));
             match answer {
@@ -85,7 +85,7 @@ impl Coordinator<'_> {
                     world::mark!("txn: it hears that a shard is locked");
                     for &shard in looks.keys() {
                         self.locking.granted(shard, id);
-                        self.moments.locked(shard, sent..sent + self.round_trip);
+                        self.moments.locked(shard, sent..sent + round_trip);
                         self.note_loose(shard);
                     }
                     self.strides.granted(looks.len());

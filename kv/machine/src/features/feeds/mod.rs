@@ -100,6 +100,16 @@ impl Feeds {
         *self = Feeds::new(self.wakeup.clone());
     }
 
+    /// Whether the totals are those of the queues, and only served shards have feeds here.
+    pub(crate) fn add_up(&self, shards: &Shards) -> bool {
+        let mut sum = Totals::default();
+        for (shard, feed) in &self.copies {
+            (feed.subscriptions.iter()).for_each(|one| sum.add((*shard, one.since()), one));
+        }
+        (sum.bytes, &sum.sizes) == (self.totals.bytes, &self.totals.sizes)
+            && self.copies.keys().all(|shard| shards.serves(*shard))
+    }
+
     /// An empty report about a shard.
     pub(crate) fn report(&self, shard: ShardId) -> Report<'_> {
         Report {

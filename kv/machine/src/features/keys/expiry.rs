@@ -227,6 +227,7 @@ fn delete(
         report.dug(collection);
         target.pages().dig(rows, collection, 0)?;
     }
+    target.show_change(key, false);
     report.ended(key, &head, target.now);
     Ok(head)
 }

@@ -61,6 +61,7 @@ impl Keys {
             return Ok(());
         }
         world::mark!("flush: a shard is emptied");
+        world::show!(&kv_client::txn::Fact::Flushed(shard));
         let (level, here) = (shards.level(), shards.row_mut(shard));
         let old = here.generation();
         here.flushed = Some(keys::generation(at.index));

@@ -28,6 +28,7 @@ pub(crate) fn set_plainly(
     };
     value::write_plain(row, target.change, value);
     entry.set_copy(row);
+    target.show_change(key, true);
     if before == Some(value.len()) {
         return Ok(Some(false));
     }

@@ -44,6 +44,8 @@ impl Changes<'_> {
                     new.log_ms = new.log_ms.saturating_add(BEHIND_THE_DATE_MS);
                 }
                 let (old, new) = touched.dues();
+                let lasts = touched.now.is_some() && new == Due::default();
+                self.target.show_change(client_key(&touched.data), lasts);
                 let left = |of: Option<u64>| of.unwrap_or(u64::MAX);
                 expires |=
                     left(new.log_ms) < left(old.log_ms) || left(new.unix_ms) < left(old.unix_ms);

@@ -46,7 +46,10 @@ impl Transactions {
                 let most_ms = if is_prolonged { LONGEST_MS } else { MAX_AGE_MS };
                 if record.committed.is_some() {
                     chores.push(Chore::Finish(*id));
-                } else if age(record.renewed_ms) >= SILENCE_MS || age(begun_ms) >= most_ms {
+                } else if age(record.renewed_ms) >= SILENCE_MS
+                    || age(begun_ms) >= most_ms
+                    || world::perhaps!("txn: an open one counts as old")
+                {
                     world::mark!("txn: its coordinator is silent");
                     chores.push(Chore::Abort(*id));
                 }
@@ -59,7 +62,8 @@ impl Transactions {
         }
         for (shard, Lock { id, since, .. }) in self.locks() {
             let has_record = |table: &Table| table.records.contains_key(&id);
-            if shards[shard].time(log_ms).saturating_sub(since.0) >= DOUBT_MS
+            let is_old = shards[shard].time(log_ms).saturating_sub(since.0) >= DOUBT_MS;
+            if (is_old || world::perhaps!("txn: a lock counts as old"))
                 && shards.serves(shard)
                 && self.fate(shard, id).is_none_or(|fate| fate == Fate::Open)
                 && !self.tables.get(&shard).is_some_and(has_record)

@@ -14,11 +14,12 @@ use kv_client::feed::TransactionId;
 use kv_client::slot;
 use kv_client::step::{Obstacle, Ran};
 use kv_client::txn::effects::Effects;
-use kv_client::txn::{Found, Part};
+use kv_client::txn::{ABSENT, Fact, Found, Part};
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 use std::borrow::Cow;
 use std::sync::Arc;
+use world::observe::is_looking;
 
 impl Transactions {
     /// Stores all the effects, or none. At a limit it is `Crowded`: a coordinator knows what to do.
@@ -54,6 +55,10 @@ impl Transactions {
         let bytes = stored.map(|part| part.bytes() as u64).reduce(|a, b| a + b);
         if bytes.and_then(lacks).is_some() {
             return stopped(Obstacle::Crowded);
+        }
+        for seen in effects.seen.iter().filter(|_| is_looking()) {
+            let version = Some(seen.version).filter(|version| version & ABSENT == 0);
+            world::show!(&Fact::Compared((seen.key.clone(), version)));
         }
         let mut first = None;
         for (&shard, part) in &effects.parts {

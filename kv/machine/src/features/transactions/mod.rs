@@ -31,7 +31,7 @@ use ctrler_client::config::ShardId;
 use grants::{Grant, Grants};
 use kv_client::api::Op;
 use kv_client::step::Obstacle;
-use kv_client::txn::TxnId;
+use kv_client::txn::{Fact, TxnId};
 use kv_redis::database;
 use raft::store::{Rows, StoreError};
 use smallvec::SmallVec;
@@ -100,6 +100,18 @@ impl Transactions {
             let grant = self.grants.remove(shard, id);
             (self.wakeup.line()).unlock(grant.iter().flat_map(|grant| &grant.keys));
         }
+    }
+
+    /// Whether the totals and the line agree with the tables and the grants.
+    pub(crate) fn add_up(&self) -> bool {
+        let sum =
+            |of: fn(&Table) -> usize| self.tables.iter().map(|(_, one)| of(one)).sum::<usize>();
+        let small = || self.grants.iter().flat_map(|grant| &grant.keys);
+        self.totals.records == sum(|table| table.records.len())
+            && self.totals.bytes == sum(|table| table.bytes)
+            && self.totals.staged_bytes == sum(|table| table.staged_bytes)
+            && self.grants.bytes == grants::weight(small())
+            && self.wakeup.line().locked() == small().count() + sum(|table| table.keys.len())
     }
 
     /// Whether a shard has locks or records.
@@ -203,6 +215,7 @@ impl Transactions {
         let Some(Grant { keys, .. }) = self.grants.remove(shard, id) else {
             return Ok(SmallVec::new());
         };
+        world::show!(&Fact::Unlocked(id, keys.to_vec()));
         for key in &keys {
             rows.delete(&lock_row(shard, shards[shard].incarnation, key))?;
         }

@@ -16,7 +16,7 @@ use ctrler_client::config::ShardId;
 use kv_client::api::{MAX_FOUND_BYTES, Response};
 use kv_client::step::{Locker, Obstacle, Stepped};
 use kv_client::txn::slices::AT_ONCE;
-use kv_client::txn::{Claim, Claims, Notice, Part, Parts, TxnId, check_recorded};
+use kv_client::txn::{Claim, Claims, Fact, Notice, Part, Parts, TxnId, check_recorded};
 use kv_thresholds::Threshold;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
@@ -243,6 +243,7 @@ impl Transactions {
             self.grants.add(shard, lock, key.clone());
         }
         world::mark!("txn: keys are locked");
+        world::show!(&Fact::Locked(id, claim.keys.keys().cloned().collect()));
         self.wakeup.line().lock(claim.keys.keys());
         Ok(())
     }
@@ -289,6 +290,7 @@ impl Transactions {
         if self.is_crowded(others.values().map(|part| part.bytes()).sum()) {
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }
+        world::show!(&Fact::Decided(id));
         let mut left = AT_ONCE;
         for (shard, part) in own {
             self.finish_txn(shards, keys, feeds, rows, (shard, id), Some(part))?;

@@ -7,7 +7,7 @@ use crate::formats::row::{Row, scan};
 use crate::formats::txn::{LOCK, Lock, RECORD, Record, STAGING, Stage, Staging};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_client::txn::{Parts, TxnId};
+use kv_client::txn::{Fact, Parts, TxnId};
 use kv_redis::database;
 use kv_thresholds::Threshold;
 use raft::store::{Key, Rows, StoreError};
@@ -139,6 +139,7 @@ impl Table {
             self.locks.remove(&id);
         }
         let keys = self.keys.unlist(id, end.min(count));
+        world::show!(&Fact::Unlocked(id, keys.clone()));
         self.staged_bytes -= weight(&keys);
         keys.len()
     }
@@ -169,6 +170,7 @@ impl Table {
         for keys in lists {
             self.stage(id).put_keys(rows, &mut staging.lists, keys);
             self.list(lock, keys);
+            world::show!(&Fact::Locked(id, keys.to_vec()));
         }
         rows.put(&self.stage(id).row(), &staging.to_row())?;
         self.stagings.insert(id, staging);

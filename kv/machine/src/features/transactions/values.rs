@@ -21,7 +21,7 @@ use kv_client::feed::TransactionId;
 use kv_client::slot;
 use kv_client::step::Stepped;
 use kv_client::txn::scratch::too_many_values;
-use kv_client::txn::{ABSENT, Change, Claim, Found, Look, Overwrite, Part, Remaining, TxnId};
+use kv_client::txn::{ABSENT, Change, Claim, Fact, Found, Look, Overwrite, Part, Remaining, TxnId};
 use kv_redis::{Keyspace, KeyspaceMut, Kind};
 use raft::store::{Rows, StoreError};
 
@@ -158,11 +158,16 @@ pub(super) fn store_part(
     holds: impl Fn(&Bytes) -> bool,
 ) -> Result<(), StoreError> {
     let mut row = std::mem::take(&mut keys.row);
+    world::show!(&Fact::Storing(Some(id)));
     let stored = keys.changing(feeds, rows, target, |rows, counters, report| {
         let mut expires = false;
         report.transaction = Some(id);
         let held = (1..).zip(&part.changes).filter(|(_, (key, _))| holds(key));
         for (count, (key, change)) in held {
+            let goes_on = is_cut && count == part.changes.len();
+            if !goes_on {
+                world::show!(&Fact::Stored(key.clone()));
+            }
             if let Change::Set(value, None) = change
                 && value.len() <= PIECE_BYTES
                 && !report.is_heard()
@@ -171,7 +176,7 @@ pub(super) fn store_part(
             {
                 continue;
             }
-            report.is_cut = is_cut && count == part.changes.len();
+            report.is_cut = goes_on;
             let mut changes = Changes::new(rows, target);
             let deadline = change.expires().map(|left| left.after(target.now));
             let changed = match change {
@@ -189,10 +194,13 @@ pub(super) fn store_part(
             }
             expires |= changes.store(counters, report)?;
         }
-        let notes = part.notes.iter().filter(|note| holds(note.subject()));
-        notes.for_each(|note| report.note(note));
+        for note in part.notes.iter().filter(|note| holds(note.subject())) {
+            world::show!(&Fact::Stored(note.subject().clone()));
+            report.note(note);
+        }
         Ok(((), expires))
     });
+    world::show!(&Fact::Storing(None));
     keys.row = row;
     stored
 }

@@ -231,6 +231,7 @@ impl Tracking {
             return;
         }
         if timeout(ECHO, self.hear_of(&keys, is_open)).await != Ok(Some(())) {
+            world::mark!("tracking: an echo is late, so all keys of the write are invalidated");
             let names = keys.iter().map(|key| key.slice_ref(database::name(key)));
             lock(&self.table).invalidate(&Vec::from_iter(names));
         }

@@ -118,6 +118,35 @@ impl Lines {
             let rivalries = Vec::from_iter(awaited.lines.keys().cloned());
             rivalries.iter().for_each(|rivalry| self.wake(key, rivalry));
         }
+        self.check();
+    }
+
+    fn check(&self) {
+        world::check!(
+            self.lines()
+                .all(|(key, rivalry, _)| self.next_due(key, rivalry).is_none()),
+            "no waiter sleeps on a key that its server has seen filled"
+        );
+        world::check!(
+            self.lines()
+                .all(|(key, rivalry, line)| self.is_counted(key, rivalry, line)),
+            "a line knows its waiters, and which of them have a turn"
+        );
+    }
+
+    fn lines(&self) -> impl Iterator<Item = (&Bytes, &Rivalry, &Line)> {
+        let all = self.keys.iter();
+        all.flat_map(|(key, of)| of.lines.iter().map(move |(name, line)| (key, name, line)))
+    }
+
+    fn is_counted(&self, key: &Bytes, rivalry: &Rivalry, line: &Line) -> bool {
+        let is_member = |it: &Waiter| it.rivalry == *rivalry && it.keys.contains(key);
+        let members = || self.waiters.iter().filter(|(_, it)| is_member(it));
+        let idle = members().filter(|(_, it)| it.turn.is_none());
+        let is_here = |it: &Waiter| it.turn.iter().any(|turn| it.keys[turn.len() - 1] == key);
+        members().count() == line.members
+            && idle.map(|(ticket, _)| ticket).eq(&line.idle)
+            && members().filter(|(_, it)| it.counts && is_here(it)).count() as u64 == line.trying
     }
 
     /// Gives as many turns as the key may have elements for.
@@ -157,6 +186,7 @@ impl Lines {
 
     fn wake_all_of(&mut self, keys: &[Bytes], rivalry: &Rivalry) {
         keys.iter().for_each(|key| self.wake(key, rivalry));
+        self.check();
     }
 
     /// The turn of a waiter, if it has one.
