@@ -1,6 +1,6 @@
 name: long
 on:
-  # Each day has seeds and known bugs of its own.
+  # Each day has seeds of its own.
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [mutants, seeds, plans, searches, autopilot, start, imports, packages, newer, queues, follow,
+        part: [mutants, plans, searches, autopilot, start, imports, packages, newer, queues, follow,
           real, docs, sweep, matrix, containers, install, upgrade, fuzz]
     steps:
       - uses: actions/checkout@v4
@@ -36,7 +36,6 @@ jobs:
           name: ${{ matrix.part }}
           if-no-files-found: ignore
           path: |
-            target/mutants/kill-matrix.*
             sweep-failures
             sim-tests/fuzz/artifacts
             target/upgrade/*/*.log

@@ -111,7 +111,7 @@ fn campaign() {
         write(path, serde_json::to_string(&record).expect("plain data"));
     }
     if let Some(path) = &page {
-        write(path, report::timeline::page(&record, None));
+        write(path, report::timeline::page(&record));
         println!("timeline:  {path}");
     }
     if let Some(path) = &summary {

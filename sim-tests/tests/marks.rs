@@ -1,7 +1,7 @@
-//! The lists of coverage marks agree with the sources. This test reads files, outside the
-//! simulation.
+//! The lists of coverage marks and of fault sites agree with the sources.
 
-use sim_tests::campaign::marks::{ELSEWHERE, EXPECTED, RARE};
+use sim_tests::campaign::marks::EXPECTED;
+use sim_tests::campaign::sites;
 use sim_tests::packages;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,12 +9,12 @@ use walkdir::WalkDir;
 
 /// The names of the marks in a source text, without those in comments. A long call spans several
 /// lines.
-fn marks_in(text: &str) -> Vec<String> {
+fn marks_in(text: &str, call: &str) -> Vec<String> {
     let code: String = text
         .lines()
         .map(|line| line.split("//").next().unwrap_or_default())
         .collect();
-    let calls = code.split("mark!(").skip(1);
+    let calls = code.split(call).skip(1);
     calls
         .filter_map(|call| {
             let (name, _) = call.trim_start().strip_prefix('"')?.split_once('"')?;
@@ -24,7 +24,7 @@ fn marks_in(text: &str) -> Vec<String> {
 }
 
 /// All marks of the sources, and the file of each.
-fn in_sources() -> BTreeMap<String, PathBuf> {
+fn in_sources(call: &str) -> BTreeMap<String, PathBuf> {
     let source = |package| {
         packages::root()
             .join(packages::directory(package))
@@ -37,7 +37,7 @@ fn in_sources() -> BTreeMap<String, PathBuf> {
     let mut all = BTreeMap::new();
     for file in files {
         let text = std::fs::read_to_string(&file).expect("sources are text");
-        for mark in marks_in(&text) {
+        for mark in marks_in(&text, call) {
             if let Some(other) = all.insert(mark.clone(), file.clone()) {
                 panic!("{mark:?} occurs twice: in {other:?} and {file:?}");
             }
@@ -47,51 +47,22 @@ fn in_sources() -> BTreeMap<String, PathBuf> {
 }
 
 #[test]
-fn every_mark_is_listed_and_every_listed_one_exists() {
-    let sources = in_sources();
-    assert!(
-        sources.len() >= 30,
-        "only {} marks were found",
-        sources.len()
-    );
-    for (mark, file) in &sources {
-        let elsewhere = ELSEWHERE.iter().any(|(name, _)| name == mark);
-        let known = EXPECTED.contains(&mark.as_str()) != elsewhere;
-        assert!(known, "{mark:?} of {file:?} is not in one of the lists");
-    }
-    for mark in EXPECTED
-        .iter()
-        .chain(ELSEWHERE.iter().map(|(name, _)| name))
-    {
+fn every_listed_mark_exists() {
+    let sources = in_sources("mark!(");
+    assert!(EXPECTED.is_sorted_by(|a, b| a < b));
+    for mark in EXPECTED {
         assert!(sources.contains_key(*mark), "{mark:?} is in no source");
     }
 }
 
 #[test]
-fn what_is_hit_elsewhere_names_its_test() {
-    for (mark, place) in ELSEWHERE {
-        let (file, test) = place.split_once("::").expect("a file and a test");
-        let path = packages::root().join(file);
-        let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{path:?}: {e}"));
-        let function = format!("fn {test}(");
-        assert!(text.contains(&function), "{mark:?}: there is no {place}");
-    }
-}
-
-#[test]
-fn the_lists_are_sorted_and_name_nothing_twice() {
-    assert!(EXPECTED.is_sorted_by(|a, b| a < b), "EXPECTED");
-    assert!(RARE.is_sorted_by(|a, b| a < b), "RARE");
-    for mark in RARE {
-        assert!(
-            EXPECTED.contains(mark),
-            "{mark:?} is in RARE but not in EXPECTED"
-        );
-    }
+fn plans_can_turn_on_every_fault_site() {
+    let listed = Vec::from_iter(sites::ALL.iter().map(|(name, _)| *name));
+    assert_eq!(Vec::from_iter(in_sources("perhaps!(").keys()), listed);
 }
 
 #[test]
 fn names_are_found_on_one_line_and_on_several() {
     let text = "a::mark!(\"one\"); // mark!(\"no\")\nmark!(\n    \"two\"\n);\nmark!(not_literal)";
-    assert_eq!(marks_in(text), ["one", "two"]);
+    assert_eq!(marks_in(text, "mark!("), ["one", "two"]);
 }

@@ -108,7 +108,7 @@ fn members_change_under_one_leader() {
     every_state(bound, 400_000);
 }
 
-/// All states would take minutes: see `sim-tests/docs/results.md`. The bugs that the kill
+/// All states would take minutes: see `sim-tests/docs/exhaustive.md`. The bugs that the kill
 /// matrix puts back are among the nearest.
 #[test]
 #[ignore = "long tier"]

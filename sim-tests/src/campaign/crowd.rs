@@ -12,6 +12,10 @@ pub struct Crowd {
     pub teams: u64,
     /// Clients of each.
     pub clients: u64,
+    /// Clients with keys of their own, which send every command. They need no team.
+    pub soloists: u64,
+    /// Keyspace notifications are on, and the soloists listen to them.
+    pub notifies: bool,
     /// Keys of a round.
     pub keys: u64,
     /// The kinds from which those are drawn.
@@ -108,6 +112,8 @@ pub enum Habit {
     Fields,
     /// One more overfills a database that evicts.
     Evictions,
+    /// One more asks about connections, changes users and settings, and meets limits.
+    Dialogues,
 }
 
 impl Crowd {

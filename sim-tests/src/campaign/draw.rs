@@ -11,9 +11,9 @@
 //! The other seeds draw a *focused* plan (`focus`): a small cluster, and one kind of trouble many
 //! times over.
 //!
-//! Then any plan may get backups, further clients, lower thresholds, and faults at coverage marks
-//! (`aimed`). Each stage draws from a generator of its own, so that a change to it leaves the
-//! others as they are.
+//! Then any plan may get backups, further clients, soloists, fault sites, lower thresholds, and
+//! faults at coverage marks (`aimed`). Each stage draws from a generator of its own, so that a
+//! change to it leaves the others as they are.
 
 mod aimed;
 mod backups;
@@ -29,8 +29,10 @@ mod templates;
 mod themes;
 mod upgrades;
 
+use super::crowd::Habit;
 use super::fault::{Fault, Member};
 use super::plan::{Event, Options, Plan};
+use super::sites;
 use kv_thresholds::Threshold;
 use std::collections::BTreeSet;
 use world::rng::Rng;
@@ -66,11 +68,13 @@ pub fn plan(seed: u64) -> Plan {
         (_, rest) => drawing.focused(turn / 3 * 2 + rest / 2),
     }
     type Stage = fn(&mut Drawing);
-    let stages: [(u64, Stage); 7] = [
+    let stages: [(u64, Stage); 9] = [
         (0x4241_434b, Drawing::backups),
         (0x5354_4f52, Drawing::stores),
         (0x434c_4945, Drawing::further_clients),
         (0x4352_4f57, Drawing::crowd),
+        (0x534f_4c4f, Drawing::soloists),
+        (0x5349_5445, Drawing::sites),
         (0x5448_5245, Drawing::thresholds),
         (0x4149_4d45, Drawing::aimed),
         (0x4f52_4445, Drawing::orders),
@@ -154,6 +158,35 @@ impl Drawing {
         let is_crowded = self.options.focus == CROWDED;
         self.options.feeds = self.draw.percent(if is_crowded { 15 } else { 20 });
         self.options.collections = self.takes_collections() && self.draw.percent(share * 3 / 4);
+    }
+
+    /// Their model is of the newest level, and knows of no flush by others.
+    fn soloists(&mut self) {
+        let options = &self.options;
+        let is_new = !options.previous_release && !options.old_member && self.takes_collections();
+        let is_crowded = options.focus == CROWDED;
+        let stays_old = is_crowded && options.joined < options.groups;
+        if !is_new || stays_old || self.is_exact() || options.crowd.has(Habit::FlushAll) {
+            return;
+        }
+        let (busy_ms, notifies) = (self.busy_ms(), !options.feeds && self.draw.percent(30));
+        let crowd = &mut self.options.crowd;
+        (crowd.soloists, crowd.notifies) = (1 + u64::from(is_crowded), notifies);
+        if crowd.teams == 0 {
+            (crowd.busy_ms, crowd.pause_ms, crowd.ops) = (busy_ms, 1000, u64::MAX);
+        }
+    }
+
+    /// Turns on a few fault sites. A plan that promises times has only the one that costs none.
+    fn sites(&mut self) {
+        let is_tame = self.is_exact() || self.options.spared > 0;
+        for (name, most) in sites::ALL {
+            let is_free = *name == sites::RELOAD;
+            if self.draw.percent(if is_free { 80 } else { 35 }) && (is_free || !is_tame) {
+                let per_mille = most / self.draw.pick(&[1, 2, 4]);
+                self.options.sites.insert((*name).into(), per_mille);
+            }
+        }
     }
 
     /// Lowers none of the thresholds, a few, or most.

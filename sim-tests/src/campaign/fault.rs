@@ -68,15 +68,12 @@ pub enum Fault {
         #[serde(default)]
         flip_ppm: u64,
     },
-    /// Requests about keys and their replies may be lost, or late by up to `latest_ms`, and a
-    /// request may come once more after up to `echo_ms`. That alone excuses no failure and no slow
-    /// reply, so only plans with a short timeout lose any.
+    /// Requests about keys and their replies may be lost, or late by up to `latest_ms`. That alone
+    /// excuses no failure and no slow reply, so only plans with a short timeout lose any.
     Lag {
         late_ppm: u64,
         latest_ms: u64,
         lost_ppm: u64,
-        echo_ppm: u64,
-        echo_ms: u64,
     },
     /// Every frame between members `a` and `b` of a group takes `by_ms` longer.
     SlowLink {

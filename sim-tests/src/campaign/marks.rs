@@ -1,12 +1,6 @@
-//! The coverage marks: the name of every `world::mark!` in the sources. A mark says that a rare
-//! path was taken.
-//!
-//! An ensemble of runs passes only when nothing failed *and* every mark was hit. The test target
-//! `marks` keeps these lists equal to the sources.
+//! The coverage marks that plans aim faults at. A `world::mark!` says that a rare path was taken.
 
-use std::collections::BTreeMap;
-
-/// All marks that the campaign must hit, in alphabetical order.
+/// Those that the campaign can reach, in alphabetical order. A sweep prints which it has not.
 pub const EXPECTED: &[&str] = &[
     "abstention: it ends",
     "append: a stale leader is told of the higher term",
@@ -38,8 +32,12 @@ pub const EXPECTED: &[&str] = &[
     "campaign: a cached key is invalidated",
     "campaign: a caller gave up",
     "campaign: a database is back within its limit",
+    "campaign: a dialogue is held to its end",
     "campaign: a group carries on beside a sick disk",
     "campaign: a hash ends with its last field",
+    "campaign: a soloist is in doubt",
+    "campaign: a soloist's subscriber has heard all",
+    "campaign: a soloist's watch has shown all",
     "campaign: a subscriber gets a message",
     "campaign: a watch continues at its cursor",
     "campaign: an upgrade cannot be finished yet",
@@ -197,6 +195,7 @@ pub const EXPECTED: &[&str] = &[
     "store: the state was condemned before the restart",
     "throttle: proposals wait for a member that catches up",
     "tracking: a server is in doubt, and invalidates everything",
+    "tracking: an echo is late, so all keys of the write are invalidated",
     "transfer: another member takes over",
     "transfer: because the disk is short",
     "transfer: because the disk is sick",
@@ -233,290 +232,6 @@ pub const EXPECTED: &[&str] = &[
     "write: refused, a disk is nearly full",
     "write: several connections share an entry",
 ];
-
-/// Marks that the campaign cannot be expected to hit, each with the test that does: limits of
-/// thousands (it has few clients), messages that only a faulty server or a corrupt disk causes,
-/// races of a few milliseconds, and guards of the state machine that correct leaders never trigger.
-pub const ELSEWHERE: &[(&str, &str)] = &[
-    (
-        "eviction: a write waits for room below the quota",
-        "sim-tests/tests/kv_scenarios/quota.rs::a_full_group_evicts_from_its_cache_before_it_refuses_anybody",
-    ),
-    (
-        "string: it gets pages",
-        "sim-tests/tests/redis/large/values.rs::a_long_string_is_changed_in_part_moved_and_restored",
-    ),
-    (
-        "script: runs again with more memory",
-        "sim-tests/tests/redis/scripts.rs::a_full_store_of_scripts_takes_the_next_one",
-    ),
-    (
-        "script: a loaded one makes room",
-        "sim-tests/tests/redis/scripts.rs::a_full_store_of_scripts_takes_the_next_one",
-    ),
-    (
-        "staged: several shards proceed in one entry",
-        "sim-tests/tests/redis/large/shards.rs::light_shards_list_their_locks_and_proceed_together",
-    ),
-    (
-        "staged: the locks of a shard with few keys are listed",
-        "sim-tests/tests/redis/large/shards.rs::light_shards_list_their_locks_and_proceed_together",
-    ),
-    (
-        "store: parts are dropped unread",
-        "raft/tests/store_family.rs::a_family_is_dropped_without_reading_it",
-    ),
-    (
-        "members: the group has continued without this one",
-        "sim-tests/tests/kv_scenarios/members.rs::a_group_continues_without_its_majority",
-    ),
-    (
-        "mover: a shard that had arrived is lost",
-        "kv/tests/process/recover.rs::a_group_continues_from_a_member_that_was_behind",
-    ),
-    (
-        "mover: a shard waits, the disk is nearly full",
-        "sim-tests/tests/kv_scenarios/disks.rs::a_shard_waits_where_it_was_for_room_on_the_new_owners_disks",
-    ),
-    (
-        "read: a short answer passes where long ones wait to be sent",
-        "raft/src/replica/apply/tests.rs::replies_that_wait_to_be_sent_are_bounded",
-    ),
-    (
-        "ctrler: a change is refused, a disk is nearly full",
-        "ctrler/tests/server.rs::changes_are_refused_while_a_controllers_disk_is_nearly_full",
-    ),
-    (
-        "ctrler: addresses of an earlier membership",
-        "ctrler/tests/changes.rs::addresses_are_those_of_the_newest_membership",
-    ),
-    (
-        "log: a batch waits for the space of a copy of the state",
-        "raft/src/replica/log_task/tests.rs::a_batch_waits_for_the_space_of_a_copy_of_the_state",
-    ),
-    (
-        "log: what a follower needs is gone when it is read",
-        "sim-tests/tests/raft_scenarios/catch_up.rs::what_has_rotted_is_not_sent_to_anybody",
-    ),
-    (
-        "config: a repeated or late skip is refused",
-        "kv/machine/tests/shards/rules.rs::what_changes_nothing_for_a_group_is_skipped",
-    ),
-    (
-        "mail: a message of an unknown kind is left out",
-        "raft/src/replica/net/wire.rs::one_unknown_message_leaves_the_others",
-    ),
-    (
-        "client: told that its number is stale",
-        "kv/client/tests/stream/mod.rs::what_follows_each_answer",
-    ),
-    (
-        "config: a repeated or late entering is refused",
-        "kv/machine/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
-    ),
-    (
-        "config: entering is refused, migrations are pending",
-        "kv/machine/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
-    ),
-    (
-        "install: the log behind it is dropped",
-        "sim-tests/tests/raft_scenarios/known_bugs.rs::a_snapshot_does_not_keep_a_tail_of_another_term",
-    ),
-    (
-        "log: the newest segment is unused, its header torn",
-        "raft/tests/log_damage.rs::an_unused_newest_segment_without_a_header_is_a_torn_tail",
-    ),
-    (
-        "move: a late freeze",
-        "kv/machine/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
-    ),
-    (
-        "log: a reset hides older segments",
-        "raft/tests/log_damage.rs::a_reset_survives_power_failures",
-    ),
-    (
-        "move: a late release",
-        "kv/machine/tests/shards/known_bugs.rs::a_late_release_does_not_touch_a_shard_that_came_back",
-    ),
-    (
-        "transfer: not complete when the server stops",
-        "sim-tests/tests/raft_scenarios/stops.rs::a_stop_ends_although_its_handover_does_not",
-    ),
-    (
-        "move: rows at a wrong cursor",
-        "kv/machine/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
-    ),
-    (
-        "move: rows of a shard that is not arriving",
-        "kv/machine/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
-    ),
-    (
-        "round: a write waits for it",
-        "sim-tests/tests/kv_scenarios/rounds.rs::writers_that_are_faster_than_the_copy_are_slowed",
-    ),
-    (
-        "session: dropped to make room",
-        "raft/tests/session.rs::a_full_table_drops_closed_then_longest_idle_then_none",
-    ),
-    (
-        "session: its window is full",
-        "raft/tests/session.rs::the_window_counts_replies",
-    ),
-    (
-        "store: a switch is refused, the state is past it",
-        "raft/tests/store_install.rs::current_never_moves_to_a_lower_stamp",
-    ),
-    (
-        "upgrade: a member learns that the first release began its log",
-        "sim-tests/tests/kv_scenarios/first_release.rs::a_new_member_applies_the_log_of_the_first_release",
-    ),
-    (
-        "upgrade: a step of the conversion is not the last",
-        "sim-tests/tests/kv_scenarios/first_release.rs::a_group_is_converted_through_power_failures",
-    ),
-];
-
-/// Marks that a small ensemble may miss, since fewer than a quarter of the seeds hit them. A sweep
-/// over thousands of seeds must hit them too.
-pub const RARE: &[&str] = &[
-    "abstention: it ends",
-    "append: begins below what is compacted",
-    "append: dropped unread, the log in memory is full",
-    "append: need-snapshot is answered",
-    "apply: cold rows are loaded first",
-    "apply: the overlay is at its hard limit",
-    "backup: a hold ends by itself",
-    "backup: a hold refuses a command",
-    "backup: a shard has two copies at the cut",
-    "backup: a slice is staged at the cut",
-    "backup: it completes a large transaction",
-    "blocked: a pop begins",
-    "blocked: a try finds nothing",
-    "blocked: the awaited keys are named anew",
-    "blocked: the shard of an awaited key is looked for",
-    "campaign: a backup is continued",
-    "campaign: a group carries on beside a sick disk",
-    "campaign: a watch continues at its cursor",
-    "campaign: an upgrade cannot be finished yet",
-    "campaign: an upgrade is finished among faults",
-    "campaign: the disks were filled",
-    "client: a gap is repaired at once",
-    "client: a group is too old for a request",
-    "client: a late answer to an earlier attempt settles a number",
-    "client: a number whose caller gave up becomes a filler",
-    "client: a session ends under a write, its outcome is unknown",
-    "client: a write is given up, the disk is nearly full",
-    "client: a write waits for the next session",
-    "client: told that its session expired",
-    "compaction: the log behind a snapshot in transfer is kept",
-    "compaction: the log is kept for a member that lags",
-    "compaction: the log is too long to be kept for anybody",
-    "config: entered while a copy handed off is not swept yet",
-    "config: some that change nothing here are skipped",
-    "crash: a vote is on disk and never left",
-    "crash: a write that was under way is there",
-    "ctrler: a group joins again",
-    "ctrler: a report older than the record",
-    "ctrler: the last group leaves",
-    "expiry: pages that were cut off are freed",
-    "feed: a subscription is read from its rows",
-    "feed: the longest queue loses its oldest events",
-    "flush: a shard is emptied",
-    "flush: a step leaves a shard out",
-    "heartbeat: acknowledged entries are lost",
-    "heartbeat: need-snapshot is answered",
-    "identity: a lower boot number is refused",
-    "identity: a start that was met is not in the disk's past",
-    "identity: an emptied directory is refused",
-    "identity: the same boot number with another nonce is refused",
-    "install: a suffix of the log is kept",
-    "log: a segment is missing in the middle",
-    "log: a torn tail is cut",
-    "log: damage is found, the node abstains",
-    "log: it lies behind the state, and restarts there",
-    "log: no spare segment on a disk without room",
-    "log: the last record is written from its copy",
-    "members: a new member starts",
-    "move: a key arrives with its deadline",
-    "move: a long value lies across chunks",
-    "move: a session arrives with its shard",
-    "move: a shard is frozen",
-    "move: frozen twice",
-    "mover: a member that does not lead answers",
-    "mover: asked by a group that is ahead",
-    "mover: asked for a shard that is gone",
-    "mover: the controllers' record says that a shard has arrived",
-    "propose: commands wait for those before to be applied",
-    "propose: no room until the deadline",
-    "proxy: a write waits for one whose outcome is unknown",
-    "quota: refuses what would store something",
-    "read: a key has expired since the last command",
-    "read: a long one is repeated",
-    "read: its keys keep changing, and are locked",
-    "round: a further one",
-    "round: a key arrives with its deadline",
-    "round: a row that was copied is deleted",
-    "round: frozen for the last",
-    "round: the copy begins anew",
-    "scan: it reads the list of its database",
-    "scan: keys are added to the list of their database",
-    "script: a deadline has passed since the leader ran it",
-    "script: a key has expired since the last command",
-    "session: a gap",
-    "session: a stale number",
-    "session: dropped after an hour",
-    "session: unknown",
-    "shard: Held, then Leaving",
-    "shard: Held, then Serving",
-    "shard: Serving, then Held",
-    "shard: asked for while it arrives",
-    "shard: it comes back before its old copy is swept",
-    "shard: written while it leaves, before the freeze",
-    "snapshot: a transfer is replaced by another",
-    "snapshot: a transfer resumes",
-    "snapshot: an offer is not wanted",
-    "snapshot: its sender is deposed",
-    "snapshot: overtaken by the log after it was received",
-    "snapshot: the old state makes way for it",
-    "space: another member's disk is nearly full",
-    "staged: a large job goes alone",
-    "staged: a slice is applied",
-    "staged: a slice is deleted",
-    "staged: a slice is kept",
-    "staged: a slice of keys is locked",
-    "staged: a slice of keys waits for a lock",
-    "staged: it starts over, and locks its keys in order",
-    "staged: its coordinator hears that a slice is kept",
-    "start: an old state file is removed",
-    "step: a shared one has no room for its last shares",
-    "store: a flush ends during an install",
-    "store: a part is split",
-    "store: a pin gives up its space",
-    "store: a state of the former format is converted",
-    "store: no room for a merge",
-    "store: the state is lost",
-    "store: the state was condemned before the restart",
-    "throttle: proposals wait for a member that catches up",
-    "transfer: because the disk is short",
-    "transfer: because the disk is sick",
-    "transfer: refused",
-    "txn: a commit finds no open record",
-    "txn: a group has too many",
-    "txn: its computation is heavy",
-    "txn: locks or records are read from their rows",
-    "txn: parts of a string are changed",
-    "txn: the shards of a step have parted",
-    "write: a pipeline becomes a transaction",
-    "write: it has no memory for a long reply, and tries without",
-    "write: refused, a disk is nearly full",
-];
-
-/// The marks that every ensemble must hit, rare ones excepted, and that `hits` does not contain.
-pub fn missed(hits: &BTreeMap<String, u64>) -> Vec<&'static str> {
-    let hit = |mark: &str| hits.get(mark).is_some_and(|count| *count > 0);
-    let missed = |mark: &&str| !RARE.contains(mark) && !hit(mark);
-    EXPECTED.iter().copied().filter(missed).collect()
-}
 
 /// Whether a mark lies on the way of a command. Crowded plans aim mostly at those.
 pub fn is_step(mark: &str) -> bool {

@@ -10,4 +10,5 @@ pub mod fault;
 pub mod marks;
 pub mod plan;
 pub mod record;
+pub mod sites;
 mod target;

@@ -7,6 +7,7 @@
 use super::crowd::Crowd;
 use super::fault::Fault;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -47,6 +48,8 @@ pub struct Options {
     pub small_limits: bool,
     /// The [thresholds](kv_thresholds::Threshold) that are lowered, by their names.
     pub thresholds: BTreeMap<String, usize>,
+    /// The [fault sites](super::sites) that are on, each with how often of a thousand it fires.
+    pub sites: BTreeMap<String, u64>,
     /// Most bytes of entries in one append message. A small limit mostly means one entry per
     /// message.
     pub append_bytes: usize,
@@ -262,6 +265,7 @@ impl Default for Options {
             timeout_ms: 0,
             crowd: Crowd::default(),
             thresholds: BTreeMap::new(),
+            sites: BTreeMap::new(),
             clients: 5,
             depth: 1,
             keys: 12,
@@ -351,9 +355,23 @@ impl Plan {
         self.events.iter().any(|e| e.fault.family() == "clock")
     }
 
-    /// The plan as JSON, to be kept in a file.
+    /// The plan as JSON, to be kept in a file. Each option and each event has a line.
     pub fn to_json(&self) -> String {
-        serde_json::to_string_pretty(self).expect("a plan is plain data")
+        let lines = |all: Vec<String>| format!("\n  {}\n", all.join(",\n  "));
+        let options = json!(self.options);
+        let options = options.as_object().into_iter().flatten();
+        let options = lines(
+            options
+                .map(|(name, it)| format!("{name:?}: {it}"))
+                .collect(),
+        );
+        let events = lines(self.events.iter().map(|it| json!(it).to_string()).collect());
+        let seeds = format!(
+            r#""seed": {}, "other_seed": {}"#,
+            self.seed,
+            json!(self.other_seed)
+        );
+        format!("{{{seeds}, \"options\": {{{options}}}, \"events\": [{events}]}}\n")
     }
 
     /// The header of a run: seed, options and events, one line each.

@@ -82,6 +82,8 @@ pub fn less_load(plan: &Plan) -> Vec<Plan> {
         with(&|o| o.crowd.teams -= u64::from(o.crowd.teams > 0)),
         with(&|o| o.crowd.busy_ms = o.crowd.busy_ms.min(LEAST_LOAD_MS.max(o.crowd.busy_ms / 2))),
         with(&|o| o.thresholds.clear()),
+        with(&|o| o.sites.clear()),
+        with(&|o| o.crowd.soloists -= u64::from(o.crowd.soloists > 0)),
         with(&|o| o.redis = 0),
         with(&|o| o.padding = 0),
     ];

@@ -22,9 +22,6 @@ const MESSAGE: usize = 4000;
 /// Directory of the newest plans that once failed. `cargo test` runs each of them.
 pub const REGRESSIONS: &str = "sim-tests/regressions/newest";
 
-/// The variable in which the kill matrix names the bug that it has put back.
-pub const BUG: &str = "HOLDFAST_BUG";
-
 /// Writes the record (`.json`), the plan (`.plan.json`) and the timeline (`.html`) of a run into
 /// `directory`, which is created if necessary. Returns the text to print. If a file cannot be
 /// written, the text says so.
@@ -85,8 +82,7 @@ fn write(record: &Record, directory: &Path) -> Result<PathBuf, String> {
     let json = serde_json::to_string(record).map_err(|e| e.to_string())?;
     put("json", json)?;
     put("plan.json", record.plan.to_json())?;
-    let bug = std::env::var(BUG).ok();
-    put("html", timeline::page(record, bug.as_deref()))
+    put("html", timeline::page(record))
 }
 
 #[cfg(test)]
@@ -115,7 +111,7 @@ mod tests {
             Plan::from_json(&read("plan.json")).expect("a plan"),
             record.plan
         );
-        assert_eq!(read("html"), timeline::page(&record, None));
+        assert_eq!(read("html"), timeline::page(&record));
         let replay = "MADSIM_TEST_SEED=7 cargo sim -- --exact campaign::campaign";
         assert!(text.starts_with(&format!("{replay}\n")), "{text}");
         for part in [

@@ -2,12 +2,13 @@
 //!
 //! The cluster is *steady* while the same majority of each group is free of faults, and *calm*
 //! while there is no fault at all, no shard moves, and the timeouts after the last fault have
-//! passed.
+//! passed. A fault site ends no calm: it *touches* the commands that are under way at its server.
 
 use super::nodes::Key;
 use super::trace::now_us;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 /// How long a client may wait for anything in a calm cluster.
@@ -29,6 +30,10 @@ struct Conditions {
     troubles: Vec<Span>,
     /// When each machine was last seen to be down or damaged (µs).
     ailing: BTreeMap<Key, u64>,
+    /// When a fault site has made a write of a machine fail.
+    touches: Vec<(u64, Key)>,
+    /// When a transaction began to wait for the clocks of its groups, and for how long.
+    clock_waits: Vec<(u64, u64)>,
 }
 
 struct Span {
@@ -91,6 +96,32 @@ pub fn was_calm(from: u64, to: u64) -> bool {
         let is_apart = |span: &Span| span.from > to || span.felt_until() < from;
         now.ailing_until() < from && now.troubles.iter().all(is_apart)
     })
+}
+
+/// Notes that a fault site makes a write of this machine fail.
+pub fn touch(machine: Key) {
+    CONDITIONS.with_borrow_mut(|now| now.touches.push((now_us(), machine)));
+}
+
+/// Whether that has happened to any machine within a time.
+pub fn was_any_touched(time: Range<u64>) -> bool {
+    CONDITIONS.with_borrow(|now| now.touches.iter().any(|(at, _)| time.contains(at)))
+}
+
+/// Whether that has happened to this one since a time.
+pub fn was_touched(machine: Key, since: u64) -> bool {
+    CONDITIONS.with_borrow(|now| (now.touches.iter()).any(|it| it.0 >= since && it.1 == machine))
+}
+
+/// Notes that a script which has shown the time keeps its locks until all clocks are past that.
+/// Nobody can promise a time to those behind it, so it does not count towards [`CALM`].
+pub fn must_wait(time: Duration) {
+    CONDITIONS.with_borrow_mut(|now| now.clock_waits.push((now_us(), us(time))));
+}
+
+/// Whether a group has dropped events for lack of room.
+pub fn has_overflowed() -> bool {
+    world::observe::sink::hits("feed: the longest queue loses its oldest events") > 0
 }
 
 /// Whether a fault hits this machine now.
@@ -165,7 +196,11 @@ impl Wait {
                 return None;
             }
             let server = self.server.map_or(0, |server| now.well_since(server));
-            if has_lasted(now.calm_since(), us(CALM)) {
+            let for_clocks = now.clock_waits.iter().filter(|(at, _)| *at >= self.since);
+            if has_lasted(
+                now.calm_since(),
+                for_clocks.fold(us(CALM), |sum, it| sum + it.1),
+            ) {
                 return Some((us(CALM), "without a fault"));
             }
             let steady = (now.steady_us, "with a majority of each group");

@@ -3,6 +3,7 @@
 
 use super::kv_cluster::KvCluster;
 use super::nodes::Key;
+use super::wire::twice;
 use ctrler_client::config::GroupId;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -17,9 +18,9 @@ pub fn between(least_ms: u64, most_ms: u64) -> Duration {
 /// From now on, of 100 frames 5 are lost (requests and replies alike), 5 are duplicated and 10 are
 /// overtaken by later ones; one frame in 200 breaks its connection.
 pub fn unreliable() {
-    set_judge(Some(Box::new(|_| match random_u64() % 200 {
+    set_judge(Some(Box::new(|passing| match random_u64() % 200 {
         0..10 => Verdict::Drop,
-        10..20 => Verdict::Duplicate,
+        10..20 => twice(passing, Duration::from_millis(200)),
         20..40 => Verdict::Delay(between(1, 200)),
         40 => Verdict::Reset,
         _ => Verdict::Pass,
@@ -35,7 +36,7 @@ pub fn unreliable_between_groups() {
         }
         match random_u64() % 100 {
             0..10 => Verdict::Drop,
-            10..30 => Verdict::Duplicate,
+            10..30 => twice(passing, Duration::from_secs(3)),
             30..60 => Verdict::Delay(between(1, 3000)),
             _ => Verdict::Pass,
         }

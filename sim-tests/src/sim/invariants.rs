@@ -103,6 +103,16 @@
 //!   server says where its group is. Checked by the campaign, after healing.
 //! - I54: one sick disk of three neither stops nor slows its group, and is named. Checked by
 //!   [`super::sickness`], during the fault.
+//! - I55: every `world::check!` holds. Checked where it stands, in the campaign.
+//! - I56: locks exclude, commits rest on current versions, their parts are stored once, and callers
+//!   are told the truth. Checked by `inside`, at every entry.
+//! - I57: a shard that has arrived equals its frozen copy. Checked likewise.
+//! - I58: every command on keys is answered as the model answers it, in every wrapping. Checked by
+//!   the soloists of [`super::crowd`], at every reply.
+//! - I59: their watches, subscribers, caches and `WATCH`es hear of each change, and of no other.
+//!   Checked likewise.
+//! - I60: commands about connections, users, settings and servers answer as the manual says. Checked
+//!   by the crowd's dialogues.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

@@ -79,6 +79,8 @@ pub fn start() {
     LEFT_BEHIND.with(|l| l.borrow_mut().clear());
     sink::clear_marks();
     sink::at_marks(None);
+    sink::at_sites(None);
+    sink::look(None);
     world::clock::inject::clear();
     sink::listen(Some(Box::new(move |site, event| {
         let at = now_us();

@@ -128,19 +128,14 @@ pub struct Watcher {
     replay: Option<Replay>,
     /// When that was begun (µs).
     begun: u64,
-    /// The log time of a group has come near the lifetime of a subscription, or feeds are short.
+    /// The log time of a group has come near the lifetime of a subscription.
     may_lapse: Arc<AtomicBool>,
 }
 
 impl Watcher {
-    /// Watches until `stop`. `loses_events`: groups have too little room for their feeds.
-    pub async fn run(
-        cluster: KvCluster,
-        lists: Lists,
-        loses_events: bool,
-        stop: Arc<AtomicBool>,
-    ) -> Watcher {
-        let may_lapse = Arc::new(AtomicBool::new(loses_events));
+    /// Watches until `stop`.
+    pub async fn run(cluster: KvCluster, lists: Lists, stop: Arc<AtomicBool>) -> Watcher {
+        let may_lapse = Arc::<AtomicBool>::default();
         let late = may_lapse.clone();
         trace::check(move |_, event| {
             if matches!(
@@ -180,7 +175,11 @@ impl Watcher {
     fn judge(&mut self, error: &WatchError) {
         match error {
             WatchError::Unavailable(_) => {}
-            WatchError::Compacted if self.may_lapse.load(Relaxed) => self.replay = None,
+            WatchError::Compacted
+                if self.may_lapse.load(Relaxed) || super::conditions::has_overflowed() =>
+            {
+                self.replay = None
+            }
             _ if !self.lists.is_level_3_since(self.begun) => self.replay = None,
             _ => panic!("I35: a watch has ended without a reason: {error}"),
         }

@@ -67,6 +67,15 @@ pub fn install() {
     set_judge(Some(Box::new(judge)));
 }
 
+/// What makes a frame arrive twice. TCP copies nothing, so a request does only if its caller gives
+/// it up and sends it again. One in four is, and the first copy is late by up to `latest`.
+pub fn twice(passing: &FrameInfo<'_>, latest: Duration) -> Verdict {
+    match passing.kind == Kind::Request && unit() < 0.25 {
+        true => Verdict::Hold(world::observe::up_to(latest)),
+        false => Verdict::Duplicate,
+    }
+}
+
 fn judge(passing: &FrameInfo<'_>) -> Verdict {
     let faults = STATE.with(|s| {
         let (faults, count) = &mut *s.borrow_mut();
@@ -89,7 +98,7 @@ fn judge(passing: &FrameInfo<'_>) -> Verdict {
                 // A call is lost only together with its connection, and its caller is notified.
                 0 if passing.kind != Kind::Mail => Verdict::Reset,
                 0 => Verdict::Drop,
-                1 => Verdict::Duplicate,
+                1 => twice(passing, faults.latest),
                 2 => Verdict::Delay(faults.latest.mul_f64(unit())),
                 _ => Verdict::Reset,
             };

@@ -216,8 +216,7 @@ async fn a_recovered_group_keeps_what_its_lost_members_have_kept() {
     sleep(FORGOTTEN).await;
     cluster.kill_group(1);
     cluster.recover(1, 1).await;
-    // The checks of ownership cannot follow a group that goes back in its log.
-    sim_tests::sim::trace::start();
+    sim_tests::sim::ownership::forget();
     cluster.nodes.start(cluster.key(1, 1));
     let (at, key) = (cluster.clone(), cluster.key_of(0, 0));
     let found = cluster

@@ -419,9 +419,9 @@ async fn followers_carry_the_writes_of_a_client_that_is_cut_off_from_the_leader(
     cluster.nodes.finish().await;
 }
 
-/// The network repeats each request three seconds later, when the group has a leader again.
+/// Its first request arrives three seconds late, when the group has a leader again.
 #[madsim::test]
-async fn a_copy_of_a_refused_write_has_no_effect() {
+async fn a_write_that_may_yet_arrive_is_in_doubt_although_its_repetitions_are_refused() {
     let cluster = KvCluster::with_groups(KvOptions::default(), &[1]).await;
     let c = cluster.clone();
     let test = async move {
@@ -430,23 +430,20 @@ async fn a_copy_of_a_refused_write_has_no_effect() {
         let members = c.group(1);
         (c.nodes).partition(&[&members[..1], &members[1..2], &members[2..]]);
         sleep(Duration::from_secs(3)).await;
-        set_judge(Some(Box::new(|frame| match frame.channel {
-            kv_client::api::CHANNEL => Verdict::Echo(Duration::from_secs(3)),
-            _ => Verdict::Pass,
+        let mut is_first = true;
+        set_judge(Some(Box::new(move |frame| {
+            match frame.channel == kv_client::api::CHANNEL && std::mem::take(&mut is_first) {
+                true => Verdict::Hold(Duration::from_secs(3)),
+                false => Verdict::Pass,
+            }
         })));
         let hasty = client.with_timeout(Duration::from_millis(500));
-        let refused = hasty.put(b"key", b"new").await;
+        let outcome = hasty.put(b"key", b"new").await;
+        assert!(
+            matches!(outcome, Err(WriteError::Unknown(_))),
+            "{outcome:?}"
+        );
         c.nodes.heal();
-        for _ in 0..50 {
-            let value = client.get(b"key").await.expect("it has a leader again");
-            match &refused {
-                Err(WriteError::Unavailable(_)) => assert_eq!(value, Some("old".into())),
-                // The time has ended during an attempt.
-                Err(WriteError::Unknown(_)) => {}
-                other => panic!("without a leader: {other:?}"),
-            }
-            sleep(Duration::from_millis(100)).await;
-        }
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;

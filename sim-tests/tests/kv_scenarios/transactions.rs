@@ -50,7 +50,6 @@ async fn among(fault: impl AsyncFn(&KvCluster, &Recorder)) {
     let watcher = node.spawn(Watcher::run(
         cluster.clone(),
         recorder.lists.clone(),
-        false,
         stop.clone(),
     ));
     let since = world::clock::now();

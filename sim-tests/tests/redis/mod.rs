@@ -12,6 +12,7 @@ mod eviction;
 mod feeds;
 mod fields;
 mod flush;
+mod growth;
 mod keyless;
 mod large;
 mod leader_runs;

@@ -282,6 +282,19 @@ async fn a_confirmation_does_not_overtake_an_acknowledged_message() {
             );
             subscriber.reply().await.expect("the confirmation");
         }
+        // More than the socket holds, so most of them still wait in the server.
+        let long = format!("publish c0 {}", "m".repeat(20_000));
+        for _ in 0..400 {
+            assert_eq!(ask(&mut redis, &long).await, Reply::Integer(1));
+        }
+        let sent = subscriber.send(&commands("subscribe c0")).await;
+        sent.expect("the connection is open");
+        for n in 0..400 {
+            let next = subscriber.reply().await.expect("a message");
+            let is_message =
+                matches!(&next, Reply::Array(parts) if parts[0] == Reply::bulk("message"));
+            assert!(is_message, "the confirmation has overtaken message {n}");
+        }
     })
     .await;
 }

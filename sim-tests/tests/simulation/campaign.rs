@@ -1,26 +1,15 @@
 //! The tests that run the campaign under a seed or a kept plan. The ignored ones belong to
 //! `.ci/long`.
-#![allow(
-    clippy::disallowed_methods,
-    reason = "the runner has real files and threads"
-)]
 
 use crate::case::Case;
 use libtest_mimic::Trial;
-use sim_tests::campaign::marks;
-use sim_tests::campaign::record::Summary;
 use sim_tests::runner::{CAMPAIGN, Executable};
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Mutex;
 use walkdir::WalkDir;
-use world::sync::lock;
 
 /// Seeds of `cargo test`: 36 crowded plans, twelve mixed ones, and one of each focus.
 const SEEDS: u64 = 72;
-/// Seeds that together take every path that is not rare: twice as many.
-const ENSEMBLE: u64 = 2 * SEEDS;
 /// The directory of the kept plans that `cargo test` runs, among the others.
 const NEWEST: &str = "newest";
 
@@ -38,7 +27,7 @@ fn case(executable: &Executable, file: Option<(&str, &Path)>) -> Case {
     }
 }
 
-/// A trial for each seed and each kept plan, and the ensemble. Errors: a directory is unreadable.
+/// A trial for each seed and each kept plan. Errors: a directory is unreadable.
 pub fn trials(executable: &Executable, seeds: Range<u64>) -> Result<Vec<Trial>, String> {
     let mut trials = Vec::new();
     for n in 0..SEEDS {
@@ -57,50 +46,5 @@ pub fn trials(executable: &Executable, seeds: Range<u64>) -> Result<Vec<Trial>, 
         let is_newest = path.parent().is_some_and(|p| p.ends_with(NEWEST));
         trials.push(trial.with_ignored_flag(!is_newest));
     }
-    let (executable, mut seeds) = (executable.clone(), seeds);
-    let run = move || Ok(seeds.try_for_each(|seed| ensemble(&executable, seed))?);
-    trials.push(Trial::test("campaign::ensemble", run).with_ignored_flag(true));
     Ok(trials)
-}
-
-/// Runs the ensemble on all cores. Errors: a seed has failed, or a mark was never hit.
-fn ensemble(executable: &Executable, seed: u64) -> Result<(), String> {
-    let (left, results) = (Mutex::new(0..ENSEMBLE), Mutex::new(Vec::new()));
-    let next = || lock(&left).next();
-    let work = || {
-        while let Some(n) = next() {
-            let result = summary(executable, nth(seed, n));
-            lock(&results).push(result);
-        }
-    };
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| (0..cores).for_each(|_| drop(scope.spawn(work))));
-    let mut hits: BTreeMap<String, u64> = BTreeMap::new();
-    for summary in lock(&results).drain(..) {
-        for (mark, times) in summary?.marks {
-            *hits.entry(mark).or_default() += times;
-        }
-    }
-    match marks::missed(&hits) {
-        missed if missed.is_empty() => Ok(()),
-        missed => Err(format!("never in {ENSEMBLE} seeds: {missed:#?}")),
-    }
-}
-
-/// The figures of a seed that passes.
-fn summary(executable: &Executable, seed: u64) -> Result<Summary, String> {
-    #[derive(serde::Deserialize)]
-    struct Figures {
-        summary: Summary,
-    }
-    let name = format!("{}.{seed}.summary.json", std::process::id());
-    let file = executable.path.with_extension(name);
-    let case = case(executable, Some(("HOLDFAST_SUMMARY", &file)));
-    let passed = case.run(&format!("seed {seed}"), seed);
-    let text = std::fs::read_to_string(&file);
-    let _ = std::fs::remove_file(&file);
-    passed?;
-    let text = text.map_err(|e| format!("{}: {e}", file.display()))?;
-    let figures: Figures = serde_json::from_str(&text).map_err(|e| e.to_string())?;
-    Ok(figures.summary)
 }

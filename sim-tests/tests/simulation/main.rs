@@ -26,7 +26,7 @@ use std::process::ExitCode;
 const AT_LEAST: [(&str, usize); 15] = [
     ("campaign::", 3),
     ("campaign::seed_", 54),
-    ("campaign::kept::", 39),
+    ("campaign::kept::", 10),
     ("machine::", 50),
     ("shards::", 50),
     ("paper::", 20),

@@ -40,6 +40,7 @@ const HABITS: &[(Habit, u64)] = &[
     (Habit::Caches, 40),
     (Habit::Fields, 40),
     (Habit::Evictions, 40),
+    (Habit::Dialogues, 60),
 ];
 
 /// Each kind, and the percentage of the crowds that have it.
@@ -198,8 +199,6 @@ impl Drawing {
             } else {
                 0
             },
-            echo_ppm: self.draw.pick(&[0, 50_000, 200_000]),
-            echo_ms: self.draw.pick(&[50, 400, 3000]),
         };
         self.add(0, self.options.load_ms, lag);
     }
@@ -312,12 +311,14 @@ impl Drawing {
             Habit::Scripts | Habit::Library | Habit::Databases => has_collections,
             // Nothing excuses these, not even a group that lacks their commands.
             Habit::Consumers | Habit::Listeners | Habit::Census => has_all,
-            Habit::Caches | Habit::Fields | Habit::Evictions => has_all,
+            Habit::Caches | Habit::Fields | Habit::Evictions | Habit::Dialogues => has_all,
             _ => true,
         });
         if habits.contains(&Habit::FlushAll) {
             habits.retain(|habit| !matches!(habit, Habit::Consumers | Habit::Census));
-            habits.retain(|habit| !matches!(habit, Habit::Fields | Habit::Evictions));
+            habits.retain(|habit| {
+                !matches!(habit, Habit::Fields | Habit::Evictions | Habit::Dialogues)
+            });
         }
         if kinds.is_empty() || !has_collections {
             kinds = vec![Kind::String];
@@ -353,6 +354,8 @@ impl Drawing {
         let mut crowd = Crowd {
             teams: 1,
             clients: self.draw.between(3, 5),
+            soloists: 0,
+            notifies: false,
             keys: self.draw.between(2, 6),
             kinds,
             habits,

@@ -20,9 +20,8 @@ const WORDS: usize = 1 << 20;
 /// Longest message of a violation (characters).
 const MESSAGE: usize = 32 << 10;
 
-/// The page of a run. It depends only on the arguments. `bug` describes the bug that was put back
-/// into the tree for this run, if any.
-pub fn page(record: &Record, bug: Option<&str>) -> String {
+/// The page of a run. It depends only on the record.
+pub fn page(record: &Record) -> String {
     let (view, data) = fitting(record);
     let mut page = String::with_capacity(data.len() + (64 << 10));
     page += "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n";
@@ -30,7 +29,7 @@ pub fn page(record: &Record, bug: Option<&str>) -> String {
     let _ = writeln!(page, "<title>{}</title>", escape(&title(record)));
     page += concat!("<style>\n", include_str!("page.css"), "</style>\n");
     page += "</head>\n<body>\n<header>\n";
-    header(&mut page, record, &view, bug);
+    header(&mut page, record, &view);
     page += "</header>\n";
     controls(&mut page, record, &view);
     page += "<div id=\"time\"><canvas id=\"axis\"></canvas></div>\n";
@@ -75,7 +74,7 @@ fn title(record: &Record) -> String {
     format!("{} · {what} · {}", seeds(record), record.test)
 }
 
-fn header(page: &mut String, record: &Record, view: &View, bug: Option<&str>) {
+fn header(page: &mut String, record: &Record, view: &View) {
     let (seed, test) = (seeds(record), escape(&record.test));
     let _ = match &record.violation {
         Some(violation) => writeln!(
@@ -90,14 +89,6 @@ fn header(page: &mut String, record: &Record, view: &View, bug: Option<&str>) {
         ),
     };
     let _ = writeln!(page, "<p class=\"soft\">{}</p>", escape(&summary(record)));
-    if let Some(bug) = bug {
-        let _ = writeln!(
-            page,
-            "<p><b>The bug is not in the tree.</b> This run is of a copy into which it was put back: {}. \
-             On the tree itself the lines below pass.</p>",
-            escape(bug)
-        );
-    }
     if let Some(violation) = &record.violation {
         let message = clip(&violation.message, MESSAGE);
         let _ = writeln!(page, "<pre>{}</pre>", escape(&message));
@@ -204,7 +195,7 @@ mod tests {
     #[test]
     fn everything_is_on_the_page() {
         let record = demo::record();
-        let page = page(&record, None);
+        let page = page(&record);
         let data = data(&page);
         let count = |name: &str| data[name].as_array().map_or(0, Vec::len);
         assert_eq!(
@@ -241,7 +232,7 @@ mod tests {
 
     #[test]
     fn nothing_of_a_run_becomes_markup() {
-        let page = page(&demo::record(), None);
+        let page = page(&demo::record());
         assert!(!page.contains("<script>alert(1)") && !page.contains("</script><b>"));
         assert!(page.contains("&lt;/script&gt;&lt;script&gt;alert(1)"));
         // The page has two scripts of its own: the data and the program.
@@ -252,12 +243,12 @@ mod tests {
 
     #[test]
     fn the_same_record_gives_the_same_page() {
-        assert_eq!(page(&demo::record(), None), page(&demo::record(), None));
+        assert_eq!(page(&demo::record()), page(&demo::record()));
     }
 
     #[test]
     fn a_power_cut_is_a_gap_in_every_lane() {
-        let data = data(&page(&demo::record(), None));
+        let data = data(&page(&demo::record()));
         for server in data["servers"].as_array().expect("servers") {
             let cut = serde_json::json!([23_000_000, 26_000_000, true]);
             assert_eq!(server["down"], serde_json::json!([cut]));
@@ -278,7 +269,7 @@ mod tests {
 
     #[test]
     fn a_moved_shard_never_has_two_servers() {
-        let data = data(&page(&demo::record(), None));
+        let data = data(&page(&demo::record()));
         let holdings = data["shards"][0]["holdings"].as_array().expect("holdings");
         let serving: Vec<_> = holdings.iter().filter(|h| h["accepts"] == true).collect();
         let groups: Vec<_> = serving
@@ -313,7 +304,7 @@ mod tests {
         }
         record.points.sort_by_key(|p| p.at_us);
         record.violation.as_mut().expect("violated").message = "x<".repeat(1 << 20);
-        let page = page(&record, None);
+        let page = page(&record);
         assert!(page.len() <= LIMIT, "{} bytes", page.len());
         let data = data(&page);
         assert!(data["hidden"].as_u64() > Some(40_000));
@@ -325,7 +316,7 @@ mod tests {
 
     #[test]
     fn an_empty_record_has_a_page() {
-        let page = page(&Record::default(), None);
+        let page = page(&Record::default());
         assert!(page.contains("held"));
         assert_eq!(data(&page)["servers"], serde_json::json!([]));
     }

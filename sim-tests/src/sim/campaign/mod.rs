@@ -24,6 +24,7 @@ mod piloted;
 mod redis;
 pub mod rows;
 mod shrinking;
+mod sites;
 mod succession;
 mod synced;
 mod traffic;
@@ -161,6 +162,7 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
         });
     }
     observed.recorder.lists.follow_levels();
+    super::inside::install(options.skew_ms > 0);
     view::install(cluster.nodes.clone());
     network::install();
     world::clock::inject::clear();
@@ -195,7 +197,7 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     for group in 0..=options.groups {
         cluster.agreed(group).await;
     }
-    if options.focus == CROWDED {
+    if options.focus == CROWDED || options.crowd.soloists > 0 {
         cluster.settled().await;
     }
     machines
@@ -234,9 +236,9 @@ async fn faults(
         traffic.newest.clone(),
         observed.recorder.clone(),
     );
-    let events: Vec<_> = (0..plan.events.len())
-        .map(|n| desk.spawn(nemesis.clone().event(n)))
-        .collect();
+    let events = (0..plan.events.len()).map(|n| desk.spawn(nemesis.clone().event(n)));
+    let sites = sites::fire(machines.cluster.nodes.clone(), plan.options.clone());
+    let events = Vec::from_iter(events.chain([desk.spawn(sites)]));
     let load = Duration::from_millis(plan.options.load_ms);
     match plan.options.focus == CROWDED {
         true => drop(timeout(load, traffic.crowd.ended()).await),

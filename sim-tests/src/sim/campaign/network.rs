@@ -5,7 +5,7 @@ use super::view;
 use crate::campaign::fault::Scope;
 use crate::sim::conditions::{AFTER_SILENCE, Trouble};
 use crate::sim::nodes::{Key, Nodes};
-use crate::sim::wire::unit;
+use crate::sim::wire::{twice, unit};
 use madsim::net::NetSim;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -44,8 +44,6 @@ pub struct Lag {
     pub late: (u64, Duration),
     /// It is lost.
     pub lost_ppm: u64,
-    /// A request comes once more.
-    pub echo: (u64, Duration),
 }
 
 impl Lag {
@@ -57,7 +55,6 @@ impl Lag {
         draw(self.late)
             .map(Verdict::Delay)
             .or_else(|| draw((self.lost_ppm, Duration::ZERO)).map(|_| Verdict::Drop))
-            .or_else(|| draw(self.echo).map(Verdict::Echo))
     }
 }
 
@@ -313,7 +310,7 @@ fn judge(passing: &FrameInfo<'_>) -> Verdict {
                     // breaks too, which it notices at once.
                     0 if passing.kind != Kind::Mail && unit() < 0.8 => Verdict::Reset,
                     0 => Verdict::Drop,
-                    1 => Verdict::Duplicate,
+                    1 => twice(passing, rates.latest),
                     2 => Verdict::Delay(rates.latest.mul_f64(unit())),
                     3 => Verdict::Reset,
                     _ => Verdict::Flip(random_u64()),

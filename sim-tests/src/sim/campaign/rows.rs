@@ -21,7 +21,7 @@ use kv_machine::state::{Counters, Listed, Row, ShardRow};
 use kv_machine::txn::freed_while_applied;
 use kv_machine::value::{Head, Stored};
 use kv_redis::{collection, database};
-use raft::store::{Opened, Stamp, Store, StoreError, StoreOptions};
+use raft::store::{Opened, Rows, Stamp, Store, StoreError, StoreOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use world::disk::SimDiskOptions;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -279,28 +279,39 @@ struct Counted {
     belonging: Result<(), String>,
 }
 
-/// Reads all rows. Those of the controllers do not belong to each other.
-fn count(group: GroupId, store: &Store) -> Result<Counted, StoreError> {
-    let (mut sum, mut rows, mut from) = (0u64, 0, Vec::new());
-    let (mut belonging, mut wrong) = (Belonging::default(), Ok(()));
+/// Visits the rows of a range. An empty `to` is the end of all.
+pub(crate) fn each_row(
+    rows: &Rows,
+    mut from: Vec<u8>,
+    to: &[u8],
+    mut visit: impl FnMut(&[u8], &bytes::Bytes),
+) -> Result<(), StoreError> {
     loop {
-        let some = store.rows().range(&from, &[], AT_ONCE, usize::MAX)?;
+        let some = rows.range(&from, to, AT_ONCE, usize::MAX)?;
         let Some((last, _)) = some.last() else {
-            return Ok(Counted {
-                stamp: store.stamp(),
-                rows: (sum, rows),
-                belonging: wrong.and_then(|()| belonging.end()),
-            });
+            return Ok(());
         };
         from = [last, b"\0".as_slice()].concat();
-        for (key, value) in &some {
-            let hash = xxh3_64_with_seed(value, xxh3_64_with_seed(key, SEED));
-            (sum, rows) = (sum.wrapping_add(hash), rows + 1);
-            if group > 0 && wrong.is_ok() {
-                wrong = belonging.row(key, value);
-            }
-        }
+        some.iter().for_each(|(key, value)| visit(key, value));
     }
+}
+
+/// Reads all rows. Those of the controllers do not belong to each other.
+fn count(group: GroupId, store: &Store) -> Result<Counted, StoreError> {
+    let (mut sum, mut rows) = (0u64, 0);
+    let (mut belonging, mut wrong) = (Belonging::default(), Ok(()));
+    each_row(store.rows(), Vec::new(), &[], |key, value| {
+        let hash = xxh3_64_with_seed(value, xxh3_64_with_seed(key, SEED));
+        (sum, rows) = (sum.wrapping_add(hash), rows + 1);
+        if group > 0 && wrong.is_ok() {
+            wrong = belonging.row(key, value);
+        }
+    })?;
+    Ok(Counted {
+        stamp: store.stamp(),
+        rows: (sum, rows),
+        belonging: wrong.and_then(|()| belonging.end()),
+    })
 }
 
 /// What a member's state file holds; `None`: there is no state.

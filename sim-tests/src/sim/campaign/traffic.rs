@@ -7,7 +7,6 @@ use super::newest::Newest;
 use super::redis;
 use super::work::{self, Clients, Resting};
 use crate::campaign::draw::CROWDED;
-use crate::campaign::fault::Fault;
 use crate::campaign::plan::Plan;
 use crate::sim::crowd::{self, Doubts};
 use crate::sim::kv_cluster::KvCluster;
@@ -26,6 +25,9 @@ use tokio::task::JoinHandle;
 const ASKERS: u64 = 2;
 /// Limit for a question to the controllers before anything is broken.
 const LONG: Duration = Duration::from_secs(30);
+
+/// The thresholds of slices and of replies.
+const STEPS: [&str; 4] = ["SliceKeys", "SliceBytes", "LongReply", "LongWrites"];
 
 /// Running traffic.
 pub(super) struct Traffic {
@@ -101,7 +103,6 @@ impl Traffic {
             let task = node.spawn(Watcher::run(
                 cluster.clone(),
                 recorder.lists.clone(),
-                doubts(plan).loses_events,
                 clients.stop.clone(),
             ));
             (node, task)
@@ -164,15 +165,16 @@ impl Traffic {
 /// What a plan keeps from being promised.
 fn doubts(plan: &Plan) -> Doubts {
     let options = &plan.options;
-    let is_quota = |fault: &Fault| matches!(fault, Fault::Quota { .. });
     Doubts {
         clock_faults: plan.has_clock_faults(),
         wrong_clocks: super::cluster::has_wrong_clocks(options),
         skew_ms: options.skew_ms,
         older_level: options.begins_below(4) || options.joined < options.groups,
-        loses_events: options.thresholds.contains_key("FeedBytes")
-            || options.disk_kib > 0
-            || plan.events.iter().any(|event| is_quota(&event.fault)),
+        joined: options.joined,
+        has_usual_sizes: options.thresholds.is_empty(),
+        has_short_steps: STEPS
+            .iter()
+            .any(|name| options.thresholds.contains_key(*name)),
     }
 }
 

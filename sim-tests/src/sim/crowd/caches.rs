@@ -6,7 +6,7 @@ use super::line::{Line, encoded};
 use super::scene::{ASIDE, Scene, User};
 use super::words::{strings, words};
 use crate::sim::RedisPort;
-use crate::sim::conditions::{Wait, was_calm};
+use crate::sim::conditions::{Wait, has_overflowed, was_calm};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use kv_redis::Reply;
@@ -72,7 +72,7 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
         }
         // Neither its creation nor an earlier flush may stand in for the change.
         sleep(between(0, 100)).await;
-        listener.ask_behind_messages(scene, opened).await?;
+        listener.ask_behind_messages(opened).await?;
         let read = pick(&[
             "GET #",
             "GET #",
@@ -93,7 +93,7 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
             .ok()?;
         let wait = Wait::new(Some(scene.machine(server)));
         while !listener
-            .ask_behind_messages(scene, opened)
+            .ask_behind_messages(opened)
             .await?
             .iter()
             .any(|message| invalidates(message, &key))
@@ -110,7 +110,7 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
 impl Line {
     /// The messages that a subscriber has got before the reply to a `PING`. Like any other, it may
     /// be disconnected where feeds overflow.
-    async fn ask_behind_messages(&mut self, scene: &Scene, opened: u64) -> Option<Vec<Reply>> {
+    async fn ask_behind_messages(&mut self, opened: u64) -> Option<Vec<Reply>> {
         let mut all = Vec::new();
         let _ = self.connection.send(&[encoded(&["PING"])]).await;
         while let Some(reply) = self
@@ -123,7 +123,7 @@ impl Line {
             all.push(reply);
         }
         assert!(
-            scene.doubts.loses_events || !was_calm(opened, now_us()),
+            has_overflowed() || !was_calm(opened, now_us()),
             "I47: a subscriber was disconnected without a fault"
         );
         None

@@ -6,7 +6,7 @@ use super::line::{Line, Request, Way};
 use super::round::{Round, Sent};
 use super::scene::{Scene, User};
 use crate::campaign::crowd::Habit;
-use crate::keyspace::{Key, Kind, Op, Seen, Step};
+use crate::keyspace::{Key, Kind, Op, Seen, Step, Token};
 use crate::sim::RedisPort;
 use crate::sim::conditions::{CALM, Wait};
 use crate::sim::faults::between;
@@ -76,6 +76,10 @@ pub(super) async fn close(scene: &Scene, round: &Round, followers: Followers) {
         closer.ask(&ends).await;
     }
     if let Some((channel, (subscriber, server))) = round.names.channel().zip(followers.subscriber) {
+        // A further message would hide that one was stuck, or overtake it while the level rises.
+        let (counted, wait) = (round.counted(), Wait::new(Some(server)));
+        let has_all = || counted.iter().all(|one| round.has_heard(channel, *one));
+        until(&subscriber, wait, "subscriber", has_all).await;
         let mut last = 0;
         let publish = || {
             last = round.token();
@@ -104,15 +108,29 @@ async fn hears(
     who: &str,
     is_heard: impl Fn() -> bool,
 ) -> bool {
-    while !is_heard() && !follower.is_finished() && !wait.is_hopeless() {
-        wait.check(|| format!("a {who} has not heard the last write"));
-        sleep(PAUSE).await;
-    }
+    until(&follower, wait, who, &is_heard).await;
     follower.abort();
     is_heard()
 }
 
+async fn until(follower: &JoinHandle<()>, wait: Wait, who: &str, is_heard: impl Fn() -> bool) {
+    while !is_heard() && !follower.is_finished() && !wait.is_hopeless() {
+        wait.check(|| format!("a {who} has not heard the last write"));
+        sleep(PAUSE).await;
+    }
+}
+
 impl Round {
+    /// The messages whose replies have counted a subscriber.
+    fn counted(&self) -> Vec<Token> {
+        let state = self.state();
+        let steps = state.ops.iter().flat_map(|(op, _)| &op.steps);
+        Vec::from_iter(steps.filter_map(|step| match step {
+            (Step::Publish(_, token), Seen::Number(1..)) => Some(*token),
+            _ => None,
+        }))
+    }
+
     fn end_feed(&self, key: Key, whole_until: u64) {
         self.state().feeds[key].get_or_insert_default().whole_until = whole_until;
     }

@@ -139,14 +139,15 @@ impl Stream {
         }
         let pause = pick(&[0, 500]);
         sleep(Duration::from_millis(pause)).await;
-        let mut added = Vec::new();
+        let (mut added, mut knows_first) = (Vec::new(), true);
         for _ in 0..pick(&[1, 3, 8]) {
             added.extend(self.ask("XADD # * f v").await.iter().flat_map(ids));
+            knows_first &= !added.is_empty();
             sleep(between(0, pick(&[0, 10, 100]))).await;
         }
         if let Some(line) = reader
             .as_mut()
-            .filter(|_| pause > 0 && was_calm(called, now_us()))
+            .filter(|_| pause > 0 && knows_first && was_calm(called, now_us()))
         {
             let reply = line
                 .reply(Wait::new(Some(line.machine)), |_| {

@@ -8,7 +8,7 @@ use super::words::{strings, words};
 use crate::campaign::crowd::Habit;
 use crate::keyspace::{Event, Feed, Key, Token};
 use crate::sim::RedisPort;
-use crate::sim::conditions::{Wait, was_calm};
+use crate::sim::conditions::{Wait, has_overflowed, was_calm};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use bytes::Bytes;
@@ -108,9 +108,7 @@ impl Watcher {
                 Err(error) => break error,
             }
         };
-        let doubts = self.scene.doubts;
-        let may_lose =
-            error == WatchError::Compacted && (doubts.loses_events || doubts.clock_faults);
+        let may_lose = error == WatchError::Compacted && self.scene.may_lose_events();
         assert!(
             may_lose || !self.scene.levels.is_level_3_since(self.round.opened),
             "I40: a watch has ended without a reason: {error}"
@@ -157,8 +155,12 @@ impl Scene {
     /// Whether a subscription that was sent at some time may get this error. A server that was cut
     /// off from a group for long gives up all its subscribers, the new ones too.
     pub(super) fn may_have_lost(&self, error: &str, called: u64) -> bool {
-        self.doubts.loses_events
-            || error.contains("has dropped messages") && !was_calm(called, now_us())
+        error.contains("has dropped messages") && (has_overflowed() || !was_calm(called, now_us()))
+    }
+
+    /// Whether a watch may end because its events are gone.
+    pub(super) fn may_lose_events(&self) -> bool {
+        has_overflowed() || self.doubts.clock_faults
     }
 }
 
@@ -193,7 +195,7 @@ async fn listen(scene: Arc<Scene>, round: Arc<Round>, channel: Key, mut line: Li
     }
     let is_old = !scene.levels.is_level_3_since(round.opened);
     assert!(
-        is_old || scene.doubts.loses_events || !was_calm(round.opened, now_us()),
+        is_old || has_overflowed() || !was_calm(round.opened, now_us()),
         "I40: a subscriber was disconnected without a fault"
     );
 }

@@ -136,17 +136,13 @@ impl Line {
         scene: &Scene,
         words: &[impl AsRef<str>],
     ) -> Result<Reply, End> {
-        let (called, mut wait) = (now_us(), Wait::new(Some(self.machine)));
+        let (called, mut wait) = (now_us(), scene.wait_for_reply(self.machine));
         if ["KEYS", "SCAN", "RANDOMKEY"].contains(&words[0].as_ref()) {
             wait.since += SCANNING;
         }
         self.awaited = None;
         self.is_open &= self.connection.send(&[encoded(words)]).await.is_ok();
-        let reply = self
-            .reply(wait, |wait| {
-                now_us() > wait.since + REPLY.as_micros() as u64
-            })
-            .await;
+        let reply = self.last_of(wait, 1).await;
         let outcome = self.outcome(scene, called, reply);
         scene.rounds.asked(outcome.as_ref().err().copied());
         outcome
@@ -181,7 +177,7 @@ impl Line {
         let leaves = leaves.then(|| between(0, pick(&[5, 30, 300])));
         let (mut is_whole, mut has_left) = (true, false);
         for ((request, commands), ops) in requests.iter().zip(commands).zip(ops) {
-            let replies = self.last_reply(round, request, (commands.len(), ops[0]));
+            let replies = self.last_reply((scene, round), request, (commands.len(), ops[0]));
             let reply = match leaves {
                 Some(after) => timeout(after, replies).await.unwrap_or_else(|_| {
                     has_left = true;
@@ -245,29 +241,17 @@ impl Line {
     /// Reads the replies to a request. `None`: the connection is lost, or given up.
     async fn last_reply(
         &mut self,
-        round: &Round,
+        (scene, round): (&Scene, &Round),
         request: &Request,
         (count, op): (usize, usize),
     ) -> Option<Reply> {
         self.awaited = Some((request.clone(), round.names.prefix.clone()));
-        let mut wait = Wait::new(Some(self.machine));
-        if request.way == Way::Listing {
-            wait.since += SCANNING;
-        }
         let Way::Blocking(ms) = request.way else {
-            let is_late = |wait: &Wait| now_us() > wait.since + REPLY.as_micros() as u64;
-            let mut first_error = None;
-            for _ in 1..count {
-                let reply = self.reply(wait, is_late).await?;
-                first_error = first_error.or(matches!(reply, Reply::Error(_)).then_some(reply));
-            }
-            return match self.reply(wait, is_late).await? {
-                Reply::Error(text) if text.starts_with("EXECABORT") => {
-                    first_error.or(Some(Reply::Error(text)))
-                }
-                reply => Some(reply),
-            };
+            let mut wait = scene.wait_for_reply(self.machine);
+            wait.since += u64::from(request.way == Way::Listing) * SCANNING;
+            return self.last_of(wait, count).await;
         };
+        let mut wait = Wait::new(Some(self.machine));
         let keys = match &request.steps[0] {
             Step::Move(from, _) => vec![*from],
             other => other.keys(),
@@ -292,6 +276,22 @@ impl Line {
             begun.since
         );
         Some(reply)
+    }
+
+    /// The last of so many replies, or the error for which a transaction was aborted.
+    pub(super) async fn last_of(&mut self, wait: Wait, count: usize) -> Option<Reply> {
+        let is_late = |wait: &Wait| now_us() > wait.since + REPLY.as_micros() as u64;
+        let mut first_error = None;
+        for _ in 1..count {
+            let reply = self.reply(wait, is_late).await?;
+            first_error = first_error.or(matches!(reply, Reply::Error(_)).then_some(reply));
+        }
+        match self.reply(wait, is_late).await? {
+            Reply::Error(text) if text.starts_with("EXECABORT") => {
+                first_error.or(Some(Reply::Error(text)))
+            }
+            reply => Some(reply),
+        }
     }
 
     /// The next reply, which is due as `wait` says. `None`: the connection is lost, or given up.

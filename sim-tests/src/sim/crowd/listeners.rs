@@ -7,7 +7,7 @@ use super::scene::{Scene, User};
 use super::words::{strings, words};
 use crate::serial::End;
 use crate::sim::RedisPort;
-use crate::sim::conditions::{Wait, was_calm};
+use crate::sim::conditions::{Wait, has_overflowed, was_calm};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use kv_redis::Reply;
@@ -44,8 +44,7 @@ pub(super) async fn run(scene: Arc<Scene>) {
             opened: now_us(),
             filters: ["a", "b", "*"].map(|end| format!("{name}{end}")),
             listeners: Vec::new(),
-            // A server that loses messages gives up its subscribers without telling the shards.
-            is_exact: !scene.doubts.loses_events,
+            is_exact: true,
         };
         room.use_up().await;
         sleep(between(10, 100)).await;
@@ -143,8 +142,9 @@ impl Room<'_> {
                 heard += 1;
             }
         }
-        let is_right =
-            matches!(count, Reply::Integer(n) if n == heard || n > heard && !self.is_exact);
+        // A server that loses messages gives up its subscribers without telling the shards.
+        let is_exact = self.is_exact && !has_overflowed();
+        let is_right = matches!(count, Reply::Integer(n) if n == heard || n > heard && !is_exact);
         assert!(
             is_right,
             "I45: message {number} on {channel} counts {count:?}, and has reached {heard}"
@@ -159,8 +159,12 @@ impl Room<'_> {
             .reply(Wait::new(Some(line.machine)), Wait::is_hopeless)
             .await;
         let is_fine = matches!(reply, Some(Reply::Array(_)));
+        let has_lost = match &reply {
+            Some(Reply::Error(text)) => self.scene.may_have_lost(text, self.opened),
+            other => other.is_none() && has_overflowed(),
+        };
         assert!(
-            is_fine || self.scene.doubts.loses_events || !was_calm(self.opened, now_us()),
+            is_fine || has_lost || !was_calm(self.opened, now_us()),
             "I45: a subscriber gets {reply:?} without a fault"
         );
         reply.filter(|_| is_fine)

@@ -6,7 +6,8 @@
 //! still waits for a job, an event or a message is sent one, and must get it (I41).
 //!
 //! Beside the teams, further clients check by themselves what that model lacks: `library`,
-//! `consumers`, `listeners`, `census`, `caches`, `fields` and `evictions`.
+//! `consumers`, `listeners`, `census`, `caches`, `fields`, `evictions` and `dialogues`. The
+//! soloists of `solo` send every command, on keys of their own.
 //!
 //! ```text
 //!   requests ──▶ words ──▶ line ──▶ server        followers ◀── watch, subscription
@@ -19,6 +20,7 @@ mod census;
 mod chance;
 mod closing;
 mod consumers;
+mod dialogues;
 mod evictions;
 mod fields;
 mod followers;
@@ -30,6 +32,7 @@ mod present;
 mod requests;
 mod round;
 mod scene;
+mod solo;
 mod words;
 
 pub use round::{Doubts, Rounds};
@@ -71,7 +74,7 @@ pub async fn start(
 ) -> Running {
     #[expect(clippy::disallowed_methods, reason = "one task waits")]
     let (alive, running) = watch::channel(());
-    if crowd.teams == 0 {
+    if crowd.teams + crowd.soloists == 0 {
         return Running(running);
     }
     let scene = Arc::new(Scene::new(cluster, crowd, doubts, records).await);
@@ -80,23 +83,27 @@ pub async fn start(
         let team = team(scene.clone(), number, alive.clone());
         cluster.nodes.client_node().spawn(team);
     }
-    let aside: [(Habit, BoxFuture<()>); 7] = [
+    let aside: [(Habit, BoxFuture<()>); 8] = [
         (Habit::Library, Box::pin(library::run(scene.clone()))),
         (Habit::Consumers, Box::pin(consumers::run(scene.clone()))),
         (Habit::Listeners, Box::pin(listeners::run(scene.clone()))),
         (Habit::Census, Box::pin(census::run(scene.clone()))),
         (Habit::Caches, Box::pin(caches::run(scene.clone()))),
+        (Habit::Dialogues, Box::pin(dialogues::run(scene.clone()))),
         (Habit::Fields, Box::pin(fields::run(scene.clone()))),
         (Habit::Evictions, Box::pin(evictions::run(scene.clone()))),
     ];
-    for (_, clients) in aside.into_iter().filter(|(habit, _)| crowd.has(*habit)) {
+    let aside = aside.into_iter().filter(|(habit, _)| crowd.has(*habit));
+    let soloist = |number| Box::pin(solo::run(scene.clone(), number)) as BoxFuture<()>;
+    let soloists = (0..crowd.soloists).map(soloist);
+    for clients in aside.map(|(_, clients)| clients).chain(soloists) {
         let alive = alive.clone();
         cluster.nodes.client_node().spawn(async move {
             clients.await;
             drop(alive);
         });
     }
-    if scene.flushes().is_some() {
+    if crowd.teams > 0 && scene.flushes().is_some() {
         cluster.nodes.client_node().spawn(flush(scene));
     }
     Running(running)

@@ -30,8 +30,12 @@ pub struct Doubts {
     pub skew_ms: u64,
     /// A group may be below the newest feature level.
     pub older_level: bool,
-    /// Groups have too little room for their feeds.
-    pub loses_events: bool,
+    /// The first so many groups have joined when the run begins.
+    pub joined: u64,
+    /// No threshold is lowered.
+    pub has_usual_sizes: bool,
+    /// Slices or replies are so short that a command may take many round trips.
+    pub has_short_steps: bool,
 }
 
 /// A round ends when the outcome of so many writes is unknown. Each doubles the orders to try.

@@ -3,13 +3,15 @@
 use super::chance::{one_in, pick};
 use super::round::{Doubts, PREFIX, Rounds};
 use crate::campaign::crowd::{Crowd, Habit};
-use crate::sim::KvCluster;
-use crate::sim::conditions;
+use crate::sim::conditions::{self, Wait};
+use crate::sim::redis::command;
 use crate::sim::trace::now_us;
 use crate::sim::transactions::Lists;
+use crate::sim::{KvCluster, RedisPort};
 use ctrler_client::config::GroupId;
 use ctrler_client::users::{self, Users};
 use kv_client::Client;
+use kv_redis::Reply;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -18,12 +20,15 @@ use world::random::random_u64;
 
 /// A crowd uses the databases below this one.
 pub const DATABASES: u8 = 3;
-/// Those of its consumer groups, its census, its cache, its fields and its evictions.
-pub const ASIDE: [u8; 5] = [4, 5, 6, 7, 8];
+/// Those of its consumer groups, its census, its cache, its fields, its evictions and its dialogues.
+pub const ASIDE: [u8; 6] = [4, 5, 6, 7, 8, 9];
 /// The password of all its users, and the cheapest hash of that.
 pub(super) const PASSWORD: &str = "word";
 const HASH: &str =
     "$argon2id$v=19$m=8,t=1,p=1$Y7nDTSl5bhismYRCZ/7Dhw$23gk4elDoJQZaVQugLqjNXOH9yV3haWRe/DuVhJPkXI";
+
+/// What the servers' timeout has beyond the limit of a calm cluster (µs).
+const SHORT_STEPS: u64 = 2_000_000;
 
 /// A server: its group and its place there.
 pub(super) type Server = (GroupId, u64);
@@ -61,6 +66,22 @@ impl Scene {
     ) -> Scene {
         if crowd.has(Habit::Users) {
             cluster.nodes.run(add_users(cluster.clone())).await;
+        }
+        if crowd.notifies {
+            let line = [
+                "CONFIG",
+                "SET",
+                "notify-keyspace-events",
+                super::solo::NOTIFIED,
+            ];
+            let (mut redis, set) = (
+                cluster.redis(RedisPort::Proxy),
+                command(&line.map(str::as_bytes)),
+            );
+            let set = cluster
+                .nodes
+                .run(async move { redis.ask(b"", &[set]).await });
+            assert_eq!(set.await, Ok(Reply::ok()), "nothing is broken yet");
         }
         let of_group = |group| cluster.members(group).into_iter().map(move |n| (group, n));
         let servers: Vec<Server> = (1..=cluster.groups()).flat_map(of_group).collect();
@@ -116,6 +137,19 @@ impl Scene {
             true => self.favourite,
             false => pick(&self.servers),
         }
+    }
+
+    /// One whose group has been at the newest level from the beginning.
+    pub(super) fn newest_server(&self) -> Server {
+        let (group, place) = self.any_server();
+        (1 + (group - 1) % self.doubts.joined, place)
+    }
+
+    /// The wait for a reply that is asked for now. With short steps it has the servers' timeout.
+    pub(super) fn wait_for_reply(&self, machine: crate::sim::Key) -> Wait {
+        let mut wait = Wait::new(Some(machine));
+        wait.since += u64::from(self.doubts.has_short_steps) * SHORT_STEPS;
+        wait
     }
 
     /// One that is in no trouble, if there is any.

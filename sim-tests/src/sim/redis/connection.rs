@@ -1,4 +1,4 @@
-//! A connection that speaks RESP2.
+//! A connection that speaks RESP2, or after `HELLO 3` RESP3.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kv_redis::Reply;
@@ -55,6 +55,8 @@ pub struct Connection {
     stream: Socket,
     buffer: BytesMut,
     open: bool,
+    /// What has come between the replies, in RESP3.
+    pub pushes: Vec<Reply>,
 }
 
 impl Connection {
@@ -65,6 +67,7 @@ impl Connection {
             stream: prepare(TcpStream::connect(address).await?)?,
             buffer: BytesMut::new(),
             open: true,
+            pushes: Vec::new(),
         })
     }
 
@@ -142,10 +145,13 @@ impl Connection {
     pub async fn reply(&mut self) -> io::Result<Reply> {
         loop {
             if let Some((reply, len)) = parse(&self.buffer) {
+                let is_push = self.buffer[0] == b'>';
                 self.buffer.advance(len);
-                return Ok(reply);
-            }
-            if self.stream.read_buf(&mut self.buffer).await? == 0 {
+                match is_push {
+                    true => self.pushes.push(reply),
+                    false => return Ok(reply),
+                }
+            } else if self.stream.read_buf(&mut self.buffer).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
@@ -171,8 +177,8 @@ pub fn judge(reply: Reply) -> Answered {
 /// A reply at the beginning of the input, and its length; `None` when it is not complete.
 ///
 /// # Panics
-/// When the input is not RESP2.
-fn parse(input: &[u8]) -> Option<(Reply, usize)> {
+/// When the input is not RESP.
+pub fn parse(input: &[u8]) -> Option<(Reply, usize)> {
     let end = input.windows(2).position(|two| two == b"\r\n")?;
     let line = std::str::from_utf8(&input[1..end]).expect("a line of text");
     let number = || line.parse::<i64>().expect("a number");
@@ -183,20 +189,29 @@ fn parse(input: &[u8]) -> Option<(Reply, usize)> {
         b':' => Reply::Integer(number()),
         b'$' if number() < 0 => Reply::Null,
         b'*' if number() < 0 => Reply::NullArray,
-        b'$' => {
+        b'_' => Reply::Null,
+        b',' => Reply::Double(line.to_owned()),
+        b'#' => Reply::Boolean(line == "t"),
+        b'$' | b'=' => {
             let len = number() as usize;
             let bytes = input.get(behind..behind + len + 2)?;
             let value = Bytes::copy_from_slice(&bytes[..len]);
             return Some((Reply::Bulk(value), behind + len + 2));
         }
-        b'*' => {
+        mark @ (b'*' | b'>' | b'~' | b'%') => {
             let (mut replies, mut at) = (Vec::new(), behind);
-            for _ in 0..number() {
+            for _ in 0..number() << u8::from(mark == b'%') {
                 let (reply, len) = parse(&input[at..])?;
                 replies.push(reply);
                 at += len;
             }
-            return Some((Reply::Array(replies), at));
+            let pair = |two: &[Reply]| (two[0].clone(), two[1].clone());
+            let reply = match mark {
+                b'~' => Reply::Set(replies),
+                b'%' => Reply::Map(replies.chunks(2).map(pair).collect()),
+                _ => Reply::Array(replies),
+            };
+            return Some((reply, at));
         }
         other => panic!("I20: a reply begins with byte {other}"),
     };

@@ -6,7 +6,7 @@ mod connection;
 pub mod recording;
 
 pub use super::kv_cluster::{RedisPort, redis_address};
-pub use connection::{Connection, Failure, command, judge};
+pub use connection::{Connection, Failure, command, judge, parse};
 
 use super::kv_cluster::KvCluster;
 use bytes::Bytes;

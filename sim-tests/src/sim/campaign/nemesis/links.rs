@@ -121,12 +121,9 @@ impl Nemesis {
                 late_ppm,
                 latest_ms,
                 lost_ppm,
-                echo_ppm,
-                echo_ms,
             } => network::lag(Some(network::Lag {
                 late: (late_ppm, ms(latest_ms)),
                 lost_ppm,
-                echo: (echo_ppm, ms(echo_ms)),
             })),
             Fault::SlowLink { group, a, b, by_ms } => network::slow(
                 number,

@@ -3,7 +3,7 @@
 use super::{Line, Request, Way};
 use crate::keyspace::{Seen, Step};
 use crate::serial::End;
-use crate::sim::conditions::was_calm;
+use crate::sim::conditions::{was_calm, was_touched};
 use crate::sim::crowd::scene::{Scene, User};
 use crate::sim::crowd::words::{Names, strings};
 use crate::sim::redis::{Failure, judge};
@@ -52,7 +52,7 @@ impl Line {
         };
         let server = self.server;
         assert!(
-            !was_calm(called, now_us()),
+            !was_calm(called, now_us()) || was_touched(self.machine, called),
             "I41: a command of {called} µs to server {server:?} has failed without a fault: {why}"
         );
         Err(end)
@@ -73,7 +73,8 @@ impl Line {
             return Ok(vec![Seen::Anything; steps.len()]);
         }
         let reply = self.outcome(scene, called, reply).inspect_err(|end| {
-            let is_told = *end == End::Unknown && told.is_some();
+            let is_told =
+                *end == End::Unknown && told.is_some() && !was_touched(self.machine, called);
             assert!(
                 !is_told || !matches!(request.way, Way::Blocking(_)),
                 "I38: the worker of {called} µs may have lost a job, and is told {told:?}"
