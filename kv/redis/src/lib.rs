@@ -21,6 +21,7 @@ mod level_tests;
 mod limits;
 mod lookup;
 pub mod memory;
+mod model;
 pub mod number;
 mod older;
 mod only_strings;

@@ -2,9 +2,7 @@
 //! convert files.
 
 use crate::channels::Classes;
-use crate::parse::Clock;
-use crate::table::{self, Action};
-use crate::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Protocol, Reply, Stat, level};
+use crate::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat, level};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -39,19 +37,6 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// The reply of a server at the newest level to a command on keys, with its name.
-    pub fn run(&mut self, request: &[Bytes], protocol: Protocol) -> Reply {
-        let unix_ms = self.unix_ms as i64;
-        let op = table::resolve(request).and_then(|row| match row.action {
-            Action::Parse(parser) => parser.parse(request, Clock { unix_ms }),
-            _ => Err(Reply::error("it is no command on keys")),
-        });
-        let op = op.map(|op| op.corrected(level::NEWEST).for_client(protocol, || 0));
-        match op.map(|op| op.execute(self)) {
-            Ok(Ok(reply)) | Err(reply) => reply.at(unix_ms),
-        }
-    }
-
     /// The keys that exist, in their order.
     pub fn keys(&self) -> Vec<Bytes> {
         let living = self.keys.keys().filter(|key| self.live(key).is_some());

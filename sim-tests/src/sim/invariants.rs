@@ -111,8 +111,8 @@
 //!   the soloists of [`super::crowd`], at every reply.
 //! - I59: their watches, subscribers, caches and `WATCH`es hear of each change, and of no other.
 //!   Checked likewise.
-//! - I60: commands about connections, users, settings and servers answer as the manual says. Checked
-//!   by the crowd's dialogues.
+//! - I60: commands about connections, users, settings and servers answer as the manual says.
+//!   Checked by the crowd's dialogues.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

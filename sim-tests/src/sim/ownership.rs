@@ -44,26 +44,13 @@ struct Owners {
     entered: BTreeMap<u64, Vec<u64>>,
 }
 
-thread_local! {
-    static IS_ON: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
-}
-
-/// Ends these checks. They cannot follow a group that an operator makes go back in its log.
-pub fn forget() {
-    IS_ON.set(false);
-}
-
 /// Installs the checks on the trace of this run.
 ///
 /// Only the first application of an entry counts, by whichever member: the new owner accepts a
 /// shard after one member of the old owner has applied its freeze, while others may still lag.
 pub fn install() {
     let mut owners = Owners::default();
-    IS_ON.set(true);
     trace::check(move |site, event| {
-        if !IS_ON.get() {
-            return;
-        }
         let applied = || owners.applied.get(&site).copied().unwrap_or(0);
         let group = site.group;
         match *event {

@@ -63,7 +63,7 @@ async fn price(cluster: &KvCluster, load: Load, clients: usize, size: usize) -> 
             counted[1].fetch_add(frame.size as u64, Relaxed);
             Verdict::Pass
         })));
-        let begun = tokio::time::Instant::now();
+        let begun = world::clock::now();
         run(load.1, ROUNDS).await;
         sent[2].store(begun.elapsed().as_micros() as u64, Relaxed);
         set_judge(None);
@@ -162,7 +162,7 @@ async fn a_common_key_costs_no_more_in_a_crowd() {
 
 /// An expected failure: see the hot keys in `kv/docs/defects.md`. It fails when that is mended.
 #[madsim::test]
-#[ignore = "takes half a minute"]
+#[ignore = "long tier"]
 #[should_panic = "UNAVAILABLE"]
 async fn hot_keys_that_scripts_compute_still_fail_in_a_crowd() {
     let loads = &[(

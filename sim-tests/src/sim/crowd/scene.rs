@@ -20,8 +20,10 @@ use world::random::random_u64;
 
 /// A crowd uses the databases below this one.
 pub const DATABASES: u8 = 3;
-/// Those of its consumer groups, its census, its cache, its fields, its evictions and its dialogues.
+/// Those of its consumers, census, cache, fields, evictions and dialogues.
 pub const ASIDE: [u8; 6] = [4, 5, 6, 7, 8, 9];
+/// The value of `notify-keyspace-events` in a plan whose crowd notifies.
+pub(super) const NOTIFIED: &str = "KA";
 /// The password of all its users, and the cheapest hash of that.
 pub(super) const PASSWORD: &str = "word";
 const HASH: &str =
@@ -68,12 +70,7 @@ impl Scene {
             cluster.nodes.run(add_users(cluster.clone())).await;
         }
         if crowd.notifies {
-            let line = [
-                "CONFIG",
-                "SET",
-                "notify-keyspace-events",
-                super::solo::NOTIFIED,
-            ];
+            let line = ["CONFIG", "SET", "notify-keyspace-events", NOTIFIED];
             let (mut redis, set) = (
                 cluster.redis(RedisPort::Proxy),
                 command(&line.map(str::as_bytes)),

@@ -13,7 +13,7 @@ mod unit;
 use super::chance::{one_in, pick};
 use super::line::{LOOK, Line};
 use super::round::PREFIX;
-use super::scene::{Scene, User};
+use super::scene::{NOTIFIED, Scene, User};
 use crate::serial::End;
 use crate::sim::RedisPort;
 use crate::sim::conditions::{Wait, has_overflowed, was_any_touched, was_calm};
@@ -34,8 +34,6 @@ use unit::{Command, Unit, Wrapping};
 use world::observe::sink::hits;
 use world::sync::lock;
 
-/// The value of `notify-keyspace-events` in a plan whose crowd notifies.
-pub(super) const NOTIFIED: &str = "KA";
 /// The rounds of a soloist, and the pipelines of each.
 const ROUNDS: u64 = 4;
 const STEPS: u64 = 16;

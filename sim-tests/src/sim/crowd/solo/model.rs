@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Bytes of the longest string that an event of a watch has.
 const SHOWN: usize = 16 << 10;
-/// The commands about a stream's groups and ids. Whether they count as a change depends on their route.
+/// The commands about a stream's groups and ids. Their route decides whether they are changes.
 const OF_GROUPS: &[&str] = &[
     "xack",
     "xautoclaim",
