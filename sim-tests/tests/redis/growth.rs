@@ -169,5 +169,5 @@ async fn hot_keys_that_scripts_compute_still_fail_in_a_crowd() {
         "ping",
         "eval return(redis.call('incr','hot'..redis.call('incr','hot?')%100)) 0",
     )];
-    grow((4, 30, 1), loads, none).await;
+    grow((4, 60, 1), loads, none).await;
 }
