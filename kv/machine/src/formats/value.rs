@@ -17,7 +17,7 @@
 //! The value of any [kind](Kind) but a string is the number of its pages (u64)
 //! and its head.
 //!
-//! A string above 8 MiB has its pieces as [pages](super::pages), so that it is deleted, renamed and
+//! A string above 8 MiB has its pieces as pages, so that it is deleted, renamed and
 //! restored as a collection is. A page that is short or missing ends with zeros.
 //!
 //! Numbers are big-endian. `change` is the version of the key: the number of its last change. It
