@@ -139,7 +139,7 @@ impl Key {
 /// Keys of any shards. Its log time is 0: each key counts from the moment of its own look.
 #[derive(Clone, Default)]
 pub struct Scratch<'a> {
-    /// The [work](Keyspace::spend) that it may still do.
+    /// The [work](kv_redis::Keyspace::spend) that it may still do.
     pub work: u64,
     /// It may do heavy work, and its writes get more for their arguments.
     pub is_heavy: bool,
