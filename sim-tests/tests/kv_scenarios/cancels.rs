@@ -214,15 +214,11 @@ async fn a_recovered_group_keeps_what_its_lost_members_have_kept() {
     cluster.start_group(2);
     cluster.settled().await;
     sleep(FORGOTTEN).await;
-    (0..=3).for_each(|group| cluster.kill_group(group));
+    cluster.kill_group(1);
     cluster.recover(1, 1).await;
-    // The group has gone back in its log, so the checks begin anew, without those of ownership.
-    sim_tests::sim::trace::start();
-    sim_tests::sim::invariants::install();
+    // This member has gone back in the log, which no check can follow. All others stay checked.
+    sim_tests::sim::trace::left_behind(1, 1);
     cluster.nodes.start(cluster.key(1, 1));
-    for group in [0, 2, 3] {
-        cluster.start_group(group);
-    }
     let (at, key) = (cluster.clone(), cluster.key_of(0, 0));
     let found = cluster
         .nodes
