@@ -10,6 +10,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
+use world::observe::sink::hits;
 
 /// How long a client may wait for anything in a calm cluster.
 pub const CALM: Duration = Duration::from_secs(2);
@@ -121,7 +122,22 @@ pub fn must_wait(time: Duration) {
 
 /// Whether a group has dropped events for lack of room.
 pub fn has_overflowed() -> bool {
-    world::observe::sink::hits("feed: the longest queue loses its oldest events") > 0
+    hits("feed: the longest queue loses its oldest events") > 0
+}
+
+/// A coverage mark, and its hits up to some moment.
+pub struct Since(&'static str, u64);
+
+impl Since {
+    /// Up to this one.
+    pub fn now(mark: &'static str) -> Since {
+        Since(mark, hits(mark))
+    }
+
+    /// Whether it was hit after that.
+    pub fn was_hit(&self) -> bool {
+        hits(self.0) > self.1
+    }
 }
 
 /// Whether a fault hits this machine now.

@@ -92,3 +92,16 @@ async fn a_bit_that_is_set_again_breaks_no_watch() {
     })
     .await;
 }
+
+#[madsim::test]
+async fn a_bit_that_is_set_again_across_groups_breaks_no_watch() {
+    counts::on(2, |cluster| async move {
+        let [near, far] = two_keys(&cluster).await;
+        let (mut watcher, mut writer) = (proxy(1).await, proxy(1).await);
+        ask(&mut watcher, &format!("setbit {near} 3 1;watch {near}")).await;
+        let both = format!("multi;setbit {near} 3 1;incr {far};exec");
+        assert_eq!(ask(&mut writer, &both).await, integers(&[1, 1]));
+        assert_eq!(ask(&mut watcher, "multi;exec").await, integers(&[]));
+    })
+    .await;
+}

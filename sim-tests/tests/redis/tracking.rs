@@ -251,3 +251,26 @@ async fn a_broadcast_does_not_overtake_a_reply_that_may_have_the_old_value() {
     })
     .await;
 }
+
+/// Its own group has not joined, and so has a lower level than the cluster.
+#[madsim::test]
+async fn a_new_server_tracks_as_soon_as_it_has_heard_from_the_controllers() {
+    let options = KvOptions {
+        groups: 2,
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1]).await;
+    cluster.settled().await;
+    let turn_on = || async {
+        sleep(Duration::from_secs(5)).await;
+        let (mut redis, on) = (proxy(2).await, commands("client tracking on"));
+        redis.exchange(&on, Duration::from_secs(9)).await.remove(0)
+    };
+    cluster.kill_group(0);
+    cluster.nodes.restart(cluster.key(2, 1));
+    let early = cluster.nodes.run(turn_on()).await;
+    assert!(matches!(early, Err(Failure::Refused(_))), "{early:?}");
+    cluster.start_group(0);
+    assert_eq!(cluster.nodes.run(turn_on()).await.ok(), Some(Reply::ok()));
+    cluster.nodes.finish().await;
+}

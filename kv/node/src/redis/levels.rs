@@ -31,7 +31,8 @@ impl Levels {
     }
 }
 
-/// The level of the cluster. A group that has not joined, or has an older member, stays below it.
+/// The level of the cluster, or 0 before the controllers have answered. A group that has not
+/// joined, or has an older member, stays below it.
 #[derive(Default)]
 pub(super) struct ClusterLevel(AtomicU32);
 
@@ -41,6 +42,10 @@ impl ClusterLevel {
         Levels { group, cluster }
     }
 
+    pub(super) fn is_known(&self) -> bool {
+        self.0.load(Relaxed) > 0
+    }
+
     /// Asks the controllers until a further rise would change nothing.
     pub(super) async fn follow(
         &self,
@@ -48,8 +53,8 @@ impl ClusterLevel {
         ctrlers: ctrler_client::Client,
     ) -> Infallible {
         while self.beside(own.wakeup.level()).cluster < LAST_FOR_MESSAGES {
-            if let Ok(Some(level)) = ctrlers.level(4 * POLL).await {
-                self.0.fetch_max(level, Relaxed);
+            if let Ok(level) = ctrlers.level(4 * POLL).await {
+                self.0.fetch_max(level.unwrap_or(1), Relaxed);
             }
             sleep(POLL).await;
         }

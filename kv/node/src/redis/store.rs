@@ -395,6 +395,11 @@ impl Store {
         self.port.routing.level.beside(self.level())
     }
 
+    /// Whether the controllers have told the latter.
+    pub(super) fn knows_cluster_level(&self) -> bool {
+        self.port.routing.level.is_known()
+    }
+
     /// The limits of a transaction.
     pub(super) fn capacity(&self) -> Capacity {
         self.port.service.capacity

@@ -7,15 +7,13 @@ use super::super::scene::{Scene, Server, User};
 use super::super::words::{strings, words};
 use super::model::{Messages, Worlds, hear};
 use crate::sim::RedisPort;
-use crate::sim::conditions::{Wait, has_overflowed, was_calm};
+use crate::sim::conditions::{Since, Wait, has_overflowed};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use bytes::Bytes;
-use kv_client::older::TOO_NEW;
 use kv_redis::{Keyspace, Reply};
 use std::collections::BTreeSet;
 use tokio::time::sleep;
-use world::observe::sink::hits;
 
 /// The options of `CLIENT TRACKING`, and how keys are read with them. `#` is the keys.
 const CACHES: &[(&str, &str)] = &[
@@ -43,6 +41,9 @@ pub(super) struct Listener {
     stale: Option<BTreeSet<Bytes>>,
     /// All that ever were, unless it reads with scripts: those may be told more.
     pub(super) invalidated: BTreeSet<Bytes>,
+    /// What excuses a needless invalidation, and a needless abort.
+    pub(super) late_echo: Since,
+    large_trim: Since,
 }
 
 impl Listener {
@@ -55,6 +56,10 @@ impl Listener {
             probed: Vec::new(),
             stale: None,
             invalidated: BTreeSet::new(),
+            late_echo: Since::now(
+                "tracking: an echo is late, so all keys of the write are invalidated",
+            ),
+            large_trim: Since::now("expiry: pages that were cut off are freed"),
         };
         let mut lines = format!(
             "HELLO 3;SUBSCRIBE #C0 #C1;SSUBSCRIBE #C0;SSUBSCRIBE #C1;CLIENT TRACKING ON{options}"
@@ -83,10 +88,6 @@ impl Listener {
             }
             match self.line.outcome(scene, called, reply).ok()? {
                 Reply::Error(text) if scene.may_have_lost(&text, called) => return None,
-                // A server that has just started knows no level yet.
-                Reply::Error(text) if text.contains(TOO_NEW) && !was_calm(called, now_us()) => {
-                    return None;
-                }
                 Reply::Error(text) => panic!("I59: {requests:?} is answered {text}"),
                 reply if is_read => (last, self.stale) = (reply, self.stale_after_a_reply()),
                 _ => return Some(last),
@@ -153,7 +154,7 @@ impl Listener {
             // The manual allows a needless abort for an absent key, and after a large trim.
             let may_abort = changes.clone().next().is_some()
                 || keys.iter().any(|key| world.memory.stat(key) == Ok(None))
-                || hits("expiry: pages that were cut off are freed") > 0;
+                || self.large_trim.was_hit();
             if is_aborted {
                 may_abort
             } else {

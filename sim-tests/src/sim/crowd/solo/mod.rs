@@ -31,7 +31,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use unit::{Command, Unit, Wrapping};
-use world::observe::sink::hits;
 use world::sync::lock;
 
 /// The rounds of a soloist, and the pipelines of each.
@@ -333,10 +332,8 @@ impl Soloist<'_> {
         }
         let is_changed = |key: &&Bytes| self.worlds.all.iter().any(|it| it.names.contains(*key));
         let needless = listener.invalidated.iter().find(|key| !is_changed(key));
-        let is_late =
-            hits("tracking: an echo is late, so all keys of the write are invalidated") > 0;
         assert!(
-            needless.is_none() || is_late,
+            needless.is_none() || listener.late_echo.was_hit(),
             "I59: {needless:?} is invalidated, and has never changed"
         );
         world::mark!("campaign: a soloist's subscriber has heard all");
