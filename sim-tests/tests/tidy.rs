@@ -45,9 +45,6 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
     let simulation = name.starts_with("raft/world/") || name.starts_with("sim-tests/");
     // `.ci/long plans searches autopilot` runs the ignored tests of these places, and no others.
     let long_tier = [
-        "kv/machine/tests/shards/feeds.rs",
-        "raft/protocol/tests/walk.rs",
-        "raft/src/store/rows_tests.rs",
         "sim-tests/explore/",
         "sim-tests/tests/redis/growth.rs",
         "sim-tests/tests/kv_scenarios/autopilot/",

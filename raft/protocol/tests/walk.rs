@@ -139,7 +139,6 @@ fn chains_of_crashing_leaders() {
 }
 
 #[test]
-#[ignore = "long tier"]
 fn members_come_and_go() {
     let (sums, count) = walks(Kind::Changes);
     let enough = sums.changes > 5 * count && sums.committed > 10 * count;

@@ -60,7 +60,6 @@ impl Step {
 
 /// Every sequence of five steps on one key, with and without a row below the overlay.
 #[test]
-#[ignore = "long tier"]
 fn nothing_shows_whether_a_row_is_hot() {
     let (key, kinds) = (Bytes::from("key"), Step::ALL.len());
     for (sequence, below) in (0..kinds.pow(5)).flat_map(|n| [(n, false), (n, true)]) {

@@ -1,5 +1,5 @@
-//! The tests that run the campaign under a seed or a kept plan. The ignored ones belong to
-//! `.ci/long`.
+//! The tests that run the campaign under a seed or a kept plan. The ignored seeds belong to
+//! `.ci/run`, and the ignored plans to `.ci/long`.
 
 use crate::case::Case;
 use libtest_mimic::Trial;
@@ -8,8 +8,10 @@ use std::ops::Range;
 use std::path::Path;
 use walkdir::WalkDir;
 
-/// Seeds of `cargo test`: 36 crowded plans, twelve mixed ones, and one of each focus.
+/// Seeds of `.ci/run`: 36 crowded plans, twelve mixed ones, and one of each focus.
 const SEEDS: u64 = 72;
+/// The first of them, which `cargo test` runs.
+const FIRST: u64 = 36;
 /// The directory of the kept plans that `cargo test` runs, among the others.
 const NEWEST: &str = "newest";
 /// That of the plans that show a known slowness on hot keys. Each must end in a late reply.
@@ -34,7 +36,8 @@ pub fn trials(executable: &Executable, seeds: Range<u64>) -> Result<Vec<Trial>, 
     let mut trials = Vec::new();
     for n in 0..SEEDS {
         let seeds = seeds.clone().map(move |seed| nth(seed, n));
-        trials.push(case(executable, None).trial(format!("campaign::seed_{n:02}"), seeds));
+        let trial = case(executable, None).trial(format!("campaign::seed_{n:02}"), seeds);
+        trials.push(trial.with_ignored_flag(n >= FIRST));
     }
     for entry in WalkDir::new(executable.directory.join("regressions")).sort_by_file_name() {
         let entry = entry.map_err(|e| e.to_string())?;

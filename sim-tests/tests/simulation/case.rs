@@ -6,8 +6,8 @@ use std::time::Duration;
 
 /// Limit of real time for one test under one seed. A busy loop never ends in simulated time.
 const WATCHDOG: Duration = Duration::from_secs(300);
-/// A test that takes this much processor time says so: it may belong in the long tier.
-const SLOW: Duration = Duration::from_secs(10);
+/// A test that takes this much processor time says so: it may belong in `long.txt`.
+const SLOW: Duration = Duration::from_secs(8);
 
 /// A test, and the environment variables that it is run with.
 pub struct Case {

@@ -18,6 +18,7 @@ use libtest_mimic::{Arguments, Conclusion, Trial};
 use sim_tests::campaign::plan::Plan;
 use sim_tests::packages::{self, LIB, SIM};
 use sim_tests::runner::{self, Build, Executable};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -41,6 +42,9 @@ const AT_LEAST: [(&str, usize); 15] = [
     ("fake::", 24),
 ];
 
+/// The tests that only the long tier runs, because of their cost.
+const LONG: &str = include_str!("long.txt");
+
 fn main() -> ExitCode {
     let mut words: Vec<String> = std::env::args().collect();
     let package = match words.get(1).is_some_and(|word| word == "--package") {
@@ -52,7 +56,9 @@ fn main() -> ExitCode {
         ),
         false => None,
     };
-    let arguments = Arguments::from_iter(words);
+    let mut arguments = Arguments::from_iter(words);
+    // The line that replays a failure works for a test of any tier.
+    arguments.include_ignored |= arguments.exact;
     match trials(package.as_deref()) {
         Ok((trials, seeds)) => {
             // A misspelt name would run nothing, and that must not count as passed.
@@ -148,6 +154,7 @@ fn trials(package: Option<&str>) -> Result<(Vec<Trial>, Range<u64>), String> {
     let seeds = seeds()?;
     let files = files(packages::root())?;
     let mut trials = Vec::new();
+    let mut long = BTreeSet::from_iter(LONG.lines().filter(|line| !line.starts_with('#')));
     for executable in executables(package)? {
         if executable.package == "sim-tests" && executable.program == SIM {
             trials.extend(campaign::trials(&executable, seeds.clone())?);
@@ -158,9 +165,16 @@ fn trials(package: Option<&str>) -> Result<(Vec<Trial>, Range<u64>), String> {
                 test: test.name.clone(),
                 environment: files.clone(),
             };
+            let is_long = long.remove(test.name.as_str());
             let trial = case.trial(test.name, seeds.clone());
-            trials.push(trial.with_ignored_flag(test.ignored));
+            trials.push(match is_long {
+                true => trial.with_kind("slow").with_ignored_flag(true),
+                false => trial.with_ignored_flag(test.ignored),
+            });
         }
+    }
+    if let Some(name) = long.first().filter(|_| package.is_none()) {
+        return Err(format!("long.txt names {name}, and no test is called so"));
     }
     for (module, least) in AT_LEAST.into_iter().filter(|_| package.is_none()) {
         let names = trials.iter().map(Trial::name);

@@ -142,7 +142,6 @@ fn every_way_in_which_a_key_changes_is_an_event() {
 
 /// All schedules of six steps, from each of several places in a move that copies row by row.
 #[test]
-#[ignore = "long tier"]
 fn a_reader_gets_each_change_once_whenever_the_shard_moves() {
     const STEPS: u32 = 6;
     for (copied, schedule) in (0..6).flat_map(|n| (0..4u32.pow(STEPS)).map(move |s| (n, s))) {

@@ -23,6 +23,9 @@ const BY_SEEDS: Duration = Duration::from_secs(20);
 /// That of the written tests.
 const BY_TESTS: Duration = Duration::from_secs(10);
 
+/// The written tests that take no part: those of the campaign, and those that read the sources.
+const LEFT_OUT: [&str; 2] = ["campaign::", "floors::"];
+
 /// Draws mechanical mutants, and counts how many the campaign and the other tests notice
 #[derive(Parser)]
 struct Arguments {
@@ -98,7 +101,7 @@ fn grade(arguments: &Arguments) -> Result<(), String> {
         for test in runner::list(executable)? {
             if test.name == CAMPAIGN {
                 campaign = Some(executable);
-            } else if !test.ignored && !test.name.starts_with("campaign::") {
+            } else if !test.ignored && !LEFT_OUT.iter().any(|it| test.name.starts_with(it)) {
                 written.push(case(test.name));
             }
         }
