@@ -18,7 +18,9 @@ use sim_tests::report::minimise::{Limits, less_load, minimise};
 use sim_tests::sim::{campaign, trace};
 use std::path::Path;
 use std::time::Duration;
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::prelude::*;
 
 /// Real time for finding a smaller plan that fails.
 const MINIMISE: Duration = Duration::from_secs(120);
@@ -90,8 +92,10 @@ fn print_logs() {
     };
     let clock: fn(&mut Writer<'_>) -> std::fmt::Result =
         |line| write!(line, "{:.6}", trace::now_us() as f64 / 1e6);
-    let logger = tracing_subscriber::fmt().with_env_filter(filter);
-    logger.with_ansi(false).with_timer(clock).init();
+    let targets: Targets = filter.parse().expect("RUST_LOG: targets and levels");
+    let lines = tracing_subscriber::fmt::layer().with_ansi(false);
+    let logger = tracing_subscriber::registry().with(lines.with_timer(clock));
+    logger.with(targets).init();
 }
 
 /// One run: the plan of the seed, or the one in `HOLDFAST_PLAN`.

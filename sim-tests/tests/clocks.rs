@@ -15,7 +15,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 /// One member's clock runs a fifth fast, one a fifth slow, and one jumps ahead by half a minute
 /// every two seconds, while leaders go down. Histories stay linearizable and states equal.
-#[madsim::test]
+#[simulated::test]
 async fn fast_slow_and_jumping() {
     let options = KvOptions {
         adjust: Arc::new(small),
@@ -50,7 +50,7 @@ async fn fast_slow_and_jumping() {
 /// The leader's clock jumps by more than an hour. Log time is the leader's, so every member drops
 /// the idle session at the same log position, whatever its own clock says. The client learns that
 /// the outcome of a write in that session is unknown, never that it was done or not.
-#[madsim::test]
+#[simulated::test]
 async fn an_hour_in_a_moment() {
     let cluster = KvCluster::with_groups(KvOptions::default(), &[1]).await;
     let nodes = &cluster.nodes;

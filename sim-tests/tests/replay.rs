@@ -28,7 +28,7 @@ async fn busy() {
                 let c = c.clone();
                 let node = 1 + wire::below(3);
                 let command = [round.to_be_bytes().as_slice(), &[i; 60]].concat();
-                tokio::spawn(async move {
+                world::sync::spawn(async move {
                     let _ = c.propose(node, command, Duration::from_secs(2)).await;
                     let _ = c.read(node, Duration::from_secs(1)).await;
                 });

@@ -68,7 +68,7 @@ pub fn plan(seed: u64) -> Plan {
         (_, rest) => drawing.focused(turn / 3 * 2 + rest / 2),
     }
     type Stage = fn(&mut Drawing);
-    let stages: [(u64, Stage); 9] = [
+    let stages: [(u64, Stage); 10] = [
         (0x4241_434b, Drawing::backups),
         (0x5354_4f52, Drawing::stores),
         (0x434c_4945, Drawing::further_clients),
@@ -78,6 +78,7 @@ pub fn plan(seed: u64) -> Plan {
         (0x5448_5245, Drawing::thresholds),
         (0x4149_4d45, Drawing::aimed),
         (0x4f52_4445, Drawing::orders),
+        (0x4649_5253, Drawing::first_release),
     ];
     for (salt, stage) in stages {
         drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ salt);

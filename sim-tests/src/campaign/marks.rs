@@ -29,6 +29,7 @@ pub const EXPECTED: &[&str] = &[
     "blocked: the shard of an awaited key is looked for",
     "campaign: a backup is continued",
     "campaign: a backup is finished among faults",
+    "campaign: a backup is restored",
     "campaign: a cached key is invalidated",
     "campaign: a caller gave up",
     "campaign: a database is back within its limit",

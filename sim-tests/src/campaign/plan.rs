@@ -58,6 +58,8 @@ pub struct Options {
     pub chunk_bytes: usize,
     /// The first member of each group speaks only the oldest protocol, as during an upgrade.
     pub old_member: bool,
+    /// The first group begins with the directories of the first release, and converts them.
+    pub first_release: bool,
     /// All servers begin with the previous release. The liveness phase finishes the upgrade.
     pub previous_release: bool,
     /// The feature level of that release.
@@ -257,6 +259,7 @@ impl Default for Options {
             append_bytes: 1 << 20,
             chunk_bytes: 0,
             old_member: false,
+            first_release: false,
             previous_release: false,
             previous_level: 2,
             right_clocks: false,

@@ -11,6 +11,7 @@ use super::trace::now_us;
 use super::{Key, KvCluster, RedisPort};
 use crate::delivery::{self, Heard, Sent};
 use crate::serial::End;
+use crate::sim::nodes::Launch;
 use bytes::Bytes;
 use kv_redis::Reply;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -45,13 +46,13 @@ impl Channels {
         let both = |port| {
             let node = cluster.nodes.client_node();
             let subscribe = |server| {
-                node.spawn(
+                node.launch(
                     self.clone()
                         .subscribe(cluster.clone(), (port, server), stop.clone()),
                 )
             };
             [
-                node.spawn(self.clone().publish(cluster.clone(), port, stop.clone())),
+                node.launch(self.clone().publish(cluster.clone(), port, stop.clone())),
                 subscribe(Some(shared)),
                 subscribe(None),
             ]

@@ -8,6 +8,7 @@ use super::redis::{Failure, RedisClient, command};
 use super::trace::now_us;
 use super::{KvCluster, RedisPort};
 use crate::serial::{self, End, Txn};
+use crate::sim::nodes::Launch;
 use bytes::Bytes;
 use kv_client::older::TOO_NEW;
 use kv_redis::Reply;
@@ -112,7 +113,7 @@ impl Collections {
     ) -> Vec<JoinHandle<()>> {
         let client = |_| {
             let (own, at, stop) = (self.clone(), cluster.clone(), stop.clone());
-            cluster.nodes.client_node().spawn(async move {
+            cluster.nodes.client_node().launch(async move {
                 let mut redis = at.redis(RedisPort::Proxy);
                 let some = |most: u64| {
                     (0..random_u64() % (most + 1))

@@ -20,6 +20,8 @@ const OPERATOR: u64 = 4_000_000;
 pub struct Cut {
     /// When all groups held for it (µs).
     pub at_us: u64,
+    /// Its directory.
+    pub disk: Disk,
     /// What it has.
     pub keys: BTreeMap<Bytes, Record>,
     /// Its collections, with their pages.
@@ -86,6 +88,7 @@ pub(super) fn read_cut(disk: &Disk, manifest: &Manifest, at_us: u64) -> Result<C
     }
     Ok(Cut {
         at_us,
+        disk: disk.clone(),
         keys,
         collections,
     })

@@ -67,8 +67,8 @@
 //! - I32: the level of the cluster rises only when an operator asks and no server is older, that of
 //!   a group follows it, and no member comes to a level that its build does not read. Checked by
 //!   `levels`, whenever a level rises.
-//! - I33: a backup that has succeeded equals one moment of the history. Checked by
-//!   [`super::cuts`], at the end.
+//! - I33: a backup that has succeeded equals one moment of the history, and a restore brings back
+//!   what it has. Checked by [`super::cuts`] and `campaign::restore`, at the end.
 //! - I34: transactions over several keys, and backups, are strictly serializable, and no lock stays
 //!   once faults end. Checked by [`super::transactions`], at the end.
 //! - I35: a watch yields the changes of its keys once and in their order, and ends only for a

@@ -200,13 +200,15 @@ fn ip(group: GroupId, place: u64) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, group as u8, place as u8)
 }
 
-/// One of the two Redis ports of a kv server.
+/// One of the Redis ports of a kv server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RedisPort {
     /// For clients that know where keys are.
     Cluster,
     /// For any client.
     Proxy,
+    /// For clients that ask where a proxy port is.
+    Sentinel,
 }
 
 /// Where Redis clients reach a kv server.
@@ -214,6 +216,7 @@ pub fn redis_address(port: RedisPort, group: GroupId, node: u64) -> String {
     let ip = ip(group, node);
     let port = match port {
         RedisPort::Cluster => REDIS_PORT,
+        RedisPort::Sentinel => SENTINEL_PORT,
         RedisPort::Proxy => REDIS_PROXY_PORT,
     };
     format!("{ip}:{port}")

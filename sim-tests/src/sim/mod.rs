@@ -14,6 +14,7 @@ pub mod conditions;
 pub mod crowd;
 pub mod cuts;
 pub mod faults;
+pub mod first_release;
 mod inside;
 pub mod invariants;
 pub mod kv_cluster;

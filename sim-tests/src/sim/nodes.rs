@@ -106,7 +106,7 @@ impl Nodes {
             let mut desk = lock(&self.desk);
             desk.get_or_insert_with(|| self.client_node()).clone()
         };
-        desk.spawn(task).await.expect("a question panicked")
+        desk.launch(task).await.expect("a question panicked")
     }
 
     /// Runs a test's body on a machine of its own, since the main task of a simulation has no
@@ -116,7 +116,7 @@ impl Nodes {
         body: impl Future<Output = T> + Send + 'static,
     ) -> T {
         let node = self.client_node();
-        let result = node.spawn(body).await;
+        let result = node.launch(body).await;
         result.expect("the body of the test panicked")
     }
 
@@ -142,7 +142,7 @@ impl Nodes {
         let node = handle
             .get_node(machine.sim)
             .expect("the machine was made by this simulation");
-        machine.running = Some(node.spawn(async move {
+        machine.running = Some(node.launch(async move {
             if let Err(error) = program.await {
                 lock(&fatal).push((key, error.to_string()));
             }
@@ -377,5 +377,24 @@ pub async fn eventually<F: Future<Output = bool>>(
     while !condition().await {
         assert!(since.elapsed() < limit, "not within {limit:?}: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// What [`world::sync::spawn`] is to `tokio::spawn`, for a task on another machine.
+pub trait Launch {
+    /// Starts a task there.
+    #[track_caller]
+    fn launch<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T>;
+}
+
+impl Launch for NodeHandle {
+    fn launch<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        self.spawn::<world::Boxed<'static, T>>(Box::pin(task))
     }
 }

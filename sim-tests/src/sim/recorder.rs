@@ -76,6 +76,12 @@ impl Recorder {
         lock(&self.backups).push(cut);
     }
 
+    /// Looks at the backup with the most keys.
+    pub(super) fn largest_backup<T>(&self, look: impl FnOnce(&Cut) -> T) -> Option<T> {
+        let all = lock(&self.backups);
+        all.iter().max_by_key(|cut| cut.keys.len()).map(look)
+    }
+
     /// Notes an error that a client was given.
     pub(super) fn failed(&self, error: String) {
         lock(&self.errors).push(error);

@@ -3,6 +3,7 @@
 use super::kv_cluster::KvCluster;
 use super::recorder::{Recorder, token};
 use crate::history::Call;
+use crate::sim::nodes::Launch;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -62,7 +63,7 @@ impl Load {
         let clients = (1..=mix.clients)
             .map(|number| {
                 let (recorder, stop, cluster) = (recorder.clone(), stop.clone(), cluster.clone());
-                cluster.nodes.client_node().spawn(async move {
+                cluster.nodes.client_node().launch(async move {
                     let client = match mix.deadline {
                         Some(deadline) => cluster.client_within(deadline),
                         None => cluster.client(),

@@ -6,7 +6,7 @@ use kv_admin::backup::{self, BackupOptions, RestoreOptions};
 use sim_tests::sim::RedisPort;
 use sim_tests::sim::backups::Shelf;
 
-#[madsim::test]
+#[simulated::test]
 async fn an_overdue_key_moves_and_is_read_until_following_is_cancelled() {
     following(1, |scene| async move {
         scene
@@ -34,7 +34,7 @@ async fn an_overdue_key_moves_and_is_read_until_following_is_cancelled() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn nothing_is_evicted_until_following_has_ended() {
     following(1, |scene| async move {
         let (cluster, value) = (&scene.cluster, "v".repeat(400));
@@ -62,7 +62,7 @@ async fn nothing_is_evicted_until_following_has_ended() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_follower_refuses_the_restored_backup_of_a_cluster_that_followed() {
     following(1, |scene| async move {
         assert_eq!(scene.verify().await, []);

@@ -10,6 +10,7 @@ use kv_client::{Client, Op};
 use kv_redis::collection::Content;
 use kv_redis::{Read, Reply, database, dump};
 use sim_tests::sim::faults::{between, reliable, unreliable};
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::nodes::eventually;
 use sim_tests::sim::{Key, KvCluster, KvOptions};
 use source::Redis;
@@ -87,7 +88,7 @@ async fn following<F: Future<Output = ()> + Send + 'static>(
     cluster
         .nodes
         .client_node()
-        .spawn(application::write(redis.clone()));
+        .launch(application::write(redis.clone()));
     sleep(Duration::from_secs(8)).await;
     cluster.nodes.start(followers[0]);
     cluster
@@ -286,17 +287,17 @@ async fn through_faults(masters: usize) {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn each_command_of_a_master_counts_once_through_all_faults() {
     through_faults(1).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn each_command_of_a_cluster_counts_once_through_all_faults() {
     through_faults(2).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_copy_goes_on_behind_its_last_step() {
     following(1, |scene| async move {
         let (client, first) = (scene.cluster.client(), scene.followers[0]);
@@ -317,7 +318,7 @@ async fn a_copy_goes_on_behind_its_last_step() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn the_spool_outlasts_a_short_backlog_and_no_key_expires_meanwhile() {
     following(1, |scene| async move {
         assert_eq!(scene.verify().await, []);
@@ -353,7 +354,7 @@ async fn the_spool_outlasts_a_short_backlog_and_no_key_expires_meanwhile() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_new_master_goes_on_unless_it_lacks_writes_and_then_only_its_slots_are_copied() {
     following(2, |scene| async move {
         assert_eq!(scene.verify().await, []);
@@ -381,7 +382,7 @@ async fn a_new_master_goes_on_unless_it_lacks_writes_and_then_only_its_slots_are
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_cut_over_needs_a_comparison_that_has_found_nothing() {
     following(1, |scene| async move {
         for line in ["SET a 1", "SET b 1", "SET c 1"] {
@@ -423,7 +424,7 @@ async fn a_cut_over_needs_a_comparison_that_has_found_nothing() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_follower_that_was_replaced_or_comes_after_the_end_writes_nothing() {
     following(1, |scene| async move {
         let (nodes, [first, second]) = (&scene.cluster.nodes, scene.followers);
@@ -449,7 +450,7 @@ async fn a_follower_that_was_replaced_or_comes_after_the_end_writes_nothing() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_cut_over_waits_for_the_last_writes_or_lets_the_source_go_on() {
     following(1, |scene| async move {
         assert_eq!(scene.verify().await, []);
@@ -458,7 +459,7 @@ async fn a_cut_over_waits_for_the_last_writes_or_lets_the_source_go_on() {
             scene.cluster.nodes.clone(),
             scene.followers[0],
         );
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             while !redis.master(0).is_blocked {
                 redis.master(0).data.write(0, "INCR last");
                 sleep(Duration::from_millis(5)).await;

@@ -216,7 +216,7 @@ impl Redis {
             Box::pin(async move {
                 listeners
                     .into_iter()
-                    .for_each(|listener| _ = tokio::spawn(listener));
+                    .for_each(|listener| _ = world::sync::spawn(listener));
                 std::future::pending().await
             }) as _
         };
@@ -256,7 +256,7 @@ impl Redis {
             .expect("a free port");
         while let Ok((stream, _)) = listener.accept().await {
             let redis = self.clone();
-            tokio::spawn(async move { redis.serve(number, prepare(stream)?).await });
+            world::sync::spawn(async move { redis.serve(number, prepare(stream)?).await });
         }
     }
 

@@ -34,6 +34,7 @@ fn is_with(expiry: Option<Expiry>, at_us: u64, keys: &[&'static str]) -> bool {
         judge(
             &history,
             &[Cut {
+                disk: world::disk::SimDisk::new("backup", 0, Default::default()).disk(),
                 at_us,
                 keys,
                 collections: Default::default(),

@@ -17,7 +17,7 @@ async fn is_overdue_after(wait: Wait, seconds: u32) -> bool {
     std::panic::catch_unwind(|| wait.check(|| "nothing has come".into())).is_err()
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn i41_a_calm_cluster_answers_at_once() {
     begin();
     drop(Trouble::new(&[Key(0)], 4 * SECOND));
@@ -27,7 +27,7 @@ async fn i41_a_calm_cluster_answers_at_once() {
     assert!(is_overdue_after(wait, 2).await);
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn i41_a_fault_of_a_minority_excuses_only_its_own_clients() {
     begin();
     let _trouble = Trouble::new(&[Key(0)], SECOND);
@@ -37,7 +37,7 @@ async fn i41_a_fault_of_a_minority_excuses_only_its_own_clients() {
     assert!(!is_overdue_after(own, 100).await && own.is_hopeless());
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn i41_the_time_without_a_majority_does_not_count() {
     begin();
     let [_one, other] = [0, 1].map(|machine| Trouble::new(&[Key(machine)], SECOND));

@@ -9,6 +9,7 @@ use sim_tests::history::{Answer, Call};
 use sim_tests::sim::backups::Shelf;
 use sim_tests::sim::faults::between;
 use sim_tests::sim::kv_cluster::small;
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::redis::{Connection, command, redis_address};
 use sim_tests::sim::{KvCluster, KvOptions, Load, Mix, Recorder, RedisPort, trace};
 use std::num::NonZeroU64;
@@ -80,7 +81,7 @@ async fn fill(cluster: &KvCluster, recorder: &Recorder, call: fn(u64) -> Call) {
     cluster.nodes.run(fill).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn backups_among_moves_are_each_of_one_moment() {
     let cluster = cluster().await;
     let load = busy(&cluster);
@@ -97,7 +98,7 @@ async fn backups_among_moves_are_each_of_one_moment() {
 }
 
 /// The old owner has sent the shard, and cannot learn that it has arrived.
-#[madsim::test]
+#[simulated::test]
 async fn the_frozen_copy_of_a_shard_is_not_taken_for_the_served_one() {
     let cluster = cluster().await;
     let old = cluster.config().await.shards[0].expect("an owner");
@@ -130,7 +131,7 @@ async fn the_frozen_copy_of_a_shard_is_not_taken_for_the_served_one() {
 }
 
 /// One group takes long for each commit, so the other's hold has ended when it holds.
-#[madsim::test]
+#[simulated::test]
 async fn a_cut_does_not_count_if_a_group_went_on() {
     let cluster = cluster().await;
     let load = busy(&cluster);
@@ -160,7 +161,7 @@ async fn a_cut_does_not_count_if_a_group_went_on() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn holds_are_short_and_no_pipeline_notices_them() {
     let cluster = cluster().await;
     let ms = Duration::from_millis;
@@ -177,7 +178,7 @@ async fn holds_are_short_and_no_pipeline_notices_them() {
     let ports = [RedisPort::Cluster, RedisPort::Cluster, RedisPort::Proxy];
     let clients = ports.into_iter().enumerate().map(|(n, port)| {
         let (incr, stop) = (command(&[b"incr", &cluster.key_of(0, n)]), stop.clone());
-        cluster.nodes.client_node().spawn(async move {
+        cluster.nodes.client_node().launch(async move {
             let address = redis_address(port, owner, leader);
             let mut connection = Connection::open(&address).await.expect("it is up");
             let (pipeline, mut count) = (vec![incr; 20], 0);
@@ -202,7 +203,7 @@ async fn holds_are_short_and_no_pipeline_notices_them() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_backup_of_release_0_3_gets_no_hold_beside_slices() {
     use kv_client::step::{Step as Own, Stepped as Done};
     let cluster = cluster().await;
@@ -244,7 +245,7 @@ async fn a_backup_of_release_0_3_gets_no_hold_beside_slices() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_leader_or_the_backup_may_die_in_the_hold() {
     let cluster = cluster().await;
     let load = busy(&cluster);
@@ -283,7 +284,7 @@ async fn a_leader_or_the_backup_may_die_in_the_hold() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn another_member_continues_and_a_lost_cut_is_made_again() {
     // Each group is read in many batches, over about ten seconds.
     let (cluster, recorder) = (with_shards(24).await, Recorder::default());
@@ -323,7 +324,7 @@ async fn another_member_continues_and_a_lost_cut_is_made_again() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_restore_goes_on_while_shards_move_and_a_leader_dies() {
     let (cluster, recorder) = (cluster().await, Recorder::default());
     fill(&cluster, &recorder, |n| Call::Put(value(n))).await;

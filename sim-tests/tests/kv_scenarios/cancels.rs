@@ -94,7 +94,7 @@ async fn finish(cluster: KvCluster, load: Load) {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_cancelled_move_lets_the_next_one_pass() {
     let (cluster, load) = start().await;
     cluster.kill_group(2);
@@ -114,7 +114,7 @@ async fn a_cancelled_move_lets_the_next_one_pass() {
     finish(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn the_next_owner_fetches_a_shard_where_it_has_stayed() {
     let (cluster, load) = start().await;
     cluster.kill_group(2);
@@ -125,7 +125,7 @@ async fn the_next_owner_fetches_a_shard_where_it_has_stayed() {
     finish(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_cancellation_races_with_the_copy() {
     let (cluster, load) = start().await;
     for _ in 0..6 {
@@ -141,7 +141,7 @@ async fn a_cancellation_races_with_the_copy() {
     finish(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_cancellation_after_the_move_changes_nothing() {
     let (cluster, load) = start().await;
     let num = cluster.move_shard(0, 2).await;
@@ -151,7 +151,7 @@ async fn a_cancellation_after_the_move_changes_nothing() {
     finish(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_move_of_level_4_is_forgotten_once_its_groups_have_settled_past_it() {
     let options = KvOptions {
         ctrlers: 1,
@@ -198,7 +198,7 @@ async fn a_move_of_level_4_is_forgotten_once_its_groups_have_settled_past_it() {
 }
 
 /// The survivor has not heard of the cancellation, and the new owner has long settled.
-#[madsim::test]
+#[simulated::test]
 async fn a_recovered_group_keeps_what_its_lost_members_have_kept() {
     let (cluster, load) = start().await;
     load.finish().await;

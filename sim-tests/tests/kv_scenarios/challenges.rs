@@ -24,7 +24,7 @@ async fn held(cluster: &KvCluster, group: GroupId, node: u64) -> (u64, Vec<Shard
 
 /// After moves there is one copy per replica of the owner. The old owners delete their rows, and
 /// then their idle disks shrink. (The newest segments of the log stay.)
-#[madsim::test]
+#[simulated::test]
 async fn challenge_1_delete() {
     const KEYS: u64 = 40;
     const VALUE: usize = 64 << 10;
@@ -143,7 +143,7 @@ async fn check(
 
 /// A reconfiguration cannot finish, because the old owner of some shards is down. Shards that it
 /// does not concern keep serving.
-#[madsim::test]
+#[simulated::test]
 async fn challenge_2_unaffected() {
     let options = KvOptions {
         groups: 2,
@@ -245,12 +245,12 @@ async fn given_to_the_dead(ruin: impl Fn(&KvCluster) + Send + 'static) {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn challenge_2_given_to_a_group_that_is_down() {
     given_to_the_dead(|c| c.kill_group(3)).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn challenge_2_given_to_a_group_without_a_majority() {
     given_to_the_dead(|c| {
         for node in c.members(3).into_iter().take(2) {
@@ -260,7 +260,7 @@ async fn challenge_2_given_to_a_group_without_a_majority() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn challenge_2_given_to_a_group_that_is_cut_off() {
     given_to_the_dead(|c| {
         for node in c.members(3) {
@@ -328,12 +328,12 @@ async fn partial(dead: GroupId) {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn challenge_2_partial_wound_10_low_shards_missing() {
     partial(1).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn challenge_2_partial_wound_10_high_shards_missing() {
     partial(3).await;
 }
@@ -342,7 +342,7 @@ async fn challenge_2_partial_wound_10_high_shards_missing() {
 /// move A→B→A→B faster than old copies are deleted, while messages between groups are lost,
 /// duplicated and up to three seconds late, and leaders restart. In the end every old copy is
 /// deleted.
-#[madsim::test]
+#[simulated::test]
 async fn back_and_forth_wound_3_wound_4() {
     let options = KvOptions {
         groups: 2,

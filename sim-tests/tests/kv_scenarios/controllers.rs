@@ -6,6 +6,7 @@ use ctrler_client::api::{Request, Response};
 use ctrler_client::config::{Config, Group, GroupId};
 use sim_tests::configs::{check_history, loads};
 use sim_tests::sim::faults::{between, reliable, unreliable};
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::nodes::eventually;
 use sim_tests::sim::{Key, KvCluster, KvOptions};
 use std::collections::BTreeMap;
@@ -55,7 +56,7 @@ fn members(config: &Config) -> Vec<GroupId> {
 }
 
 /// Joins, leaves and queries of the newest and of older configurations.
-#[madsim::test]
+#[simulated::test]
 async fn basic() {
     let cluster = controllers();
     let c = cluster.clone();
@@ -92,7 +93,7 @@ async fn basic() {
 }
 
 /// A move pins a shard: later joins and leaves leave it where it is, unless its group leaves.
-#[madsim::test]
+#[simulated::test]
 async fn moves_are_pins() {
     let cluster = controllers();
     let c = cluster.clone();
@@ -142,7 +143,7 @@ async fn moves_are_pins() {
 
 /// Random sets of groups join and leave in one operation each, while leaders change. Every step
 /// moves as few shards as possible.
-#[madsim::test]
+#[simulated::test]
 async fn multi_and_minimal_moves() {
     let cluster = KvCluster::new(KvOptions {
         groups: 0,
@@ -195,7 +196,7 @@ async fn multi_and_minimal_moves() {
 
 /// After its leader goes down, every controller has the same history, and so has the old leader
 /// when it returns.
-#[madsim::test]
+#[simulated::test]
 async fn same_config_everywhere_after_leader_loss() {
     let cluster = controllers();
     let c = cluster.clone();
@@ -247,7 +248,7 @@ async fn same_on(cluster: &KvCluster, configs: &[Config], which: impl Fn(u64) ->
 }
 
 /// The whole history can be read while any one controller is down.
-#[madsim::test]
+#[simulated::test]
 async fn history_while_each_server_is_down() {
     let cluster = controllers();
     let c = cluster.clone();
@@ -287,7 +288,7 @@ async fn concurrent(lossy: bool) {
     let mut clients = Vec::new();
     for number in 0..10u64 {
         let c = cluster.clone();
-        clients.push(cluster.nodes.client_node().spawn(async move {
+        clients.push(cluster.nodes.client_node().launch(async move {
             let client = c.controller();
             let (stays, goes) = (100 + number, 200 + number);
             client.join(papers(&[goes]), LONG).await.expect("join");
@@ -310,12 +311,12 @@ async fn concurrent(lossy: bool) {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn concurrent_joins_and_leaves() {
     concurrent(false).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn concurrent_joins_and_leaves_unreliable() {
     concurrent(true).await;
 }
@@ -332,7 +333,7 @@ async fn cut_off_leader(c: &KvCluster) -> (u64, Key) {
 }
 
 /// A leader that was cut off answers no query for the newest configuration.
-#[madsim::test]
+#[simulated::test]
 async fn a_deposed_leader_answers_nothing_old() {
     let cluster = controllers();
     let c = cluster.clone();
@@ -362,7 +363,7 @@ async fn a_deposed_leader_answers_nothing_old() {
 
 /// A leader is suspended while another one is elected, and believes that it still leads when it
 /// continues. It may pass a query on, but never returns an old configuration.
-#[madsim::test]
+#[simulated::test]
 async fn a_leader_that_stood_still_answers_nothing_old() {
     let cluster = controllers();
     let c = cluster.clone();
@@ -395,7 +396,7 @@ async fn a_leader_that_stood_still_answers_nothing_old() {
 }
 
 /// Wound 8: the controllers' client reported a timeout as success.
-#[madsim::test]
+#[simulated::test]
 async fn wound_8_a_timeout_is_no_success() {
     let cluster = controllers();
     let c = cluster.clone();
@@ -443,7 +444,7 @@ async fn wound_8_a_timeout_is_no_success() {
 /// Wound 12: bad requests crashed the controllers. A query for a configuration that cannot exist, a
 /// move to an unknown group, a join without servers or of a member: each gets a clear error and
 /// changes nothing.
-#[madsim::test]
+#[simulated::test]
 async fn wound_12_bad_requests_get_clear_errors() {
     let cluster = controllers();
     let c = cluster.clone();

@@ -5,6 +5,7 @@ use ctrler_client::config::GroupId;
 use kv_client::WriteError;
 use kv_client::api::ShardState;
 use sim_tests::sim::kv_cluster::small;
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::nodes::eventually;
 use sim_tests::sim::{KvCluster, KvOptions};
 use std::ops::Range;
@@ -136,7 +137,7 @@ async fn fill(cluster: &KvCluster) -> usize {
 }
 
 /// Each refused write adds a tiny entry to the log, which uses up its number in the session.
-#[madsim::test]
+#[simulated::test]
 async fn refused_writes_do_not_fill_the_disk() {
     let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
     put_all(&cluster, 0..1, |_| 0).await;
@@ -144,7 +145,7 @@ async fn refused_writes_do_not_fill_the_disk() {
     sleep(Duration::from_secs(2)).await;
     let insist = |_| {
         let c = cluster.clone();
-        cluster.nodes.client_node().spawn(async move {
+        cluster.nodes.client_node().launch(async move {
             let client = c.client();
             for _ in 0..400 {
                 let put = client.put(&key(0), b"").await;
@@ -161,7 +162,7 @@ async fn refused_writes_do_not_fill_the_disk() {
 
 /// On full disks writes are refused, while reads, deletes and restarts work. Deleting makes space
 /// for as much data again.
-#[madsim::test]
+#[simulated::test]
 async fn a_full_disk_refuses_what_grows_and_deleting_makes_room() {
     let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
     let count = fill(&cluster).await;
@@ -220,7 +221,7 @@ async fn a_full_disk_refuses_what_grows_and_deleting_makes_room() {
 /// The state fills more than half of each disk. One member is far behind, and another is lost. So
 /// nothing can be committed before the first one has the whole state, and no disk has space for
 /// two.
-#[madsim::test]
+#[simulated::test]
 async fn a_member_far_behind_takes_a_state_that_fits_its_disk_only_once() {
     let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
     put_all(&cluster, 0..450, |n| n as u8).await;
@@ -244,7 +245,7 @@ async fn a_member_far_behind_takes_a_state_that_fits_its_disk_only_once() {
 /// A snapshot under way takes so much space that the disk is short. Its sender does not hand over
 /// for that reason: the next leader would do the same, and begin the snapshot anew. Found by
 /// campaign seed 1041295.
-#[madsim::test]
+#[simulated::test]
 async fn a_leader_whose_disk_is_short_for_a_snapshot_keeps_leading() {
     const SHORT: u64 = 2 << 20;
     let mut options = small_disks(1);
@@ -276,7 +277,7 @@ async fn a_leader_whose_disk_is_short_for_a_snapshot_keeps_leading() {
 }
 
 /// Writes under way are counted: many long values at once do not take the last bytes.
-#[madsim::test]
+#[simulated::test]
 async fn long_values_at_once_do_not_take_the_last_bytes() {
     const WRITERS: usize = 12;
     const ROUNDS: usize = 6;
@@ -290,7 +291,7 @@ async fn long_values_at_once_do_not_take_the_last_bytes() {
             let writers = (0..WRITERS).map(|n| {
                 let client = c.client();
                 let key = key(round * WRITERS + n);
-                tokio::spawn(async move { client.put(&key, &[7; 40 * VALUE]).await })
+                world::sync::spawn(async move { client.put(&key, &[7; 40 * VALUE]).await })
             });
             for writer in writers.collect::<Vec<_>>() {
                 match writer.await.expect("a writer") {
@@ -322,7 +323,7 @@ async fn long_values_at_once_do_not_take_the_last_bytes() {
 
 /// One follower has less space than the others, and the other one is down. It says so, and the
 /// leader refuses writes before that disk is full.
-#[madsim::test]
+#[simulated::test]
 async fn a_follower_with_a_nearly_full_disk_is_heard() {
     let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
     let leader = cluster.leader(1).await;
@@ -357,7 +358,7 @@ async fn a_follower_with_a_nearly_full_disk_is_heard() {
 
 /// A group outgrows the disk of a member that is away. That member says so until it has the state,
 /// which it gets when keys are deleted. Found by campaign seed 1408405.
-#[madsim::test]
+#[simulated::test]
 async fn a_member_that_its_group_has_outgrown_says_so() {
     let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
     let follower = cluster.leader(1).await % 3 + 1;
@@ -382,7 +383,7 @@ async fn a_member_that_its_group_has_outgrown_says_so() {
 
 /// A shard is given to a group whose disks are nearly full. Its old owner serves it until there is
 /// space for all of it, and no server exits.
-#[madsim::test]
+#[simulated::test]
 async fn a_shard_is_served_where_it_is_until_there_is_room_for_all_of_it() {
     const KEYS: usize = 200;
     let options = KvOptions {
@@ -420,7 +421,7 @@ async fn a_shard_is_served_where_it_is_until_there_is_room_for_all_of_it() {
 
 /// A group whose disks are nearly full takes no rows of the shards that it is given. It gets them
 /// when there is space.
-#[madsim::test]
+#[simulated::test]
 async fn a_shard_waits_where_it_was_for_room_on_the_new_owners_disks() {
     let cluster = KvCluster::with_groups(small_disks(2), &[1]).await;
     put_all(&cluster, 0..60, |n| n as u8).await;
@@ -446,7 +447,7 @@ async fn a_shard_waits_where_it_was_for_room_on_the_new_owners_disks() {
 }
 
 /// The leader adds an entry every second while a key has a deadline.
-#[madsim::test]
+#[simulated::test]
 async fn deleted_values_leave_the_disk_although_entries_trickle_in() {
     let options = KvOptions {
         adjust: Arc::new(|options| {

@@ -52,26 +52,26 @@ async fn pauses(replicas: u64, is_silent: bool) -> Vec<Duration> {
     pauses
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn writes_go_on_soon_after_the_process_of_one_leader_of_three_has_died() {
     let pauses = pauses(3, false).await;
     assert!(pauses[17] < Duration::from_millis(300), "{pauses:?}");
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn writes_go_on_soon_after_the_process_of_one_leader_of_five_has_died() {
     let pauses = pauses(5, false).await;
     assert!(pauses[17] < Duration::from_millis(300), "{pauses:?}");
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_machine_that_falls_silent_costs_an_election_timeout() {
     let (pauses, ms) = (pauses(3, true).await, Duration::from_millis);
     assert!(pauses[0] > ms(400) && pauses[10] < ms(2000), "{pauses:?}");
 }
 
 /// Both connections of the leader break at once, every 200 to 400 ms, and each loses a frame.
-#[madsim::test]
+#[simulated::test]
 async fn a_thousand_reset_connections_cause_no_election() {
     let cluster = cluster(3).await;
     let leader = cluster.leader(1).await;

@@ -4,6 +4,7 @@ use kv_admin::diagnosis::unreached;
 use kv_client::api::{Request, Response};
 use kv_client::{Client, Event, Watched};
 use kv_redis::Reply;
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::nodes::eventually;
 use sim_tests::sim::redis::{Connection, command, redis_address};
 use sim_tests::sim::{KvCluster, KvOptions, RedisPort};
@@ -54,7 +55,7 @@ async fn forwards(cluster: &KvCluster, server: (u64, u64)) {
     }
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn removed_servers_that_run_lead_to_the_present_ones() {
     on(|cluster| async move {
         let first = cluster.address(0, 1);
@@ -89,7 +90,7 @@ async fn removed_servers_that_run_lead_to_the_present_ones() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn idle_clients_and_servers_find_controllers_that_were_replaced_at_once() {
     on(|cluster| async move {
         let (idle, watcher) = (cluster.client(), cluster.client());
@@ -109,7 +110,7 @@ async fn idle_clients_and_servers_find_controllers_that_were_replaced_at_once() 
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn new_controllers_find_servers_that_were_down_meanwhile() {
     on(|cluster| async move {
         // Until a new server has recorded its cluster, it trusts only the controllers of its flags.
@@ -124,7 +125,7 @@ async fn new_controllers_find_servers_that_were_down_meanwhile() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_client_finds_a_replaced_group_without_the_controllers() {
     on(|cluster| async move {
         let client = cluster.client();
@@ -137,7 +138,7 @@ async fn a_client_finds_a_replaced_group_without_the_controllers() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn cluster_ports_name_a_replaced_group_without_the_controllers() {
     on(|cluster| async move {
         let owners = cluster.config().await.shards;
@@ -171,7 +172,7 @@ async fn cluster_ports_name_a_replaced_group_without_the_controllers() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_member_that_was_down_hears_of_its_removal() {
     on(|cluster| async move {
         cluster.nodes.kill(cluster.key(1, 3));
@@ -189,13 +190,13 @@ async fn a_member_that_was_down_hears_of_its_removal() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn the_doctor_notices_a_working_group_that_a_new_client_does_not_reach() {
     on(|cluster| async move {
         let (survey, at) = (cluster.survey().await, cluster.nodes.client_node());
         let examine = || {
             let (cluster, survey) = (cluster.clone(), survey.clone());
-            at.spawn(async move { unreached(&cluster.client(), &survey).await })
+            at.launch(async move { unreached(&cluster.client(), &survey).await })
         };
         assert_eq!(examine().await.expect("no panic"), []);
         for server in cluster.group(2) {

@@ -63,7 +63,7 @@ impl Model {
 }
 
 /// While one of two groups is down, exactly its shards are unavailable.
-#[madsim::test]
+#[simulated::test]
 async fn static_shards() {
     let options = KvOptions {
         groups: 2,
@@ -89,7 +89,7 @@ async fn static_shards() {
             for (shard, owner) in owners.iter().enumerate() {
                 let c = c.clone();
                 let owner = *owner;
-                asked.push(tokio::spawn(async move {
+                asked.push(world::sync::spawn(async move {
                     let key = c.key_of(shard as u32, 0);
                     let client = c.client_within(Duration::from_secs(4));
                     let got = client.get(&key).await;
@@ -123,7 +123,7 @@ async fn static_shards() {
 }
 
 /// Values survive joins and leaves, and a group that has handed off everything can be shut down.
-#[madsim::test]
+#[simulated::test]
 async fn join_leave() {
     let cluster = three_groups().await;
     let c = cluster.clone();
@@ -149,7 +149,7 @@ async fn join_leave() {
 
 /// Thirty long values move through joins and leaves with small limits. All disks stay small, and
 /// everything survives a power failure of all servers.
-#[madsim::test]
+#[simulated::test]
 async fn snapshot() {
     let options = KvOptions {
         groups: 3,
@@ -205,7 +205,7 @@ async fn snapshot() {
 
 /// A group skips all configurations that do not concern it in one entry of its log: a group that
 /// joins late is not slowed by history, and neither is a member group by the moves of others.
-#[madsim::test]
+#[simulated::test]
 async fn a_group_that_joins_late_skips_what_does_not_concern_it() {
     let cluster = three_groups().await;
     let c = cluster.clone();
@@ -235,7 +235,7 @@ async fn a_group_that_joins_late_skips_what_does_not_concern_it() {
 }
 
 /// One server of each group is down through several configurations and catches up afterwards.
-#[madsim::test]
+#[simulated::test]
 async fn miss_change() {
     let cluster = three_groups().await;
     let c = cluster.clone();
@@ -285,7 +285,7 @@ async fn miss_change() {
 
 /// When the last groups leave, their shards belong to nobody but are kept. The next groups to join
 /// get them.
-#[madsim::test]
+#[simulated::test]
 async fn nobody_owns_and_nothing_is_lost() {
     let cluster = three_groups().await;
     let c = cluster.clone();
@@ -349,7 +349,7 @@ async fn end(cluster: KvCluster, load: Load) {
 }
 
 /// Clients append during joins, leaves and restarts of all groups, member by member.
-#[madsim::test]
+#[simulated::test]
 async fn concurrent_1() {
     let cluster = three_groups().await;
     let load = Load::start(&cluster, appends());
@@ -367,7 +367,7 @@ async fn concurrent_1() {
 }
 
 /// Clients use all operations while configurations follow each other without a pause.
-#[madsim::test]
+#[simulated::test]
 async fn concurrent_2() {
     let cluster = three_groups().await;
     let load = Load::start(
@@ -392,7 +392,7 @@ async fn concurrent_2() {
 }
 
 /// All groups lose their power in the middle of moves, again and again.
-#[madsim::test]
+#[simulated::test]
 async fn concurrent_3() {
     let options = KvOptions {
         groups: 3,
@@ -417,7 +417,7 @@ async fn concurrent_3() {
 
 /// One client's values survive joins and leaves on a network that loses, duplicates and delays
 /// frames.
-#[madsim::test]
+#[simulated::test]
 async fn unreliable_1() {
     let cluster = three_groups().await;
     unreliable();
@@ -458,13 +458,13 @@ async fn unreliable_moves(mix: Mix) {
     end(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn unreliable_2() {
     unreliable_moves(appends()).await;
 }
 
 /// With all kinds of operations.
-#[madsim::test]
+#[simulated::test]
 async fn unreliable_3() {
     unreliable_moves(Mix {
         appends_only: false,

@@ -41,7 +41,7 @@ async fn recorded(cluster: &KvCluster) -> Vec<String> {
 
 /// A member loses its directory and comes back with the same flags. It is a new member then, and
 /// the group can lose another one.
-#[madsim::test]
+#[simulated::test]
 async fn an_emptied_member_is_replaced_under_load() {
     let cluster = cluster(3).await;
     let load = Load::start(&cluster, mix());
@@ -87,7 +87,7 @@ async fn an_emptied_member_is_replaced_under_load() {
 /// Every server of the group, and every controller, is replaced by one at another address, and
 /// stopped. A client that was there before, and a server that starts with the old flags, still find
 /// the cluster.
-#[madsim::test]
+#[simulated::test]
 async fn all_servers_are_replaced_at_other_addresses() {
     let cluster = cluster(3).await;
     let load = Load::start(&cluster, mix());
@@ -117,12 +117,12 @@ async fn all_servers_are_replaced_at_other_addresses() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_member_that_missed_a_move_while_down_finds_the_one_that_moved() {
     miss_a_move(true).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_member_that_missed_a_move_while_cut_off_finds_the_one_that_moved() {
     miss_a_move(false).await;
 }
@@ -153,7 +153,7 @@ async fn miss_a_move(is_down: bool) {
 }
 
 /// It may be a copy of the member's directory, which lacks what the member has promised since.
-#[madsim::test]
+#[simulated::test]
 async fn a_server_at_another_address_gets_nothing_until_its_group_is_told() {
     let cluster = cluster(3).await;
     cluster.agreed(1).await;
@@ -171,7 +171,7 @@ async fn a_server_at_another_address_gets_nothing_until_its_group_is_told() {
 
 /// A leader that is cut off with a new server cannot make it a member: the number that it would
 /// give is still free. The next leader gives it.
-#[madsim::test]
+#[simulated::test]
 async fn a_server_is_contacted_once_its_admission_is_committed() {
     let cluster = cluster(3).await;
     cluster.start_joining(1, 11);
@@ -199,7 +199,7 @@ async fn a_server_is_contacted_once_its_admission_is_committed() {
 
 /// While a member is down, all others are replaced by servers at other addresses. It knows neither
 /// them nor their addresses when it comes back, and they find it.
-#[madsim::test]
+#[simulated::test]
 async fn a_member_that_was_away_is_found_by_later_ones() {
     let cluster = cluster(3).await;
     let load = Load::start(&cluster, mix());
@@ -223,7 +223,7 @@ async fn a_member_that_was_away_is_found_by_later_ones() {
 
 /// A group of one grows to three, loses a member without harm, and shrinks again. The first member
 /// leaves, too.
-#[madsim::test]
+#[simulated::test]
 async fn a_group_grows_and_shrinks() {
     let cluster = cluster(1).await;
     let load = Load::start(&cluster, mix());
@@ -260,7 +260,7 @@ async fn a_group_grows_and_shrinks() {
 
 /// Members lose their power at any moment while one of them is replaced. Whoever leads takes the
 /// next step.
-#[madsim::test]
+#[simulated::test]
 async fn a_replacement_outlives_any_crash() {
     let cluster = cluster(3).await;
     let load = Load::start(&cluster, mix());
@@ -269,7 +269,7 @@ async fn a_replacement_outlives_any_crash() {
     cluster.start_empty(1, 3);
     let change = {
         let cluster = cluster.clone();
-        tokio::spawn(async move { cluster.replace(1, 3, 3).await })
+        world::sync::spawn(async move { cluster.replace(1, 3, 3).await })
     };
     for _ in 0..8 {
         sleep(between(20, 600)).await;
@@ -284,7 +284,7 @@ async fn a_replacement_outlives_any_crash() {
 }
 
 /// A learner that never answers holds nothing up, and can be removed again.
-#[madsim::test]
+#[simulated::test]
 async fn a_replacement_can_be_cancelled() {
     let cluster = cluster(3).await;
     cluster.start_joining(1, 9);
@@ -309,7 +309,7 @@ async fn a_replacement_can_be_cancelled() {
 /// Two of three members are lost for good, and the group continues from the third. When the lost
 /// ones come back with their old data, they are a majority of the old members: they end as soon as
 /// they hear of the group.
-#[madsim::test]
+#[simulated::test]
 async fn a_group_continues_without_its_majority() {
     let cluster = cluster(3).await;
     let load = Load::start(&cluster, mix());
@@ -352,7 +352,7 @@ async fn a_group_continues_without_its_majority() {
 
 /// The two lost members come back. They are a majority of the old group, and never meet the
 /// survivor. The controllers tell them.
-#[madsim::test]
+#[simulated::test]
 async fn a_majority_that_was_left_behind_ends() {
     let cluster = cluster(3).await;
     let left = cluster.leader(1).await;
@@ -383,7 +383,7 @@ async fn a_majority_that_was_left_behind_ends() {
 
 /// The member from which the group continued is lost as well. The controllers know its era, so
 /// another one that is left can go on only in a later one.
-#[madsim::test]
+#[simulated::test]
 async fn a_group_continues_after_its_only_member_is_lost() {
     let cluster = cluster(3).await;
     cluster.kill_group(1);
@@ -415,7 +415,7 @@ async fn a_group_continues_after_its_only_member_is_lost() {
 }
 
 /// An operator makes two members the only one of their group, each in its place. One of them ends.
-#[madsim::test]
+#[simulated::test]
 async fn of_two_survivors_one_ends() {
     let cluster = cluster(3).await;
     cluster.kill_group(1);

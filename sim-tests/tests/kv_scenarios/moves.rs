@@ -67,7 +67,7 @@ fn carries_rows(passing: &FrameInfo<'_>) -> bool {
 
 /// The replies that carry the rows are lost three times. The old owner must still have them: having
 /// sent rows is no reason to delete them.
-#[madsim::test]
+#[simulated::test]
 async fn rows_that_are_lost_on_the_way_are_sent_again() {
     let (cluster, shard, keys) = two_groups().await;
     let lost = Arc::new(AtomicU64::new(0));
@@ -121,7 +121,7 @@ impl Delivery {
 
 /// A shard moves A→B→A→B. B's notice that it has arrived the first time reaches A during the second
 /// move to B, when A has frozen the shard and B has not yet committed it.
-#[madsim::test]
+#[simulated::test]
 async fn a_notice_of_an_earlier_move_deletes_nothing() {
     let (cluster, shard, keys) = two_groups().await;
     let mut in_time = false;
@@ -164,7 +164,7 @@ async fn a_notice_of_an_earlier_move_deletes_nothing() {
 /// A program that belongs to no group claims what would make the old owner delete the only copy: to
 /// the old owner that the shard has arrived, and to the controllers that the new owner has settled.
 /// The old owner must ask the new one.
-#[madsim::test]
+#[simulated::test]
 async fn what_anybody_may_say_deletes_nothing() {
     let (cluster, shard, keys) = two_groups().await;
     let withheld = Arc::new(AtomicBool::new(true));
@@ -228,7 +228,7 @@ async fn what_anybody_may_say_deletes_nothing() {
 
 /// The controllers know a group's number with another unique id, as when its servers have been
 /// given empty disks since. The group must not enter the history that was made for the other.
-#[madsim::test]
+#[simulated::test]
 async fn a_group_recorded_with_another_birth_id_stays_out() {
     let options = KvOptions {
         groups: 2,

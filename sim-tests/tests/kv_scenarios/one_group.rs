@@ -10,6 +10,7 @@ use kv_client::api::{Request, Response};
 use sim_tests::history::Call;
 use sim_tests::sim::faults::{between, reliable, unreliable};
 use sim_tests::sim::kv_cluster::small;
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::nodes::eventually;
 use sim_tests::sim::{Key, KvCluster, KvOptions, Load, Mix, Recorder};
 use std::net::Ipv4Addr;
@@ -40,7 +41,7 @@ enum Trouble {
 /// One test per line: its name, the number of clients, and their troubles.
 macro_rules! trials {
     ($(fn $name:ident ($clients:literal, [$($trouble:ident),*]);)+) => {$(
-        #[madsim::test]
+        #[simulated::test]
         async fn $name() {
             trial($clients, &[$($trouble),*]).await;
         }
@@ -142,7 +143,7 @@ async fn bounded(cluster: &KvCluster, node: u64) {
 }
 
 /// Every operation of the client does what it says.
-#[madsim::test]
+#[simulated::test]
 async fn basic() {
     let cluster = KvCluster::with_groups(KvOptions::default(), &[1]).await;
     let c = cluster.clone();
@@ -193,7 +194,7 @@ fn appending_machine(cluster: &KvCluster, recorder: &Recorder) -> Key {
 
 /// The leader and one follower are cut off from the majority. They make no progress and answer no
 /// read. A write that a client has sent to them completes after healing.
-#[madsim::test]
+#[simulated::test]
 async fn one_partition() {
     let cluster = KvCluster::with_groups(five_members(), &[1]).await;
     let recorder = Recorder::default();
@@ -251,7 +252,7 @@ async fn one_partition() {
 
 /// Wound 9: a request waited forever when its log entry was overwritten. Here a leader that was cut
 /// off accepts a request, and answers it as soon as it hears of its successor.
-#[madsim::test]
+#[simulated::test]
 async fn wound_9_an_overwritten_request_is_answered() {
     let cluster = KvCluster::with_groups(KvOptions::default(), &[1]).await;
     let recorder = Recorder::default();
@@ -267,7 +268,7 @@ async fn wound_9_an_overwritten_request_is_answered() {
 
     // It accepts a request that it cannot commit.
     let c = cluster.clone();
-    let waiting = tokio::spawn(async move {
+    let waiting = world::sync::spawn(async move {
         let request = Request::Open {
             shard: kv_client::slot::shard(b"k", 10),
         };
@@ -300,7 +301,7 @@ async fn wound_9_an_overwritten_request_is_answered() {
 
 /// A member is cut off until the log that it needs is compacted. It is brought up to date by a
 /// snapshot, and then counts in a majority.
-#[madsim::test]
+#[simulated::test]
 async fn snapshot_rpc() {
     let options = KvOptions {
         adjust: Arc::new(small),
@@ -346,7 +347,7 @@ async fn snapshot_rpc() {
 }
 
 /// Log and state stay small while a few keys are overwritten all the time.
-#[madsim::test]
+#[simulated::test]
 async fn snapshot_size() {
     let options = KvOptions {
         adjust: Arc::new(small),
@@ -381,7 +382,7 @@ async fn snapshot_size() {
 
 /// A client that can reach only followers writes through one of them: exactly once, in order, and
 /// without a change of leader.
-#[madsim::test]
+#[simulated::test]
 async fn followers_carry_the_writes_of_a_client_that_is_cut_off_from_the_leader() {
     let cluster = KvCluster::with_groups(KvOptions::default(), &[1]).await;
     let recorder = Recorder::default();
@@ -390,7 +391,7 @@ async fn followers_carry_the_writes_of_a_client_that_is_cut_off_from_the_leader(
     let machine = cluster.nodes.client_node();
     let client = {
         let cluster = cluster.clone();
-        let made = machine.spawn(async move {
+        let made = machine.launch(async move {
             let client = cluster.client();
             client.put(b"cut off", b"").await.expect("all is well");
             client
@@ -401,7 +402,7 @@ async fn followers_carry_the_writes_of_a_client_that_is_cut_off_from_the_leader(
     // It has a session, and then no longer reaches the leader.
     cluster.nodes.cut_client(&machine, cluster.key(1, leader));
     let started = world::clock::now();
-    let appends = machine.spawn(async move {
+    let appends = machine.launch(async move {
         for n in 1..=50u64 {
             let appended = client.append(b"cut off", b"x").await;
             assert_eq!(appended, Ok(n), "after {:?}", started.elapsed());
@@ -420,7 +421,7 @@ async fn followers_carry_the_writes_of_a_client_that_is_cut_off_from_the_leader(
 }
 
 /// Its first request arrives three seconds late, when the group has a leader again.
-#[madsim::test]
+#[simulated::test]
 async fn a_write_that_may_yet_arrive_is_in_doubt_although_its_repetitions_are_refused() {
     let cluster = KvCluster::with_groups(KvOptions::default(), &[1]).await;
     let c = cluster.clone();

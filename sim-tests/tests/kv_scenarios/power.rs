@@ -39,7 +39,7 @@ async fn power_cuts(small: bool, mix: Mix) {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn power_cut_of_all_nodes() {
     power_cuts(
         false,
@@ -53,7 +53,7 @@ async fn power_cut_of_all_nodes() {
 }
 
 /// With flushes, snapshots and merges under way all the time.
-#[madsim::test]
+#[simulated::test]
 async fn power_cut_of_all_nodes_small_limits() {
     let mix = Mix {
         clients: 8,
@@ -72,7 +72,7 @@ async fn power_cut_of_all_nodes_small_limits() {
 }
 
 /// Power fails while shards move, and the machines return one after the other.
-#[madsim::test]
+#[simulated::test]
 async fn power_cut_in_the_middle_of_moves() {
     let cluster = two_groups(true).await;
     let mix = Mix {
@@ -111,7 +111,7 @@ async fn power_cut_in_the_middle_of_moves() {
 
 /// Power fails inside disk operations of one member of each group at a time: between a write and
 /// its sync, between a sync and the next write, and during recovery.
-#[madsim::test]
+#[simulated::test]
 async fn power_fails_inside_disk_operations() {
     let cluster = two_groups(true).await;
     let mix = Mix {
@@ -231,12 +231,12 @@ async fn one_of_each(power: bool) {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn kill_one_of_each_group() {
     one_of_each(false).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn power_off_one_of_each_group() {
     one_of_each(true).await;
 }

@@ -40,7 +40,7 @@ async fn fill(cluster: &KvCluster, first: usize) -> (usize, String) {
 }
 
 /// Nobody who runs has heard of the small disk since the restart.
-#[madsim::test]
+#[simulated::test]
 async fn a_group_does_not_outgrow_a_member_that_is_away() {
     let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
     resize(&cluster, 1, 3, DISK / 2);
@@ -66,7 +66,7 @@ async fn a_group_does_not_outgrow_a_member_that_is_away() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn deleting_a_tenth_lets_writes_in_again_at_once() {
     let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
     (1..=3).for_each(|node| resize(&cluster, 1, node, DISK));
@@ -81,7 +81,7 @@ async fn deleting_a_tenth_lets_writes_in_again_at_once() {
 }
 
 /// The member with the small disk is away, so only the quota knows of it.
-#[madsim::test]
+#[simulated::test]
 async fn a_shard_waits_until_its_share_of_the_quota_is_free() {
     let options = KvOptions {
         shards: 1,
@@ -109,7 +109,7 @@ async fn a_shard_waits_until_its_share_of_the_quota_is_free() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn at_the_quota_elements_are_popped_and_scripts_delete() {
     let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
     let say = |line| crate::redis::say(&cluster, RedisPort::Proxy, line);
@@ -208,7 +208,7 @@ async fn is_refused(cluster: &KvCluster, line: &str) -> bool {
 }
 
 /// As in Redis at `maxmemory`.
-#[madsim::test]
+#[simulated::test]
 async fn at_the_quota_keys_are_renamed_and_messages_sent() {
     let (cluster, [one, other]) = full_groups(4).await;
     let long = "m".repeat(500);
@@ -232,7 +232,7 @@ async fn at_the_quota_keys_are_renamed_and_messages_sent() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_group_of_level_3_keeps_to_its_quota_and_goes_on() {
     let (cluster, [one, other]) = full_groups(3).await;
     assert!(is_refused(&cluster, &format!("rename {one} {other}")).await);
@@ -240,7 +240,7 @@ async fn a_group_of_level_3_keeps_to_its_quota_and_goes_on() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_full_group_evicts_from_its_cache_before_it_refuses_anybody() {
     let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
     (1..=3).for_each(|node| resize(&cluster, 1, node, DISK));

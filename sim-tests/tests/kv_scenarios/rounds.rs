@@ -72,7 +72,7 @@ impl Acks {
 }
 
 /// Its group leaves, so it is in no configuration while it serves the shard.
-#[madsim::test]
+#[simulated::test]
 async fn no_client_feels_a_long_move() {
     Threshold::AnswerChunks.lower(1);
     let cluster = filled(200, 2000, 4 << 10).await;
@@ -82,7 +82,7 @@ async fn no_client_feels_a_long_move() {
     let count = async move {
         let writers = ports.into_iter().zip(all).map(|(port, acks)| {
             let mut redis = c.redis(port);
-            tokio::spawn(async move {
+            world::sync::spawn(async move {
                 let key = format!("{port:?}").into_bytes();
                 for n in 1.. {
                     // As real clients do, it follows a redirection at once.
@@ -121,7 +121,7 @@ async fn no_client_feels_a_long_move() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn short_chunks_share_their_round_trips() {
     let cluster = filled(200, 2000, 4 << 10).await;
     let answers = Arc::new(Mutex::new(0));
@@ -138,7 +138,7 @@ async fn short_chunks_share_their_round_trips() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn writers_that_are_faster_than_the_copy_are_slowed() {
     const KEYS: usize = 256;
     const BYTES: usize = 16_000;
@@ -148,7 +148,7 @@ async fn writers_that_are_faster_than_the_copy_are_slowed() {
     let write = async move {
         let writers = (0..16).map(|first| {
             let (c, acks) = (c.clone(), all.clone());
-            tokio::spawn(async move {
+            world::sync::spawn(async move {
                 let (client, value) = (c.client(), vec![b'w'; BYTES]);
                 for n in (first..KEYS).step_by(16).cycle() {
                     client.put(&c.key_of(0, n), &value).await.expect("put");
@@ -179,7 +179,7 @@ async fn writers_that_are_faster_than_the_copy_are_slowed() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_shard_is_served_while_its_new_owner_is_down_with_half_of_it() {
     let cluster = filled(100, 2000, 4 << 10).await;
     let new = cluster.leader(2).await;
@@ -224,7 +224,7 @@ async fn a_shard_is_served_while_its_new_owner_is_down_with_half_of_it() {
 }
 
 /// The copy takes more than 4 s.
-#[madsim::test]
+#[simulated::test]
 async fn the_new_owner_sends_a_client_to_the_old_one_while_it_copies() {
     Threshold::AnswerChunks.lower(1);
     let cluster = filled(200, 2000, 2 << 10).await;

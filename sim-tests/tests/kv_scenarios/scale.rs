@@ -8,6 +8,7 @@
 use ctrler_client::config::GroupId;
 use ctrler_client::directory;
 use kv_client::Client;
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::{KvCluster, KvOptions};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -53,10 +54,10 @@ async fn load(cluster: &KvCluster, groups: GroupId, machines: u64) -> Rates {
     let machines: Vec<_> = (0..machines).map(|_| cluster.nodes.client_node()).collect();
     for machine in &machines {
         let (cluster, writes) = (cluster.clone(), writes.clone());
-        machine.spawn(async move {
+        machine.launch(async move {
             let client = cluster.client();
             for _ in 0..WRITERS {
-                tokio::spawn(write(client.clone(), writes.clone()));
+                world::sync::spawn(write(client.clone(), writes.clone()));
             }
         });
     }
@@ -84,7 +85,7 @@ async fn write(client: Client, writes: Arc<AtomicU64>) {
     }
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn throughput_grows_with_the_groups() {
     let options = KvOptions {
         groups: GROUPS[GROUPS.len() - 1],

@@ -58,27 +58,27 @@ async fn hands_over(cluster: &KvCluster, group: u64, to: u64) -> bool {
     cluster.leader(group).await == to
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_full_leader_hands_over() {
     sick_leader(1, Sickness::Full).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_hanging_leader_hands_over() {
     sick_leader(1, Sickness::Hangs).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_slow_leader_hands_over() {
     sick_leader(1, Sickness::Slow).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_slow_leader_of_the_controllers_hands_over() {
     sick_leader(0, Sickness::Slow).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn nothing_happens_when_all_are_equally_slow() {
     let cluster = KvCluster::with_groups(with_reserves(KvOptions::default()), &[1]).await;
     let leader = cluster.leader(1).await;
@@ -97,7 +97,7 @@ async fn nothing_happens_when_all_are_equally_slow() {
 
 /// The group's own data fill the disk of one follower. Deletions cure it, although it has no room
 /// for the log that leads to them.
-#[madsim::test]
+#[simulated::test]
 async fn a_follower_without_room_is_left_behind_while_the_others_are_a_majority() {
     let mut options = small_disks(1);
     let adjust = options.adjust;
@@ -131,7 +131,7 @@ async fn a_follower_without_room_is_left_behind_while_the_others_are_a_majority(
 }
 
 /// Without the other follower, the full one is needed: it takes deletions, and nothing that grows.
-#[madsim::test]
+#[simulated::test]
 async fn a_follower_without_room_that_is_needed_takes_only_deletions() {
     let cluster = KvCluster::with_groups(with_reserves(KvOptions::default()), &[1]).await;
     put_all(&cluster, 0..3, |n| n as u8).await;

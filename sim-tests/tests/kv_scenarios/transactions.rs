@@ -9,6 +9,7 @@ use kv_client::{Client, Op, WriteError};
 use sim_tests::sim::backups::Shelf;
 use sim_tests::sim::faults::between;
 use sim_tests::sim::kv_cluster::small;
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::watchers::Watcher;
 use sim_tests::sim::{KvCluster, KvOptions, Recorder};
 use std::sync::Arc;
@@ -42,12 +43,12 @@ async fn among(fault: impl AsyncFn(&KvCluster, &Recorder)) {
             .clone()
             .client(cluster.clone(), 20, stop.clone())
     };
-    let clients = [(); 5].map(|()| cluster.nodes.client_node().spawn(client()));
+    let clients = [(); 5].map(|()| cluster.nodes.client_node().launch(client()));
     let (listeners, node) = (
         recorder.channels.start(&cluster, &stop),
         cluster.nodes.client_node(),
     );
-    let watcher = node.spawn(Watcher::run(
+    let watcher = node.launch(Watcher::run(
         cluster.clone(),
         recorder.lists.clone(),
         stop.clone(),
@@ -69,7 +70,7 @@ async fn among(fault: impl AsyncFn(&KvCluster, &Recorder)) {
         .nodes
         .run(recorder.lists.clone().last(cluster.clone()))
         .await;
-    node.spawn(watcher.finish())
+    node.launch(watcher.finish())
         .await
         .expect("the watcher panicked");
     assert!(recorder.channels.delivered() > 0);
@@ -83,7 +84,7 @@ async fn move_any(cluster: &KvCluster) {
         .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn they_are_serializable_while_shards_move_and_leaders_die() {
     among(async |cluster, _| {
         move_any(cluster).await;
@@ -98,7 +99,7 @@ async fn they_are_serializable_while_shards_move_and_leaders_die() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_backup_has_each_whole_or_not_at_all() {
     among(async |cluster, recorder| {
         let options = BackupOptions {
@@ -150,7 +151,7 @@ async fn lock(client: &Client, keys: &[Bytes]) -> TxnId {
     begun.expect("there are keys")
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn the_locks_of_a_silent_coordinator_go_within_seconds_and_it_cannot_commit() {
     let cluster = cluster().await;
     let (at, keys) = (cluster.clone(), keys(&cluster));
@@ -170,13 +171,13 @@ async fn the_locks_of_a_silent_coordinator_go_within_seconds_and_it_cannot_commi
 }
 
 /// Eight transactions want all keys all the time. Every other kind of request gets its turn.
-#[madsim::test]
+#[simulated::test]
 async fn hot_keys_starve_nobody() {
     let cluster = cluster().await;
     let (stop, keys) = (Arc::new(AtomicBool::new(false)), keys(&cluster));
     let hogs = [0, 0, 1, 1, 2, 2, 0, 1].map(|from| {
         let (at, stop, ops) = (cluster.clone(), stop.clone(), appends(&keys[from..]));
-        cluster.nodes.client_node().spawn(async move {
+        cluster.nodes.client_node().launch(async move {
             let client = at.client_within(Duration::from_secs(10));
             while !stop.load(Relaxed) {
                 client.batch(ops.clone()).await.expect("its turn comes");
@@ -209,7 +210,7 @@ async fn hot_keys_starve_nobody() {
 }
 
 /// Three runs of the closure meet a change, and the fourth outlasts its locks.
-#[madsim::test]
+#[simulated::test]
 async fn a_reader_that_has_lost_its_locks_reads_again() {
     let cluster = cluster().await;
     let at = cluster.clone();

@@ -6,6 +6,7 @@ use kv_client::txn::{Call, Claim, Notice};
 use kv_machine::command::LEVEL;
 use sim_tests::sim::faults::between;
 use sim_tests::sim::kv_cluster::small;
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::nodes::eventually;
 use sim_tests::sim::upgrades::PREVIOUS;
 use sim_tests::sim::{KvCluster, KvOptions, Load, Mix};
@@ -62,17 +63,17 @@ async fn are_at(cluster: &KvCluster, groups: &[u64], level: u32) {
     }
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn every_server_can_go_back_until_the_upgrade_is_finished() {
     back_and_forth(cluster().await, PREVIOUS).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_cluster_of_level_3_can_go_back_until_the_upgrade_is_finished() {
     back_and_forth(cluster_of_level(3).await, 3).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_cluster_of_level_4_can_go_back_until_the_upgrade_is_finished() {
     back_and_forth(cluster_of_level(4).await, 4).await;
 }
@@ -112,7 +113,7 @@ async fn back_and_forth(cluster: KvCluster, from: u32) {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn one_old_or_silent_server_keeps_the_level_and_is_named() {
     let cluster = cluster().await;
     roll(&cluster, &[0, 1, 2], LEVEL).await;
@@ -139,7 +140,7 @@ async fn one_old_or_silent_server_keeps_the_level_and_is_named() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_group_that_joins_takes_the_level_of_the_cluster_as_far_as_its_members_read_it() {
     let cluster = cluster().await;
     roll(&cluster, &[0, 1, 2, 3], LEVEL).await;
@@ -182,7 +183,7 @@ async fn joins_with_a_member_away(level: u32) {
     let shards = cluster.config().await.shards.len() as u32;
     let writers = (0..shards).map(|shard| {
         let at = cluster.clone();
-        cluster.nodes.client_node().spawn(async move {
+        cluster.nodes.client_node().launch(async move {
             let (client, key) = (
                 at.client_within(Duration::from_secs(1)),
                 at.key_of(shard, 0),
@@ -211,12 +212,12 @@ async fn joins_with_a_member_away(level: u32) {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn no_shard_stays_frozen_for_a_group_that_stays_behind() {
     joins_with_a_member_away(LEVEL).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn nor_does_a_shard_of_a_group_of_level_3() {
     joins_with_a_member_away(3).await;
 }

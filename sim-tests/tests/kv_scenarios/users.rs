@@ -108,7 +108,7 @@ async fn ask(connection: &mut Connection, line: &str) -> String {
     text.split(' ').next().unwrap_or_default().to_owned()
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_change_reaches_every_open_connection_within_a_second() {
     with_users(async |cluster| {
         let mut connections = Vec::new();
@@ -150,7 +150,7 @@ async fn a_change_reaches_every_open_connection_within_a_second() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_disk_that_hangs_holds_up_no_change_of_rights() {
     with_users(async |cluster| {
         let mut connection = connect((1, 1)).await;
@@ -171,7 +171,7 @@ async fn a_disk_that_hangs_holds_up_no_change_of_rights() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn without_controllers_a_server_keeps_its_users_and_a_new_one_serves_no_keys() {
     with_users(async |cluster| {
         grant(&cluster, "read=a").await;
@@ -200,7 +200,7 @@ async fn without_controllers_a_server_keeps_its_users_and_a_new_one_serves_no_ke
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn admins_who_change_users_at_once_lose_no_change_and_make_none_twice() {
     with_users(async |cluster| {
         unreliable();
@@ -223,7 +223,7 @@ async fn admins_who_change_users_at_once_lose_no_change_and_make_none_twice() {
             done
         };
         let admins: Vec<_> = (0..4)
-            .map(|n| tokio::spawn(admin(operator(&cluster), n)))
+            .map(|n| world::sync::spawn(admin(operator(&cluster), n)))
             .collect();
         let mut done = Vec::new();
         for admin in admins {
@@ -241,7 +241,7 @@ async fn admins_who_change_users_at_once_lose_no_change_and_make_none_twice() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_write_that_is_refused_for_a_revoked_right_has_no_effect() {
     with_users(async |cluster| {
         let client = |name| {
@@ -250,7 +250,7 @@ async fn a_write_that_is_refused_for_a_revoked_right_has_no_effect() {
         };
         let (ann, at) = (client("ann"), cluster.clone());
         unreliable();
-        let flipping = tokio::spawn(async move {
+        let flipping = world::sync::spawn(async move {
             for right in ["read=a", "write=a"].into_iter().cycle() {
                 sleep(between(100, 1500)).await;
                 grant(&at, right).await;
@@ -274,12 +274,12 @@ async fn a_write_that_is_refused_for_a_revoked_right_has_no_effect() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn guesses_take_turns_and_a_pool_waits_neither_for_them_nor_for_an_old_password() {
     with_users(async |_| {
         let log_in = |line: &str| {
             let line = line.to_owned();
-            tokio::spawn(async move {
+            world::sync::spawn(async move {
                 let reply = ask(&mut connect((1, 1)).await, &line).await;
                 (reply, now())
             })
@@ -333,7 +333,7 @@ async fn figure(connection: &mut Connection, name: &str) -> usize {
     digits.and_then(|text| text.parse().ok()).expect("a number")
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_change_of_one_user_among_a_thousand_writes_little_and_forgets_no_password() {
     let usual = |_: &mut raft::replica::Options| {};
     with_users_and(usual, async |cluster| {
@@ -375,7 +375,7 @@ async fn a_change_of_one_user_among_a_thousand_writes_little_and_forgets_no_pass
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn impatient_clients_of_both_protocols_log_in_behind_a_long_backlog() {
     const TENANTS: usize = 30;
     // Too few for the connections that clients have given up.
@@ -424,8 +424,8 @@ async fn impatient_clients_of_both_protocols_log_in_behind_a_long_backlog() {
         };
         let mut clients = Vec::new();
         for number in 0..TENANTS {
-            clients.extend([number; 2].map(|number| tokio::spawn(on_redis(number))));
-            clients.push(tokio::spawn(native(
+            clients.extend([number; 2].map(|number| world::sync::spawn(on_redis(number))));
+            clients.push(world::sync::spawn(native(
                 TENANTS + number,
                 cluster.address(1, 1),
             )));
@@ -443,7 +443,7 @@ async fn impatient_clients_of_both_protocols_log_in_behind_a_long_backlog() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_removed_controller_lets_in_a_later_user_and_sends_it_on() {
     with_users(|cluster| async move {
         let removal = raft_api::MemberChange::Remove(1);

@@ -5,7 +5,7 @@ use sim_tests::sim::{RaftOptions, wire};
 use std::time::Duration;
 
 /// Every command is applied once, in the order of the proposals, at the same index everywhere.
-#[madsim::test]
+#[simulated::test]
 async fn basic_agree() {
     scenario(RaftOptions::default(), |c| async move {
         c.wait_leader(&c.ids()).await;
@@ -24,7 +24,7 @@ async fn basic_agree() {
 }
 
 /// Each entry crosses the network once per follower.
-#[madsim::test]
+#[simulated::test]
 async fn rpc_bytes() {
     const PAYLOAD: usize = 5000;
     const ENTRIES: usize = 20;
@@ -50,7 +50,7 @@ async fn rpc_bytes() {
 
 /// With one follower cut off the group agrees, with two it does not, and with one back it does
 /// again.
-#[madsim::test]
+#[simulated::test]
 async fn follower_failure() {
     scenario(RaftOptions::default(), |c| async move {
         let leader = c.wait_leader(&c.ids()).await;
@@ -80,7 +80,7 @@ async fn follower_failure() {
 }
 
 /// With one leader cut off the group agrees, and with its successor cut off too it does not.
-#[madsim::test]
+#[simulated::test]
 async fn leader_failure() {
     scenario(RaftOptions::default(), |c| async move {
         c.agree(b"all", LONG).await;
@@ -101,7 +101,7 @@ async fn leader_failure() {
 }
 
 /// A follower that was cut off catches up.
-#[madsim::test]
+#[simulated::test]
 async fn fail_agree() {
     scenario(RaftOptions::default(), |c| async move {
         c.agree(b"before", LONG).await;
@@ -121,7 +121,7 @@ async fn fail_agree() {
 }
 
 /// With three of five cut off nothing is committed. After healing it is.
-#[madsim::test]
+#[simulated::test]
 async fn fail_no_agree() {
     scenario(RaftOptions::of(5), |c| async move {
         let first = c.agree(b"before", LONG).await;
@@ -143,7 +143,7 @@ async fn fail_no_agree() {
 }
 
 /// Of two hundred proposals in one term, up to forty at a time, all are committed exactly once.
-#[madsim::test]
+#[simulated::test]
 async fn concurrent_starts() {
     scenario(RaftOptions::default(), |c| async move {
         let leader = c.wait_leader(&c.ids()).await;
@@ -168,7 +168,7 @@ async fn concurrent_starts() {
 }
 
 /// The uncommitted tail of a deposed leader is overwritten.
-#[madsim::test]
+#[simulated::test]
 async fn rejoin() {
     scenario(RaftOptions::default(), |c| async move {
         c.agree(b"101", LONG).await;
@@ -199,7 +199,7 @@ async fn rejoin() {
 
 /// Long conflicting tails are repaired, and with few messages: a follower names the conflicting
 /// term, so that whole terms are skipped (§5.3).
-#[madsim::test]
+#[simulated::test]
 async fn backup() {
     const TAIL: usize = 60;
     scenario(RaftOptions::of(5), |c| async move {
@@ -252,7 +252,7 @@ async fn backup() {
 }
 
 /// An election, ten entries and an idle second each need few mails.
-#[madsim::test]
+#[simulated::test]
 async fn count() {
     scenario(RaftOptions::default(), |c| async move {
         let leader = c.wait_leader(&c.ids()).await;

@@ -44,7 +44,7 @@ fn lose_log(c: &RaftCluster, node: u64) {
 /// A member that has not completed its bootstrap acknowledged an entry, lost its log, completed its
 /// bootstrap, and helped to elect a leader without the entry. Here node 2 cannot meet `third`, and
 /// the leader's entries reach node 2 but not `third`.
-#[madsim::test]
+#[simulated::test]
 async fn a_log_lost_before_the_bootstrap_takes_no_acknowledged_entry_along() {
     scenario(RaftOptions::of(3), |c| async move {
         let lost = judged();
@@ -89,7 +89,7 @@ async fn a_log_lost_before_the_bootstrap_takes_no_acknowledged_entry_along() {
 
 /// A member cannot meet one other while the group is new. The rest elects and commits without it,
 /// and it counts as soon as they have met.
-#[madsim::test]
+#[simulated::test]
 async fn a_member_that_bootstraps_late_stalls_nobody_and_then_counts() {
     scenario(RaftOptions::of(3), |c| async move {
         let lost = judged();

@@ -65,7 +65,7 @@ async fn writes(c: &RaftCluster, leader: u64, name: &str, count: usize) {
 /// A member that was down needs entries that are no longer in memory but still on disk. It is fed
 /// from there and needs no snapshot, although the entries are of several terms, messages are lost,
 /// and a new leader may take over.
-#[madsim::test]
+#[simulated::test]
 async fn who_was_away_is_fed_from_the_disk() {
     scenario(long_on_disk(), |c| async move {
         let installs = count_installs();
@@ -103,7 +103,7 @@ async fn who_was_away_is_fed_from_the_disk() {
 
 /// A member restarts under load: the log is kept for it for some seconds, so it needs no snapshot.
 /// The log is not kept for a member that stays away.
-#[madsim::test]
+#[simulated::test]
 async fn who_restarts_under_load_needs_no_snapshot() {
     let options = RaftOptions::small_log(3).and(|replica| {
         replica.patience = Duration::from_secs(5);
@@ -144,7 +144,7 @@ async fn who_restarts_under_load_needs_no_snapshot() {
 
 /// A start finds more entries behind the state than are handed to the state machine at once. Each
 /// entry stays in memory until it is handed over.
-#[madsim::test]
+#[simulated::test]
 async fn what_is_not_handed_over_stays_in_memory() {
     let options = RaftOptions::small_log(3).and(|replica| {
         replica.flush_log_bytes = 64 << 20;
@@ -180,7 +180,7 @@ async fn what_is_not_handed_over_stays_in_memory() {
 
 /// Entries that a follower needs are corrupt on the leader's disk. They are not sent; the follower
 /// gets a snapshot.
-#[madsim::test]
+#[simulated::test]
 async fn what_has_rotted_is_not_sent_to_anybody() {
     scenario(long_on_disk(), |c| async move {
         let installs = count_installs();
@@ -240,7 +240,7 @@ fn write_all_the_time(
     let written = Arc::new(AtomicU64::new(0));
     let write = |writer: usize| {
         let (c, done, written) = (c.clone(), done.clone(), written.clone());
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             let mut number = 0;
             while !done.load(Ordering::Relaxed) {
                 let command = big(&format!("writer {writer}"), number);
@@ -258,7 +258,7 @@ fn write_all_the_time(
 /// Clients write faster than a distant member can be fed after its snapshot. The log kept for it
 /// has a limit. Before that is reached the clients are slowed down, until the member has caught up
 /// after a single snapshot. Then they are as fast as before.
-#[madsim::test]
+#[simulated::test]
 async fn who_is_slower_than_the_clients_catches_up() {
     const LONGEST: u64 = 2 << 20;
     let options = RaftOptions::small_log(3).and(|replica| {
@@ -333,7 +333,7 @@ async fn who_is_slower_than_the_clients_catches_up() {
 /// A member goes down while it is sent a snapshot. The log is kept for it until the sender gives
 /// up, but clients are slowed down only for as long as it might still be making the snapshot
 /// durable.
-#[madsim::test]
+#[simulated::test]
 async fn who_dies_while_it_is_sent_a_snapshot_slows_nobody_down_for_long() {
     let options = RaftOptions::small_log(3).and(|replica| {
         // When the member goes down, clients have filled more than half of it, and not all.
@@ -385,7 +385,7 @@ async fn who_dies_while_it_is_sent_a_snapshot_slows_nobody_down_for_long() {
 
 /// The log outgrows its limit while a snapshot is on its way. The member will need another one, so
 /// clients gain nothing by waiting.
-#[madsim::test]
+#[simulated::test]
 async fn a_snapshot_whose_log_is_gone_slows_nobody_down() {
     let options = RaftOptions::small_log(3).and(|replica| {
         replica.max_kept_log_bytes = 1 << 20;

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 /// On a network that loses, duplicates and delays messages, every acknowledged command is applied
 /// exactly once.
-#[madsim::test]
+#[simulated::test]
 async fn unreliable_agree() {
     scenario(RaftOptions::of(5), |c| async move {
         c.wait_leader(&c.ids()).await;
@@ -49,7 +49,7 @@ async fn unreliable_agree() {
 /// the commands that were acknowledged.
 fn client(c: &RaftCluster, name: &str, stop: &Arc<AtomicBool>) -> JoinHandle<Vec<Vec<u8>>> {
     let (c, name, stop) = (c.clone(), name.to_string(), stop.clone());
-    tokio::spawn(async move {
+    world::sync::spawn(async move {
         let mut acknowledged = Vec::new();
         for number in 0.. {
             if stop.load(Ordering::Relaxed) {
@@ -131,19 +131,19 @@ async fn churn(c: RaftCluster, faults: wire::Faults) {
 }
 
 /// On a good network.
-#[madsim::test]
+#[simulated::test]
 async fn churn_reliable() {
     scenario(RaftOptions::of(5), |c| churn(c, wire::Faults::default())).await;
 }
 
 /// On a bad network.
-#[madsim::test]
+#[simulated::test]
 async fn churn_unreliable() {
     scenario(RaftOptions::of(5), |c| churn(c, wire::Faults::unreliable())).await;
 }
 
 /// On a bad network with stalling disks, and with logs so short that members need snapshots.
-#[madsim::test]
+#[simulated::test]
 async fn churn_with_snapshots() {
     let mut options = RaftOptions::small_log(5);
     options.disk.stall = 0.02;

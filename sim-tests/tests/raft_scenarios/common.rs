@@ -40,7 +40,7 @@ pub fn fire(
     deadline: Duration,
 ) -> JoinHandle<(Vec<u8>, bool)> {
     let c = c.clone();
-    tokio::spawn(async move {
+    world::sync::spawn(async move {
         let result = c.propose(node, command.clone(), deadline).await;
         (command, result.is_ok())
     })

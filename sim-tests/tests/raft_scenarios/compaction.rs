@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Under load, with a log that keeps no more than it must: it never begins behind what the state
 /// has on disk, although more than that is applied while a flush runs.
-#[madsim::test]
+#[simulated::test]
 async fn the_log_begins_where_the_durable_state_ends() {
     let mut options = RaftOptions::small_log(3);
     let small = options.adjust.clone();
@@ -48,7 +48,7 @@ async fn the_log_begins_where_the_durable_state_ends() {
 /// run ended between the flush and the compaction. Compaction must not wait for the next flush,
 /// which may need the space. (Campaign seed 404140: a group stood still forever after a restart of
 /// all members.)
-#[madsim::test]
+#[simulated::test]
 async fn a_log_that_starts_full_is_cut() {
     let mut options = RaftOptions::small_log(3);
     let (small, grown) = (options.adjust.clone(), Arc::new(AtomicBool::new(false)));
@@ -101,7 +101,7 @@ async fn a_log_that_starts_full_is_cut() {
 
 /// Entries arrive faster than the state is flushed. What is applied but not durable stays bounded,
 /// and with it the log in memory.
-#[madsim::test]
+#[simulated::test]
 async fn no_more_is_applied_than_half_a_log_before_its_flush() {
     const SIZE: usize = 1000;
     const WRITERS: usize = 16;
@@ -119,7 +119,7 @@ async fn no_more_is_applied_than_half_a_log_before_its_flush() {
         let (mut writers, mut most) = (Vec::new(), 0);
         for writer in 0..WRITERS {
             let c = c.clone();
-            writers.push(tokio::spawn(async move {
+            writers.push(world::sync::spawn(async move {
                 for i in 0..150 {
                     let mut command = command("load", 1000 * writer + i);
                     command.resize(SIZE, b'.');

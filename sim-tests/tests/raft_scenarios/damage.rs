@@ -40,7 +40,7 @@ fn damage(c: &RaftCluster, node: u64) {
 
 /// A synced record is corrupt on a follower. The follower reports it, abstains, is repaired by the
 /// leader, and votes again.
-#[madsim::test]
+#[simulated::test]
 async fn damaged_segment() {
     scenario(RaftOptions::of(3), |c| async move {
         for i in 0..20 {
@@ -96,7 +96,7 @@ async fn damaged_segment() {
 }
 
 /// Under load one member after another is damaged and repaired. No acknowledged command is lost.
-#[madsim::test]
+#[simulated::test]
 async fn damage_in_turn() {
     scenario(RaftOptions::of(3), |c| async move {
         let mut acknowledged = Vec::new();
@@ -136,7 +136,7 @@ async fn damage_in_turn() {
 
 /// A bit of the state file flips. The state is rebuilt from the log or from a peer, and corrupt
 /// bytes are never served (the digests agree).
-#[madsim::test]
+#[simulated::test]
 async fn damaged_state() {
     scenario(RaftOptions::small_log(3), |c| async move {
         for round in 0..4 {
@@ -175,7 +175,7 @@ async fn damaged_state() {
 /// All state files of a member are gone, and its log does not begin at the first entry. A log alone
 /// is no state, so the member acknowledges nothing and takes part in no election until it has a
 /// peer's snapshot.
-#[madsim::test]
+#[simulated::test]
 async fn a_lost_state_behind_a_compacted_log() {
     scenario(RaftOptions::small_log(3), |c| async move {
         for i in 0..200 {
@@ -226,7 +226,7 @@ async fn a_lost_state_behind_a_compacted_log() {
 /// A member that has voted loses its log. It refuses to start, however often it is started. (Found
 /// by the campaign: the first refusal left an empty log behind, with which the second start
 /// continued, and voted.)
-#[madsim::test]
+#[simulated::test]
 async fn a_lost_log_is_refused_at_every_start() {
     scenario(RaftOptions::of(3), |c| async move {
         for i in 0..5 {

@@ -7,7 +7,7 @@ use world::net::inject::{Verdict, set_judge};
 
 /// A leader that everybody hears and that hears nobody steps down (check-quorum, thesis §6.2).
 /// Otherwise its heartbeats would keep the others from electing a leader that can commit.
-#[madsim::test]
+#[simulated::test]
 async fn a_leader_that_hears_nobody_does_not_reign_for_ever() {
     scenario(RaftOptions::of(3), |c| async move {
         let deaf = c.wait_leader(&c.ids()).await;

@@ -25,7 +25,7 @@ async fn ended(c: &RaftCluster, node: u64) -> String {
 
 /// A server whose write finds the disk full exits and names the path and the reason. The others
 /// continue, and it returns when there is space.
-#[madsim::test]
+#[simulated::test]
 async fn full_disk() {
     scenario(RaftOptions::of(3), |c| async move {
         c.agree(b"before", LONG).await;
@@ -69,7 +69,7 @@ async fn full_disk() {
 
 /// A server whose sync fails exits: the dirty pages are gone, and a second sync would succeed
 /// without them (fsyncgate). No acknowledged command is lost.
-#[madsim::test]
+#[simulated::test]
 async fn failed_sync() {
     scenario(RaftOptions::of(3), |c| async move {
         let mut acknowledged = Vec::new();
@@ -118,7 +118,7 @@ async fn failed_sync() {
 
 /// Disk operations fail from time to time. Servers exit and are restarted, and no acknowledged
 /// command is lost.
-#[madsim::test]
+#[simulated::test]
 async fn flaky_disks() {
     scenario(RaftOptions::small_log(3), |c| async move {
         let mut acknowledged = Vec::new();
@@ -160,7 +160,7 @@ async fn flaky_disks() {
 }
 
 /// A server refuses the data directory of another node, and names both nodes.
-#[madsim::test]
+#[simulated::test]
 async fn foreign_directory() {
     scenario(RaftOptions::of(3), |c| async move {
         c.agree(b"before", LONG).await;
@@ -183,7 +183,7 @@ async fn foreign_directory() {
 
 /// A member that runs on an older copy of its own directory is ignored by everybody who met the
 /// newer one.
-#[madsim::test]
+#[simulated::test]
 async fn older_copy_of_the_directory() {
     scenario(RaftOptions::of(3), |c| async move {
         c.agree(b"before", LONG).await;
@@ -232,7 +232,7 @@ async fn older_copy_of_the_directory() {
 /// member on an older copy of its disk is refused by its fellow follower too, not only by the
 /// leader. (Found by the campaign: with the fellow's vote it led, and the old leader refused it
 /// forever.)
-#[madsim::test]
+#[simulated::test]
 async fn an_older_copy_is_refused_by_a_fellow_follower() {
     scenario(RaftOptions::of(3), |c| async move {
         c.agree(b"before", LONG).await;
@@ -276,7 +276,7 @@ async fn an_older_copy_is_refused_by_a_fellow_follower() {
 /// the votes of others must have no answer of it among them, and it must not form an opinion that
 /// it cannot keep. (Found by the campaign, in a group of five: links checked the disk at their
 /// other end, but not its start.)
-#[madsim::test]
+#[simulated::test]
 async fn an_older_copy_is_not_asked_for_its_vote() {
     scenario(RaftOptions::of(5), |c| async move {
         c.agree(b"before", LONG).await;
@@ -320,7 +320,7 @@ async fn an_older_copy_is_not_asked_for_its_vote() {
 
 /// A and B hold an acknowledged entry, C does not. B's directory is emptied, and B returns under
 /// its old flags. B must not help C to win an election, or the entry would be lost.
-#[madsim::test]
+#[simulated::test]
 async fn emptied_directory_does_not_vote() {
     scenario(RaftOptions::of(3), |c| async move {
         c.agree(b"before", LONG).await;
@@ -362,7 +362,7 @@ async fn emptied_directory_does_not_vote() {
 
 /// Power fails in the middle of a write or a sync and tears sectors. That is no damage, and no
 /// acknowledged command is lost.
-#[madsim::test]
+#[simulated::test]
 async fn power_fails_inside_disk_operations() {
     scenario(RaftOptions::of(3), |c| async move {
         let mut acknowledged = Vec::new();
@@ -406,7 +406,7 @@ async fn power_fails_inside_disk_operations() {
 
 /// A leader with a slow disk counts itself towards a quorum only after its own sync. (The
 /// invariants check every commit.)
-#[madsim::test]
+#[simulated::test]
 async fn a_slow_leader_counts_itself_after_its_sync() {
     scenario(RaftOptions::of(3), |c| async move {
         let leader = c.wait_leader(&c.ids()).await;
@@ -427,7 +427,7 @@ async fn a_slow_leader_counts_itself_after_its_sync() {
 /// Followers hold more uncommitted entries than their log in memory should have, and their leader
 /// is gone. The first entry of the next leader is behind all of them and must get through. (Found
 /// by the campaign: followers dropped every append, and the group stood still forever.)
-#[madsim::test]
+#[simulated::test]
 async fn a_new_leader_commits_behind_a_full_log() {
     const BIG: usize = 6 << 10;
     let small = RaftOptions::small_log(3);

@@ -7,7 +7,7 @@ use sim_tests::sim::wire;
 use std::time::Duration;
 
 /// All members know one leader in one term, which stays while nothing fails.
-#[madsim::test]
+#[simulated::test]
 async fn initial_election() {
     scenario(RaftOptions::default(), |c| async move {
         let leader = c.wait_leader(&c.ids()).await;
@@ -25,7 +25,7 @@ async fn initial_election() {
 
 /// A leader that is cut off is replaced, and returns as a follower without disturbing the new one.
 /// Without a quorum nobody leads, and with one somebody does again.
-#[madsim::test]
+#[simulated::test]
 async fn re_election() {
     scenario(RaftOptions::default(), |c| async move {
         let first = c.wait_leader(&c.ids()).await;
@@ -66,7 +66,7 @@ async fn re_election() {
 
 /// Of seven servers three random ones are cut off in every round. The other four always elect a
 /// leader and agree.
-#[madsim::test]
+#[simulated::test]
 async fn many_elections() {
     scenario(RaftOptions::of(7), |c| async move {
         c.wait_leader(&c.ids()).await;
@@ -96,7 +96,7 @@ async fn many_elections() {
 
 /// A leader that is heard but hears nobody steps down (check-quorum, thesis §6.2). Otherwise it
 /// would lead forever and commit nothing.
-#[madsim::test]
+#[simulated::test]
 async fn half_deaf_leader_steps_down() {
     scenario(RaftOptions::of(3), |c| async move {
         let deaf = c.wait_leader(&c.ids()).await;
@@ -114,7 +114,7 @@ async fn half_deaf_leader_steps_down() {
 
 /// A follower is cut off and returns at about the election timeout, again and again. The others
 /// keep working under the same leader (pre-vote, thesis §9.6).
-#[madsim::test]
+#[simulated::test]
 async fn flapping_follower_disturbs_nobody() {
     scenario(RaftOptions::of(3), |c| async move {
         let leader = c.wait_leader(&c.ids()).await;
@@ -141,7 +141,7 @@ async fn flapping_follower_disturbs_nobody() {
 ///
 /// The first request that a follower sends another one must not be lost with the attempt to
 /// connect.
-#[madsim::test]
+#[simulated::test]
 async fn survivors_that_were_not_connected_elect_within_one_timeout() {
     scenario(RaftOptions::of(3), |c| async move {
         let options = raft::replica::Options::new(1, 1, Default::default());

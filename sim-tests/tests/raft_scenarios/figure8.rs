@@ -57,19 +57,19 @@ async fn figure_8_with(c: RaftCluster, power: bool) {
 }
 
 /// Leaders lose their power.
-#[madsim::test]
+#[simulated::test]
 async fn figure_8() {
     scenario(RaftOptions::of(5), |c| figure_8_with(c, true)).await;
 }
 
 /// Leaders' processes are killed: what they wrote without a sync survives.
-#[madsim::test]
+#[simulated::test]
 async fn figure_8_crashes() {
     scenario(RaftOptions::of(5), |c| figure_8_with(c, false)).await;
 }
 
 /// Leaders are cut off, and messages are lost, duplicated, and delayed beyond the next election.
-#[madsim::test]
+#[simulated::test]
 async fn figure_8_unreliable() {
     scenario(RaftOptions::of(5), |c| async move {
         c.agree(b"first", LONG).await;
@@ -106,7 +106,7 @@ async fn figure_8_unreliable() {
 
 /// The schedule of the figure itself, many times: a leader replicates an entry to one follower and
 /// goes down, another one writes at the same index alone, and the first returns.
-#[madsim::test]
+#[simulated::test]
 async fn figure_8_chain() {
     scenario(RaftOptions::of(5), |c| async move {
         for round in 0..12 {

@@ -18,7 +18,7 @@ fn slow_disks(replicas: u64) -> RaftOptions {
 /// Votes were requested and given before term and vote were on disk, so a member could vote twice
 /// in a term after a crash. Here every member loses its power while a vote is on its way to its
 /// disk.
-#[madsim::test]
+#[simulated::test]
 async fn a_vote_is_synced_before_it_is_given() {
     scenario(slow_disks(3), |c| async move {
         let voting = Arc::new(Mutex::new(Vec::new()));
@@ -88,7 +88,7 @@ fn installs() -> Arc<AtomicU64> {
 /// The index in a conflict hint was counted from the first entry that compaction left, instead of
 /// from the start of the log. Here logs conflict after both are compacted, and are repaired without
 /// a snapshot.
-#[madsim::test]
+#[simulated::test]
 async fn conflict_behind_a_compacted_log() {
     let mut options = RaftOptions::small_log(3);
     let small = options.adjust.clone();
@@ -131,7 +131,7 @@ async fn conflict_behind_a_compacted_log() {
 
 /// InstallSnapshot kept the log behind the snapshot although the term at the snapshot's index
 /// differed. Here the tail of a deposed leader reaches beyond the snapshot that it gets.
-#[madsim::test]
+#[simulated::test]
 async fn a_snapshot_does_not_keep_a_tail_of_another_term() {
     scenario(RaftOptions::small_log(3), |c| async move {
         let installs = installs();
@@ -172,7 +172,7 @@ async fn a_snapshot_does_not_keep_a_tail_of_another_term() {
 }
 
 /// A request waited forever when its entry was overwritten.
-#[madsim::test]
+#[simulated::test]
 async fn an_overwritten_request_is_answered() {
     scenario(RaftOptions::of(3), |c| async move {
         c.agree(b"before", LONG).await;
@@ -181,7 +181,7 @@ async fn an_overwritten_request_is_answered() {
         let waiting: Vec<_> = (0..10)
             .map(|i| {
                 let c = c.clone();
-                tokio::spawn(async move {
+                world::sync::spawn(async move {
                     let hour = Duration::from_secs(3600);
                     c.propose(first, command("lost", i), hour).await
                 })
@@ -211,7 +211,7 @@ async fn an_overwritten_request_is_answered() {
 
 /// The same when the leader does not notice that it was replaced, because it is suspended
 /// meanwhile.
-#[madsim::test]
+#[simulated::test]
 async fn a_request_of_a_leader_that_slept_is_answered() {
     scenario(RaftOptions::of(3), |c| async move {
         c.agree(b"before", LONG).await;
@@ -222,7 +222,7 @@ async fn a_request_of_a_leader_that_slept_is_answered() {
         c.isolate(&[first]);
         let waiting = {
             let c = c.clone();
-            tokio::spawn(async move {
+            world::sync::spawn(async move {
                 let hour = Duration::from_secs(3600);
                 c.propose(first, *b"lost", hour).await
             })
@@ -256,7 +256,7 @@ async fn a_request_of_a_leader_that_slept_is_answered() {
 
 /// A read right after an election sees everything committed before. A leader reads only after an
 /// entry of its own term is committed (thesis §6.4).
-#[madsim::test]
+#[simulated::test]
 async fn a_read_right_after_an_election() {
     scenario(slow_disks(3), |c| async move {
         let mut expected = 0;
@@ -278,7 +278,7 @@ async fn a_read_right_after_an_election() {
                 .into_iter()
                 .map(|node| {
                     let (c, seen) = (c.clone(), seen.clone());
-                    tokio::spawn(async move {
+                    world::sync::spawn(async move {
                         let since = world::clock::now();
                         while since.elapsed() < Duration::from_secs(4) {
                             let read = c.read(node, Duration::from_millis(300)).await;
@@ -312,7 +312,7 @@ async fn a_read_right_after_an_election() {
 }
 
 /// A leader that does not know of its deposition answers no read from its own state (thesis §6.4).
-#[madsim::test]
+#[simulated::test]
 async fn no_read_from_a_deposed_leader() {
     scenario(RaftOptions::of(3), |c| async move {
         for round in 0..6 {
@@ -323,7 +323,7 @@ async fn no_read_from_a_deposed_leader() {
             let before = c.times(b"new");
             let reads = {
                 let c = c.clone();
-                tokio::spawn(async move {
+                world::sync::spawn(async move {
                     let mut answers = 0;
                     while since.elapsed() < Duration::from_secs(4) {
                         let read = c.read(old, Duration::from_millis(100)).await;

@@ -5,7 +5,7 @@ use sim_tests::sim::RaftOptions;
 use sim_tests::sim::nodes::eventually;
 
 /// Agreement continues after a restart of all members, of the leader, and of a follower.
-#[madsim::test]
+#[simulated::test]
 async fn persist_1() {
     scenario(RaftOptions::default(), |c| async move {
         c.agree(b"11", LONG).await;
@@ -42,7 +42,7 @@ async fn persist_1() {
 
 /// Two of five members go down, then the other three, over and over. Whoever is up must have every
 /// entry.
-#[madsim::test]
+#[simulated::test]
 async fn persist_2() {
     scenario(RaftOptions::of(5), |c| async move {
         let mut all = Vec::new();
@@ -81,7 +81,7 @@ async fn persist_2() {
 }
 
 /// A leader and a follower go down while the third was cut off, and return one after the other.
-#[madsim::test]
+#[simulated::test]
 async fn persist_3() {
     scenario(RaftOptions::default(), |c| async move {
         c.agree(b"101", LONG).await;
@@ -106,7 +106,7 @@ async fn persist_3() {
 
 /// The power of all members fails under load, again and again. Every acknowledged command is there,
 /// and nobody takes a torn write for damage.
-#[madsim::test]
+#[simulated::test]
 async fn power_cut_of_all_under_load() {
     let mut options = RaftOptions::of(3);
     options.disk.garbage = 1.0;
@@ -149,7 +149,7 @@ async fn power_cut_of_all_under_load() {
 /// All members restart and have no leader yet. Meanwhile they apply what the log shows to be
 /// committed: all but the entries of the last write. So a client of the next leader does not wait
 /// for the whole log.
-#[madsim::test]
+#[simulated::test]
 async fn the_log_is_applied_before_there_is_a_leader() {
     scenario(RaftOptions::of(3), |c| async move {
         let mut last = 0;

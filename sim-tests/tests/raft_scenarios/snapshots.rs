@@ -64,7 +64,7 @@ fn assert_bounded(c: &RaftCluster) {
 }
 
 /// All members compact their logs, which stay short, and nobody needs a snapshot.
-#[madsim::test]
+#[simulated::test]
 async fn snapshot_basic() {
     scenario(RaftOptions::small_log(3), |c| async move {
         let installs = count_installs();
@@ -146,7 +146,7 @@ async fn lagging(c: RaftCluster, faults: wire::Faults, crash: bool) {
 }
 
 /// Requests that are sent before the answers to those before them.
-#[madsim::test]
+#[simulated::test]
 async fn a_snapshot_has_several_chunks_in_flight() {
     scenario(RaftOptions::small_log(3), |c| async move {
         let away = c.others(&[c.wait_leader(&c.ids()).await])[0];
@@ -179,28 +179,28 @@ async fn a_snapshot_has_several_chunks_in_flight() {
 }
 
 /// Members are cut off.
-#[madsim::test]
+#[simulated::test]
 async fn snapshot_install() {
     let options = RaftOptions::small_log(3);
     scenario(options, |c| lagging(c, wire::Faults::default(), false)).await;
 }
 
 /// Members are cut off, and messages and chunks are lost.
-#[madsim::test]
+#[simulated::test]
 async fn snapshot_install_unreliable() {
     let options = RaftOptions::small_log(3);
     scenario(options, |c| lagging(c, wire::Faults::unreliable(), false)).await;
 }
 
 /// Members lose their power.
-#[madsim::test]
+#[simulated::test]
 async fn snapshot_install_crash() {
     let options = RaftOptions::small_log(3);
     scenario(options, |c| lagging(c, wire::Faults::default(), true)).await;
 }
 
 /// Members lose their power, and messages and chunks are lost.
-#[madsim::test]
+#[simulated::test]
 async fn snapshot_install_unreliable_crash() {
     let options = RaftOptions::small_log(3);
     scenario(options, |c| lagging(c, wire::Faults::unreliable(), true)).await;
@@ -208,7 +208,7 @@ async fn snapshot_install_unreliable_crash() {
 
 /// Replies to chunks are lost without a sign, since the connection stays open. Each loss costs
 /// about a second, not the time that installing the last chunk may take.
-#[madsim::test]
+#[simulated::test]
 async fn snapshot_install_with_lost_answers() {
     scenario(RaftOptions::small_log(3), |c| async move {
         let installs = count_installs();
@@ -250,7 +250,7 @@ async fn snapshot_install_with_lost_answers() {
 /// Clients write while a distant follower installs a snapshot and receives the log behind it. The
 /// log is kept until the follower has passed it, so one snapshot is enough; then the log is short
 /// again.
-#[madsim::test]
+#[simulated::test]
 async fn snapshot_install_under_load() {
     let mut options = RaftOptions::small_log(3);
     let small = options.adjust.clone();
@@ -307,7 +307,7 @@ async fn snapshot_install_under_load() {
 
 /// A follower loses its power again and again while it receives a snapshot. It always ends with the
 /// whole state, never with a mixture.
-#[madsim::test]
+#[simulated::test]
 async fn crash_inside_an_install() {
     scenario(RaftOptions::small_log(3), |c| async move {
         many(&c, &c.ids(), "first", 10).await;
@@ -332,7 +332,7 @@ async fn crash_inside_an_install() {
 
 /// All members lose their power. The durable state never goes back (the invariants check that at
 /// every start and apply), and no acknowledged command is lost.
-#[madsim::test]
+#[simulated::test]
 async fn snapshot_all_crash() {
     scenario(RaftOptions::small_log(3), |c| async move {
         let mut all = Vec::new();
@@ -354,7 +354,7 @@ async fn snapshot_all_crash() {
 }
 
 /// Members restart from a state with no log behind it, then with one entry behind it.
-#[madsim::test]
+#[simulated::test]
 async fn snapshot_init() {
     scenario(RaftOptions::small_log(3), |c| async move {
         many(&c, &c.ids(), "init", 100).await;
@@ -381,7 +381,7 @@ async fn snapshot_init() {
 }
 
 /// Disks stall while the leader writes: nothing is lost, and logs are short in the end.
-#[madsim::test]
+#[simulated::test]
 async fn follower_with_a_slow_disk() {
     let mut options = RaftOptions::small_log(3);
     options.disk.stall = 0.2;

@@ -38,7 +38,7 @@ async fn write_until(c: RaftCluster, writer: usize, end: Arc<AtomicBool>) -> Dur
 
 /// Every member is stopped and started again, the leader first, while clients write. No command has
 /// an unknown outcome, and no client waits as long as for an election timeout.
-#[madsim::test]
+#[simulated::test]
 async fn a_rolling_restart_is_not_felt() {
     scenario(RaftOptions::default(), |c| async move {
         c.wait_leader(&c.ids()).await;
@@ -47,7 +47,7 @@ async fn a_rolling_restart_is_not_felt() {
         let writers: Vec<_> = (0..4)
             .map(|writer| {
                 let (c, end, waits) = (c.clone(), end.clone(), waits.clone());
-                tokio::spawn(async move {
+                world::sync::spawn(async move {
                     let longest = write_until(c, writer, end).await;
                     lock(&waits).push(longest);
                 })
@@ -84,14 +84,14 @@ async fn a_rolling_restart_is_not_felt() {
 }
 
 /// The leader is suspended in the middle of its handover, and cut off.
-#[madsim::test]
+#[simulated::test]
 async fn a_stop_ends_although_its_handover_does_not() {
     scenario(RaftOptions::default(), |c| async move {
         c.agree(b"before", LONG).await;
         let leader = c.wait_leader(&c.ids()).await;
         let (nodes, key) = (c.nodes.clone(), c.key(leader));
         c.isolate(&[leader]);
-        let stop = tokio::spawn(async move { nodes.stop(key).await });
+        let stop = world::sync::spawn(async move { nodes.stop(key).await });
         millis(5).await;
         c.nodes.pause(key);
         millis(5000).await;
@@ -109,7 +109,7 @@ async fn a_stop_ends_although_its_handover_does_not() {
 
 /// The leader's disk hangs. Its followers have everything, so it hands over two election timeouts
 /// after the first write that gets stuck, long before it would step down.
-#[madsim::test]
+#[simulated::test]
 async fn a_leader_whose_disk_hangs_hands_over() {
     scenario(RaftOptions::default(), |c| async move {
         let leader = c.wait_leader(&c.ids()).await;
@@ -137,7 +137,7 @@ async fn a_leader_whose_disk_hangs_hands_over() {
 
 /// One flush of the leader never ends, while its log is written as usual. Soon it can apply nothing
 /// more. Another member takes over, and the lead does not come back.
-#[madsim::test]
+#[simulated::test]
 async fn a_leader_whose_state_file_hangs_hands_over() {
     let options = RaftOptions::default().and(|options| options.max_unflushed_bytes = 1 << 10);
     scenario(options, |c| async move {
@@ -177,7 +177,7 @@ async fn a_leader_whose_state_file_hangs_hands_over() {
 
 /// The leader's disk gets short of space. It hands over before it has to refuse anything, and does
 /// not lead again while others can.
-#[madsim::test]
+#[simulated::test]
 async fn a_leader_whose_disk_is_short_hands_over() {
     scenario(RaftOptions::default(), |c| async move {
         let leader = c.wait_leader(&c.ids()).await;

@@ -6,7 +6,7 @@ use sim_tests::sim::nodes::eventually;
 use std::sync::Arc;
 
 /// A member that speaks an older protocol agrees with newer ones, as leader and as follower.
-#[madsim::test]
+#[simulated::test]
 async fn an_older_member_and_newer_ones_agree() {
     let options = RaftOptions {
         adjust: Arc::new(|options| {

@@ -15,7 +15,7 @@ async fn check(redis: &mut Connection, lines: &[(&str, &str)]) {
     }
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn rules_hold_on_every_server_and_in_transactions_scripts_and_the_rust_client() {
     on(2, |cluster| async move {
         let (mut admin, mut app) = (proxy(1).await, proxy(2).await);

@@ -3,6 +3,7 @@
 use super::*;
 use sim_tests::campaign::fault::Sickness;
 use sim_tests::sim::campaign::network::{self, Vanish};
+use sim_tests::sim::nodes::Launch;
 use std::sync::Mutex;
 use tokio::task::JoinHandle;
 use world::disk::SimDiskOptions;
@@ -11,7 +12,7 @@ use world::disk::SimDiskOptions;
 async fn worker(cluster: &KvCluster, lines: &str, patience_ms: u64) -> JoinHandle<Option<Reply>> {
     let words = |line: &str| command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     let commands: Vec<Bytes> = lines.split(';').map(words).collect();
-    let task = cluster.nodes.client_node().spawn(async move {
+    let task = cluster.nodes.client_node().launch(async move {
         let mut connection = Connection::open(&redis_address(RedisPort::Proxy, 2, 1))
             .await
             .ok()?;
@@ -37,7 +38,7 @@ fn job(key: &str, job: &str) -> Option<Reply> {
     Some(Reply::Array(vec![Reply::bulk(key), Reply::bulk(job)]))
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn they_are_served_in_their_order_after_a_failover_and_a_move() {
     let ((cluster, shard, key), mut workers) = (queue().await, Vec::new());
     for _ in 0..3 {
@@ -58,13 +59,13 @@ async fn they_are_served_in_their_order_after_a_failover_and_a_move() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_new_wait_does_not_begin_at_a_silent_former_leader() {
     after_a_silent_member(groups(2).await).await;
 }
 
 /// Each key has a request of its own there.
-#[madsim::test]
+#[simulated::test]
 async fn a_new_wait_does_not_either_at_level_3() {
     after_a_silent_member(at_level(3, 2).await).await;
 }
@@ -93,7 +94,7 @@ async fn after_a_silent_member(cluster: KvCluster) {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn those_that_wait_or_have_left_write_nothing() {
     let ((cluster, _, key), writes) = (queue().await, Arc::new(Mutex::new(0)));
     say(&cluster, RedisPort::Proxy, "xgroup create s g $ mkstream").await;
@@ -126,7 +127,7 @@ async fn those_that_wait_or_have_left_write_nothing() {
 }
 
 /// The followers stand still when the pop is in the leader's log, for longer than a command's time.
-#[madsim::test]
+#[simulated::test]
 async fn a_pop_that_is_under_way_waits_for_its_outcome() {
     let (cluster, _, key) = queue().await;
     for port in PORTS {
@@ -135,7 +136,7 @@ async fn a_pop_that_is_under_way_waits_for_its_outcome() {
         let (lines, at) = (format!("blpop {key} 0"), cluster.clone());
         let last = async move || at.replica(1, leader).await.expect("it answers").last;
         let (popped, warm) = tokio::sync::oneshot::channel();
-        let worker = cluster.nodes.client_node().spawn(async move {
+        let worker = cluster.nodes.client_node().launch(async move {
             let mut redis = Connection::open(&redis_address(port, 1, leader))
                 .await
                 .expect("open");
@@ -169,7 +170,7 @@ async fn a_pop_that_is_under_way_waits_for_its_outcome() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_consumer_that_waits_at_a_quiet_stream_is_seen_and_not_active() {
     counts::on(1, |_| async move {
         let mut redis = proxy(1).await;
@@ -221,7 +222,7 @@ async fn jobs_left(cluster: &KvCluster, stay: [bool; 3]) -> Reply {
     Reply::Integer(number(&ask(&mut redis, &format!("llen {key}")).await) - 1)
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_pop_is_not_sent_again_for_a_worker_that_has_hung_up() {
     counts::on(2, |cluster| async move {
         assert_eq!(jobs_left(&cluster, [false; 3]).await, Reply::Integer(3));
@@ -231,7 +232,7 @@ async fn a_pop_is_not_sent_again_for_a_worker_that_has_hung_up() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn nor_does_it_go_along_with_that_of_a_worker_who_stays() {
     counts::on(2, |cluster| async move {
         for stay in [[true, false, true], [false, true, false]] {
@@ -242,7 +243,7 @@ async fn nor_does_it_go_along_with_that_of_a_worker_who_stays() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_server_that_has_stood_still_pops_nothing_for_a_worker_who_has_left_meanwhile() {
     counts::on(2, |cluster| async move {
         let key = String::from_utf8(cluster.key_of(a_shard(&cluster).await, 0)).expect("text");

@@ -6,7 +6,7 @@ use sim_tests::sim::Recorder;
 use sim_tests::sim::backups::Shelf;
 use world::random::random_u64;
 
-#[madsim::test]
+#[simulated::test]
 async fn they_are_serializable() {
     let (cluster, recorder, stop) = (groups(2).await, Recorder::default(), Arc::default());
     let (clients, since) = (
@@ -50,7 +50,7 @@ async fn they_are_serializable() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn watch_on_a_stream_notices_its_entries_and_not_its_groups() {
     counts::on(2, |cluster| async move {
         let (mut watcher, mut other) = (proxy(1).await, proxy(2).await);
@@ -81,7 +81,7 @@ async fn watch_on_a_stream_notices_its_entries_and_not_its_groups() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_bit_that_is_set_again_breaks_no_watch() {
     counts::on(1, |_| async move {
         let mut redis = proxy(1).await;
@@ -93,7 +93,7 @@ async fn a_bit_that_is_set_again_breaks_no_watch() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_bit_that_is_set_again_across_groups_breaks_no_watch() {
     counts::on(2, |cluster| async move {
         let [near, far] = two_keys(&cluster).await;

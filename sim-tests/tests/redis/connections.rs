@@ -4,6 +4,7 @@ use super::{PORTS, groups};
 use kv_redis::Reply;
 use sim_tests::sim::RedisPort;
 use sim_tests::sim::faults::between;
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::redis::{Connection, command, redis_address};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -14,7 +15,7 @@ use world::net::socket::prepare;
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// Without this the next test would show nothing.
-#[madsim::test]
+#[simulated::test]
 async fn a_server_that_does_not_run_takes_only_what_the_buffers_hold() {
     let cluster = groups(1).await;
     let c = cluster.clone();
@@ -33,12 +34,12 @@ async fn a_server_that_does_not_run_takes_only_what_the_buffers_hold() {
         let sent = timeout(LIMIT, socket.write_all(&lines)).await;
         assert!(matches!(sent, Ok(Ok(()))));
     };
-    let client = cluster.nodes.client_node().spawn(client);
+    let client = cluster.nodes.client_node().launch(client);
     client.await.expect("the client panicked");
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_pipeline_that_is_sent_whole_before_reading_is_answered() {
     let cluster = groups(1).await;
     let leader = cluster.leader(1).await;
@@ -62,14 +63,14 @@ async fn a_pipeline_that_is_sent_whole_before_reading_is_answered() {
             }
         }
     };
-    let client = cluster.nodes.client_node().spawn(client);
+    let client = cluster.nodes.client_node().launch(client);
     client.await.expect("the client panicked");
     cluster.nodes.finish().await;
 }
 
 /// A pipeline whose connection ends before its last reply is sent again by most clients, so none of
 /// its commands may have been executed.
-#[madsim::test]
+#[simulated::test]
 async fn a_server_that_stops_answers_each_pipeline_whole_or_executes_none_of_it() {
     let cluster = groups(1).await;
     let mut counted = 0;
@@ -87,7 +88,7 @@ async fn a_server_that_stops_answers_each_pipeline_whole_or_executes_none_of_it(
             }
         };
         let clients = PORTS.into_iter().flat_map(|port| [(port, 1), (port, 300)]);
-        let start = |(port, depth)| cluster.nodes.client_node().spawn(client(port, depth));
+        let start = |(port, depth)| cluster.nodes.client_node().launch(client(port, depth));
         let clients: Vec<_> = clients.map(start).collect();
         sleep(between(100, 300)).await;
         cluster.nodes.stop(cluster.key(1, node)).await;
@@ -103,7 +104,7 @@ async fn a_server_that_stops_answers_each_pipeline_whole_or_executes_none_of_it(
             .ask(b"n", &[command(&[b"GET", b"n"])])
             .await
     };
-    let found = cluster.nodes.client_node().spawn(get).await;
+    let found = cluster.nodes.client_node().launch(get).await;
     let found = found.expect("the client panicked");
     assert_eq!(found, Ok(Reply::Bulk(counted.to_string().into())));
     cluster.nodes.finish().await;

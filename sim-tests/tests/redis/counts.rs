@@ -34,7 +34,7 @@ pub(super) fn first_proxy(_: usize) -> String {
     redis_address(RedisPort::Proxy, 1, 1)
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn the_sets_of_64_connections_share_their_entries_on_every_port() {
     on(1, |cluster| async move {
         let leader = cluster.leader(1).await;
@@ -69,7 +69,7 @@ pub(super) fn count_requests() -> Arc<AtomicU64> {
     requests
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn the_reads_of_64_connections_to_a_follower_share_their_requests() {
     on(1, |cluster| async move {
         let follower = cluster.leader(1).await % 3 + 1;
@@ -90,7 +90,7 @@ async fn the_reads_of_64_connections_to_a_follower_share_their_requests() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_read_of_many_shards_of_one_group_is_one_request() {
     on(1, |cluster| async move {
         let follower = cluster.leader(1).await % 3 + 1;
@@ -113,7 +113,7 @@ const ADD_JOB: &str = "local\tid=redis.call('incr',KEYS[1])\
     redis.call('xadd',KEYS[2],'*','added',id,'data',('x'):rep(500))\
     return(id+redis.call('incr',ARGV[2]))";
 
-#[madsim::test]
+#[simulated::test]
 async fn a_script_in_one_group_is_one_entry_and_one_that_only_reads_is_none() {
     on(1, |cluster| async move {
         let follower = cluster.leader(1).await % 3 + 1;
@@ -137,7 +137,7 @@ async fn a_script_in_one_group_is_one_entry_and_one_that_only_reads_is_none() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_script_over_two_groups_pays_per_group_and_remembers_its_keys() {
     on(2, |cluster| async move {
         let ([near, far], mut redis) = (two_keys(&cluster).await, proxy(1).await);
@@ -157,7 +157,7 @@ async fn a_script_over_two_groups_pays_per_group_and_remembers_its_keys() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_script_over_two_groups_finds_new_keys_before_it_takes_locks() {
     on(2, |cluster| async move {
         let ([near, far], mut redis) = (two_keys(&cluster).await, proxy(1).await);
@@ -176,7 +176,7 @@ async fn a_script_over_two_groups_finds_new_keys_before_it_takes_locks() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_write_of_a_hundred_keys_pays_per_group() {
     on(2, |cluster| async move {
         let pairs: Vec<String> = (0..100).map(|n| format!("k{n} {n}")).collect();
@@ -189,7 +189,7 @@ async fn a_write_of_a_hundred_keys_pays_per_group() {
 }
 
 /// As Sidekiq's producers: the key that all have in common is not the first.
-#[madsim::test]
+#[simulated::test]
 async fn transactions_with_any_common_key_share_their_commits() {
     on(2, |cluster| async move {
         let [near, far] = two_keys(&cluster).await;
@@ -209,7 +209,7 @@ async fn transactions_with_any_common_key_share_their_commits() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn reads_of_two_groups_share_their_locks_while_their_keys_change() {
     on(2, |cluster| async move {
         let [near, far] = two_keys(&cluster).await;
@@ -235,7 +235,7 @@ async fn reads_of_two_groups_share_their_locks_while_their_keys_change() {
 }
 
 /// As Celery's workers. The jobs come to the first list, and then to the last.
-#[madsim::test]
+#[simulated::test]
 async fn workers_on_lists_of_two_groups_share_their_entries() {
     on(2, |cluster| async move {
         let ([near, far], mut producer) = (two_keys(&cluster).await, proxy(1).await);
@@ -267,7 +267,7 @@ async fn workers_on_lists_of_two_groups_share_their_entries() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_server_keeps_one_request_for_all_awaited_keys_of_a_group() {
     on(1, |cluster| async move {
         let follower = cluster.leader(1).await % 3 + 1;
@@ -292,7 +292,7 @@ async fn a_server_keeps_one_request_for_all_awaited_keys_of_a_group() {
 }
 
 /// One round trip for each entry would take four seconds.
-#[madsim::test]
+#[simulated::test]
 async fn deletions_of_expired_keys_that_are_late_go_side_by_side() {
     kv_thresholds::Threshold::ExpiredKeys.lower(1);
     on(1, |_| async move {

@@ -25,7 +25,7 @@ async fn clients(cluster: &KvCluster) -> [Connection; 3] {
 async fn are_closed(all: [Connection; 3], limit: Duration) -> Vec<bool> {
     let waits = all.map(|mut connection| {
         let end = async move { while connection.reply().await.is_ok() {} };
-        tokio::spawn(async move { timeout(limit, end).await.is_ok() })
+        world::sync::spawn(async move { timeout(limit, end).await.is_ok() })
     });
     let mut closed = Vec::new();
     for wait in waits {
@@ -46,7 +46,7 @@ fn all_but(cluster: &KvCluster, these: &[Key]) -> Vec<Key> {
     Vec::from_iter(cluster.all().into_iter().filter(|key| !these.contains(key)))
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_server_that_is_cut_off_lets_go_of_every_client() {
     on(2, |cluster| async move {
         let own = cluster.key(1, 1);
@@ -72,7 +72,7 @@ async fn a_server_that_is_cut_off_lets_go_of_every_client() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_command_that_is_under_way_gets_its_reply_before_the_end() {
     on(1, |cluster| async move {
         let mut redis = proxy(1).await;
@@ -97,7 +97,7 @@ async fn a_command_that_is_under_way_gets_its_reply_before_the_end() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_pop_that_may_have_taken_a_job_keeps_its_connection() {
     on(1, |cluster| async move {
         let leader = cluster.leader(1).await;
@@ -125,11 +125,11 @@ async fn a_pop_that_may_have_taken_a_job_keeps_its_connection() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn clients_stay_through_elections_and_outages_that_all_servers_feel() {
     on(2, |cluster| async move {
         let all = clients(&cluster).await;
-        let watching = tokio::spawn(are_closed(all, Duration::from_secs(80)));
+        let watching = world::sync::spawn(are_closed(all, Duration::from_secs(80)));
         for group in [1, 2, 0] {
             let leader = cluster.key(group, cluster.leader(group).await);
             cluster.nodes.pause(leader);

@@ -4,6 +4,7 @@ use super::{PORTS, a_shard, another_leader, groups};
 use kv_redis::Reply;
 use sim_tests::history::{Answer, Call};
 use sim_tests::sim::faults::between;
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::redis::command;
 use sim_tests::sim::{Recorder, RedisPort};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -16,7 +17,7 @@ use world::sync::lock;
 /// Clients read a key with a deadline from all servers, while leaders die, the group loses its
 /// power, and the shard moves. The history has one moment from which on the key is gone, and that
 /// is not before its deadline.
-#[madsim::test]
+#[simulated::test]
 async fn a_key_with_a_deadline_goes_at_one_moment_and_never_early() {
     let cluster = groups(2).await;
     let shard = a_shard(&cluster).await;
@@ -38,7 +39,7 @@ async fn a_key_with_a_deadline_goes_at_one_moment_and_never_early() {
         let readers = (2..8).map(|number| {
             let (cluster, recorder, key) = (cluster.clone(), recorder.clone(), key.clone());
             let node = cluster.nodes.client_node();
-            node.spawn(async move {
+            node.launch(async move {
                 let port = PORTS[number as usize % 2];
                 let server = (1 + number % 2, 1 + number / 2 % 3);
                 let mut redis = recorder.redis(cluster.redis_of(port, &[server]), number, false);
@@ -86,7 +87,7 @@ struct Lock {
 
 /// Clients take a lock by `SET lock id NX PX 400`, and some give it back. Leaders die, and the
 /// shard of the lock moves.
-#[madsim::test]
+#[simulated::test]
 async fn a_lock_is_never_held_by_two() {
     const TIME: Duration = Duration::from_millis(400);
     let cluster = groups(2).await;
@@ -97,7 +98,7 @@ async fn a_lock_is_never_held_by_two() {
         let (cluster, key) = (cluster.clone(), key.clone());
         let (held, stop) = (held.clone(), stop.clone());
         let node = cluster.nodes.client_node();
-        node.spawn(async move {
+        node.launch(async move {
             let mut redis = cluster.redis(PORTS[number as usize % 2]);
             let id = number.to_string();
             let ms = TIME.as_millis().to_string();
@@ -157,7 +158,7 @@ async fn a_lock_is_never_held_by_two() {
 
 /// Nobody writes to a group while the time of a key runs. When the leader then dies, the key does
 /// not begin to live anew.
-#[madsim::test]
+#[simulated::test]
 async fn an_idle_group_keeps_its_time_when_the_leader_dies() {
     let cluster = groups(1).await;
     let key = cluster.key_of(0, 0);

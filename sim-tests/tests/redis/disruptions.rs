@@ -3,20 +3,21 @@
 use super::*;
 use sim_tests::history::{Answer, Call};
 use sim_tests::sim::Recorder;
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::recorder::token;
 
-#[madsim::test]
+#[simulated::test]
 async fn a_pipeline_keeps_its_order_through_a_change_of_leader() {
     pipelines_through_changes_of_leader(groups(1).await).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_pipeline_keeps_its_order_in_several_runs() {
     kv_thresholds::Threshold::RunWrites.lower(2);
     pipelines_through_changes_of_leader(groups(1).await).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_pipeline_keeps_its_order_at_level_2() {
     pipelines_through_changes_of_leader(at_level(2, 1).await).await;
 }
@@ -29,7 +30,7 @@ async fn pipelines_through_changes_of_leader(cluster: KvCluster) {
     let clients = PORTS.into_iter().zip(1..).map(|(port, number)| {
         let (cluster, recorder, stop) = (cluster.clone(), recorder.clone(), stop.clone());
         let node = cluster.nodes.client_node();
-        node.spawn(async move {
+        node.launch(async move {
             let mut redis = recorder.redis(cluster.redis(port), number, false);
             let key = format!("list-{number}");
             for round in 1u64.. {
@@ -94,7 +95,7 @@ async fn pipelines_through_changes_of_leader(cluster: KvCluster) {
 
 /// Additions through the proxy port, while leaders die and the shard moves. Each is answered, and
 /// counts once.
-#[madsim::test]
+#[simulated::test]
 async fn an_addition_through_the_proxy_port_counts_once() {
     let cluster = groups(2).await;
     let shard = a_shard(&cluster).await;
@@ -107,7 +108,7 @@ async fn an_addition_through_the_proxy_port_counts_once() {
         let (cluster, key) = (cluster.clone(), key.clone());
         let (stop, sum) = (stop.clone(), sum.clone());
         let node = cluster.nodes.client_node();
-        node.spawn(async move {
+        node.launch(async move {
             // Servers of the group that nobody kills.
             let mut redis = cluster.redis_of(RedisPort::Proxy, &[(2, 1), (2, 2), (2, 3)]);
             while !stop.load(Relaxed) {
@@ -138,7 +139,7 @@ async fn an_addition_through_the_proxy_port_counts_once() {
 
 /// A client scans all keys in small steps while shards move between groups, and other keys come and
 /// go.
-#[madsim::test]
+#[simulated::test]
 async fn a_scan_through_moves_finds_every_key_that_stays() {
     const STAY: usize = 300;
     let cluster = groups(2).await;
@@ -160,7 +161,7 @@ async fn a_scan_through_moves_finds_every_key_that_stays() {
     let others: Vec<Vec<u8>> = (STAY..STAY + 50)
         .map(|n| cluster.key_of(shard, n))
         .collect();
-    let changing = cluster.nodes.client_node().spawn(async move {
+    let changing = cluster.nodes.client_node().launch(async move {
         let mut redis = c.redis(RedisPort::Proxy);
         while !stopped.load(Relaxed) {
             for name in [&b"INCR"[..], b"DEL"] {
@@ -171,7 +172,7 @@ async fn a_scan_through_moves_finds_every_key_that_stays() {
     });
 
     let (c, stopped, keys) = (cluster.clone(), stop.clone(), stay.clone());
-    let scanning = cluster.nodes.client_node().spawn(async move {
+    let scanning = cluster.nodes.client_node().launch(async move {
         let mut redis = c.redis(RedisPort::Proxy);
         let mut scans = 0;
         while !stopped.load(Relaxed) {
@@ -199,7 +200,7 @@ async fn a_scan_through_moves_finds_every_key_that_stays() {
 
 /// A transaction that watches a key fails when the key has changed, though its value is the same
 /// again.
-#[madsim::test]
+#[simulated::test]
 async fn a_watched_key_that_has_its_old_value_again_has_changed() {
     let cluster = groups(2).await;
     let shard = a_shard(&cluster).await;
@@ -241,7 +242,7 @@ async fn a_watched_key_that_has_its_old_value_again_has_changed() {
 }
 
 /// What a command on the cluster port answers when it was not carried out, or may not have been.
-#[madsim::test]
+#[simulated::test]
 async fn a_word_that_means_try_again_comes_only_without_effect() {
     let cluster = groups(1).await;
     let (stop, refused) = (
@@ -251,7 +252,7 @@ async fn a_word_that_means_try_again_comes_only_without_effect() {
     let adding = (0..6u64).map(|number| {
         let (cluster, stop, refused) = (cluster.clone(), stop.clone(), refused.clone());
         let node = cluster.nodes.client_node();
-        node.spawn(async move {
+        node.launch(async move {
             let mut redis = cluster.redis(RedisPort::Cluster);
             let key = format!("count-{number}");
             let key = key.as_bytes();

@@ -16,7 +16,7 @@ async fn size(redis: &mut Connection) -> i64 {
     keys
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn it_keeps_its_size_and_its_hot_keys_and_the_others_lose_nothing() {
     on(2, |cluster| async move {
         let (mut cache, mut queue) = (proxy(1).await, proxy(2).await);
@@ -55,7 +55,7 @@ async fn it_keeps_its_size_and_its_hot_keys_and_the_others_lose_nothing() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_volatile_policy_takes_only_keys_with_a_deadline() {
     on(2, |_| async move {
         let mut cache = proxy(1).await;
@@ -73,7 +73,7 @@ async fn a_volatile_policy_takes_only_keys_with_a_deadline() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn keys_of_one_group_get_what_the_others_leave_unused() {
     on(2, |_| async move {
         let mut cache = proxy(1).await;
@@ -93,7 +93,7 @@ async fn keys_of_one_group_get_what_the_others_leave_unused() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_read_at_a_follower_keeps_its_key() {
     on(1, |cluster| async move {
         let follower = redis_address(RedisPort::Cluster, 1, cluster.leader(1).await % 3 + 1);
@@ -135,7 +135,7 @@ async fn errors(redis: &mut Connection, lines: &str) -> String {
     all.join(" ")
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn without_eviction_a_full_database_refuses_what_adds_data() {
     on(2, |_| async move {
         let (mut full, mut other) = (proxy(1).await, proxy(2).await);
@@ -153,7 +153,7 @@ async fn without_eviction_a_full_database_refuses_what_adds_data() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_size_that_level_4_has_stored_refuses_nothing() {
     let cluster = at_level(4, 2).await;
     let test = async move {
@@ -167,7 +167,7 @@ async fn a_size_that_level_4_has_stored_refuses_nothing() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_read_under_locks_keeps_its_key() {
     on(2, |_| async move {
         let mut cache = proxy(1).await;

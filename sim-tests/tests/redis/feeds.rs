@@ -4,6 +4,7 @@ use super::*;
 use kv_client::api::{Request, Response};
 use kv_client::feed::{Call as Asked, Errand, Told, Topic};
 use kv_client::{WatchError, Watched};
+use sim_tests::sim::nodes::Launch;
 use tokio::time::timeout;
 
 const LONG: Duration = Duration::from_secs(20);
@@ -19,12 +20,12 @@ async fn ask(connection: &mut Connection, words: &[&[u8]]) -> Result<Reply, Fail
     connection.exchange(&[command(words)], LONG).await.remove(0)
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_subscriber_whose_server_lives_misses_no_message() {
     let cluster = groups(2).await;
     let (shard, stop) = (a_shard(&cluster).await, Arc::new(AtomicBool::new(false)));
     let (channel, stops) = (cluster.key_of(shard, 0), stop.clone());
-    let client = cluster.nodes.client_node().spawn(async move {
+    let client = cluster.nodes.client_node().launch(async move {
         let (mut subscriber, mut publisher, mut sent) = (open().await, open().await, 0);
         ask(&mut subscriber, &[b"SUBSCRIBE", &channel])
             .await
@@ -60,7 +61,7 @@ async fn a_subscriber_whose_server_lives_misses_no_message() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn the_subscribers_of_a_server_that_was_away_count_no_more_and_are_closed() {
     let cluster = groups(2).await;
     let (at, channel) = (cluster.clone(), cluster.key_of(a_shard(&cluster).await, 0));
@@ -100,7 +101,7 @@ async fn the_subscribers_of_a_server_that_was_away_count_no_more_and_are_closed(
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_group_that_is_down_is_reported_and_delays_no_other() {
     let cluster = groups(2).await;
     let (at, owners) = (cluster.clone(), cluster.config().await.shards);
@@ -138,7 +139,7 @@ async fn a_group_that_is_down_is_reported_and_delays_no_other() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_member_that_lags_does_not_call_a_position_lost() {
     let cluster = groups(1).await;
     let (at, lagging) = (cluster.clone(), 1 + cluster.leader(1).await % 3);
@@ -175,7 +176,7 @@ async fn a_member_that_lags_does_not_call_a_position_lost() {
 }
 
 /// A client may learn of a join before the group does. An error about the level would end a watch.
-#[madsim::test]
+#[simulated::test]
 async fn a_group_without_a_configuration_does_not_refuse_for_its_level() {
     let options = KvOptions {
         groups: 2,
@@ -197,7 +198,7 @@ async fn a_group_without_a_configuration_does_not_refuse_for_its_level() {
 }
 
 /// Like redis-py, the subscriber does not wait for its confirmation.
-#[madsim::test]
+#[simulated::test]
 async fn a_message_does_not_overtake_a_subscription_that_its_server_has_read() {
     let cluster = groups(2).await;
     let test = async move {
@@ -209,7 +210,7 @@ async fn a_message_does_not_overtake_a_subscription_that_its_server_has_read() {
                 super::ask(&mut subscriber, &format!("{subscribe} room{n}")).await;
                 subscriber
             };
-            let subscribing = tokio::spawn(subscribing);
+            let subscribing = world::sync::spawn(subscribing);
             // The longest that the network takes, and less than a commit may.
             sleep(Duration::from_millis(11)).await;
             let publish = match n % 3 {
@@ -230,7 +231,7 @@ async fn a_message_does_not_overtake_a_subscription_that_its_server_has_read() {
 }
 
 /// A new server must first ask how many shards there are.
-#[madsim::test]
+#[simulated::test]
 async fn nor_one_that_waits_for_the_controllers() {
     let options = KvOptions {
         groups: 2,
@@ -244,7 +245,7 @@ async fn nor_one_that_waits_for_the_controllers() {
         controllers.iter().for_each(|key| nodes.isolate(*key));
         nodes.restart(cluster.key(2, 1));
         sleep(Duration::from_millis(300)).await;
-        let test = nodes.client_node().spawn(async move {
+        let test = nodes.client_node().launch(async move {
             let (mut publisher, mut subscriber) = (proxy(2).await, proxy(2).await);
             let subscribe = super::commands(&format!("subscribe room{n}"));
             subscriber.send(&subscribe).await.expect("it is open");
@@ -267,7 +268,7 @@ async fn nor_one_that_waits_for_the_controllers() {
     nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn nor_one_that_waits_behind_other_commands_of_its_connection() {
     let cluster = groups(2).await;
     let test = async move {
@@ -275,7 +276,7 @@ async fn nor_one_that_waits_behind_other_commands_of_its_connection() {
         let before = ["subscribe a;subscribe b;unsubscribe a", "set k v;set l v"];
         for (n, before) in before.repeat(3).into_iter().enumerate() {
             let mut subscriber = proxy(1).await;
-            let subscribing = tokio::spawn(async move {
+            let subscribing = world::sync::spawn(async move {
                 let lines = format!("{before};subscribe room{n}");
                 super::pipe(&mut subscriber, &lines).await;
                 subscriber

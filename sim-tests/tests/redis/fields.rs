@@ -18,7 +18,7 @@ async fn timed(redis: &mut Connection) -> String {
     Vec::from_iter(String::from_utf8_lossy(&info).lines().filter_map(count)).join(" ")
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_field_expires_in_time_in_a_shard_that_had_no_deadlines_for_a_while() {
     on(1, |_| async move {
         let mut redis = proxy(1).await;
@@ -31,7 +31,7 @@ async fn a_field_expires_in_time_in_a_shard_that_had_no_deadlines_for_a_while() 
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn they_move_with_their_hash_and_end_it_without_a_reader() {
     on(2, |cluster| async move {
 let mut redis = proxy(1).await;
@@ -58,7 +58,7 @@ assert_eq!(timed(&mut redis).await, "");
 }).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_group_of_level_3_takes_none_not_even_from_a_script() {
     let cluster = at_level(3, 2).await;
     cluster
@@ -85,7 +85,7 @@ async fn a_group_of_level_3_takes_none_not_even_from_a_script() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn swapdb_exchanges_keys_of_every_kind_with_their_deadlines() {
     on(2, |_| async move {
         let mut redis = proxy(1).await;

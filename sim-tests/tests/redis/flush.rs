@@ -13,7 +13,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 
 /// An acknowledged FLUSHALL leaves no key, and takes none that is set after it. DBSIZE never
 /// returns a part.
-#[madsim::test]
+#[simulated::test]
 async fn a_flush_meets_every_shard_once_wherever_it_is() {
     let options = KvOptions {
         groups: 3,
@@ -30,7 +30,7 @@ async fn a_flush_meets_every_shard_once_wherever_it_is() {
             say(&format!("setrange {} {} v", key(n), 1000 * n)).await;
         }
         let (c, owner) = (cluster.clone(), 2 - round % 2);
-        let faults = tokio::spawn(async move {
+        let faults = world::sync::spawn(async move {
             c.move_shard(shard, owner).await;
             if round >= 2 {
                 sleep(between(0, 150)).await;
@@ -49,7 +49,7 @@ async fn a_flush_meets_every_shard_once_wherever_it_is() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_watch_sees_a_key_come_and_go_though_its_shard_moves() {
     let cluster = groups(2).await;
     let shard = a_shard(&cluster).await;

@@ -110,7 +110,7 @@ fn none(faults: Vec<String>) {
     assert!(faults.is_empty(), "{faults:#?}");
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn many_elements_cost_in_proportion() {
     let loads = &[
         ("ping", "[set <#.@ v;]"),
@@ -121,7 +121,7 @@ async fn many_elements_cost_in_proportion() {
     grow((2, 4, 30), loads, none).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_small_change_of_a_large_key_stays_small() {
     let loads = &[
         (
@@ -145,7 +145,7 @@ async fn a_small_change_of_a_large_key_stays_small() {
     grow((2, 2, 500), loads, none).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_common_key_costs_no_more_in_a_crowd() {
     let loads = &[
         ("ping", "incr <;get <"),
@@ -161,7 +161,7 @@ async fn a_common_key_costs_no_more_in_a_crowd() {
 }
 
 /// An expected failure: see the hot keys in `kv/docs/defects.md`. It fails when that is mended.
-#[madsim::test]
+#[simulated::test]
 #[ignore = "long tier"]
 #[should_panic = "UNAVAILABLE"]
 async fn hot_keys_that_scripts_compute_still_fail_in_a_crowd() {

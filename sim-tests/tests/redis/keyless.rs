@@ -24,7 +24,7 @@ fn names(all: &str) -> Reply {
     )
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn they_see_the_commands_before_them_and_not_those_behind() {
     on(2, |_| async move {
         let mut redis = proxy(1).await;
@@ -50,7 +50,7 @@ async fn they_see_the_commands_before_them_and_not_those_behind() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_flush_is_a_part_of_its_transaction() {
     on(2, |_| async move {
         let (mut redis, mut other) = (proxy(1).await, proxy(2).await);

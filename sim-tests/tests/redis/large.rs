@@ -13,6 +13,7 @@ use kv_client::{Event, Op};
 use kv_thresholds::Threshold;
 use sim_tests::sim::Recorder;
 use sim_tests::sim::backups::Shelf;
+use sim_tests::sim::nodes::Launch;
 use world::clock::now;
 
 fn words(count: usize, word: impl Fn(usize) -> String) -> String {
@@ -58,7 +59,7 @@ async fn back_up_and_restore(cluster: &KvCluster, between: impl Future) {
     restored.expect("a restore");
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn more_keys_than_an_entry_takes_are_set_read_and_deleted() {
     on(2, |_| async move {
         let (mut redis, count) = (proxy(1).await, 17_000);
@@ -73,13 +74,13 @@ async fn more_keys_than_an_entry_takes_are_set_read_and_deleted() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn large_writes_are_atomic_and_count_once_while_leaders_die_and_shards_move() {
     tiny_slices();
     through_faults(groups(2).await, 60).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn so_are_those_with_few_keys_in_each_shard() {
     Threshold::SliceKeys.lower(12);
     Threshold::SliceBytes.lower(3000);
@@ -103,7 +104,7 @@ async fn through_faults(cluster: KvCluster, count: usize) {
         let (stop, mut redis) = (stop.clone(), cluster.redis(RedisPort::Proxy));
         let incr: String = (0..count).map(|n| format!("incr k{n};")).collect();
         let lines = [format!("multi;{incr}exec"), format!("mget{}", keys(count))];
-        node.spawn(async move {
+        node.launch(async move {
             let (mut done, mut doubts) = (0, 0);
             for (line, writes) in lines.iter().zip([1, 0]).cycle().skip(group) {
                 if stop.load(Relaxed) && done > 2 {
@@ -143,7 +144,7 @@ async fn through_faults(cluster: KvCluster, count: usize) {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_backup_has_all_of_a_large_write_or_nothing() {
     tiny_slices();
     Threshold::StringBlock.lower(16);
@@ -155,7 +156,7 @@ async fn a_backup_has_all_of_a_large_write_or_nothing() {
                 format!("multi;{append}exec"),
             );
             let stops = stop.clone();
-            let writer = tokio::spawn(async move {
+            let writer = world::sync::spawn(async move {
                 let mut redis = proxy(2).await;
                 while !stops.load(Relaxed) {
                     assert!(matches!(ask(&mut redis, &line).await, Reply::Array(_)));
@@ -177,7 +178,7 @@ async fn a_backup_has_all_of_a_large_write_or_nothing() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_command_that_makes_progress_outlasts_the_timeout_and_the_age_of_a_lock() {
     Threshold::SliceKeys.lower(1);
     let cluster = groups(2).await;
@@ -200,7 +201,7 @@ async fn a_command_that_makes_progress_outlasts_the_timeout_and_the_age_of_a_loc
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn large_writes_fail_soon_while_one_of_their_groups_is_down() {
     on(2, |cluster| async move {
         let config = cluster.config().await;
@@ -214,7 +215,7 @@ async fn large_writes_fail_soon_while_one_of_their_groups_is_down() {
             let (mut redis, patience) = (proxy(up).await, Duration::from_secs(20));
             redis.exchange(&commands(&line), patience).await.remove(0)
         };
-        for client in Vec::from_iter((0..20).map(|client| tokio::spawn(write(client)))) {
+        for client in Vec::from_iter((0..20).map(|client| world::sync::spawn(write(client)))) {
             let answer = client.await.expect("a client panicked");
             assert!(
                 matches!(&answer, Err(Failure::Refused(why)) if why.starts_with("UNAVAILABLE")),
@@ -226,7 +227,7 @@ async fn large_writes_fail_soon_while_one_of_their_groups_is_down() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_large_write_passes_one_that_waits_in_line_for_its_first_key() {
     tiny_slices();
     on(1, |cluster| async move {
@@ -244,14 +245,14 @@ async fn a_large_write_passes_one_that_waits_in_line_for_its_first_key() {
         // The small one has waited before, and so has the better rank.
         client.call(shard, wait(&[99], 8)).await.expect("its turn");
         let large = format!("mset{}", words(20, |n| format!("{} large", key(n))));
-        let large = tokio::spawn(async move { ask(&mut proxy(1).await, &large).await });
+        let large = world::sync::spawn(async move { ask(&mut proxy(1).await, &large).await });
         // A third has its turn at a free key, so the large one may not overtake.
         for _ in 0..20 {
             client.call(shard, wait(&[17], 9)).await.expect("its turn");
             sleep(Duration::from_millis(10)).await;
         }
         let (own, small) = (cluster.client(), wait(&[0, 18], 8));
-        let small = tokio::spawn(async move {
+        let small = world::sync::spawn(async move {
             while own.call(shard, small.clone()).await != Ok(Stepped::Done) {}
         });
         sleep(Duration::from_millis(20)).await;
@@ -265,7 +266,7 @@ async fn a_large_write_passes_one_that_waits_in_line_for_its_first_key() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_large_write_outwaits_a_lock_and_holds_no_higher_key_meanwhile() {
     tiny_slices();
     on(2, |cluster| async move {
@@ -278,7 +279,7 @@ async fn a_large_write_outwaits_a_lock_and_holds_no_higher_key_meanwhile() {
         let keys = [of(0), of(shards - 1)].concat();
         let holder = lock(&cluster, 0, &keys[7]).await;
         let line = format!("mset{}", words(16, |n| format!("{} large", keys[n])));
-        let large = tokio::spawn(async move {
+        let large = world::sync::spawn(async move {
             let (mut redis, patience) = (proxy(1).await, Duration::from_secs(20));
             redis.exchange(&commands(&line), patience).await.remove(0)
         });
@@ -298,7 +299,7 @@ async fn a_large_write_outwaits_a_lock_and_holds_no_higher_key_meanwhile() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_script_scans_in_pages_that_lua_can_unpack_and_sees_its_own_keys() {
     on(2, |_| async move {
         let mut redis = proxy(1).await;
@@ -319,7 +320,7 @@ async fn a_script_scans_in_pages_that_lua_can_unpack_and_sees_its_own_keys() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn groups_of_level_3_take_what_fits_an_entry_and_name_their_limit() {
     tiny_slices();
     Threshold::StringBlock.lower(16);
@@ -344,7 +345,7 @@ async fn groups_of_level_3_take_what_fits_an_entry_and_name_their_limit() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_scan_waits_for_the_locks_of_its_own_database_only() {
     on(1, |cluster| async move {
         let mut redis = proxy(1).await;

@@ -15,7 +15,7 @@ async fn on_one_group(test: impl Future<Output = ()> + Send + 'static) {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn scripts_of_several_servers_lose_no_update() {
     on_one_group(async {
         let add = |_, mut redis| async move {
@@ -31,7 +31,7 @@ async fn scripts_of_several_servers_lose_no_update() {
 }
 
 /// Each writes its own key if that of the others is absent.
-#[madsim::test]
+#[simulated::test]
 async fn a_key_that_was_absent_is_compared_too() {
     on_one_group(async {
         for round in 0..10 {
@@ -48,7 +48,7 @@ async fn a_key_that_was_absent_is_compared_too() {
 }
 
 /// A rate limiter, whose key changes all the time.
-#[madsim::test]
+#[simulated::test]
 async fn a_deadline_does_not_drift() {
     on_one_group(async {
         let mut redis = proxy(1).await;
@@ -65,7 +65,7 @@ async fn a_deadline_does_not_drift() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_script_that_finds_a_key_expired_advances_the_time_of_the_log() {
     let cluster = groups(1).await;
     let half = Duration::from_micros(50);
@@ -89,7 +89,7 @@ async fn a_script_that_finds_a_key_expired_advances_the_time_of_the_log() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn what_a_leader_does_not_run_takes_locks_and_has_the_same_result() {
     let cluster = groups(2).await;
     let [near, far] = two_keys(&cluster).await;

@@ -22,7 +22,7 @@ fn mset(keys: usize) -> String {
     (0..keys).fold("mset".to_owned(), |line, n| format!("{line} k{n} v"))
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_flush_takes_one_entry_in_each_group_and_spares_other_databases() {
     let cluster = start().await;
     let own = cluster.clone();
@@ -43,7 +43,7 @@ async fn a_flush_takes_one_entry_in_each_group_and_spares_other_databases() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_master_flushes_the_shards_whose_moves_to_it_wait_behind_others() {
     let cluster = start().await;
     let own = cluster.clone();
@@ -67,7 +67,7 @@ async fn a_master_flushes_the_shards_whose_moves_to_it_wait_behind_others() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_scan_reads_neighbouring_shards_together_and_returns_each_key_once() {
     let cluster = start().await;
     cluster.move_shard(7, 2).await;
@@ -105,7 +105,7 @@ async fn next_key(watch: &mut Watch) -> Bytes {
     }
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_thousand_prefixes_fit() {
     let cluster = start().await;
     let client = cluster.clone();
@@ -122,7 +122,7 @@ async fn a_thousand_prefixes_fit() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_watch_that_names_no_positions_misses_nothing() {
     // An answer has room for one event.
     Threshold::PullBytes.lower(32);

@@ -159,7 +159,7 @@ async fn crowd<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     for address in Vec::from_iter((0..clients).map(address)) {
         connections.push(Connection::open(&address).await.expect("the port is open"));
     }
-    let spawn = |(n, connection)| tokio::spawn(client(n, connection));
+    let spawn = |(n, connection)| world::sync::spawn(client(n, connection));
     let running: Vec<_> = connections.into_iter().enumerate().map(spawn).collect();
     let mut all = Vec::new();
     for one in running {

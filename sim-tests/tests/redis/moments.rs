@@ -3,6 +3,7 @@
 use super::*;
 use kv_client::step::{Step, Stepped};
 use kv_client::txn::{Call, Claim, Notice};
+use sim_tests::sim::nodes::Launch;
 use tokio::task::JoinHandle;
 use world::clock::unix_ms;
 
@@ -20,14 +21,14 @@ async fn hold(cluster: &KvCluster, key: &str) -> JoinHandle<()> {
     let Ok(Stepped::Granted(id, _)) = client.step(shard, Step::Begin(1, claim).into()).await else {
         panic!("the key is free");
     };
-    tokio::spawn(async move {
+    world::sync::spawn(async move {
         sleep(Duration::from_millis(WAIT as u64)).await;
         let told = client.call(shard, Call::Tell(id, Notice::Abort)).await;
         told.expect("its group is up");
     })
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_key_does_not_expire_early_by_the_wait_for_a_lock() {
     let cluster = groups(2).await;
     let ([low, high], at) = (two_keys(&cluster).await, cluster.clone());
@@ -68,7 +69,7 @@ async fn a_key_does_not_expire_early_by_the_wait_for_a_lock() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn keys_with_one_time_of_day_vanish_together() {
     let cluster = groups(2).await;
     let ([low, high], at) = (two_keys(&cluster).await, cluster.clone());
@@ -91,7 +92,7 @@ async fn keys_with_one_time_of_day_vanish_together() {
 
 /// One group's clocks are a little ahead. Scripts have the common key with and without one there,
 /// declared or not.
-#[madsim::test]
+#[simulated::test]
 async fn the_time_of_scripts_on_one_key_never_goes_back() {
     let cluster = groups(2).await;
     let [low, high] = two_keys(&cluster).await;
@@ -109,7 +110,7 @@ async fn the_time_of_scripts_on_one_key_never_goes_back() {
     ];
     let clients = (0..6).map(|n| {
         let line = format!("eval {push} {}", keys[n % 3]);
-        cluster.nodes.client_node().spawn(async move {
+        cluster.nodes.client_node().launch(async move {
             let mut redis = proxy(1 + n as u64 % 2).await;
             for _ in 0..8 {
                 redis

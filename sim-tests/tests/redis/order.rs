@@ -1,8 +1,9 @@
 //! The reads of a pipeline take effect in their order, and before the writes behind them.
 
 use super::*;
+use sim_tests::sim::nodes::Launch;
 
-#[madsim::test]
+#[simulated::test]
 async fn a_long_read_does_not_see_the_write_behind_it() {
     let cluster = groups(2).await;
     let [low, high] = two_keys(&cluster).await;
@@ -23,7 +24,7 @@ async fn a_long_read_does_not_see_the_write_behind_it() {
 }
 
 /// Its pages are fetched in several rounds, which a write behind it would win.
-#[madsim::test]
+#[simulated::test]
 async fn a_long_read_of_collections_does_not_either() {
     let cluster = groups(2).await;
     let [low, high] = two_keys(&cluster).await;
@@ -42,13 +43,13 @@ async fn a_long_read_of_collections_does_not_either() {
 }
 
 /// The reads of one group are on their way while both keys are written.
-#[madsim::test]
+#[simulated::test]
 async fn a_read_that_is_held_up_is_not_overtaken() {
     reads_beside_writes(2).await;
 }
 
 /// So many are read at one moment.
-#[madsim::test]
+#[simulated::test]
 async fn a_read_that_is_held_up_is_not_overtaken_in_a_long_pipeline() {
     reads_beside_writes(12).await;
 }
@@ -75,7 +76,7 @@ async fn reads_beside_writes(pairs: usize) {
         pipe(&mut redis, &lines).await;
         let links = || at.group(2).into_iter().map(|to| (at.key(1, 1), to));
         links().for_each(|(from, to)| at.nodes.cut(from, to));
-        let reading = tokio::spawn(async move { pipe(&mut redis, &lines).await });
+        let reading = world::sync::spawn(async move { pipe(&mut redis, &lines).await });
         sleep(Duration::from_millis(80)).await;
         write("2").await;
         links().for_each(|(from, to)| at.nodes.mend(from, to));
@@ -88,13 +89,13 @@ async fn reads_beside_writes(pairs: usize) {
 
 /// A writer counts up two keys in turn. So whoever reads them in turn sees no number fall by more
 /// than the one step that the second is behind.
-#[madsim::test]
+#[simulated::test]
 async fn reads_do_not_overtake_each_other() {
     let cluster = groups(2).await;
     let [data, flag] = two_keys(&cluster).await;
     let stop = Arc::new(AtomicBool::new(false));
     let (lines, stopped) = (format!("incr {data};incr {flag}"), stop.clone());
-    let writer = cluster.nodes.client_node().spawn(async move {
+    let writer = cluster.nodes.client_node().launch(async move {
         let mut redis = proxy(1).await;
         while !stopped.load(Relaxed) {
             pipe(&mut redis, &lines).await;
@@ -107,7 +108,7 @@ async fn reads_do_not_overtake_each_other() {
         let between = ["", &format!("get {long};")][usize::from(n % 3 == 1)].to_owned();
         let lines =
             format!("{read} {flag}{ends};{between}{read} {data}{ends};").repeat(1 + 4 * (n / 3));
-        cluster.nodes.client_node().spawn(async move {
+        cluster.nodes.client_node().launch(async move {
             let (mut redis, mut last) = (proxy(1 + n as u64 % 2).await, 0);
             ask(&mut redis, &format!("set {long} {}", "v".repeat(20_000))).await;
             for _ in 0..60 {
@@ -131,7 +132,7 @@ async fn reads_do_not_overtake_each_other() {
 }
 
 /// Its server sends writes of strings in one session, and those of collections in another.
-#[madsim::test]
+#[simulated::test]
 async fn a_server_of_level_2_keeps_the_order_of_writes_to_a_newer_group() {
     let options = KvOptions {
         groups: 2,
@@ -161,7 +162,7 @@ async fn a_server_of_level_2_keeps_the_order_of_writes_to_a_newer_group() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn the_messages_of_one_publisher_arrive_in_their_order_whatever_their_channels() {
     super::counts::on(2, |_| async move {
 let (mut publisher, mut by_pattern, mut by_name) = (proxy(1).await, proxy(2).await, proxy(1).await);
@@ -180,7 +181,7 @@ assert!(matches!(&got, Reply::Array(parts) if parts.ends_with(&sent.clone().map(
 }).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn the_message_of_a_transaction_is_sent_before_its_reply() {
     super::counts::on(2, |cluster| async move {
         let (mut publisher, mut subscriber) = (proxy(1).await, proxy(2).await);
@@ -212,7 +213,7 @@ async fn the_message_of_a_transaction_is_sent_before_its_reply() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_server_whose_group_has_not_joined_sends_its_messages_the_same_way() {
     let cluster = at_level(4, 1).await;
     let test = async move {
@@ -238,7 +239,7 @@ async fn a_server_whose_group_has_not_joined_sends_its_messages_the_same_way() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn the_messages_of_a_staged_transaction_keep_their_order() {
     counts::on(2, |cluster| async move {
         let (mut redis, mut subscriber) = (proxy(1).await, proxy(2).await);
@@ -267,7 +268,7 @@ async fn the_messages_of_a_staged_transaction_keep_their_order() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_confirmation_does_not_overtake_an_acknowledged_message() {
     counts::on(2, |_| async move {
         let (mut redis, mut subscriber) = (proxy(1).await, proxy(2).await);

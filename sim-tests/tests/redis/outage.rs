@@ -49,7 +49,7 @@ fn pause(cluster: &KvCluster, group: u64) {
 
 /// Reads and writes take turns, so each waits for the one before. The group that works is read, and
 /// written by other connections. What is reported as not carried out never is.
-#[madsim::test]
+#[simulated::test]
 async fn a_whole_pipeline_is_answered_before_clients_give_up() {
     let cluster = groups(2).await;
     let (stalled, well) = (key_of(&cluster, 1).await, key_of(&cluster, 2).await);
@@ -89,7 +89,7 @@ async fn a_whole_pipeline_is_answered_before_clients_give_up() {
         assert!(matches!(later[..], [Err(Failure::Refused(_))]), "{later:?}");
 
         // The next command waits again.
-        let resuming = tokio::spawn(async move {
+        let resuming = world::sync::spawn(async move {
             sleep(Duration::from_millis(100)).await;
             for key in c.group(1) {
                 c.nodes.resume(key);
@@ -110,7 +110,7 @@ async fn a_whole_pipeline_is_answered_before_clients_give_up() {
 
 /// No group answers but the server's own, which has no keys. More connections than may have a long
 /// reply under way send each kind of command.
-#[madsim::test]
+#[simulated::test]
 async fn every_kind_of_command_is_answered_before_clients_give_up() {
     let cluster = groups(3).await;
     let left = cluster.leave(&[3]).await;
@@ -135,7 +135,7 @@ async fn every_kind_of_command_is_answered_before_clients_give_up() {
             let mut commands = commands.to_vec();
             let count = commands.len();
             commands.rotate_left(if n < count { n } else { 0 });
-            tokio::spawn(async move {
+            world::sync::spawn(async move {
                 let answers = in_time(&mut open(RedisPort::Proxy, 3, 1).await, &commands).await;
                 assert!(answers.iter().all(is_final), "{answers:?}");
             })
@@ -149,7 +149,7 @@ async fn every_kind_of_command_is_answered_before_clients_give_up() {
 }
 
 /// Writes wait for the server's first configuration one after the other.
-#[madsim::test]
+#[simulated::test]
 async fn a_server_without_a_configuration_answers_before_clients_give_up() {
     let cluster = groups(1).await;
     let leader = cluster.leader(1).await;
@@ -170,7 +170,7 @@ async fn a_server_without_a_configuration_answers_before_clients_give_up() {
 }
 
 /// The member that led runs and answers, and the others are dead.
-#[madsim::test]
+#[simulated::test]
 async fn the_cluster_port_says_that_a_group_has_lost_its_majority() {
     let cluster = groups(2).await;
     let key = key_of(&cluster, 1).await;

@@ -3,12 +3,13 @@
 use crate::redis::{PORTS, a_shard, groups};
 use kv_redis::Reply;
 use sim_tests::sim::RedisPort;
+use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::redis::{Connection, command, redis_address};
 use std::time::Duration;
 use tokio::time::sleep;
 
 /// A client whose first server belongs to a group that has left the cluster is sent to the owner.
-#[madsim::test]
+#[simulated::test]
 async fn a_server_whose_group_has_left_names_the_owner() {
     let cluster = groups(2).await;
     let since = cluster.leave(&[2]).await;
@@ -35,7 +36,7 @@ async fn a_server_whose_group_has_left_names_the_owner() {
 /// Leaders change while the controllers do not answer. A server of another group names the new
 /// leader all the same: a client that is sent to a dead one waits until its own time limit. Found
 /// by campaign seed 700013.
-#[madsim::test]
+#[simulated::test]
 async fn a_new_leader_is_named_while_no_controller_answers() {
     let cluster = groups(2).await;
     let shard = a_shard(&cluster).await;
@@ -51,7 +52,7 @@ async fn a_new_leader_is_named_while_no_controller_answers() {
             let refused = answers[0].as_ref().expect_err("another group has the key");
             refused.moved_to().map(str::to_owned)
         };
-        let asked = node.spawn(get);
+        let asked = node.launch(get);
         async { asked.await.expect("the client panicked") }
     };
     let first = cluster.leader(1).await;
@@ -70,7 +71,7 @@ async fn a_new_leader_is_named_while_no_controller_answers() {
 
 /// All members of a group have other addresses than when it joined. A server of another group names
 /// the leader all the same. Found by campaign seed 1041158.
-#[madsim::test]
+#[simulated::test]
 async fn a_leader_is_named_when_its_group_has_moved() {
     let cluster = groups(2).await;
     let shard = a_shard(&cluster).await;
@@ -90,7 +91,7 @@ async fn a_leader_is_named_when_its_group_has_moved() {
 }
 
 /// A command on keys of two slots is refused on the cluster port, also when one shard has them.
-#[madsim::test]
+#[simulated::test]
 async fn keys_of_two_slots_are_refused_though_one_shard_has_both() {
     let cluster = groups(1).await;
     let (one, two) = (cluster.key_of(0, 0), cluster.key_of(0, 1));

@@ -2,15 +2,16 @@
 
 use super::*;
 use kv_client::{Event, Watched};
+use sim_tests::sim::nodes::Launch;
 
 /// Additions to keys of many shards, while one moves and leaders die. Each reply is the sum.
-#[madsim::test]
+#[simulated::test]
 async fn writes_that_share_an_entry_count_once_and_in_their_order() {
     let cluster = groups(2).await;
     let stop = Arc::new(AtomicBool::new(false));
     // A server of the group that nobody kills.
     let (address, stops) = (redis_address(RedisPort::Proxy, 2, 1), stop.clone());
-    let client = cluster.nodes.client_node().spawn(async move {
+    let client = cluster.nodes.client_node().launch(async move {
         let mut connection = Connection::open(&address).await.expect("the server runs");
         let mut sums = [0; 12];
         while !stops.load(Relaxed) {
@@ -44,7 +45,7 @@ async fn writes_that_share_an_entry_count_once_and_in_their_order() {
 
 /// A write ends as unknown, and its session sends it again when another connection writes. By then
 /// its own connection has written the key through the other session, and that value must stay.
-#[madsim::test]
+#[simulated::test]
 async fn a_write_of_unknown_outcome_does_not_follow_later_ones_of_its_connection() {
     let cluster = groups(2).await;
     let owners = cluster.config().await.shards;
@@ -90,7 +91,7 @@ async fn a_write_of_unknown_outcome_does_not_follow_later_ones_of_its_connection
 
 /// A pipeline counts up two keys of different groups in turns, as a few runs or as many. No reader
 /// finds the second ahead of the first, and a watcher sees every step.
-#[madsim::test]
+#[simulated::test]
 async fn pipelined_writes_take_effect_in_their_order_across_groups() {
     const LAST: u64 = 20 * (1 + 2 + 12);
     let cluster = groups(2).await;
@@ -99,7 +100,7 @@ async fn pipelined_writes_take_effect_in_their_order_across_groups() {
         let client = at.client();
         let mut watch = client.watch(Watched::key(b"b")).await.expect("a watch");
         let mut redis = at.redis(RedisPort::Proxy);
-        let writer = tokio::spawn(async move {
+        let writer = world::sync::spawn(async move {
             for pairs in [1, 2, 12].repeat(20) {
                 let commands: Vec<_> = [b"a", b"b"]
                     .repeat(pairs)
@@ -145,7 +146,7 @@ async fn pipelined_writes_take_effect_in_their_order_across_groups() {
 
 /// Connections that send at the same moment share steps. Each gets its own replies, also when a
 /// step stops at a shard that has moved.
-#[madsim::test]
+#[simulated::test]
 async fn connections_that_share_a_step_get_their_own_replies() {
     let cluster = groups(2).await;
     let stop = Arc::new(AtomicBool::new(false));
@@ -159,7 +160,7 @@ async fn connections_that_share_a_step_get_their_own_replies() {
             ])
         };
         let commands: Vec<_> = "adbcef".chars().map(add).collect();
-        cluster.nodes.client_node().spawn(async move {
+        cluster.nodes.client_node().launch(async move {
             for round in (1..).take_while(|_| !stop.load(Relaxed)) {
                 assert_eq!(
                     redis.pipeline(b"", &commands).await,
@@ -183,12 +184,12 @@ async fn connections_that_share_a_step_get_their_own_replies() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_write_waits_for_the_slow_group_of_the_one_before_it() {
     waits_at(groups(2).await, 2).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_write_waits_also_at_a_server_whose_group_has_never_joined() {
     let options = KvOptions {
         groups: 3,
@@ -216,7 +217,7 @@ async fn waits_at(cluster: KvCluster, proxy: u64) {
         at.group(1)
             .into_iter()
             .for_each(|member| at.nodes.pause(member));
-        let writer = tokio::spawn(async move { redis.pipeline(b"", &both).await });
+        let writer = world::sync::spawn(async move { redis.pipeline(b"", &both).await });
         sleep(Duration::from_millis(300)).await;
         assert_eq!(at.client().get(&id).await, Ok(Some("1".into())));
         at.group(1)

@@ -12,7 +12,7 @@ fn is_unknown(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with("NOSCRIPT"))
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn every_server_finds_what_eval_has_brought_until_a_flush() {
     let cluster = groups(2).await;
     let at = cluster.clone();
@@ -38,7 +38,7 @@ async fn every_server_finds_what_eval_has_brought_until_a_flush() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_full_store_of_scripts_takes_the_next_one() {
     let cluster = groups(2).await;
     let test = async move {
@@ -56,7 +56,7 @@ async fn a_full_store_of_scripts_takes_the_next_one() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn eval_brings_a_script_again_that_has_made_room() {
     let cluster = groups(2).await;
     let test = async move {
@@ -84,7 +84,7 @@ async fn with_and_without_scripts(cluster: &KvCluster) -> [u64; 2] {
     [with, 3 - with]
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_flush_holds_for_a_server_that_had_never_reached_the_scripts() {
     let cluster = groups(2).await;
     let ([with, without], at) = (with_and_without_scripts(&cluster).await, cluster.clone());
@@ -102,7 +102,7 @@ async fn a_flush_holds_for_a_server_that_had_never_reached_the_scripts() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_late_answer_does_not_bring_a_flushed_script_back() {
     let cluster = groups(2).await;
     let [with, without] = with_and_without_scripts(&cluster).await;
@@ -128,7 +128,7 @@ async fn a_late_answer_does_not_bring_a_flushed_script_back() {
                 .unwrap_or(Verdict::Pass)
         })));
         let late = call.clone();
-        let late = tokio::spawn(async move { ask(&mut slow, &late).await });
+        let late = world::sync::spawn(async move { ask(&mut slow, &late).await });
         sleep(Duration::from_millis(50)).await;
         ask(&mut near, "script flush").await;
         assert!(is_unknown(&ask(&mut far, &call).await));
@@ -141,7 +141,7 @@ async fn a_late_answer_does_not_bring_a_flushed_script_back() {
 
 /// The first script keeps the others waiting, so that they share a transaction. Level 4 would also
 /// notice the deletion alone.
-#[madsim::test]
+#[simulated::test]
 async fn a_watch_notices_a_key_that_one_script_creates_and_the_next_deletes() {
     let cluster = at_level(3, 1).await;
     let test = async move {
@@ -153,7 +153,9 @@ async fn a_watch_notices_a_key_that_one_script_creates_and_the_next_deletes() {
         let mut running = Vec::new();
         for (verb, mut redis) in scripts {
             let line = format!("eval return(redis.call('{verb}','k')) 1 k");
-            running.push(tokio::spawn(async move { ask(&mut redis, &line).await }));
+            running.push(world::sync::spawn(
+                async move { ask(&mut redis, &line).await },
+            ));
             tokio::time::sleep(Duration::from_millis(11)).await;
         }
         for (script, reply) in running.into_iter().zip([0, 1, 1]) {
@@ -165,7 +167,7 @@ async fn a_watch_notices_a_key_that_one_script_creates_and_the_next_deletes() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_script_that_creates_and_deletes_a_key_ends_its_watch() {
     let cluster = groups(1).await;
     let test = async move {
@@ -180,7 +182,7 @@ async fn a_script_that_creates_and_deletes_a_key_ends_its_watch() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_script_notifies_of_a_result_that_it_stores_in_a_new_key() {
     let cluster = groups(1).await;
     let test = async move {
@@ -198,7 +200,7 @@ async fn a_script_notifies_of_a_result_that_it_stores_in_a_new_key() {
 }
 
 /// Scripts that wait for one key share a transaction.
-#[madsim::test]
+#[simulated::test]
 async fn each_script_on_a_collection_is_an_event() {
     let cluster = groups(1).await;
     let at = cluster.clone();
@@ -212,7 +214,7 @@ async fn each_script_on_a_collection_is_an_event() {
         let script = "if\tredis.call('llen','k')>=20\tthen\tredis.call('del','k')end\t\
                       return\tredis.call('rpush','k',('v'):rep(900))";
         let clients = (0..8).map(|_| {
-            tokio::spawn(async move {
+            world::sync::spawn(async move {
                 let (mut redis, mut lengths) = (proxy(1).await, 0);
                 for _ in 0..5 {
                     lengths += number(&ask(&mut redis, &format!("eval {script} 1 k")).await);
@@ -239,7 +241,7 @@ async fn each_script_on_a_collection_is_an_event() {
 }
 
 /// Each key is locked all the time, by one script after the other.
-#[madsim::test]
+#[simulated::test]
 async fn a_scan_waits_only_for_the_locks_that_are_older() {
     let cluster = groups(1).await;
     let test = async move {
@@ -254,7 +256,7 @@ async fn a_scan_waits_only_for_the_locks_that_are_older() {
                 redis.exchange(&script, Duration::from_secs(60)).await;
             }
         };
-        let hogs = Vec::from_iter((0..90).map(|n| tokio::spawn(hog(n))));
+        let hogs = Vec::from_iter((0..90).map(|n| world::sync::spawn(hog(n))));
         sleep(Duration::from_secs(2)).await;
         let Reply::Array(keys) = ask(&mut proxy(1).await, "keys *").await else {
             panic!("no keys are listed");

@@ -34,7 +34,7 @@ async fn masters(servers: &[(u64, u64)]) -> Vec<String> {
     all
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn all_servers_name_one_master_until_it_fails() {
     on(2, |cluster| async move {
         assert_eq!(masters(&ALL).await, ["[10.0.1.1 9000]"]);
@@ -63,7 +63,7 @@ async fn all_servers_name_one_master_until_it_fails() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn subscribers_hear_of_a_new_master_once_and_of_nothing_else() {
     on(2, |cluster| async move {
         let (mut by_name, mut by_pattern) = (open((1, 3)).await, open((2, 2)).await);
@@ -164,7 +164,7 @@ const CONVERSATIONS: [(&str, &[(&str, &str)]); 6] = [
     ),
 ];
 
-#[madsim::test]
+#[simulated::test]
 async fn each_client_gets_the_replies_that_it_reads() {
     on(2, |_| async move {
         for (client, conversation) in CONVERSATIONS {

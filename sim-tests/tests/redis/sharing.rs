@@ -24,7 +24,7 @@ pub(super) async fn lock(cluster: &KvCluster, shard: ShardId, key: &str) -> TxnI
 }
 
 /// The second key is locked anew while the scan still waits for the first.
-#[madsim::test]
+#[simulated::test]
 async fn a_scan_waits_in_the_lines_of_all_locked_keys_at_once() {
     let cluster = groups(1).await;
     let (shard, at) = (
@@ -40,7 +40,7 @@ async fn a_scan_waits_in_the_lines_of_all_locked_keys_at_once() {
             lock(&at, shard, "{k}1").await,
             lock(&at, shard, "{k}2").await,
         );
-        let count = tokio::spawn(async move { ask(&mut redis, "dbsize").await });
+        let count = world::sync::spawn(async move { ask(&mut redis, "dbsize").await });
         sleep(Duration::from_millis(200)).await;
         abort(second).await.expect("it is ended");
         sleep(Duration::from_millis(100)).await;
@@ -56,7 +56,7 @@ async fn a_scan_waits_in_the_lines_of_all_locked_keys_at_once() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_locked_key_holds_up_no_stranger() {
     let cluster = groups(2).await;
     let (shard, at) = (a_shard(&cluster).await, cluster.clone());
@@ -89,7 +89,7 @@ async fn a_locked_key_holds_up_no_stranger() {
 }
 
 /// The group commits the entry, and its answers are lost.
-#[madsim::test]
+#[simulated::test]
 async fn an_unknown_outcome_reaches_every_connection_of_the_entry() {
     let cluster = groups(2).await;
     // Two shards: a write that is sent again in the session of its own would count twice.
@@ -131,7 +131,7 @@ async fn an_unknown_outcome_reaches_every_connection_of_the_entry() {
 }
 
 /// A read that joined a query under way would miss the write before it.
-#[madsim::test]
+#[simulated::test]
 async fn each_connection_of_a_crowd_reads_its_own_write() {
     let cluster = groups(2).await;
     let test = async move {
@@ -148,7 +148,7 @@ async fn each_connection_of_a_crowd_reads_its_own_write() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_pop_takes_from_its_first_list_with_an_element_whatever_their_groups() {
     let cluster = groups(2).await;
     let [near, far] = two_keys(&cluster).await;
@@ -169,7 +169,7 @@ async fn a_pop_takes_from_its_first_list_with_an_element_whatever_their_groups()
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_leader_that_is_cut_off_answers_no_read_and_no_script() {
     let cluster = groups(1).await;
     let at = cluster.clone();
@@ -201,7 +201,7 @@ async fn a_leader_that_is_cut_off_answers_no_read_and_no_script() {
 }
 
 /// The server has learned the keys of one caller, and must not take them for another's.
-#[madsim::test]
+#[simulated::test]
 async fn a_script_that_names_no_key_does_not_wait_for_the_keys_of_its_last_caller() {
     let cluster = groups(2).await;
     let at = cluster.clone();
@@ -223,7 +223,7 @@ async fn a_script_that_names_no_key_does_not_wait_for_the_keys_of_its_last_calle
 }
 
 /// Eight transactions lock the key in turns, for 150 ms each.
-#[madsim::test]
+#[simulated::test]
 async fn reads_of_a_hot_key_do_not_pass_its_whole_line() {
     let cluster = groups(2).await;
     let at = cluster.clone();
@@ -232,7 +232,7 @@ async fn reads_of_a_hot_key_do_not_pass_its_whole_line() {
         ask(&mut redis, &format!("mset {near} 0 {far} 0")).await;
         let hold = |ticket: u64| {
             let (client, key) = (at.client(), Bytes::from(near.clone()));
-            tokio::spawn(async move {
+            world::sync::spawn(async move {
                 let mut claim = Claim::default();
                 claim.keys.insert(key.clone(), false);
                 for ticket in (ticket..).step_by(8) {

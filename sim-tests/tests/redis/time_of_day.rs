@@ -13,7 +13,7 @@ const HOUR_MS: i64 = 3_600_000;
 
 /// The group is down when the time of day of some keys comes. Whatever is asked first afterwards,
 /// they are gone. A lifetime stands still meanwhile.
-#[madsim::test]
+#[simulated::test]
 async fn an_outage_does_not_prolong_a_key_with_a_time_of_day() {
     let cluster = groups(1).await;
     for port in PORTS {
@@ -38,7 +38,7 @@ async fn an_outage_does_not_prolong_a_key_with_a_time_of_day() {
     cluster.nodes.finish().await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_leader_with_a_wrong_clock_ends_no_key_early_or_late() {
     let cluster = groups(1).await;
     for (port, wrong) in PORTS.into_iter().zip([HOUR_MS, -HOUR_MS]) {
@@ -62,7 +62,7 @@ async fn a_leader_with_a_wrong_clock_ends_no_key_early_or_late() {
 }
 
 /// Each leader stops in an orderly way after less than a second.
-#[madsim::test]
+#[simulated::test]
 async fn short_leaderships_add_up() {
     let cluster = groups(1).await;
     say(&cluster, RedisPort::Proxy, "set lock v px 10000").await;
@@ -83,7 +83,7 @@ async fn short_leaderships_add_up() {
 }
 
 /// A member of group 2 knows only level 2, so that group stays there.
-#[madsim::test]
+#[simulated::test]
 async fn commands_and_shards_pass_between_groups_of_two_levels() {
     let options = KvOptions {
         groups: 2,

@@ -40,7 +40,7 @@ async fn told(listener: &mut Connection, ms: u64) -> String {
     all.join(" ")
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_key_that_was_read_is_invalidated_once_whoever_changes_it_and_wherever_it_moves() {
     on(2, |cluster| async move {
         let ((mut reader, mut listener), mut other) = (caching("").await, proxy(2).await);
@@ -63,7 +63,7 @@ async fn a_key_that_was_read_is_invalidated_once_whoever_changes_it_and_wherever
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_write_through_the_same_server_is_answered_behind_its_invalidation() {
     on(2, |_| async move {
         let ((mut reader, _listener), mut other) = (caching("").await, proxy(1).await);
@@ -79,7 +79,7 @@ async fn a_write_through_the_same_server_is_answered_behind_its_invalidation() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_read_behind_a_write_through_the_same_server_stays_cached() {
     on(2, |_| async move {
         let ((mut reader, mut listener), mut other) = (caching("").await, proxy(1).await);
@@ -94,7 +94,7 @@ async fn a_read_behind_a_write_through_the_same_server_stays_cached() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_change_that_arrives_while_a_script_ends_invalidates_what_it_has_read() {
     on(2, |_| async move {
         let (mut reader, mut listener) = caching("").await;
@@ -108,7 +108,7 @@ async fn a_change_that_arrives_while_a_script_ends_invalidates_what_it_has_read(
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn each_mode_tracks_its_own_keys() {
     on(2, |_| async move {
         let mut other = proxy(2).await;
@@ -146,7 +146,7 @@ async fn each_mode_tracks_its_own_keys() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_server_that_cannot_hear_a_group_invalidates_everything() {
     on(2, |cluster| async move {
         let (mut reader, mut listener) = caching("").await;
@@ -164,7 +164,7 @@ async fn a_server_that_cannot_hear_a_group_invalidates_everything() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_read_is_tracked_by_what_was_sent_before_it_also_within_a_transaction() {
     on(2, |_| async move {
         for (options, lines) in [
@@ -192,7 +192,7 @@ async fn a_read_is_tracked_by_what_was_sent_before_it_also_within_a_transaction(
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn an_invalidation_does_not_wait_for_a_read_of_another_key() {
     on(2, |cluster| async move {
         let ([near, far], owners) = (two_keys(&cluster).await, cluster.config().await.shards);
@@ -221,7 +221,7 @@ async fn an_invalidation_does_not_wait_for_a_read_of_another_key() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_broadcast_does_not_overtake_a_reply_that_may_have_the_old_value() {
     on(2, |cluster| async move {
         let ([near, far], owners) = (two_keys(&cluster).await, cluster.config().await.shards);
@@ -253,7 +253,7 @@ async fn a_broadcast_does_not_overtake_a_reply_that_may_have_the_old_value() {
 }
 
 /// Its own group has not joined, and so has a lower level than the cluster.
-#[madsim::test]
+#[simulated::test]
 async fn a_new_server_tracks_as_soon_as_it_has_heard_from_the_controllers() {
     let options = KvOptions {
         groups: 2,

@@ -7,7 +7,7 @@ use sim_tests::sim::trace::marks;
 use world::clock::now;
 
 /// As redis-py sends a pipeline, and Celery's clients ask for a queue's length when they connect.
-#[madsim::test]
+#[simulated::test]
 async fn transactions_that_only_read_two_groups_cost_no_entry() {
     on(2, |cluster| async move {
         let [near, far] = two_keys(&cluster).await;
@@ -25,7 +25,7 @@ async fn transactions_that_only_read_two_groups_cost_no_entry() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn transactions_that_read_and_write_two_groups_share_their_locks() {
     on(2, |cluster| async move {
         let [near, far] = two_keys(&cluster).await;
@@ -68,7 +68,7 @@ async fn waits_of_long_replies(cluster: &KvCluster, bytes: usize) -> u64 {
     value_waits(&mut redis).await
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_transaction_whose_reply_finds_no_room_waits_for_memory_and_counts_once() {
     kv_thresholds::Threshold::LongReply.lower(1 << 10);
     on(2, |cluster| async move {
@@ -77,7 +77,7 @@ async fn a_transaction_whose_reply_finds_no_room_waits_for_memory_and_counts_onc
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_crowd_of_long_replies_passes_the_locks_once() {
     on(2, |cluster| async move {
         assert_eq!(waits_of_long_replies(&cluster, 60 << 10).await, 0);
@@ -85,7 +85,7 @@ async fn a_crowd_of_long_replies_passes_the_locks_once() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_long_string_that_a_crowd_appends_to_is_read_with_one_repetition() {
     const READS: u64 = 50;
     on(1, |_| async move {
@@ -104,7 +104,7 @@ async fn a_long_string_that_a_crowd_appends_to_is_read_with_one_repetition() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn transactions_that_only_count_wait_for_no_memory() {
     on(1, |_| async move {
         let client = |n, mut redis| async move {
@@ -118,7 +118,7 @@ async fn transactions_that_only_count_wait_for_no_memory() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn writes_with_values_that_wait_for_a_lock_hold_up_no_stranger() {
     on(1, |cluster| async move {
         let key = String::from_utf8(cluster.key_of(0, 0)).expect("text");

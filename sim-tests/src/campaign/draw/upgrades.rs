@@ -1,10 +1,18 @@
-//! An upgrade from the previous release, among the other faults of a mixed plan.
+//! Upgrades from earlier releases.
 
-use super::Drawing;
+use super::{CROWDED, Drawing};
 use crate::campaign::fault::{Down, Fault, Member, Target};
 
 impl Drawing {
-    /// Adds one, in most of the seeds whose operator does not change members.
+    /// Some plans begin with the data of the first release. That needs room, and ends the calm.
+    pub(super) fn first_release(&mut self) {
+        let options = &self.options;
+        let is_old = options.previous_release || options.old_member;
+        let fits = options.focus != CROWDED && options.disk_kib == 0 && !self.is_exact();
+        self.options.first_release = fits && !is_old && self.draw.percent(50);
+    }
+
+    /// Adds an upgrade from the previous release to most mixed plans that change no members.
     pub(super) fn upgrades(&mut self) {
         let options = &self.options;
         let is_busy = options.over_budget || options.families.iter().any(|f| f == "members");

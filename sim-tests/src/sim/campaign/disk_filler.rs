@@ -74,7 +74,7 @@ impl DiskFiller {
         let stopped = || stop.load(Ordering::Relaxed);
         while !stopped() && self.bytes > 0 {
             let lanes = (0..LANES)
-                .map(|_| tokio::spawn(self.clone().fill(recording.clone(), stop.clone())));
+                .map(|_| world::sync::spawn(self.clone().fill(recording.clone(), stop.clone())));
             for lane in lanes.collect::<Vec<_>>() {
                 lane.await.expect("a writer of the disk filler panicked");
             }

@@ -22,6 +22,7 @@ mod observed;
 mod orders;
 mod piloted;
 mod redis;
+mod restore;
 pub mod rows;
 mod shrinking;
 mod sites;
@@ -40,6 +41,7 @@ use crate::campaign::fault::Fault;
 use crate::campaign::plan::Plan;
 use crate::campaign::record::{Record, Server};
 use crate::configs;
+use crate::sim::nodes::Launch;
 use machines::Machines;
 use madsim::runtime::NodeHandle;
 use nemesis::Nemesis;
@@ -84,7 +86,7 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
     let machines = bootstrap(&plan, &observed, whole).await;
     let cluster = &machines.cluster;
     let desk = cluster.nodes.client_node();
-    let supervisor = desk.spawn(machines.clone().supervise());
+    let supervisor = desk.launch(machines.clone().supervise());
     cluster::reset_disks(&machines, &plan);
     let witness = piloted::Witness::begin(&machines, &plan, &observed.bands);
 
@@ -105,18 +107,22 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
     drop(Trouble::new(&[], AFTER_SILENCE));
     lock(&observed.bands).extend(forever);
     *lock(&observed.healed_us) = Some(trace::now_us());
-    let supervisor = desk.spawn(machines.clone().supervise());
+    let supervisor = desk.launch(machines.clone().supervise());
     let stopped = traffic.stop().await;
 
     // The liveness phase: the cluster converges and serves.
     if !options.spares.is_empty() {
         let ends = piloted::end(witness, observed.recorder.clone(), orders, stopped);
-        desk.spawn(ends).await.expect("the liveness phase panicked");
+        desk.launch(ends)
+            .await
+            .expect("the liveness phase panicked");
     } else if !options.successors.is_empty() && !options.safety_only {
         let (machines, plan, recorder) =
             (machines.clone(), plan.clone(), observed.recorder.clone());
         let ends = async move { succession::end(machines, &plan, recorder, stopped).await };
-        desk.spawn(ends).await.expect("the liveness phase panicked");
+        desk.launch(ends)
+            .await
+            .expect("the liveness phase panicked");
     } else if !options.over_budget && !options.safety_only {
         let (machines, recorder) = (machines.clone(), observed.recorder.clone());
         let converges = converge(
@@ -126,7 +132,7 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
             orders,
             (stopped, refusing),
         );
-        desk.spawn(converges)
+        desk.launch(converges)
             .await
             .expect("the liveness phase panicked");
     }
@@ -184,6 +190,9 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     });
     *lock(&observed.servers) = servers.collect();
     cluster::reset_latency(&cluster.nodes, options);
+    if options.first_release {
+        upgrade::from_the_first_release(&cluster).await;
+    }
     if options.head_start_ms > 0 {
         cluster.agreed(1).await;
         for key in cluster.group(1) {
@@ -192,12 +201,14 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
                 .clock_jump(key, Duration::from_millis(options.head_start_ms));
         }
     }
-    let joined: Vec<u64> = (1..=options.joined).collect();
-    cluster.join(&joined).await;
+    let joining = Vec::from_iter(1 + u64::from(options.first_release)..=options.joined);
+    if !joining.is_empty() {
+        cluster.join(&joining).await;
+    }
     for group in 0..=options.groups {
         cluster.agreed(group).await;
     }
-    if options.focus == CROWDED || options.crowd.soloists > 0 {
+    if options.focus == CROWDED || options.crowd.soloists > 0 || options.first_release {
         cluster.settled().await;
     }
     machines
@@ -236,9 +247,9 @@ async fn faults(
         traffic.newest.clone(),
         observed.recorder.clone(),
     );
-    let events = (0..plan.events.len()).map(|n| desk.spawn(nemesis.clone().event(n)));
+    let events = (0..plan.events.len()).map(|n| desk.launch(nemesis.clone().event(n)));
     let sites = sites::fire(machines.cluster.nodes.clone(), plan.options.clone());
-    let events = Vec::from_iter(events.chain([desk.spawn(sites)]));
+    let events = Vec::from_iter(events.chain([desk.launch(sites)]));
     let load = Duration::from_millis(plan.options.load_ms);
     match plan.options.focus == CROWDED {
         true => drop(timeout(load, traffic.crowd.ended()).await),
@@ -263,14 +274,15 @@ async fn converge(
     ensure_joined(&machines.cluster).await;
     let id = liveness::id(&plan.options);
     // Deletions do not reach a member while its group does not know where it is.
-    let operator = (!plan.options.core_only).then(|| tokio::spawn(machines.clone().admit_all()));
+    let operator =
+        (!plan.options.core_only).then(|| world::sync::spawn(machines.clone().admit_all()));
     let may_lose_two = plan.options.uneven_disks && !machines.lost().is_empty();
     let enlarge = || {
         machines
             .clone()
             .enlarge_outgrown(plan.options.disk_kib << 10)
     };
-    let enlarging = may_lose_two.then(|| tokio::spawn(enlarge()));
+    let enlarging = may_lose_two.then(|| world::sync::spawn(enlarge()));
     stopped.disk_filler.end(&machines, id).await;
     for task in [operator, enlarging].into_iter().flatten() {
         task.abort();
@@ -297,7 +309,7 @@ async fn converge(
     if plan.options.transactions > 0 {
         recorder.lists.clone().last(machines.cluster.clone()).await;
         if let Some((node, watcher)) = stopped.watcher {
-            node.spawn(watcher.finish())
+            node.launch(watcher.finish())
                 .await
                 .expect("the watcher panicked");
         }
@@ -317,6 +329,11 @@ async fn converge(
     // A backup that was given up keeps its files for minutes.
     if plan.options.shrinks && !machines.has_backups() {
         shrinking::frees(&machines).await;
+    }
+    // It replaces all keys, so it comes last. It needs room, and every leader's time of day.
+    let options = &plan.options;
+    if !options.core_only && !options.old_member && options.disk_kib == 0 {
+        restore::is_exact(&machines.cluster, &recorder).await;
     }
 }
 

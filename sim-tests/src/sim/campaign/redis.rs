@@ -8,6 +8,7 @@ use crate::campaign::plan::{Options, Plan, Work};
 use crate::history::{Answer, Call, short};
 use crate::sim::faults::between;
 use crate::sim::kv_cluster::KvCluster;
+use crate::sim::nodes::Launch;
 use crate::sim::recorder::{Recorder, token};
 use crate::sim::redis::recording::RecordingRedis;
 use crate::sim::redis::{RedisClient, RedisPort};
@@ -51,7 +52,7 @@ pub(super) fn start(
         };
         let (cluster, recorder) = (cluster.clone(), recorder.clone());
         let (options, stop) = (plan.options.clone(), stop.clone());
-        cluster.nodes.client_node().spawn(async move {
+        cluster.nodes.client_node().launch(async move {
             let redis = recorder.redis(cluster.redis(port), NUMBER + n, fast_clocks);
             run(redis, (options, recorder.lists), NUMBER + n, stop).await;
         })
@@ -61,7 +62,7 @@ pub(super) fn start(
         clients.extend(PORTS.map(|port| {
             let (cluster, stop) = (cluster.clone(), stop.clone());
             let node = cluster.nodes.client_node();
-            node.spawn(async move { long_pipelines(cluster.redis(port), stop).await })
+            node.launch(async move { long_pipelines(cluster.redis(port), stop).await })
         }));
     }
     clients

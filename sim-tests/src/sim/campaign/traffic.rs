@@ -10,6 +10,7 @@ use crate::campaign::draw::CROWDED;
 use crate::campaign::plan::Plan;
 use crate::sim::crowd::{self, Doubts};
 use crate::sim::kv_cluster::KvCluster;
+use crate::sim::nodes::Launch;
 use crate::sim::recorder::Recorder;
 use crate::sim::watchers::Watcher;
 use ctrler_client::config::{GroupId, ShardId};
@@ -71,10 +72,10 @@ impl Traffic {
         let clients = Clients::start(cluster, options, recorder.clone());
         let disk_filler = DiskFiller::new(cluster.clone(), options, recorder.clone());
         let filling = disk_filler.clone().run(clients.stop.clone());
-        let filling = cluster.nodes.client_node().spawn(filling);
+        let filling = cluster.nodes.client_node().launch(filling);
         let stop = clients.stop.clone();
         let visiting = work::visit(cluster.clone(), options.clone(), recorder.clone(), stop);
-        let visiting = cluster.nodes.client_node().spawn(visiting);
+        let visiting = cluster.nodes.client_node().launch(visiting);
         let newest = Newest::default();
         let asking = match options.focus == CROWDED {
             true => Vec::new(),
@@ -89,7 +90,7 @@ impl Traffic {
             clients.stop.clone(),
             ready,
         );
-        let untouched = cluster.nodes.client_node().spawn(untouched);
+        let untouched = cluster.nodes.client_node().launch(untouched);
         let _ = reached.await;
         let mut redis = redis::start(cluster, plan, recorder, &clients.stop);
         if options.collections {
@@ -100,7 +101,7 @@ impl Traffic {
         }
         let watcher = (options.feeds && options.transactions > 0).then(|| {
             let node = cluster.nodes.client_node();
-            let task = node.spawn(Watcher::run(
+            let task = node.launch(Watcher::run(
                 cluster.clone(),
                 recorder.lists.clone(),
                 clients.stop.clone(),
@@ -112,7 +113,7 @@ impl Traffic {
                 .lists
                 .clone()
                 .client(cluster.clone(), 300, clients.stop.clone());
-            cluster.nodes.client_node().spawn(client)
+            cluster.nodes.client_node().launch(client)
         };
         Traffic {
             crowd,
@@ -188,11 +189,11 @@ fn ask_controllers(
 ) -> Vec<JoinHandle<()>> {
     let ask = |_| {
         let asking = newest.clone().ask(cluster.clone(), stop.clone());
-        cluster.nodes.client_node().spawn(asking)
+        cluster.nodes.client_node().launch(asking)
     };
     let ask_one = |node| {
         let asking = newest.clone().ask_one(cluster.clone(), node, stop.clone());
-        cluster.nodes.client_node().spawn(asking)
+        cluster.nodes.client_node().launch(asking)
     };
     let each = (1..=ctrlers).map(ask_one);
     (0..ASKERS).map(ask).chain(each).collect()

@@ -1,13 +1,36 @@
-//! The end of an upgrade in a healed cluster.
+//! The upgrade from the first release, and the end of another in a healed cluster.
 
 use super::machines::Machines;
 use crate::campaign::fault::Down;
+use crate::sim::KvCluster;
 use kv_machine::command::LEVEL;
 use std::time::Duration;
 use tokio::time::sleep;
 
 /// Limit for it.
 const LIMIT: Duration = Duration::from_secs(60);
+
+/// Lets the first group join at level 1, and convert its rows through power failures. Its short
+/// keys stay. The long ones go, or they would slow down every move.
+pub(super) async fn from_the_first_release(cluster: &KvCluster) {
+    let long = 16_000 + world::random::random_u64() as usize % 60_000;
+    let mut keys = cluster.begin_at_level_1(&[0, 100, 16_384, long]).await;
+    cluster.start_group(1);
+    tokio::select! {
+        biased;
+        () = cluster.are_whole(&mut keys) => {}
+        () = async { cluster.interrupt_conversion().await; std::future::pending().await } => {}
+    }
+    cluster.start_group(1);
+    let at = cluster.clone();
+    let delete = async move {
+        let client = at.client();
+        for (key, _) in keys.iter().filter(|(_, value)| value.len() > 1000) {
+            assert_eq!(client.delete(key).await, Ok(true), "I7: {key:?}");
+        }
+    };
+    cluster.nodes.run(delete).await;
+}
 
 /// Starts all servers with this build. Those with a damaged disk get an empty one and are to be
 /// replaced, because every member has to answer before an upgrade is finished.

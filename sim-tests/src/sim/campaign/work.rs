@@ -4,6 +4,7 @@ use crate::campaign::plan::{Options, Work};
 use crate::history::{Answer, Call, short};
 use crate::sim::faults::between;
 use crate::sim::kv_cluster::KvCluster;
+use crate::sim::nodes::Launch;
 use crate::sim::recorder::{Recorder, RecordingClient, token};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -147,13 +148,13 @@ impl Clients {
             let (cluster, options) = (cluster.clone(), options.clone());
             let (recorder, stop) = (recorder.clone(), stop.clone());
             let node = cluster.nodes.client_node();
-            let task = node.spawn(async move {
+            let task = node.launch(async move {
                 // All operations that it has under way go through the same sessions.
                 let within = cluster.client_within(Duration::from_millis(options.deadline_ms));
                 let lane = |lane| {
                     let number = client * options.depth + lane;
                     let recording = recorder.recording(within.clone(), number);
-                    tokio::spawn(perform(recording, options.clone(), number, stop.clone()))
+                    world::sync::spawn(perform(recording, options.clone(), number, stop.clone()))
                 };
                 let lanes: Vec<_> = (1..=options.depth).map(lane).collect();
                 for lane in lanes {
@@ -195,7 +196,7 @@ impl Resting {
     pub async fn write_once_more(self, id: &'static str) {
         let one = |(node, recording): (NodeHandle, RecordingClient)| {
             let options = self.options.clone();
-            node.spawn(async move {
+            node.launch(async move {
                 for n in 0..options.keys {
                     last_write(&recording, &options, n, id).await;
                 }

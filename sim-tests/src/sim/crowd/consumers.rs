@@ -45,7 +45,7 @@ pub(super) async fn run(scene: Arc<Scene>) {
             in_doubt: Mutex::default(),
         });
         if stream.ask("XGROUP CREATE # g 0 MKSTREAM").await.is_ok() {
-            let consume = |_| tokio::spawn(stream.clone().consume());
+            let consume = |_| world::sync::spawn(stream.clone().consume());
             let consumers = Vec::from_iter((0..pick(&[1, 2, 3])).map(consume));
             stream.produce().await;
             for consumer in consumers {

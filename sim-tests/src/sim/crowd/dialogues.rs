@@ -21,7 +21,8 @@ pub(super) async fn run(scene: Arc<Scene>) {
     let all = Vec::from_iter(ALL.split("\n\n").skip(1));
     for number in (0..).take_while(|_| scene.is_busy()) {
         let name = format!("{PREFIX}-talk{number}-");
-        hold(&scene, &pick(&all).replace('#', &name)).await;
+        let dialogue = pick(&all).replace('#', &name);
+        hold(&scene, &dialogue.replace('§', &format!("talk{number}"))).await;
         sleep(between(0, 4 * scene.crowd.pause_ms)).await;
     }
 }
@@ -51,6 +52,7 @@ async fn hold(scene: &Scene, dialogue: &str) -> Option<()> {
             let (port, server) = match who {
                 "c" => (RedisPort::Proxy, scene.any_server()),
                 "k" => (RedisPort::Cluster, own),
+                "s" => (RedisPort::Sentinel, own),
                 _ => (RedisPort::Proxy, own),
             };
             let line = Line::open(scene, (port, User::Admin, 0), server).await?;
@@ -60,7 +62,8 @@ async fn hold(scene: &Scene, dialogue: &str) -> Option<()> {
         let parts = soon.or(rest.split_once(" = "));
         let (commands, due) = parts.map_or((rest, None), |(it, due)| (it, Some(due)));
         let words = |command: &str| {
-            Vec::from_iter(command.split_whitespace().map(|it| it.replace('·', " ")))
+            let plain = |it: &str| it.replace('·', " ").replace('¶', "\n").replace('♯', "#");
+            Vec::from_iter(command.split_whitespace().map(plain))
         };
         let requests = Vec::from_iter(commands.split_terminator(';').map(|it| encoded(&words(it))));
         let wait = Wait::new(Some(line.machine));
@@ -82,7 +85,9 @@ async fn hold(scene: &Scene, dialogue: &str) -> Option<()> {
                 (was_calm(begun, now_us()) && !was_any_touched(lately)).then_some(())?;
                 assert!(soon.is_some(), "{}", story());
                 wait.check(story);
-                sleep(between(1, 60)).await;
+                if !requests.is_empty() {
+                    sleep(between(1, 60)).await;
+                }
                 continue;
             }
             break;

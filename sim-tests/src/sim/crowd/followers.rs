@@ -51,14 +51,18 @@ pub(super) async fn start(scene: &Arc<Scene>, client: &Client, round: &Arc<Round
             others: followers.others.clone(),
             versions: BTreeMap::new(),
         };
-        followers.watcher = Some(tokio::spawn(watcher.run(client.clone(), watched, watch)));
+        followers.watcher = Some(world::sync::spawn(watcher.run(
+            client.clone(),
+            watched,
+            watch,
+        )));
     }
     if let Some(channel) = round.names.channel()
         && let Ok(Some(line)) = timeout(READY, subscribe(scene, round, channel)).await
     {
         round.state().feeds[channel] = Some(Feed::default());
         let machine = line.machine;
-        let task = tokio::spawn(listen(scene.clone(), round.clone(), channel, line));
+        let task = world::sync::spawn(listen(scene.clone(), round.clone(), channel, line));
         followers.subscriber = Some((task, machine));
     }
     followers

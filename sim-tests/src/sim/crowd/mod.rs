@@ -35,6 +35,7 @@ mod scene;
 mod solo;
 mod words;
 
+use crate::sim::nodes::Launch;
 pub use round::{Doubts, Rounds};
 pub use scene::{ASIDE, DATABASES};
 
@@ -81,7 +82,7 @@ pub async fn start(
     let alive = Arc::new(alive);
     for number in 0..crowd.teams {
         let team = team(scene.clone(), number, alive.clone());
-        cluster.nodes.client_node().spawn(team);
+        cluster.nodes.client_node().launch(team);
     }
     let aside: [(Habit, BoxFuture<()>); 8] = [
         (Habit::Library, Box::pin(library::run(scene.clone()))),
@@ -98,13 +99,13 @@ pub async fn start(
     let soloists = (0..crowd.soloists).map(soloist);
     for clients in aside.map(|(_, clients)| clients).chain(soloists) {
         let alive = alive.clone();
-        cluster.nodes.client_node().spawn(async move {
+        cluster.nodes.client_node().launch(async move {
             clients.await;
             drop(alive);
         });
     }
     if crowd.teams > 0 && scene.flushes().is_some() {
-        cluster.nodes.client_node().spawn(flush(scene));
+        cluster.nodes.client_node().launch(flush(scene));
     }
     Running(running)
 }
@@ -127,13 +128,13 @@ async fn team(scene: Arc<Scene>, number: u64, alive: Arc<impl Send + Sync + 'sta
             _ => (RedisPort::Proxy, User::Writer),
         };
         let way = (port, user, database);
-        tokio::spawn(work(scene.clone(), client as usize, way, present.clone()));
+        world::sync::spawn(work(scene.clone(), client as usize, way, present.clone()));
     }
     let client = scene.native_client();
     if scene.has(Habit::Native) && database == 0 {
         for _ in 0..if scene.favours(Habit::Native) { 3 } else { 1 } {
             let machine = scene.cluster.nodes.client_node();
-            machine.spawn(native::run(scene.clone(), present.clone()));
+            machine.launch(native::run(scene.clone(), present.clone()));
         }
     }
     while scene.is_busy() {
@@ -145,7 +146,7 @@ async fn team(scene: Arc<Scene>, number: u64, alive: Arc<impl Send + Sync + 'sta
         }
         round.retire();
         let (scene, alive) = (scene.clone(), alive.clone());
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             closing::close(&scene, &round, followers).await;
             drop(alive);
         });

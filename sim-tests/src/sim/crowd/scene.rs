@@ -21,7 +21,7 @@ use world::random::random_u64;
 /// A crowd uses the databases below this one.
 pub const DATABASES: u8 = 3;
 /// Those of its consumers, census, cache, fields, evictions and dialogues.
-pub const ASIDE: [u8; 6] = [4, 5, 6, 7, 8, 9];
+pub const ASIDE: [u8; 8] = [4, 5, 6, 7, 8, 9, 10, 11];
 /// The value of `notify-keyspace-events` in a plan whose crowd notifies.
 pub(super) const NOTIFIED: &str = "KA";
 /// The password of all its users, and the cheapest hash of that.

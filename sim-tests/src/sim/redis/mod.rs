@@ -66,7 +66,7 @@ impl RedisClient {
     fn place(&self, key: &[u8]) -> u32 {
         match self.port {
             RedisPort::Cluster => slot(key),
-            RedisPort::Proxy => 0,
+            RedisPort::Proxy | RedisPort::Sentinel => 0,
         }
     }
 

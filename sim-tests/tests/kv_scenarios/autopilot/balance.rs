@@ -2,6 +2,7 @@
 
 use super::*;
 use ctrler::autopilot::{Order, Tuning};
+use sim_tests::sim::nodes::Launch;
 use std::collections::BTreeMap;
 use world::random::random_u64;
 
@@ -20,7 +21,7 @@ fn shares(survey: &Survey) -> Vec<usize> {
     shares
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn spares_of_three_zones_form_a_group_which_gets_the_shards_without_a_pin() {
     let cluster = start(options(1), &["a", "a", "b", "c"], Mode::On, 600).await;
     let load = load(&cluster, 100);
@@ -43,7 +44,7 @@ async fn spares_of_three_zones_form_a_group_which_gets_the_shards_without_a_pin(
     finish(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 #[ignore = "long tier"]
 async fn one_group_grows_to_sixteen_by_spares_alone() {
     let options = KvOptions {
@@ -66,7 +67,7 @@ async fn one_group_grows_to_sixteen_by_spares_alone() {
     finish(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 #[ignore = "long tier"]
 async fn eight_groups_under_a_skewed_load_become_even_and_then_nothing_moves() {
     const SHARDS: u32 = 64;
@@ -87,7 +88,7 @@ async fn eight_groups_under_a_skewed_load_become_even_and_then_nothing_moves() {
     let (lots, readers) = (Arc::new(lots), cluster.nodes.client_node());
     for _ in 0..12 {
         let (cluster, lots) = (cluster.clone(), lots.clone());
-        readers.spawn(async move {
+        readers.launch(async move {
             let client = cluster.client();
             loop {
                 let key = &lots[random_u64() as usize % lots.len()];

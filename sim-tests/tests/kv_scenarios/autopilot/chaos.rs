@@ -34,7 +34,7 @@ fn check(survey: &Survey) {
     }
 }
 
-#[madsim::test]
+#[simulated::test]
 #[ignore = "long tier"]
 async fn no_fault_makes_a_group_weaker_and_all_are_whole_in_the_end() {
     let cluster = start(options(2), &[], Mode::On, 10).await;

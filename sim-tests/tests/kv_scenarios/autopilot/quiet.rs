@@ -19,7 +19,7 @@ async fn nothing_was_done(cluster: KvCluster, load: Load) {
     finish(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn an_outage_of_half_of_the_servers_and_a_cut_off_controller_replace_nobody() {
     let (cluster, load) = ready().await;
     // Group 1 and the controllers keep their leaders, so only the brake protects their members.
@@ -44,7 +44,7 @@ async fn an_outage_of_half_of_the_servers_and_a_cut_off_controller_replace_nobod
     nothing_was_done(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 #[ignore = "long tier"]
 async fn a_rolling_restart_replaces_and_moves_nothing() {
     let (cluster, load) = ready().await;
@@ -58,7 +58,7 @@ async fn a_rolling_restart_replaces_and_moves_nothing() {
     nothing_was_done(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 #[ignore = "long tier"]
 async fn a_member_that_flaps_costs_one_spare() {
     let (cluster, load) = ready().await;

@@ -6,7 +6,7 @@ use ctrler_client::leader::Reply;
 use sim_tests::sim::autopilot::spare_address;
 use world::codec::{decode_versioned, encode_versioned};
 
-#[madsim::test]
+#[simulated::test]
 async fn a_dead_member_and_a_dead_controller_are_replaced_in_their_zones_but_not_in_a_dry_run() {
     let cluster = start(options(1), &ZONES, Mode::Dry, 10).await;
     cluster.start_spare(9, "z", true);
@@ -34,7 +34,7 @@ async fn a_dead_member_and_a_dead_controller_are_replaced_in_their_zones_but_not
 }
 
 /// The spares of the other test are not there, so only an empty disk at the address can help.
-#[madsim::test]
+#[simulated::test]
 async fn an_emptied_member_is_admitted_again_once() {
     let cluster = start(options(1), &[], Mode::On, 600).await;
     let (load, key) = (load(&cluster, 5), cluster.key(1, 2));
@@ -52,7 +52,7 @@ async fn an_emptied_member_is_admitted_again_once() {
     finish(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_drained_machine_loses_its_leader_and_then_its_member() {
     let cluster = start(options(1), &[], Mode::On, 10).await;
     let (load, node) = (load(&cluster, 5), cluster.leader(1).await);
@@ -85,7 +85,7 @@ async fn a_drained_machine_loses_its_leader_and_then_its_member() {
     finish(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_group_that_waits_for_a_spare_names_the_zone_that_lacks_one() {
     let cluster = start(options(1), &["a"], Mode::On, 10).await;
     let load = load(&cluster, 5);
@@ -103,7 +103,7 @@ async fn a_group_that_waits_for_a_spare_names_the_zone_that_lacks_one() {
     finish(cluster, load).await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_learner_is_admitted_only_with_the_disk_the_era_and_the_members_that_were_seen() {
     let cluster = start(options(1), &[], Mode::Off, 600).await;
     cluster.nodes.kill(cluster.key(1, 2));

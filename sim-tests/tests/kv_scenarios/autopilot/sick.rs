@@ -7,7 +7,7 @@ use sim_tests::campaign::fault::Sickness;
 use sim_tests::sim::autopilot::spare_address;
 use world::disk::SimDiskOptions;
 
-#[madsim::test]
+#[simulated::test]
 async fn members_that_stay_sick_are_replaced() {
     let cluster = start(with_reserves(options(1)), &ZONES, Mode::On, 10).await;
     sleep(seconds(STEADY)).await;
@@ -32,7 +32,7 @@ async fn members_that_stay_sick_are_replaced() {
 }
 
 /// The first spare has no room, and the disk of the second fills up when it has been chosen.
-#[madsim::test]
+#[simulated::test]
 async fn a_spare_needs_room_and_a_copy_that_stands_still_is_given_up() {
     let mut options = options(1);
     let adjust = options.adjust;

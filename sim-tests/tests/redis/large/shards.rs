@@ -37,7 +37,7 @@ fn writes(count: usize) -> [(String, Reply); 4] {
     ]
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn entries_and_requests_do_not_grow_with_the_shards() {
     Threshold::SliceKeys.lower(256);
     with_shards(256, |cluster| async move {
@@ -53,7 +53,7 @@ async fn entries_and_requests_do_not_grow_with_the_shards() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn no_write_has_too_many_shards() {
     with_shards(1024, |_| async move {
         let mut redis = proxy(1).await;
@@ -67,7 +67,7 @@ async fn no_write_has_too_many_shards() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn writes_that_meet_at_their_locks_do_not_pay_for_each_shard() {
     Threshold::SliceKeys.lower(256);
     with_shards(256, |cluster| async move {
@@ -83,7 +83,7 @@ async fn writes_that_meet_at_their_locks_do_not_pay_for_each_shard() {
 }
 
 /// Each group gets eight slices, of shards that have about four keys.
-#[madsim::test]
+#[simulated::test]
 async fn light_shards_list_their_locks_and_proceed_together() {
     Threshold::SliceKeys.lower(64);
     Threshold::SliceBytes.lower(16 << 10);
@@ -94,7 +94,7 @@ async fn light_shards_list_their_locks_and_proceed_together() {
         assert!(spent <= 64, "{spent} entries");
         assert!(marks()["staged: the locks of a shard with few keys are listed"] >= 100);
         assert!(marks()["staged: several shards proceed in one entry"] > 0);
-        let writer = tokio::spawn(async move { ask(&mut redis, &mset(1000, 2)).await });
+        let writer = world::sync::spawn(async move { ask(&mut redis, &mset(1000, 2)).await });
         sleep(between(0, 100)).await;
         back_up_and_restore(&cluster, writer).await;
         let all = ask(&mut proxy(2).await, &format!("mget{}", keys(1000))).await;
@@ -108,7 +108,7 @@ async fn light_shards_list_their_locks_and_proceed_together() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn the_doctor_names_the_family_that_lacks_a_tag() {
     with_shards(64, |cluster| async move {
         let mut redis = proxy(1).await;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-#[madsim::test]
+#[simulated::test]
 async fn a_watch_gets_one_event_for_a_value_that_takes_many_entries() {
     tiny_slices();
     on(2, |cluster| async move {
@@ -31,7 +31,7 @@ async fn a_watch_gets_one_event_for_a_value_that_takes_many_entries() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_long_string_is_changed_in_part_moved_and_restored() {
     on(2, |cluster| async move {
         let ([near, far], mut redis) = (two_keys(&cluster).await, proxy(1).await);
@@ -87,7 +87,7 @@ async fn stored(cluster: &KvCluster) -> u64 {
     bytes
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn many_elements_are_added_and_removed_as_one_by_one() {
     Threshold::BulkItems.lower(2);
     Threshold::LightWork.lower(4 << 10);
@@ -132,7 +132,7 @@ async fn many_elements_are_added_and_removed_as_one_by_one() {
     .await;
 }
 
-#[madsim::test]
+#[simulated::test]
 async fn a_trim_cuts_pages_off_which_go_while_leaders_die_and_shards_move() {
     Threshold::BulkItems.lower(2);
     Threshold::LightWork.lower(256 << 10);

@@ -110,7 +110,7 @@ impl Machines {
             }
             drop(state);
             let machines = self.clone();
-            tokio::spawn(async move {
+            world::sync::spawn(async move {
                 machines.hold(key, Down::Process).await;
                 sleep(AGAIN).await;
                 let kept = machines.state().tries.get(&key).copied();

@@ -141,7 +141,7 @@ impl Nemesis {
                 let machines = self.machines.clone();
                 // A task of its own: it comes back while its successors go down, and even when the
                 // event ends before.
-                tokio::spawn(async move { machines.blink(key, back).await });
+                world::sync::spawn(async move { machines.blink(key, back).await });
             }
             let Some(leader) = leads.recv().await else {
                 return;

@@ -4,6 +4,7 @@ use super::super::machines::Machines;
 use crate::campaign::fault::Fault;
 use crate::campaign::plan::Plan;
 use crate::campaign::record::Band;
+use crate::sim::nodes::Launch;
 use crate::sim::trace::{self, leads};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -66,7 +67,7 @@ impl Witness {
         if !plan.options.spares.is_empty() {
             witness.follow_events();
             let watching = watch(machines.clone(), witness.seen.clone());
-            machines.cluster.nodes.client_node().spawn(watching);
+            machines.cluster.nodes.client_node().launch(watching);
         }
         witness
     }

@@ -8,6 +8,7 @@
 mod author;
 mod listener;
 mod model;
+mod native;
 mod unit;
 
 use super::chance::{one_in, pick};
@@ -21,17 +22,16 @@ use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use author::Style;
 use bytes::Bytes;
-use kv_client::{Client, Watch, WatchError, Watched, WriteError};
+use kv_client::{Client, Watch, WatchError, Watched};
 use kv_redis::channels::Classes;
 use kv_redis::{Keyspace, Kind, Protocol, Reply, database};
 use listener::Listener;
 use model::{Event, Messages, World, Worlds};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use unit::{Command, Unit, Wrapping};
-use world::sync::lock;
 
 /// The rounds of a soloist, and the pipelines of each.
 const ROUNDS: u64 = 4;
@@ -152,8 +152,8 @@ impl Soloist<'_> {
                 probing = None;
             }
         }
-        if is_sure && one_in(10) {
-            self.closure().await;
+        if is_sure && one_in(6) {
+            self.natively().await;
         } else {
             let pipeline = self.style.pipeline();
             self.exchange(pipeline).await?;
@@ -228,44 +228,6 @@ impl Soloist<'_> {
             Err(_) => {}
         }
         (self.worlds.all.len() <= MOST_WORLDS && self.worlds.doubts() <= MOST_DOUBTS).then_some(())
-    }
-
-    /// A transaction of the Rust client, in which a value decides which key is read next.
-    async fn closure(&mut self) {
-        let (last, prefix) = (&Mutex::new(Vec::new()), &self.prefix);
-        let value = &"v".repeat(pick(&[1, 2, 300]));
-        let transaction = self.client.transaction(|tx| async move {
-            let (mut key, mut run) = (format!("{prefix}U0"), Vec::new());
-            for _ in 0..2 {
-                let found = tx.get(key.as_bytes()).await.map_err(WriteError::from)?;
-                run.push((format!("get {key}"), Reply::value(found.clone())));
-                key = format!("{prefix}U{}", found.map_or(1, |it| it.len() % 3));
-            }
-            tx.put(key.as_bytes(), value.as_bytes());
-            run.push((format!("set {key} {value}"), Reply::ok()));
-            *lock(last) = run;
-            Ok::<_, WriteError>(())
-        });
-        let (called, result) = (now_us(), transaction.await);
-        let (lines, replies): (Vec<_>, Vec<_>) = lock(last).drain(..).unzip();
-        let commands = lines.iter().map(|line| Command::of(line)).collect();
-        let outcome = result.map(|()| Reply::Array(replies)).map_err(|error| {
-            let is_excused = self.scene.doubts.older_level || !was_calm(called, now_us());
-            assert!(
-                is_excused,
-                "I41: a closure of {called} µs has failed without a fault: {error}"
-            );
-            if matches!(error, WriteError::Unknown(_)) {
-                End::Unknown
-            } else {
-                End::Refused
-            }
-        });
-        let unit = Unit {
-            protocol: Protocol::V2,
-            ..self.style.unit(Wrapping::Multi, commands)
-        };
-        self.take(&unit, outcome, false);
     }
 
     /// Takes all events of the round. The watch has lagged until now.
