@@ -14,10 +14,11 @@ use crate::sim::nodes::Key;
 use ctrler_client::config::{GroupId, ShardId};
 use kv_client::api::ShardState;
 use kv_machine::keys::{
-    COPY_LEN, DATA, DATES, DEADLINES, GRAVES, LEDGER, LISTED, LISTS, PAGES, PIECES, SESSIONS,
+    COPY_LEN, DATA, DATES, DEADLINES, GRAVES, LEDGER, LISTED, LISTS, META, PAGES, PIECES, SESSIONS,
     TRANSACTIONS, copy, counters, indices, shard, shard_of,
 };
-use kv_machine::state::{Counters, Listed, Row, ShardRow};
+use kv_machine::level_1::LEVEL_1;
+use kv_machine::state::{Counters, Listed, Meta, Row, ShardRow};
 use kv_machine::txn::freed_while_applied;
 use kv_machine::value::{Head, Stored};
 use kv_redis::{collection, database};
@@ -37,6 +38,8 @@ type Owner = (ShardId, Vec<u8>);
 /// Checks rows that belong to others. Rows are met in key order.
 #[derive(Default)]
 pub struct Belonging {
+    /// The rows have the formats of the first release, or are being converted. They are not judged.
+    is_level_1: bool,
     /// Prefix of each complete copy -> its shard. An arriving copy may still lack rows.
     whole: BTreeMap<[u8; COPY_LEN], ShardId>,
     /// Those of these prefixes that have the present keys.
@@ -75,6 +78,10 @@ pub struct Belonging {
 impl Belonging {
     /// Takes in a row of a kv group. The error says what is wrong with it.
     pub fn row(&mut self, key: &[u8], value: &bytes::Bytes) -> Result<(), String> {
+        self.is_level_1 |= key == META && Meta::from_row(value).is_ok_and(|it| it.level == LEVEL_1);
+        if self.is_level_1 {
+            return Ok(());
+        }
         if let Some(number) = shard_of(key).filter(|n| key == shard(*n)) {
             let row = ShardRow::from_row(value).map_err(|e| e.to_string())?;
             if row.state != ShardState::Arriving {
