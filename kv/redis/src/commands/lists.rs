@@ -17,7 +17,7 @@ use bytes::Bytes;
 /// The rows of this family.
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
-    command("blmove", 6, "write denyoom noscript blocking", (1, 2, 1), "write list slow blocking", "6.2.0", "list", "LMOVE that waits for an element")
+    command("blmove", 6, "write denyoom blocking", (1, 2, 1), "write list slow blocking", "6.2.0", "list", "LMOVE that waits for an element")
         .like("L L left|right left|right 0.01")
         .using(&["RW access delete", "RW insert"]).returns_elements().waits(Wait::Move)
         .executed(Level(3), |cx| move_one(cx, ends(cx)?)),
@@ -25,15 +25,15 @@ pub(super) const COMMANDS: &[Command] = &[
         .like("0.01 2 L L left|right count,i?")
         .movable("RW access delete", Movable::Counted(2)).returns_elements().waits(Wait::MultiPop(List))
         .executed(Level(3), |cx| pop_many(cx, 1)),
-    command("blpop", -3, "write noscript blocking", (1, -2, 1), "write list slow blocking", "2.0.0", "list", "Take the first element of one of some lists, or wait for one")
+    command("blpop", -3, "write blocking", (1, -2, 1), "write list slow blocking", "2.0.0", "list", "Take the first element of one of some lists, or wait for one")
         .like("L L? 0.01")
         .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(List))
         .executed(Level(3), |cx| pop_any(cx, LEFT)),
-    command("brpop", -3, "write noscript blocking", (1, -2, 1), "write list slow blocking", "2.0.0", "list", "Take the last element of one of some lists, or wait for one")
+    command("brpop", -3, "write blocking", (1, -2, 1), "write list slow blocking", "2.0.0", "list", "Take the last element of one of some lists, or wait for one")
         .like("L L? 0.01")
         .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(List))
         .executed(Level(3), |cx| pop_any(cx, RIGHT)),
-    command("brpoplpush", 4, "write denyoom noscript blocking", (1, 2, 1), "write list slow blocking", "2.2.0", "list", "RPOPLPUSH that waits for an element")
+    command("brpoplpush", 4, "write denyoom blocking", (1, 2, 1), "write list slow blocking", "2.2.0", "list", "RPOPLPUSH that waits for an element")
         .like("L L 0.01")
         .using(&["RW access delete", "RW insert"]).returns_elements().waits(Wait::Move)
         .executed(Level(3), |cx| move_one(cx, [RIGHT, LEFT])),

@@ -22,11 +22,11 @@ pub(super) const COMMANDS: &[Command] = &[
         .like("0.01 2 Z Z min|max count,i?")
         .movable("RW access delete", Movable::Counted(2)).returns_elements().waits(Wait::MultiPop(SortedSet))
         .executed(Level(3), |cx| pop_many(cx, 1)),
-    command("bzpopmax", -3, "write noscript blocking fast", (1, -2, 1), "write sortedset fast blocking", "5.0.0", "sorted-set", "Take the highest member of one of some sorted sets, or wait for one")
+    command("bzpopmax", -3, "write blocking fast", (1, -2, 1), "write sortedset fast blocking", "5.0.0", "sorted-set", "Take the highest member of one of some sorted sets, or wait for one")
         .like("Z Z? 0.01")
         .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(SortedSet))
         .executed(Level(3), |cx| pop_any(cx, true)),
-    command("bzpopmin", -3, "write noscript blocking fast", (1, -2, 1), "write sortedset fast blocking", "5.0.0", "sorted-set", "Take the lowest member of one of some sorted sets, or wait for one")
+    command("bzpopmin", -3, "write blocking fast", (1, -2, 1), "write sortedset fast blocking", "5.0.0", "sorted-set", "Take the lowest member of one of some sorted sets, or wait for one")
         .like("Z Z? 0.01")
         .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(SortedSet))
         .executed(Level(3), |cx| pop_any(cx, false)),
