@@ -51,6 +51,11 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
     ];
     let is_long_tier = long_tier.iter().any(|path| name.starts_with(path));
     let gates = ["(madsim)", "(madsim,"];
+    // The profile `sim` turns them off elsewhere.
+    let has_assertions = ["raft/", "kv/redis/", "kv/tests/"]
+        .iter()
+        .any(|path| name.starts_with(path));
+    let assertion = "debug".to_owned() + "_assert";
     let choice = "select".to_owned() + "! {";
     // Drawings and commands may be wider.
     let mut fence = false;
@@ -67,6 +72,9 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
                 number,
                 "only raft/world and sim-tests know the simulation".into(),
             );
+        }
+        if !has_assertions && line.contains(&assertion) {
+            complain(number, "that is off here: use `world::check!`".into());
         }
         let next = lines.get(number).map_or("", |next| next.trim());
         if trimmed.contains(&choice) && next != "biased;" {

@@ -11,7 +11,7 @@ use walkdir::WalkDir;
 /// Seeds of `.ci/run`: 36 crowded plans, twelve mixed ones, and one of each focus.
 const SEEDS: u64 = 72;
 /// The first of them, which `cargo test` runs.
-const FIRST: u64 = 36;
+const FIRST: u64 = 24;
 /// The directory of the kept plans that `cargo test` runs, among the others.
 const NEWEST: &str = "newest";
 /// That of the plans that show a known slowness on hot keys. Each must end in a late reply.
