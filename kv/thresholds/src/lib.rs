@@ -152,6 +152,16 @@ table! {
     JournalBytes = 16 << 20, least 64;
     /// Keys and pages in one answer to a backup.
     BackupRecords = 1024, least 1;
+
+    // Scripts.
+
+    /// Bytes of the scripts that the cluster keeps. Beyond, some make room. A leader keeps as many
+    /// of those that it has run, and a server twice as many.
+    ScriptBytes = 8 << 20, least 8 << 10;
+    /// Bytes of a source that goes to a leader with each call. A longer one goes on demand.
+    ShortSource = 512, least 1;
+    /// Names from which on a step of `SCAN` in a script ends. Lua unpacks at most 8 000.
+    ScriptPage = 1000, least 1;
 }
 
 impl Threshold {

@@ -214,7 +214,8 @@ impl Drawing {
             let value = usual.min(value + self.draw.index(value));
             let is_own = self
                 .theme
-                .is_some_and(|of| of.thresholds.contains(threshold));
+                .is_some_and(|of| of.thresholds.contains(threshold))
+                || *threshold == Threshold::ScriptBytes && self.options.crowd.has(Habit::Library);
             // A shard that has a string with pages never moves to a group below level 4.
             let has_older = self.options.old_member || self.options.begins_below(4);
             let is_barred = self.is_exact() || has_older && *threshold == Threshold::PagedString;

@@ -44,6 +44,7 @@ pub const EXPECTED: &[&str] = &[
     "campaign: an upgrade cannot be finished yet",
     "campaign: an upgrade is finished among faults",
     "campaign: the disks were filled",
+    "campaign: the store of scripts is overfilled",
     "client: a follower is asked to carry writes",
     "client: a gap is repaired at once",
     "client: a group is too old for a request",

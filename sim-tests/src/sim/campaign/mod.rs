@@ -292,7 +292,7 @@ async fn converge(
         upgrade::install_on_old_members(&machines).await;
         liveness::quiet(&machines, &plan.options, &recorder).await;
     }
-    drop(refusing);
+    let has_refused = refusing.map(drop).is_some();
     let ended = timeout(2 * liveness::LIMIT, stopped.crowd.ended()).await;
     assert!(
         ended.is_ok(),
@@ -329,6 +329,9 @@ async fn converge(
     // A backup that was given up keeps its files for minutes.
     if plan.options.shrinks && !machines.has_backups() {
         shrinking::frees(&machines).await;
+    }
+    if !has_refused {
+        stopped.crowd.hold_all_dialogues().await;
     }
     // It replaces all keys, so it comes last. It needs room, and every leader's time of day.
     let options = &plan.options;

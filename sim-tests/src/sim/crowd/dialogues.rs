@@ -1,7 +1,6 @@
 //! A client that holds the dialogues of `dialogues.txt`: the commands about connections, users,
 //! settings and servers, which the soloists' model lacks (I60).
 
-use super::chance::pick;
 use super::line::{Line, encoded};
 use super::round::PREFIX;
 use super::scene::{Scene, User};
@@ -13,17 +12,49 @@ use kv_redis::{Reply, glob};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::sleep;
+use world::random::random_u64;
 
 /// The dialogues. Its first paragraph explains them.
 const ALL: &str = include_str!("dialogues.txt");
 
+/// Holds dialogues as long as the crowd is busy.
 pub(super) async fn run(scene: Arc<Scene>) {
-    let all = Vec::from_iter(ALL.split("\n\n").skip(1));
-    for number in (0..).take_while(|_| scene.is_busy()) {
-        let name = format!("{PREFIX}-talk{number}-");
-        let dialogue = pick(&all).replace('#', &name);
-        hold(&scene, &dialogue.replace('§', &format!("talk{number}"))).await;
-        sleep(between(0, 4 * scene.crowd.pause_ms)).await;
+    for (number, dialogue) in shuffled().iter().cycle().enumerate() {
+        if !scene.is_busy() {
+            return;
+        }
+        hold(&scene, dialogue, &format!("talk{number}")).await;
+        sleep(between(0, scene.crowd.pause_ms)).await;
+    }
+}
+
+/// Holds each once more in the healed cluster, where no fault excuses a wrong reply.
+pub(super) async fn hold_all(scene: &Scene) {
+    let is_calm = || was_calm(now_us(), now_us());
+    if !is_calm() {
+        sleep(AFTER_SILENCE).await;
+    }
+    for (number, dialogue) in shuffled().iter().enumerate().take_while(|_| is_calm()) {
+        hold(scene, dialogue, &format!("last{number}")).await;
+    }
+}
+
+fn shuffled() -> Vec<&'static str> {
+    let mut all = Vec::from_iter(ALL.split("\n\n").skip(1));
+    all.sort_by_cached_key(|_| random_u64());
+    all
+}
+
+/// The words that one stands for.
+fn expanded(word: String) -> Vec<String> {
+    let counted = |sign| {
+        word.split_once(sign)
+            .map(|(it, n)| (it, n.parse().expect("a count")))
+    };
+    match (counted('×'), counted('…')) {
+        (Some((it, count)), _) => Vec::from_iter((0..count).map(|n| format!("{it}{n}"))),
+        (_, Some((it, length))) => vec![it.to_owned() + &"x".repeat(length - it.len())],
+        _ => vec![word],
     }
 }
 
@@ -42,7 +73,9 @@ fn said(reply: &Reply) -> String {
 }
 
 /// `None`: a fault has ended it.
-async fn hold(scene: &Scene, dialogue: &str) -> Option<()> {
+async fn hold(scene: &Scene, dialogue: &str, name: &str) -> Option<()> {
+    let dialogue = dialogue.replace('#', &format!("{PREFIX}-{name}-"));
+    let dialogue = dialogue.replace('§', name);
     let (begun, own) = (now_us(), scene.any_server());
     let (mut lines, mut noted) = (BTreeMap::new(), String::new());
     for step in dialogue.lines().skip(1) {
@@ -63,7 +96,7 @@ async fn hold(scene: &Scene, dialogue: &str) -> Option<()> {
         let (commands, due) = parts.map_or((rest, None), |(it, due)| (it, Some(due)));
         let words = |command: &str| {
             let plain = |it: &str| it.replace('·', " ").replace('¶', "\n").replace('♯', "#");
-            Vec::from_iter(command.split_whitespace().map(plain))
+            Vec::from_iter(command.split_whitespace().map(plain).flat_map(expanded))
         };
         let requests = Vec::from_iter(commands.split_terminator(';').map(|it| encoded(&words(it))));
         let wait = Wait::new(Some(line.machine));

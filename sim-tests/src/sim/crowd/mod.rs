@@ -56,13 +56,20 @@ use tokio::time::sleep;
 use world::net::BoxFuture;
 
 /// A crowd at work.
-pub struct Running(watch::Receiver<()>);
+pub struct Running(watch::Receiver<()>, Option<Arc<Scene>>);
 
 impl Running {
     /// Waits until its last round is closed.
     pub async fn ended(&self) {
         // Nothing is ever sent. Each round holds the sender.
         let _ = self.0.clone().changed().await;
+    }
+
+    /// If it holds dialogues, holds all of them once more.
+    pub async fn hold_all_dialogues(&self) {
+        if let Some(scene) = self.1.as_ref().filter(|it| it.has(Habit::Dialogues)) {
+            dialogues::hold_all(scene).await;
+        }
     }
 }
 
@@ -76,7 +83,7 @@ pub async fn start(
     #[expect(clippy::disallowed_methods, reason = "one task waits")]
     let (alive, running) = watch::channel(());
     if crowd.teams + crowd.soloists == 0 {
-        return Running(running);
+        return Running(running, None);
     }
     let scene = Arc::new(Scene::new(cluster, crowd, doubts, records).await);
     let alive = Arc::new(alive);
@@ -105,9 +112,9 @@ pub async fn start(
         });
     }
     if crowd.teams > 0 && scene.flushes().is_some() {
-        cluster.nodes.client_node().launch(flush(scene));
+        cluster.nodes.client_node().launch(flush(scene.clone()));
     }
-    Running(running)
+    Running(running, Some(scene))
 }
 
 /// Starts the clients of a team, and gives them one round after the other.

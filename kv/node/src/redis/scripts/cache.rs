@@ -10,13 +10,12 @@ use bytes::Bytes;
 use kv_redis::{Op, Reply};
 use kv_script::Code;
 use kv_script::stored::{Function, function_field, library_field};
+use kv_thresholds::Threshold;
 use lru::LruCache;
 use std::sync::{Arc, Mutex};
 use world::clock::{Duration, Instant, now, timeout};
 use world::sync::lock;
 
-/// Most bytes of code, on a server with enough memory.
-const MAX_BYTES: u64 = 16 << 20;
 pub(super) const LEASE: Duration = Duration::from_millis(100);
 /// Longest time for which a script waits for the library without needing it.
 pub(super) const PATIENCE: Duration = Duration::from_millis(500);
@@ -63,7 +62,7 @@ impl Cache {
             silent: None,
         };
         Cache {
-            max_bytes: MAX_BYTES.min(memory / 16) as usize,
+            max_bytes: (2 * Threshold::ScriptBytes.get()).min((memory / 16) as usize),
             known: Mutex::new(known),
             asking: Default::default(),
         }
@@ -84,6 +83,11 @@ impl Cache {
         {
             *bytes -= weight(&oldest);
         }
+        world::check!(
+            *bytes == all.iter().map(|(_, (code, _))| weight(code)).sum::<usize>()
+                && *bytes <= self.max_bytes,
+            "a server counts the scripts that it keeps, and keeps no more than it may"
+        );
         (code, is_stored)
     }
 

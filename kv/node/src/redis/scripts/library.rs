@@ -3,7 +3,7 @@
 
 mod scripts;
 
-pub(super) use scripts::{FLUSHED, MAX_SHARED_BYTES, share};
+pub(super) use scripts::{FLUSHED, max_shared_bytes, share};
 
 use bytes::Bytes;
 use kv_client::txn::scratch::Scratch;

@@ -24,10 +24,8 @@ use world::clock::{Duration, now};
 use world::codec::{decode, encode};
 use world::sync::lock;
 
-/// A source up to the first length always goes along. One above the second never does.
-const SOURCES: (usize, usize) = (512, 256 << 10);
-/// Most bytes of the sources that a leader keeps.
-const MAX_KEPT: usize = 8 << 20;
+/// A longer source never goes to a leader.
+const MAX_SOURCE: usize = 256 << 10;
 /// No further program of a batch begins after this long.
 const TURN: Duration = Duration::from_millis(5);
 
@@ -61,7 +59,7 @@ pub(super) fn takes(step: &Step) -> bool {
     match step {
         Step::Script { invocation, .. } => {
             let args = invocation.args.iter().map(Bytes::len).sum::<usize>();
-            invocation.code.source.len() <= SOURCES.1 && args <= Threshold::HeavyBytes.get()
+            invocation.code.source.len() <= MAX_SOURCE && args <= Threshold::HeavyBytes.get()
         }
         Step::Op(op) => op.bytes() <= Threshold::HeavyBytes.get(),
         Step::Reply(_) => true,
@@ -83,7 +81,8 @@ pub(super) fn ship(program: &Program, with_source: bool) -> Bytes {
                 let Code { digest, source, .. } = &*invocation.code;
                 ShippedStep::Script {
                     digest: digest.into(),
-                    source: (with_source || source.len() <= SOURCES.0).then(|| source.clone()),
+                    source: (with_source || source.len() <= Threshold::ShortSource.get())
+                        .then(|| source.clone()),
                     function: invocation.function.as_deref().map(Cow::from),
                     keys: Cow::from(&invocation.keys),
                     args: Cow::from(&invocation.args),
@@ -127,7 +126,7 @@ impl LightRuns {
         {
             return Some(code.clone());
         }
-        let source = source.filter(|source| source.len() <= SOURCES.1)?;
+        let source = source.filter(|source| source.len() <= MAX_SOURCE)?;
         let code = Arc::new(
             if is_library {
                 Code::library(&source)
@@ -137,7 +136,7 @@ impl LightRuns {
             .ok()?,
         );
         *bytes += source.len() + size_of::<Code>();
-        if *bytes > MAX_KEPT {
+        if *bytes > Threshold::ScriptBytes.get() {
             (*known, *bytes) = (BTreeMap::new(), source.len());
         }
         known.insert(code.digest.clone(), code.clone());

@@ -8,6 +8,7 @@ use kv_client::api::Sieve;
 use kv_client::txn::Found;
 use kv_client::txn::scratch::{Scratch, values_above};
 use kv_redis::{Reply, database, glob};
+use kv_thresholds::Threshold;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -15,8 +16,6 @@ use world::sync::lock;
 
 /// Most patterns of one program.
 const MAX_PATTERNS: usize = 64;
-/// Names from which on a step of `SCAN` ends. Lua unpacks at most 8 000.
-const PAGE: usize = 1000;
 /// A script that scans on gets so many times the names that it has had, so it runs a few times.
 const GROWTH: usize = 16;
 /// Names of each page that a trial gets.
@@ -108,7 +107,7 @@ impl Listings {
         };
         let mut pages = earlier.map(|(_, pages)| pages).unwrap_or_default();
         let steps = match pattern.in_pages {
-            true => (PAGE, GROWTH * count(&pages)),
+            true => (Threshold::ScriptPage.get(), GROWTH * count(&pages)),
             false => (usize::MAX, 0),
         };
         let (sieve, glob) = (pattern.sieve, &pattern.glob);

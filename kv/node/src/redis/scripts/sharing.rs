@@ -2,7 +2,7 @@
 //! server. No `EVAL` fails for that.
 
 use super::cache::{PATIENCE, RESPITE};
-use super::library::MAX_SHARED_BYTES;
+use super::library::max_shared_bytes;
 use super::program::Step;
 use super::{Caller, Scripts};
 use kv_script::Code;
@@ -46,7 +46,7 @@ impl Scripts {
         }
         codes.sort_by(|a, b| a.digest.cmp(&b.digest));
         codes.dedup_by(|a, b| a.digest == b.digest);
-        codes.retain(|code| code.source.len() <= MAX_SHARED_BYTES);
+        codes.retain(|code| code.source.len() <= max_shared_bytes());
         if !matches!(timeout(PATIENCE, self.store(caller, codes)).await, Ok(true)) {
             *lock(&self.pace.failed) = Some(now());
         }

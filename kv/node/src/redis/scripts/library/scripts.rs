@@ -1,7 +1,7 @@
 //! The hash of scripts. It is a cache: a client that gets `NOSCRIPT` sends its script again. So
 //! when it is full, scripts make room, first of all those that only `EVAL` has brought.
 
-use super::{MAX_BYTES, SCRIPTS, Shelf};
+use super::{SCRIPTS, Shelf};
 use bytes::Bytes;
 use kv_client::txn::scratch::Scratch;
 use kv_redis::{Reply, number};
@@ -14,8 +14,11 @@ use world::codec::{decode, encode};
 pub(in crate::redis::scripts) const FLUSHED: &str = "flushed";
 /// The field with the [`Shared`] scripts.
 const SHARED: &str = "shared";
+
 /// Most bytes of those.
-pub(in crate::redis::scripts) const MAX_SHARED_BYTES: usize = MAX_BYTES / 4;
+pub(in crate::redis::scripts) fn max_shared_bytes() -> usize {
+    Threshold::ScriptBytes.get() / 4
+}
 
 /// The digests and lengths of the scripts that only `EVAL` has brought, oldest first. Rows and
 /// backups contain it.
@@ -47,7 +50,7 @@ impl Shelf<'_, '_> {
         let before = shared.len();
         shared.retain(|(digest, _)| *digest != code.digest);
         self.call("hsetnx", &[code.digest.clone().into(), code.source.clone()])?;
-        while self.bytes()? > MAX_BYTES {
+        while self.bytes()? > Threshold::ScriptBytes.get() {
             let victim = match shared.pop_front() {
                 Some((digest, _)) => Some(digest.into()),
                 None => self.longest_of_some(&code.digest)?,
@@ -71,9 +74,9 @@ impl Shelf<'_, '_> {
         shared.push_back((code.digest.clone(), code.source.len()));
         let is_full = |all: &Shared| {
             all.len() > Threshold::SharedScripts.get()
-                || all.iter().map(|one| one.1).sum::<usize>() > MAX_SHARED_BYTES
+                || all.iter().map(|one| one.1).sum::<usize>() > max_shared_bytes()
         };
-        while (is_full(&shared) || self.bytes()? > MAX_BYTES)
+        while (is_full(&shared) || self.bytes()? > Threshold::ScriptBytes.get())
             && let Some((oldest, _)) = shared.pop_front()
         {
             self.call("hdel", &[oldest.into()])?;
