@@ -153,6 +153,27 @@ async fn without_eviction_a_full_database_refuses_what_adds_data() {
     .await;
 }
 
+/// The limit of another database keeps the members from weighing at once.
+#[simulated::test]
+async fn what_was_deleted_between_two_limits_counts_no_more() {
+    on(2, |_| async move {
+        let mut redis = proxy(1).await;
+        ask(&mut redis, "select 1;config set maxmemory 1m;select 0").await;
+        for policy in ["noeviction", "allkeys-lru"] {
+            ask(&mut redis, "flushdb;config set maxmemory 1m").await;
+            fill(&mut redis, 0..400).await;
+            assert_eq!(size(&mut redis).await, 400);
+            sleep(Duration::from_secs(1)).await;
+            ask(&mut redis, "config set maxmemory 0;flushdb").await;
+            fill(&mut redis, 0..10).await;
+            let limit = format!("config set maxmemory 10k maxmemory-policy {policy};set a 1");
+            assert_eq!(errors(&mut redis, &limit).await, "+ +");
+            assert_eq!(size(&mut redis).await, 11);
+        }
+    })
+    .await;
+}
+
 #[simulated::test]
 async fn a_size_that_level_4_has_stored_refuses_nothing() {
     let cluster = at_level(4, 2).await;

@@ -65,12 +65,15 @@ fn limited<'a>(
 }
 
 impl Keys {
-    /// Bytes of a database that has a limit, as far as it is weighed.
-    pub(crate) fn weight(&self, shard: ShardId, database: u8) -> u64 {
-        let weights = self.copies.get(&shard).map(|stock| stock.weights.borrow());
-        weights
-            .and_then(|all| Some(all.get(&database)?.bytes))
-            .unwrap_or(0)
+    /// Bytes of a database that has a limit, as far as it is weighed. What was weighed under the
+    /// limit just before still holds. Since any earlier one, it may have had none.
+    pub(crate) fn weight(&self, feeds: &Feeds, shard: ShardId, database: u8) -> u64 {
+        let stock = self.copies.get(&shard);
+        let weight = stock.and_then(|stock| stock.weights.borrow().get(&database).copied());
+        let stamp = feeds.limit(shard, database).stamp;
+        weight
+            .filter(|weight| stamp.abs_diff(weight.stamp) <= 1)
+            .map_or(0, |weight| weight.bytes)
     }
 
     pub(super) fn weigh_changes(&mut self, shard: ShardId, report: &Report<'_>) {
@@ -198,7 +201,7 @@ impl Keys {
         };
         let used = |database| {
             evicting(database)
-                .map(|(shard, _)| self.weight(shard, database))
+                .map(|(shard, _)| self.weight(feeds, shard, database))
                 .sum::<u64>()
         };
         let lacking = chosen.lacking.saturating_sub(chosen.bytes.iter().sum());
@@ -226,18 +229,18 @@ impl Keys {
             let turns = Vec::from_iter(turns.take(SAMPLED_SHARDS));
             let sampled: u64 = turns
                 .iter()
-                .map(|(shard, _)| self.weight(**shard, database))
+                .map(|(shard, _)| self.weight(feeds, **shard, database))
                 .sum();
             // So many keys of the least size would be enough.
             let count = (excess / 4).clamp(SAMPLE.0, SAMPLE.1);
             for (&shard, limit) in turns {
                 chosen.shards[usize::from(database)] = shard;
+                let bytes = self.weight(feeds, shard, database);
                 let mut weights = self.copies[&shard].weights.borrow_mut();
-                let Some(weight) = weights.get_mut(&database).filter(|weight| weight.bytes > 0)
-                else {
+                let Some(weight) = weights.get_mut(&database).filter(|_| bytes > 0) else {
                     continue;
                 };
-                let own = (count * weight.bytes).div_ceil(sampled);
+                let own = (count * bytes).div_ceil(sampled);
                 let (found, next) =
                     self.step(shards, rows, (shard, database), (weight.hand, own))?;
                 weight.hand = next.unwrap_or_default();
