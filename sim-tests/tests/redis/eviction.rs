@@ -153,19 +153,18 @@ async fn without_eviction_a_full_database_refuses_what_adds_data() {
     .await;
 }
 
-/// The limit of another database keeps the members from weighing at once.
+/// The second limit comes before the members have noticed that the first is gone.
 #[simulated::test]
 async fn what_was_deleted_between_two_limits_counts_no_more() {
     on(2, |_| async move {
         let mut redis = proxy(1).await;
-        ask(&mut redis, "select 1;config set maxmemory 1m;select 0").await;
         for policy in ["noeviction", "allkeys-lru"] {
             ask(&mut redis, "flushdb;config set maxmemory 1m").await;
             fill(&mut redis, 0..400).await;
             assert_eq!(size(&mut redis).await, 400);
-            sleep(Duration::from_secs(1)).await;
-            ask(&mut redis, "config set maxmemory 0;flushdb").await;
-            fill(&mut redis, 0..10).await;
+            let keys = String::from_iter((10..400).map(|n| format!(" k{n}")));
+            ask(&mut redis, "config set maxmemory 0").await;
+            ask(&mut redis, &format!("del{keys}")).await;
             let limit = format!("config set maxmemory 10k maxmemory-policy {policy};set a 1");
             assert_eq!(errors(&mut redis, &limit).await, "+ +");
             assert_eq!(size(&mut redis).await, 11);
