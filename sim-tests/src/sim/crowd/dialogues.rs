@@ -16,6 +16,8 @@ use world::random::random_u64;
 
 /// The dialogues. Its first paragraph explains them.
 const ALL: &str = include_str!("dialogues.txt");
+/// What a subscriber and a cache are told when a group had no room for their events.
+const LOSSES: [&str; 2] = ["has dropped messages", "__redis__:invalidate nil"];
 
 /// Holds dialogues as long as the crowd is busy.
 pub(super) async fn run(scene: Arc<Scene>) {
@@ -109,7 +111,9 @@ async fn hold(scene: &Scene, dialogue: &str, name: &str) -> Option<()> {
                 None if has_overflowed() => return None,
                 reply => said(&line.outcome(scene, begun, reply).ok()?),
             };
-            if due == "!" {
+            if has_overflowed() && LOSSES.iter().any(|sign| reply.contains(sign)) {
+                return None;
+            } else if due == "!" {
                 noted = reply;
             } else if !glob::matches(due.as_bytes(), reply.as_bytes(), false) {
                 let story = || format!("I60: `{step}` is answered {reply:.900}");
