@@ -153,6 +153,25 @@ async fn without_eviction_a_full_database_refuses_what_adds_data() {
     .await;
 }
 
+#[simulated::test]
+async fn a_server_whose_group_has_no_shard_hears_that_a_limit_is_lifted() {
+    on(2, |cluster| async move {
+        let (mut owner, mut idle) = (proxy(1).await, proxy(2).await);
+        ask(&mut owner, "config set maxmemory 10k").await;
+        fill(&mut owner, 0..100).await;
+        cluster.leave(&[2]).await;
+        cluster.settled().await;
+        assert_eq!(size(&mut idle).await, 100);
+        assert_eq!(errors(&mut idle, "set a 1").await, "OOM");
+        ask(&mut owner, "config set maxmemory 0").await;
+        assert_eq!(errors(&mut idle, "set a 1").await, "+");
+        ask(&mut idle, "config set maxmemory 10k").await;
+        assert_eq!(size(&mut idle).await, 101);
+        assert_eq!(errors(&mut idle, "set a 1").await, "OOM");
+    })
+    .await;
+}
+
 /// The second limit comes before the members have noticed that the first is gone.
 #[simulated::test]
 async fn what_was_deleted_between_two_limits_counts_no_more() {

@@ -43,7 +43,8 @@ impl Uses {
 }
 
 impl Limits {
-    pub(crate) fn raise(&self, database: u8, limit: Limit) {
+    /// Notes one that a shard has, here or in another group.
+    pub fn raise(&self, database: u8, limit: Limit) {
         let all = &mut *lock(&self.all);
         all[usize::from(database)] = limit.max(all[usize::from(database)]);
         self.evict

@@ -32,7 +32,10 @@ async fn ask(store: &Store, database: u8, shards: u32) -> Result<Vec<(Limit, u64
         .errand(Errand::new(Call::Limit(database), 0..shards))
         .await?;
     let limit = |told| match told {
-        Told::Limit(limit, bytes) => Some((limit, bytes)),
+        Told::Limit(limit, bytes) => {
+            store.learn_limit(database, limit);
+            Some((limit, bytes))
+        }
         _ => None,
     };
     Ok(all.into_iter().filter_map(limit).collect())
@@ -152,7 +155,8 @@ impl Change {
         new.stamp = new.stamp.saturating_add(1);
         store
             .errand(Errand::new(Call::SetLimit(database, new), 0..shards))
-            .await
-            .map(drop)
+            .await?;
+        store.learn_limit(database, new);
+        Ok(())
     }
 }

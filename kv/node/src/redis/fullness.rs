@@ -67,6 +67,7 @@ impl Fullness {
         }
         size.added += bytes;
         lock(&self.sizes)[place] = size;
-        size.bytes > store.limit(database).bytes
+        let limit = store.limit(database);
+        limit.refuses() && size.bytes > limit.bytes
     }
 }

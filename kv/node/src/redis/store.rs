@@ -347,6 +347,13 @@ impl Store {
         self.port.service.wakeup.limits().of(database)
     }
 
+    /// Notes the limit that some shard has. A group without shards hears of none by itself.
+    pub(super) fn learn_limit(&self, database: u8, limit: kv_redis::eviction::Limit) {
+        if limit > self.limit(database) {
+            self.port.service.wakeup.limits().raise(database, limit);
+        }
+    }
+
     /// Whether any database refuses writes at its limit.
     pub(super) fn has_binding_limits(&self) -> bool {
         self.port.service.wakeup.limits().refuse()
