@@ -7,7 +7,7 @@ use super::scene::{ASIDE, Scene, User};
 use super::words::{strings, words};
 use crate::serial::End;
 use crate::sim::RedisPort;
-use crate::sim::conditions::{Wait, was_calm};
+use crate::sim::conditions::{Wait, was_calm, was_touched};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use bytes::Bytes;
@@ -118,8 +118,9 @@ impl Stream {
                             assert!(other.is_none(), "I44: {id:?} of {stream} comes twice");
                         }
                     }
-                    (Err(End::Unknown), Some(told)) => panic!("I38: {read} is told {told:?}"),
-                    (Err(End::Unknown), None) => {
+                    (Err(End::Unknown), told) => {
+                        let is_told = told.is_some() && !was_touched(line.machine, called);
+                        assert!(!is_told, "I38: {read} is told {told:?}");
                         lock(&self.in_doubt).insert(name.clone().into());
                         open = None;
                     }

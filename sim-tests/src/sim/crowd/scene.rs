@@ -20,8 +20,8 @@ use world::random::random_u64;
 
 /// A crowd uses the databases below this one.
 pub const DATABASES: u8 = 3;
-/// Those of its consumers, census, cache, fields, evictions and dialogues.
-pub const ASIDE: [u8; 8] = [4, 5, 6, 7, 8, 9, 10, 11];
+/// Those of its consumers, census, cache, fields, evictions, soloists, and three of dialogues.
+pub const ASIDE: [u8; 9] = [4, 5, 6, 7, 8, 9, 10, 11, 12];
 /// The value of `notify-keyspace-events` in a plan whose crowd notifies.
 pub(super) const NOTIFIED: &str = "KA";
 /// The password of all its users, and the cheapest hash of that.
