@@ -2,6 +2,7 @@
 
 use super::machines::Machines;
 use super::network;
+use crate::campaign::plan::SPARES;
 use ctrler_client::config::GroupId;
 
 /// The kv servers that are well: group and node.
@@ -20,10 +21,14 @@ pub(super) async fn health(machines: &Machines) -> String {
     let mut lines = Vec::new();
     for key in machines.all() {
         let (group, node) = machines.site(key);
-        let status = cluster.replica(group, node).await;
+        // A spare may be a controller or a kv server, and neither knows the other's question.
+        let (status, otherwise) = match group {
+            SPARES => (None, "a spare"),
+            _ => (cluster.replica(group, node).await, "no answer"),
+        };
         let up = cluster.nodes.is_up(key);
         let (spoiled, well) = (machines.spoiled().contains(&key), machines.is_well(key));
-        let shown = status.map_or("no answer".to_owned(), |s| {
+        let shown = status.map_or(otherwise.to_owned(), |s| {
             format!(
                 "{:?} term {} leader {} last {} commit {} applied {} {}",
                 s.role,
