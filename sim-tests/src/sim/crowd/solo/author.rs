@@ -13,6 +13,8 @@ pub(super) struct Style {
     author: Author,
     /// Lists of patterns, each as likely as any other.
     lists: Vec<Vec<Pattern>>,
+    /// Those that publish.
+    messages: Vec<Pattern>,
     /// The keys of its kinds.
     pub(super) keys: Vec<Bytes>,
 }
@@ -28,7 +30,8 @@ impl Style {
         let own = with(&|it| kinds.iter().any(|kind| it.names(*kind)));
         let fills = Vec::from_iter(own.iter().copied().filter(|it| it.row.has("denyoom")));
         let mut lists = vec![fills, own.clone(), own, with(&|it| it.names('K'))];
-        lists.extend(vec![with(&|it| it.names('C')); rng.pick(&[0, 0, 1, 4])]);
+        let messages = with(&|it| it.names('C'));
+        lists.extend(vec![messages.clone(); rng.pick(&[0, 0, 1, 4])]);
         let mut any = String::from_iter(kinds.iter().filter(|kind| "THLSZX".contains(**kind)));
         any.extend(any.is_empty().then_some('T'));
         let names = any
@@ -45,6 +48,7 @@ impl Style {
                 lifetimes: 0,
             },
             lists,
+            messages,
             rng,
         }
     }
@@ -60,6 +64,10 @@ impl Style {
     fn command(&mut self) -> Command {
         let list = &self.lists[self.rng.index(self.lists.len())];
         let pattern = self.rng.pick(list);
+        self.like(pattern)
+    }
+
+    fn like(&mut self, pattern: Pattern) -> Command {
         let words = self.author.request(&mut self.rng, pattern);
         match pattern.row.takes(words.len()) {
             true => Command {
@@ -81,7 +89,13 @@ impl Style {
                 _ => Wrapping::ScriptInMulti,
             };
             let most = if wrapping == Wrapping::Plain { 1 } else { 6 };
-            let commands = Vec::from_iter((0..self.rng.between(1, most)).map(|_| self.command()));
+            let mut commands =
+                Vec::from_iter((0..self.rng.between(1, most)).map(|_| self.command()));
+            // Applications announce what a transaction has changed.
+            for _ in 0..self.rng.pick(&[0, 0, most - 1]) {
+                let pattern = self.rng.pick(&self.messages);
+                commands.push(self.like(pattern));
+            }
             match commands.iter().any(|it| it.row().has("noscript")) {
                 true if most > 1 => self.unit(Wrapping::Multi, commands),
                 _ => self.unit(wrapping, commands),
