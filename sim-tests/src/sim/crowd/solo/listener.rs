@@ -39,7 +39,8 @@ pub(super) struct Listener {
     probed: Vec<Bytes>,
     /// Those that were invalidated since. `None`: all were.
     stale: Option<BTreeSet<Bytes>>,
-    /// All that ever were, unless it reads with scripts: those may be told more.
+    /// All that ever were, unless its keys are tracked only after they were read. Then it is told
+    /// of any that may have changed meanwhile.
     pub(super) invalidated: BTreeSet<Bytes>,
     /// What excuses a needless invalidation, and a needless abort.
     pub(super) late_echo: Since,
@@ -113,8 +114,9 @@ impl Listener {
                 [kind, keys @ ..] if *kind == "invalidate" => {
                     let keys = || keys.iter().copied().cloned();
                     self.stale.iter_mut().for_each(|stale| stale.extend(keys()));
+                    let is_late = ["EVAL", "MULTI;CLIENT"].map(|it| self.read.contains(it));
                     self.invalidated
-                        .extend(keys().filter(|_| !self.read.contains("EVAL")));
+                        .extend(keys().filter(|_| !is_late.contains(&true)));
                 }
                 _ => {}
             }
