@@ -169,7 +169,8 @@ impl Coordinator<'_> {
             self.patience.lengthen().await;
             self.keep_alive();
         }
-        let lacks_level = is_cut && parts.values().any(|part| slices::needs_level_5(part)) && {
+        let may_lack = is_cut && self.client.inner.router.local_level() < 5;
+        let lacks_level = may_lack && parts.values().any(|part| slices::needs_level_5(part)) && {
             let level = self.client.ctrlers().level(self.client.timeout() / 4);
             !matches!(self.alive(level).await, Ok(Some(5..)))
         };

@@ -7,14 +7,15 @@ use kv_redis::{Kind, Protocol};
 use world::random::random_u64;
 use world::rng::Rng;
 
+/// Begins the messages that are numbered: by their unit, and in the last byte by their place there.
+pub(super) const NEWS: &str = "news";
+
 pub(super) struct Style {
     pub(super) rng: Rng,
     pub(super) protocol: Protocol,
     author: Author,
     /// Lists of patterns, each as likely as any other.
     lists: Vec<Vec<Pattern>>,
-    /// Those that publish.
-    messages: Vec<Pattern>,
     /// The keys of its kinds.
     pub(super) keys: Vec<Bytes>,
 }
@@ -30,8 +31,7 @@ impl Style {
         let own = with(&|it| kinds.iter().any(|kind| it.names(*kind)));
         let fills = Vec::from_iter(own.iter().copied().filter(|it| it.row.has("denyoom")));
         let mut lists = vec![fills, own.clone(), own, with(&|it| it.names('K'))];
-        let messages = with(&|it| it.names('C'));
-        lists.extend(vec![messages.clone(); rng.pick(&[0, 0, 1, 4])]);
+        lists.extend(vec![with(&|it| it.names('C')); rng.pick(&[0, 0, 1, 4])]);
         let mut any = String::from_iter(kinds.iter().filter(|kind| "THLSZX".contains(**kind)));
         any.extend(any.is_empty().then_some('T'));
         let names = any
@@ -48,7 +48,6 @@ impl Style {
                 lifetimes: 0,
             },
             lists,
-            messages,
             rng,
         }
     }
@@ -64,10 +63,6 @@ impl Style {
     fn command(&mut self) -> Command {
         let list = &self.lists[self.rng.index(self.lists.len())];
         let pattern = self.rng.pick(list);
-        self.like(pattern)
-    }
-
-    fn like(&mut self, pattern: Pattern) -> Command {
         let words = self.author.request(&mut self.rng, pattern);
         match pattern.row.takes(words.len()) {
             true => Command {
@@ -92,9 +87,14 @@ impl Style {
             let mut commands =
                 Vec::from_iter((0..self.rng.between(1, most)).map(|_| self.command()));
             // Applications announce what a transaction has changed.
-            for _ in 0..self.rng.pick(&[0, 0, most - 1]) {
-                let pattern = self.rng.pick(&self.messages);
-                commands.push(self.like(pattern));
+            let number = self.rng.next_u64();
+            for place in 0..self.rng.pick(&[0, 0, most - 1]) {
+                let (prefix, channel) = (&self.author.prefix, self.rng.below(2));
+                let line = format!("publish {prefix}C{channel} {NEWS}{number:x}.{place}");
+                commands.push(Command {
+                    is_blurred: true,
+                    ..Command::of(&line)
+                });
             }
             match commands.iter().any(|it| it.row().has("noscript")) {
                 true if most > 1 => self.unit(Wrapping::Multi, commands),

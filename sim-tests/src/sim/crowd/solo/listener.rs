@@ -5,6 +5,7 @@ use super::super::chance::{one_in, pick};
 use super::super::line::{Line, encoded};
 use super::super::scene::{Scene, Server, User};
 use super::super::words::{strings, words};
+use super::author::NEWS;
 use super::model::{Messages, Worlds, hear};
 use crate::sim::RedisPort;
 use crate::sim::conditions::{Since, Wait, has_overflowed};
@@ -12,7 +13,7 @@ use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use bytes::Bytes;
 use kv_redis::{Keyspace, Reply};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::sleep;
 
 /// The options of `CLIENT TRACKING`, and how keys are read with them. `#` is the keys.
@@ -35,6 +36,8 @@ pub(super) struct Listener {
     line: Line,
     read: &'static str,
     pub(super) messages: Messages,
+    /// The last place that it has heard of each unit's [`NEWS`].
+    news: BTreeMap<Bytes, u8>,
     /// The keys that it has read and watches.
     probed: Vec<Bytes>,
     /// Those that were invalidated since. `None`: all were.
@@ -54,6 +57,7 @@ impl Listener {
             line: Line::open(scene, (RedisPort::Proxy, User::Admin, 0), server).await?,
             read,
             messages: Messages::new(),
+            news: BTreeMap::new(),
             probed: Vec::new(),
             stale: None,
             invalidated: BTreeSet::new(),
@@ -108,6 +112,14 @@ impl Listener {
         for push in std::mem::take(&mut self.line.connection.pushes) {
             match &strings(&push)[..] {
                 [kind, .., channel, payload] if kind.ends_with(b"message") => {
+                    if let [unit @ .., place] = &payload[..]
+                        && unit.starts_with(NEWS.as_bytes())
+                    {
+                        assert!(
+                            self.news.insert(payload.slice_ref(unit), *place) < Some(*place),
+                            "I59: {payload:?} comes behind a later message of its transaction"
+                        );
+                    }
                     hear(&mut self.messages, *kind == "message", channel, payload)
                 }
                 [kind] if *kind == "invalidate" => self.stale = None,
