@@ -6,7 +6,6 @@ use argon2::{
 };
 use ctrler_client::users::User;
 use ctrler_client::users::rules::Rules;
-use ring::rand::{SecureRandom, SystemRandom};
 
 /// Most KiB and passes of a hash that is taken: every server must be able to check it.
 const MOST: (u32, u32) = (64 << 10, 8);
@@ -15,8 +14,9 @@ const UNUSABLE: &str = "$argon2id$v=19$m=8,t=1,p=1$bm8gcGFzc3dvcmQh$";
 /// Bytes from the system's generator for secrets.
 pub fn random<const N: usize>() -> Result<[u8; N], String> {
     let mut bytes = [0; N];
-    let filled = SystemRandom::new().fill(&mut bytes);
-    filled.map_err(|_| "the system gives no random numbers")?;
+    for part in bytes.chunks_mut(8) {
+        part.copy_from_slice(&world::random::random_u64().to_le_bytes()[..part.len()]);
+    }
     Ok(bytes)
 }
 
