@@ -5,6 +5,7 @@ use crate::features::moves::{cancel, config};
 use crate::formats::command::Command;
 use crate::formats::reply::Reply;
 use crate::formats::sets::Sets;
+use kv_client::feed::Call;
 use kv_client::txn::slices::AT_ONCE;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
@@ -82,10 +83,12 @@ impl KvMachine {
             }
             Command::Feed(errand) => {
                 return self.journaling(rows, |machine, rows| {
-                    machine
-                        .feeds
-                        .run_errand(&mut machine.shards, rows, at, &errand)
-                        .map(Reply::from)
+                    let feeds = &mut machine.feeds;
+                    let response = feeds.run_errand(&mut machine.shards, rows, at, &errand)?;
+                    if let Call::SetLimit(database, _) = errand.call {
+                        machine.keys.drop_unlimited_weights(feeds, database);
+                    }
+                    Ok(response.into())
                 });
             }
             Command::Trim => self.journaling(rows, |machine, rows| {

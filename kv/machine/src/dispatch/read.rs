@@ -169,7 +169,7 @@ impl KvMachine {
                 Answer::Backlog(self.txns.backlog(&self.shards, log_ms.unwrap_or(now_ms)))
             }
             Query::Feed(ref errand) => {
-                let size = |shard, database| self.keys.weight(&self.feeds, shard, database);
+                let size = |shard, database| self.keys.weight(shard, database);
                 Answer::Response(self.feeds.read_feeds(&self.shards, rows, errand, size)?)
             }
             Query::Feeds(log_ms) => {

@@ -40,8 +40,6 @@ const SAMPLED_SHARDS: usize = 32;
 /// The size of a database in one copy of a shard.
 #[derive(Clone, Copy)]
 pub(super) struct Weight {
-    /// That of the limit under which it was begun. Changes may have been missed since an older one.
-    stamp: u64,
     bytes: u64,
     /// The keys from here on are not weighed yet.
     unweighed: Option<Place>,
@@ -65,15 +63,20 @@ fn limited<'a>(
 }
 
 impl Keys {
-    /// Bytes of a database that has a limit, as far as it is weighed. What was weighed under the
-    /// limit just before still holds. Since any earlier one, it may have had none.
-    pub(crate) fn weight(&self, feeds: &Feeds, shard: ShardId, database: u8) -> u64 {
+    /// Bytes of a database that has a limit, as far as it is weighed.
+    pub(crate) fn weight(&self, shard: ShardId, database: u8) -> u64 {
         let stock = self.copies.get(&shard);
         let weight = stock.and_then(|stock| stock.weights.borrow().get(&database).copied());
-        let stamp = feeds.limit(shard, database).stamp;
-        weight
-            .filter(|weight| stamp.abs_diff(weight.stamp) <= 1)
-            .map_or(0, |weight| weight.bytes)
+        weight.map_or(0, |weight| weight.bytes)
+    }
+
+    /// Forgets the sizes of a database wherever it has no limit: its changes are not counted there.
+    pub(crate) fn drop_unlimited_weights(&mut self, feeds: &Feeds, database: u8) {
+        for shard in Vec::from_iter(self.copies.iter().map(|(shard, _)| *shard)) {
+            if !feeds.limit(shard, database).needs_size() {
+                self.stock(shard).weights.get_mut().remove(&database);
+            }
+        }
     }
 
     pub(super) fn weigh_changes(&mut self, shard: ShardId, report: &Report<'_>) {
@@ -154,15 +157,11 @@ impl Keys {
                 let (mut weights, start) =
                     (self.copies[&shard].weights.borrow_mut(), Place::default());
                 let new = Weight {
-                    stamp: limit.stamp,
                     bytes: 0,
                     unweighed: Some(start),
                     hand: start,
                 };
                 let weight = weights.entry(database).or_insert(new);
-                if weight.stamp != limit.stamp {
-                    *weight = new;
-                }
                 if let (Some(from), 1..) = (weight.unweighed, left) {
                     let (found, next) =
                         self.step(shards, rows, (shard, database), (from, left as u64))?;
@@ -201,7 +200,7 @@ impl Keys {
         };
         let used = |database| {
             evicting(database)
-                .map(|(shard, _)| self.weight(feeds, shard, database))
+                .map(|(shard, _)| self.weight(shard, database))
                 .sum::<u64>()
         };
         let lacking = chosen.lacking.saturating_sub(chosen.bytes.iter().sum());
@@ -229,13 +228,13 @@ impl Keys {
             let turns = Vec::from_iter(turns.take(SAMPLED_SHARDS));
             let sampled: u64 = turns
                 .iter()
-                .map(|(shard, _)| self.weight(feeds, **shard, database))
+                .map(|(shard, _)| self.weight(**shard, database))
                 .sum();
             // So many keys of the least size would be enough.
             let count = (excess / 4).clamp(SAMPLE.0, SAMPLE.1);
             for (&shard, limit) in turns {
                 chosen.shards[usize::from(database)] = shard;
-                let bytes = self.weight(feeds, shard, database);
+                let bytes = self.weight(shard, database);
                 let mut weights = self.copies[&shard].weights.borrow_mut();
                 let Some(weight) = weights.get_mut(&database).filter(|_| bytes > 0) else {
                     continue;
