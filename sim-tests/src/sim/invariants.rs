@@ -82,7 +82,7 @@
 //! - I39: all that clients see of keys, queues, deadlines and the time has one order, which keeps
 //!   that of each connection. Checked by [`crate::keyspace`], at the end, with the backups.
 //! - I40: in that order, watchers and subscribers get each change and message once. Checked
-//!   likewise.
+//!   likewise. While the level rises to 4, messages have no order (`kv/docs/defects.md`).
 //! - I41: during the run, shards are served, locks end, workers wake, and watchers and subscribers
 //!   hear, in the times that [`super::conditions`] states. Checked while a client waits.
 //! - I42: a user changes nothing without the right. Checked by [`super::crowd`], at every reply.

@@ -1,6 +1,7 @@
 //! Clients that read and append to lists in any shards, in every way that the store offers. Their
 //! history must be strictly serializable, with each backup as a read of all lists (I34).
 
+use super::conditions::CALM;
 use super::cuts::Cut;
 use super::faults::between;
 use super::redis::{Failure, RedisClient, command};
@@ -38,6 +39,8 @@ pub struct Lists {
     /// Until when each group has served below level 3 (µs), as one does that joins while a member
     /// is away. Its keys are in no transaction until then.
     below: Arc<Mutex<BTreeMap<u64, u64>>>,
+    /// When each server has first raised its level to 4 or above (µs), by its group and number.
+    risen: Arc<Mutex<BTreeMap<(u64, u64), u64>>>,
 }
 
 pub(super) fn key(n: u64) -> Bytes {
@@ -67,12 +70,18 @@ fn end(error: WriteError) -> End {
 impl Lists {
     /// Notes the groups that serve below level 3. To be called before any joins.
     pub fn follow_levels(&self) {
-        let below = self.below.clone();
+        let (below, risen) = (self.below.clone(), self.risen.clone());
         trace::check(move |site, event| match event {
             Event::Enter { .. } | Event::Skip { .. } => {
                 _ = lock(&below).entry(site.group).or_insert(u64::MAX)
             }
-            Event::Level { level: 3.., .. } => {
+            Event::Level {
+                level: level @ 3..,
+                first,
+            } => {
+                if *level >= 4 && !first {
+                    (lock(&risen).entry((site.group, site.node))).or_insert_with(now_us);
+                }
                 let raised = |until: &mut u64| *until = now_us().min(*until);
                 lock(&below)
                     .entry(site.group)
@@ -85,6 +94,14 @@ impl Lists {
 
     pub(super) fn is_level_3_since(&self, us: u64) -> bool {
         lock(&self.below).values().all(|until| *until < us)
+    }
+
+    /// Whether some servers may have known of level 4 during this time, and others not, in a cluster
+    /// that began below it.
+    pub(super) fn rises_to_level_4(&self, from: u64, until: u64) -> bool {
+        let risen = lock(&self.risen);
+        let is_felt = |at: &u64| from < at + CALM.as_micros() as u64;
+        risen.values().any(|at| *at <= until) && risen.values().any(is_felt)
     }
 
     /// One client, until `stop`. It must be on a machine.

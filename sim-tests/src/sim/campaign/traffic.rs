@@ -170,6 +170,7 @@ fn doubts(plan: &Plan) -> Doubts {
         clock_faults: plan.has_clock_faults(),
         wrong_clocks: super::cluster::has_wrong_clocks(options),
         skew_ms: options.skew_ms,
+        begins_below_4: options.begins_below(4),
         older_level: options.begins_below(4) || options.joined < options.groups,
         joined: options.joined,
         has_usual_sizes: options.thresholds.is_empty(),

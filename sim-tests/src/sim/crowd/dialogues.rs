@@ -5,7 +5,9 @@ use super::line::{Line, encoded};
 use super::round::PREFIX;
 use super::scene::{Scene, User};
 use crate::sim::RedisPort;
-use crate::sim::conditions::{AFTER_SILENCE, Wait, has_overflowed, was_any_touched, was_calm};
+use crate::sim::conditions::{
+    AFTER_SILENCE, Since, Wait, has_overflowed, was_any_touched, was_calm,
+};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use kv_redis::{Reply, glob};
@@ -17,7 +19,9 @@ use world::random::random_u64;
 /// The dialogues. Its first paragraph explains them.
 const ALL: &str = include_str!("dialogues.txt");
 /// What a subscriber and a cache are told when a group had no room for their events.
-const LOSSES: [&str; 2] = ["has dropped messages", "__redis__:invalidate nil"];
+const LOSSES: [&str; 2] = ["has dropped messages", FORGET_ALL];
+/// As in Redis, every cache is also told this when anybody flushes any database.
+const FORGET_ALL: &str = "__redis__:invalidate nil";
 
 /// Holds dialogues as long as the crowd is busy.
 pub(super) async fn run(scene: Arc<Scene>) {
@@ -79,6 +83,7 @@ async fn hold(scene: &Scene, dialogue: &str, name: &str) -> Option<()> {
     let dialogue = dialogue.replace('#', &format!("{PREFIX}-{name}-"));
     let dialogue = dialogue.replace('§', name);
     let (begun, own) = (now_us(), scene.any_server());
+    let flush = Since::now("flush: a shard is emptied");
     let (mut lines, mut noted) = (BTreeMap::new(), String::new());
     for step in dialogue.lines().skip(1) {
         let step = step.replace('$', &noted);
@@ -111,7 +116,9 @@ async fn hold(scene: &Scene, dialogue: &str, name: &str) -> Option<()> {
                 None if has_overflowed() => return None,
                 reply => said(&line.outcome(scene, begun, reply).ok()?),
             };
-            if has_overflowed() && LOSSES.iter().any(|sign| reply.contains(sign)) {
+            if has_overflowed() && LOSSES.iter().any(|sign| reply.contains(sign))
+                || flush.was_hit() && reply.contains(FORGET_ALL)
+            {
                 return None;
             } else if due == "!" {
                 noted = reply;

@@ -30,6 +30,8 @@ pub struct Doubts {
     pub skew_ms: u64,
     /// A group may be below the newest feature level.
     pub older_level: bool,
+    /// The cluster begins below level 4.
+    pub begins_below_4: bool,
     /// The first so many groups have joined when the run begins.
     pub joined: u64,
     /// No threshold is lowered.
@@ -241,14 +243,23 @@ impl Round {
                 .flat_map(|cut| self.reads_of(cut)),
         );
         let doubts = self.doubts;
+        let mut feeds = Vec::from_iter(state.feeds.iter().filter(|_| has_level_3).cloned());
+        // Level 4 sends messages through another shard, and two logs have no common order.
+        if doubts.begins_below_4
+            && levels.rises_to_level_4(self.opened, closed)
+            && let Some(channel) = self.names.channel()
+            && let Some(Feed { events, .. }) = feeds.get_mut(channel).and_then(Option::take)
+        {
+            let is_new = |(place, event)| !events[..place].contains(event);
+            assert!(
+                events.iter().enumerate().all(is_new),
+                "I40: twice: {events:?}"
+            );
+        }
         History {
             kinds: self.names.kinds.clone(),
             ops,
-            feeds: if has_level_3 {
-                state.feeds.clone()
-            } else {
-                Vec::new()
-            },
+            feeds,
             dates_agree: !doubts.older_level
                 && doubts.skew_ms == 0
                 && was_calm(self.opened, closed),
