@@ -22,6 +22,10 @@ const ALL: &str = include_str!("dialogues.txt");
 const LOSSES: [&str; 2] = ["has dropped messages", FORGET_ALL];
 /// As in Redis, every cache is also told this when anybody flushes any database.
 const FORGET_ALL: &str = "__redis__:invalidate nil";
+const FLUSHES: [&str; 2] = [
+    "flush: a shard is emptied",
+    "tracking: a flush invalidates everything at its own server",
+];
 
 /// Holds dialogues as long as the crowd is busy.
 pub(super) async fn run(scene: Arc<Scene>) {
@@ -83,7 +87,7 @@ async fn hold(scene: &Scene, dialogue: &str, name: &str) -> Option<()> {
     let dialogue = dialogue.replace('#', &format!("{PREFIX}-{name}-"));
     let dialogue = dialogue.replace('§', name);
     let (begun, own) = (now_us(), scene.any_server());
-    let flush = Since::now("flush: a shard is emptied");
+    let flushes = FLUSHES.map(Since::now);
     let (mut lines, mut noted) = (BTreeMap::new(), String::new());
     for step in dialogue.lines().skip(1) {
         let step = step.replace('$', &noted);
@@ -117,7 +121,7 @@ async fn hold(scene: &Scene, dialogue: &str, name: &str) -> Option<()> {
                 reply => said(&line.outcome(scene, begun, reply).ok()?),
             };
             if has_overflowed() && LOSSES.iter().any(|sign| reply.contains(sign))
-                || flush.was_hit() && reply.contains(FORGET_ALL)
+                || flushes.iter().any(Since::was_hit) && reply.contains(FORGET_ALL)
             {
                 return None;
             } else if due == "!" {

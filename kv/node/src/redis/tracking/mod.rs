@@ -141,6 +141,7 @@ impl Tracking {
 
     /// Tells all connections to forget everything.
     pub(super) fn flush(&self) {
+        world::mark!("tracking: a flush invalidates everything at its own server");
         lock(&self.table).invalidate_all();
     }
 
