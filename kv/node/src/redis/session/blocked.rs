@@ -162,7 +162,15 @@ impl Blocked {
             let keys = match turn? {
                 Some(keys) => keys,
                 None if until < end => self.command.keys.len(),
-                None => return Box::pin(self.time_out(&place, end)).await,
+                None => match Box::pin(self.time_out(&place, end)).await {
+                    // Nothing says yet that its keys were empty, so it stays blocked.
+                    Ok(reply) | Err(reply) if is_unavailable(&reply) => {
+                        place.let_pass();
+                        sleep(PAUSE).await;
+                        continue;
+                    }
+                    reply => return reply,
+                },
             };
 
             world::mark!("blocked: a waiter is woken");
