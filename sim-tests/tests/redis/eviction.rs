@@ -163,8 +163,10 @@ async fn a_server_whose_group_has_no_shard_hears_that_a_limit_is_lifted() {
         cluster.settled().await;
         assert_eq!(size(&mut idle).await, 100);
         assert_eq!(errors(&mut idle, "set a 1").await, "OOM");
-        ask(&mut owner, "config set maxmemory 0").await;
-        assert_eq!(errors(&mut idle, "set a 1").await, "+");
+        for higher in ["1m", "0"] {
+            ask(&mut owner, &format!("config set maxmemory {higher}")).await;
+            assert_eq!(errors(&mut idle, "set a 1").await, "+");
+        }
         ask(&mut idle, "config set maxmemory 10k").await;
         assert_eq!(size(&mut idle).await, 101);
         assert_eq!(errors(&mut idle, "set a 1").await, "OOM");

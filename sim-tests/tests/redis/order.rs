@@ -18,6 +18,14 @@ async fn a_long_read_does_not_see_the_write_behind_it() {
             let read = pipe(&mut redis, &format!("mget {low} {high};ping;del {key}")).await;
             assert!(read[0] == Reply::Array(vec![Reply::bulk(long.clone()); 2]));
         }
+        // No answer has room for this one. It is fetched in rounds, which the write would win.
+        ask(
+            &mut redis,
+            &format!("setrange {low} {} v", kv_redis::MAX_VALUE),
+        )
+        .await;
+        let read = pipe(&mut redis, &format!("get {low};del {low}")).await;
+        assert!(matches!(&read[0], Reply::Bulk(all) if all.len() > kv_redis::MAX_VALUE));
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;

@@ -34,23 +34,23 @@ async fn a_scan_waits_in_the_lines_of_all_locked_keys_at_once() {
     let test = async move {
         let client = at.client();
         let abort = |id| client.call(shard, Call::Tell(id, Notice::Abort));
-        let mut redis = proxy(1).await;
-        ask(&mut redis, "mset {k}1 v {k}2 v;dbsize").await;
-        let (first, second) = (
-            lock(&at, shard, "{k}1").await,
-            lock(&at, shard, "{k}2").await,
-        );
-        let count = world::sync::spawn(async move { ask(&mut redis, "dbsize").await });
-        sleep(Duration::from_millis(200)).await;
-        abort(second).await.expect("it is ended");
-        sleep(Duration::from_millis(100)).await;
-        lock(&at, shard, "{k}2").await;
-        abort(first).await.expect("it is ended");
-        let counted = tokio::time::timeout(Duration::from_millis(500), count).await;
-        assert_eq!(
-            counted.expect("in time").expect("a reply"),
-            Reply::Integer(2)
-        );
+        for [one, other] in [["{k}1", "{k}2"], ["{k}2", "{k}1"]] {
+            let mut redis = proxy(1).await;
+            ask(&mut redis, "mset {k}1 v {k}2 v;dbsize").await;
+            let (first, second) = (lock(&at, shard, one).await, lock(&at, shard, other).await);
+            let count = world::sync::spawn(async move { ask(&mut redis, "dbsize").await });
+            sleep(Duration::from_millis(200)).await;
+            abort(second).await.expect("it is ended");
+            sleep(Duration::from_millis(100)).await;
+            let third = lock(&at, shard, other).await;
+            abort(first).await.expect("it is ended");
+            let counted = tokio::time::timeout(Duration::from_millis(500), count).await;
+            assert_eq!(
+                counted.expect("in time").expect("a reply"),
+                Reply::Integer(2)
+            );
+            abort(third).await.expect("it is ended");
+        }
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
