@@ -18,6 +18,7 @@
 //! The order of variants and fields is the format of the wire and of the log.
 
 use crate::change::Records;
+pub use ctrler_client::cancel::{Cancel, Fates};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use ctrler_client::{Client, ClientError};
 use serde::{Deserialize, Serialize};
@@ -52,15 +53,6 @@ pub struct Step {
     pub is_kept: bool,
 }
 
-/// What is known of a move that is to be cancelled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cancel {
-    /// The group that the shard leaves.
-    pub keeper: GroupId,
-    /// That has kept it. Otherwise it has not heard yet, or had frozen it.
-    pub is_kept: bool,
-}
-
 /// A shard, and the configuration in which it moves.
 pub type Move = (ShardId, ConfigNum);
 
@@ -73,15 +65,6 @@ pub(crate) struct Concerned {
     pub(crate) cancelled: Move,
     /// Those of them that have not left the cluster.
     pub(crate) groups: BTreeSet<GroupId>,
-}
-
-/// What cancellations mean for the moves of one configuration.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fates {
-    /// Its own moves that are to be cancelled.
-    pub cancels: BTreeMap<ShardId, Cancel>,
-    /// The shards whose last move was cancelled, with the group that has them.
-    pub sources: BTreeMap<ShardId, GroupId>,
 }
 
 /// The fates of a configuration. `owner` reads the owner of a shard in one.

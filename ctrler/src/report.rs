@@ -10,10 +10,11 @@ mod round_trips;
 mod sight;
 
 pub use activity::{Activity, Latencies};
+pub use ctrler_client::report::{Arriving, OldLock, Rate, Sizes};
 pub use history::{PERIOD, WINDOW};
 pub use raft_api::{Ailment, Health};
 pub use reporter::Reporter;
-pub use sight::{Rate, Sight, Sizes, Store};
+pub use sight::{Sight, Store};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -147,39 +148,6 @@ pub struct Report {
     /// Where it runs, and the load of its shards. Likewise.
     #[serde(skip)]
     pub sight: Option<Box<Sight>>,
-}
-
-/// A lock of a transaction. The order is that of age.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct OldLock {
-    /// Its age, milliseconds.
-    pub age_ms: u64,
-    /// The shard of its keys.
-    pub shard: u32,
-    /// The shard that decides its transaction.
-    pub home: u32,
-}
-
-/// How far a shard has arrived.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Arriving {
-    /// The shard.
-    pub shard: u32,
-    /// Round 0 copies all rows, and each later one those that changed meanwhile.
-    pub round: u8,
-    /// Bytes of rows in all rounds so far.
-    pub received: u64,
-    /// The time that they took, milliseconds.
-    pub elapsed_ms: u64,
-}
-
-impl Arriving {
-    /// Milliseconds until round 0 ends at its speed so far, if `copied` of `bytes` have arrived.
-    pub fn left_ms(&self, copied: u64, bytes: u64) -> Option<u64> {
-        let missing = u128::from(bytes.saturating_sub(copied));
-        let left = (missing * u128::from(self.elapsed_ms)).checked_div(copied.into())?;
-        (self.round == 0 && self.elapsed_ms > 0).then_some(u64::try_from(left).ok()?)
-    }
 }
 
 /// A server's use of TLS. Times are milliseconds since 1970.

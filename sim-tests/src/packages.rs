@@ -22,6 +22,7 @@ const ALL: &[(&str, &str, &[&str])] = &[
     ("kv-thresholds", "kv/thresholds", &[]),
     ("kv-redis", "kv/redis", &[TESTS, LIB]),
     ("kv-script", "kv/script", &[LIB]),
+    ("kv-wire", "kv/wire", &[LIB]),
     ("kv-client", "kv/client", &[SIM, REAL, LIB]),
     ("kv-machine", "kv/machine", &[TESTS, LIB]),
     ("kv-node", "kv/node", &[LIB]),

@@ -6,6 +6,8 @@
 
 pub mod api;
 mod bounded;
+#[doc(hidden)]
+pub mod cancel;
 mod client;
 pub mod config;
 mod connection;
@@ -17,6 +19,8 @@ pub mod finder;
 #[doc(hidden)]
 pub mod leader;
 pub mod level;
+#[doc(hidden)]
+pub mod report;
 mod session;
 #[doc(hidden)]
 pub mod status_wire;

@@ -1,8 +1,8 @@
 //! All that the autopilot needs of a server, in one answer. Spares give it too.
 
 use super::{CHANNEL, Request, Response};
-use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use ctrler_client::report::Rate;
 use ctrler_planner::{DiskId, Server};
 use raft::replica::Options;
 use raft::{Machine, Replica};
@@ -56,39 +56,6 @@ pub struct Store {
     pub bytes: BTreeMap<ShardId, u64>,
     /// What it has lately done in each.
     pub rates: BTreeMap<ShardId, Rate>,
-}
-
-/// Keys per minute, estimated from samples. Every member counts a write, and one a read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rate {
-    /// Those that are read.
-    pub reads: u64,
-    /// Those that are changed.
-    pub writes: u64,
-}
-
-/// One step of the search for large keys.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sizes {
-    /// The largest, with their bytes.
-    pub keys: Vec<(Bytes, u64)>,
-    /// The cursor of the next step.
-    pub next: Option<u64>,
-}
-
-impl Rate {
-    /// Adds what a member has counted.
-    pub fn add(&mut self, of: Rate, leads: bool) {
-        self.reads = self.reads.saturating_add(of.reads);
-        self.writes = self
-            .writes
-            .saturating_add(if leads { of.writes } else { 0 });
-    }
-
-    /// Reads and writes.
-    pub fn all(self) -> u64 {
-        self.reads.saturating_add(self.writes)
-    }
 }
 
 impl Sight {

@@ -1,11 +1,11 @@
 //! Classifies the result of one attempt by what it means for the caller.
 
-use crate::api::{Outcome, Response};
-use crate::feed::Told;
 use crate::older;
-use crate::step::Stepped;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use kv_wire::api::{Outcome, Response};
+use kv_wire::feed::Told;
+use kv_wire::step::Stepped;
 use raft_api::Refusal;
 use world::net::CallError;
 

@@ -2,13 +2,13 @@
 //! answers.
 
 use crate::answer::{Answer, RouteError};
-use crate::api::Request;
 use crate::router::{self, Route, Router};
 use crate::stream::{Attempt, Payload, Sending, Step, Stream};
 use crate::write_handle::Pending;
 use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use kv_wire::api::Request;
 use raft_api::Seq;
 use std::future::Future;
 use std::sync::{Arc, Mutex};

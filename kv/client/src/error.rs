@@ -41,7 +41,7 @@ impl ReadError {
     /// For Holdfast's own tools: whether the read is too much work for a group's leader.
     #[doc(hidden)]
     pub fn is_heavy(&self) -> bool {
-        matches!(self, ReadError::Invalid(reason) if reason == crate::execute::HEAVY)
+        matches!(self, ReadError::Invalid(reason) if reason == kv_wire::execute::HEAVY)
     }
 }
 
@@ -52,7 +52,7 @@ impl WriteError {
     pub fn stop(&self) -> Option<Stop> {
         match self {
             WriteError::Invalid(reason) if crate::older::is_refusal(reason) => Some(Stop::TooNew),
-            WriteError::Invalid(reason) if reason == crate::execute::HEAVY => Some(Stop::Heavy),
+            WriteError::Invalid(reason) if reason == kv_wire::execute::HEAVY => Some(Stop::Heavy),
             WriteError::Invalid(_) => Some(Stop::Limit),
             WriteError::Full(_) | WriteError::Unavailable(_) | WriteError::Unknown(_) => None,
         }

@@ -127,55 +127,45 @@
 
 #[doc(hidden)]
 pub mod answer;
-pub mod api;
-#[doc(hidden)]
-pub mod capacity;
 mod client;
 mod driver;
 mod error;
 #[doc(hidden)]
-pub mod execute;
-#[doc(hidden)]
-pub mod feed;
-mod limits;
-#[doc(hidden)]
 pub mod local;
-mod obstacle;
+#[doc(hidden)]
+pub mod locking;
 #[doc(hidden)]
 pub mod older;
-mod op;
-#[doc(hidden)]
-pub mod per_shard;
-#[doc(hidden)]
-pub mod question;
 #[doc(hidden)]
 pub mod route;
 mod router;
-pub mod slot;
-#[doc(hidden)]
-pub mod status_wire;
-#[doc(hidden)]
-pub mod step;
 #[doc(hidden)]
 pub mod stream;
-#[doc(hidden)]
-pub mod txn;
 #[doc(hidden)]
 pub mod write_handle;
 mod writers;
 
-pub use api::{Op, Outcome};
 pub use client::{
     Client, ClientBuilder, CompareAndSet, Current, Cursor, DEFAULT_TIMEOUT, Keys, PutOptions,
-    ShardSize, TimeToLive, Transaction, Watch, Watched,
+    TimeToLive, Transaction, Watch, Watched,
 };
 #[doc(hidden)]
 pub use client::{Fanout, Fits, Job, LONG_RUN, Reader, Tried, keys_in};
 pub use error::{BuildError, ReadError, WatchError, WriteError};
 #[doc(inline)]
-pub use feed::{Event, TransactionId};
+pub use kv_wire::feed::{Event, TransactionId};
+#[doc(inline)]
+pub use kv_wire::{Op, Outcome, ShardSize, api, slot};
+#[doc(hidden)]
+pub use kv_wire::{capacity, execute, feed, per_shard, question, status_wire, step};
 #[doc(hidden)]
 pub use router::Novelty;
+
+#[doc(hidden)]
+pub mod txn {
+    pub use crate::locking;
+    pub use kv_wire::txn::*;
+}
 
 /// Certificates for [`ClientBuilder::tls`].
 pub mod tls {

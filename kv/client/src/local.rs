@@ -3,9 +3,9 @@
 //! Only the way is shorter. The requests are the same, with their sessions and numbers, so a write
 //! may be tried here and repeated at another member, and takes effect once.
 
-use crate::api::{Request, Response};
 use ctrler_client::config::GroupId;
 use ctrler_client::finder::Finder;
+use kv_wire::api::{Request, Response};
 use std::sync::Arc;
 use std::time::Duration;
 use world::net::BoxFuture;

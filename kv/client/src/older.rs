@@ -4,17 +4,10 @@
 //! older form. Both forms of a write have the same number, so at most one of them takes effect. A
 //! request that has no older form is refused.
 
-use crate::api::{Op, Request};
 use kv_redis::{Kind, Read};
+use kv_wire::api::{Op, Request};
+pub use kv_wire::older::{TOO_NEW, refusal};
 use world::clock::unix_ms;
-
-/// The beginning of every [`refusal`].
-pub const TOO_NEW: &str = "the cluster does not have this feature yet";
-
-/// What a caller is told when a server answers `Malformed` with this reason.
-pub fn refusal(reason: &str) -> String {
-    format!("{TOO_NEW} ({reason}): upgrade all servers, then run `kvctl upgrade finish`")
-}
 
 /// Whether the reason for an invalid request is such a refusal. The errors of this crate are
 /// released, and have no other place for it.
@@ -55,7 +48,7 @@ pub(crate) fn request(request: &Request) -> Option<Request> {
             let from = if has_any {
                 from
             } else {
-                (u64::from(crate::slot::SLOTS) << 32) - 1
+                (u64::from(kv_wire::slot::SLOTS) << 32) - 1
             };
             Some(Request::Scan { shard, from, count })
         }

@@ -3,9 +3,9 @@
 //! Nothing here is about safety: after each [`Stop`] the work has had no effect. An unknown outcome
 //! is no stop, and is never tried again under another number.
 
-use crate::step::Obstacle;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
+use kv_wire::step::Obstacle;
 
 /// A way to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@
 //! caller gives up first, and the write is then never sent. One atomic state decides, so a caller
 //! whose timeout has passed knows which it was.
 
-use crate::api::Outcome;
 use crate::error::WriteError;
+use kv_wire::api::Outcome;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 use tokio::sync::oneshot;

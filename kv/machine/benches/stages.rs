@@ -5,8 +5,6 @@
 //! passes requests between tasks, and the system calls, are in `cargo trial cpu`.
 
 use bytes::{Bytes, BytesMut};
-use kv_client::api::Op;
-use kv_client::step::{Batch, Share, Step};
 use kv_machine::KvMachine;
 use kv_machine::command::{Command, Enter, LEVEL};
 use kv_machine::query::Query;
@@ -14,6 +12,8 @@ use kv_machine::state::Run;
 use kv_redis::parse::{self, Clock};
 use kv_redis::request::{Limits, Parser};
 use kv_redis::{Protocol, Reply};
+use kv_wire::api::Op;
+use kv_wire::step::{Batch, Share, Step};
 use raft::store::{Opened, Store, StoreOptions};
 use raft::{LogPosition, TypedMachine};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};

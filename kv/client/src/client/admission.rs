@@ -2,7 +2,7 @@
 //! share the groups evenly, and all run out of time together.
 
 use super::patience::Patience;
-use crate::capacity::are_many;
+use kv_wire::capacity::are_many;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

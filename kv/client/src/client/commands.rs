@@ -1,11 +1,11 @@
 //! The calls that travel as Redis commands: each command with the type of its result. Nothing else
 //! in the client knows what their replies look like.
 
-use crate::api::{MAX_VALUE, Op, Outcome};
 use crate::error::{ReadError, WriteError};
 use bytes::Bytes;
 use kv_redis::op::{Condition, ExpireCondition, Lifetime, SetReply};
 use kv_redis::{Read, Reply, Write};
+use kv_wire::api::{MAX_VALUE, Op, Outcome};
 use std::time::Duration;
 
 /// What PTTL replies for a key that does not exist.

@@ -2,13 +2,13 @@
 
 use super::Client;
 use crate::answer::{Answer, RouteError};
-use crate::api::Request;
 use crate::error::ReadError;
-use crate::feed::{Errand, Told};
 use crate::router::{Route, Router, report};
 use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use kv_wire::api::Request;
+use kv_wire::feed::{Errand, Told};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::Arc;

@@ -1,13 +1,13 @@
 //! Lists keys in bounded rounds over all shards. A round asks one full shard for many keys, or many
 //! nearly empty ones for a few each.
 
-use crate::api::Sieve;
 use crate::client::Client;
 use crate::error::ReadError;
-use crate::slot;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
+use kv_wire::api::Sieve;
+use kv_wire::slot;
 
 /// Keys that the servers look at in one round, together.
 const ROUND: usize = 1000;

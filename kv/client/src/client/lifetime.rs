@@ -1,12 +1,12 @@
 //! What a key has besides its value: a time to live, and a version.
 
 use super::commands::{self, ReadCommand, TimeToLive, WriteCommand, unexpected};
-use crate::api::Outcome;
 use crate::client::{Client, copy};
 use crate::error::{ReadError, WriteError};
-use crate::limits;
 use bytes::Bytes;
 use kv_redis::Reply;
+use kv_wire::api::Outcome;
+use kv_wire::limits;
 use std::time::Duration;
 
 /// Conditions and time to live of a [`Client::put_with`]. By default there are none.
@@ -68,7 +68,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`WriteError`]. [`WriteError::Invalid`] also when the time to live is zero. The key
-    /// counts up to three times towards the [limit](crate::api::MAX_BATCH_BYTES) of keys and
+    /// counts up to three times towards the [limit](kv_wire::api::MAX_BATCH_BYTES) of keys and
     /// values.
     pub async fn put_with(
         &self,

@@ -2,8 +2,8 @@
 //! coordinator makes up for that, so that the transaction seems to happen at one.
 
 use super::looks::Looks;
-use crate::per_shard::PerShard;
 use ctrler_client::config::ShardId;
+use kv_wire::per_shard::PerShard;
 use std::ops::Range;
 use std::time::Duration;
 use world::clock::Instant;

@@ -1,15 +1,15 @@
 //! Reads: routed to the group that serves the shard, and repeated until one is answered.
 
 use crate::answer::{Answer, RouteError};
-use crate::api::{self, Request, Sieve};
 use crate::client::Client;
 use crate::error::ReadError;
-use crate::execute::LONG_VALUE;
 use crate::router::{self, Route};
-use crate::slot;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::{Read, Reply};
+use kv_wire::api::{self, Request, Sieve};
+use kv_wire::execute::LONG_VALUE;
+use kv_wire::slot;
 
 impl Client {
     /// Returns the value of a key, or `None` when the key does not exist. The read is linearizable:

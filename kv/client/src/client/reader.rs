@@ -10,12 +10,12 @@
 use super::Client;
 use super::fanout::{Attempt, Fanout};
 use crate::error::{ReadError, WatchError};
-use crate::feed::{Call, Entry, Errand, Mark, Position, Told, Topic};
 use crate::older::is_refusal;
-use crate::per_shard::PerShard;
 use crate::router::{Novelty, Route};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::{Either, select};
+use kv_wire::feed::{Call, Entry, Errand, Mark, Position, Told, Topic};
+use kv_wire::per_shard::PerShard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;

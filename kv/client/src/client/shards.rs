@@ -1,57 +1,17 @@
 //! Operations on whole shards: their sizes, and deleting all their keys.
 
 use crate::answer::{Answer, RouteError};
-use crate::api::{MAX_BATCH, Op, Outcome, Request, Response, ShardState, Sieve};
 use crate::client::Client;
 use crate::error::{ReadError, WriteError};
 use crate::router::{Novelty, Route};
-use crate::step::{Step, Stepped};
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
 use kv_redis::{Read, Reply};
+use kv_wire::ShardSize;
+use kv_wire::api::{MAX_BATCH, Op, Outcome, Request, Response, ShardState, Sieve};
+use kv_wire::step::{Step, Stepped};
 use std::collections::BTreeMap;
 use world::clock::{now, timeout};
-
-/// The size of a shard. Keys that have expired count until they are deleted, within seconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ShardSize {
-    /// The shard.
-    pub shard: ShardId,
-    /// Number of its keys.
-    pub keys: u64,
-    /// Number of those with a time to live. A group of feature level 2 may count too few.
-    pub expiring: u64,
-    /// The database whose keys are counted.
-    #[doc(hidden)]
-    pub database: u8,
-}
-
-impl ShardSize {
-    /// Reads the replies to [`Read::Sizes`].
-    #[doc(hidden)]
-    pub fn from_replies(replies: &[Reply]) -> Option<Vec<ShardSize>> {
-        let size = |numbers: &[Reply]| {
-            let mut numbers = numbers.iter().rev().map_while(|reply| match reply {
-                Reply::Integer(number) => u64::try_from(*number).ok(),
-                _ => None,
-            });
-            Some(ShardSize {
-                expiring: numbers.next()?,
-                keys: numbers.next()?,
-                shard: numbers.next()?.try_into().ok()?,
-                database: numbers.next().unwrap_or(0).try_into().ok()?,
-            })
-        };
-        match replies {
-            [Reply::Array(first)] => first.chunks(3).map(size).collect(),
-            [Reply::Array(first), Reply::Array(others)] => {
-                first.chunks(3).chain(others.chunks(4)).map(size).collect()
-            }
-            _ => None,
-        }
-    }
-}
 
 impl Client {
     /// Returns the sizes of these shards, in their order. Each is read linearizably, but not all at
@@ -133,12 +93,7 @@ impl Client {
         let served = status.shards.iter().filter(|status| {
             matches!(status.state, ShardState::Serving | ShardState::Leaving) && !status.frozen
         });
-        let sizes = served.map(|status| ShardSize {
-            shard: status.shard,
-            keys: status.keys,
-            expiring: 0,
-            database: 0,
-        });
+        let sizes = served.map(|status| ShardSize::of_keys(status.shard, status.keys));
         Some(sizes.collect())
     }
 

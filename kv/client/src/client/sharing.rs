@@ -4,10 +4,10 @@ use super::Client;
 use crate::error::WriteError;
 use crate::route::Stop;
 use crate::router::Novelty;
-use crate::step::Stepped;
-use crate::txn::{Addressed, Call};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
+use kv_wire::step::Stepped;
+use kv_wire::txn::{Addressed, Call};
 use world::clock::now;
 
 #[doc(hidden)]

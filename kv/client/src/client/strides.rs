@@ -3,9 +3,9 @@
 //! A step takes all its locks or none, so it never changes who may wait for whom. Longer steps are
 //! cheaper. Shorter ones are surer to be granted, and so follow the refusals.
 
-use crate::capacity::MAX_SHARDS;
 use ctrler_client::config::{GroupId, ShardId};
 use kv_thresholds::Threshold;
+use kv_wire::capacity::MAX_SHARDS;
 
 /// Refusals after which a transaction locks shard by shard. A step for many keys may starve.
 const REFUSALS: u32 = 4;

@@ -2,12 +2,12 @@
 
 use super::reader::{Pulled, Reader};
 use super::{Client, copy};
-use crate::api::check_key;
 use crate::error::WatchError;
-use crate::feed::{Entry, Event, Position, Topic};
-use crate::per_shard::PerShard;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use kv_wire::api::check_key;
+use kv_wire::feed::{Entry, Event, Position, Topic};
+use kv_wire::per_shard::PerShard;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fmt;

@@ -2,9 +2,9 @@
 
 use super::timing::backoff;
 use super::{Route, Router};
-use crate::slot;
 use ctrler_client::ClientError;
 use ctrler_client::config::{Config, ShardId};
+use kv_wire::slot;
 use std::sync::Arc;
 use std::time::Duration;
 

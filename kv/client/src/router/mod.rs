@@ -14,11 +14,12 @@ mod recover;
 mod timing;
 
 use crate::answer::{Answer, RouteError};
-use crate::api::{CHANNEL, FORWARD_CHANNEL, Request, Response};
 use crate::local::LocalServer;
-use crate::{limits, older};
+use crate::older;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use group::Group;
+use kv_wire::api::{CHANNEL, FORWARD_CHANNEL, Request, Response};
+use kv_wire::limits;
 pub use novelties::Novelty;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};

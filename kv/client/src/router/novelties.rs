@@ -14,7 +14,7 @@ const REMEMBERED: Duration = Duration::from_secs(2);
 pub enum Novelty {
     /// The log entries of feature level 4.
     Level4,
-    /// A leader that takes [questions](crate::question) and [marks](crate::feed::Mark).
+    /// A leader that takes [questions](kv_wire::question) and [marks](kv_wire::feed::Mark).
     Questions,
 }
 

@@ -14,9 +14,9 @@ mod answers;
 mod numbered;
 mod payload;
 
-use crate::api::Op;
 use crate::error::WriteError;
 use crate::write_handle::WriteHandle;
+use kv_wire::api::Op;
 use numbered::Numbered;
 pub use numbered::{Attempt, Sending};
 pub use payload::{Payload, Revocable};

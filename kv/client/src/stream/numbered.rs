@@ -1,9 +1,9 @@
 //! A write that has a number in the session, and the attempts to send it.
 
 use super::Payload;
-use crate::api::Op;
 use crate::error::WriteError;
 use crate::write_handle::{WriteHandle, WriteResult};
+use kv_wire::api::Op;
 use std::sync::Arc;
 
 /// Identifies one attempt to send a write.

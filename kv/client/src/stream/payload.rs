@@ -1,11 +1,11 @@
 //! What a stream carries: the operations of writes, or steps.
 
 use crate::answer::Answer;
-use crate::api::{Op, Outcome, Request};
-use crate::limits::size;
-use crate::step::{Share, Step, Stepped};
 use ctrler_client::config::ShardId;
 use kv_redis::Words;
+use kv_wire::api::{Op, Outcome, Request};
+use kv_wire::limits::size;
+use kv_wire::step::{Share, Step, Stepped};
 use raft_api::Seq;
 use std::sync::{Arc, Weak};
 

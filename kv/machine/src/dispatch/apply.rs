@@ -5,8 +5,8 @@ use crate::features::moves::{cancel, config};
 use crate::formats::command::Command;
 use crate::formats::reply::Reply;
 use crate::formats::sets::Sets;
-use kv_client::feed::Call;
-use kv_client::txn::slices::AT_ONCE;
+use kv_wire::feed::Call;
+use kv_wire::txn::slices::AT_ONCE;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 

@@ -13,7 +13,7 @@ use crate::formats::keys;
 use crate::formats::level_1::{INSTALL, Install};
 use crate::formats::query::{Answer, PullReply, Query};
 use crate::formats::reply::Reply;
-use kv_client::api::{Op, Response};
+use kv_wire::api::{Op, Response};
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 use world::codec::decode;

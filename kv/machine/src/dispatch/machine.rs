@@ -11,7 +11,7 @@ use crate::features::tombstones::Tombstones;
 use crate::features::transactions::Transactions;
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::GroupId;
-use kv_client::api::ShardState;
+use kv_wire::api::ShardState;
 use raft::store::{Rows, StoreError};
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Answers the [questions](kv_client::question) of many connections in one query.
+//! Answers the [questions](kv_wire::question) of many connections in one query.
 
 use super::machine::KvMachine;
 use crate::features::keys::reading::within;
@@ -6,13 +6,13 @@ use crate::formats::query::{Answer, Asked, Query};
 use crate::formats::row::encoded_len;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::api::{Response, Sieve, check_key, check_read};
-use kv_client::question::{Answered, Question};
-use kv_client::slot;
-use kv_client::step::{Obstacle, Stepped};
-use kv_client::txn::check_keys;
 use kv_redis::{Deadline, Read, Reply};
 use kv_thresholds::Threshold;
+use kv_wire::api::{Response, Sieve, check_key, check_read};
+use kv_wire::question::{Answered, Question};
+use kv_wire::slot;
+use kv_wire::step::{Obstacle, Stepped};
+use kv_wire::txn::check_keys;
 use raft::store::{Rows, StoreError};
 use std::ops::RangeInclusive;
 use std::slice::from_ref;

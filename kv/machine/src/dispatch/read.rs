@@ -10,8 +10,8 @@ use crate::formats::keys::{DATES, DEADLINES};
 use crate::formats::query::{Answer, Page, Query};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::api::{Response, ShardStatus, Sieve};
 use kv_redis::Reply;
+use kv_wire::api::{Response, ShardStatus, Sieve};
 use raft::store::{Rows, StoreError};
 
 impl KvMachine {

@@ -1,4 +1,4 @@
-//! Carries out the [steps](kv_client::step) of clients.
+//! Carries out the [steps](kv_wire::step) of clients.
 
 use super::machine::KvMachine;
 use super::runs::FRAME;
@@ -7,10 +7,10 @@ use crate::features::transactions::protocol::Commit;
 use crate::formats::reply::Reply;
 use crate::formats::sets::Sets;
 use ctrler_client::config::ShardId;
-use kv_client::api::{Outcome, Response};
-use kv_client::step::{Obstacle, Step, Stepped, Written};
-use kv_client::txn::slices::AT_ONCE;
-use kv_client::txn::{Addressed, Look, Parts, TxnId};
+use kv_wire::api::{Outcome, Response};
+use kv_wire::step::{Obstacle, Step, Stepped, Written};
+use kv_wire::txn::slices::AT_ONCE;
+use kv_wire::txn::{Addressed, Look, Parts, TxnId};
 use raft::LogPosition;
 use raft::session::{MAX_REPLY, Seq};
 use raft::store::{Rows, StoreError};

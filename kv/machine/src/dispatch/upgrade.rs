@@ -7,7 +7,7 @@ use crate::formats::level_1::LEVEL_1;
 use crate::formats::query::{Page, Query};
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::GroupId;
-use kv_client::api::ShardState;
+use kv_wire::api::ShardState;
 use raft::Replica;
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,8 +8,8 @@ use crate::formats::command::{Ack, Command};
 use crate::formats::query::Victim;
 use crate::formats::reply::Reply;
 use ctrler_client::config::ShardId;
-use kv_client::api::{Op, Outcome, Response, ShardState, check_write};
-use kv_client::step::Stepped;
+use kv_wire::api::{Op, Outcome, Response, ShardState, check_write};
+use kv_wire::step::Stepped;
 use raft::LogPosition;
 use raft::session::Seq;
 use raft::store::{Rows, StoreError};
@@ -116,7 +116,7 @@ impl KvMachine {
             .write(&mut self.feeds, rows, target, ops, allowance)
     }
 
-    /// See [`Step::Flush`](kv_client::step::Step::Flush).
+    /// See [`Step::Flush`](kv_wire::step::Step::Flush).
     pub(super) fn flush_each(
         &mut self,
         rows: &mut Rows,
@@ -149,7 +149,7 @@ impl KvMachine {
         victims: &[Victim],
     ) -> Result<Ack, StoreError> {
         for victim @ (key, _) in victims {
-            let shard = kv_client::slot::shard(key, self.shards.total().max(1));
+            let shard = kv_wire::slot::shard(key, self.shards.total().max(1));
             if self.shards.serves(shard) && !self.txns.locked(shard).has(key) {
                 let target = self.shards.target_at(shard, at);
                 self.keys.evict(&mut self.feeds, rows, target, victim)?;

@@ -12,7 +12,7 @@ use crate::formats::keys;
 use crate::formats::quota::{Quota, Usage};
 use crate::formats::row::{Row, number, scan};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
-use kv_client::api::{Op, ShardState};
+use kv_wire::api::{Op, ShardState};
 use raft::protocol::NodeId;
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;

@@ -23,8 +23,8 @@ use crate::formats::state::{Layout, Meta, ShardRow};
 use crate::formats::target::Target;
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
-use kv_client::api::{Response, ShardState};
 use kv_redis::Now;
+use kv_wire::api::{Response, ShardState};
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeSet;
@@ -49,7 +49,7 @@ pub(crate) struct Shards {
     unix_ms: u64,
     /// Shards that are not Absent.
     copies: ByShard<ShardRow>,
-    /// The served ones whose [pause](kv_client::feed::Pause) lasts. Their feeds store that.
+    /// The served ones whose [pause](kv_wire::feed::Pause) lasts. Their feeds store that.
     paused: BTreeSet<ShardId>,
 }
 

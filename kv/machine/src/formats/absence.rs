@@ -21,7 +21,7 @@ pub const BUCKETS: u16 = 1024;
 /// The bucket that all keys share.
 pub const ALL_KEYS: u16 = BUCKETS;
 /// Marks the version of an absent key. That of a key that exists is lower.
-pub const ABSENT: u64 = kv_client::txn::ABSENT;
+pub const ABSENT: u64 = kv_wire::txn::ABSENT;
 
 /// The bucket of a key.
 pub fn bucket(key: &[u8]) -> u16 {

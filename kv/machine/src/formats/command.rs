@@ -14,9 +14,9 @@ use super::rounds::{Delta, Turn};
 use super::state::{Cursor, Run, to_runs};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
-use kv_client::api::Op;
-use kv_client::feed::Errand;
-use kv_client::txn::{Addressed, Notice, TxnId};
+use kv_wire::api::Op;
+use kv_wire::feed::Errand;
+use kv_wire::txn::{Addressed, Notice, TxnId};
 use raft::protocol::NodeId;
 use raft::session::Seq;
 use raft::store::StoreError;
@@ -171,7 +171,7 @@ pub enum Command {
         /// as the command is in the log.
         seq: Option<Seq>,
         /// The step.
-        step: Arc<kv_client::step::Step>,
+        step: Arc<kv_wire::step::Step>,
     },
     /// Takes in a notice about a transaction. Level 3.
     Notice {
@@ -215,7 +215,7 @@ pub enum Command {
     },
     /// Deletes keys of databases that evict, unless they have changed or are locked. Level 4.
     Evict(Vec<Victim>),
-    /// [Cancels](ctrler::cancel) a move. The group `keeper` goes on serving the shard, unless it is
+    /// [Cancels](ctrler_client::cancel) a move. The group `keeper` goes on serving the shard, unless it is
     /// frozen. Once that is recorded, the new owner drops its copy. Level 4.
     Cancel {
         /// The shard.

@@ -104,9 +104,9 @@
 //! that order, slot and hash, is the cursor of a scan. It fits into 46 bits.
 
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_client::slot;
 use kv_redis::Deadline;
 use kv_redis::collection::Lifetimes;
+use kv_wire::slot;
 use raft::store::{FAMILY_LEN, FAMILY_TAG, Key};
 use xxhash_rust::xxh3::xxh3_64;
 

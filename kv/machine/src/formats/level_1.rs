@@ -12,7 +12,7 @@ use super::row::Row;
 use super::state::{Cursor, ShardRow};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
-use kv_client::api::ShardState;
+use kv_wire::api::ShardState;
 use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize};
 use world::codec::{decode, encode, try_decode};

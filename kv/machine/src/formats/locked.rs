@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::txn::TxnId;
+use kv_wire::txn::TxnId;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// The keys of small transactions, each with its shard and its holder.

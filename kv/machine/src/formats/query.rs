@@ -8,13 +8,13 @@ use super::rounds::{Delta, Position, Turn};
 use super::state::Cursor;
 use super::txn::{Backlog, Chore};
 use bytes::Bytes;
-use ctrler::report::{Arriving, Sizes};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
-use kv_client::api::{Outcome, Response, ShardStatus};
-use kv_client::feed::Errand;
-use kv_client::question::{Answered, Questions, Stock};
-use kv_client::txn::scratch::Scratch;
-use kv_client::txn::{Claim, Parts, TxnId};
+use ctrler_client::report::{Arriving, Sizes};
+use kv_wire::api::{Outcome, Response, ShardStatus};
+use kv_wire::feed::Errand;
+use kv_wire::question::{Answered, Questions, Stock};
+use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::{Claim, Parts, TxnId};
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ pub enum Query {
     Scan {
         /// The shard.
         shard: ShardId,
-        /// The cursor, as in `kv_client::api::Request::Scan`.
+        /// The cursor, as in `kv_wire::api::Request::Scan`.
         from: u64,
         /// About how many keys to return.
         count: u32,
@@ -123,7 +123,7 @@ pub enum Query {
     Arrivals,
     /// The quota, and how much of it is taken. Answered with a [`Usage`].
     Usage,
-    /// See [`kv_client::txn::Call::Look`]. Answered with [`Answer::Timed`].
+    /// See [`kv_wire::txn::Call::Look`]. Answered with [`Answer::Timed`].
     Look {
         /// The shard.
         shard: ShardId,
@@ -152,15 +152,15 @@ pub enum Query {
     /// Answered with the [`Summary`] of the feeds at this log time.
     Feeds(u64),
     /// A `Scan` with its shard, cursor and count, of the keys that pass a sieve.
-    Sift(ShardId, u64, u32, kv_client::api::Sieve),
+    Sift(ShardId, u64, u32, kv_wire::api::Sieve),
     /// Pages of a collection. Answered with a `Response`.
-    Pages(ShardId, Box<kv_client::txn::Fetch>),
+    Pages(ShardId, Box<kv_wire::txn::Fetch>),
     /// Whether a key holds a collection. Answered with a `Response`.
     Presence(ShardId, Bytes),
     /// What awaited keys hold. Answered with a list of [`Stock`].
     Stocks(Vec<Bytes>),
     /// Blocks of a string. Answered with a `Response`.
-    Blocks(ShardId, Box<kv_client::txn::Fetch>),
+    Blocks(ShardId, Box<kv_wire::txn::Fetch>),
     /// The shards that have a small database without a list. Answered with a list of them.
     Unlisted,
     /// Weighs some keys of databases that evict. Answered with a `u64`: 0 when all are weighed.

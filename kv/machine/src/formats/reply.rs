@@ -3,7 +3,7 @@
 use super::backup::Stepped;
 use super::command::{Ack, Command};
 use bytes::Bytes;
-use kv_client::api::Response;
+use kv_wire::api::Response;
 use world::codec::{decode, encode};
 
 /// The reply to a command. It is encoded only if it is stored or sent.

@@ -6,9 +6,9 @@
 use super::command::{Command, DATED};
 use super::value::PIECE_BYTES;
 use bytes::Bytes;
-use kv_client::api::{MAX_BATCH, MAX_BATCH_BYTES, MAX_KEY, Op};
-use kv_client::step::{Batch, SHARED_RUNS, Share, Step};
 use kv_redis::op::{Condition, Lifetime, SetReply, Write};
+use kv_wire::api::{MAX_BATCH, MAX_BATCH_BYTES, MAX_KEY, Op};
+use kv_wire::step::{Batch, SHARED_RUNS, Share, Step};
 use serde::Deserialize;
 
 /// The numbers of the variants [`Command::Step`], [`Step::Shared`] and [`Share::Run`].

@@ -5,8 +5,8 @@ use super::keys::{self, COPY_LEN, DATA, DELETIONS, PIECES, SESSIONS, TRANSACTION
 use super::row::{Nothing, Row, decode, encode, row, unreadable};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
-use kv_client::api::ShardState;
 use kv_redis::Deadline;
+use kv_wire::api::ShardState;
 use raft::LogPosition;
 use raft::store::StoreError;
 use serde::{Deserialize, Serialize};

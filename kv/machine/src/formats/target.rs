@@ -32,7 +32,7 @@ impl Target {
     #[inline]
     pub(crate) fn show_change(&self, key: &[u8], lasts: bool) {
         let key = || bytes::Bytes::copy_from_slice(key);
-        world::show!(&kv_client::txn::Fact::Changed(
+        world::show!(&kv_wire::txn::Fact::Changed(
             self.shard,
             key(),
             self.change,

@@ -29,9 +29,9 @@ use super::keys::{self, Due};
 use super::ledger::Newer;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_client::api::{MAX_STRING, MAX_VALUE};
 use kv_redis::collection::{Lifetimes, paged};
 use kv_redis::{Deadline, Kind, Now};
+use kv_wire::api::{MAX_STRING, MAX_VALUE};
 use raft::store::{Rows, StoreError};
 use std::ops::Range;
 

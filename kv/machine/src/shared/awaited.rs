@@ -5,7 +5,7 @@
 //! that lacks a set, or a part of it, says so. The server then makes a new one.
 
 use bytes::Bytes;
-use kv_client::question::{Interest, MAX_QUESTIONS, Poll};
+use kv_wire::question::{Interest, MAX_QUESTIONS, Poll};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};

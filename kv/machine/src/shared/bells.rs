@@ -1,6 +1,6 @@
 //! Wakes the pulls that wait for a topic. It is in one member's memory; a lost ring only delays.
 
-use kv_client::feed::Topic;
+use kv_wire::feed::Topic;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;

@@ -9,8 +9,8 @@ use crate::formats::chunk::{CHUNK_BYTES, CHUNK_ROWS};
 use crate::formats::command::Command;
 use crate::formats::rounds::{Delta, Next};
 use ctrler_client::config::ShardId;
-use kv_client::slot;
-use kv_client::step::Step;
+use kv_wire::slot;
+use kv_wire::step::Step;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
@@ -187,7 +187,7 @@ mod tests {
     use crate::formats::rounds::Position;
     use futures_util::FutureExt;
     use futures_util::future::{join, join_all};
-    use kv_client::api::Op;
+    use kv_wire::api::Op;
     use std::pin::pin;
     use world::testing::block_on_test;
 

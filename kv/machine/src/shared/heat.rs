@@ -2,9 +2,9 @@
 //! random sample, which gets thinner as the load rises.
 
 use bytes::Bytes;
-use ctrler::report::Rate;
 use ctrler_client::config::ShardId;
-use kv_client::slot;
+use ctrler_client::report::Rate;
+use kv_wire::slot;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};

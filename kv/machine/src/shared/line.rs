@@ -9,7 +9,7 @@
 use crate::formats::locked::Lists;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::txn::{Claim, TxnId};
+use kv_wire::txn::{Claim, TxnId};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::AtomicBool;

@@ -11,7 +11,7 @@ use super::kept::Kept;
 use super::limits::Limits;
 use super::line::Line;
 use bytes::Bytes;
-use kv_client::feed::Topic;
+use kv_wire::feed::Topic;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;

@@ -3,7 +3,6 @@
 use super::harness::{One, put};
 use super::redis::op;
 use bytes::Bytes;
-use kv_client::api::{MAX_VALUE, Op, Outcome, Response};
 use kv_machine::KvMachine;
 use kv_machine::backup::{Held, History, Load, Loaded, Step, Stepped};
 use kv_machine::command::{Ack, Command, Enter};
@@ -13,6 +12,7 @@ use kv_machine::record::{BATCH_BYTES, Expiry, Record, Value};
 use kv_machine::state::Run;
 use kv_machine::wakeup::Wakeup;
 use kv_redis::Reply;
+use kv_wire::api::{MAX_VALUE, Op, Outcome, Response};
 use raft::session::{Refusal, Seq};
 use raft::{LogPosition, Machine};
 use std::collections::BTreeMap;

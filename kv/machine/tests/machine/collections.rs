@@ -6,14 +6,14 @@ mod commands;
 use super::harness::One;
 use super::redis::{op, parsed};
 use bytes::Bytes;
-use kv_client::api::{Op, Outcome, Response};
-use kv_client::execute::is_heavy;
-use kv_client::step::{Batch, Obstacle, Step, Stepped};
-use kv_client::txn::Fetch;
 use kv_machine::command::Command;
 use kv_machine::query::{Deadline, Query};
 use kv_redis::memory::Memory;
 use kv_redis::{Reply, Write, database};
+use kv_wire::api::{Op, Outcome, Response};
+use kv_wire::execute::is_heavy;
+use kv_wire::step::{Batch, Obstacle, Step, Stepped};
+use kv_wire::txn::Fetch;
 use world::codec::decode;
 use world::rng::Rng;
 
@@ -212,7 +212,7 @@ fn a_renamed_one_keeps_its_pages_and_gives_them_for_one_version() {
         )
     };
     assert!(matches!(ask(&one, pages(1)), Stepped::Pages(pages) if pages.len() == 1));
-    let too_many = decode(&one.query(&pages(kv_client::txn::MAX_FETCH + 1)));
+    let too_many = decode(&one.query(&pages(kv_wire::txn::MAX_FETCH + 1)));
     assert!(matches!(too_many, Some(Response::Invalid(_))));
     one.redis("rpop k");
     assert_eq!(ask(&one, pages(1)), Stepped::Over);

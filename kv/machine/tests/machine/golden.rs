@@ -2,7 +2,6 @@
 //! send them. So lines are added here, and never changed.
 
 use super::harness::{append, cas, delete, put};
-use kv_client::api::{MAX_VALUE, Outcome, Request, Response};
 use kv_machine::absence;
 use kv_machine::chunk::{Chunk, CopiedRow};
 use kv_machine::command::{Ack, Command, Enter, Skip};
@@ -12,6 +11,7 @@ use kv_machine::state::{
 };
 use kv_machine::value::{Head, PIECE_BYTES, Stored};
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply, MoveRequest};
+use kv_wire::api::{MAX_VALUE, Outcome, Request, Response};
 use raft::session::{Refusal, Seq};
 
 pub(super) fn hex<T: serde::Serialize>(value: &T) -> String {

@@ -1,11 +1,11 @@
 //! The bytes of transactions and feeds. Lines are added here, and never changed.
 
 use super::golden::hex;
-use kv_client::feed::{Call, Entry, Errand, Event, Pause, Position, Setting, Told, Topic};
-use kv_client::step::{Step, Stepped};
-use kv_client::txn::{Audience, Change, Claim, Found, Look, Notice, Part, Remaining, TxnId};
 use kv_machine::command::Command;
 use kv_redis::channels::{Classes, Filter, Kind, Message, Note};
+use kv_wire::feed::{Call, Entry, Errand, Event, Pause, Position, Setting, Told, Topic};
+use kv_wire::step::{Step, Stepped};
+use kv_wire::txn::{Audience, Change, Claim, Found, Look, Notice, Part, Remaining, TxnId};
 use std::sync::Arc;
 
 const ID: TxnId = TxnId {
@@ -121,7 +121,7 @@ fn golden_feeds() {
         [Topic::Prefix(key()), Topic::Messages(3)].map(Call::Pull),
         "0101016b 010203",
     );
-    let mark = Some(kv_client::feed::Mark {
+    let mark = Some(kv_wire::feed::Mark {
         list: 6,
         entries: 7,
     });

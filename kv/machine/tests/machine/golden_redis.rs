@@ -2,8 +2,8 @@
 //! changed.
 
 use super::redis::op;
-use kv_client::api::{Op, Outcome};
 use kv_redis::{Read, Reply};
+use kv_wire::api::{Op, Outcome};
 
 const GOLDEN: &[(&str, &str)] = &[
     ("set k v", "040100016b0176000000"),

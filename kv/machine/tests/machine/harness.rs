@@ -1,12 +1,12 @@
 //! A group of one member that owns the only shard, and short names for operations.
 
 use bytes::Bytes;
-use kv_client::api::{Op, Response};
 use kv_machine::KvMachine;
 use kv_machine::command::{Ack, Command, Enter, LEAST_LEVEL};
 use kv_machine::query::{Page, Query, Timed};
 use kv_machine::state::Run;
 use kv_machine::wakeup::Wakeup;
+use kv_wire::api::{Op, Response};
 use raft::session::Seq;
 use raft::store::{Rows, StoreError};
 use raft::{LogPosition, Machine};

@@ -8,8 +8,8 @@
 use super::harness::One;
 use super::redis::op;
 use bytes::Bytes;
-use kv_client::api::{Op, Response};
 use kv_machine::command::{Command, LEVEL};
+use kv_wire::api::{Op, Response};
 use raft::session::Seq;
 use raft::store::Rows;
 

@@ -3,13 +3,13 @@
 use super::harness::One;
 use super::level_1_log::{OldLog, SHARDS, key, member};
 use bytes::Bytes;
-use kv_client::api::{MAX_VALUE, Op, Response};
-use kv_client::slot;
 use kv_machine::KvMachine;
 use kv_machine::command::{Ack, Command, Enter};
 use kv_machine::keys::META;
 use kv_machine::query::{PendingWork, PullReply, Query, Timed};
 use kv_machine::state::{Cursor, Meta, Row, to_runs};
+use kv_wire::api::{MAX_VALUE, Op, Response};
+use kv_wire::slot;
 use raft::Machine;
 use std::collections::BTreeMap;
 use std::sync::Arc;

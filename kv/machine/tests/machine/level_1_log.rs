@@ -5,11 +5,11 @@
 
 use super::harness::One;
 use bytes::Bytes;
-use kv_client::api::{MAX_VALUE, Op, Outcome, Response};
-use kv_client::slot;
 use kv_machine::command::{Command, Enter};
 use kv_machine::keys;
 use kv_machine::state::to_runs;
+use kv_wire::api::{MAX_VALUE, Op, Outcome, Response};
+use kv_wire::slot;
 use raft::Machine;
 use raft::session::Seq;
 use std::collections::BTreeMap;

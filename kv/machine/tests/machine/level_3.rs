@@ -5,13 +5,13 @@ mod growth;
 
 use super::harness::{One, append};
 use super::redis::{op, parsed};
-use kv_client::ShardSize;
-use kv_client::api::{Op, Outcome, Response};
 use kv_machine::command::{Command, LEVEL};
 use kv_machine::query::{PendingWork, Query, Timed};
 use kv_machine::{KvMachine, keys};
 use kv_redis::memory::Memory;
 use kv_redis::{Read, Reply, Write};
+use kv_wire::ShardSize;
+use kv_wire::api::{Op, Outcome, Response};
 use raft::Machine;
 use world::codec::encode;
 use world::rng::Rng;

@@ -2,11 +2,11 @@
 
 use super::harness::One;
 use bytes::Bytes;
-use kv_client::api::{MAX_VALUE, Op, Outcome, Response};
 use kv_machine::keys;
 use kv_machine::keyspace::{Failure, View};
 use kv_machine::value::{Head, PIECE_BYTES, Stored, pieces};
 use kv_redis::Keyspace;
+use kv_wire::api::{MAX_VALUE, Op, Outcome, Response};
 use proptest::prelude::*;
 use raft::store::Rows;
 use std::collections::BTreeMap;

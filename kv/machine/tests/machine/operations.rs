@@ -2,15 +2,15 @@
 
 use super::harness::{One, append, cas, delete, put};
 use bytes::Bytes;
-use kv_client::api::{
-    MAX_BATCH, MAX_FOUND_BYTES, MAX_KEY, MAX_VALUE, Op, Outcome, Response, ShardState, check_write,
-};
 use kv_machine::KvMachine;
 use kv_machine::command::{Ack, Command, Enter, LEAST_LEVEL, LEVEL};
 use kv_machine::keys::{LAYOUT, META};
 use kv_machine::query::{Query, Timed};
 use kv_machine::state::{Meta, Row, Run};
 use kv_machine::wakeup::Wakeup;
+use kv_wire::api::{
+    MAX_BATCH, MAX_FOUND_BYTES, MAX_KEY, MAX_VALUE, Op, Outcome, Response, ShardState, check_write,
+};
 use proptest::prelude::*;
 use raft::session::Refusal;
 use raft::store::StoreError;
@@ -328,7 +328,7 @@ fn keys_of_other_shards_are_refused() {
         })
         .to_bytes(),
     );
-    let of = |key: &str| kv_client::slot::shard(key.as_bytes(), 2);
+    let of = |key: &str| kv_wire::slot::shard(key.as_bytes(), 2);
     let (here, there): (Vec<&str>, Vec<&str>) =
         ["a", "b", "c", "d"].iter().partition(|k| of(k) == 0);
     let s = one.open();

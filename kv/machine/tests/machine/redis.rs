@@ -5,7 +5,6 @@ mod commands;
 
 use super::harness::One;
 use bytes::Bytes;
-use kv_client::api::{Op, Outcome, Response};
 use kv_machine::command::{Ack, Command, LEVEL};
 use kv_machine::keys;
 use kv_machine::query::{Deadline, Query, Timed};
@@ -13,6 +12,7 @@ use kv_machine::value::PIECE_BYTES;
 use kv_redis::memory::Memory;
 use kv_redis::parse::{self, Clock};
 use kv_redis::{Read, Reply, table};
+use kv_wire::api::{Op, Outcome, Response};
 use std::collections::BTreeSet;
 use world::rng::Rng;
 

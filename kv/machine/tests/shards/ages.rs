@@ -4,8 +4,8 @@
 use super::steps::{fill, get, key, put, state, two_groups};
 use super::world::World;
 use bytes::Bytes;
-use kv_client::api::{Request, Response, ShardState};
 use kv_machine::command::Command;
+use kv_wire::api::{Request, Response, ShardState};
 use raft::session::{Refusal, Seq};
 
 const MINUTE: u64 = 60_000;

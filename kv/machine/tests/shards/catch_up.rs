@@ -4,11 +4,11 @@
 use super::steps::{ack, fill, get, key, run, state, two_groups};
 use super::world::World;
 use bytes::Bytes;
-use kv_client::api::{Response, ShardState};
 use kv_machine::command::{Ack, Command};
 use kv_machine::plan;
 use kv_machine::state::Cursor;
 use kv_machine::wire::moves::MoveRequest;
+use kv_wire::api::{Response, ShardState};
 
 /// The shard is at its new owner, which will not ask for it again. The member catches up only when
 /// it has given its copy up, too.

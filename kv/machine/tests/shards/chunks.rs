@@ -4,12 +4,12 @@ use super::steps::{fill, get, key, state, two_groups};
 use super::world::{Msg, World};
 use bytes::Bytes;
 use ctrler_client::config::GroupId;
-use kv_client::api::{Op, Request, Response, ShardState};
 use kv_machine::chunk::{self, Chunk, CopiedRow};
 use kv_machine::command::Command;
 use kv_machine::keys;
 use kv_machine::state::Cursor;
 use kv_machine::value::{Head, PIECE_BYTES, Stored};
+use kv_wire::api::{Op, Request, Response, ShardState};
 use raft::session::Seq;
 
 fn write(world: &mut World, group: GroupId, session: u64, seq: u64, op: Op) {

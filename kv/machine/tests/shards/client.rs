@@ -3,8 +3,8 @@
 use super::world::Msg;
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
-use kv_client::api::{Op, Outcome, Request, Response};
-use kv_client::slot;
+use kv_wire::api::{Op, Outcome, Request, Response};
+use kv_wire::slot;
 use raft::session::{Refusal, Seq};
 use std::collections::BTreeSet;
 use world::rng::Rng;

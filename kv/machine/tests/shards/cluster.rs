@@ -1,7 +1,6 @@
 //! Groups with one shard, which a test moves step by step.
 
 use super::group::Group;
-use kv_client::api::{Op, Outcome, Response};
 use kv_machine::command::{Ack, Command, Enter};
 use kv_machine::keys;
 use kv_machine::plan::{self, Step};
@@ -10,6 +9,7 @@ use kv_machine::state::Run;
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply};
 use kv_redis::parse::{self, Clock};
 use kv_redis::{Read, Reply};
+use kv_wire::api::{Op, Outcome, Response};
 
 /// Groups 1, 2, … of these levels, and the only shard.
 pub struct Cluster {

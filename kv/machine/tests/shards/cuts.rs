@@ -5,7 +5,6 @@ use super::group::Group;
 use super::locks::begin;
 use super::staging::{commit, proceed, stage, tell};
 use bytes::Bytes;
-use kv_client::txn::{Change, Notice, Part};
 use kv_machine::command::Command;
 use kv_machine::query::{Deadline, Query};
 use kv_redis::collection::CUT_PAGE;
@@ -13,6 +12,7 @@ use kv_redis::memory::Memory;
 use kv_redis::parse::{self, Clock};
 use kv_redis::{Keyspace, Kind, Patch, Reply};
 use kv_thresholds::Threshold;
+use kv_wire::txn::{Change, Notice, Part};
 
 fn push(key: &str) -> String {
     let elements = (0..500).map(|n| format!(" {n:0100}"));

@@ -2,13 +2,13 @@
 
 use super::cluster::{Cluster, done};
 use super::group::Group;
-use kv_client::api::{Op, Response};
-use kv_client::feed::{Call, Entry, Errand, Event, Position, Setting, Told, Topic};
 use kv_machine::command::Command;
 use kv_machine::query::Query;
 use kv_machine::rounds::Turn;
 use kv_redis::Reply;
 use kv_redis::channels::{Classes, Filter, Kind};
+use kv_wire::api::{Op, Response};
+use kv_wire::feed::{Call, Entry, Errand, Event, Position, Setting, Told, Topic};
 use world::codec::decode;
 
 const HOUR_MS: u64 = 3_600_000;

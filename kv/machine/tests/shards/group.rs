@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
-use kv_client::api::{Request, Response, ShardState};
 use kv_machine::command::Command;
 use kv_machine::query::{Page, PendingWork, Query, Timed};
 use kv_machine::state::{Row, ShardRow};
 use kv_machine::wakeup::Wakeup;
 use kv_machine::{KvMachine, keys};
+use kv_wire::api::{Request, Response, ShardState};
 use raft::store::Rows;
 use raft::{LogPosition, Machine};
 use serde::de::DeserializeOwned;
@@ -129,7 +129,7 @@ impl Group {
 
     /// The shards that accept reads and writes here.
     pub fn accepts(&self) -> Vec<ShardId> {
-        let serves = |s: &kv_client::api::ShardStatus| match s.state {
+        let serves = |s: &kv_wire::api::ShardStatus| match s.state {
             ShardState::Serving => true,
             ShardState::Leaving => !s.frozen,
             _ => false,

@@ -4,12 +4,12 @@
 use super::steps::{ack, fill, get, key, open, put, run, state, two_groups};
 use super::world::Msg;
 use bytes::Bytes;
-use kv_client::api::{Response, ShardState};
 use kv_machine::KvMachine;
 use kv_machine::chunk::CHUNK_BYTES;
 use kv_machine::command::{Ack, Command};
 use kv_machine::plan;
 use kv_machine::wakeup::Wakeup;
+use kv_wire::api::{Response, ShardState};
 use raft::Machine;
 use raft::session::Seq;
 use raft::store::Rows;

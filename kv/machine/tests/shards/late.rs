@@ -2,9 +2,9 @@
 
 use super::steps::{ack, fill, get, key, run, state, two_groups};
 use bytes::Bytes;
-use kv_client::api::{Response, ShardState};
 use kv_machine::command::{Ack, Command};
 use kv_machine::query::Query;
+use kv_wire::api::{Response, ShardState};
 
 /// A shard moves from A to B, back, and to B again. The release of the first move arrives when the
 /// shard is frozen for the last one, and B has not committed it yet. Only the number of the

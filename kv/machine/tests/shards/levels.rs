@@ -1,9 +1,9 @@
 //! What level 3 keeps about a shard moves with it, and is left behind on the way to level 2.
 
 use super::cluster::Cluster;
-use kv_client::api::{Op, Outcome, Response};
 use kv_machine::command::Command;
 use kv_redis::{Reply, Write};
+use kv_wire::api::{Op, Outcome, Response};
 use raft::session::Seq;
 
 const NOON: u64 = 1_800_000_000_000;

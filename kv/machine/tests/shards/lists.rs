@@ -2,11 +2,11 @@
 
 use super::cluster::Cluster;
 use bytes::Bytes;
-use kv_client::api::{Op, Response, Sieve};
 use kv_machine::command::{Ack, Command};
 use kv_machine::query::Query;
 use kv_redis::database;
 use kv_thresholds::Threshold;
+use kv_wire::api::{Op, Response, Sieve};
 
 fn put(cluster: &mut Cluster, database: u8, names: std::ops::Range<u32>) {
     for name in names {

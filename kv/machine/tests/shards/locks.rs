@@ -3,13 +3,13 @@
 use super::cluster::{Cluster, done};
 use super::group::Group;
 use bytes::Bytes;
-use kv_client::api::{Op, Request, Response};
-use kv_client::step::{Obstacle, Step, Stepped};
-use kv_client::txn::{Change, Claim, Notice, Part, Parts, TxnId};
 use kv_machine::command::{Command, Enter};
 use kv_machine::query::{PullReply, Query, Timed};
 use kv_machine::state::to_runs;
 use kv_redis::{Reply, Write};
+use kv_wire::api::{Op, Request, Response};
+use kv_wire::step::{Obstacle, Step, Stepped};
+use kv_wire::txn::{Change, Claim, Notice, Part, Parts, TxnId};
 use std::sync::Arc;
 
 pub fn ask(group: &mut Group, command: &Command) -> Response {

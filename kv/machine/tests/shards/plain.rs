@@ -3,15 +3,15 @@
 use super::group::Group;
 use super::shares::{group, step};
 use bytes::Bytes;
-use kv_client::api::{MAX_KEY, Op, Outcome};
-use kv_client::feed::{Call, Errand, Topic};
-use kv_client::slot;
-use kv_client::step::{Batch, Share, Step, Stepped};
-use kv_client::txn::claims;
 use kv_machine::command::Command;
 use kv_machine::value::PIECE_BYTES;
 use kv_redis::parse::{self, Clock};
 use kv_redis::{Reply, database};
+use kv_wire::api::{MAX_KEY, Op, Outcome};
+use kv_wire::feed::{Call, Errand, Topic};
+use kv_wire::slot;
+use kv_wire::step::{Batch, Share, Step, Stepped};
+use kv_wire::txn::claims;
 use raft::{LogPosition, Machine};
 use world::rng::Rng;
 
@@ -119,7 +119,7 @@ fn its_limits_hold_and_a_damaged_entry_stops_the_member() {
         vec![set(b"k", 1); 1025],
     ] {
         let reply = postcard::from_bytes(&group.commit(&command(writes), 1));
-        assert!(matches!(reply, Ok(kv_client::api::Response::Invalid(_))));
+        assert!(matches!(reply, Ok(kv_wire::api::Response::Invalid(_))));
     }
     let whole = command(vec![set(b"a", 3), set(b"b", 3)]).to_dated_bytes(5);
     let longer = [&whole[..], &[0]].concat();

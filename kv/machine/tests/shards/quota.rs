@@ -2,11 +2,11 @@
 
 use super::cluster::{Cluster, done};
 use super::group::Group;
-use kv_client::api::{Op, Request, Response};
 use kv_machine::command::{Ack, Command};
 use kv_machine::keys;
 use kv_machine::query::Query;
 use kv_machine::quota::Usage;
+use kv_wire::api::{Op, Request, Response};
 use raft::session::Seq;
 
 fn put(n: usize) -> Op {

@@ -4,12 +4,12 @@ use super::client::Client;
 use super::steps::{ack, fill, get, key, open, put, run, state, two_groups};
 use super::world::{Msg, World};
 use bytes::Bytes;
-use kv_client::api::{Response, ShardState};
 use kv_machine::command::{Ack, Command, Enter, Skip};
 use kv_machine::plan::{self, Step};
 use kv_machine::query::{PullReply, Query};
 use kv_machine::state::Cursor;
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply, MoveRequest};
+use kv_wire::api::{Response, ShardState};
 use raft::session::Seq;
 use world::rng::Rng;
 

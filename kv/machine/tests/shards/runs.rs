@@ -3,12 +3,12 @@
 use super::cluster::{Cluster, done};
 use super::group::Group;
 use bytes::Bytes;
-use kv_client::api::{Op, Outcome, Request, Response};
-use kv_client::slot;
-use kv_client::step::{Batch, Obstacle, Step, Stepped};
 use kv_machine::command::{Command, Enter};
 use kv_machine::state::to_runs;
 use kv_redis::Reply;
+use kv_wire::api::{Op, Outcome, Request, Response};
+use kv_wire::slot;
+use kv_wire::step::{Batch, Obstacle, Step, Stepped};
 use raft::session::Seq;
 
 /// A key of a shard, in a cluster of three.

@@ -3,13 +3,13 @@
 use super::cluster::done;
 use super::group::Group;
 use bytes::Bytes;
-use kv_client::api::{Op, Outcome, Request, Response};
-use kv_client::step::{Batch, Locker, Obstacle, Share, Step, Stepped};
-use kv_client::txn::effects::{Effects, Seen};
-use kv_client::txn::{ABSENT, Change, Claims, Part, Parts, Remaining, TxnId, claims};
 use kv_machine::command::{Command, Enter};
 use kv_machine::query::Query;
 use kv_machine::state::to_runs;
+use kv_wire::api::{Op, Outcome, Request, Response};
+use kv_wire::step::{Batch, Locker, Obstacle, Share, Step, Stepped};
+use kv_wire::txn::effects::{Effects, Seen};
+use kv_wire::txn::{ABSENT, Change, Claims, Part, Parts, Remaining, TxnId, claims};
 
 /// A group that has the first two of three shards.
 pub fn group() -> Group {

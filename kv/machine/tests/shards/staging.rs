@@ -4,16 +4,16 @@ use super::cluster::{Cluster, done};
 use super::group::Group;
 use super::locks::{ask, begin, claim, set, step};
 use bytes::Bytes;
-use kv_client::api::{MAX_STRING, MAX_VALUE, Request, Response};
-use kv_client::execute::LONG_VALUE;
-use kv_client::step::{Obstacle, Step, Stepped};
-use kv_client::txn::slices::{self, Slice};
-use kv_client::txn::{Change, Claim, Notice, Part, Remaining, TxnId};
 use kv_machine::command::Command;
 use kv_machine::query::{Query, Timed};
 use kv_machine::txn::Chore;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
+use kv_wire::api::{MAX_STRING, MAX_VALUE, Request, Response};
+use kv_wire::execute::LONG_VALUE;
+use kv_wire::step::{Obstacle, Step, Stepped};
+use kv_wire::txn::slices::{self, Slice};
+use kv_wire::txn::{Change, Claim, Notice, Part, Remaining, TxnId};
 
 pub fn stage(group: &mut Group, id: TxnId, part: &Part) -> Stepped {
     let (part, is_cut) = (part.clone(), false);

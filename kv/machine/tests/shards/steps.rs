@@ -2,9 +2,9 @@
 
 use super::world::World;
 use bytes::Bytes;
-use kv_client::api::{Op, Request, Response, ShardState};
-use kv_client::slot;
 use kv_machine::command::{Ack, Command};
+use kv_wire::api::{Op, Request, Response, ShardState};
+use kv_wire::slot;
 use raft::session::Seq;
 
 /// The n-th key of a shard.

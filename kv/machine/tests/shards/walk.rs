@@ -7,8 +7,8 @@
 use super::client::Client;
 use super::world::{Msg, World};
 use ctrler_client::config::GroupId;
-use kv_client::api::{Request, Response};
 use kv_machine::command::{Command, Enter};
+use kv_wire::api::{Request, Response};
 use world::rng::Rng;
 
 const GROUPS: u64 = 3;

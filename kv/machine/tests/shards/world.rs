@@ -4,10 +4,10 @@
 use super::group::Group;
 use bytes::Bytes;
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
-use kv_client::api::{Request, Response, ShardStatus};
 use kv_machine::command::{Ack, Command};
 use kv_machine::plan::{self, Step};
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply, MoveRequest};
+use kv_wire::api::{Request, Response, ShardStatus};
 use std::collections::BTreeMap;
 use world::rng::Rng;
 

@@ -10,7 +10,7 @@ use walkdir::WalkDir;
 use world::rng::Rng;
 
 /// The packages that are changed.
-const CHANGED: [&str; 3] = ["kv-client", "kv-machine", "kv-node"];
+const CHANGED: [&str; 4] = ["kv-client", "kv-machine", "kv-node", "kv-wire"];
 /// The others whose tests run their code.
 const ABOVE: [&str; 3] = ["kv-admin", "explore", "sim-tests"];
 
@@ -50,7 +50,7 @@ pub(super) fn build(place: &Path, rng: &mut Rng, count: usize) -> Result<Built, 
     let mut mutants = BTreeMap::from_iter((0..drawn).map(draw));
 
     let copy = Copy::new(packages::root(), place);
-    let selected = [CHANGED, ABOVE].concat();
+    let selected = [&CHANGED[..], &ABOVE].concat();
     let what = Build::simulation(&copy.root(), &place.join("target"), false, &selected);
     loop {
         let switched = |(file, text): (&String, &String)| {

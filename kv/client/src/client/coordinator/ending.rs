@@ -2,17 +2,17 @@
 
 use super::{Coordinator, Light, Way, refusal, tell};
 use crate::error::WriteError;
-use crate::op::{MAX_BATCH, MAX_VALUE};
 use crate::router::Novelty;
-use crate::step::{Step, Stepped};
-use crate::txn::scratch::Scratch;
-use crate::txn::{Addressed, Fact, Notice, Part, Parts, TxnId, check_recorded, slices};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_redis::Keyspace;
 use kv_redis::channels::Note;
 use kv_thresholds::Threshold;
+use kv_wire::api::{MAX_BATCH, MAX_VALUE};
+use kv_wire::step::{Step, Stepped};
+use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::{Addressed, Fact, Notice, Part, Parts, TxnId, check_recorded, slices};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::OwnedSemaphorePermit;

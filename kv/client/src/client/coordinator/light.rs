@@ -6,9 +6,9 @@
 
 use super::{Coordinator, Way};
 use crate::error::WriteError;
-use crate::txn::slices::{self, AT_ONCE, Slice};
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
+use kv_wire::txn::slices::{self, AT_ONCE, Slice};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The weight of the loose locks that a transaction may have in a group, in slices.

@@ -6,11 +6,11 @@ use super::{Coordinator, SILENCE, Way, refusal};
 use crate::client::looks::Looks;
 use crate::error::WriteError;
 use crate::router::Novelty;
-use crate::step::{Locker, Obstacle, Step, Stepped};
-use crate::txn::{Claim, slices};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
 use kv_thresholds::Threshold;
+use kv_wire::step::{Locker, Obstacle, Step, Stepped};
+use kv_wire::txn::{Claim, slices};
 use world::clock::now;
 
 impl Coordinator<'_> {

@@ -2,10 +2,10 @@
 
 use super::{Coordinator, Way, out_of_time, refusal};
 use crate::error::WriteError;
-use crate::step::{Obstacle, Step, Stepped};
-use crate::txn::{Claim, Claims, TxnId, slices};
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
+use kv_wire::step::{Obstacle, Step, Stepped};
+use kv_wire::txn::{Claim, Claims, TxnId, slices};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -2,17 +2,17 @@
 //! `kv/docs/internals.md` has the rules.
 
 use super::{Coordinator, RENEW, Way, before_the_commit, refusal, tell};
-use crate::capacity::{UNADMITTED_KEYS, are_many};
 use crate::client::patience::LONG_RUN;
 use crate::error::WriteError;
 use crate::route::Stop;
 use crate::router::Novelty;
-use crate::step::{Obstacle, Step, Stepped};
-use crate::txn::scratch::Scratch;
-use crate::txn::{Claim, Notice, Part, Parts, TxnId, check_claims, slices};
 use ctrler_client::config::ShardId;
 use futures_util::future::{join_all, try_join_all};
 use kv_redis::channels::Note;
+use kv_wire::capacity::{UNADMITTED_KEYS, are_many};
+use kv_wire::step::{Obstacle, Step, Stepped};
+use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::{Claim, Notice, Part, Parts, TxnId, check_claims, slices};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::task::JoinHandle;
@@ -163,7 +163,7 @@ impl Coordinator<'_> {
         let notes = parts.values().flat_map(|part| &part.notes);
         let longest = notes.map(Note::bytes).max().unwrap_or(0);
         (capacity.check_bytes(bytes))
-            .and(crate::capacity::Capacity::ENTRY.check_bytes(longest))
+            .and(kv_wire::capacity::Capacity::ENTRY.check_bytes(longest))
             .map_err(WriteError::Invalid)?;
         if bytes > slices::AT_ONCE * kv_thresholds::Threshold::SliceBytes.get() {
             self.patience.lengthen().await;

@@ -9,10 +9,10 @@ use crate::formats::feed::Lease;
 use crate::formats::ledger::Ledger;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::api::Response;
-use kv_client::feed::{Call, Entry, Errand, MAX_NAMES, Position, Told, Topic, sources};
-use kv_client::slot;
 use kv_redis::channels::{Filter, Kind};
+use kv_wire::api::Response;
+use kv_wire::feed::{Call, Entry, Errand, MAX_NAMES, Position, Told, Topic, sources};
+use kv_wire::slot;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 

@@ -1,4 +1,4 @@
-//! Answers [`Call::Follow`](kv_client::feed::Call::Follow).
+//! Answers [`Call::Follow`](kv_wire::feed::Call::Follow).
 //!
 //! A reader gets a mark when it has all entries of its shards. From then on the mark stands for its
 //! positions.
@@ -7,7 +7,7 @@ use super::Feeds;
 use super::queue::Room;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::feed::{Errand, Mark, Told, Topic};
+use kv_wire::feed::{Errand, Mark, Told, Topic};
 use raft::store::{Rows, StoreError};
 
 impl Feeds {

@@ -7,8 +7,8 @@ use crate::formats::feed::{EXTENT, Extent, LATEST, Name, Next, PIECE, Piece, SHA
 use crate::formats::feed::{piece, shared};
 use crate::formats::row::Row;
 use bytes::Bytes;
-use kv_client::feed::{Entry, Event};
 use kv_thresholds::Threshold;
+use kv_wire::feed::{Entry, Event};
 use raft::store::{Rows, StoreError};
 use world::codec::{decode, encode};
 

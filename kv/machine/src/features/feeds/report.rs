@@ -7,10 +7,10 @@ use crate::formats::keys::Due;
 use crate::formats::value::Head;
 use crate::shared::heat::Heat;
 use bytes::Bytes;
-use kv_client::feed::{Entry, Event, TransactionId};
-use kv_client::txn::Audience;
 use kv_redis::channels::{Classes, Message, Note};
 use kv_redis::{Kind, Now, database};
+use kv_wire::feed::{Entry, Event, TransactionId};
+use kv_wire::txn::Audience;
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::feed::{Mark, Topic};
+use kv_wire::feed::{Mark, Topic};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};

@@ -1,9 +1,9 @@
 //! The limits of one command on keys.
 
-use kv_client::api::{MAX_FOUND_BYTES, MAX_VALUE};
-use kv_client::execute::HEAVY;
-use kv_client::txn::scratch::too_many_values;
 use kv_thresholds::Threshold;
+use kv_wire::api::{MAX_FOUND_BYTES, MAX_VALUE};
+use kv_wire::execute::HEAVY;
+use kv_wire::txn::scratch::too_many_values;
 use raft::store::StoreError;
 
 /// Most keys that one command may access. Every member looks them up in one uninterrupted step.

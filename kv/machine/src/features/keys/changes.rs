@@ -8,10 +8,10 @@ use crate::formats::absence;
 use crate::formats::target::Target;
 use crate::formats::value::{self, PIECE_BYTES, Stored, pieces, span};
 use bytes::{Bytes, BytesMut};
-use kv_client::api::MAX_VALUE;
 use kv_redis::channels::{Classes, Message, Note};
 use kv_redis::{Deadline, Keyspace, KeyspaceMut, Now, Patch, Stat};
 use kv_thresholds::Threshold;
+use kv_wire::api::MAX_VALUE;
 use raft::store::Rows;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -350,5 +350,5 @@ impl KeyspaceMut for Changes<'_> {
 
 /// The limit of a value.
 fn check_length(len: usize, limit: usize) -> Result<(), Failure> {
-    kv_client::execute::check_length(len, limit).map_err(Failure::TooLarge)
+    kv_wire::execute::check_length(len, limit).map_err(Failure::TooLarge)
 }

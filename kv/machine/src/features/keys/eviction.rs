@@ -18,11 +18,11 @@ use crate::formats::target::Target;
 use crate::formats::value::{self, Head};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::api::MAX_VALUE;
 use kv_redis::channels::Classes;
 use kv_redis::eviction::{Limit, Order};
 use kv_redis::{Keyspace, KeyspaceMut, Now, database};
 use kv_thresholds::Threshold;
+use kv_wire::api::MAX_VALUE;
 use raft::store::{Rows, StoreError};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -108,7 +108,7 @@ impl Keys {
     }
 
     /// The same for keys that are locked. Every member applies that, and tells no other.
-    pub(crate) fn note_locked(&mut self, claim: &kv_client::txn::Claim) {
+    pub(crate) fn note_locked(&mut self, claim: &kv_wire::txn::Claim) {
         let usage = self.usage.get_mut();
         let databases = u32::from(usage.of_reads);
         for key in claim.keys.keys() {

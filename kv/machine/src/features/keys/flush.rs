@@ -13,9 +13,9 @@ use crate::formats::pages::Pages;
 use crate::formats::state::Counters;
 use crate::formats::{absence, keys, value};
 use ctrler_client::config::ShardId;
-use kv_client::api::Op;
-use kv_client::slot;
 use kv_redis::{Reply, Write, database};
+use kv_wire::api::Op;
+use kv_wire::slot;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
@@ -61,7 +61,7 @@ impl Keys {
             return Ok(());
         }
         world::mark!("flush: a shard is emptied");
-        world::show!(&kv_client::txn::Fact::Flushed(shard));
+        world::show!(&kv_wire::txn::Fact::Flushed(shard));
         let (level, here) = (shards.level(), shards.row_mut(shard));
         let old = here.generation();
         here.flushed = Some(keys::generation(at.index));

@@ -8,11 +8,11 @@ use crate::formats::lists::bit;
 use crate::formats::target::Target;
 use crate::formats::value;
 use bytes::Bytes;
-use ctrler::report::Sizes;
 use ctrler_client::config::ShardId;
-use kv_client::api::{Response, Sieve};
+use ctrler_client::report::Sizes;
 use kv_redis::{Now, Reply, database};
 use kv_thresholds::Threshold;
+use kv_wire::api::{Response, Sieve};
 use raft::store::{Rows, StoreError};
 use std::cmp::Reverse;
 

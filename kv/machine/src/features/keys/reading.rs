@@ -9,13 +9,13 @@ use crate::formats::pages::Pages;
 use crate::formats::query::{Answer, Query};
 use crate::formats::{keys, value};
 use ctrler_client::config::ShardId;
-use kv_client::api::{MAX_VALUE, Response};
-use kv_client::execute::long_value;
-use kv_client::question::Stock;
-use kv_client::slot;
-use kv_client::step::Stepped;
-use kv_client::txn::{Fetch, MAX_FETCH};
 use kv_redis::{Keyspace, Kind, Read, Reply};
+use kv_wire::api::{MAX_VALUE, Response};
+use kv_wire::execute::long_value;
+use kv_wire::question::Stock;
+use kv_wire::slot;
+use kv_wire::step::Stepped;
+use kv_wire::txn::{Fetch, MAX_FETCH};
 use raft::store::{Rows, StoreError};
 use world::{Event, observe};
 
@@ -134,7 +134,7 @@ pub(crate) fn value_bytes(
     Ok(if len > MAX_VALUE { 0 } else { len })
 }
 
-/// The answer to [`kv_client::txn::Call::Pages`].
+/// The answer to [`kv_wire::txn::Call::Pages`].
 pub(crate) fn fetch_pages(
     shards: &Shards,
     rows: &Rows,
@@ -154,7 +154,7 @@ pub(crate) fn fetch_pages(
     }
 }
 
-/// The answer to [`kv_client::txn::Call::Blocks`].
+/// The answer to [`kv_wire::txn::Call::Blocks`].
 pub(crate) fn fetch_blocks(
     shards: &Shards,
     rows: &Rows,
@@ -186,7 +186,7 @@ pub(crate) fn fetch_blocks(
     Ok(Response::Stepped(Stepped::Pages(blocks)))
 }
 
-/// What [`kv_client::txn::Call::Await`] waits for. It is a hint, and may be of an older state.
+/// What [`kv_wire::txn::Call::Await`] waits for. It is a hint, and may be of an older state.
 pub(crate) fn presence(
     shards: &Shards,
     rows: &Rows,
@@ -203,7 +203,7 @@ pub(crate) fn presence(
     )))
 }
 
-/// The same with the number of elements, for [`kv_client::txn::Call::Poll`].
+/// The same with the number of elements, for [`kv_wire::txn::Call::Poll`].
 pub(crate) fn stock(shards: &Shards, rows: &Rows, key: &[u8]) -> Result<Stock, StoreError> {
     let shard = slot::shard(key, shards.total().max(1));
     if !shards.serves(shard) {

@@ -10,12 +10,12 @@ use crate::formats::state::Counters;
 use crate::formats::target::Target;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::api::{Op, Outcome};
-use kv_client::execute::{self, Atomic};
-use kv_client::slot;
+use kv_wire::api::{Op, Outcome};
+use kv_wire::execute::{self, Atomic};
+use kv_wire::slot;
 use raft::store::{Rows, StoreError};
 
-pub use kv_client::execute::MAX_ACTUAL;
+pub use kv_wire::execute::MAX_ACTUAL;
 
 /// Checks that every key belongs to the shard. `shards` is the number of all shards.
 ///
@@ -59,7 +59,7 @@ pub struct Executed {
     pub expires: bool,
 }
 
-/// Executes operations that have passed `kv_client::api::check_write`. Each sees the effects of
+/// Executes operations that have passed `kv_wire::api::check_write`. Each sees the effects of
 /// those before it. If one fails, nothing is changed, and the outcome of all others is `Aborted`.
 ///
 /// # Errors

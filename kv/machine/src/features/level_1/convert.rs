@@ -20,7 +20,7 @@ use crate::formats::state::{Counters, Cursor};
 use crate::formats::value::{Head, PIECE_BYTES, Stored};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_client::api::ShardState;
+use kv_wire::api::ShardState;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize};

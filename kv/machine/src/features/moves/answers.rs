@@ -8,9 +8,9 @@ use crate::formats::chunk;
 use crate::formats::ledger::Ledger;
 use crate::formats::query::{Arrival, Departure, PENDING_WORK_ENTRIES, PendingWork, PullReply};
 use crate::formats::state::{Cursor, ShardRow};
-use ctrler::report::Arriving;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
-use kv_client::api::ShardState;
+use ctrler_client::report::Arriving;
+use kv_wire::api::ShardState;
 use raft::store::{Rows, StoreError};
 
 impl Moves {

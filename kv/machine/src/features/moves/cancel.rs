@@ -1,4 +1,4 @@
-//! [Cancelled](ctrler::cancel) moves. In the layouts of both groups, the shard keeps the owner of
+//! [Cancelled](ctrler_client::cancel) moves. In the layouts of both groups, the shard keeps the owner of
 //! the configuration and gets the old one as its holder, until a later configuration moves it.
 
 use super::handover::discard;
@@ -8,7 +8,7 @@ use crate::features::shards::Shards;
 use crate::features::tombstones::Tombstones;
 use crate::formats::command::{Ack, refused};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
-use kv_client::api::ShardState;
+use kv_wire::api::ShardState;
 use raft::store::{Rows, StoreError};
 
 /// Goes on serving a Leaving shard. Of a frozen one, the new owner may have all.

@@ -8,7 +8,7 @@ use crate::formats::absence;
 use crate::formats::command::{Ack, Enter, Skip, refused};
 use crate::formats::state::{Counters, Layout, Run, ShardRow, from_runs};
 use ctrler_client::config::{GroupId, SHARDS, ShardId};
-use kv_client::api::ShardState;
+use kv_wire::api::ShardState;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;

@@ -11,7 +11,7 @@ use crate::formats::command::{Ack, refused};
 use crate::formats::state::Cursor;
 use crate::formats::{absence, keys};
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_client::api::ShardState;
+use kv_wire::api::ShardState;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 

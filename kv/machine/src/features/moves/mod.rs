@@ -20,7 +20,7 @@ use crate::formats::chunk::CHUNK_BYTES;
 use crate::formats::state::ShardRow;
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::ShardId;
-use kv_client::api::ShardState;
+use kv_wire::api::ShardState;
 use moving::Moving;
 use raft::LogPosition;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 use crate::formats::query::PENDING_WORK_ENTRIES;
 use crate::formats::state::ShardRow;
 use ctrler_client::config::{GroupId, ShardId};
-use kv_client::api::ShardState;
+use kv_wire::api::ShardState;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The shards that arrive from one group, or leave to one.

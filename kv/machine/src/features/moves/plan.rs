@@ -6,9 +6,9 @@ use crate::formats::query::{PendingWork, PullReply, Query};
 use crate::formats::rounds::{LOST_CHANGES, Next, Position};
 use crate::formats::state::Cursor;
 use crate::formats::wire::moves::{GroupRef, MAX_SHARDS, MoveCall, MoveReply, MoveRequest};
-use ctrler::cancel::{Cancel, Fates};
+use ctrler_client::cancel::{Cancel, Fates};
 use ctrler_client::config::{Config, ConfigNum, GroupId, Record, ShardId};
-use kv_client::api::{ShardState, ShardStatus};
+use kv_wire::api::{ShardState, ShardStatus};
 use std::collections::BTreeMap;
 
 /// Most shards that are fetched from one group at a time.

@@ -11,7 +11,7 @@ use crate::formats::state::{Counters, Rounds, ShardRow};
 use crate::formats::{absence, feed, keys};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_client::api::ShardState;
+use kv_wire::api::ShardState;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 

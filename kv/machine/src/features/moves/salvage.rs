@@ -16,7 +16,7 @@ use crate::formats::ledger::Ledger;
 use crate::formats::rounds::LOST_CHANGES;
 use crate::formats::{absence, feed, value};
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_client::api::ShardState;
+use kv_wire::api::ShardState;
 use raft::store::{Rows, StoreError};
 
 /// Reads the whole copy in one command. The group serves nothing at that time.

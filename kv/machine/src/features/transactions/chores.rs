@@ -7,10 +7,10 @@ use crate::formats::record::BATCH_BYTES;
 use crate::formats::txn::{Backlog, Chore, Fate, Lock, Unfinished};
 use crate::shared::kept::KeptSlices;
 use bytes::Bytes;
-use ctrler::report::OldLock;
 use ctrler_client::config::ShardId;
-use kv_client::txn::{MAX_KEYS, Parts, TxnId, slices};
+use ctrler_client::report::OldLock;
 use kv_thresholds::Threshold;
+use kv_wire::txn::{MAX_KEYS, Parts, TxnId, slices};
 use std::collections::BTreeMap;
 
 /// An open transaction is aborted after this long without a sign of life, milliseconds.

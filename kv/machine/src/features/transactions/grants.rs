@@ -5,7 +5,7 @@ use crate::formats::locked::Holders;
 use crate::formats::txn::Lock;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::txn::TxnId;
+use kv_wire::txn::TxnId;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 

@@ -13,11 +13,11 @@ use crate::formats::target::Target;
 use crate::formats::txn::{Fate, Lock, Record};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::api::{MAX_FOUND_BYTES, Response};
-use kv_client::step::{Locker, Obstacle, Stepped};
-use kv_client::txn::slices::AT_ONCE;
-use kv_client::txn::{Claim, Claims, Fact, Notice, Part, Parts, TxnId, check_recorded};
 use kv_thresholds::Threshold;
+use kv_wire::api::{MAX_FOUND_BYTES, Response};
+use kv_wire::step::{Locker, Obstacle, Stepped};
+use kv_wire::txn::slices::AT_ONCE;
+use kv_wire::txn::{Claim, Claims, Fact, Notice, Part, Parts, TxnId, check_recorded};
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
@@ -398,7 +398,7 @@ impl Transactions {
         Ok(Response::Stepped(Stepped::Done))
     }
 
-    /// The answer to [`kv_client::txn::Call::Ask`]. A home that is not served here knows nothing.
+    /// The answer to [`kv_wire::txn::Call::Ask`]. A home that is not served here knows nothing.
     pub(crate) fn has_record(&self, shards: &Shards, id: TxnId) -> Response {
         let table = self.tables.get(&id.home);
         match shards.served_for_read(id.home) {

@@ -11,15 +11,15 @@ use crate::formats::query::Programs;
 use crate::formats::target::Target;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::question::Answered;
-use kv_client::slot;
-use kv_client::step::Obstacle;
-use kv_client::txn::Found;
-use kv_client::txn::scratch::{Scratch, Source};
 use kv_redis::channels::Classes;
 use kv_redis::collection::MAX_PAGE;
 use kv_redis::{Keyspace, Kind, Now};
 use kv_thresholds::Threshold;
+use kv_wire::question::Answered;
+use kv_wire::slot;
+use kv_wire::step::Obstacle;
+use kv_wire::txn::Found;
+use kv_wire::txn::scratch::{Scratch, Source};
 use raft::store::{Rows, StoreError};
 use std::sync::Mutex;
 use world::sync::lock;
@@ -111,7 +111,7 @@ impl Source for Here<'_> {
 }
 
 impl Transactions {
-    /// The answer to [`kv_client::question::Question::Programs`]. `state_ms` is the log time of the
+    /// The answer to [`kv_wire::question::Question::Programs`]. `state_ms` is the log time of the
     /// state, and `now` the leader's time.
     pub(crate) fn run_programs(
         &self,

@@ -21,11 +21,11 @@ use crate::formats::target::Target;
 use crate::formats::txn::{Fate, Lock, Stage, Staging};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::step::{Obstacle, Stepped};
-use kv_client::txn::slices::Slice;
-use kv_client::txn::{Claim, TxnId};
 use kv_redis::channels::Note;
 use kv_thresholds::Threshold;
+use kv_wire::step::{Obstacle, Stepped};
+use kv_wire::txn::slices::Slice;
+use kv_wire::txn::{Claim, TxnId};
 use raft::store::{Rows, StoreError};
 use std::cell::Cell;
 
@@ -60,7 +60,7 @@ impl Transactions {
         }
     }
 
-    /// See [`Step::LockMore`](kv_client::step::Step::LockMore). A key may have changed since the
+    /// See [`Step::LockMore`](kv_wire::step::Step::LockMore). A key may have changed since the
     /// first lock, so all get the version and the time of this entry.
     pub(crate) fn lock_more(
         &mut self,
@@ -117,7 +117,7 @@ impl Transactions {
         Ok(Stepped::Done)
     }
 
-    /// See [`Step::Stage`](kv_client::step::Step::Stage).
+    /// See [`Step::Stage`](kv_wire::step::Step::Stage).
     pub(crate) fn stage_all(
         &mut self,
         shards: &Shards,
@@ -218,7 +218,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// See [`Notice::Proceed`](kv_client::txn::Notice::Proceed). Returns whether that is all.
+    /// See [`Notice::Proceed`](kv_wire::txn::Notice::Proceed). Returns whether that is all.
     pub(super) fn proceed(
         &mut self,
         shards: &Shards,

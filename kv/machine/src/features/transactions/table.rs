@@ -7,9 +7,9 @@ use crate::formats::row::{Row, scan};
 use crate::formats::txn::{LOCK, Lock, RECORD, Record, STAGING, Stage, Staging};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_client::txn::{Fact, Parts, TxnId};
 use kv_redis::database;
 use kv_thresholds::Threshold;
+use kv_wire::txn::{Fact, Parts, TxnId};
 use raft::store::{Key, Rows, StoreError};
 use std::collections::{BTreeMap, VecDeque};
 

@@ -15,21 +15,21 @@ use crate::formats::target::Target;
 use crate::formats::value::PIECE_BYTES;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::api::{MAX_FOUND_BYTES, MAX_VALUE, Response};
-use kv_client::execute::long_value;
-use kv_client::feed::TransactionId;
-use kv_client::slot;
-use kv_client::step::Stepped;
-use kv_client::txn::scratch::too_many_values;
-use kv_client::txn::{ABSENT, Change, Claim, Fact, Found, Look, Overwrite, Part, Remaining, TxnId};
 use kv_redis::{Keyspace, KeyspaceMut, Kind};
+use kv_wire::api::{MAX_FOUND_BYTES, MAX_VALUE, Response};
+use kv_wire::execute::long_value;
+use kv_wire::feed::TransactionId;
+use kv_wire::slot;
+use kv_wire::step::Stepped;
+use kv_wire::txn::scratch::too_many_values;
+use kv_wire::txn::{ABSENT, Change, Claim, Fact, Found, Look, Overwrite, Part, Remaining, TxnId};
 use raft::store::{Rows, StoreError};
 
 pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Result<(), String> {
     if shards.level() < 3 {
         let (group, level) = (shards.group(), shards.level());
         let reason = format!("it needs feature level 3, and group {group} has {level}");
-        return Err(kv_client::older::refusal(&reason));
+        return Err(kv_wire::older::refusal(&reason));
     }
     let is_own = |key: &Bytes| slot::shard(key, shards.total()) == shard;
     match !claim.keys.is_empty() && claim.keys.keys().all(is_own) {
@@ -206,7 +206,7 @@ pub(super) fn store_part(
 }
 
 impl Transactions {
-    /// The answer to [`kv_client::txn::Call::Look`].
+    /// The answer to [`kv_wire::txn::Call::Look`].
     pub(crate) fn look_at(
         &self,
         shards: &Shards,

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use ctrler_client::config::GroupId;
-use kv_client::api::Response;
 use kv_machine::KvMachine;
 use kv_machine::command::Command;
 use kv_machine::reply::Reply;
 use kv_machine::wakeup::Wakeup;
+use kv_wire::api::Response;
 use raft::store::{Rows, StoreError};
 use raft::{LogPosition, Machine, TypedMachine};
 use serde::{Deserialize, Serialize};

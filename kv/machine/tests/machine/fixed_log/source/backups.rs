@@ -1,11 +1,11 @@
 //! Logs a backup of one group, and its restore into another.
 
 use super::recorder::{Recorder, claim, seq};
-use kv_client::feed::Call;
 use kv_machine::backup::{Load, Step, Stepped};
 use kv_machine::command::{Command, LEVEL};
 use kv_machine::record::{Record, Value};
 use kv_machine::value::PIECE_BYTES;
+use kv_wire::feed::Call;
 use world::codec::decode;
 
 pub fn record(log: &mut Recorder) {
@@ -57,7 +57,7 @@ fn hold(log: &mut Recorder, id: u128) -> Option<u64> {
 }
 
 fn backup(log: &mut Recorder) -> Vec<Record> {
-    log.lock(1, kv_client::step::Step::Begin(1, claim("incr {c}n")));
+    log.lock(1, kv_wire::step::Step::Begin(1, claim("incr {c}n")));
     let (id, index) = (1, hold(log, 1).expect("the first"));
     log.redis(0, "incr {b}k1");
     log.log(Command::Open { shard: 0 });
@@ -145,7 +145,7 @@ fn restore(log: &mut Recorder, records: &[Record]) {
         disks: [(1, 1)].into(),
     });
     load(log, 0, seq(session, 5), false, &heads);
-    log.lock(0, kv_client::step::Step::Begin(1, claim("get {b}k1")));
+    log.lock(0, kv_wire::step::Step::Begin(1, claim("get {b}k1")));
     load(log, 0, seq(session, 5), false, &heads);
     step(log, Step::Restoring(None));
 }

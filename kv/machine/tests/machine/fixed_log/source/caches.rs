@@ -2,11 +2,11 @@
 //! the pause of its time of day, and the lists of small databases.
 
 use super::recorder::{Recorder, claim};
-use kv_client::feed::{Call, Pause, Topic};
-use kv_client::step::Step;
-use kv_client::txn::Notice;
 use kv_machine::command::{Command, LEVEL};
 use kv_redis::eviction::{Limit, Policy};
+use kv_wire::feed::{Call, Pause, Topic};
+use kv_wire::step::Step;
+use kv_wire::txn::Notice;
 
 pub fn record(log: &mut Recorder) {
     log.start(14, LEVEL, &[14, 14, 19]);

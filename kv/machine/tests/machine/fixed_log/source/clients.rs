@@ -3,14 +3,14 @@
 use super::recorder::{Recorder, SHARDS, claim, seq};
 use super::requests::ops;
 use bytes::Bytes;
-use kv_client::api::{Op, Outcome, Response};
-use kv_client::feed::{Call, Errand, Position, Setting, Told, Topic};
-use kv_client::step::{Batch, Step};
-use kv_client::txn::scratch::Scratch;
-use kv_client::txn::{ABSENT, Change, Notice, Part, Parts, claims};
 use kv_machine::command::{Command, LEVEL};
 use kv_redis::channels::{Classes, Filter, Kind};
 use kv_redis::{Patch, Read, Reply, Write};
+use kv_wire::api::{Op, Outcome, Response};
+use kv_wire::feed::{Call, Errand, Position, Setting, Told, Topic};
+use kv_wire::step::{Batch, Step};
+use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::{ABSENT, Change, Notice, Part, Parts, claims};
 use std::sync::Arc;
 
 pub fn record(log: &mut Recorder) {

@@ -3,13 +3,13 @@
 use super::recorder::{Recorder, SHARDS, claim, seq};
 use super::requests::ops;
 use bytes::Bytes;
-use kv_client::api::{Outcome, Response};
-use kv_client::step::{Batch, Locker, Share, Step, Stepped};
-use kv_client::txn::effects::{Effects, Seen};
-use kv_client::txn::scratch::Scratch;
-use kv_client::txn::slices::Slice;
-use kv_client::txn::{Change, Notice, Overwrite, Part, Parts, Remaining, TxnId, claims};
 use kv_machine::command::{Command, LEVEL};
+use kv_wire::api::{Outcome, Response};
+use kv_wire::step::{Batch, Locker, Share, Step, Stepped};
+use kv_wire::txn::effects::{Effects, Seen};
+use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::slices::Slice;
+use kv_wire::txn::{Change, Notice, Overwrite, Part, Parts, Remaining, TxnId, claims};
 use std::sync::Arc;
 
 pub fn record(log: &mut Recorder) {
@@ -60,7 +60,7 @@ fn effects(log: &mut Recorder, requests: &str) -> Share {
     let (id, scratch) = prepare(log, Locker::Begin(1), requests).expect("free keys");
     let released = [(0, id, Notice::Abort), (1, id, Notice::Release)];
     log.propose(Command::Notices(released.into()));
-    let see = |(key, found): (&Bytes, &kv_client::txn::Found)| Seen {
+    let see = |(key, found): (&Bytes, &kv_wire::txn::Found)| Seen {
         key: key.clone(),
         version: found.version,
         kept: found.expires,

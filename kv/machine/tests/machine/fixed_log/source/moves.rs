@@ -3,12 +3,12 @@
 use super::recorder::{Recorder, claim, runs, seq};
 use super::requests::ops;
 use ctrler_client::config::{ConfigNum, GroupId};
-use kv_client::api::Op;
-use kv_client::step::Step;
-use kv_client::txn::Notice;
 use kv_machine::command::{Command, LEAST_LEVEL, LEVEL, Skip};
 use kv_machine::query::{PendingWork, PullReply, Query};
 use kv_redis::Write;
+use kv_wire::api::Op;
+use kv_wire::step::Step;
+use kv_wire::txn::Notice;
 use raft::Machine;
 
 #[derive(Clone, Copy, PartialEq)]

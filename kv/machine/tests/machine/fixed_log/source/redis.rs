@@ -4,10 +4,10 @@ use super::recorder::Recorder;
 use super::requests::{choices, ops, parse, words};
 use bytes::Bytes;
 use ctrler_client::config::GroupId;
-use kv_client::api::{Op, Outcome, Response};
 use kv_machine::command::{Command, LEVEL};
 use kv_redis::blocking::Blocking;
 use kv_redis::{Protocol, Reply};
+use kv_wire::api::{Op, Outcome, Response};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The group that gets them.

@@ -1,9 +1,9 @@
 //! Redis requests in the notation that `redis.txt` explains.
 
 use bytes::Bytes;
-use kv_client::api::Op;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action};
+use kv_wire::api::Op;
 
 /// The time of day at which the log begins.
 pub const NOON: u64 = 1_800_000_000_000;

@@ -3,8 +3,8 @@
 //! It waits for a shard only while it holds nothing in that shard or above it, so no transactions
 //! wait for each other in a circle.
 
-use super::TxnId;
 use ctrler_client::config::ShardId;
+use kv_wire::txn::TxnId;
 use std::collections::BTreeSet;
 
 /// What a coordinator does next.

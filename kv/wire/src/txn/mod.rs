@@ -7,7 +7,6 @@ mod claimed;
 mod decoding;
 pub mod effects;
 mod fact;
-pub mod locking;
 pub(crate) mod look;
 pub mod scratch;
 pub mod slices;

@@ -1,6 +1,6 @@
 //! The protocol between clients and the servers of a group, and its limits.
 //!
-//! Programs use [`Client`](crate::Client), which speaks it, and need only [`Op`], [`Outcome`] and
+//! Programs use `kv_client::Client`, which speaks it, and need only [`Op`], [`Outcome`] and
 //! the limits. Messages are encoded with postcard: the order of variants and fields is the wire
 //! format.
 

@@ -84,7 +84,11 @@ impl Capacity {
         }
     }
 
-    pub(crate) fn check_bytes(self, bytes: usize) -> Result<(), String> {
+    /// The limit of its changes.
+    ///
+    /// # Errors
+    /// The reason names the limit.
+    pub fn check_bytes(self, bytes: usize) -> Result<(), String> {
         match bytes <= self.bytes {
             true => Ok(()),
             false => Err(format!(

@@ -22,7 +22,7 @@ pub const MAX_BATCH_BYTES: usize = MAX_VALUE + MAX_KEY;
 /// counts.
 pub const MAX_FOUND_BYTES: usize = 8 * MAX_VALUE;
 
-/// One operation of a [batch](crate::Client::batch).
+/// One operation of a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Op {
     /// Sets the value of a key.

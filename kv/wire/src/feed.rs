@@ -106,7 +106,7 @@ pub enum Entry {
     Touched(Option<Bytes>),
 }
 
-/// A change that a [`Watch`](crate::Watch) yields.
+/// A change that a watch yields.
 ///
 /// The versions of a key's events never fall. Writes that share a log entry have the same one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

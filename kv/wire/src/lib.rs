@@ -1,0 +1,23 @@
+//! The requests that a group takes, the parts of them that its log keeps, and what their operations
+//! do to keys. Nothing here does I/O.
+//!
+//! The state machine and those who send to it share this crate. Programs use `kv-client`.
+
+pub mod api;
+pub mod capacity;
+pub mod execute;
+pub mod feed;
+pub mod limits;
+mod obstacle;
+pub mod older;
+mod op;
+pub mod per_shard;
+pub mod question;
+mod shard_size;
+pub mod slot;
+pub mod status_wire;
+pub mod step;
+pub mod txn;
+
+pub use api::{Op, Outcome};
+pub use shard_size::ShardSize;
