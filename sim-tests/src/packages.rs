@@ -23,6 +23,7 @@ const ALL: &[(&str, &str, &[&str])] = &[
     ("kv-redis", "kv/redis", &[TESTS, LIB]),
     ("kv-script", "kv/script", &[LIB]),
     ("kv-wire", "kv/wire", &[LIB]),
+    ("kv-engine", "kv/engine", &[SIM, LIB]),
     ("kv-client", "kv/client", &[SIM, REAL, LIB]),
     ("kv-machine", "kv/machine", &[TESTS, LIB]),
     ("kv-node", "kv/node", &[LIB]),

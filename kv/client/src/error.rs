@@ -1,6 +1,6 @@
 //! The errors of the client: one type per kind of operation.
 
-use crate::route::Stop;
+use kv_engine::Failure;
 
 /// Why a read failed. A read has no effect, so it can always be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,24 +37,35 @@ pub enum WriteError {
     Unknown(String),
 }
 
-impl ReadError {
-    /// For Holdfast's own tools: whether the read is too much work for a group's leader.
-    #[doc(hidden)]
-    pub fn is_heavy(&self) -> bool {
-        matches!(self, ReadError::Invalid(reason) if reason == kv_wire::execute::HEAVY)
+#[doc(hidden)]
+impl From<Failure> for WriteError {
+    fn from(failure: Failure) -> WriteError {
+        match failure {
+            Failure::Full(reason) => WriteError::Full(reason),
+            Failure::Unknown(reason, _) => WriteError::Unknown(reason),
+            Failure::InPart(_) => WriteError::Unknown(failure.to_string()),
+            other => ReadError::from(other).into(),
+        }
     }
 }
 
-impl WriteError {
-    /// For Holdfast's own servers: why a route has not taken the write, if another one may.
-    /// Released servers say that in words, which nothing else reads.
-    #[doc(hidden)]
-    pub fn stop(&self) -> Option<Stop> {
-        match self {
-            WriteError::Invalid(reason) if crate::older::is_refusal(reason) => Some(Stop::TooNew),
-            WriteError::Invalid(reason) if reason == kv_wire::execute::HEAVY => Some(Stop::Heavy),
-            WriteError::Invalid(_) => Some(Stop::Limit),
-            WriteError::Full(_) | WriteError::Unavailable(_) | WriteError::Unknown(_) => None,
+#[doc(hidden)]
+impl From<Failure> for ReadError {
+    fn from(failure: Failure) -> ReadError {
+        match failure {
+            Failure::Unavailable(reason) => ReadError::Unavailable(reason),
+            _ if failure.is_final() => ReadError::Invalid(failure.to_string()),
+            _ => ReadError::Unavailable(failure.to_string()),
+        }
+    }
+}
+
+#[doc(hidden)]
+impl From<Failure> for WatchError {
+    fn from(failure: Failure) -> WatchError {
+        match failure {
+            Failure::Compacted => WatchError::Compacted,
+            other => ReadError::from(other).into(),
         }
     }
 }

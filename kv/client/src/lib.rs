@@ -125,45 +125,28 @@
 //! - `cargo run -p kv-client --example lock` shares a lock with a fencing token.
 //! - `cargo run -p kv-client --example cache` keeps a copy of the keys with a prefix.
 
-#[doc(hidden)]
-pub mod answer;
 mod client;
-mod driver;
 mod error;
-#[doc(hidden)]
-pub mod local;
-#[doc(hidden)]
-pub mod locking;
-#[doc(hidden)]
-pub mod older;
-#[doc(hidden)]
-pub mod route;
-mod router;
-#[doc(hidden)]
-pub mod stream;
-#[doc(hidden)]
-pub mod write_handle;
-mod writers;
 
 pub use client::{
     Client, ClientBuilder, CompareAndSet, Current, Cursor, DEFAULT_TIMEOUT, Keys, PutOptions,
     TimeToLive, Transaction, Watch, Watched,
 };
-#[doc(hidden)]
-pub use client::{Fanout, Fits, Job, LONG_RUN, Reader, Tried, keys_in};
 pub use error::{BuildError, ReadError, WatchError, WriteError};
+#[doc(hidden)]
+pub use kv_engine::{
+    Fanout, Fits, LONG_RUN, Novelty, Reader, answer, local, older, route, stream, write_handle,
+};
 #[doc(inline)]
 pub use kv_wire::feed::{Event, TransactionId};
 #[doc(inline)]
 pub use kv_wire::{Op, Outcome, ShardSize, api, slot};
 #[doc(hidden)]
 pub use kv_wire::{capacity, execute, feed, per_shard, question, status_wire, step};
-#[doc(hidden)]
-pub use router::Novelty;
 
 #[doc(hidden)]
 pub mod txn {
-    pub use crate::locking;
+    pub use kv_engine::locking;
     pub use kv_wire::txn::*;
 }
 

@@ -2,4 +2,3 @@
 
 mod fake;
 mod slot;
-mod stream;

@@ -127,13 +127,14 @@ pub(super) async fn mget(client: &Client, args: &Mget, io: &mut Io<'_>) -> Resul
         .iter()
         .map(|key| Bytes::copy_from_slice(bytes(key)));
     let at_once = match client
+        .cluster()
         .read_across(kv_redis::Read::GetAll(keys.collect()), u64::MAX)
         .await
     {
-        Ok(Ok(Reply::Array(values))) => values,
+        Ok(Reply::Array(values)) => values,
         // Below level 3, or beyond the limits of a transaction.
-        Ok(_) | Err(ReadError::Invalid(_)) => Vec::new(),
-        Err(error) => return Err(error.into()),
+        Err(failure) if !failure.is_final() => return Err(ReadError::from(failure).into()),
+        _ => Vec::new(),
     };
     let at_once = &at_once;
     let asked = (0..args.keys.len()).map(|at| async move {

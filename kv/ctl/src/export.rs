@@ -235,7 +235,8 @@ async fn copy(
 async fn databases(client: &Client) -> Result<BTreeSet<u8>, ReadError> {
     let shards = Vec::from_iter(0..client.config().await?.shards.len() as u32);
     Ok(client
-        .sizes_of_databases(&shards)
+        .cluster()
+        .sizes(&shards)
         .await?
         .iter()
         .map(|size| size.database)
@@ -281,18 +282,24 @@ async fn entries(client: &Client, keys: Vec<Bytes>) -> Result<Vec<Entry>, ReadEr
             1 => u64::MAX,
             _ => 2 * READ_BYTES as u64,
         };
-        let read = client.read_within(keys.iter().flat_map(both).collect(), limit);
+        let read = client
+            .cluster()
+            .read(keys.iter().flat_map(both).collect(), limit);
         let replies = match read.await {
-            Ok(Ok(replies)) => replies,
-            Err(error) if error.is_heavy() && keys.len() == 1 => {
+            Ok(replies) => replies,
+            Err(kv_engine::Failure::TooHeavy) if keys.len() == 1 => {
                 let mut replies = Vec::new();
                 for read in both(&keys[0]) {
-                    replies.extend(client.read_across(read, u64::MAX).await?);
+                    replies.push(client.cluster().read_across(read, u64::MAX).await?);
                 }
                 replies
             }
-            Err(error) if keys.len() == 1 || !matches!(error, ReadError::Invalid(_)) => {
-                return Err(error);
+            Err(error)
+                if keys.len() == 1
+                    || !(error.is_final()
+                        || matches!(error, kv_engine::Failure::ReplyTooLong(_))) =>
+            {
+                return Err(error.into());
             }
             // Values have grown since their lengths were read.
             _ => {
@@ -329,19 +336,19 @@ async fn entries(client: &Client, keys: Vec<Bytes>) -> Result<Vec<Entry>, ReadEr
 
 /// A collection at one moment, unless it is gone by now.
 async fn payload(client: &Client, key: &Bytes) -> Result<Option<Bytes>, ReadError> {
-    let reply = match client.read(vec![Read::Dump(key.clone())]).await {
-        Err(error) if error.is_heavy() => {
-            client
-                .read_across(Read::Dump(key.clone()), MAX_PAYLOAD as u64)
-                .await?
-        }
+    let (cluster, dump) = (client.cluster(), Read::Dump(key.clone()));
+    let reply = match cluster.read(vec![dump.clone()], u64::MAX).await {
+        Err(kv_engine::Failure::TooHeavy) => cluster.read_across(dump, MAX_PAYLOAD as u64).await,
         replies => Ok(replies?.remove(0)),
     };
     let why = match reply {
         Ok(Reply::Bulk(payload)) => return Ok(Some(payload)),
         Ok(Reply::Error(why)) => why,
         Ok(_) => return Ok(None),
-        Err(_) => format!("it has more than {MAX_PAYLOAD} bytes, which only `kvctl backup` takes"),
+        Err(kv_engine::Failure::ReplyTooLong(_)) => {
+            format!("it has more than {MAX_PAYLOAD} bytes, which only `kvctl backup` takes")
+        }
+        Err(failure) => return Err(failure.into()),
     };
     Err(ReadError::Invalid(format!(
         "the key '{}': {why}",

@@ -5,14 +5,14 @@ use crate::redis::acl;
 use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
-use kv_client::api::Op;
-use kv_client::feed::{self, Topic};
-use kv_client::question::Question;
-use kv_client::step::{Share, Step};
-use kv_client::txn::effects::Effects;
-use kv_client::txn::{Call, Fetch, Notice, Part};
 use kv_redis::database::name;
 use kv_redis::{KeyList, Read, Words};
+use kv_wire::api::Op;
+use kv_wire::feed::{self, Topic};
+use kv_wire::question::Question;
+use kv_wire::step::{Share, Step};
+use kv_wire::txn::effects::Effects;
+use kv_wire::txn::{Call, Fetch, Notice, Part};
 
 /// Checks an operation of a write, on the server's own port.
 pub(crate) fn check(rights: &Rights, op: &Op) -> Result<(), String> {

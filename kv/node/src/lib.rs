@@ -9,7 +9,6 @@
 //! The package `kv` re-exports these modules, and has the program that runs them.
 
 mod access;
-mod gather;
 pub mod mover;
 pub mod redis;
 pub mod server;

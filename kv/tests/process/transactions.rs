@@ -108,7 +108,10 @@ fn status_says_what_an_old_lock_waits_for() {
         let mut claims =
             claims(&["a", "b"].map(|key| Op::Delete { key: key.into() }), 10).into_iter();
         let [(home, first), (other, second)] = [(); 2].map(|()| claims.next().unwrap());
-        let Ok(Stepped::Granted(id, _)) = client.step(home, Step::Begin(7, first).into()).await
+        let Ok(Stepped::Granted(id, _)) = client
+            .cluster()
+            .step(home, Step::Begin(7, first).into())
+            .await
         else {
             panic!("it does not begin");
         };
@@ -116,6 +119,7 @@ fn status_says_what_an_old_lock_waits_for() {
         let pid = pids[&format!("kv-{group}-1")];
         signal("STOP", &[pid]);
         client
+            .cluster()
             .step(other, Step::Lock(id, second).into())
             .await
             .unwrap();

@@ -118,10 +118,10 @@ fn held(payload: Bytes) -> Held {
 
 async fn read(client: &Client, read: Read) -> Reply {
     client
+        .cluster()
         .read_across(read, u64::MAX)
         .await
         .expect("a read")
-        .expect("no limit")
 }
 
 impl Scene {

@@ -217,11 +217,17 @@ async fn a_backup_of_release_0_3_gets_no_hold_beside_slices() {
     let test = async move {
         let (client, mut claim) = (at.client(), kv_client::txn::Claim::default());
         claim.keys.insert("k".into(), false);
-        let Ok(Done::Granted(id, _)) = client.step(shard, Own::Begin(1, claim).into()).await else {
+        let Ok(Done::Granted(id, _)) = client
+            .cluster()
+            .step(shard, Own::Begin(1, claim).into())
+            .await
+        else {
             panic!("no lock");
         };
         let (slices, adds) = (vec![(shard, Default::default())], true);
-        let staged = client.step(shard, Own::Stage { id, slices, adds }.into());
+        let staged = client
+            .cluster()
+            .step(shard, Own::Stage { id, slices, adds }.into());
         assert_eq!(staged.await, Ok(Done::Done));
         let (hello, check) = (Arc::new(Hello::operator), Arc::new(|_: &Hello| Ok(())));
         let link = Link::new(address, Limits::default(), hello, check);

@@ -143,7 +143,7 @@ async fn lock(client: &Client, keys: &[Bytes]) -> TxnId {
             None => Step::Begin(7, claim),
             Some(id) => Step::Lock(id, claim),
         };
-        match client.step(shard, step.into()).await {
+        match client.cluster().step(shard, step.into()).await {
             Ok(Stepped::Granted(id, _)) => begun = Some(id),
             other => panic!("{other:?}"),
         }
@@ -164,7 +164,10 @@ async fn the_locks_of_a_silent_coordinator_go_within_seconds_and_it_cannot_commi
             assert_eq!(client.append(key, b"y").await, Ok(1));
         }
         let commit = Step::Commit(id, Default::default());
-        assert_eq!(client.step(id.home, commit.into()).await, Ok(Stepped::Over));
+        assert_eq!(
+            client.cluster().step(id.home, commit.into()).await,
+            Ok(Stepped::Over)
+        );
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;

@@ -194,10 +194,14 @@ async fn joins_with_a_member_away(level: u32) {
             };
             loop {
                 if let Ok(Stepped::Granted(id, _)) = client
+                    .cluster()
                     .step(shard, Step::Begin(1, claim.clone()).into())
                     .await
                 {
-                    let _ = client.call(shard, Call::Tell(id, Notice::Abort)).await;
+                    let _ = client
+                        .cluster()
+                        .call(shard, Call::Tell(id, Notice::Abort))
+                        .await;
                 }
                 sleep(between(1, 30)).await;
             }

@@ -150,6 +150,7 @@ async fn a_member_that_lags_does_not_call_a_position_lost() {
         let topic = Topic::Prefix(Bytes::new());
         let joined = at
             .client()
+            .cluster()
             .errand(Errand::new(Asked::Join(topic.clone()), [0]))
             .await;
         let Ok([Told::At(position)]) = joined.as_deref() else {

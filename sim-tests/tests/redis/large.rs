@@ -243,21 +243,29 @@ async fn a_large_write_passes_one_that_waits_in_line_for_its_first_key() {
             }
         };
         // The small one has waited before, and so has the better rank.
-        client.call(shard, wait(&[99], 8)).await.expect("its turn");
+        client
+            .cluster()
+            .call(shard, wait(&[99], 8))
+            .await
+            .expect("its turn");
         let large = format!("mset{}", words(20, |n| format!("{} large", key(n))));
         let large = world::sync::spawn(async move { ask(&mut proxy(1).await, &large).await });
         // A third has its turn at a free key, so the large one may not overtake.
         for _ in 0..20 {
-            client.call(shard, wait(&[17], 9)).await.expect("its turn");
+            client
+                .cluster()
+                .call(shard, wait(&[17], 9))
+                .await
+                .expect("its turn");
             sleep(Duration::from_millis(10)).await;
         }
         let (own, small) = (cluster.client(), wait(&[0, 18], 8));
         let small = world::sync::spawn(async move {
-            while own.call(shard, small.clone()).await != Ok(Stepped::Done) {}
+            while own.cluster().call(shard, small.clone()).await != Ok(Stepped::Done) {}
         });
         sleep(Duration::from_millis(20)).await;
         let abort = Call::Tell(holder, Notice::Abort);
-        client.call(shard, abort).await.expect("an abort");
+        client.cluster().call(shard, abort).await.expect("an abort");
         let freed = now();
         assert_eq!(large.await.expect("it panicked"), Reply::ok());
         small.await.expect("it panicked");
@@ -283,7 +291,7 @@ async fn a_large_write_outwaits_a_lock_and_holds_no_higher_key_meanwhile() {
             let (mut redis, patience) = (proxy(1).await, Duration::from_secs(20));
             redis.exchange(&commands(&line), patience).await.remove(0)
         });
-        let tell = |notice| client.call(0, Call::Tell(holder, notice));
+        let tell = |notice| client.cluster().call(0, Call::Tell(holder, notice));
         let (mut other, read) = (proxy(2).await, format!("get {}", keys[8]));
         for _ in 0..20 {
             sleep(Duration::from_millis(500)).await;
@@ -359,6 +367,7 @@ async fn a_scan_waits_for_the_locks_of_its_own_database_only() {
         let more = kv_client::step::Step::LockMore(id, claim);
         cluster
             .client()
+            .cluster()
             .step(shard, more.into())
             .await
             .expect("a lock");

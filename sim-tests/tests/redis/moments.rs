@@ -18,12 +18,19 @@ async fn hold(cluster: &KvCluster, key: &str) -> JoinHandle<()> {
         keys: [(key, true)].into(),
         ..Claim::default()
     };
-    let Ok(Stepped::Granted(id, _)) = client.step(shard, Step::Begin(1, claim).into()).await else {
+    let Ok(Stepped::Granted(id, _)) = client
+        .cluster()
+        .step(shard, Step::Begin(1, claim).into())
+        .await
+    else {
         panic!("the key is free");
     };
     world::sync::spawn(async move {
         sleep(Duration::from_millis(WAIT as u64)).await;
-        let told = client.call(shard, Call::Tell(id, Notice::Abort)).await;
+        let told = client
+            .cluster()
+            .call(shard, Call::Tell(id, Notice::Abort))
+            .await;
         told.expect("its group is up");
     })
 }

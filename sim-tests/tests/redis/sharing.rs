@@ -15,6 +15,7 @@ pub(super) async fn lock(cluster: &KvCluster, shard: ShardId, key: &str) -> TxnI
     claim.keys.insert(key.to_owned().into(), false);
     let begun = cluster
         .client()
+        .cluster()
         .step(shard, Step::Begin(1, claim).into())
         .await;
     match begun {
@@ -33,7 +34,7 @@ async fn a_scan_waits_in_the_lines_of_all_locked_keys_at_once() {
     );
     let test = async move {
         let client = at.client();
-        let abort = |id| client.call(shard, Call::Tell(id, Notice::Abort));
+        let abort = |id| client.cluster().call(shard, Call::Tell(id, Notice::Abort));
         for [one, other] in [["{k}1", "{k}2"], ["{k}2", "{k}1"]] {
             let mut redis = proxy(1).await;
             ask(&mut redis, "mset {k}1 v {k}2 v;dbsize").await;
@@ -243,15 +244,17 @@ async fn reads_of_a_hot_key_do_not_pass_its_whole_line() {
                             ticket,
                             locks,
                         };
-                        client.call(0, wait).await.expect("an answer");
+                        client.cluster().call(0, wait).await.expect("an answer");
                         let begin = Step::Begin(ticket, claim.clone());
-                        if let Ok(Stepped::Granted(id, _)) = client.step(0, begin.into()).await {
+                        if let Ok(Stepped::Granted(id, _)) =
+                            client.cluster().step(0, begin.into()).await
+                        {
                             break id;
                         }
                     };
                     sleep(Duration::from_millis(150)).await;
                     let abort = Call::Tell(id, Notice::Abort);
-                    client.call(0, abort).await.expect("it is ended");
+                    client.cluster().call(0, abort).await.expect("it is ended");
                 }
             })
         };

@@ -147,7 +147,7 @@ async fn has_all_keys(
         }
     }
     let shards: Vec<ShardId> = (0..groups.shards).collect();
-    let sizes = client.sizes_of_databases(&shards).await;
+    let sizes = client.cluster().sizes(&shards).await;
     let sizes = sizes.map_err(|error| BackupError::Unavailable(error.to_string()))?;
     match sizes.iter().map(|size| size.keys).sum::<u64>() {
         0 => Ok(false),

@@ -3,8 +3,8 @@
 use super::BackupError;
 use super::groups::Groups;
 use super::manifest::{Eviction, Settings};
+use kv_client::Client;
 use kv_client::feed::{Call, Errand, Setting, Told};
-use kv_client::{Client, ReadError};
 use kv_redis::channels::Classes;
 use kv_redis::database;
 use kv_redis::eviction::{Limit, Policy};
@@ -24,9 +24,9 @@ impl Shards {
 
     /// Sends a call to the first `shards`.
     async fn ask(&self, call: Call, shards: u32) -> Result<Vec<Told>, BackupError> {
-        let told = self.0.errand(Errand::new(call, 0..shards)).await;
+        let told = self.0.cluster().errand(Errand::new(call, 0..shards)).await;
         told.map_err(|error| match error {
-            ReadError::Invalid(reason) => BackupError::Refused(reason),
+            error if error.is_final() => BackupError::Refused(error.to_string()),
             error => BackupError::Unavailable(error.to_string()),
         })
     }

@@ -29,7 +29,7 @@ impl<'a> Listing<'a> {
         let total = state::shards(client).await?;
         let shards =
             Vec::from_iter((0..total).filter(|shard| slots.overlap(slot::slots(*shard, total))));
-        let mut sizes = client.sizes_of_databases(&shards).await?;
+        let mut sizes = client.cluster().sizes(&shards).await?;
         sizes.retain(|size| {
             size.keys > 0
                 && only.map_or(size.database < database::COUNT, |only| {
@@ -52,7 +52,8 @@ impl<'a> Listing<'a> {
         while let Some(&(shard, database, cursor)) = self.rest.last() {
             let (mut keys, next) = self
                 .client
-                .sift(
+                .cluster()
+                .scan(
                     shard,
                     cursor,
                     PAGE,

@@ -42,6 +42,12 @@ impl From<WriteError> for Stop {
     }
 }
 
+impl From<kv_engine::Failure> for Stop {
+    fn from(failure: kv_engine::Failure) -> Stop {
+        WriteError::from(failure).into()
+    }
+}
+
 impl From<ReadError> for Stop {
     fn from(error: ReadError) -> Stop {
         WriteError::from(error).into()

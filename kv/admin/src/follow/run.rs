@@ -129,7 +129,7 @@ impl Copier<'_> {
 
     async fn check_empty(&self) -> Result<(), Stop> {
         let shards = Vec::from_iter(0..state::shards(self.client).await?);
-        let sizes = self.client.sizes_of_databases(&shards).await?;
+        let sizes = self.client.cluster().sizes(&shards).await?;
         match sizes
             .iter()
             .find(|size| size.keys > 0 && size.database < database::COUNT)

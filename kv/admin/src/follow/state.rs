@@ -12,8 +12,8 @@ use super::notice::Stop;
 use super::source::{Mark, Slots};
 use bytes::Bytes;
 use kv_client::feed::{Call, Errand, Pause, Told};
+use kv_client::txn::Claims;
 use kv_client::txn::scratch::Scratch;
-use kv_client::txn::{Claim, Claims};
 use kv_client::{Client, slot};
 use kv_redis::{Keyspace, KeyspaceMut, database};
 use serde::de::DeserializeOwned;
@@ -167,8 +167,14 @@ pub(super) async fn transact<T: Send + 'static>(
             .insert(key, true);
     }
     let job = move |keys: &mut Scratch<'static>| job(keys).inspect_err(|_| keys.discard());
-    let done = client.compute((claims, Claim::default()), Arc::new(job), (runs_lua, false));
-    done.await.map_err(|(error, _)| error)?
+    let options = kv_engine::Options {
+        blocks: runs_lua,
+        ..Default::default()
+    };
+    client
+        .cluster()
+        .transact(claims, Arc::new(job), options)
+        .await?
 }
 
 /// Changes the record of a lane, and returns it.
@@ -194,6 +200,7 @@ pub(super) async fn change(
 /// Those of all shards.
 pub(super) async fn pauses(client: &Client) -> Result<Vec<Pause>, Stop> {
     let all = client
+        .cluster()
         .errand(Errand::new(Call::Pause, 0..shards(client).await?))
         .await?;
     let pause = |told| match told {
@@ -207,6 +214,7 @@ pub(super) async fn pauses(client: &Client) -> Result<Vec<Pause>, Stop> {
 pub(super) async fn pause(client: &Client, stamp: u64, is_over: bool) -> Result<(), Stop> {
     let call = Call::SetPause(Pause { stamp, is_over });
     client
+        .cluster()
         .errand(Errand::new(call, 0..shards(client).await?))
         .await?;
     Ok(())

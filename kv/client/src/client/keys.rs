@@ -102,8 +102,9 @@ impl Keys {
         }
         let asked = self.begun.len().min(self.width);
         let each = (ROUND / asked) as u32;
-        let step =
-            |&(shard, from): &(ShardId, u64)| self.client.sift(shard, from, each, self.sieve);
+        let step = |&(shard, from): &(ShardId, u64)| {
+            self.client.cluster.scan(shard, from, each, self.sieve)
+        };
         let steps: Vec<_> = self.begun[..asked].iter().map(step).collect();
         let answers = try_join_all(steps).await?;
 

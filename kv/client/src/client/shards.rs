@@ -1,17 +1,9 @@
 //! Operations on whole shards: their sizes, and deleting all their keys.
 
-use crate::answer::{Answer, RouteError};
-use crate::client::Client;
+use super::Client;
 use crate::error::{ReadError, WriteError};
-use crate::router::{Novelty, Route};
 use ctrler_client::config::ShardId;
-use futures_util::future::try_join_all;
-use kv_redis::{Read, Reply};
 use kv_wire::ShardSize;
-use kv_wire::api::{MAX_BATCH, Op, Outcome, Request, Response, ShardState, Sieve};
-use kv_wire::step::{Step, Stepped};
-use std::collections::BTreeMap;
-use world::clock::{now, timeout};
 
 impl Client {
     /// Returns the sizes of these shards, in their order. Each is read linearizably, but not all at
@@ -21,80 +13,9 @@ impl Client {
     ///
     /// [`ReadError::Unavailable`] when one of the shards is not served before the timeout passes.
     pub async fn sizes(&self, shards: &[ShardId]) -> Result<Vec<ShardSize>, ReadError> {
-        let mut sizes = self.sizes_of_databases(shards).await?;
+        let mut sizes = self.cluster.sizes(shards).await?;
         sizes.retain(|size| size.database == 0);
         Ok(sizes)
-    }
-
-    /// For Holdfast's own programs: the same, and the size of each other database that has keys.
-    #[doc(hidden)]
-    pub async fn sizes_of_databases(
-        &self,
-        shards: &[ShardId],
-    ) -> Result<Vec<ShardSize>, ReadError> {
-        let deadline = now() + self.timeout;
-        let mut known: BTreeMap<ShardId, Vec<ShardSize>> = BTreeMap::new();
-        loop {
-            // One missing shard of each owner. A shard that is moving may need a round of its own.
-            let config = self.config().await?;
-            let mut asked = BTreeMap::new();
-            for shard in shards.iter().filter(|shard| !known.contains_key(shard)) {
-                let owner = config.shards.get(*shard as usize);
-                let none = || ReadError::Invalid(format!("there is no shard {shard}"));
-                asked.entry(owner.ok_or_else(none)?).or_insert(*shard);
-            }
-            let Some(first) = asked.values().next() else {
-                return Ok(shards
-                    .iter()
-                    .flat_map(|shard| &known[shard])
-                    .copied()
-                    .collect());
-            };
-            let left = deadline.saturating_duration_since(now());
-            if left.is_zero() {
-                let reason = format!("no group has told the size of shard {first}");
-                return Err(ReadError::Unavailable(reason));
-            }
-            let client = self.with_timeout(left);
-            let answers = try_join_all(asked.values().map(|shard| client.sizes_beside(*shard)));
-            for size in answers.await?.into_iter().flatten() {
-                let all = known.entry(size.shard).or_default();
-                // Database 0 comes first in each answer, and two groups may have answered.
-                all.retain(|_| size.database > 0);
-                all.push(size);
-            }
-        }
-    }
-
-    /// The sizes of all shards of the group that serves this one.
-    async fn sizes_beside(&self, shard: ShardId) -> Result<Vec<ShardSize>, ReadError> {
-        let request = |shard| Request::Read {
-            shard,
-            reads: vec![Read::Sizes],
-            limit: u64::MAX,
-        };
-        let sizes = match self.ask_where(|_| shard, request).await? {
-            (Answer::Replies(replies), _) => ShardSize::from_replies(&replies),
-            // The answer to the older form. If no status follows, the caller asks again.
-            (Answer::Keys { .. }, route) => {
-                Some(self.sizes_in_status(&route).await.unwrap_or_default())
-            }
-            _ => None,
-        };
-        let unreadable = || RouteError::Unreadable("unexpected answer about sizes".into());
-        sizes.ok_or_else(|| ReadError::Unavailable(unreadable().to_string()))
-    }
-
-    async fn sizes_in_status(&self, route: &Route) -> Option<Vec<ShardSize>> {
-        let answer = timeout(self.timeout, route.call(Request::Status, 0)).await;
-        let Ok(Ok(Response::Status(status))) = answer else {
-            return None;
-        };
-        let served = status.shards.iter().filter(|status| {
-            matches!(status.state, ShardState::Serving | ShardState::Leaving) && !status.frozen
-        });
-        let sizes = served.map(|status| ShardSize::of_keys(status.shard, status.keys));
-        Some(sizes.collect())
     }
 
     /// Deletes all keys of a shard, in one write. At feature level 2, and beside keys of Redis's
@@ -105,84 +26,6 @@ impl Client {
     ///
     /// See [`WriteError`]. After some steps every error is [`WriteError::Unknown`].
     pub async fn flush_shard(&self, shard: ShardId) -> Result<(), WriteError> {
-        self.flush_database(shard, Some(0)).await
-    }
-
-    /// For Holdfast's own servers: the same for one database, or for all.
-    #[doc(hidden)]
-    pub async fn flush_database(
-        &self,
-        shard: ShardId,
-        database: Option<u8>,
-    ) -> Result<(), WriteError> {
-        let deadline = now() + self.timeout;
-        if shard as usize >= self.config().await?.shards.len() {
-            return Err(WriteError::Invalid(format!("there is no shard {shard}")));
-        }
-        let flush = vec![Op::flush(database)];
-        let writers = &self.inner.writers;
-        let outcomes = writers
-            .write(shard, flush.into(), deadline, self.timeout)
-            .await?;
-        // The older form has no operations.
-        if outcomes != [Outcome::Reply(Reply::ok())] {
-            let partly = |error| WriteError::Unknown(format!("some keys may be left: {error}"));
-            self.delete_in_steps(shard, database.unwrap_or(0))
-                .await
-                .map_err(partly)?;
-        }
-        Ok(())
-    }
-
-    /// For Holdfast's own servers: [`Step::Flush`] of shards that seem to be of one group, in their
-    /// order. Returns those that are left to [`Client::flush_database`].
-    #[doc(hidden)]
-    pub async fn flush_together(
-        &self,
-        mut shards: Vec<ShardId>,
-        database: Option<u8>,
-    ) -> Result<Vec<ShardId>, WriteError> {
-        if let [home, _, ..] = shards[..]
-            && let Some(group) = self.group_of(home)
-            && self.may_have(group, Novelty::Level4)
-        {
-            let step = Step::Flush(shards.iter().copied().collect(), database);
-            let answer = self.if_it_has(group, Novelty::Level4, self.step(home, step.into()).await);
-            if let Some(Stepped::Confirmed(done)) = answer.transpose()? {
-                let mut done = done.into_iter();
-                shards.retain(|_| done.next() != Some(true));
-            }
-        }
-        Ok(shards)
-    }
-
-    async fn delete_in_steps(&self, shard: ShardId, database: u8) -> Result<(), WriteError> {
-        let mut cursor = Some(0);
-        while let Some(from) = cursor {
-            // A step has at most 1 MiB of keys, but their values may be more than a write can
-            // delete.
-            let (keys, next) = self
-                .sift(
-                    shard,
-                    from,
-                    MAX_BATCH as u32,
-                    Sieve {
-                        database,
-                        kind: None,
-                    },
-                )
-                .await?;
-            let mut parts: Vec<&[_]> = keys.chunks(MAX_BATCH).collect();
-            while let Some(part) = parts.pop() {
-                let deletes = part.iter().map(|key| Op::Delete { key: key.clone() });
-                let outcomes = self.batch(deletes.collect()).await?;
-                // One value alone is never too long.
-                if outcomes.iter().any(Outcome::fails) && part.len() > 1 {
-                    parts.extend(part.chunks(part.len().div_ceil(2)));
-                }
-            }
-            cursor = next;
-        }
-        Ok(())
+        Ok(self.cluster.flush_database(shard, Some(0)).await?)
     }
 }

@@ -1,10 +1,9 @@
 //! Transactions that a closure describes.
 
-use super::coordinator::Coordinator;
-use super::patience::Patience;
 use super::{Client, copy};
 use crate::error::{ReadError, WriteError};
 use bytes::Bytes;
+use kv_engine::Failure;
 use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_VALUE, Op, Outcome, check_key};
 use kv_wire::capacity::Capacity;
@@ -76,7 +75,7 @@ impl Transaction {
             let key = copy(key);
             {
                 let mut run = lock(&self.run);
-                let most = self.client.capacity().keys;
+                let most = self.client.cluster.capacity().keys;
                 if run.asked.len() >= most && !run.asked.contains(&key) {
                     return Err(ReadError::Invalid(format!(
                         "a transaction may read {most} keys"
@@ -95,7 +94,10 @@ impl Transaction {
             let (shard, mut claim) = (slot::shard(&key, self.shards), Claim::default());
             claim.keys.insert(key.clone(), true);
             let client = self.client.until(self.deadline);
-            let look = client.look(shard, None, &claim, MAX_VALUE as u64).await?;
+            let look = client
+                .cluster
+                .look(shard, None, &claim, MAX_VALUE as u64)
+                .await?;
             let found = look
                 .and_then(|mut look| look.found.pop())
                 .expect("a look has its keys");
@@ -125,15 +127,15 @@ impl Transaction {
         Box::pin(async move {
             let (client, ops) = (
                 self.client.until(self.deadline),
-                run.ops(self.client.capacity())?,
+                run.ops(self.client.cluster.capacity())?,
             );
             if !run.written.is_empty() {
                 return stands(client.write_across(ops).await?);
             }
             let claims = claims(&ops, self.shards);
-            let hasty = client.with_timeout(LONG_RUN.min(client.timeout));
-            let looks = match hasty.look_at_all(&claims, 0).await {
-                Err(ReadError::Unavailable(_)) if now() < self.deadline => return Ok(false),
+            let hasty = client.with_timeout(LONG_RUN.min(client.timeout()));
+            let looks = match hasty.cluster.look_at_all(&claims, 0).await {
+                Err(Failure::Unavailable(_)) if now() < self.deadline => return Ok(false),
                 looks => looks?,
             };
             let mut keys = looks
@@ -224,7 +226,7 @@ impl Client {
         E: From<WriteError>,
         F: Future<Output = Result<T, E>>,
     {
-        let deadline = now() + self.timeout;
+        let deadline = now() + self.timeout();
         let shards = self.config().await.map_err(WriteError::from)?.shards.len() as u32;
         let begin = |locked| Transaction {
             client: self.clone(),
@@ -248,24 +250,26 @@ impl Client {
         }
         loop {
             let tx = begin(true);
-            let patience = Patience::new(self.until(deadline).timeout);
-            let mut coordinator = Coordinator::new(self, claims.clone(), patience);
-            coordinator.is_eager = true;
-            let (mut scratch, _memory) = coordinator.acquire().await?;
-            lock(&tx.run).found = scratch
+            let cluster = self.cluster.until(deadline);
+            let keys = cluster
+                .lock(claims.clone())
+                .await
+                .map_err(WriteError::from)?;
+            let found = keys
                 .found()
-                .map(|(key, found)| (key.clone(), found.clone()))
-                .collect();
-            let result = coordinator.alive(body(tx.clone())).await;
+                .map(|(key, found)| (key.clone(), found.clone()));
+            lock(&tx.run).found = found.collect();
+            let result = keys.during(body(tx.clone())).await;
             let run = tx.end(result.is_ok());
-            let ops = run.ops(self.capacity());
+            let ops = run.ops(cluster.capacity());
             if run.extend(&mut claims, shards) || ops.is_err() {
-                coordinator.abandon().await;
+                keys.release().await;
                 ops?;
                 continue;
             }
-            let outcomes = scratch.run(&ops?);
-            if coordinator.commit(scratch, None).await? && stands(outcomes)? {
+            if let Some(outcomes) = keys.commit(&ops?).await.map_err(WriteError::from)?
+                && stands(outcomes)?
+            {
                 return result;
             }
         }

@@ -1,10 +1,10 @@
 //! Watches: the changes of a key or of a prefix, with no gap and no duplicate.
 
-use super::reader::{Pulled, Reader};
 use super::{Client, copy};
 use crate::error::WatchError;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use kv_engine::{Failure, Pulled, Reader};
 use kv_wire::api::check_key;
 use kv_wire::feed::{Entry, Event, Position, Topic};
 use kv_wire::per_shard::PerShard;
@@ -121,7 +121,7 @@ impl Client {
             .clone()
             .try_acquire_owned()
             .map_err(many)?;
-        let deadline = now() + self.timeout;
+        let deadline = now() + self.timeout();
         let shards = topic.shards(self.config().await?.shards.len() as u32);
         let sum = CRC.checksum(&encode(&topic));
         if let Some(after) = &after
@@ -131,11 +131,11 @@ impl Client {
                 "the cursor is of another key, prefix or cluster".into(),
             ));
         }
-        let mut reader = Reader::new(self, topic);
-        reader.pulls.permit = Some(permit.into());
+        let mut reader = Reader::new(&self.cluster, topic);
+        reader.hold(permit);
         let start = |shard| (shard, after.as_ref().map(|after| after.positions[&shard]));
         reader.add(shards.clone().map(start));
-        let confirmed = timeout(self.until(deadline).timeout, reader.confirm()).await;
+        let confirmed = timeout(self.until(deadline).timeout(), reader.confirm()).await;
         confirmed.map_err(|_| reader.unavailable())??;
         let positions = shards.filter_map(|shard| Some((shard, reader.position(shard)?)));
         Ok(Watch {
@@ -167,8 +167,8 @@ impl Watch {
             let reader = self.reader.as_mut().map_err(|end| end.clone())?;
             match reader.step().await {
                 Ok(pulled) => self.pulled.extend(pulled),
-                Err(passing @ WatchError::Unavailable(_)) => return Err(passing),
-                Err(end) => self.reader = Err(end),
+                Err(passing @ Failure::Unavailable(_)) => return Err(passing.into()),
+                Err(end) => self.reader = Err(end.into()),
             }
         }
     }

@@ -1,14 +1,15 @@
-//! A client inside a server: it calls that server directly while it leads.
+//! An engine inside a server: it calls that server directly while it leads.
 
 use super::LONG;
 use super::servers::{CLUSTER, State, Twist, World, start};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use kv_client::Client;
 use kv_client::api::{CHANNEL, Request, Response};
 use kv_client::local::LocalServer;
+use kv_client::{Op, Outcome};
+use kv_engine::{Cluster, Failure, Settings};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use world::codec::{decode, encode};
 use world::net::{BoxFuture, Hello, Service};
@@ -41,16 +42,29 @@ impl LocalServer for Inside {
     }
 }
 
-fn inside(world: &World) -> (Arc<Inside>, Client) {
+fn inside(world: &World) -> (Arc<Inside>, Cluster) {
     let server = Arc::new(Inside {
         member: world.member(1, 1),
         state: world.groups[&1].clone(),
         calls: AtomicUsize::new(0),
         is_deposed: AtomicBool::new(false),
     });
-    let weak = Arc::downgrade(&server);
-    let builder = Client::builder(world.ctrlers.clone()).timeout(LONG);
-    (server, builder.build_inside(weak).expect("an address"))
+    let weak: Weak<Inside> = Arc::downgrade(&server);
+    let cluster = Cluster::new(Settings {
+        timeout: LONG,
+        server: Some(weak),
+        ..Settings::new(world.ctrlers.clone())
+    });
+    (server, cluster)
+}
+
+/// Returns the new length of the key `k`.
+async fn append(cluster: &Cluster, value: &'static [u8]) -> Result<u64, Failure> {
+    let (key, value) = ("k".into(), value.into());
+    match cluster.write_in(0, vec![Op::Append { key, value }]).await?[..] {
+        [Outcome::Written { len }] => Ok(len),
+        ref other => panic!("{other:?}"),
+    }
 }
 
 #[test]
@@ -64,7 +78,7 @@ fn a_leader_serves_its_own_client_without_the_network_and_in_order() {
         let (server, client) = inside(&world);
         client.config().await.expect("a configuration");
 
-        let appends = [b"a", b"b", b"c", b"d"].map(|part| client.append(b"k", part));
+        let appends = [b"a", b"b", b"c", b"d"].map(|part| append(&client, part));
         assert_eq!(join_all(appends).await, [Ok(1), Ok(2), Ok(3), Ok(4)]);
         assert_eq!(client.get(b"k").await, Ok(Some(Bytes::from("abcd"))));
         assert_eq!(
@@ -81,16 +95,16 @@ fn a_write_counts_once_when_its_own_server_is_deposed() {
         block_on_test(async move {
             let world = start(LONG).await;
             let (server, client) = inside(&world);
-            assert_eq!(client.append(b"k", b"a").await, Ok(1));
+            assert_eq!(append(&client, b"a").await, Ok(1));
 
             world.twist([twist]);
             server.is_deposed.store(true, Relaxed);
-            assert_eq!(client.append(b"k", b"b").await, Ok(2));
-            assert_eq!(client.append(b"k", b"c").await, Ok(3));
+            assert_eq!(append(&client, b"b").await, Ok(2));
+            assert_eq!(append(&client, b"c").await, Ok(3));
             assert_eq!(server.calls.load(Relaxed), 3, "the others went to member 2");
 
             world.group(1).leader = 1;
-            assert_eq!(client.append(b"k", b"d").await, Ok(4));
+            assert_eq!(append(&client, b"d").await, Ok(4));
             assert_eq!(server.calls.load(Relaxed), 4);
             assert_eq!(world.row("k"), "abcd");
             assert_eq!(world.group(1).opened, 1, "one session");

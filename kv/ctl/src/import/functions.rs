@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use kv_admin::foreign::libraries::{self, Edit, Libraries};
+use kv_client::txn::claims;
 use kv_client::txn::scratch::Scratch;
-use kv_client::txn::{Claim, claims};
 use kv_client::{Client, Op, WriteError};
 use std::sync::Arc;
 
@@ -17,10 +17,7 @@ pub(super) async fn write(client: Option<&Client>, new: &Libraries) -> Result<u6
     };
     let (key, value) = (libraries::key(), sources.concat().into());
     let shards = client.config().await?.shards.len() as u32;
-    let claims = (
-        claims([&Op::Append { key, value }], shards),
-        Claim::default(),
-    );
+    let claims = claims([&Op::Append { key, value }], shards);
     let job = move |keys: &mut Scratch<'static>| {
         let mut all = Libraries::read(keys)?;
         // A function may have gone from one of them to another.
@@ -32,10 +29,12 @@ pub(super) async fn write(client: Option<&Client>, new: &Libraries) -> Result<u6
         }
         all.store(keys).inspect_err(|_| keys.discard())
     };
-    match client.compute(claims, Arc::new(job), (true, false)).await {
-        Ok(stored) => stored.map(|()| count).map_err(WriteError::Invalid),
-        Err((error, _)) => Err(error),
-    }
+    let options = kv_engine::Options {
+        blocks: true,
+        ..Default::default()
+    };
+    let stored = client.cluster().transact(claims, Arc::new(job), options);
+    stored.await?.map(|()| count).map_err(WriteError::Invalid)
 }
 
 /// Whether a library would be loaded.

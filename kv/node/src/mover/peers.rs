@@ -4,7 +4,7 @@ use super::wire::{GroupRef, MAX_SHARDS, MoveCall, MoveReply, MoveRequest};
 use bytes::Bytes;
 use ctrler_client::Client;
 use ctrler_client::config::{ConfigNum, GroupId, Record};
-use kv_client::api::GROUP_CHANNEL;
+use kv_wire::api::GROUP_CHANNEL;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

@@ -3,16 +3,15 @@
 //! side.
 
 use super::errors::not_an_integer;
-use super::store::{Kind, Store, in_part};
+use super::store::{Kind, Store};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use futures_util::StreamExt;
 use futures_util::future::join_all;
-use kv_client::api::Sieve;
-use kv_client::slot::shard_of;
-use kv_client::{Client, ShardSize, slot};
 use kv_redis::table::AllKeys;
 use kv_redis::{Reply, glob, number};
+use kv_wire::api::Sieve;
+use kv_wire::slot::shard_of;
+use kv_wire::{ShardSize, slot};
 use std::collections::BTreeMap;
 
 /// Keys that SCAN looks at when the client names no number.
@@ -119,7 +118,7 @@ impl<'a> Listed<'a> {
         let (store, mut rest, mut together) = (self.store, self.from(cursor), true);
         let (mut found, mut from, mut width) = (Vec::new(), cursor, 1);
         for _ in 0..ROUNDS {
-            let runs = rest.chunk_by(|a, b| together && store.are_neighbours(*a, *b));
+            let runs = rest.chunk_by(|a, b| together && store.context().are_neighbours(*a, *b));
             let runs = Vec::from_iter(runs.take(width));
             let each = (count - found.len()).div_ceil(width).max(count.min(4)) as u32;
             let scan = async |run: &[ShardId]| {
@@ -360,22 +359,13 @@ async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
         Kind::Cluster => store.present_shards().await?,
     };
     // A shard that is empty now is left out, so no earlier write may be on its way there.
-    store.settle().await?;
+    store.told(store.context().settle().await)?;
     let mut sizes = store.sizes(shards).await?;
     sizes.retain(|size| size.keys > 0 && database.is_none_or(|only| only == size.database));
     sizes.dedup_by_key(|size| size.shard);
     let several = sizes.len() > 1;
-    let told = |error: Reply| if several { in_part(&error) } else { error };
     let shards = Vec::from_iter(sizes.into_iter().map(|size| size.shard));
-    let left = store.flush_together(shards, database).await.map_err(told)?;
-    let flushes = left.into_iter().map(|shard| {
-        store.change(shard, move |client: Client| async move {
-            client.flush_database(shard, database).await
-        })
-    });
-    let mut flushes = futures_util::stream::iter(flushes).buffer_unordered(WIDTH);
-    while let Some(result) = flushes.next().await {
-        result.map_err(told)?;
-    }
+    let flushed = store.context().flush(shards, database, WIDTH).await;
+    store.told(flushed.map_err(|failure| if several { failure.in_part() } else { failure }))?;
     Ok(Reply::ok())
 }

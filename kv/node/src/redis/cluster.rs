@@ -7,9 +7,9 @@ use super::port::Port;
 use super::store::{Kind, Store};
 use super::topology::{Member, View};
 use bytes::Bytes;
-use kv_client::slot;
 use kv_redis::table::Cluster;
 use kv_redis::{Reply, number};
+use kv_wire::slot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

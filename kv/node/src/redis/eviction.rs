@@ -4,9 +4,9 @@
 use super::errors::set_failed;
 use super::store::Store;
 use bytes::Bytes;
-use kv_client::feed::{Call, Errand, Told};
 use kv_redis::Reply;
 use kv_redis::eviction::{Limit, Policy};
+use kv_wire::feed::{Call, Errand, Told};
 use std::time::Duration;
 use world::clock::timeout;
 
@@ -148,7 +148,7 @@ impl Change {
         if new == old && all.iter().all(|(limit, _)| *limit == old) {
             return Ok(());
         } else if store.level() < 4 {
-            return Err(Reply::error(kv_client::older::refusal(
+            return Err(Reply::error(kv_engine::older::refusal(
                 "eviction needs feature level 4",
             )));
         }

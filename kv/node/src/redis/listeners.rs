@@ -15,7 +15,7 @@ use super::waits::Waits;
 use crate::server::local::Local;
 use crate::server::service::{KvService, PortAddresses};
 use futures_util::future::join;
-use kv_client::Client;
+use kv_engine::Cluster;
 use std::future::pending;
 use std::sync::Arc;
 use tracing::info;
@@ -109,17 +109,8 @@ impl RedisPorts {
         info!(redis, proxy, sentinel, "Redis ports");
         lock(&service.standing).port = sentinel;
         let local = Arc::new(Local::new(service.clone()));
-        let inside = Arc::downgrade(&local);
-        let build = || {
-            Client::builder(ctrlers.clone())
-                .hello(Hello::server)
-                .send_queue(limits.send_queue)
-                .capacity(service.capacity)
-                .build_inside(inside.clone())
-        };
-        let (Ok(client), Ok(waiting)) = (build(), build()) else {
-            return;
-        };
+        let connect = || Cluster::new(local.settings(ctrlers.clone(), &limits));
+        let (client, waiting) = (connect(), connect());
         let asking = ctrler_client::Client::with_finder(&service.finder, Arc::new(Hello::server));
         let acl = Acl::new(asking.clone());
         let tracking = Tracking::new(client.clone(), self.options.memory.unwrap_or(u64::MAX));
@@ -138,18 +129,17 @@ impl RedisPorts {
         let shared = Shared::new(
             (hub.clone(), sentinel, dismissal.clone()),
             (waits, tracking.clone(), acl),
-            (&service, &client),
+            (&service, &client, &topology),
             &self.options,
         );
         let mut reading = Box::pin(async { join(hub.run(client.clone()), tracking.run()).await.0 });
-        let following = Box::pin(shared.routing.level.follow(&service, asking));
+        let following = Box::pin(shared.level.follow(&service, asking));
         let watching = Box::pin(cut_off::watch(&service, &dismissal, &shared.stalls));
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {
                 let port = Port::new(
                     kind,
                     service.clone(),
-                    client.clone(),
                     topology.clone(),
                     shared.clone(),
                     &listener,

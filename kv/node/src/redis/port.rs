@@ -4,19 +4,21 @@ use super::acl::Acl;
 use super::clients::Clients;
 use super::fullness::Fullness;
 use super::instruments::Instruments;
+use super::levels::ClusterLevel;
 use super::options::RedisOptions;
+use super::own_group::Replica;
 use super::pubsub::Hub;
-use super::routing::Routing;
 use super::scripts::Scripts;
 use super::sentinel::Sentinel;
 use super::stop::Dismissal;
 use super::store::{Kind, Store};
-use super::timeouts::TIMEOUT;
 use super::topology::Topology;
 use super::tracking::Tracking;
 use super::waits::Waits;
 use crate::server::service::KvService;
-use kv_client::Client;
+use kv_engine::Cluster;
+use kv_engine::Engine;
+use kv_engine::timeouts::TIMEOUT;
 use kv_redis::table::Command;
 use kv_thresholds::Threshold;
 use raft::measure;
@@ -42,7 +44,8 @@ pub(super) struct Shared {
     pub(super) acl: Acl,
     pub(super) scripts: Scripts,
     pub(super) fullness: Fullness,
-    pub(super) routing: Arc<Routing>,
+    pub(super) level: Arc<ClusterLevel>,
+    engine: Arc<Engine>,
     /// Bytes for long transactions that are being carried out.
     executing: Arc<Semaphore>,
 }
@@ -51,10 +54,12 @@ impl Shared {
     pub(super) fn new(
         (hub, sentinel, dismissal): (Arc<Hub>, Arc<Sentinel>, Arc<Dismissal>),
         (waits, tracking, acl): (Arc<Waits>, Arc<Tracking>, Acl),
-        (service, client): (&KvService, &Client),
+        (service, cluster, topology): (&KvService, &Cluster, &Arc<Topology>),
         options: &RedisOptions,
     ) -> Arc<Shared> {
         let memory = options.memory.unwrap_or(u64::MAX).min(16 << 30);
+        let cluster = cluster.with_timeout(options.timeout.unwrap_or(TIMEOUT));
+        let own = Replica::new(service.clone(), topology.clone());
         Arc::new(Shared {
             hub,
             sentinel,
@@ -65,7 +70,8 @@ impl Shared {
             acl,
             scripts: Scripts::new(memory),
             fullness: Fullness::default(),
-            routing: Routing::new(service, client, options.timeout.unwrap_or(TIMEOUT)),
+            level: Arc::default(),
+            engine: Engine::new(cluster, Some(Arc::new(own))),
             executing: Arc::new(Semaphore::new((memory / 8) as usize)),
         })
     }
@@ -107,11 +113,10 @@ pub(super) struct Port {
 }
 
 impl Port {
-    /// A port of the server that `service` belongs to. `client` reaches all groups.
+    /// A port of the server that `service` belongs to.
     pub(super) fn new(
         (kind, is_sentinel): (Kind, bool),
         service: KvService,
-        client: Client,
         topology: Arc<Topology>,
         shared: Arc<Shared>,
         listener: &StreamPort,
@@ -125,14 +130,8 @@ impl Port {
         let instruments = Arc::new(Instruments::new(measured, service.replica.clone(), idle));
         let timeout = options.timeout.unwrap_or(TIMEOUT);
         let store = |kind| {
-            Store::new(
-                kind,
-                service.clone(),
-                client.clone(),
-                topology.clone(),
-                shared.routing.clone(),
-                timeout,
-            )
+            let (engine, level) = (shared.engine.clone(), shared.level.clone());
+            Store::new(kind, service.clone(), engine, level, timeout)
         };
         Arc::new(Port {
             kind,

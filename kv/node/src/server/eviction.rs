@@ -6,21 +6,20 @@ use super::local::Local;
 use super::peers;
 use super::service::KvService;
 use futures_util::future::join_all;
-use kv_client::Client;
-use kv_client::feed::{Call, Errand, Told};
+use kv_engine::Cluster;
 use kv_machine::KvMachine;
 use kv_machine::command::Command;
 use kv_machine::inspect::inspect;
 use kv_machine::query::{Chosen, Query};
 use kv_machine::wakeup::Wakeup;
 use kv_redis::database::COUNT;
+use kv_wire::feed::{Call, Errand, Told};
 use raft::Replica;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use world::clock::{now, sleep};
 use world::codec::encode_versioned;
-use world::net::Hello;
 use world::sync::lock;
 
 /// Time between two looks for keys to evict, after one has found none.
@@ -46,11 +45,8 @@ pub(super) async fn run(service: KvService, controllers: Vec<String>) {
         Arc::new(Local::new(service.clone())),
     );
     limits.raised().await;
-    let builder = Client::builder(controllers).hello(Hello::server);
-    let inside = Arc::downgrade(&local);
-    let Ok(client) = builder.timeout(ANSWER).build_inside(inside) else {
-        return;
-    };
+    let client =
+        Cluster::new(local.settings(controllers, &Default::default())).with_timeout(ANSWER);
     loop {
         let elsewhere = Sizes::default();
         tokio::select! {
@@ -109,7 +105,7 @@ async fn keep_sizes(service: &KvService, elsewhere: &Sizes) {
 
 /// Asks, while this member leads, what the other groups have of the databases that evict. The last
 /// answer stands while one is down.
-async fn survey(service: &KvService, client: &Client, elsewhere: &Sizes) -> Infallible {
+async fn survey(service: &KvService, client: &Cluster, elsewhere: &Sizes) -> Infallible {
     loop {
         let mut groups = 1;
         for database in

@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use ctrler::report::Family;
-use kv_client::slot;
 use kv_redis::database;
+use kv_wire::slot;
 use smallvec::SmallVec;
 use std::sync::Mutex;
 use world::clock::{Duration, Instant};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ctrler_client::config::GroupId;
-use kv_client::api::{CHANNEL, Response};
+use kv_wire::api::{CHANNEL, Response};
 use raft::protocol::NodeId;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -2,27 +2,27 @@
 
 use super::local::Local;
 use super::service::KvService;
-use crate::gather::{Carrier, Gatherer};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use kv_client::Client;
-use kv_client::api::MAX_BATCH;
-use kv_client::step::Stepped;
-use kv_client::txn::slices::IN_FLIGHT;
-use kv_client::txn::{Addressed, Call, Notice, Parts, TxnId};
+use kv_engine::Cluster;
+use kv_engine::gather::{Carrier, Gatherer};
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
 use kv_machine::txn::Chore;
 use kv_thresholds::Threshold;
+use kv_wire::api::MAX_BATCH;
+use kv_wire::step::Stepped;
+use kv_wire::txn::slices::IN_FLIGHT;
+use kv_wire::txn::{Addressed, Call, Notice, Parts, TxnId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use world::clock::{now, sleep, timeout};
-use world::net::{Hello, Limits};
+use world::net::Limits;
 
 /// Time between two looks for chores that come with age, and before one is tried again.
 const TICK: Duration = Duration::from_millis(250);
@@ -33,11 +33,7 @@ const SHARED: Duration = Duration::from_secs(1);
 /// Runs until the future is dropped. Does nothing on a member that does not lead.
 pub(super) async fn run(service: KvService, controllers: Vec<String>, limits: Limits) {
     let local = Arc::new(Local::new(service.clone()));
-    let builder = Client::builder(controllers).hello(Hello::server);
-    let inside = Arc::downgrade(&local);
-    let Ok(client) = builder.send_queue(limits.send_queue).build_inside(inside) else {
-        return;
-    };
+    let client = Cluster::new(local.settings(controllers, &limits));
     let notices = Gatherer::new(Notices(client.clone()));
     let janitor = Janitor {
         service,
@@ -82,14 +78,14 @@ fn by_transaction(chores: Vec<Chore>) -> BTreeMap<Chore, Vec<ShardId>> {
 
 struct Janitor {
     service: KvService,
-    client: Client,
+    client: Cluster,
     notices: Arc<Gatherer<Notices>>,
     /// Large transactions take turns, so that other keys wait for few slices.
     turns: Semaphore,
 }
 
 /// Sends the notices for one group in one entry, whatever their transactions are.
-struct Notices(Client);
+struct Notices(Cluster);
 
 impl Carrier for Notices {
     type Destination = Option<GroupId>;

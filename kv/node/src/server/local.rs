@@ -1,14 +1,15 @@
-//! This server as its own client sees it: the proxy port skips the network while the server leads.
+//! This server as its own engine sees it: the proxy port skips the network while the server leads.
 
 use super::service::KvService;
 use ctrler_client::config::GroupId;
 use ctrler_client::finder::Finder;
-use kv_client::api::{Request, Response};
-use kv_client::local::LocalServer;
+use kv_engine::Settings;
+use kv_engine::local::LocalServer;
+use kv_wire::api::{Request, Response};
 use raft::protocol::NodeId;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use world::net::BoxFuture;
+use world::net::{BoxFuture, Hello, Limits};
 
 /// The service of this server, called without a connection.
 pub(crate) struct Local {
@@ -24,6 +25,23 @@ impl Local {
             node: service.replica.identity().node,
             service,
             cluster: OnceLock::new(),
+        }
+    }
+
+    /// Those of a [`Cluster`](kv_engine::Cluster) in this server.
+    pub(crate) fn settings(
+        self: &Arc<Self>,
+        controllers: Vec<String>,
+        limits: &Limits,
+    ) -> Settings {
+        let server: Weak<Local> = Arc::downgrade(self);
+        let mut settings = Settings::new(controllers);
+        settings.limits.send_queue = limits.send_queue;
+        Settings {
+            hello: Hello::server,
+            capacity: self.service.capacity,
+            server: Some(server),
+            ..settings
         }
     }
 

@@ -1,9 +1,9 @@
 //! The kind of a request and the outcome of a response, as the metrics have them.
 
-use kv_client::api::{self, Request, Response};
-use kv_client::step::{Stepped, Written};
-use kv_client::txn::Call;
 use kv_machine::reply::Reply;
+use kv_wire::api::{self, Request, Response};
+use kv_wire::step::{Stepped, Written};
+use kv_wire::txn::Call;
 use raft::measure::{Kind, Limit, Measures, Operation, Outcome, Port};
 use raft::session::Refusal;
 

@@ -352,7 +352,7 @@ impl Member {
             ports: Arc::new(redis.addresses()),
             runner: Arc::new(LightRuns::default()),
             reads: self.reads,
-            capacity: kv_client::capacity::Capacity::of(self.limits.longest_backlog()),
+            capacity: kv_wire::capacity::Capacity::of(self.limits.longest_backlog()),
         }
     }
 

@@ -1,9 +1,9 @@
 //! The answer to a request, before it is known in which form its caller takes it.
 
 use bytes::Bytes;
-use kv_client::api::Response;
 use kv_machine::query::Answer;
 use kv_machine::reply::Reply;
+use kv_wire::api::Response;
 use raft::measure::Outcome;
 use raft::replica::Charge;
 use world::codec::encode;

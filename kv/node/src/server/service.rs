@@ -28,15 +28,15 @@ use ctrler::{autopilot, finding};
 use ctrler_client::config::GroupId;
 use ctrler_client::finder::Finder;
 use ctrler_client::{directory, level};
-use kv_client::api::{
-    CHANNEL, FORWARD_CHANNEL, GROUP_CHANNEL, Op, Request, Response, check_key, check_read,
-    check_write,
-};
 use kv_machine::KvMachine;
 use kv_machine::command::Command;
 use kv_machine::inspect::inspect;
 use kv_machine::query::{Page, Query};
 use kv_machine::wakeup::Wakeup;
+use kv_wire::api::{
+    CHANNEL, FORWARD_CHANNEL, GROUP_CHANNEL, Op, Request, Response, check_key, check_read,
+    check_write,
+};
 use raft::Replica;
 use raft::measure::{Port, Stopwatch};
 use raft::protocol::NodeId;
@@ -81,7 +81,7 @@ pub(crate) struct KvService {
     /// The highest level that this member reads.
     pub(super) reads: u32,
     /// The limits of a transaction, by this server's memory.
-    pub(crate) capacity: kv_client::capacity::Capacity,
+    pub(crate) capacity: kv_wire::capacity::Capacity,
 }
 
 impl Service for KvService {
@@ -194,7 +194,7 @@ impl KvService {
             let status = Box::pin(self.status()).await;
             operation.end(measuring::outcome(&status));
             return match status {
-                Response::Status(page) => kv_client::status_wire::to_bytes(page, protocol),
+                Response::Status(page) => kv_wire::status_wire::to_bytes(page, protocol),
                 other => encode(&other),
             };
         }

@@ -27,7 +27,7 @@ pub(super) async fn is_exact(cluster: &KvCluster, recorder: &Recorder) {
     };
     let (client, shards) = (cluster.client(), cluster.config().await.shards.len());
     for shard in 0..shards as u32 {
-        let flushed = client.flush_database(shard, None).await;
+        let flushed = client.cluster().flush_database(shard, None).await;
         flushed.expect("I17: a flush fails in the healed cluster");
     }
     let options = RestoreOptions {

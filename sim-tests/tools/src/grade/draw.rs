@@ -10,7 +10,7 @@ use walkdir::WalkDir;
 use world::rng::Rng;
 
 /// The packages that are changed.
-const CHANGED: [&str; 4] = ["kv-client", "kv-machine", "kv-node", "kv-wire"];
+const CHANGED: [&str; 5] = ["kv-client", "kv-engine", "kv-machine", "kv-node", "kv-wire"];
 /// The others whose tests run their code.
 const ABOVE: [&str; 3] = ["kv-admin", "explore", "sim-tests"];
 

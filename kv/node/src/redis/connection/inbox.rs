@@ -1,8 +1,8 @@
 //! The bytes that a client sends, until they are requests.
 
 use bytes::{Bytes, BytesMut};
-use kv_client::capacity::Capacity;
 use kv_redis::request::{Limits, Parser, ProtocolError};
+use kv_wire::capacity::Capacity;
 use std::collections::VecDeque;
 use std::io;
 use std::pin::pin;
@@ -131,7 +131,7 @@ impl Inbox {
     pub(super) fn next(&mut self, capacity: Capacity) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         let limits = Limits {
             arguments: ARGUMENTS * capacity.keys,
-            argument_bytes: capacity.bytes - kv_client::api::MAX_KEY,
+            argument_bytes: capacity.bytes - kv_wire::api::MAX_KEY,
         };
         let request = self.parser.next(&mut self.buffer, limits)?;
         if self.arrived >= PROGRESS {

@@ -3,9 +3,9 @@
 use super::in_order::InOrder;
 use crate::redis::session::{Done, Piped, Reads, Session, Slot};
 use futures_util::FutureExt;
-use kv_client::api::{MAX_BATCH, Op};
 use kv_redis::Read;
 use kv_thresholds::Threshold;
+use kv_wire::api::{MAX_BATCH, Op};
 use std::collections::VecDeque;
 use std::future::ready;
 use std::pin::Pin;

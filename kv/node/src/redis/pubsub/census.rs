@@ -4,10 +4,10 @@
 use crate::redis::port::Port;
 use crate::redis::store::{self, Store};
 use bytes::Bytes;
-use kv_client::feed::{Call, Errand, Told};
-use kv_client::slot;
 use kv_redis::channels::{Kind, plain};
 use kv_redis::{Reply, glob};
+use kv_wire::feed::{Call, Errand, Told};
+use kv_wire::slot;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(in crate::redis) struct Census<'a>(

@@ -15,9 +15,9 @@ pub(super) use mailbox::Mailbox;
 pub(super) use registry::Registry;
 
 use ctrler_client::config::ShardId;
-use kv_client::feed::{Errand, Topic};
-use kv_client::{Client, Fanout, ReadError, Reader, WatchError};
+use kv_engine::{Cluster, Failure, Fanout, Reader};
 use kv_redis::channels::Filter;
+use kv_wire::feed::{Errand, Topic};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -96,12 +96,12 @@ impl Hub {
     }
 
     /// Reads messages while there are subscribers.
-    pub(super) async fn run(&self, client: Client) -> Infallible {
+    pub(super) async fn run(&self, client: Cluster) -> Infallible {
         loop {
             self.changed.notified().await;
             if let Err(error) = self.follow(&client).await {
                 let error = match error {
-                    WatchError::Compacted => {
+                    Failure::Compacted => {
                         "a group has dropped messages that this server had not fetched".into()
                     }
                     error => error.to_string(),
@@ -117,7 +117,7 @@ impl Hub {
     }
 
     /// Serves under one number, until nobody listens.
-    async fn follow(&self, client: &Client) -> Result<(), WatchError> {
+    async fn follow(&self, client: &Cluster) -> Result<(), Failure> {
         let server = world::random::random_u64();
         let mut reader = Reader::new(client, Topic::Messages(server));
         // Each shard has one call under way, which carries all that has gathered.
@@ -145,8 +145,8 @@ impl Hub {
             tokio::select! {
                 biased;
                 attempt = listens.next() => {
-                    if let Some(ReadError::Invalid(reason)) = attempt.error {
-                        return Err(WatchError::Invalid(reason));
+                    if let Some(never) = attempt.error.filter(Failure::is_final) {
+                        return Err(never);
                     }
                     // The reader learns what has become of them.
                     for (shard, _) in &attempt.told {
@@ -159,7 +159,7 @@ impl Hub {
                         self.registry().take_in(entries);
                         self.advanced.notify_waiters();
                     }
-                    Err(WatchError::Unavailable(_)) => {}
+                    Err(Failure::Unavailable(_)) => {}
                     Err(end) => return Err(end),
                 },
                 () = self.changed.notified() => {}

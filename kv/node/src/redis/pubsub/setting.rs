@@ -3,9 +3,9 @@
 use crate::redis::errors::set_failed;
 use crate::redis::store::Store;
 use bytes::Bytes;
-use kv_client::feed::{Call, Errand, Setting, Told};
 use kv_redis::Reply;
 use kv_redis::channels::Classes;
+use kv_wire::feed::{Call, Errand, Setting, Told};
 use std::time::Duration;
 use world::clock::timeout;
 

@@ -217,7 +217,7 @@ async fn field(store: &Store, hash: &'static str, field: Bytes) -> Result<Option
         unreachable!("HGET only reads");
     };
     world::mark!("script: the library is asked");
-    match Box::pin(store.read(read, true, usize::MAX)).await {
+    match Box::pin(store.read(read, true, &store.room(usize::MAX))).await {
         Ok(Reply::Bulk(value)) => Ok(Some(value)),
         Ok(error @ Reply::Error(_)) | Err(Unread::Error(error)) => Err(error),
         _ => Ok(None),

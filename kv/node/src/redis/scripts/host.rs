@@ -8,12 +8,12 @@ use crate::redis::acl::{self, Denial};
 use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
-use kv_client::txn::scratch::Scratch;
 use kv_redis::blocking::Blocking;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, Command, Local, Parser, Remote};
 use kv_redis::{Keyspace, Op, Protocol, Reply, database};
 use kv_script::Limits;
+use kv_wire::txn::scratch::Scratch;
 use std::sync::OnceLock;
 use world::rng::Rng;
 

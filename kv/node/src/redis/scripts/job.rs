@@ -2,18 +2,18 @@
 
 use super::light;
 use super::program::{Program, Step};
-use crate::redis::routing::{Done, Job};
 use bytes::Bytes;
 use ctrler_client::users::Right;
-use kv_client::api::{MAX_BATCH_BYTES, Outcome};
-use kv_client::capacity::are_many;
-use kv_client::execute::failed;
-use kv_client::route::Kind;
-use kv_client::slot;
-use kv_client::txn::scratch::Scratch;
-use kv_client::txn::{Claim, Claims};
+use kv_engine::route::Kind;
+use kv_engine::{Done, Job};
 use kv_redis::database;
 use kv_script::Limits;
+use kv_wire::api::{MAX_BATCH_BYTES, Outcome};
+use kv_wire::capacity::are_many;
+use kv_wire::execute::failed;
+use kv_wire::slot;
+use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::{Claim, Claims};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use world::clock::Instant;
@@ -57,7 +57,7 @@ impl Job for Program {
             own.push((key, true));
         }
         let claim = |(shard, keys)| {
-            let keys = kv_client::txn::Claimed::from_iter(keys);
+            let keys = kv_wire::txn::Claimed::from_iter(keys);
             (shard, Claim { keys, ..*unknown })
         };
         all.into_iter().map(claim).collect()

@@ -7,10 +7,10 @@ use crate::redis::all_keys::{Scan, check_flush, parse_scan};
 use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
-use kv_client::api::Sieve;
-use kv_client::txn::scratch::Scratch;
 use kv_redis::table::{AllKeys, Remote};
 use kv_redis::{KeyspaceMut, Reply, database};
+use kv_wire::api::Sieve;
+use kv_wire::txn::scratch::Scratch;
 use std::collections::BTreeSet;
 
 /// Each error ends the run.

@@ -4,11 +4,11 @@
 use crate::redis::all_keys;
 use crate::redis::store::Store;
 use bytes::Bytes;
-use kv_client::api::Sieve;
-use kv_client::txn::Found;
-use kv_client::txn::scratch::{Scratch, values_above};
 use kv_redis::{Reply, database, glob};
 use kv_thresholds::Threshold;
+use kv_wire::api::Sieve;
+use kv_wire::txn::Found;
+use kv_wire::txn::scratch::{Scratch, values_above};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -3,17 +3,17 @@
 use super::user::{Login, rights_of};
 use super::{Begun, Done, Phase, Session};
 use crate::access;
+use crate::redis::acl;
 use crate::redis::clients::Client;
 use crate::redis::errors::noperm;
 use crate::redis::port::Port;
-use crate::redis::room::Room;
-use crate::redis::store::{Store, Unread, is_unavailable};
+use crate::redis::store::{Kind as PortKind, Store, only_reply};
 use crate::redis::waits::{PAUSE, Place};
-use crate::redis::{acl, keys};
 use futures_util::future::try_join_all;
-use kv_client::api::MAX_FOUND_BYTES;
+use kv_engine::{Failure, Room};
 use kv_redis::blocking::Blocking;
 use kv_redis::{Kind, Op, Read, Reply, Words, Write, table};
+use kv_wire::api::MAX_FOUND_BYTES;
 use raft::measure::Measures;
 use std::pin::pin;
 use std::sync::Arc;
@@ -45,6 +45,36 @@ struct Blocked {
     waited: Duration,
     /// One operation on all its keys has found nothing.
     was_empty: bool,
+}
+
+/// The error of a try.
+enum Failed {
+    /// Its group was not reached in time. A command that is waiting goes on with that.
+    Outage(Reply),
+    Otherwise(Reply),
+}
+
+impl Failed {
+    fn new(store: &Store, failure: Failure) -> Failed {
+        // A client of the cluster port looks for the group by itself.
+        let is_late = matches!(failure, Failure::Unavailable(_) | Failure::Overdue);
+        match is_late && store.kind() == PortKind::Proxy {
+            true => Failed::Outage(store.refusal(failure)),
+            false => Failed::Otherwise(store.refusal(failure)),
+        }
+    }
+}
+
+impl From<Reply> for Failed {
+    fn from(error: Reply) -> Failed {
+        Failed::Otherwise(error)
+    }
+}
+
+impl From<Failed> for Reply {
+    fn from((Failed::Outage(error) | Failed::Otherwise(error)): Failed) -> Reply {
+        error
+    }
 }
 
 /// Counts and logs a pop whose connection ends before its outcome is known.
@@ -125,7 +155,7 @@ impl Session {
 
 impl Blocked {
     async fn try_and_wait(&mut self) -> Result<Reply, Reply> {
-        let op = kv_client::Op::Redis(self.command.op(false));
+        let op = kv_wire::Op::Redis(self.command.op(false));
         self.store.check_slots(&[op])?;
 
         let ticket = self.port.shared.waits.ticket();
@@ -164,27 +194,27 @@ impl Blocked {
                 None if until < end => self.command.keys.len(),
                 None => match Box::pin(self.time_out(&place, end)).await {
                     // Nothing says yet that its keys were empty, so it stays blocked.
-                    Ok(reply) | Err(reply) if is_unavailable(&reply) => {
+                    Err(Failed::Outage(_)) => {
                         place.let_pass();
                         sleep(PAUSE).await;
                         continue;
                     }
-                    reply => return reply,
+                    reply => return Ok(reply?),
                 },
             };
 
             world::mark!("blocked: a waiter is woken");
-            match self.try_again(&place, keys, end).await? {
-                reply if Blocking::is_nothing(&reply) => {
+            match self.try_again(&place, keys, end).await {
+                Ok(reply) if Blocking::is_nothing(&reply) => {
                     place.found_nothing();
                     self.was_empty |= keys >= self.command.keys.len();
                 }
-                reply if is_unavailable(&reply) => {
+                Err(Failed::Outage(_)) => {
                     place.let_pass();
                     sleep(PAUSE).await;
                     place.failed();
                 }
-                reply => return Ok(reply),
+                reply => return Ok(reply?),
             }
         }
     }
@@ -194,8 +224,8 @@ impl Blocked {
     /// element: they may be of other groups, and would need locks.
     async fn try_at_once(&mut self) -> Result<Option<Reply>, Reply> {
         let (mut tries, keys) = (Vec::new(), Vec::from_iter(&self.command.keys));
-        let batches = self.store.batches();
-        if self.command.kind != Kind::Stream && batches.is_contended(&keys) {
+        let context = self.store.context();
+        if self.command.kind != Kind::Stream && context.is_contended(&keys) {
             // Its neighbours' locks would make every key seem to have an element.
             tries.push(keys.len());
         } else if self.command.kind != Kind::Stream {
@@ -207,7 +237,7 @@ impl Blocked {
                     .filter_map(|(keys, exists)| exists.then_some(keys)),
             );
         } else if let Some(probe) = self.command.first_probe_at(unix_ms()) {
-            let reply = self.perform(&self.store, Op::Read(probe)).await;
+            let reply = self.perform(&self.store, Op::Read(probe)).await?;
             tries.extend(self.command.probed(reply)?.then_some(usize::MAX));
         } else {
             tries.push(usize::MAX);
@@ -216,10 +246,10 @@ impl Blocked {
         let last = tries.last().filter(|_| tries.len() > 1);
         for (before, keys) in tries.first().into_iter().chain(last).enumerate() {
             if before > 0 {
-                batches.note_contention();
+                context.note_contention();
             }
             let op = self.command.op_of_first(*keys, false);
-            let reply = self.perform(&self.store, op).await;
+            let reply = self.perform(&self.store, op).await?;
             if !Blocking::is_nothing(&reply) {
                 return Ok(Some(reply));
             }
@@ -229,16 +259,16 @@ impl Blocked {
     }
 
     /// Its time is over. It may say so only if all its keys were empty at one moment.
-    async fn time_out(&self, place: &Place<'_>, end: Instant) -> Result<Reply, Reply> {
+    async fn time_out(&self, place: &Place<'_>, end: Instant) -> Result<Reply, Failed> {
         let keys = &self.command.keys;
         if self.was_empty || keys.len() == 1 || self.command.kind == Kind::Stream {
             return Ok(Reply::NullArray);
         }
         let (store, exist) = (self.store.anew(Duration::ZERO), Read::Exists(keys.clone()));
-        match self.perform(&store, Op::Read(exist)).await {
+        match self.perform(&store, Op::Read(exist)).await? {
             Reply::Integer(0) => Ok(Reply::NullArray),
             Reply::Integer(_) => self.try_again(place, keys.len(), end).await,
-            error => Err(error),
+            error => Err(error.into()),
         }
     }
 
@@ -248,7 +278,7 @@ impl Blocked {
         place: &Place<'_>,
         keys: usize,
         end: Instant,
-    ) -> Result<Reply, Reply> {
+    ) -> Result<Reply, Failed> {
         let (op, rights) = (
             self.command.op(true),
             rights_of(self.store.guard(), self.login.as_ref()),
@@ -267,25 +297,24 @@ impl Blocked {
         // Most changes of a stream bring a group nothing.
         if self.command.kind == Kind::Stream
             && let Some(probe) = self.command.probe_at(unix_ms())
-            && self.perform(&store, Op::Read(probe)).await == Reply::Integer(0)
+            && let Ok(Reply::Integer(0)) = self.perform(&store, Op::Read(probe)).await
         {
             return Ok(Reply::NullArray);
         }
         let mut tried = pin!(self.perform(&store, op));
         if let Ok(reply) = timeout(TURN, &mut tried).await {
-            return Ok(reply);
+            return reply;
         }
         place.let_pass();
-        Ok(tried.await)
+        tried.await
     }
 
     /// Waits for the outcome while the connection lives. With `UNKNOWN` the element would be lost.
-    async fn pop(&self, write: Write) -> Reply {
+    async fn pop(&self, write: Write) -> Result<Reply, Failed> {
         // The end of its stream has waited with the request, so its grace may be long over.
         if self.client.interrupt.has_hung_up() && self.port.shared.stalls.is_recent() {
-            return Reply::error(
-                "not executed: the client has hung up while the server stood still",
-            );
+            let error = "not executed: the client has hung up while the server stood still";
+            return Err(Reply::error(error).into());
         }
         world::mark!("blocked: a pop begins");
         let store = self.relay.anew(LONGEST_POP);
@@ -301,26 +330,35 @@ impl Blocked {
             self.client.killed().notify_one();
             std::future::pending().await
         };
-        let reply = tokio::select! {
+        let write = kv_engine::Write(vec![kv_wire::Op::Redis(Op::Write(write))]);
+        let outcomes = tokio::select! {
             biased;
-            reply = keys::write(&store, write) => reply,
+            outcomes = store.execute(write) => outcomes,
             never = gone => never,
         };
         unanswered.0.take();
-        reply
+        outcomes
+            .map(only_reply)
+            .map_err(|failure| Failed::new(&store, failure))
     }
 
-    async fn perform(&self, store: &Store, op: Op) -> Reply {
+    async fn perform(&self, store: &Store, op: Op) -> Result<Reply, Failed> {
         // Boxed, so that a connection that waits is small.
         match op {
             Op::Write(write) => Box::pin(self.pop(write)).await,
             Op::Read(read) => {
-                let room = Room::new(MAX_FOUND_BYTES, None);
-                match Box::pin(keys::read(store, read, self.read_only, &room)).await {
-                    Ok(reply) | Err(Unread::Error(reply)) => reply,
-                    Err(Unread::Long(bytes)) => Reply::error(format_args!(
+                let (read_only, room) = (self.read_only, &Room::new(MAX_FOUND_BYTES, None));
+                match Box::pin(store.execute(kv_engine::Read {
+                    read,
+                    read_only,
+                    room,
+                }))
+                .await
+                {
+                    Err(Failure::ReplyTooLong(bytes)) => Ok(Reply::error(format_args!(
                         "the reply has {bytes} bytes, and the limit is {MAX_FOUND_BYTES}: give a COUNT"
-                    )),
+                    ))),
+                    reply => reply.map_err(|failure| Failed::new(store, failure)),
                 }
             }
         }

@@ -29,18 +29,19 @@ use super::errors::wrong_number;
 use super::instruments::{Calls, Feed};
 use super::port::Port;
 use super::pubsub::Announced;
+use super::remote;
 use super::scripts::{Caller, Inquiry, Task};
-use super::store::{Doubts, Kind, Store, are_spread, is_slotless};
-use super::timeouts::Timeouts;
-use super::{keys, remote};
+use super::store::{Kind, Store, is_slotless, only_reply};
 use crate::access;
 use bytes::Bytes;
 use ctrler::access::{Denied, Rights};
-use kv_client::capacity::are_many;
+use kv_engine::timeouts::Timeouts;
+use kv_engine::{Doubts, are_spread};
 use kv_redis::blocking::Blocking;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, AllKeys, Command, Control, InTransaction, Pubsub, Remote};
 use kv_redis::{Protocol, Reply, Words};
+use kv_wire::capacity::are_many;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use subscriber::Subscriber;
@@ -179,7 +180,7 @@ impl Session {
     }
 
     /// The same for a write.
-    fn store_for(&self, ops: &[kv_client::Op]) -> Store {
+    fn store_for(&self, ops: &[kv_wire::Op]) -> Store {
         match self.phase_of(ops) {
             Phase::Relay => self.relay(),
             _ => self.store(),
@@ -187,7 +188,7 @@ impl Session {
     }
 
     /// With which others a write may be under way.
-    pub(super) fn phase_of(&self, ops: &[kv_client::Op]) -> Phase {
+    pub(super) fn phase_of(&self, ops: &[kv_wire::Op]) -> Phase {
         match self.port.kind == Kind::Cluster && ops.iter().any(is_slotless) {
             true => Phase::Relay,
             false => Phase::Write,
@@ -390,7 +391,7 @@ impl Session {
             let outcomes = port.shared.scripts.perform(caller, tasks).await?;
             if outcomes
                 .iter()
-                .any(|one| matches!(one, kv_client::api::Outcome::TooLarge(_)))
+                .any(|one| matches!(one, kv_wire::api::Outcome::TooLarge(_)))
             {
                 port.instruments
                     .measures()
@@ -404,7 +405,7 @@ impl Session {
     fn compute_one(&self, task: Task) -> Begun {
         let outcomes = self.compute(vec![task]);
         self.later(Phase::Alone, async {
-            outcomes.await.map_or_else(|error| error, keys::only_reply)
+            outcomes.await.map_or_else(|error| error, only_reply)
         })
     }
 
@@ -470,24 +471,21 @@ impl Session {
         if let Some(blocking) = Blocking::of(&op) {
             return self.block(blocking);
         } else if op.words().is_some_and(Words::roams) {
-            return self.compute_one(Task::Op(kv_client::Op::Redis(op)));
+            return self.compute_one(Task::Op(kv_wire::Op::Redis(op)));
         }
         match op {
             kv_redis::Op::Read(read) => Begun::Read(read),
             kv_redis::Op::Write(write) if write.returns_value() => {
-                let op = kv_client::Op::Redis(kv_redis::Op::Write(write));
-                self.write_with_value(vec![op], keys::only_reply)
+                let op = kv_wire::Op::Redis(kv_redis::Op::Write(write));
+                self.write_with_value(vec![op], only_reply)
             }
             // It may take several entries, and those behind it must not come in between.
             kv_redis::Op::Write(write) if are_spread(write.key_list()) => {
                 let store = self.store();
-                self.later(
-                    Phase::Alone,
-                    async move { keys::write(&store, write).await },
-                )
+                self.later(Phase::Alone, async move { store.write_one(write).await })
             }
             op => Begun::Write(Piped {
-                ops: vec![kv_client::Op::Redis(op)],
+                ops: vec![kv_wire::Op::Redis(op)],
                 queued: None,
             }),
         }

@@ -2,9 +2,8 @@
 
 use super::queued::Queued;
 use super::{Done, Piped, Session};
-use crate::redis::keys::only_reply;
-use crate::redis::store::Outcomes;
-use kv_client::step::Batch;
+use crate::redis::store::{Outcomes, only_reply};
+use kv_wire::step::Batch;
 use world::net::BoxFuture;
 
 /// A write, or the reply to a command between two writes.
@@ -56,7 +55,7 @@ impl Session {
         let store = self.store_for(writes.first().map_or(&[], |first| &first.0));
         let keys = self.keys_to_echo(writes.iter().flat_map(|write| &write.0));
         let all = async move {
-            let mut outcomes = store.write_each(writes).await.into_iter();
+            let mut outcomes = store.write_each(writes).await;
             let fill = |place| match place {
                 Place::Write(queued) => done(queued, outcomes.next().expect("one for each write")),
                 Place::Ready(done) => *done,

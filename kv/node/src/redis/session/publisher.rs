@@ -4,10 +4,10 @@
 use super::{Begun, Done, Phase, Session};
 use crate::redis::pubsub::{Hub, Registry};
 use crate::redis::store::Store;
-use kv_client::Op;
 use kv_redis::Reply;
 use kv_redis::channels::Message;
 use kv_redis::table::{Action, Command, Control};
+use kv_wire::Op;
 use world::clock::{Duration, Instant, now, timeout};
 
 /// Longest time for which a PUBLISH lets a subscriber leave first.

@@ -1,8 +1,8 @@
 //! The reply to EXEC, from the outcomes of its transaction.
 
 use crate::redis::store::Store;
-use kv_client::api::Outcome;
 use kv_redis::Reply;
+use kv_wire::api::Outcome;
 
 /// What the reply to EXEC is made of, besides the outcomes.
 pub(super) struct Queued {

@@ -1,7 +1,6 @@
 //! Consecutive reads of a connection. They take effect in their order, or at one moment.
 
 use super::{Done, LongRead, Session};
-use crate::redis::keys;
 use crate::redis::store::{Store, Unread};
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
@@ -38,7 +37,11 @@ impl Session {
     ) -> BoxFuture<(Vec<Done>, Option<Reads>)> {
         let (store, read_only) = (self.store(), reads.read_only);
         Box::pin(async move {
-            let together = store.read_some(&reads.all, read_only, &mut reads.has_failed);
+            let together = store.read_some(kv_engine::Reads {
+                reads: &reads.all,
+                read_only,
+                has_failed: &mut reads.has_failed,
+            });
             let mut found = together.await;
             if found.is_empty() {
                 let first = reads.all.remove(0);
@@ -68,7 +71,7 @@ impl Session {
             store = store.anew(std::time::Duration::ZERO);
         }
         let room = store.room(long.room());
-        match keys::read(&store, read, long.read_only, &room).await {
+        match store.read(read, long.read_only, &room).await {
             Ok(reply) | Err(Unread::Error(reply)) => {
                 self.calls.count_long(&long.read, &reply);
                 Ok((reply, room.take()))
@@ -80,7 +83,7 @@ impl Session {
 
 async fn read_alone(store: &Store, read: Read, read_only: bool) -> Done {
     let room = store.room(Threshold::LongReply.get());
-    let found = keys::read(store, read.clone(), read_only, &room).await;
+    let found = store.read(read.clone(), read_only, &room).await;
     Done {
         permit: found.is_ok().then(|| room.take()).flatten(),
         ..Done::read(found, read, read_only)

@@ -3,9 +3,9 @@
 use super::change::Change;
 use super::queued::Queued;
 use crate::redis::store::Unread;
-use kv_client::api::Op;
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
+use kv_wire::api::Op;
 use tokio::sync::OwnedSemaphorePermit;
 use world::clock::{Duration, Instant};
 use world::net::BoxFuture;

@@ -9,10 +9,10 @@ use crate::redis::pubsub::{Announced, Hub, Mailbox};
 use bytes::Bytes;
 use ctrler::access::{Denied, Rights};
 
-use kv_client::api::check_key;
 use kv_redis::channels::{Filter, Kind};
 use kv_redis::table::{self, Action, Command, Control, Pubsub, Remote};
 use kv_redis::{Protocol, Reply};
+use kv_wire::api::check_key;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::Context;

@@ -157,7 +157,7 @@ impl Session {
                 return Err(Reply::Error(why.into()));
             }
             b"on" => {
-                return refuse(kv_client::older::refusal(
+                return refuse(kv_engine::older::refusal(
                     "client-side caching needs feature level 4",
                 ));
             }

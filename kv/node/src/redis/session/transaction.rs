@@ -8,14 +8,14 @@ use super::{Begun, Done, Phase, Piped, Session};
 use crate::access;
 use crate::redis::acl::Denial;
 use crate::redis::instruments::Request;
-use crate::redis::keys;
 use crate::redis::scripts::{Inquiry, Task};
-use crate::redis::store::{Unread, are_spread};
+use crate::redis::store::Unread;
 use bytes::Bytes;
+use kv_engine::are_spread;
 
-use kv_client::api::{MAX_BATCH, MAX_BATCH_BYTES, Op};
 use kv_redis::table::{self, Action, Command, InTransaction, Remote};
 use kv_redis::{Reply, Words, database};
+use kv_wire::api::{MAX_BATCH, MAX_BATCH_BYTES, Op};
 use raft::measure::Limit;
 use std::collections::BTreeMap;
 
@@ -328,7 +328,7 @@ impl Session {
             if ops.is_empty() {
                 return queued.reply(Vec::new());
             }
-            match store.transact(ops).await {
+            match store.write(ops).await {
                 Ok(outcomes) => queued.reply(outcomes),
                 Err(error) => error,
             }
@@ -359,7 +359,8 @@ impl Session {
         }
         let (store, read_only) = (self.store(), self.read_only);
         let command = async move {
-            let reply = match keys::watch(&store, &keys, read_only).await {
+            let (read, room) = (kv_redis::Read::Watch(keys.clone()), store.room(usize::MAX));
+            let reply = match store.read(read, read_only, &room).await {
                 Ok(reply) | Err(Unread::Error(reply)) => reply,
                 Err(Unread::Long(_)) => Reply::error("too many keys"),
             };

@@ -1,14 +1,14 @@
 //! Writes that may return a long value. A write cannot be repeated when there is memory for its
 //! reply, so it takes one of the port's few permits first. Without one, it may still run under
-//! locks, and is taken back if its reply then finds no [room](crate::redis::room).
+//! locks, and is taken back if its reply then finds no [room](kv_engine::Room).
 
 use super::{Begun, Done, Phase, Session};
 use crate::redis::port::Port;
 use crate::redis::store::Store;
-use crate::redis::timeouts::Place;
-use kv_client::api::{Op, Outcome};
+use kv_engine::timeouts::Place;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
+use kv_wire::api::{Op, Outcome};
 use tokio::sync::OwnedSemaphorePermit;
 use world::clock::{Duration, timeout};
 use world::net::Limited;
@@ -46,13 +46,13 @@ async fn carry_out(
 ) -> Result<(Vec<Outcome>, Option<OwnedSemaphorePermit>), Reply> {
     let mut permit = port.values.clone().try_acquire_owned().ok();
     if permit.is_none() && store.sends_steps() {
-        if !store.spans_groups(&ops).await? {
+        if !store.told(store.context().spans_groups(&ops).await)? {
             permit = await_permit(port, PATIENCE.min(store.timeout() / 4)).await;
         }
         if permit.is_none() {
             world::mark!("write: it has no memory for a long reply, and tries without");
             let room = store.room(Threshold::LongReply.get());
-            if let Some(outcomes) = Box::pin(store.transact_within(&ops, &room)).await? {
+            if let Some(outcomes) = Box::pin(store.write_within(&ops, &room)).await? {
                 return Ok((outcomes, room.take()));
             }
         }
@@ -64,7 +64,7 @@ async fn carry_out(
             store.unavailable("too many commands that change keys and return values are under way")
         })?);
     }
-    Ok((store.transact(ops).await?, permit))
+    Ok((store.write(ops).await?, permit))
 }
 
 async fn await_permit(port: &Port, time: Duration) -> Option<OwnedSemaphorePermit> {

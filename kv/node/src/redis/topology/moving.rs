@@ -3,7 +3,7 @@
 use super::{Told, Topology, View};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
-use kv_client::api::{Request, Response, ShardState};
+use kv_wire::api::{Request, Response, ShardState};
 use world::clock::Instant;
 
 impl View {

@@ -4,7 +4,7 @@
 use super::{FRESH, Topology, View};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
-use kv_client::api::{Request, Response, ShardState};
+use kv_wire::api::{Request, Response, ShardState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use world::clock::{Instant, now};

@@ -1,4 +1,4 @@
-//! Client-side caching, for both ports of a server.
+//! Cluster-side caching, for both ports of a server.
 //!
 //! ```text
 //!   a write, through any server ─▶ the names in its shard's feed ─▶ table ─▶ inbox ─▶ socket
@@ -19,9 +19,10 @@ pub(super) use inbox::{Inbox, Names, Origin};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
-use kv_client::feed::{Call, Entry, Errand, HOLD, Position, Told, Topic};
-use kv_client::{Client, Reader, WatchError, slot};
+use kv_engine::{Cluster, Failure, Reader};
 use kv_redis::{Read, database};
+use kv_wire::feed::{Call, Entry, Errand, HOLD, Position, Told, Topic};
+use kv_wire::slot;
 use recent::Moment;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -38,7 +39,7 @@ const CHECK: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 const ECHO: Duration = Duration::from_millis(250);
 
 pub(super) struct Tracking {
-    client: Client,
+    client: Cluster,
     table: Mutex<Table>,
     /// Most bytes of the table.
     room: usize,
@@ -101,7 +102,7 @@ impl Tracker {
 
 impl Tracking {
     /// For a server that may use `memory` bytes.
-    pub(super) fn new(client: Client, memory: u64) -> Arc<Tracking> {
+    pub(super) fn new(client: Cluster, memory: u64) -> Arc<Tracking> {
         Arc::new(Tracking {
             client,
             table: Mutex::default(),
@@ -213,7 +214,7 @@ impl Tracking {
         }
         let shards = (!is_open).then(|| parts.keys().copied().collect());
         // A transaction may reply before all its shards have its changes. A read waits for them.
-        let read = |keys| self.client.read_within(vec![Read::Exists(keys)], u64::MAX);
+        let read = |keys| self.client.read(vec![Read::Exists(keys)], u64::MAX);
         try_join_all(parts.into_values().map(read)).await.ok()?;
         self.catch_up(shards).await
     }
@@ -281,7 +282,7 @@ impl Tracking {
     }
 
     /// Reads the names of all shards, until some are lost.
-    async fn read(&self, total: u32) -> Result<Infallible, WatchError> {
+    async fn read(&self, total: u32) -> Result<Infallible, Failure> {
         let (mut reader, mut silent) = (
             Reader::new(&self.client, Topic::Names),
             BTreeSet::from_iter(0..total),
@@ -289,7 +290,7 @@ impl Tracking {
         reader.add((0..total).map(|shard| (shard, None)));
         loop {
             let entries = match reader.step().await {
-                Err(WatchError::Unavailable(_)) => Vec::new(),
+                Err(Failure::Unavailable(_)) => Vec::new(),
                 entries => entries?,
             };
             let mut shards =

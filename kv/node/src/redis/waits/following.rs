@@ -8,10 +8,11 @@ use super::lines::{Lines, UNSEEN};
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::select;
-use kv_client::question::{Interest, MAX_QUESTIONS, Poll, Stock};
-use kv_client::step::Stepped;
-use kv_client::txn::Call;
-use kv_client::{Client, Novelty, WriteError, slot};
+use kv_engine::{Cluster, Novelty};
+use kv_wire::question::{Interest, MAX_QUESTIONS, Poll, Stock};
+use kv_wire::slot;
+use kv_wire::step::Stepped;
+use kv_wire::txn::Call;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -35,9 +36,9 @@ type Inbox = (Arc<Notify>, Vec<Bytes>);
 pub(super) struct Following {
     pub(super) lines: Mutex<Lines>,
     /// The one that the commands use. It knows best where the leaders are.
-    commands: Client,
+    commands: Cluster,
     /// For the requests of single keys, which must not fill the connections of commands.
-    held: Client,
+    held: Cluster,
     groups: Mutex<BTreeMap<GroupId, Inbox>>,
     /// The keys of the shards whose group is being found.
     strays: Mutex<BTreeMap<ShardId, Vec<Bytes>>>,
@@ -58,8 +59,8 @@ struct Set {
 }
 
 impl Following {
-    pub(super) fn new(held: Client, commands: Client) -> Arc<Following> {
-        let time = 4 * kv_client::feed::HOLD;
+    pub(super) fn new(held: Cluster, commands: Cluster) -> Arc<Following> {
+        let time = 4 * kv_wire::feed::HOLD;
         Arc::new(Following {
             lines: Mutex::default(),
             commands: commands.with_timeout(time),
@@ -177,7 +178,7 @@ impl Following {
             Ok(_) if self.commands.group_of(set.home) != Some(set.group) => None,
             Ok(answer) => Some(answer),
             // The leader has no room. It is asked again, and others may be gone by then.
-            Err(WriteError::Invalid(_)) => {
+            Err(failure) if failure.is_final() => {
                 sleep(SWEEP).await;
                 None
             }
@@ -256,7 +257,7 @@ impl Following {
             self.held.route_like(&self.commands, &key);
             let (shard, mut seen, began) = (slot::shard(&key, shards), UNSEEN, now());
             // The group may be upgraded meanwhile.
-            while began.elapsed() < kv_client::feed::HOLD {
+            while began.elapsed() < kv_wire::feed::HOLD {
                 match self.held.call(shard, Call::Await(key.clone(), seen)).await {
                     Ok(Stepped::Seen(now)) => seen = now,
                     _ => sleep(PAUSE).await,

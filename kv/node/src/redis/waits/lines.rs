@@ -4,8 +4,8 @@
 //! an element: that is the try, an ordinary write.
 
 use bytes::Bytes;
-use kv_client::txn::Presence;
 use kv_redis::Kind;
+use kv_wire::txn::Presence;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Notify;

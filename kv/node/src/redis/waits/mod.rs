@@ -9,7 +9,7 @@ pub(super) use interrupt::Interrupt;
 
 use bytes::Bytes;
 use following::Following;
-use kv_client::Client;
+use kv_engine::Cluster;
 use kv_redis::blocking::Blocking;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(super) struct Place<'a> {
 
 impl Waits {
     /// `commands` is the client that the commands use, and `held` one for requests that wait.
-    pub(super) fn new(held: Client, commands: Client) -> Arc<Waits> {
+    pub(super) fn new(held: Cluster, commands: Cluster) -> Arc<Waits> {
         Arc::new(Waits {
             tickets: AtomicU64::default(),
             following: Following::new(held, commands),

@@ -2,13 +2,13 @@
 
 use super::KvService;
 use crate::server::served::Served;
-use kv_client::api::Response;
-use kv_client::feed::{Call, Errand, HOLD, Told};
 use kv_machine::command::{Ack, Command};
 use kv_machine::feed::Summary;
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
 use kv_machine::reply::Reply;
+use kv_wire::api::Response;
+use kv_wire::feed::{Call, Errand, HOLD, Told};
 use raft::measure::Stopwatch;
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -5,12 +5,12 @@ use crate::server::measuring;
 use crate::server::proposer::Unfit;
 use crate::server::served::Served;
 use ctrler_client::config::ShardId;
-use kv_client::api::Response;
-use kv_client::step::Share;
 use kv_machine::command::Command;
 use kv_machine::line::Intent;
 use kv_machine::query::{Answer, Query};
 use kv_redis::Deadline;
+use kv_wire::api::Response;
+use kv_wire::step::Share;
 use raft::measure::{Kind, Limit, Operation, Stopwatch};
 use raft::replica::{Charge, Class, FullDisk, ProposeError, ReadError};
 use std::borrow::Cow;
@@ -208,7 +208,7 @@ impl KvService {
         let (shard, mut command) = (command.changes(), Cow::Borrowed(command));
         // Decided before it is proposed, so that the commands of a pipeline keep their order.
         if let Command::Execute { shard, ref ops } = *command
-            && let Some(ops) = kv_client::older::ops(ops)
+            && let Some(ops) = kv_engine::older::ops(ops)
             && matches!(self.proposer.level(deadline).await, Ok(..3))
         {
             command = Cow::Owned(Command::Execute { shard, ops });

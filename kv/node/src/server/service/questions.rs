@@ -1,13 +1,13 @@
-//! Answers the [questions](kv_client::question) of a server with one query.
+//! Answers the [questions](kv_wire::question) of a server with one query.
 
 use super::KvService;
 use crate::server::served::Served;
 use bytes::Bytes;
-use kv_client::api::Response;
-use kv_client::question::{Answered, MAX_QUESTIONS, Question, Questions};
-use kv_client::step::Stepped;
 use kv_machine::query::{Answer, Asked, Programs, Query};
 use kv_redis::{Deadline, Now};
+use kv_wire::api::Response;
+use kv_wire::question::{Answered, MAX_QUESTIONS, Question, Questions};
+use kv_wire::step::Stepped;
 use raft::measure::{Kind, Operation, Stopwatch};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,12 +5,12 @@ use bytes::Bytes;
 use ctrler::report;
 use ctrler_client::config::ShardId;
 use ctrler_client::level::{self, Build};
-use kv_client::ShardSize;
-use kv_client::api::{KvStatus, Response, ShardState, ShardStatus};
 use kv_machine::inspect::inspect;
 use kv_machine::query::{PendingWork, Query};
 use kv_machine::quota::Usage;
 use kv_machine::txn::Backlog;
+use kv_wire::ShardSize;
+use kv_wire::api::{KvStatus, Response, ShardState, ShardStatus};
 
 impl KvService {
     /// The shards that this group serves, with the number of their keys. A follower may be behind.

@@ -4,20 +4,20 @@ use super::KvService;
 use crate::server::served::Served;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::api::Response;
-use kv_client::feed::{HOLD, Topic};
-use kv_client::question::{Interest, POLL, Poll, Stock};
-use kv_client::step::Stepped;
-use kv_client::txn::Presence;
 use kv_machine::awaited::Untaken;
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
+use kv_wire::api::Response;
+use kv_wire::feed::{HOLD, Topic};
+use kv_wire::question::{Interest, POLL, Poll, Stock};
+use kv_wire::step::Stepped;
+use kv_wire::txn::Presence;
 use raft::measure::Stopwatch;
 use std::time::Duration;
 use world::clock::{now, timeout};
 
 impl KvService {
-    /// See [`kv_client::txn::Call::Interest`].
+    /// See [`kv_wire::txn::Call::Interest`].
     pub(super) fn take_interest(&self, interest: &Interest) -> Response {
         match self.wakeup.awaited().take_in(interest) {
             Ok(()) => Response::Stepped(Stepped::Done),
@@ -26,7 +26,7 @@ impl KvService {
         }
     }
 
-    /// See [`kv_client::txn::Call::Poll`].
+    /// See [`kv_wire::txn::Call::Poll`].
     pub(super) async fn poll_awaited(&self, poll: Poll, deadline: Duration) -> Response {
         let (awaited, over) = (self.wakeup.awaited(), Response::Stepped(Stepped::Over));
         let Some(bell) = awaited.bell(poll.id) else {
@@ -52,7 +52,7 @@ impl KvService {
         })
     }
 
-    /// See [`kv_client::txn::Call::Await`].
+    /// See [`kv_wire::txn::Call::Await`].
     pub(super) async fn await_change(
         &self,
         shard: ShardId,

@@ -3,10 +3,10 @@
 
 use super::{SCRIPTS, Shelf};
 use bytes::Bytes;
-use kv_client::txn::scratch::Scratch;
 use kv_redis::{Reply, number};
 use kv_script::{Code, Limits};
 use kv_thresholds::Threshold;
+use kv_wire::txn::scratch::Scratch;
 use std::collections::VecDeque;
 use world::codec::{decode, encode};
 

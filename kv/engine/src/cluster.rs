@@ -1,0 +1,195 @@
+//! The groups of a cluster, as one process reaches them: a method for each kind of request.
+//!
+//! Reads are sent from the caller's own task. Writes and steps go through [`Writers`].
+
+mod admission;
+mod compute;
+mod coordinator;
+mod fanout;
+mod locked;
+mod looks;
+mod moments;
+mod patience;
+mod read;
+mod reader;
+mod shards;
+mod sharing;
+mod strides;
+mod unlocked;
+mod write;
+
+pub use compute::{Computation, Options};
+pub use fanout::{Attempt, Fanout};
+pub use locked::Locked;
+pub use patience::LONG_RUN;
+pub use reader::{Pulled, Reader};
+pub use unlocked::Fits;
+
+use crate::answer::RouteError;
+use crate::failure::Failure;
+use crate::local::LocalServer;
+use crate::router::Router;
+use crate::stream::Revocable;
+use crate::writers::Writers;
+use ctrler_client::config::Config;
+use futures_util::future::join;
+use kv_wire::api::{MAX_FOUND_BYTES, Op};
+use kv_wire::capacity::Capacity;
+use kv_wire::step::Lane;
+use std::sync::{Arc, Weak};
+use tokio::sync::Semaphore;
+use world::clock::{Duration, Instant, now};
+use world::net::credentials::Credentials;
+use world::net::{Hello, Limits};
+
+/// How a process reaches a cluster.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The addresses of the controllers.
+    pub controllers: Vec<String>,
+    /// The time of one call, with all its attempts.
+    pub timeout: Duration,
+    /// What it tells servers about itself. They keep places for their own kind.
+    pub hello: fn() -> Hello,
+    /// Its certificates and its login.
+    pub credentials: Credentials,
+    /// Those of its connections.
+    pub limits: Limits,
+    /// The limits of its transactions.
+    pub capacity: Capacity,
+    /// The server in whose process it runs. That is called directly while it leads.
+    pub server: Option<Weak<dyn LocalServer>>,
+}
+
+impl Settings {
+    /// The default of [`Settings::timeout`].
+    pub const TIMEOUT: Duration = Duration::from_secs(10);
+
+    /// Those of a program without a login.
+    pub fn new(controllers: Vec<String>) -> Settings {
+        Settings {
+            controllers,
+            timeout: Settings::TIMEOUT,
+            hello: Hello::client,
+            credentials: Credentials::default(),
+            limits: Limits::default(),
+            capacity: Capacity::FULL,
+            server: None,
+        }
+    }
+}
+
+/// The groups of a cluster, with the time that each call has. Clones share connections, sessions
+/// and what is known of leaders.
+#[derive(Clone)]
+pub struct Cluster {
+    inner: Arc<Inner>,
+    timeout: Duration,
+}
+
+struct Inner {
+    controllers: Vec<String>,
+    router: Arc<Router>,
+    writers: Writers<Vec<Op>>,
+    /// They have sessions of their own, so they never queue behind a write.
+    steps: Writers<Revocable>,
+    /// Bytes of long values that transactions may have fetched together.
+    values: Arc<Semaphore>,
+    /// Computations that may be heavy at a time.
+    heavy: Arc<Semaphore>,
+    /// Keys that large transactions may have together.
+    keys: Arc<Semaphore>,
+    admission: admission::Admission,
+    capacity: Capacity,
+    threads: Arc<Semaphore>,
+}
+
+impl Cluster {
+    /// It connects when a call first needs a connection.
+    pub fn new(settings: Settings) -> Cluster {
+        let Settings {
+            controllers,
+            timeout,
+            hello,
+            credentials,
+            limits,
+            capacity,
+            server,
+        } = settings;
+        let hello = move || Hello {
+            credentials: credentials.clone(),
+            ..hello()
+        };
+        let router = Router::new(controllers.clone(), limits, hello, server);
+        let inner = Arc::new(Inner {
+            writers: Writers::new(router.clone(), Lane::Writes),
+            steps: Writers::new(router.clone(), Lane::Steps),
+            values: Semaphore::new(MAX_FOUND_BYTES).into(),
+            threads: Semaphore::new(compute::THREADS).into(),
+            heavy: Semaphore::new(compute::HEAVY_AT_ONCE).into(),
+            keys: Semaphore::new(capacity.keys).into(),
+            admission: Default::default(),
+            capacity,
+            router,
+            controllers,
+        });
+        Cluster { inner, timeout }
+    }
+
+    /// A clone with another time for each call.
+    pub fn with_timeout(&self, timeout: Duration) -> Cluster {
+        let inner = self.inner.clone();
+        Cluster { inner, timeout }
+    }
+
+    /// A clone with the time that is left.
+    pub fn until(&self, deadline: Instant) -> Cluster {
+        self.with_timeout(deadline.saturating_duration_since(now()))
+    }
+
+    /// The time that each call has.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// The limits of its transactions.
+    pub fn capacity(&self) -> Capacity {
+        self.inner.capacity
+    }
+
+    /// The client of the controllers.
+    pub fn ctrlers(&self) -> &ctrler_client::Client {
+        self.inner.router.ctrlers()
+    }
+
+    /// The newest configuration that it has seen. It waits for the first.
+    pub async fn config(&self) -> Result<Arc<Config>, Failure> {
+        let router = &self.inner.router;
+        if let Some(config) = router.config() {
+            return Ok(config);
+        }
+        world::clock::timeout(self.timeout, router.first_config())
+            .await
+            .map_err(|_| Failure::Unavailable(self.no_config()))
+    }
+
+    /// The number of shards.
+    pub async fn shards(&self) -> Result<u32, Failure> {
+        Ok(self.config().await?.shards.len() as u32)
+    }
+
+    /// Why there is no configuration.
+    fn no_config(&self) -> String {
+        let error = self.inner.router.error();
+        error.unwrap_or_else(|| {
+            let asked = self.inner.controllers.join(", ");
+            format!("{} (asked: {asked})", RouteError::NoConfig)
+        })
+    }
+
+    /// Closes the sessions that have no write in flight.
+    pub async fn close(&self) {
+        let both = join(self.inner.writers.close(), self.inner.steps.close());
+        let _ = world::clock::timeout(self.timeout, both).await;
+    }
+}

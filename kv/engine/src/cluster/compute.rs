@@ -1,0 +1,297 @@
+//! Computes on a copy of any keys, and fetches what that turns out to need.
+
+use super::Cluster;
+use super::coordinator::Coordinator;
+use super::looks::{Fetching, unexpected};
+use super::patience::Patience;
+use crate::failure::Failure;
+use crate::router::Novelty;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use futures_util::future::join_all;
+use kv_thresholds::Threshold;
+use kv_wire::capacity::are_many;
+use kv_wire::slot;
+use kv_wire::step::Stepped;
+use kv_wire::txn::scratch::{Lack, Scratch, TOO_MUCH};
+use kv_wire::txn::{Call, Claim, Claims, Fetch, MAX_FETCH, MAX_SHARDS};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
+use world::clock::{Duration, Instant, now, timeout};
+use world::sync::{apart, aside};
+
+/// Heavy computations of one client. Others wait, so their memory has a limit.
+pub(super) const HEAVY_AT_ONCE: usize = 2;
+/// Threads on which one client computes.
+pub(super) const THREADS: usize = 8;
+/// Requests that one computation has under way, and the pages that they name. Other keys of a group
+/// wait while it reads them.
+const FETCHES: (usize, usize) = (64, 4 * MAX_FETCH);
+/// Most time for finding keys without locks, and the most keys of a transaction that this adds to.
+const SCOUTING: Duration = Duration::from_millis(100);
+const SCOUTED: usize = 256;
+
+/// A function of keys. It runs any number of times, and only the last counts.
+pub type Computation<T> = Arc<dyn Fn(&mut Scratch<'static>) -> T + Send + Sync>;
+
+/// How a transaction runs its computation.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// What it asks of a shard that it has not named.
+    pub unnamed: Claim,
+    /// Even a light run may take long, so it gets a thread.
+    pub blocks: bool,
+    /// It may compute for long, whatever its claims are.
+    pub is_large: bool,
+}
+
+/// What has come of a job on one look at its keys.
+pub(super) enum Computed<T> {
+    /// Its result, the copy with its changes, and its turn if it is heavy.
+    Done(T, Box<Scratch<'static>>, Option<OwnedSemaphorePermit>),
+    /// It needs these keys too.
+    Lacks(BTreeSet<Bytes>),
+    /// A key has changed since the look.
+    Stale,
+}
+
+impl Cluster {
+    async fn on_a_thread<T: Send + 'static>(
+        &self,
+        run: impl FnOnce() -> T + Send + 'static,
+        deadline: Instant,
+    ) -> Result<T, Failure> {
+        let ran = async {
+            let thread = self.inner.threads.clone().acquire_owned().await;
+            aside(move || {
+                let _thread = thread;
+                run()
+            })
+            .await
+        };
+        let ran = timeout(self.until(deadline).timeout, ran).await.ok();
+        // A run that finds its time over gives up, and may be quicker than the timer.
+        ran.filter(|_| now() < deadline)
+            .ok_or_else(|| Failure::Unavailable("its computation did not end in time".into()))
+    }
+
+    /// Runs a job until it has had all its pages. `blocks`: even a light run may take long.
+    pub(super) async fn run_job<T: Send + 'static>(
+        &self,
+        clean: &mut Scratch<'static>,
+        job: &Computation<T>,
+        blocks: bool,
+        patience: &Patience,
+    ) -> Result<Computed<T>, Failure> {
+        let (mut fetched, mut heavy) = (0, None);
+        // A heavy write of short strings lacks nothing, so it needs no second copy of its keys.
+        let runs_once = !blocks && are_many(clean.found().count()) && !clean.has_pages();
+        if runs_once {
+            (clean.is_heavy, clean.work) = (true, clean.capacity.work());
+        }
+        loop {
+            if heavy.is_none() && clean.is_heavy {
+                patience.lengthen().await;
+                let turn = self.inner.heavy.clone().acquire_owned();
+                let turn = timeout(self.until(patience.long_deadline()).timeout, turn).await;
+                heavy = Some(turn.ok().and_then(Result::ok).ok_or_else(|| {
+                    Failure::Unavailable("other long commands took all the time".into())
+                })?);
+            }
+            clean.is_long = patience.is_long();
+            let mut scratch = match runs_once {
+                true => clean.hand_over(),
+                false => clean.clone(),
+            };
+            let job = job.clone();
+            let run = move || (job(&mut scratch), scratch);
+            let (result, scratch) = match blocks || heavy.is_some() {
+                true => self.on_a_thread(run, patience.long_deadline()).await?,
+                false => run(),
+            };
+            patience.progress();
+            let (keys, pages) = match scratch.lack() {
+                Some(Lack::Keys(keys)) => (Some(keys), scratch.lacking_pages()),
+                Some(Lack::Pages(pages)) => (None, pages),
+                Some(Lack::Work) if heavy.is_none() => (None, Vec::new()),
+                Some(Lack::Work) => return Err(Failure::Invalid(TOO_MUCH.into())),
+                None => return Ok(Computed::Done(result, scratch.into(), heavy)),
+            };
+            let expected = fetched + scratch.lacking_bytes();
+            if heavy.is_none() && (scratch.work == 0 || expected > Threshold::HeavyBytes.get()) {
+                world::mark!("txn: its computation is heavy");
+                (clean.is_heavy, clean.work) = (true, clean.capacity.work());
+                continue;
+            }
+            if keys.as_ref().is_some_and(|keys| are_many(keys.len())) {
+                patience.lengthen().await;
+            }
+            drop((result, scratch));
+            let longest = pages.iter().map(|(_, fetch)| fetch.numbers.len()).max();
+            for pages in pages.chunks(FETCHES.0.min(FETCHES.1 / longest.unwrap_or(1))) {
+                world::mark!("txn: a coordinator fetches pages");
+                let cluster = self.until(patience.deadline());
+                let call = |(shard, fetch): &(ShardId, Fetch)| match clean.has_blocks(&fetch.key) {
+                    true => cluster.call(*shard, Call::Blocks(fetch.clone())),
+                    false => cluster.call(*shard, Call::Pages(fetch.clone())),
+                };
+                let calls = Vec::from_iter(pages.iter().map(call));
+                for (answer, (shard, fetch)) in join_all(calls).await.into_iter().zip(pages) {
+                    if let Err(Failure::TooNew(_)) = answer
+                        && let Some(group) = self.group_of(*shard)
+                    {
+                        self.inner.router.lacks(group, Novelty::Level4);
+                        return Ok(Computed::Stale);
+                    }
+                    match answer? {
+                        Stepped::Pages(pages) => fetched += clean.supply(fetch, pages),
+                        Stepped::Over => return Ok(Computed::Stale),
+                        other => return Err(unexpected(&other)),
+                    }
+                }
+                patience.progress();
+                if fetched > clean.capacity.fetched() {
+                    return Err(Failure::Invalid(TOO_MUCH.into()));
+                }
+            }
+            if let Some(keys) = keys {
+                return Ok(Computed::Lacks(keys));
+            }
+        }
+    }
+
+    /// Adds the keys to `claims` that a job would use now, like `others`. It only reads, so each
+    /// key that it finds saves a log entry. It takes little time.
+    pub(crate) async fn scout<T: Send + 'static>(
+        &self,
+        claims: &mut Claims,
+        others: &Claim,
+        job: &Computation<T>,
+    ) {
+        let cluster = self.with_timeout(SCOUTING.min(self.timeout / 4));
+        let (patience, room) = (
+            Patience::new(cluster.timeout),
+            Threshold::ShortValues.get() as u64,
+        );
+        let (mut new, mut scratch) = (claims.clone(), self.scratch(Fetching::Blocks));
+        let search = async {
+            let shards = cluster.shards().await.ok()?;
+            for _ in 0..Threshold::FewSearches.get() {
+                let looks = cluster.look_at_all(&new, room).await.ok()?;
+                let (more, _memory) = cluster
+                    .load(None, (&new, looks), Fetching::Blocks, &patience)
+                    .await
+                    .ok()??;
+                scratch.extend(more);
+                let Computed::Lacks(keys) = cluster
+                    .run_job(&mut scratch, job, true, &patience)
+                    .await
+                    .ok()?
+                else {
+                    break;
+                };
+                let (mut all, mut next) = (claims.clone(), Claims::new());
+                for key in keys {
+                    for claims in [&mut all, &mut next] {
+                        let claim = claims.entry(slot::shard(&key, shards));
+                        claim
+                            .or_insert_with(|| others.clone())
+                            .keys
+                            .insert(key.clone(), true);
+                    }
+                }
+                // Keys of several moments may make a script ask for nonsense.
+                let keys: usize = all.values().map(|claim| claim.keys.len()).sum();
+                (keys <= SCOUTED && all.len() <= MAX_SHARDS).then_some(())?;
+                world::mark!("txn: it finds further keys before it takes locks");
+                (*claims, new) = (all, next);
+            }
+            Some(())
+        };
+        let _ = timeout(cluster.timeout, search).await;
+    }
+
+    /// Runs a job under the locks of all keys that it uses, and commits its changes. It begins with
+    /// `claims`.
+    pub async fn transact<T: Send + 'static>(
+        &self,
+        claims: Claims,
+        job: Computation<T>,
+        options: Options,
+    ) -> Result<T, Failure> {
+        let patience = Patience::new(self.timeout);
+        if options.is_large {
+            patience.lengthen().await;
+        }
+        let (cluster, own) = (self.clone(), patience.clone());
+        let computing = async move { cluster.coordinate(claims, job, options, own).await };
+        apart(Box::pin(computing), move || patience.is_long()).await
+    }
+
+    async fn coordinate<T: Send + 'static>(
+        &self,
+        claims: Claims,
+        job: Computation<T>,
+        Options {
+            unnamed, blocks, ..
+        }: Options,
+        patience: Arc<Patience>,
+    ) -> Result<T, Failure> {
+        let mut coordinator = Coordinator::new(self, claims, patience.clone());
+        let mut searches = 0;
+        let attempts = async {
+            let shards = self.shards().await?;
+            let (mut widened, mut earlier) = (None, self.scratch(Fetching::Blocks));
+            loop {
+                let (mut clean, memory) = match widened.take() {
+                    // A job that finds new keys at each new time of day would never end.
+                    Some((mut clean, memory)) if searches > 1 => {
+                        Scratch::keep_time_of(&mut clean, &earlier);
+                        (clean, memory)
+                    }
+                    Some(loaded) => loaded,
+                    None => coordinator.acquire().await?,
+                };
+                clean.inherit(earlier);
+                if searches >= Threshold::FewSearches.get() {
+                    clean.guess_keys();
+                }
+                match coordinator
+                    .alive(self.run_job(&mut clean, &job, blocks, &patience))
+                    .await
+                {
+                    Ok(Computed::Done(result, scratch, heavy)) => {
+                        // Its pages would stay in memory while the changes are staged.
+                        if patience.is_long() {
+                            coordinator.keep_alive();
+                            clean.forget_keys();
+                        }
+                        if coordinator.commit(*scratch, heavy).await? {
+                            return Ok(result);
+                        }
+                    }
+                    Ok(Computed::Lacks(keys)) => {
+                        drop(memory);
+                        searches += 1;
+                        let keys = keys.into_iter().map(|key| (slot::shard(&key, shards), key));
+                        widened = coordinator.widen(keys.collect(), &unnamed).await;
+                    }
+                    stale => {
+                        let error = stale.err();
+                        coordinator.abandon().await;
+                        error.map_or(Ok(()), Err)?;
+                    }
+                }
+                earlier = clean;
+            }
+        };
+        attempts.await.map_err(|error| match error {
+            Failure::Unavailable(_) if searches > 4 * Threshold::FewSearches.get() => {
+                let why = format!("its time was over after {searches} runs, and each found further keys: declare them");
+                Failure::Unavailable(why)
+            }
+            error => error,
+        })
+    }
+}

@@ -1,0 +1,448 @@
+//! Drives one transaction: sends what [`Locking`] says, and keeps the record alive.
+
+mod ending;
+mod light;
+mod locks;
+mod many_keys;
+mod staging;
+
+use super::Cluster;
+use super::admission::Turn;
+use super::looks::{Fetching, Loaded, Looks, unexpected};
+use super::moments::Moments;
+use super::patience::Patience;
+use super::strides::Strides;
+use crate::failure::Failure;
+use crate::locking::{Locking, Next};
+use crate::older;
+use crate::route::Stop;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use futures_util::future::{Either, join_all, select};
+use kv_thresholds::Threshold;
+use kv_wire::step::{Locker, Stepped};
+use kv_wire::txn::{Addressed, Call, Claim, Claimed, Claims, Look, Notice, TxnId};
+use light::{LOOSE_IN_A_SEARCH, Light};
+use many_keys::Further;
+use staging::Pulse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
+use world::Boxed;
+use world::clock::{Instant, now, sleep};
+use world::sync::lock;
+
+/// Time between two signs of life. The home ends a transaction after four times that.
+const RENEW: Duration = Duration::from_millis(500);
+/// An attempt gives up its locks when a shard does not answer for this long.
+const SILENCE: Duration = Duration::from_secs(2);
+/// Pause before the next attempt, when a group is crowded or silent.
+const PAUSE: Duration = Duration::from_millis(20);
+/// Attempts that fail so, after which a large transaction gives up if they have taken its timeout.
+const FAILURES: u32 = 3;
+/// How long it waits for a shard while it holds a higher one. The wait may be part of a deadlock.
+const OUT_OF_ORDER: Duration = Duration::from_millis(50);
+/// One that has waited for this long sends one step at a time, and so does not risk its locks.
+const LATE: Duration = Duration::from_millis(750);
+
+/// How a transaction reaches the logs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    /// One step locks the keys of a shard. Its changes are staged if they are many.
+    Usual,
+    /// Its steps have the weight of a slice, so a shard with many keys takes several.
+    Sliced,
+    /// One of its groups is below level 4, so it has the limits of one entry.
+    Whole,
+}
+
+/// The coordinator of one transaction. If it is dropped, the servers release its locks.
+pub(super) struct Coordinator<'a> {
+    cluster: &'a Cluster,
+    claims: Claims,
+    began: Instant,
+    /// The time that it has waited for locks.
+    waited: Duration,
+    patience: Arc<Patience>,
+    way: Way,
+    /// It takes the first locks of each shard, and then the slices of all groups side by side. Once
+    /// it has met others, it locks all keys in their order.
+    is_hasty: bool,
+    /// It replaces so many bytes in some shard that only slices can lock them.
+    is_bulky: bool,
+    light: Light,
+    /// It needs whole values from the start.
+    pub(super) is_eager: bool,
+    /// It keeps that through all attempts.
+    turn: Option<Turn>,
+    /// The memory for many keys.
+    memory: Option<OwnedSemaphorePermit>,
+    pulse: OnceLock<Pulse>,
+    secret: u64,
+    locking: Locking,
+    strides: Strides,
+    looks: Looks,
+    moments: Moments,
+    renewed: Mutex<Instant>,
+}
+
+impl<'a> Coordinator<'a> {
+    pub(super) fn new(cluster: &'a Cluster, claims: Claims, patience: Arc<Patience>) -> Self {
+        Coordinator {
+            cluster,
+            began: now(),
+            waited: Duration::ZERO,
+            patience,
+            way: Way::Usual,
+            is_hasty: true,
+            is_bulky: false,
+            light: Light::default(),
+            is_eager: false,
+            turn: None,
+            memory: None,
+            pulse: OnceLock::new(),
+            secret: world::random::random_u64(),
+            locking: Locking::new(claims.keys().copied()),
+            strides: Strides::default(),
+            claims,
+            looks: Looks::new(),
+            moments: Moments::default(),
+            renewed: Mutex::new(now()),
+        }
+    }
+
+    /// Locks all keys, and returns them. After an error nothing is locked, and nothing has changed.
+    pub(super) fn acquire(&mut self) -> Boxed<'_, Result<Loaded, Failure>> {
+        Box::pin(async move {
+            if self.claims.is_empty() {
+                return Ok((self.cluster.scratch(Fetching::Blocks), None));
+            }
+            let (mut failures, mut first_failure) = (0, None);
+            loop {
+                self.choose_way().await?;
+                if self.memory.is_none() {
+                    if !self.be_admitted().await || !self.reserve(true).await {
+                        let why = "other large transactions took all the time";
+                        return Err(Failure::Unavailable(why.into()));
+                    }
+                    self.patience.progress();
+                }
+                let error = match self.attempt().await {
+                    Ok(Some(loaded)) => {
+                        let (took, waited) = (self.began.elapsed(), self.waited);
+                        let shards = self.claims.len();
+                        tracing::trace!(shards, ?took, ?waited, "a transaction has its locks");
+                        return Ok(loaded);
+                    }
+                    Ok(None) => None,
+                    Err(error) => Some(before_the_commit(error)),
+                };
+                self.abandon().await;
+                match error {
+                    None => {}
+                    Some(Failure::Unavailable(reason)) => {
+                        sleep(PAUSE).await;
+                        // What the other groups grant is no progress while one is down.
+                        let failing = first_failure.get_or_insert_with(now).elapsed();
+                        failures += 1;
+                        let is_down = failures >= FAILURES && failing >= self.patience.step();
+                        if now() >= self.patience.deadline() || is_down {
+                            return Err(Failure::Unavailable(reason));
+                        }
+                    }
+                    // The values in one shard are more than one entry may replace.
+                    Some(limit)
+                        if limit.stop() == Some(Stop::Limit)
+                            && self.way != Way::Whole
+                            && !self.is_bulky =>
+                    {
+                        (self.way, self.is_bulky) = (Way::Sliced, true);
+                    }
+                    Some(error) => return Err(error),
+                }
+            }
+        })
+    }
+
+    /// `None`: another attempt must follow.
+    async fn attempt(&mut self) -> Result<Option<Loaded>, Failure> {
+        loop {
+            let cluster = self.cluster.until(self.patience.deadline());
+            if cluster.timeout.is_zero() {
+                return Err(out_of_time());
+            }
+            match self.locking.next() {
+                Next::Begin(home) => {
+                    if !self
+                        .lock_shards(&[home], Locker::Begin(self.secret))
+                        .await?
+                    {
+                        return Ok(None);
+                    }
+                }
+                Next::Lock(id, shards) => {
+                    if !self.lock_shards(&shards, Locker::Lock(id)).await? {
+                        return Ok(None);
+                    }
+                }
+                Next::Wait(shard) => {
+                    world::mark!("txn: it waits for a lock");
+                    self.await_turn(shard, None).await?;
+                }
+                Next::Abort => {
+                    let brief = Some(cluster.timeout.min(OUT_OF_ORDER));
+                    let refused = self.locking.awaited().filter(|_| self.strides.are_groups());
+                    match refused {
+                        Some(shard) if self.await_turn(shard, brief).await.is_ok() => {}
+                        _ => {
+                            self.strides.keep_order();
+                            return Ok(None);
+                        }
+                    }
+                }
+                Next::Compute(id) => {
+                    if self.way == Way::Sliced && self.is_hasty {
+                        self.is_hasty = Box::pin(self.lock_more(Further::All)).await?;
+                        if !self.is_hasty {
+                            world::mark!("staged: it starts over, and locks its keys in order");
+                            return Ok(None);
+                        }
+                    }
+                    return self.load(id).await;
+                }
+            }
+        }
+    }
+
+    /// Waits in the line of a shard, for at most `brief`.
+    async fn await_turn(&mut self, shard: ShardId, brief: Option<Duration>) -> Result<(), Failure> {
+        let keys = self.first_claim(shard).keys.into_keys().collect();
+        let patience = brief.map_or_else(|| self.patience.clone(), Patience::new);
+        let turn = (self.cluster).await_turn(shard, keys, (self.secret, true), patience);
+        let since = now();
+        let turn = self.alive(turn).await;
+        self.waited += since.elapsed();
+        turn?;
+        self.locking.waited();
+        if self.way == Way::Sliced && self.locking.id().is_none() {
+            self.slow_down();
+        }
+        if self.began.elapsed() > LATE {
+            self.locking.be_careful();
+        }
+        Ok(())
+    }
+
+    /// Looks at the shards that were locked in slices, and fetches the values. `None`: another
+    /// attempt must follow.
+    async fn load(&mut self, id: TxnId) -> Result<Option<Loaded>, Failure> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (shard, claim) in &self.claims {
+            if (self.looks.get(shard)).is_none_or(|look| look.found.is_empty()) {
+                groups
+                    .entry(self.cluster.group_of(*shard))
+                    .or_default()
+                    .push((*shard, claim));
+            }
+        }
+        let each = Vec::from_iter(groups.into_values().map(|own| self.look_in_turn(id, own)));
+        for looks in join_all(each).await {
+            let Some(looks) = looks? else {
+                return Ok(None);
+            };
+            self.looks.extend(looks);
+        }
+        if self.moments.begins_anew(&self.looks) {
+            return Ok(None);
+        }
+        world::mark!("txn: all its keys are locked");
+        let fetching = match self.way {
+            Way::Whole => Fetching::Whole,
+            _ if self.is_eager => Fetching::Values,
+            _ => Fetching::Blocks,
+        };
+        // A second copy of many keys costs more than another look at them, which few need.
+        let hand_over = |(shard, look): (&ShardId, &mut Look)| {
+            let found = match self.light.is_listed(*shard) {
+                true => std::mem::take(&mut look.found),
+                false => look.found.clone(),
+            };
+            (*shard, Look { found, ..*look })
+        };
+        let (claims, looks) = (&self.claims, self.looks.iter_mut().map(hand_over).collect());
+        let loaded = self
+            .cluster
+            .load(Some(id), (claims, looks), fetching, &self.patience);
+        self.alive(loaded).await
+    }
+
+    /// Looks at shards one after the other. `None`: it has lost its locks.
+    async fn look_in_turn(
+        &self,
+        id: TxnId,
+        claims: Vec<(ShardId, &Claim)>,
+    ) -> Result<Option<Looks>, Failure> {
+        let (mut looks, room) = (Looks::new(), Threshold::ShortValues.get() as u64);
+        for (shard, claim) in claims {
+            let cluster = self.cluster.until(self.patience.deadline());
+            let Some(look) = cluster.look(shard, Some(id), claim, room).await? else {
+                return Ok(None);
+            };
+            looks.insert(shard, look);
+            self.patience.progress();
+        }
+        Ok(Some(looks))
+    }
+
+    /// Locks further keys, if they are free. A further shard is claimed like `others`. `None`:
+    /// nothing is locked, and the next attempt asks for all keys in their order.
+    pub(super) fn widen<'b>(
+        &'b mut self,
+        mut keys: Vec<(ShardId, Bytes)>,
+        others: &'b Claim,
+    ) -> Boxed<'b, Option<Loaded>> {
+        Box::pin(async move {
+            let mut more = Claims::new();
+            keys.sort_by_key(|(shard, _)| *shard);
+            for own in keys.chunk_by(|a, b| a.0 == b.0) {
+                let shard = own[0].0;
+                let claim = self.claims.entry(shard).or_insert_with(|| others.clone());
+                let keys = Claimed::from_iter(own.iter().map(|(_, key)| (key.clone(), true)));
+                claim.keys.extend(keys.clone());
+                more.insert(shard, Claim { keys, ..*claim });
+                self.locking.include(shard);
+            }
+            drop(keys);
+            // Its other locks and its copy are those of the way that it has taken so far.
+            let (was_whole, way) = (self.way == Way::Whole, self.choose_way().await);
+            if let Some(id) = self.locking.id()
+                && way.is_ok()
+                && was_whole == (self.way == Way::Whole)
+                && self.lock_further(id, more).await == Ok(true)
+                && let Next::Compute(id) = self.locking.next()
+                && let Ok(Some(loaded)) = self.load(id).await
+            {
+                world::mark!("txn: it locks keys that it has not named");
+                return Some(loaded);
+            }
+            self.abandon().await;
+            None
+        })
+    }
+
+    /// Returns whether all are locked. It does not wait, so they need no order.
+    async fn lock_further(&mut self, id: TxnId, mut more: Claims) -> Result<bool, Failure> {
+        if !self.reserve(false).await {
+            return Ok(false);
+        }
+        let mut wanted = Vec::from_iter(more.keys().copied());
+        wanted.retain(|shard| self.takes_one_step(*shard) && !self.light.is_listed(*shard));
+        more.retain(|shard, _| wanted.binary_search(shard).is_err());
+        wanted.iter().for_each(|shard| self.light.forget(*shard));
+        while !wanted.is_empty() {
+            let steps = self.steps(&wanted, wanted.iter().copied());
+            let sent = BTreeSet::from_iter(steps.iter().flatten().copied());
+            wanted.retain(|shard| !sent.contains(shard));
+            if !self.list_locks(LOOSE_IN_A_SEARCH).await?
+                || !self.lock_all(steps, Locker::Widen(id)).await?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(more.is_empty() || Box::pin(self.lock_more(Further::Unnamed(&more))).await?)
+    }
+
+    /// Awaits something, and keeps the record alive meanwhile.
+    pub(super) async fn alive<T>(&self, work: impl Future<Output = T>) -> T {
+        let Some(id) = self.locking.id().filter(|_| self.pulse.get().is_none()) else {
+            return work.await;
+        };
+        let renew = async {
+            loop {
+                let due = *lock(&self.renewed) + RENEW;
+                sleep(due.saturating_duration_since(now())).await;
+                if self.patience.is_long() {
+                    self.keep_alive();
+                    return std::future::pending().await;
+                }
+                *lock(&self.renewed) = now();
+                world::sync::spawn(tell(
+                    self.cluster.clone(),
+                    vec![(id.home, id, Notice::Renew)],
+                ));
+            }
+        };
+        let (Either::Left((done, _)) | Either::Right((done, _))) =
+            select(pin!(work), pin!(renew)).await;
+        done
+    }
+}
+
+/// Sends notices that may be lost: the servers then act by themselves, later.
+async fn tell(cluster: Cluster, notices: Vec<Addressed>) {
+    cluster.with_timeout(SILENCE).tell_all(notices).await;
+}
+
+/// Without a commit no step has an effect, whatever has become of it.
+fn before_the_commit(error: Failure) -> Failure {
+    match error {
+        Failure::Unknown(reason, _) => {
+            Failure::Unavailable(format!("a step that only prepares it has failed: {reason}"))
+        }
+        error => error,
+    }
+}
+
+fn out_of_time() -> Failure {
+    Failure::Unavailable("other transactions took all the time".into())
+}
+
+/// The error of a step that did nothing.
+fn refusal(answer: Stepped) -> Failure {
+    match answer {
+        Stepped::Full(reason) => Failure::Full(reason),
+        Stepped::Invalid(reason) => older::failure(reason),
+        Stepped::Nothing => {
+            Failure::Invalid("a group has too little --memory to lock so many keys".into())
+        }
+        Stepped::Over => Failure::Unavailable("the transaction has lost its locks".into()),
+        Stepped::Stopped(_) => Failure::Unavailable("a group has too many transactions".into()),
+        other => unexpected(&other),
+    }
+}
+
+impl Cluster {
+    /// See [`Call::Wait`].
+    pub(super) fn await_turn(
+        &self,
+        shard: ShardId,
+        keys: Vec<Bytes>,
+        (ticket, locks): (u64, bool),
+        patience: Arc<Patience>,
+    ) -> Boxed<'_, Result<(), Failure>> {
+        Box::pin(async move {
+            let wait = Call::Wait {
+                keys,
+                ticket,
+                locks,
+            };
+            loop {
+                let cluster = self.until(patience.deadline());
+                match cluster.call(shard, wait.clone()).await {
+                    Ok(Stepped::Done) => {
+                        patience.stands_in_line();
+                        return Ok(());
+                    }
+                    Ok(_) => patience.stands_in_line(),
+                    Err(Failure::Unavailable(_)) => {
+                        let reason = format!("a transaction has locked a key of shard {shard}");
+                        return Err(Failure::Unavailable(reason));
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        })
+    }
+}

@@ -1,0 +1,167 @@
+//! How a coordinator ends an attempt: it commits, or gives up its locks.
+
+use super::{Coordinator, Light, Way, refusal, tell};
+use crate::failure::Failure;
+use crate::router::Novelty;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use futures_util::future::join_all;
+use kv_redis::Keyspace;
+use kv_redis::channels::Note;
+use kv_thresholds::Threshold;
+use kv_wire::api::{MAX_BATCH, MAX_VALUE};
+use kv_wire::step::{Step, Stepped};
+use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::{Addressed, Fact, Notice, Part, Parts, TxnId, check_recorded, slices};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::OwnedSemaphorePermit;
+use world::Boxed;
+use world::clock::{Duration, now, sleep, timeout};
+
+/// How long a caller waits for the release of its locks. That goes on without it.
+const RELEASE: Duration = Duration::from_millis(100);
+
+/// The highest channel that gets a message in each shard but the home. It is locked until all are
+/// sent.
+fn channels(parts: &Parts, home: ShardId) -> Vec<(ShardId, Bytes)> {
+    let last = |(shard, part): (&ShardId, &Arc<Part>)| {
+        let messages = part
+            .notes
+            .iter()
+            .filter(|note| matches!(note, Note::Published(_)));
+        let highest = messages.map(Note::subject).max()?;
+        (*shard != home).then(|| (*shard, highest.clone()))
+    };
+    parts.iter().filter_map(last).collect()
+}
+
+impl Coordinator<'_> {
+    /// Commits the changes of a copy. False: they have had no effect, and what was read may be
+    /// wrong. `heavy` stands for their memory.
+    pub(in crate::cluster) fn commit(
+        &mut self,
+        mut scratch: Scratch<'static>,
+        mut heavy: Option<OwnedSemaphorePermit>,
+    ) -> Boxed<'_, Result<bool, Failure>> {
+        Box::pin(async move {
+            if self.claims.is_empty() {
+                return Ok(true);
+            }
+            let (id, adds) = (
+                self.locking.id().expect("the keys are locked"),
+                scratch.adds,
+            );
+            if scratch.shows_time {
+                let shown = scratch.now().unix_ms;
+                let behind = self.moments.until_past(shown, &self.looks);
+                world::show!(&Fact::AwaitsClocks(behind));
+                self.alive(sleep(behind)).await;
+            }
+            let parts = scratch.take_parts_after(|shard| self.moments.age_ms(shard));
+            world::show!(&Fact::Computed(id, scratch.readings(), parts.clone()));
+            let changes = parts.values().any(|part| part.subjects().next().is_some());
+            let messages = channels(&parts, id.home);
+            // Slices spare the other keys a long entry.
+            let is_long = |weight| weight > slices::AT_ONCE * Threshold::SliceBytes.get();
+            let is_cut = scratch.weight_in_one_entry(&parts).is_none_or(is_long);
+            let is_staged = self.way != Way::Whole
+                && (is_cut || parts.values().any(|part| slices::needs_one(part)));
+            heavy.take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
+            let left = match is_staged {
+                true => Box::pin(self.stage(id, scratch, parts, is_cut)).await,
+                false => (check_recorded(parts.values()))
+                    .map(|()| Some(parts))
+                    .map_err(Failure::Invalid),
+            };
+            drop(heavy);
+            let answer = match left {
+                Ok(Some(parts)) => self.alive(self.decide(id, parts, adds)).await,
+                Ok(None) => Ok(Stepped::Over),
+                // The next attempt may find its group again.
+                Err(Failure::Unavailable(_)) if now() < self.patience.deadline() => {
+                    Ok(Stepped::Over)
+                }
+                Err(error) => Err(error),
+            };
+            let result = match answer {
+                Ok(Stepped::Done) => {
+                    world::show!(&Fact::Told(id, true));
+                    self.pulse.take();
+                    if self.turn.is_some() {
+                        self.cluster.inner.admission.note_commit();
+                    }
+                    if self.patience.is_long() && (is_staged || self.way == Way::Sliced) {
+                        Box::pin(self.until_applied()).await;
+                    }
+                    if !messages.is_empty() {
+                        Box::pin(self.until_sent(messages)).await;
+                    }
+                    return Ok(true);
+                }
+                // It may be committed, so no lock may be released.
+                Err(unknown @ Failure::Unknown(..)) if changes => return Err(unknown),
+                Err(Failure::Unknown(reason, _)) => Err(Failure::Unavailable(reason)),
+                Ok(Stepped::Over | Stepped::Stopped(_)) => Ok(false),
+                Ok(other) => Err(refusal(other)),
+                Err(error) => Err(error),
+            };
+            self.abandon().await;
+            result
+        })
+    }
+
+    /// Waits until the shards of these channels have the messages of a commit. The caller's next
+    /// message would overtake them, and a subscriber that leaves next would miss them.
+    async fn until_sent(&self, channels: Vec<(ShardId, Bytes)>) {
+        // If a group stays down, time must be left to tell of the commit.
+        let left = self.patience.deadline().saturating_duration_since(now());
+        let cluster = self.cluster.with_timeout(left * 3 / 4);
+        let free = |(shard, channel)| cluster.await_keys(shard, vec![channel], self.secret);
+        join_all(channels.into_iter().map(free)).await;
+    }
+
+    /// Sends the commit. `adds`: it does more than move data or change deadlines.
+    async fn decide(&self, id: TxnId, parts: Parts, adds: bool) -> Result<Stepped, Failure> {
+        let send = async |step: Step| {
+            let cluster = self.cluster.until(self.patience.deadline());
+            cluster.step(id.home, step.into()).await
+        };
+        world::mark!("txn: its commit is sent");
+        if let Some(group) = self.group_of(id.home) {
+            let parts = parts.clone();
+            let answer = send(Step::CommitAll { id, parts, adds }).await;
+            if let Some(answer) = self.cluster.if_it_has(group, Novelty::Level4, answer) {
+                return answer;
+            }
+        }
+        send(Step::Commit(id, parts)).await
+    }
+
+    /// Gives up the locks of an attempt that will never commit.
+    pub(in crate::cluster) fn abandon(&mut self) -> Boxed<'_, ()> {
+        Box::pin(async move {
+            self.looks.clear();
+            self.light = Light::default();
+            (self.pulse, self.memory) = (OnceLock::new(), None);
+            let Some((id, held)) = self.locking.restart() else {
+                return;
+            };
+            world::mark!("txn: an attempt gives up its locks");
+            world::show!(&Fact::Told(id, false));
+            let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            for shard in held {
+                let notice = match shard == id.home {
+                    true => Notice::Abort,
+                    false => Notice::Release,
+                };
+                let group = groups.entry(self.cluster.group_of(shard)).or_default();
+                group.push((shard, id, notice));
+            }
+            let tell = |notices: &[Addressed]| tell(self.cluster.clone(), notices.to_vec());
+            let each = groups.values().flat_map(|own| own.chunks(MAX_BATCH));
+            let told = world::sync::spawn(join_all(Vec::from_iter(each.map(tell))));
+            let _ = timeout(RELEASE, told).await;
+        })
+    }
+}

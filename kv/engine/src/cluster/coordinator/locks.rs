@@ -1,0 +1,155 @@
+//! The steps in which a coordinator asks for locks.
+
+use super::light::LOOSE;
+use super::many_keys::Further;
+use super::{Coordinator, SILENCE, Way, refusal};
+use crate::cluster::looks::Looks;
+use crate::failure::Failure;
+use crate::router::Novelty;
+use ctrler_client::config::{GroupId, ShardId};
+use futures_util::future::join_all;
+use kv_thresholds::Threshold;
+use kv_wire::step::{Locker, Obstacle, Step, Stepped};
+use kv_wire::txn::{Claim, slices};
+use world::clock::now;
+
+impl Coordinator<'_> {
+    /// Asks for shards. False: the attempt must end.
+    pub(super) async fn lock_shards(
+        &mut self,
+        shards: &[ShardId],
+        by: Locker,
+    ) -> Result<bool, Failure> {
+        if !self.list_locks(LOOSE).await? {
+            return Ok(false);
+        }
+        let (steps, first) = (self.steps(shards, self.locking.missing()), shards[0]);
+        if !self.lock_all(steps, by).await? {
+            // A group may have turned out too old for so many keys.
+            return Ok(self.way != Way::Sliced || self.may_slice());
+        } else if self.is_hasty || self.takes_one_step(first) {
+            return Ok(true);
+        }
+        Box::pin(self.lock_more(Further::Of(first))).await
+    }
+
+    /// What the first step in a shard asks for.
+    pub(super) fn first_claim(&self, shard: ShardId) -> Claim {
+        let claim = &self.claims[&shard];
+        let first = claim.keys.iter().take(1);
+        match self.takes_one_step(shard) {
+            true => claim.clone(),
+            false => Claim {
+                keys: first.map(|(key, needed)| (key.clone(), *needed)).collect(),
+                ..*claim
+            },
+        }
+    }
+
+    /// The group of a shard, if it locks several shards in one step.
+    pub(super) fn group_of(&self, shard: ShardId) -> Option<GroupId> {
+        let group = self.cluster.group_of(shard);
+        group.filter(|group| self.cluster.may_have(*group, Novelty::Level4))
+    }
+
+    /// The shards of the next steps that lock these, and `missing` ones along with them.
+    pub(super) fn steps(
+        &self,
+        wanted: &[ShardId],
+        missing: impl Iterator<Item = ShardId>,
+    ) -> Vec<Vec<ShardId>> {
+        let weigh = |shard| match self.way {
+            Way::Usual | Way::Whole => 0,
+            // Its slices come before any higher shard.
+            Way::Sliced if !self.is_hasty && !self.takes_one_step(shard) => usize::MAX,
+            Way::Sliced => slices::claim_weight(&self.first_claim(shard)),
+        };
+        let missing = missing.map(|shard| (shard, self.group_of(shard)));
+        self.strides.steps(wanted, missing, weigh)
+    }
+
+    /// Sends steps that lock shards, all at once. Returns whether all are granted.
+    pub(super) async fn lock_all(
+        &mut self,
+        steps: Vec<Vec<ShardId>>,
+        by: Locker,
+    ) -> Result<bool, Failure> {
+        let sent = now();
+        let locks = join_all(steps.iter().map(|shards| self.lock_step(shards, by)));
+        let (answers, mut result, mut all) = (self.alive(locks).await, Ok(()), true);
+        let round_trip = sent.elapsed();
+        for answer in answers {
+            all &= matches!(answer, Ok(Stepped::GrantedAll(..)));
+            match answer {
+                Ok(Stepped::GrantedAll(id, looks)) => {
+                    world::mark!("txn: it hears that a shard is locked");
+                    for &shard in looks.keys() {
+                        self.locking.granted(shard, id);
+                        self.moments.locked(shard, sent..sent + round_trip);
+                        self.note_loose(shard);
+                    }
+                    self.strides.granted(looks.len());
+                    self.patience.progress();
+                    self.looks.extend(looks);
+                }
+                Ok(Stepped::Stopped(Obstacle::Locked(shard)))
+                    if self.claims.contains_key(&shard) =>
+                {
+                    self.locking.refused(shard);
+                    self.strides.refused();
+                }
+                Ok(Stepped::Stopped(Obstacle::Split)) => self.strides.split(),
+                Ok(other) => result = Err(refusal(other)),
+                Err(error) => result = Err(error),
+            }
+        }
+        result.map(|()| all)
+    }
+
+    /// Locks shards of one group. A grant has the looks at all of them.
+    async fn lock_step(&self, shards: &[ShardId], by: Locker) -> Result<Stepped, Failure> {
+        let deadline = match by {
+            Locker::Begin(_) => self.patience.deadline(),
+            Locker::Lock(_) | Locker::Widen(_) => self.patience.deadline().min(now() + SILENCE),
+        };
+        let (cluster, first) = (self.cluster.until(deadline), shards[0]);
+        let claim = |shard: &ShardId| self.first_claim(*shard);
+        let answer = match (self.cluster.group_of(first), shards) {
+            (Some(group), [_, _, ..]) => {
+                world::mark!("txn: one step locks several shards");
+                let claims = shards.iter().map(|shard| (*shard, claim(shard))).collect();
+                let answer = cluster.step(first, Step::LockAll(by, claims).into()).await;
+                let answer = cluster.if_it_has(group, Novelty::Level4, answer);
+                answer.unwrap_or(Ok(Stepped::Stopped(Obstacle::Split)))?
+            }
+            (None, [_, _, ..]) => Stepped::Stopped(Obstacle::Split),
+            _ => {
+                let step = match by {
+                    Locker::Begin(secret) => Step::Begin(secret, claim(&first)),
+                    Locker::Lock(id) => Step::Lock(id, claim(&first)),
+                    Locker::Widen(id) => Step::Widen(id, claim(&first)),
+                };
+                cluster.step(first, step.into()).await?
+            }
+        };
+        let (id, mut looks) = match answer {
+            Stepped::Granted(id, look) => (id, Looks::from([(first, look)])),
+            Stepped::GrantedAll(id, looks) => (id, looks),
+            other => return Ok(other),
+        };
+        // The answer to a repeated step may lack them.
+        for shard in shards {
+            if looks.get(shard).is_none_or(|look| look.found.is_empty()) {
+                let (cluster, room) = (self.cluster.until(deadline), Threshold::ShortValues.get());
+                match cluster
+                    .look(*shard, Some(id), &claim(shard), room as u64)
+                    .await?
+                {
+                    Some(look) => looks.insert(*shard, look),
+                    None => return Ok(Stepped::Over),
+                };
+            }
+        }
+        Ok(Stepped::GrantedAll(id, looks))
+    }
+}

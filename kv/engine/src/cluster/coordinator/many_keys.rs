@@ -1,0 +1,151 @@
+//! How a coordinator locks more keys than one step takes: in slices.
+
+use super::{Coordinator, Way, out_of_time, refusal};
+use crate::failure::Failure;
+use ctrler_client::config::ShardId;
+use futures_util::future::join_all;
+use kv_wire::step::{Obstacle, Step, Stepped};
+use kv_wire::txn::{Claim, Claims, TxnId, slices};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use world::clock::{Duration, Instant, now};
+
+/// The longest wait in a shard's line. Somebody ahead may wait for keys that are held already.
+const BEHIND_OTHERS: Duration = Duration::from_millis(50);
+
+/// Which keys are locked besides those of the first step in each shard.
+#[derive(Clone, Copy)]
+pub(super) enum Further<'a> {
+    /// Those of the highest shard that it holds. So it may wait for them.
+    Of(ShardId),
+    /// All. Such a wait may be part of a deadlock, so a slice waits only once.
+    All,
+    /// These, without waiting.
+    Unnamed(&'a Claims),
+}
+
+/// Why not all are locked.
+enum Halt {
+    Refused,
+    /// A group is below level 4.
+    TooNew,
+    Failed(Failure),
+}
+
+/// What one group has done so far.
+#[derive(Default)]
+struct Granted {
+    /// When the last slice of each shard was sent.
+    sent: BTreeMap<ShardId, Instant>,
+    waited: Duration,
+}
+
+/// What the groups share.
+struct Round {
+    id: TxnId,
+    /// How often a slice may wait.
+    waits: u32,
+    has_failed: AtomicBool,
+}
+
+impl Coordinator<'_> {
+    /// Locks keys beside those that it holds, in all groups at once. False: the attempt must end.
+    pub(super) async fn lock_more(&mut self, further: Further<'_>) -> Result<bool, Failure> {
+        let has_more = |(shard, _): &(&ShardId, &Claim)| !self.takes_one_step(**shard);
+        let (claims, waits): (Vec<_>, _) = match further {
+            Further::Of(shard) => {
+                let own = self.claims.iter().filter(|(own, _)| **own == shard);
+                (own.filter(has_more).collect(), u32::MAX)
+            }
+            Further::All => (self.claims.iter().filter(has_more).collect(), 1),
+            Further::Unnamed(claims) => (claims.iter().collect(), 0),
+        };
+        let mut groups = BTreeMap::<_, (Vec<_>, Granted)>::new();
+        for (shard, claim) in claims {
+            let (own, _) = groups.entry(self.cluster.group_of(*shard)).or_default();
+            own.push((*shard, claim));
+            self.keep_alive();
+        }
+        let round = Round {
+            id: self.locking.id().expect("it has begun"),
+            waits,
+            has_failed: AtomicBool::new(false),
+        };
+        let each = groups.values_mut();
+        let each = each.map(|(own, granted)| self.lock_in_turn(&round, own, granted));
+        let halts = join_all(Vec::from_iter(each)).await;
+        let granted = Vec::from_iter(groups.into_values().map(|(_, granted)| granted));
+        for Granted { sent, waited } in granted {
+            self.waited += waited;
+            for (shard, sent) in sent {
+                self.looks.remove(&shard);
+                self.light.listed(shard);
+                self.locking.granted(shard, round.id);
+                self.moments.locked(shard, sent..now());
+            }
+        }
+        let mut has_all = true;
+        for halt in halts.into_iter().filter_map(Result::err) {
+            match halt {
+                Halt::Refused => {}
+                Halt::TooNew => self.way = Way::Whole,
+                Halt::Failed(error) => return Err(error),
+            }
+            has_all = false;
+        }
+        Ok(has_all)
+    }
+
+    /// Locks the keys of one group in their order, until it or another group fails.
+    async fn lock_in_turn(
+        &self,
+        round: &Round,
+        claims: &[(ShardId, &Claim)],
+        granted: &mut Granted,
+    ) -> Result<(), Halt> {
+        for (shard, claim) in claims {
+            for slice in slices::of_claim(claim) {
+                if round.has_failed.load(Relaxed) {
+                    return Err(Halt::Refused);
+                }
+                let locked = self.lock_slice(round, (*shard, slice), granted).await;
+                locked.inspect_err(|_| round.has_failed.store(true, Relaxed))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn lock_slice(
+        &self,
+        round: &Round,
+        (shard, slice): (ShardId, Claim),
+        granted: &mut Granted,
+    ) -> Result<(), Halt> {
+        let (step, mut waits) = (Arc::new(Step::LockMore(round.id, slice)), round.waits);
+        loop {
+            let (sent, answer) = (now(), self.novel(shard, step.clone()).await);
+            match answer.map_err(Halt::Failed)?.ok_or(Halt::TooNew)? {
+                Stepped::Done => {
+                    world::mark!("staged: a slice of keys is locked");
+                    granted.sent.insert(shard, sent);
+                    self.patience.progress();
+                    return Ok(());
+                }
+                Stepped::Stopped(Obstacle::Locked(_)) => {
+                    self.patience.stands_in_line();
+                    waits = waits.checked_sub(1).ok_or(Halt::Refused)?;
+                }
+                other => return Err(Halt::Failed(refusal(other))),
+            }
+            world::mark!("staged: a slice of keys waits for a lock");
+            let keys = step.claims().flat_map(|claim| claim.keys.keys().cloned());
+            let (keys, briefly) = (keys.collect(), self.cluster.with_timeout(BEHIND_OTHERS));
+            let _ = briefly.await_keys(shard, keys, self.secret).await;
+            granted.waited += sent.elapsed();
+            if now() >= self.patience.deadline() {
+                return Err(Halt::Failed(out_of_time()));
+            }
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Reads: routed to the group that serves the shard, and repeated until one is answered.
+
+use super::Cluster;
+use crate::answer::{Answer, RouteError};
+use crate::failure::Failure;
+use crate::router::{self, Route};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_redis::{Read, Reply};
+use kv_wire::api::{self, Request, Sieve};
+use kv_wire::slot;
+
+impl Cluster {
+    /// The string at a key.
+    pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
+        api::check_key(key).map_err(Failure::Invalid)?;
+        let request = |shard| Request::Get {
+            shard,
+            key: Bytes::copy_from_slice(key),
+        };
+        match self.ask(|shards| slot::shard(key, shards), request).await {
+            Ok(Answer::Value(value)) => Ok(value),
+            Ok(other) => Err(unexpected(&other)),
+            Err(Failure::ValueTooLong(_)) => self.get_long(key).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Fetches a value in blocks.
+    async fn get_long(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
+        let read = Read::Get(Bytes::copy_from_slice(key));
+        match self.read_across(read, u64::MAX).await? {
+            Reply::Bulk(value) => Ok(Some(value)),
+            Reply::Null => Ok(None),
+            Reply::Error(why) => Err(Failure::Invalid(why)),
+            other => Err(Failure::Unavailable(format!("unexpected reply {other:?}"))),
+        }
+    }
+
+    /// Carries out reads of one shard, at one moment. Their replies may have `limit` bytes.
+    pub async fn read(&self, reads: Vec<Read>, limit: u64) -> Result<Vec<Reply>, Failure> {
+        api::check_read(&reads).map_err(Failure::Invalid)?;
+        let Some(first) = reads.iter().flat_map(Read::key_list).next().cloned() else {
+            return Err(Failure::Invalid("a read without a key".into()));
+        };
+        let request = |shard| Request::Read {
+            shard,
+            reads: reads.clone(),
+            limit,
+        };
+        // The server refuses keys of other shards.
+        match self
+            .ask(|shards| slot::shard(&first, shards), request)
+            .await?
+        {
+            Answer::Replies(replies) if replies.len() == reads.len() => Ok(replies),
+            Answer::Long(bytes) => Err(Failure::ReplyTooLong(bytes)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// About `count` keys of a shard that pass a filter, and the next cursor unless they are the
+    /// last.
+    pub async fn scan(
+        &self,
+        shard: ShardId,
+        from: u64,
+        count: u32,
+        sieve: Sieve,
+    ) -> Result<(Vec<Bytes>, Option<u64>), Failure> {
+        let shards = self.config().await?.shards.len();
+        if shard as usize >= shards {
+            return Err(Failure::Invalid(format!(
+                "there is no shard {shard}: the cluster has {shards}"
+            )));
+        }
+        let request = |shard| match sieve == Sieve::default() {
+            true => Request::Scan { shard, from, count },
+            false => Request::Sift {
+                shard,
+                from,
+                count,
+                sieve,
+            },
+        };
+        match self.ask(|_| shard, request).await? {
+            Answer::Keys { keys, next } => Ok((keys, next)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Repeats a request until it is answered or the timeout passes. `shard` says where it goes, by
+    /// the cluster's number of shards.
+    pub(super) async fn ask(
+        &self,
+        shard: impl Fn(u32) -> ShardId,
+        request: impl Fn(ShardId) -> Request,
+    ) -> Result<Answer, Failure> {
+        Ok(self.ask_where(shard, request).await?.0)
+    }
+
+    /// The same, with the server that has answered.
+    pub(super) async fn ask_where(
+        &self,
+        shard: impl Fn(u32) -> ShardId,
+        request: impl Fn(ShardId) -> Request,
+    ) -> Result<(Answer, Route), Failure> {
+        let mut last = None;
+        match world::clock::timeout(self.timeout, self.repeat(shard, request, &mut last)).await {
+            Ok(result) => result,
+            Err(_) => {
+                Err(Failure::Unavailable(last.unwrap_or_else(
+                    || match self.inner.router.config() {
+                        Some(_) => "the first attempt has no answer yet".to_owned(),
+                        None => self.no_config(),
+                    },
+                )))
+            }
+        }
+    }
+
+    /// `last` receives the reason of each failed attempt: the caller reports it when the timeout
+    /// passes.
+    async fn repeat(
+        &self,
+        shard: impl Fn(u32) -> ShardId,
+        request: impl Fn(ShardId) -> Request,
+        last: &mut Option<String>,
+    ) -> Result<(Answer, Route), Failure> {
+        let routes = &self.inner.router;
+        let config = match routes.config() {
+            Some(config) => config,
+            None => routes.first_config().await,
+        };
+        let shard = shard(config.shards.len() as u32);
+        let mut failures = 0;
+        loop {
+            let (at, error) = match routes.route(shard) {
+                Err(error) => (None, error),
+                Ok(route) => match routes.ask(&route, request(shard), failures).await {
+                    Answer::Invalid(failure) => return Err(failure),
+                    Answer::RouteError(error) => (Some(route), error),
+                    answer => return Ok((answer, route)),
+                },
+            };
+            failures += 1;
+            *last = Some(router::report(at.as_ref(), &error));
+            routes.recover(shard, at.as_ref(), &error, failures).await;
+        }
+    }
+}
+
+/// An answer to another question: a server of another version, or a defect.
+fn unexpected(answer: &Answer) -> Failure {
+    let error = RouteError::Unreadable(format!("unexpected answer to a read: {answer:?}"));
+    Failure::Unavailable(error.to_string())
+}

@@ -1,0 +1,122 @@
+//! Requests that change keys. Each has a number in a session, and takes effect once.
+
+use super::Cluster;
+use super::compute::Options;
+use super::patience::Patience;
+use crate::failure::Failure;
+use crate::older;
+use crate::stream::Revocable;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_wire::api::{Op, Outcome};
+use kv_wire::capacity::Size;
+use kv_wire::step::{Batch, Lane, Step, Stepped};
+use kv_wire::txn::claims;
+use kv_wire::txn::scratch::Scratch;
+use std::sync::Arc;
+use world::Boxed;
+use world::clock::now;
+
+impl Cluster {
+    /// Carries out a step whose home is `shard`.
+    pub async fn step(&self, shard: ShardId, step: Arc<Step>) -> Result<Stepped, Failure> {
+        let wanted = Vec::new();
+        self.revocable_step(shard, Revocable { step, wanted }).await
+    }
+
+    /// The same for a step whose shares may be withdrawn.
+    pub(crate) async fn revocable_step(
+        &self,
+        shard: ShardId,
+        step: Revocable,
+    ) -> Result<Stepped, Failure> {
+        let (steps, deadline) = (&self.inner.steps, now() + self.timeout);
+        steps
+            .write(shard, step.into(), deadline, self.timeout)
+            .await
+    }
+
+    /// Waits until all that was sent in a session has its outcome.
+    pub(crate) async fn settle(&self, lane: Lane) -> Result<(), Failure> {
+        match lane {
+            Lane::Steps(home) => self.step(home, Arc::default()).await.map(drop),
+            Lane::Writes(shard) => self.write_plain(shard, Arc::default()).await.map(drop),
+        }
+    }
+
+    /// A write that is no step, and so works at every level. It waits at a lock, and later ones to
+    /// its shard wait behind it.
+    pub(crate) async fn write_plain(
+        &self,
+        shard: ShardId,
+        ops: Arc<Vec<Op>>,
+    ) -> Result<Vec<Outcome>, Failure> {
+        let (writers, deadline) = (&self.inner.writers, now() + self.timeout);
+        older::written(writers.write(shard, ops, deadline, self.timeout).await?)
+    }
+
+    /// The same, or under locks if that is too much for one entry.
+    pub async fn write_in(&self, shard: ShardId, ops: Vec<Op>) -> Result<Vec<Outcome>, Failure> {
+        if Size::of(&ops) == Size::Large {
+            return self.write_locked(ops).await;
+        }
+        let (deadline, ops) = (now() + self.timeout, Arc::new(ops));
+        match self.write_plain(shard, ops.clone()).await {
+            Err(Failure::TooHeavy) => {
+                let ops = Arc::unwrap_or_clone(ops);
+                self.until(deadline).write_locked(ops).await
+            }
+            result => result,
+        }
+    }
+
+    /// A write of keys of one group, as a step of its own.
+    pub(crate) async fn write_alone(
+        &self,
+        home: ShardId,
+        ops: Vec<Op>,
+    ) -> Result<Vec<Outcome>, Failure> {
+        match self.step(home, Step::Run(vec![Batch(ops)]).into()).await? {
+            Stepped::Ran(mut written, None) if written.len() == 1 => {
+                written.remove(0).map_err(Failure::Full)
+            }
+            Stepped::Ran(_, Some(obstacle)) => Err(obstacle.into()),
+            other => Err(Failure::unknown(format!("unexpected answer {other:?}"))),
+        }
+    }
+
+    /// A write of any keys, as a transaction of its own.
+    pub(crate) fn write_locked(&self, ops: Vec<Op>) -> Boxed<'_, Result<Vec<Outcome>, Failure>> {
+        Box::pin(async move {
+            let claims = claims(&ops, self.shards().await?);
+            let run = Arc::new(move |keys: &mut Scratch<'static>| keys.run(&ops));
+            self.transact(claims, run, Options::default()).await
+        })
+    }
+
+    /// Executes valid writes in their order, as one transaction. `None`: one of them fails, and
+    /// none has had an effect.
+    pub(crate) fn write_together<'a>(
+        &'a self,
+        writes: &'a [Batch],
+    ) -> Boxed<'a, Result<Option<Vec<Vec<Outcome>>>, Failure>> {
+        Box::pin(async move {
+            let ops = writes.iter().flat_map(|write| &write.0);
+            let (claims, writes) = (claims(ops, self.shards().await?), writes.to_vec());
+            let run = Arc::new(move |keys: &mut Scratch<'static>| keys.run_each(&writes));
+            self.transact(claims, run, Options::default()).await
+        })
+    }
+
+    /// Waits until it is the turn of a write at keys of a shard. All its waits have one `ticket`.
+    pub(crate) async fn await_keys(
+        &self,
+        shard: ShardId,
+        keys: Vec<Bytes>,
+        ticket: u64,
+    ) -> Result<(), Failure> {
+        let patience = Patience::new(self.timeout);
+        self.await_turn(shard, keys, (ticket, false), patience)
+            .await
+    }
+}

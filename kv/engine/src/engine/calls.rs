@@ -1,0 +1,123 @@
+//! Calls to the cluster in the time that a command has. Each notes what its caller must know later:
+//! that a place has not answered in time, or that a write may still take effect.
+
+use super::Context;
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::job::Job;
+use crate::timeouts::{Allowed, Place};
+use bytes::Bytes;
+use ctrler_client::config::{Config, ShardId};
+use kv_wire::feed::{Errand, Told};
+use kv_wire::step::Lane;
+use kv_wire::{Outcome, ShardSize};
+use smallvec::SmallVec;
+use std::sync::Arc;
+
+impl Context<'_> {
+    /// The time that the next step may wait for a place.
+    pub fn allow(self, place: Place) -> Result<Allowed, Failure> {
+        self.caller.time.allow(place).ok_or(Failure::Overdue)
+    }
+
+    /// A call about any shards. It is refused at once if the time of one of their groups is over.
+    pub(super) async fn call<T, F: Future<Output = Result<T, Failure>>>(
+        self,
+        shards: &[ShardId],
+        call: impl FnOnce(Cluster) -> F,
+    ) -> Result<T, Failure> {
+        let config = self.config().await?;
+        let group =
+            |shard: &ShardId| Place::Group(config.shards.get(*shard as usize).copied().flatten());
+        let mut groups: SmallVec<[Place; 2]> = shards.iter().map(group).collect();
+        groups.dedup();
+        let place = match groups[..] {
+            [group] => group,
+            _ if groups.iter().all(|group| self.allow(*group).is_ok()) => Place::AllGroups,
+            _ => return Err(Failure::Overdue),
+        };
+        self.call_at(place, call).await
+    }
+
+    async fn call_at<T, F: Future<Output = Result<T, Failure>>>(
+        self,
+        place: Place,
+        call: impl FnOnce(Cluster) -> F,
+    ) -> Result<T, Failure> {
+        let allowed = self.allow(place)?;
+        let result = call(self.engine.cluster.with_timeout(allowed.left())).await;
+        result.inspect_err(|failure| {
+            allowed.failed();
+            self.note_doubt(failure);
+        })
+    }
+
+    pub(super) fn note_doubt(self, failure: &Failure) {
+        if let Failure::Unknown(_, Some(lane)) = failure {
+            self.caller.doubts.add(*lane);
+        }
+    }
+
+    /// Waits until no earlier write of the caller can take effect any more.
+    pub async fn settle(self) -> Result<(), Failure> {
+        while let Some(lane) = self.caller.doubts.first() {
+            world::mark!("proxy: a write waits for one whose outcome is unknown");
+            let (Lane::Writes(home) | Lane::Steps(home)) = lane;
+            let settle = |cluster: Cluster| async move { cluster.settle(lane).await };
+            // Boxed, or the future of every write would be larger.
+            let result = Box::pin(self.call(&[home], settle)).await;
+            result.map_err(|failure| match failure {
+                Failure::Overdue => failure,
+                _ => Failure::unavailable("an earlier write of this connection has no outcome yet"),
+            })?;
+            self.caller.doubts.remove(lane);
+        }
+        Ok(())
+    }
+
+    /// Runs a job that names keys of the `named` shards, with others that want the same keys.
+    pub(super) async fn in_a_batch(
+        self,
+        job: Arc<dyn Job>,
+        named: &[ShardId],
+    ) -> Result<Vec<Outcome>, Failure> {
+        let (shards, batches) = (self.shards().await?, &self.engine.batches);
+        let submit = |cluster: Cluster| batches.submit(job, shards, cluster.timeout());
+        self.call(named, submit).await
+    }
+
+    /// Whether a read or a pop of these keys had better take locks at once.
+    pub fn is_contended(self, keys: &[&Bytes]) -> bool {
+        self.engine.batches.is_contended(keys)
+    }
+
+    /// Notes that a read has found its keys changing too often, or a pop its first key empty.
+    pub fn note_contention(self) {
+        self.engine.batches.note_contention();
+    }
+
+    /// The answers of all shards of an errand.
+    pub async fn errand(self, errand: Errand) -> Result<Vec<Told>, Failure> {
+        let changes = errand.changes();
+        let send = |cluster: Cluster| async move { cluster.errand(errand).await };
+        match self.call_at(Place::AllGroups, send).await {
+            Err(Failure::Unavailable(reason)) if changes => Err(Failure::unknown(reason)),
+            told => told,
+        }
+    }
+
+    /// The sizes of shards anywhere, read linearizably.
+    pub async fn sizes(self, shards: &[ShardId]) -> Result<Vec<ShardSize>, Failure> {
+        let ask = |cluster: Cluster| async move { cluster.sizes(shards).await };
+        self.call_at(Place::AllGroups, ask).await
+    }
+
+    /// The newest configuration that has been seen.
+    pub(super) async fn config(self) -> Result<Arc<Config>, Failure> {
+        let ask = |cluster: Cluster| async move { cluster.config().await };
+        match self.call_at(Place::Controllers, ask).await? {
+            config if config.shards.is_empty() => Err(Failure::unavailable("no configuration yet")),
+            config => Ok(config),
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The writes of a connection whose outcome is unknown.
+//!
+//! Such a write keeps its number, and its session sends it again along with its next one. The
+//! connection's later writes could overtake it, so they wait until that session has used up its
+//! numbers.
+
+use kv_wire::step::Lane;
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use world::sync::lock;
+
+/// The sessions of such writes. Nothing is written while there are any, so they are few.
+#[derive(Default)]
+pub struct Doubts(Mutex<BTreeSet<Lane>>);
+
+impl Doubts {
+    pub(super) fn add(&self, lane: Lane) {
+        lock(&self.0).insert(lane);
+    }
+
+    /// A session for which a write must wait.
+    pub(super) fn first(&self) -> Option<Lane> {
+        lock(&self.0).first().copied()
+    }
+
+    pub(super) fn remove(&self, lane: Lane) {
+        lock(&self.0).remove(&lane);
+    }
+}

@@ -1,0 +1,159 @@
+//! Consecutive reads of a connection. None overtakes another.
+//!
+//! Those of one group join the query that all connections share, which answers them in their order.
+//! One that the query leaves open is asked again alone: it may wait for a lock, the disk or a move.
+
+use super::port::one_slot;
+use super::read::Read;
+use super::{Context, Work};
+use crate::failure::Failure;
+use crate::room::Room;
+use crate::shared::To;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use futures_util::future::join_all;
+use kv_redis::Reply;
+use kv_thresholds::Threshold;
+use kv_wire::question::{Answered, Question};
+use kv_wire::slot;
+use smallvec::SmallVec;
+use world::clock::timeout;
+
+/// Most reads of one connection in a query, after one has stayed open.
+const AFTER_OPEN: usize = 32;
+/// A pipeline that changes its group more than this many times `FewRuns` is read at one moment.
+const MANY_RUNS: usize = 4;
+
+/// Consecutive reads. The first ones are carried out, with replies that are not long. If none is,
+/// the first has to be a [`Read`] of its own.
+pub struct Reads<'a> {
+    /// The commands.
+    pub reads: &'a [kv_redis::Read],
+    /// See [`Read::read_only`].
+    pub read_only: bool,
+    /// Set when an attempt at all of them has come to little, and so would the next.
+    pub has_failed: &'a mut bool,
+}
+
+type Replies = Vec<Result<Reply, Failure>>;
+
+impl Work for Reads<'_> {
+    type Done = Replies;
+
+    async fn execute(self, context: Context<'_>) -> Replies {
+        let shards = context.known_shards();
+        let shard = |read: &kv_redis::Read| {
+            let keys = read.key_list();
+            let slot = one_slot(keys.iter().copied())
+                .ok()
+                .filter(|_| !keys.is_empty());
+            Some(slot::shard_of(slot?, shards?))
+        };
+        let homes: SmallVec<[ShardId; 16]> = self.reads.iter().map_while(shard).collect();
+        let is_one = homes.len() < 2 || context.engine.cluster.has_one_group();
+        let mut runs = homes.chunk_by(|a, b| {
+            is_one || a == b || context.destination(*a) == context.destination(*b)
+        });
+        let run = runs.next().unwrap_or_default();
+        let is_spread =
+            !*self.has_failed && runs.nth(MANY_RUNS * Threshold::FewRuns.get()).is_some();
+        match (run.first()).and_then(|home| context.queried_with(*home, self.read_only)) {
+            Some(to) if !is_spread => self.share(context, to, run).await,
+            _ if *self.has_failed || self.reads.len() == 1 => Vec::new(),
+            _ => Box::pin(self.at_one_moment(context)).await,
+        }
+    }
+}
+
+impl Reads<'_> {
+    /// The first reads, which have these shards, up to one that the query leaves open.
+    async fn share(self, context: Context<'_>, to: To, homes: &[ShardId]) -> Replies {
+        let Reads {
+            reads,
+            read_only,
+            has_failed,
+        } = self;
+        let most = if *has_failed { AFTER_OPEN } else { homes.len() };
+        let question =
+            |(shard, read): (&ShardId, &kv_redis::Read)| Question::Read(*shard, read.clone());
+        let questions = homes.iter().zip(reads).take(most).map(question).collect();
+        let answers = context.engine.queries.ask((to, homes[0]), questions).await;
+        let reply = |answered| match answered {
+            Answered::Reply(reply) => Some(Ok(reply)),
+            Answered::Long(bytes) => Some(Err(Failure::ReplyTooLong(bytes))),
+            _ => None,
+        };
+        let mut replies: Vec<_> = answers.into_iter().map(reply).collect();
+        if let Some(first) = replies.iter().position(Option::is_none) {
+            world::mark!("read: one of a shared query is asked again alone");
+            let open = replies
+                .iter()
+                .zip(reads)
+                .filter(|(reply, _)| reply.is_none());
+            // Only the first counts. The others have their blocks loaded for the next query.
+            let wanted = if std::mem::replace(has_failed, true) {
+                1
+            } else {
+                AFTER_OPEN
+            };
+            let room = &Room::new(Threshold::LongReply.get(), None);
+            let again = |(_, read): (_, &kv_redis::Read)| {
+                let read = read.clone();
+                Read {
+                    read,
+                    read_only,
+                    room,
+                }
+                .execute(context)
+            };
+            let again: Vec<_> = open.take(wanted).map(again).collect();
+            replies.truncate(first);
+            replies.push(join_all(again).await.into_iter().next());
+        }
+        replies.into_iter().flatten().collect()
+    }
+
+    async fn at_one_moment(self, context: Context<'_>) -> Replies {
+        // Most of the time stays for reading them alone: one shard may be down, and others not.
+        let limit = Threshold::LongReply.get();
+        let together = context.read_together(self.reads, self.read_only, limit);
+        let together = timeout(context.caller.time.timeout() / 4, together).await;
+        let (replies, tried) = together
+            .ok()
+            .flatten()
+            .unwrap_or((Vec::new(), self.reads.len()));
+        *self.has_failed = 4 * replies.len() < tried;
+        let within = |reply: Reply| match reply.size() {
+            bytes if bytes > limit => Err(Failure::ReplyTooLong(bytes as u64)),
+            _ => Ok(reply),
+        };
+        replies.into_iter().map(within).collect()
+    }
+}
+
+impl Context<'_> {
+    /// Like `EXISTS` of one key, but a locked key may count as one that exists.
+    pub async fn probe(self, key: &Bytes, read_only: bool) -> Result<Reply, Failure> {
+        let shard = slot::shard(key, self.shards().await?);
+        if let Some(to) = self.queried_with(shard, read_only) {
+            let question = Question::Probe(shard, key.clone());
+            if let Answered::Reply(reply) = self.engine.queries.ask_one((to, shard), question).await
+            {
+                return Ok(reply);
+            }
+        }
+        let (read, room) = (
+            kv_redis::Read::Exists(vec![key.clone()]),
+            &Room::new(usize::MAX, None),
+        );
+        Box::pin(
+            Read {
+                read,
+                read_only,
+                room,
+            }
+            .execute(self),
+        )
+        .await
+    }
+}

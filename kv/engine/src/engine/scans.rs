@@ -1,0 +1,75 @@
+//! Commands on whole shards. Those of one group share a request.
+
+use super::Context;
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use kv_wire::api::Sieve;
+use kv_wire::question::{Answered, Question};
+use kv_wire::txn::MAX_SHARDS;
+use std::collections::BTreeMap;
+
+impl Context<'_> {
+    /// Whether a scan can go on from one shard to this other one.
+    pub fn are_neighbours(self, shard: ShardId, other: ShardId) -> bool {
+        shard + 1 == other && self.destination(shard) == self.destination(other)
+    }
+
+    /// Like [`Context::scan`] through neighbours. `None`: they have to be asked one by one.
+    pub async fn scan_on(
+        self,
+        shards: &[ShardId],
+        from: u64,
+        count: u32,
+        sieve: Sieve,
+    ) -> Option<(Vec<Bytes>, Option<u64>)> {
+        let (first, last) = (*shards.first()?, *shards.last()?);
+        let to = (self.queried_with(first, false)?, first);
+        let question = Question::Scan(first..=last, from, count, sieve);
+        match self.engine.queries.ask_one(to, question).await {
+            Answered::Keys(keys, next) => Some((keys, next)),
+            _ => None,
+        }
+    }
+
+    /// Empties shards, of one database or of all: those of a group in one write, and any that this
+    /// has left out in one each, `width` at a time.
+    pub async fn flush(
+        self,
+        shards: Vec<ShardId>,
+        database: Option<u8>,
+        width: usize,
+    ) -> Result<(), Failure> {
+        self.settle().await?;
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for shard in shards {
+            let group = self.engine.cluster.group_of(shard);
+            groups.entry(group).or_default().push(shard);
+        }
+        let (mut together, mut alone) = (Vec::new(), Vec::new());
+        for own in groups.values().flat_map(|own| own.chunks(MAX_SHARDS)) {
+            let flush = move |cluster: Cluster| async move {
+                cluster.flush_together(own.to_vec(), database).await
+            };
+            together.push(self.call(own, flush));
+        }
+        for left in join_all(together).await {
+            alone.extend(
+                left?
+                    .into_iter()
+                    .map(|shard| self.flush_alone(shard, database)),
+            );
+        }
+        let mut alone = stream::iter(alone).buffer_unordered(width);
+        while alone.next().await.transpose()?.is_some() {}
+        Ok(())
+    }
+
+    async fn flush_alone(self, shard: ShardId, database: Option<u8>) -> Result<(), Failure> {
+        let flush = |cluster: Cluster| async move { cluster.flush_database(shard, database).await };
+        self.call(&[shard], flush).await
+    }
+}

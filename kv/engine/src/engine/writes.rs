@@ -1,0 +1,423 @@
+//! Takes the consecutive writes of a caller along their routes, in their order. A *run* of writes
+//! to one group goes together. A single write is a run of one.
+
+use super::port::{Port, are_spread, one_slot};
+use super::{Context, Work};
+use crate::cluster::{Cluster, Fits};
+use crate::drive::{Task, drive};
+use crate::failure::Failure;
+use crate::job::Plain;
+use crate::room::Room;
+use crate::route::{Kind, Route, Shape, Span, Stop, View};
+use crate::shared::Entries;
+use ctrler_client::config::ShardId;
+use kv_redis::Reply;
+use kv_thresholds::Threshold;
+use kv_wire::api::{Op, Outcome, check_write};
+use kv_wire::capacity::Size;
+use kv_wire::step::{Batch, Share, Written};
+use kv_wire::{limits, slot};
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use world::clock::now;
+use world::random::random_u64;
+
+type Outcomes = Result<Vec<Outcome>, Failure>;
+
+/// Consecutive writes, which together are within the limits of a step. Each is atomic.
+pub struct Writes(pub Vec<Batch>);
+
+/// One write.
+pub struct Write(pub Vec<Op>);
+
+/// A write that counts only if its reply finds room, and meets no limit. It runs under locks,
+/// where the reply is known before the commit. `None`: it has had no effect.
+pub struct Tentative(pub Vec<Op>, pub Arc<Room>);
+
+/// Consecutive writes on their way.
+pub(super) struct Writing<'a> {
+    pub(super) context: Context<'a>,
+    /// Those without a result.
+    pub(super) rest: VecDeque<Batch>,
+    done: Vec<Outcomes>,
+    /// The cluster's number of shards.
+    shards: u32,
+    /// The lowest shard of the first, and what it is.
+    first: (ShardId, Shape),
+    /// It has been on no route yet.
+    is_fresh: bool,
+    /// What has stopped it in the run of the write before it.
+    stopped: Option<Stop>,
+    /// That of a [`Tentative`].
+    room: Option<Arc<Room>>,
+    /// Counts them among the pipelines that go back and forth between groups.
+    spread: Option<Arc<()>>,
+    /// Gives them their rank in the lines for locked keys, once they have met one.
+    ticket: Option<u64>,
+}
+
+impl Work for Writes {
+    type Done = Vec<Outcomes>;
+
+    fn execute(self, context: Context<'_>) -> impl Future<Output = Self::Done> + Send {
+        write_each(context, self.0, None)
+    }
+}
+
+impl Work for Write {
+    type Done = Outcomes;
+
+    async fn execute(self, context: Context<'_>) -> Outcomes {
+        let mut one = write_each(context, vec![Batch(self.0)], None).await;
+        one.pop().expect("one for each write")
+    }
+}
+
+impl Work for Tentative {
+    type Done = Result<Option<Vec<Outcome>>, Failure>;
+
+    async fn execute(self, context: Context<'_>) -> Self::Done {
+        let is_limit = |outcome: &Outcome| matches!(outcome, Outcome::TooLarge(_));
+        let mut one = write_each(context, vec![Batch(self.0)], Some(self.1)).await;
+        match one.pop().expect("one for each write") {
+            Ok(all) if all.is_empty() || all.iter().any(is_limit) => Ok(None),
+            Err(failure) if failure.stop().is_some() => Ok(None),
+            outcomes => outcomes.map(Some),
+        }
+    }
+}
+
+async fn write_each(
+    context: Context<'_>,
+    all: Vec<Batch>,
+    room: Option<Arc<Room>>,
+) -> Vec<Outcomes> {
+    let shards = match context.shards().await {
+        Ok(shards) => shards,
+        Err(failure) => return vec![Err(failure); all.len()],
+    };
+    let mut writing = Writing {
+        context,
+        done: Vec::with_capacity(all.len()),
+        rest: all.into(),
+        shards,
+        first: (0, Shape::new(Kind::Write, Span::Shard)),
+        is_fresh: true,
+        stopped: None,
+        room,
+        spread: None,
+        ticket: None,
+    };
+    if writing.rest.len() > Threshold::FewRuns.get()
+        && context.sends_steps()
+        && !context.engine.cluster.has_one_group()
+    {
+        Box::pin(writing.as_transaction()).await;
+    }
+    while let Some(Batch(ops)) = writing.rest.front() {
+        let result = match writing.shape_of(ops) {
+            Ok(first) => {
+                (writing.first, writing.is_fresh) = (first, true);
+                drive(first.1, &mut writing).await
+            }
+            Err(failure) => Err(failure),
+        };
+        if let Err(failure) = result {
+            let keys = writing.rest[0].0.iter().flat_map(Op::key_list);
+            let failure = context.failure_of(failure, keys.filter(|_| writing.room.is_none()));
+            writing.end_first(Err(failure));
+        }
+    }
+    writing.done
+}
+
+/// An attempt that succeeds has given the first writes their results.
+impl Task for Writing<'_> {
+    type Done = ();
+
+    fn view(&self) -> View {
+        let (context, (home, shape)) = (self.context, self.first);
+        let keys = || Vec::from_iter(self.rest[0].0.iter().flat_map(Op::key_list));
+        // Without a session each refusal costs an entry, and the next write may get the same.
+        let has_failed = !context.has_sessions() && self.done.last().is_some_and(Result::is_err);
+        View {
+            level: context.level(),
+            has_sessions: context.has_sessions(),
+            shares: !has_failed && context.shared_with(home, false).is_some(),
+            is_contended: shape.only_reads && context.is_contended(&keys()),
+        }
+    }
+
+    async fn attempt(&mut self, route: Route) -> Result<(), Failure> {
+        match (
+            route,
+            self.stopped.take(),
+            std::mem::take(&mut self.is_fresh),
+        ) {
+            (Route::Shared, Some(stop), _) => Err(stop.into()),
+            (Route::Shared, None, _) => self.write_shared().await,
+            // Boxed, or the future of every write would be as large as these.
+            (Route::Older, _, true) => Box::pin(self.write_older()).await,
+            _ => match Box::pin(self.write_first(route)).await? {
+                // A limit that shows only when it runs.
+                all if self.first.1.kind == Kind::Delete && all.iter().any(Outcome::fails) => {
+                    Err(Stop::Limit.into())
+                }
+                all => {
+                    self.end_first(Ok(all));
+                    Ok(())
+                }
+            },
+        }
+    }
+
+    async fn await_turn(&mut self, shard: ShardId) -> Result<(), Failure> {
+        let keys = self.rest[0].0.iter().flat_map(Op::key_list);
+        let keys = keys.filter(|key| slot::shard(key, self.shards) == shard);
+        let keys = Vec::from_iter(BTreeSet::from_iter(keys.cloned()));
+        let (turns, ticket) = (
+            &self.context.engine.turns,
+            *self.ticket.get_or_insert_with(random_u64),
+        );
+        let turn = |cluster| turns.wait(cluster, shard, keys, ticket);
+        self.context.call(&[shard], turn).await
+    }
+}
+
+impl Context<'_> {
+    /// Whether the keys of a write seem to be of several groups.
+    pub async fn spans_groups(self, ops: &[Op]) -> Result<bool, Failure> {
+        let span = self.span(ops, self.shards().await?);
+        Ok(self.is_large(ops) || span.is_ok_and(|(_, span)| span == Span::Groups))
+    }
+
+    /// The lowest shard of a write, and where its keys seem to be.
+    fn span(self, ops: &[Op], shards: u32) -> Result<(ShardId, Span), Failure> {
+        let (home, is_alone) = limits::home(ops, shards).map_err(Failure::Invalid)?;
+        if is_alone {
+            return Ok((home, Span::Shard));
+        }
+        let (own, mut keys) = (self.destination(home), ops.iter().flat_map(Op::key_list));
+        match keys.all(|key| self.destination(slot::shard(key, shards)) == own) {
+            true => Ok((home, Span::Group)),
+            false => Ok((home, Span::Groups)),
+        }
+    }
+
+    /// Whether a write takes [`Route::Staged`].
+    fn is_large(self, ops: &[Op]) -> bool {
+        match Size::of(ops) {
+            Size::Small => false,
+            Size::Slow => self.own_level() >= 4,
+            Size::Large => self.own_level() >= 4 || self.sends_steps(),
+        }
+    }
+}
+
+impl Writing<'_> {
+    /// The lowest shard of a write and what it is, or why its port does not take it.
+    pub(super) fn shape_of(&self, ops: &[Op]) -> Result<(ShardId, Shape), Failure> {
+        let (context, keys) = (self.context, || ops.iter().flat_map(Op::key_list));
+        if !context.has_sessions() {
+            one_slot(keys())?;
+        }
+        let kind = match ops {
+            _ if self.room.is_some() => Kind::Program,
+            [Op::Redis(kv_redis::Op::Write(kv_redis::Write::Delete(keys)))]
+                if context.caller.port == Port::Proxy && are_spread(keys) =>
+            {
+                Kind::Delete
+            }
+            _ if ops.iter().any(returns_value) => Kind::WriteWithValue,
+            _ => Kind::Write,
+        };
+        let is_large = context.is_large(ops);
+        // A DEL beyond the limits is done in parts.
+        if !is_large && kind != Kind::Delete {
+            check_write(ops).map_err(Failure::Invalid)?;
+        }
+        let (home, span) = match is_large {
+            true => (
+                keys().next().map_or(0, |key| slot::shard(key, self.shards)),
+                Span::Groups,
+            ),
+            false => context.span(ops, self.shards)?,
+        };
+        let reads = |op: &Op| matches!(op, Op::Redis(kv_redis::Op::Read(_)) | Op::Expect { .. });
+        let shape = Shape {
+            kind,
+            span,
+            needs_steps: span != Span::Shard
+                || are_spread(keys())
+                || ops.iter().any(|op| op.words().is_some()),
+            is_large,
+            only_reads: span == Span::Groups && ops.iter().all(reads),
+            is_run: self.rest.len() > 1,
+        };
+        Ok((home, shape))
+    }
+
+    pub(super) fn end_first(&mut self, result: Outcomes) {
+        self.rest.pop_front();
+        self.done.push(result);
+    }
+
+    /// [`Route::Shared`], for the first writes that are of one group.
+    async fn write_shared(&mut self) -> Result<(), Failure> {
+        let (context, (home, first)) = (self.context, self.first);
+        context.settle().await?;
+        let (to, allowed) = context.shared_with(home, false).ok_or(Stop::Unshared)?;
+        let is_plain = |work: Shape| work.kind == Kind::Write && work.span != Span::Groups;
+        let goes_along = |Batch(ops): &&Batch| {
+            let judged = self.shape_of(ops);
+            judged
+                .is_ok_and(|(shard, work)| is_plain(work) && context.destination(shard) == Some(to))
+        };
+        // A DEL that exceeds a limit goes on in parts, so nothing may follow it yet.
+        let delete = self.rest.front().filter(|_| !is_plain(first)).cloned();
+        if delete
+            .as_ref()
+            .is_some_and(|Batch(ops)| check_write(ops).is_err())
+        {
+            return Err(Stop::Limit.into());
+        }
+        let behind = self.rest.iter().skip(1).filter(|_| delete.is_none());
+        let count = 1 + behind.take_while(goes_along).count();
+        let run = Share::Run(self.rest.drain(..count).collect());
+        world::mark!("write: a run is sent");
+        let carried = (context.engine.entries).carry((to, home), run, now() + allowed.left());
+        let (written, stopped) = match carried.await {
+            Ok(carried) => carried,
+            Err(failure) => {
+                // The entry had the time of its most hurried write.
+                if allowed.left() < Entries::LEAST_TIME
+                    || matches!(failure, Failure::Unavailable(_))
+                {
+                    allowed.ran_out();
+                }
+                context.note_doubt(&failure);
+                self.done.resize(self.done.len() + count, Err(failure));
+                return Ok(());
+            }
+        };
+        if let Some(delete) =
+            delete.filter(|_| written.iter().flatten().flatten().any(Outcome::fails))
+        {
+            self.rest.push_front(delete);
+            return Err(Stop::Limit.into());
+        }
+        let has_advanced = !written.is_empty();
+        let outcomes = |written: Written| match written {
+            Ok(none) if none.is_empty() => Ok(vec![Outcome::Reply(Reply::ok())]),
+            written => written.map_err(Failure::Full),
+        };
+        self.done.extend(written.into_iter().map(outcomes));
+        let Some((stop, left)) = stopped else {
+            return Ok(());
+        };
+        world::mark!("write: a part of a run is sent again");
+        (left.into_iter().rev()).for_each(|write| self.rest.push_front(write));
+        if !has_advanced {
+            return Err(stop.into());
+        }
+        self.stopped = Some(stop);
+        Ok(())
+    }
+
+    /// Any other route, for the first write.
+    async fn write_first(&self, route: Route) -> Outcomes {
+        let (context, ops) = (self.context, self.rest[0].0.clone());
+        let keys = || ops.iter().flat_map(Op::key_list);
+        let few = keys().filter(|_| route != Route::Staged);
+        let named = Vec::from_iter(BTreeSet::from_iter(
+            few.map(|key| slot::shard(key, self.shards)),
+        ));
+        if matches!(route, Route::Alone | Route::Older | Route::Locks) {
+            check_write(&ops).map_err(Failure::Invalid)?;
+        }
+        match route {
+            Route::Parts => {
+                let keys = Vec::from_iter(keys().cloned());
+                Ok(vec![Outcome::Reply(context.delete_in_parts(&keys).await?)])
+            }
+            Route::Unlocked => self.read_unlocked(&named, &ops).await,
+            // A call that is dropped must give up its transaction, so it shares none.
+            Route::Locks | Route::Staged if context.caller.port == Port::Library => {
+                let write = |cluster: Cluster| async move { cluster.write_locked(ops).await };
+                context.call(&named, write).await
+            }
+            Route::Locks | Route::Staged => {
+                context.settle().await?;
+                let job = match &self.room {
+                    Some(room) => Plain::within(ops, room.clone()),
+                    None => Plain::new(ops),
+                };
+                context.in_a_batch(job, &named).await
+            }
+            _ => context.write_alone(route, &named, ops, true).await,
+        }
+    }
+
+    /// [`Route::Unlocked`]. No outcomes: its replies have no room.
+    async fn read_unlocked(&self, named: &[ShardId], ops: &[Op]) -> Outcomes {
+        world::mark!("read: a transaction over groups takes no locks");
+        let fits: Fits = (self.room.as_ref()).map_or(Arc::new(|_| true), Room::judge);
+        let look = |cluster: Cluster| async move { cluster.read_all_unlocked(ops, fits).await };
+        let Some(all) = self.context.call(named, look).await? else {
+            self.context.note_contention();
+            return Err(Stop::Changed.into());
+        };
+        match all.iter().any(|one| matches!(one, Outcome::TooLarge(_))) {
+            true => Err(Stop::Limit.into()),
+            false => Ok(all),
+        }
+    }
+
+    /// Carries out a pipeline that goes back and forth between groups as one transaction, if that
+    /// is quicker. It leaves all writes as they are if one of them fails.
+    async fn as_transaction(&mut self) {
+        let context = self.context;
+        let home = |Batch(ops): &Batch| {
+            let (home, work) = self.shape_of(ops).ok()?;
+            (work.span == Span::Shard).then_some(home)
+        };
+        let Some(homes) = self.rest.iter().map(home).collect::<Option<Vec<ShardId>>>() else {
+            return;
+        };
+        let mut runs = Vec::from_iter(homes.iter().map(|home| context.destination(*home)));
+        runs.dedup();
+        // A transaction takes two entries for each group, or below level 4 for each shard.
+        let parts = match context.own_level() >= 4 {
+            true => BTreeSet::from_iter(&runs).len(),
+            false => BTreeSet::from_iter(&homes).len(),
+        };
+        if runs.len() <= Threshold::FewRuns.get().max(2 * parts) {
+            return;
+        }
+        // Many such pipelines would meet at their locks. Their runs share entries instead.
+        let spread = self.spread.insert(context.engine.spread.clone());
+        if Arc::strong_count(spread) - 1 > Threshold::FewPipelines.get()
+            || context.settle().await.is_err()
+        {
+            return;
+        }
+        world::mark!("write: a pipeline becomes a transaction");
+        let all = &*self.rest.make_contiguous();
+        let together = |cluster: Cluster| async move { cluster.write_together(all).await };
+        self.done = match context.call(&homes, together).await {
+            Ok(Some(each)) => each.into_iter().map(Ok).collect(),
+            Err(unknown @ Failure::Unknown(..)) => vec![Err(unknown); homes.len()],
+            // Nothing has happened, and the reason may concern only some of them.
+            Ok(None) | Err(_) => return,
+        };
+        self.rest.clear();
+    }
+}
+
+fn returns_value(op: &Op) -> bool {
+    match op {
+        Op::Redis(kv_redis::Op::Write(write)) => write.returns_value(),
+        Op::Redis(kv_redis::Op::Read(_)) => true,
+        _ => false,
+    }
+}

@@ -1,0 +1,48 @@
+//! Carries commands on keys to the groups that have those keys, each write exactly once. The Redis
+//! ports of a server and the Rust client both use it. Programs use `kv-client`.
+//!
+//! ```text
+//!  Engine::execute ─▶ route ─┬─ Shared ───▶ shared: one entry or query for many callers ─┐
+//!                      ▲     ├─ Locks ────▶ batches: one transaction for many callers ───┤
+//!                      │     └─ Alone, Unlocked, Staged, Older, Parts ───────────────────┤
+//!                      │                                                                 ▼
+//!                      └─ a Failure that another route may overcome ◀── Cluster: sessions, leaders
+//! ```
+//!
+//! [`Engine`] knows callers: their time, and the order of their writes. [`Cluster`] knows groups:
+//! it finds their leaders, numbers requests, and coordinates transactions. [`older`] is the adapter
+//! for groups of earlier releases.
+
+pub mod answer;
+mod batches;
+mod cluster;
+mod drive;
+mod driver;
+mod engine;
+mod failure;
+pub mod gather;
+mod job;
+pub mod local;
+pub mod locking;
+pub mod older;
+mod room;
+pub mod route;
+mod router;
+mod shared;
+pub mod stream;
+pub mod timeouts;
+pub mod write_handle;
+mod writers;
+
+pub use cluster::{
+    Attempt, Cluster, Computation, Fanout, Fits, LONG_RUN, Locked, Options, Pulled, Reader,
+    Settings,
+};
+pub use engine::{
+    Caller, Context, Doubts, Engine, Port, Program, Read, Reads, Tentative, Work, Write, Writes,
+    are_spread, one_slot,
+};
+pub use failure::Failure;
+pub use job::{Done, Job, Plain};
+pub use room::{Room, pool};
+pub use router::Novelty;

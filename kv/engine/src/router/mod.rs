@@ -1,0 +1,297 @@
+//! Finds the server to ask for a shard.
+//!
+//! [`Router`] caches the newest configuration, the presumed leader of each group, and one [`Link`]
+//! per server. [`configuration`] keeps the configuration current and [`addresses`] the groups'
+//! servers, [`recover`] learns from failed attempts, and [`former_owner`] finds a shard that the
+//! newest configuration does not lead to.
+
+mod addresses;
+mod configuration;
+mod former_owner;
+mod group;
+mod novelties;
+mod recover;
+mod timing;
+
+use crate::answer::{Answer, RouteError};
+use crate::local::LocalServer;
+use crate::older;
+use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
+use group::Group;
+use kv_wire::api::{CHANNEL, FORWARD_CHANNEL, Request, Response};
+use kv_wire::limits;
+pub use novelties::Novelty;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use timing::attempt_deadline;
+use tokio::sync::Notify;
+use world::clock::{Duration, Instant, sleep, timeout};
+use world::codec::encode;
+use world::net::{Hello, Limits, Link};
+use world::observe::up_to;
+use world::sync::lock;
+
+/// Number of links kept. Above it, links to servers that belong to no known group are dropped.
+const MAX_LINKS: usize = 1024;
+
+/// Where one attempt goes.
+#[derive(Clone)]
+pub struct Route {
+    /// The group.
+    pub group: GroupId,
+    /// The server.
+    pub link: Link,
+    /// The server is asked to forward writes to the leader, which this client cannot reach.
+    pub forwarded: bool,
+    /// The server, if this client runs inside it. The link then only names it, and never connects.
+    local: Option<Arc<dyn LocalServer>>,
+}
+
+/// The routing cache of a client and its clones.
+pub struct Router {
+    ctrlers: ctrler_client::Client,
+    limits: Limits,
+    hello: Arc<dyn Fn() -> Hello + Send + Sync>,
+    /// The id of the cluster, requested before the first configuration. Every connection checks it:
+    /// session ids count from 1 in every cluster, so another cluster at the same addresses would
+    /// take a write for one of its own sessions.
+    cluster: Arc<OnceLock<u128>>,
+    /// The server in whose process this client runs. Weak: the tasks of a client may outlive it.
+    local: Option<Weak<dyn LocalServer>>,
+    state: Mutex<State>,
+    /// Notified when the configuration, a group's addresses or a shard's former owner becomes
+    /// known.
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    config: Option<Arc<Config>>,
+    /// Every group seen. Groups that have left are kept: they may still hold a shard that is
+    /// moving.
+    groups: BTreeMap<GroupId, Group>,
+    /// The group to ask for a shard instead of its owner, named by a refusal or by history.
+    /// Forgotten when a configuration changes the owner.
+    hints: BTreeMap<ShardId, GroupId>,
+    /// Who owned a shard before a group got it, by history. `None`: nobody. Forgotten like a hint.
+    former: BTreeMap<(ShardId, GroupId), Option<GroupId>>,
+    /// Shards whose history is being read.
+    looking_back: BTreeSet<ShardId>,
+    /// Old configurations that were read.
+    past: BTreeMap<ConfigNum, Arc<Config>>,
+    links: BTreeMap<(GroupId, String), Link>,
+    /// How many changes of the directory the groups' addresses follow. `None`: look again.
+    followed: Option<u64>,
+    /// The latest configuration is being requested.
+    refreshing: bool,
+    /// Groups whose record is being requested.
+    looking_up: BTreeSet<GroupId>,
+    /// Why the last request to the controllers failed.
+    error: Option<String>,
+    /// When groups have last refused something as too new.
+    refused: BTreeMap<(GroupId, Novelty), Instant>,
+}
+
+impl State {
+    /// The group to ask for a shard.
+    fn group_of(&self, shard: ShardId) -> Option<GroupId> {
+        let hint = self.hints.get(&shard).copied();
+        let hint = hint.filter(|group| self.groups.contains_key(group));
+        hint.or_else(|| *self.config.as_ref()?.shards.get(shard as usize)?)
+    }
+}
+
+impl Router {
+    /// A router that asks the controllers at these addresses, or those that its server has found.
+    pub fn new(
+        ctrlers: Vec<String>,
+        limits: Limits,
+        own: impl Fn() -> Hello + Send + Sync + 'static,
+        local: Option<Weak<dyn LocalServer>>,
+    ) -> Arc<Router> {
+        let cluster = Arc::<OnceLock<u128>>::default();
+        let known = cluster.clone();
+        let hello: Arc<dyn Fn() -> Hello + Send + Sync> = Arc::new(move || Hello {
+            cluster: known.get().copied(),
+            ..own()
+        });
+        let server = local.as_ref().and_then(Weak::upgrade);
+        let ctrlers = match server.as_deref().and_then(LocalServer::finder) {
+            Some(finder) => ctrler_client::Client::with_finder(finder, hello.clone()),
+            None => ctrler_client::Client::new(ctrlers, hello.clone()),
+        };
+        Arc::new(Router {
+            ctrlers,
+            limits,
+            hello,
+            cluster,
+            local,
+            state: Mutex::default(),
+            changed: Notify::new(),
+        })
+    }
+
+    /// The client of the controllers.
+    pub fn ctrlers(&self) -> &ctrler_client::Client {
+        &self.ctrlers
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    /// The group that the next attempt for a shard goes to.
+    pub fn group_of(&self, shard: ShardId) -> Option<GroupId> {
+        self.state().group_of(shard)
+    }
+
+    pub fn has_one_group(&self) -> bool {
+        self.state().groups.len() == 1
+    }
+
+    /// Where the next attempt for a shard goes. The error is [`RouteError::NoConfig`] or
+    /// [`RouteError::NoOwner`].
+    pub fn route(&self, shard: ShardId) -> Result<Route, RouteError> {
+        let mut state = self.state();
+        let config = state.config.as_ref().ok_or(RouteError::NoConfig)?.num;
+        self.follow_directory(&mut state);
+        let nobody = RouteError::NoOwner { shard, config };
+        let group = state.group_of(shard).ok_or(nobody.clone())?;
+        let (server, forwarded, local) = match self.local_leader(group) {
+            Some((server, local)) => (server, false, Some(local)),
+            None => {
+                let target = state.groups.get(&group).and_then(Group::target);
+                let (server, forwarded) = target.ok_or(nobody)?;
+                (server, forwarded, None)
+            }
+        };
+        let link = self.link(&mut state, group, server);
+        Ok(Route {
+            group,
+            link,
+            forwarded,
+            local,
+        })
+    }
+
+    /// The feature level of the server in whose process this client runs, or 0.
+    pub(crate) fn local_level(&self) -> u32 {
+        let local = self.local.as_ref().and_then(Weak::upgrade);
+        local.map_or(0, |local| local.level())
+    }
+
+    /// The server in whose process this client runs, and its address, if it leads the group.
+    fn local_leader(&self, group: GroupId) -> Option<(String, Arc<dyn LocalServer>)> {
+        let local = self.local.as_ref()?.upgrade()?;
+        Some((local.leads(*self.cluster.get()?, group)?, local))
+    }
+
+    /// The link to a server. It accepts only a member of this group, in this cluster.
+    fn link(&self, state: &mut State, group: GroupId, server: String) -> Link {
+        if state.links.len() >= MAX_LINKS {
+            let mut known = BTreeSet::new();
+            for (group, members) in &state.groups {
+                let servers = members.servers().iter();
+                known.extend(servers.map(|server| (*group, server.clone())));
+            }
+            state.links.retain(|key, _| known.contains(key));
+        }
+        let key = (group, server.clone());
+        let made = || {
+            let cluster = self.cluster.clone();
+            let check = move |peer: &Hello| match (peer.group, cluster.get(), peer.cluster) {
+                (_, Some(ours), Some(theirs)) if *ours != theirs => Err(format!(
+                    "a server of cluster {ours:032x} was expected there, but it belongs to cluster \
+                     {theirs:032x}"
+                )),
+                (Some(found), ..) if found == group => Ok(()),
+                (found, ..) => Err(format!(
+                    "a member of group {group} was expected there, but it says {}",
+                    found.map_or("that it is a client".into(), |g| format!("group {g}")),
+                )),
+            };
+            Link::new(
+                server,
+                self.limits.clone(),
+                self.hello.clone(),
+                Arc::new(check),
+            )
+        };
+        state.links.entry(key).or_insert_with(made).clone()
+    }
+
+    /// Sends a request, and its older form if the server does not take it.
+    pub(crate) async fn ask(&self, route: &Route, request: Request, failures: u32) -> Answer {
+        let older = older::request(&request);
+        let mut result = route.call(request, failures).await;
+        if let (Some(older), Ok(Response::Malformed(_))) = (older, &result) {
+            result = route.call(older, failures).await;
+        }
+        result.map_or_else(|failed| failed, Answer::from)
+    }
+}
+
+impl Route {
+    /// Sends a request. `failures` in a row lengthen the time that the server gets. The error says
+    /// why there is no response.
+    pub async fn call(&self, request: Request, failures: u32) -> Result<Response, Answer> {
+        let silent = || Answer::RouteError(RouteError::Silent("sent, and no answer".into()));
+        if world::perhaps!("call: it is lost") {
+            return Err(silent());
+        } else if world::perhaps!("call: it is given up, and arrives later") {
+            let (route, late) = (self.clone(), up_to(Duration::from_secs(3)));
+            world::sync::spawn(async move {
+                sleep(late).await;
+                route.send(request, failures).await
+            });
+            return Err(silent());
+        }
+        let response = self.send(request, failures).await;
+        if world::perhaps!("call: its caller is slow to take the answer") {
+            sleep(up_to(Duration::from_millis(40))).await;
+        }
+        response
+    }
+
+    async fn send(&self, request: Request, failures: u32) -> Result<Response, Answer> {
+        let held = request.hold().unwrap_or_default();
+        if let Some(local) = &self.local {
+            let bytes = match &request {
+                Request::Write { ops, .. } => limits::size(ops),
+                Request::Step { step, .. } => step.bytes(),
+                _ => 0,
+            };
+            let deadline = held + attempt_deadline(bytes, failures);
+            let response = timeout(deadline, local.clone().call(request, deadline)).await;
+            return response.map_err(|_| {
+                let reason = format!("sent, and no answer: none within {deadline:.1?}");
+                Answer::RouteError(RouteError::Silent(reason))
+            });
+        }
+        let body = encode(&request);
+        // While the call waits, only the encoded copy is needed.
+        drop(request);
+        let deadline = held + attempt_deadline(body.len(), failures);
+        let channel = if self.forwarded {
+            FORWARD_CHANNEL
+        } else {
+            CHANNEL
+        };
+        match Answer::response(self.link.call(channel, body, deadline).await)? {
+            // The first release has no channel for that, and has done nothing.
+            Response::Malformed(reason) if self.forwarded && older::lacks_channel(&reason) => {
+                let error = RouteError::Busy("the server does not forward to its leader");
+                Err(Answer::RouteError(error))
+            }
+            response => Ok(response),
+        }
+    }
+}
+
+/// Describes a failed attempt for the error that its caller may get. `at` is where it went.
+pub fn report(at: Option<&Route>, error: &RouteError) -> String {
+    match at {
+        Some(at) => format!("group {} at {}: {error}", at.group, at.link.target()),
+        None => error.to_string(),
+    }
+}

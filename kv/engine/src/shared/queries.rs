@@ -1,0 +1,140 @@
+//! The reads and scripts of all connections for one group share a query.
+//!
+//! A question joins only a request that has not left yet, so its quorum round begins after it came.
+
+use super::To;
+use crate::cluster::Cluster;
+use crate::gather::{Carrier, Gatherer};
+use crate::local::OwnGroup;
+use crate::router::Novelty;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_redis::Read;
+use kv_thresholds::Threshold;
+use kv_wire::api::Response;
+use kv_wire::question::{Answered, MAX_QUESTIONS, Question, Questions};
+use kv_wire::step::Stepped;
+use kv_wire::txn::Call;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+struct Item {
+    questions: Vec<Question>,
+    /// One of its shards.
+    shard: ShardId,
+    done: oneshot::Sender<Vec<Answered>>,
+}
+
+struct Sender {
+    own: Option<Arc<dyn OwnGroup>>,
+    /// With a part of a command's time. The rest is for asking alone.
+    cluster: Cluster,
+}
+
+#[derive(Clone)]
+pub(crate) struct Queries(Arc<Gatherer<Sender>>);
+
+impl Queries {
+    pub(crate) fn new(own: Option<Arc<dyn OwnGroup>>, cluster: Cluster) -> Queries {
+        Queries(Gatherer::new(Sender { own, cluster }))
+    }
+
+    /// The answers to the first questions, in their order. None: there was no room for them.
+    pub(crate) async fn ask(
+        &self,
+        (to, shard): (To, ShardId),
+        questions: Vec<Question>,
+    ) -> Vec<Answered> {
+        let (done, answered) = oneshot::channel();
+        self.0.add(
+            to,
+            Item {
+                questions,
+                shard,
+                done,
+            },
+        );
+        answered.await.unwrap_or_else(|_| vec![Answered::Open])
+    }
+
+    /// The answer to one question.
+    pub(crate) async fn ask_one(&self, to: (To, ShardId), question: Question) -> Answered {
+        // The first of a request is always answered, so this ends.
+        for _ in 0..MAX_QUESTIONS {
+            if let Some(answered) = self.ask(to, vec![question.clone()]).await.pop() {
+                return answered;
+            }
+        }
+        Answered::Open
+    }
+}
+
+/// The request that has these questions.
+pub(crate) fn request(all: Vec<Question>) -> Questions {
+    let limit = Threshold::LongReply.get() as u64;
+    Questions { all, limit }
+}
+
+fn bytes(question: &Question) -> usize {
+    match question {
+        Question::Read(_, Read::Get(key)) => key.len(),
+        Question::Read(_, read) => kv_redis::Op::Read(read.clone()).bytes(),
+        Question::Probe(_, key) => key.len(),
+        Question::Scan(..) => 0,
+        Question::Look(_, claim, _) => claim.keys.keys().map(Bytes::len).sum(),
+        Question::Programs(all) => all.iter().map(Bytes::len).sum(),
+    }
+}
+
+impl Carrier for Sender {
+    type Destination = To;
+    type Item = Item;
+
+    fn fit(&self, _: To, items: &VecDeque<Item>) -> usize {
+        let (mut count, mut size) = (0, 0);
+        let fits = |item: &&Item| {
+            count += item.questions.len();
+            size += item.questions.iter().map(bytes).sum::<usize>();
+            count <= MAX_QUESTIONS && size <= Threshold::SharedRunBytes.get()
+        };
+        items.iter().take_while(fits).count()
+    }
+
+    async fn send(&self, to: To, items: Vec<Item>) {
+        if items.len() > 1 {
+            world::mark!("read: several connections share a query");
+        }
+        let (shard, mut all) = (items[0].shard, Vec::new());
+        let take = |mut item: Item| {
+            let count = item.questions.len();
+            all.append(&mut item.questions);
+            (count, item.done)
+        };
+        let owners: Vec<_> = items.into_iter().map(take).collect();
+        let answer = match to {
+            To::Here => {
+                let own = self.own.as_ref().expect("only a server has a cluster port");
+                match own.answer(request(all), self.cluster.timeout()).await {
+                    Response::Stepped(stepped) => Some(stepped),
+                    _ => None,
+                }
+            }
+            To::Group(group) => {
+                let answer = self
+                    .cluster
+                    .call(shard, Call::Questions(request(all).into()))
+                    .await;
+                let answer = self.cluster.if_it_has(group, Novelty::Questions, answer);
+                answer.and_then(Result::ok)
+            }
+        };
+        // Those who are not told ask alone.
+        if let Some(Stepped::Answered(answers)) = answer {
+            let mut answers = answers.into_iter();
+            for (count, done) in owners {
+                let _ = done.send(answers.by_ref().take(count).collect());
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Hands each write to the task of its shard, and waits for the result.
+//!
+//! The task owns the shard's numbered stream of writes, so a caller that stops waiting cannot leave
+//! a hole in it.
+
+use crate::driver::{self, Message, SharedErrors};
+use crate::failure::Failure;
+use crate::router::Router;
+use crate::stream::Payload;
+use crate::write_handle::{self, WriteResult};
+use ctrler_client::config::ShardId;
+use kv_wire::step::Lane;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use world::clock::{Instant, now};
+use world::sync::lock;
+
+/// The tasks of a client and its clones, one per shard that they have written to.
+pub struct Writers<P: Payload> {
+    router: Arc<Router>,
+    lane: fn(ShardId) -> Lane,
+    tasks: Mutex<BTreeMap<ShardId, Arc<Writer<P>>>>,
+}
+
+/// Access to the task of one shard.
+struct Writer<P: Payload> {
+    inbox: mpsc::Sender<Message<P>>,
+    errors: SharedErrors,
+}
+
+impl<P: Payload> Writers<P> {
+    pub fn new(router: Arc<Router>, lane: fn(ShardId) -> Lane) -> Writers<P> {
+        Writers {
+            router,
+            lane,
+            tasks: Mutex::default(),
+        }
+    }
+
+    /// Executes a write before `deadline`. `timeout` is the time of the whole call, for errors.
+    pub async fn write(
+        &self,
+        shard: ShardId,
+        ops: Arc<P>,
+        deadline: Instant,
+        timeout: Duration,
+    ) -> WriteResult<P::Done> {
+        let writer = self.writer(shard);
+        let (held, mut waiting) = write_handle::pair();
+        let mut left = deadline.saturating_duration_since(now());
+        if world::perhaps!("write: its time runs out") {
+            left /= 500 + world::random::random_u64() as u32 % 4000;
+        }
+        let answer = world::clock::timeout(left, async {
+            match writer.inbox.send(Message::Write(ops, held)).await {
+                Ok(()) => waiting.result().await,
+                Err(_) => None,
+            }
+        })
+        .await;
+        let closed = answer.is_ok();
+        let result = answer.ok().flatten().unwrap_or_else(|| {
+            let unanswered = |sent| Err(writer.unanswered(sent, closed, timeout));
+            waiting.give_up().unwrap_or_else(unanswered)
+        });
+        result.map_err(|failure| match failure {
+            Failure::Unknown(why, _) => Failure::Unknown(why, Some((self.lane)(shard))),
+            other => other,
+        })
+    }
+
+    /// The task of a shard, started by its first write.
+    fn writer(&self, shard: ShardId) -> Arc<Writer<P>> {
+        let spawn = || {
+            let (sender, inbox) = mpsc::channel(driver::INBOX);
+            let errors = SharedErrors::default();
+            let router = self.router.clone();
+            world::sync::spawn(driver::run(shard, router, inbox, errors.clone()));
+            Arc::new(Writer {
+                inbox: sender,
+                errors,
+            })
+        };
+        let mut tasks = lock(&self.tasks);
+        tasks.entry(shard).or_insert_with(spawn).clone()
+    }
+
+    /// Closes all sessions without a write in flight.
+    pub async fn close(&self) {
+        let writers: Vec<_> = lock(&self.tasks).values().cloned().collect();
+        let mut closing = Vec::new();
+        for writer in writers {
+            let (done, closed) = oneshot::channel();
+            if writer.inbox.send(Message::Close(done)).await.is_ok() {
+                closing.push(closed);
+            }
+        }
+        for closed in closing {
+            let _ = closed.await;
+        }
+    }
+}
+
+impl<P: Payload> Writer<P> {
+    /// The error of a write that its caller gave up. `sent`: an attempt may have had an effect.
+    /// `closed`: the task has ended, with its runtime.
+    fn unanswered(&self, sent: bool, closed: bool, timeout: Duration) -> Failure {
+        let errors = || lock(&self.errors).clone();
+        let ms = timeout.as_millis();
+        match (sent, closed) {
+            (true, true) => Failure::unknown("the client is shutting down"),
+            (false, true) => Failure::Unavailable("the client is shutting down".into()),
+            (true, false) => Failure::unknown(errors().unknown(format!(
+                "sent, and not answered in the {ms} ms that were left"
+            ))),
+            (false, false) => Failure::Unavailable(
+                errors()
+                    .unavailable()
+                    .unwrap_or_else(|| format!("earlier writes took all of the {ms} ms")),
+            ),
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! The requests that work makes on its way from route to route.
+
+use crate::fake::{KEYS, World};
+use bytes::Bytes;
+use kv_engine::{Failure, Port, Read, Room, Write, Writes};
+use kv_redis::Reply;
+use kv_wire::api::{Op, Outcome, Response};
+use kv_wire::execute::HEAVY;
+use kv_wire::step::{Batch, Obstacle, Stepped};
+use kv_wire::txn::{ABSENT, Found, Look};
+use world::testing::block_on_test;
+
+const DONE: Outcome = Outcome::Written { len: 1 };
+
+fn put(key: &'static str) -> Vec<Op> {
+    let (key, value) = (key.into(), "v".into());
+    vec![Op::Put { key, value }]
+}
+
+fn stepped(stepped: Stepped) -> Option<Response> {
+    Some(Response::Stepped(stepped))
+}
+
+/// So many writes of the only share are done.
+fn shared(done: usize, obstacle: Option<Obstacle>) -> (&'static str, Option<Response>) {
+    let ran = (vec![Ok(vec![DONE]); done], obstacle);
+    ("shared", stepped(Stepped::Shared(vec![ran])))
+}
+
+fn too_new(request: &'static str) -> (&'static str, Option<Response>) {
+    (request, Some(Response::Malformed("?".into())))
+}
+
+fn filler() -> (&'static str, Option<Response>) {
+    ("filler", Some(Response::Written(Vec::new())))
+}
+
+/// A look at a key that is absent, and may have had this version.
+fn look(version: u64) -> (&'static str, Option<Response>) {
+    let found = vec![Found {
+        version: ABSENT | version,
+        ..Found::default()
+    }];
+    let look = Look {
+        found,
+        ..Look::default()
+    };
+    ("look", stepped(Stepped::Looked(look)))
+}
+
+async fn read(
+    world: &World,
+    read: kv_redis::Read,
+    script: Vec<(&'static str, Option<Response>)>,
+) -> Result<Reply, Failure> {
+    let (read_only, room) = (false, &Room::new(1000, None));
+    world
+        .execute(
+            Read {
+                read,
+                read_only,
+                room,
+            },
+            script,
+        )
+        .await
+}
+
+fn exists_both() -> kv_redis::Read {
+    kv_redis::Read::Exists(KEYS.map(Bytes::from).into())
+}
+
+#[test]
+fn a_run_goes_on_behind_the_write_that_has_met_a_lock() {
+    block_on_test(async {
+        let (world, writes) = (World::start().await, vec![Batch(put(KEYS[0])); 2]);
+        let script = [
+            shared(1, Some(Obstacle::Locked(0))),
+            ("wait", stepped(Stepped::Done)),
+            shared(1, None),
+        ];
+        let done = world.execute(Writes(writes), script).await;
+        assert_eq!(done, [Ok(vec![DONE]), Ok(vec![DONE])]);
+    });
+}
+
+#[test]
+fn a_write_reaches_a_group_of_level_2_in_the_older_form() {
+    block_on_test(async {
+        let written = ("write", Some(Response::Written(vec![DONE])));
+        let script = [
+            too_new("shared"),
+            filler(),
+            too_new("run"),
+            filler(),
+            written,
+        ];
+        let world = World::start().await;
+        assert_eq!(
+            world.execute(Write(put(KEYS[0])), script).await,
+            Ok(vec![DONE])
+        );
+    });
+}
+
+#[test]
+fn no_write_overtakes_one_whose_outcome_is_unknown() {
+    block_on_test(async {
+        let world = World::start().await;
+        let lost = world
+            .execute(Write(put(KEYS[0])), vec![("shared", None); 3])
+            .await;
+        assert!(matches!(lost, Err(Failure::Unknown(..))), "{lost:?}");
+        // The next one is for the other group. The first is settled before it.
+        let gap = Response::Refused(raft_api::Refusal::Gap(0));
+        let script = [
+            ("filler", Some(gap)),
+            shared(1, None),
+            filler(),
+            shared(1, None),
+        ];
+        assert_eq!(
+            world.execute(Write(put(KEYS[1])), script).await,
+            Ok(vec![DONE])
+        );
+    });
+}
+
+#[test]
+fn a_read_across_groups_counts_when_two_looks_agree() {
+    block_on_test(async {
+        let looks = [1, 1, 1, 2, 1, 2, 1, 2].map(look).into();
+        let reply = read(&World::start().await, exists_both(), looks).await;
+        assert_eq!(reply, Ok(Reply::Integer(0)));
+    });
+}
+
+#[test]
+fn below_level_3_only_a_divisible_read_spans_groups() {
+    block_on_test(async {
+        let (world, refusals) = (World::start().await, vec![too_new("look"); 2]);
+        let part = ("read", Some(Response::Replies(vec![Reply::Integer(1)])));
+        let script = [refusals.clone(), vec![part; 2]].concat();
+        assert_eq!(
+            read(&world, exists_both(), script).await,
+            Ok(Reply::Integer(2))
+        );
+        let both = kv_redis::Read::Versions(KEYS.map(Bytes::from).into());
+        assert_eq!(read(&world, both, refusals).await, Err(Failure::CrossSlot));
+    });
+}
+
+#[test]
+fn a_coordinator_takes_over_a_read_that_is_too_heavy_for_a_member() {
+    block_on_test(async {
+        let script = vec![("read", Some(Response::Invalid(HEAVY.into()))), look(1)];
+        let get = kv_redis::Read::Get(KEYS[0].into());
+        assert_eq!(
+            read(&World::start().await, get, script).await,
+            Ok(Reply::Null)
+        );
+    });
+}
+
+#[test]
+fn the_cluster_port_sends_nothing_for_keys_of_two_slots() {
+    block_on_test(async {
+        let mut world = World::start().await;
+        world.caller.port = Port::Cluster;
+        let write = Write(KEYS.map(put).concat());
+        assert_eq!(world.execute(write, []).await, Err(Failure::CrossSlot));
+        assert_eq!(
+            read(&world, exists_both(), Vec::new()).await,
+            Err(Failure::CrossSlot)
+        );
+    });
+}

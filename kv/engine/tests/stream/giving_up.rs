@@ -1,0 +1,168 @@
+//! Callers that give up: what happens to their writes, and to those of others.
+
+use super::caller::{Caller, State, numbers, put, sends, sent, written};
+use kv_engine::answer::{Answer, RouteError};
+use kv_engine::stream::Step;
+use raft_api::Refusal;
+
+fn unreachable() -> Answer {
+    Answer::RouteError(RouteError::Unreachable("down".into()))
+}
+
+fn silent() -> Answer {
+    Answer::RouteError(RouteError::Silent("lost".into()))
+}
+
+#[test]
+fn a_caller_that_gave_up_before_its_write_had_a_number() {
+    let (mut stream, _callers, _out) = sent(1);
+    let (gone, stays) = (Caller::new(), Caller::new());
+    stream.submit(put(2), gone.clone());
+    stream.submit(put(3), stays.clone());
+    gone.gives_up();
+    let out = sends(&mut stream);
+    assert_eq!((numbers(&out), &*out[0].ops), (vec![2], &put(3)));
+}
+
+/// A write that does nothing uses the number, so that later writes are not stuck behind a hole.
+#[test]
+fn a_caller_that_gave_up_before_its_numbered_write_was_sent() {
+    let (mut stream, callers, out) = sent(2);
+    for sending in &out {
+        stream.answer(sending.attempt, unreachable());
+    }
+    callers[0].gives_up();
+    stream.resume();
+
+    let again = sends(&mut stream);
+    assert_eq!(numbers(&again), [1, 2]);
+    assert!(again[0].ops.is_empty(), "a filler");
+    assert_eq!(*again[1].ops, put(2));
+
+    stream.answer(again[0].attempt, Answer::Written(vec![]));
+    stream.answer(again[1].attempt, written());
+    assert_eq!(callers[0].result(), None);
+    assert!(callers[1].succeeded());
+}
+
+#[test]
+fn a_caller_that_gave_up_after_its_write_was_sent_stalls_nobody() {
+    let (mut stream, callers, out) = sent(2);
+    callers[0].gives_up();
+    stream.answer(out[0].attempt, silent());
+    stream.resume();
+    let again = sends(&mut stream);
+    assert_eq!(numbers(&again), [1, 2]);
+    assert_eq!(
+        again[0].ops, out[0].ops,
+        "it may have been executed: no other write may have its number"
+    );
+}
+
+#[test]
+fn without_a_waiting_caller_nothing_is_sent_until_the_next_write() {
+    let (mut stream, callers, out) = sent(1);
+    stream.answer(out[0].attempt, silent());
+    callers[0].gives_up();
+    stream.resume();
+    assert_eq!(stream.step(), Step::Idle);
+    assert!(stream.is_idle());
+    stream.submit(put(2), Caller::new());
+    assert_eq!(numbers(&sends(&mut stream)), [1, 2]);
+}
+
+/// An answer to an attempt, and whether the attempt then certainly had no effect.
+const ANSWERS: [(fn() -> Answer, bool); 3] = [
+    (|| Answer::Refused(Refusal::Gap(1)), true),
+    (unreachable, true),
+    (silent, false),
+];
+
+/// What may happen next to two writes.
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    /// An attempt is answered: its index among those in flight, and the index of the answer. Each
+    /// of these answers makes the stream send the other write again, while its earlier attempt is
+    /// in flight.
+    Answered(usize, usize),
+    /// The stream continues after a halt.
+    Resumed,
+}
+
+/// Counts of the situations in which the property was checked.
+#[derive(Debug, Default)]
+struct Counts {
+    histories: u32,
+    /// Writes without a possible effect.
+    taken_back: u32,
+    /// Writes with one.
+    kept: u32,
+    /// Writes with several attempts in flight.
+    doubled: u32,
+}
+
+/// Replays the events. Afterwards each write counts as sent exactly when an attempt of it is in
+/// flight or may have had an effect. Returns the number of attempts in flight.
+fn check(history: &[Event], counts: &mut Counts) -> usize {
+    let (mut stream, callers, mut in_flight) = sent(2);
+    let mut in_doubt = [false; 2];
+    for event in history {
+        match *event {
+            Event::Answered(which, answer) => {
+                let attempt = in_flight.remove(which).attempt;
+                let (answer, harmless) = ANSWERS[answer];
+                stream.answer(attempt, answer());
+                in_doubt[attempt.seq as usize - 1] |= !harmless;
+            }
+            Event::Resumed => {
+                stream.resume();
+                if let Step::Send(out) = stream.step() {
+                    in_flight.extend(out);
+                }
+            }
+        }
+    }
+
+    counts.histories += 1;
+    for (seq, caller) in (1..).zip(&callers) {
+        let attempts = in_flight.iter().filter(|s| s.attempt.seq == seq).count();
+        let expected = match in_doubt[seq as usize - 1] || attempts > 0 {
+            true => State::Sent,
+            false => State::Waiting,
+        };
+        assert_eq!(caller.state(), expected, "write {seq} after {history:?}");
+        match expected {
+            State::Sent => counts.kept += 1,
+            _ => counts.taken_back += 1,
+        }
+        counts.doubled += u32::from(attempts > 1);
+    }
+    in_flight.len()
+}
+
+/// A caller that gives up learns "no effect" only when that is certain, whatever is answered in
+/// whatever order. Checks every history of up to six events.
+#[test]
+fn a_write_is_taken_back_only_when_no_attempt_of_it_may_have_an_effect() {
+    const LONGEST: usize = 6;
+    let mut counts = Counts::default();
+    let mut pending: Vec<Vec<Event>> = vec![Vec::new()];
+    while let Some(history) = pending.pop() {
+        let in_flight = check(&history, &mut counts);
+        if history.len() == LONGEST {
+            continue;
+        }
+        let answered = (0..in_flight)
+            .flat_map(|which| (0..ANSWERS.len()).map(move |answer| Event::Answered(which, answer)));
+        for event in answered.chain([Event::Resumed]) {
+            pending.push([&history[..], &[event]].concat());
+        }
+    }
+    assert!(
+        counts.histories > 10_000
+            && counts.taken_back > 1000
+            && counts.kept > 10_000
+            && counts.doubled > 1000,
+        "{counts:?}"
+    );
+}

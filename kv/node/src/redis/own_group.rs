@@ -1,0 +1,239 @@
+//! Commands of the cluster port: this server's replica carries them out, or the client is told
+//! where to go. A write has no session, so it is proposed again only if it was refused.
+
+use super::topology::Topology;
+use crate::server::service::KvService;
+use ctrler_client::config::ShardId;
+use kv_engine::local::{OwnGroup, Target};
+use kv_engine::timeouts::Allowed;
+use kv_engine::{Failure, older};
+use kv_machine::command::Command;
+use kv_wire::api::{Op, Outcome, Request, Response};
+use kv_wire::question::Questions;
+use kv_wire::step::{Step, Stepped};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use world::Boxed;
+use world::clock::{Instant, now, sleep, timeout};
+
+/// How long a command on the cluster port waits for a shard that is on its way here, or for a
+/// leader.
+const ARRIVAL: Duration = Duration::from_secs(2);
+/// Pause between two looks.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// This server's replica, as the engine sees it.
+pub(super) struct Replica {
+    service: KvService,
+    topology: Arc<Topology>,
+}
+
+impl Replica {
+    pub(super) fn new(service: KvService, topology: Arc<Topology>) -> Replica {
+        Replica { service, topology }
+    }
+
+    fn at(
+        &self,
+        Target {
+            slot,
+            shard,
+            allowed,
+        }: Target,
+    ) -> Attempts<'_> {
+        Attempts {
+            service: &self.service,
+            topology: &self.topology,
+            slot,
+            shard,
+            allowed,
+        }
+    }
+}
+
+impl OwnGroup for Replica {
+    fn level(&self) -> u32 {
+        self.service.wakeup.level()
+    }
+
+    fn shards(&self) -> u32 {
+        self.service.wakeup.shards()
+    }
+
+    fn leads(&self) -> bool {
+        self.service.replica.is_leader()
+    }
+
+    fn propose(
+        &self,
+        shard: ShardId,
+        step: Arc<Step>,
+        time: Duration,
+    ) -> Boxed<'_, Result<Stepped, Failure>> {
+        Box::pin(async move {
+            let (seq, grows) = (None, step.stores());
+            let command = Command::Step { shard, seq, step };
+            match self.service.execute(&command, (grows, false), time).await {
+                Response::Stepped(stepped) => Ok(stepped),
+                Response::Unknown => Err(Response::Unknown.into()),
+                _ => Ok(Stepped::Nothing),
+            }
+        })
+    }
+
+    fn answer(&self, questions: Questions, time: Duration) -> Boxed<'_, Response> {
+        Box::pin(self.service.answer_here(questions, time))
+    }
+
+    fn write(
+        &self,
+        at: Target,
+        ops: Vec<Op>,
+        repeats: bool,
+    ) -> Boxed<'_, Result<Vec<Outcome>, Failure>> {
+        Box::pin(self.at(at).write(ops, repeats))
+    }
+
+    fn read(
+        &self,
+        at: Target,
+        request: Request,
+        read_only: bool,
+    ) -> Boxed<'_, Result<Response, Failure>> {
+        Box::pin(self.at(at).read(request, read_only))
+    }
+}
+
+/// Those of one request. See [`Target`].
+struct Attempts<'a> {
+    service: &'a KvService,
+    topology: &'a Arc<Topology>,
+    slot: u32,
+    shard: ShardId,
+    allowed: Allowed,
+}
+
+/// What follows an answer without a result.
+enum Next {
+    /// The client is told this.
+    Refuse(Failure),
+    /// It may work in a moment. The client is told this if it does not.
+    Wait(Failure),
+}
+
+impl Attempts<'_> {
+    async fn write(self, ops: Vec<Op>, repeats: bool) -> Result<Vec<Outcome>, Failure> {
+        let (shard, allowed) = (self.shard, &self.allowed);
+        let grows = ops.iter().any(Op::stores);
+        let command = Command::Execute { shard, ops };
+        let started = now();
+        loop {
+            let next = match self
+                .service
+                .execute(&command, (grows, repeats), allowed.left())
+                .await
+            {
+                Response::Written(outcomes) => return older::written(outcomes),
+                other => self.next(other, started).await,
+            };
+            match next {
+                Next::Refuse(failure) => return Err(failure),
+                Next::Wait(_) if repeats && !gives_up(started, allowed) => sleep(PAUSE).await,
+                Next::Wait(failure) => return Err(failure),
+            }
+        }
+    }
+
+    async fn read(self, request: Request, read_only: bool) -> Result<Response, Failure> {
+        let allowed = &self.allowed;
+        let started = now();
+        loop {
+            let response = if read_only || self.service.replica.is_leader() {
+                // A read that meets an expired key takes several steps.
+                let answer = self.service.answer(request.clone(), allowed.left());
+                let answer = timeout(allowed.left(), answer).await;
+                answer.unwrap_or(Response::Busy)
+            } else {
+                self.service.not_the_leader()
+            };
+            let next = match response {
+                answer @ (Response::Replies(_) | Response::Long(_) | Response::Keys { .. }) => {
+                    return Ok(answer);
+                }
+                other => self.next(other, started).await,
+            };
+            match next {
+                Next::Wait(_) if !gives_up(started, allowed) => sleep(PAUSE).await,
+                Next::Refuse(failure) | Next::Wait(failure) => return Err(failure),
+            }
+        }
+    }
+
+    /// What follows an answer without a result, decided in the time that the command has left.
+    /// Boxed, or the future of every command would be as large as this one.
+    fn next(&self, response: Response, started: Instant) -> Pin<Box<impl Future<Output = Next>>> {
+        Box::pin(self.decide(response, started))
+    }
+
+    async fn decide(&self, response: Response, started: Instant) -> Next {
+        let left = self.allowed.left();
+        let next = match response {
+            Response::WrongGroup { .. } => timeout(left, self.find_group(started)).await,
+            Response::NotLeader(leader) => {
+                timeout(left, self.find_leader(leader.map(|(node, _)| node))).await
+            }
+            other => Ok(Next::Refuse(other.into())),
+        };
+        self.allowed.failed();
+        let late = "the slot's leader was not found in time";
+        next.unwrap_or_else(|_| Next::Refuse(Failure::unavailable(late)))
+    }
+
+    /// This group does not serve the shard.
+    async fn find_group(&self, started: Instant) -> Next {
+        let view = self.topology.view().await;
+        match view.destination(self.shard, self.topology.group(), started) {
+            Some(group) if group != self.topology.group() => {
+                let address = view.leader(group).and_then(|member| member.redis.clone());
+                self.redirect(address, "the slot's group has no leader")
+            }
+            Some(_) => Next::Wait(Failure::Arriving),
+            None => Next::Refuse(Failure::unavailable("Hash slot not served")),
+        }
+    }
+
+    /// This member does not lead. `leader`: the one that it takes for the leader.
+    async fn find_leader(&self, leader: Option<u64>) -> Next {
+        let view = self.topology.view().await;
+        let own = self.topology.group();
+        let member = leader.and_then(|node| view.member(own, node));
+        let member = member.filter(|member| member.answers);
+        // The view has no members of a group that has left and serves nothing, and no removed one.
+        let is_member = view.member(own, self.topology.node()).is_some();
+        let owner = view.owner(self.shard);
+        let owner = owner.filter(|owner| *owner != own || !is_member);
+        let member = member.or_else(|| view.leader(owner?));
+        let address = member.and_then(|member| member.redis.clone());
+        self.redirect(address, "the group has no leader")
+    }
+
+    /// Sends the client to an address. `missing`: why there is none.
+    fn redirect(&self, address: Option<String>, missing: &str) -> Next {
+        let slot = self.slot;
+        match address {
+            Some(address) => Next::Refuse(Failure::Moved { slot, address }),
+            None => Next::Wait(Failure::unavailable(missing)),
+        }
+    }
+}
+
+/// Whether a command that has waited since `started` for a shard or a leader waits no longer.
+fn gives_up(started: Instant, allowed: &Allowed) -> bool {
+    // A write that is proposed in its last moment would have an unknown outcome.
+    let over = started.elapsed() > ARRIVAL || allowed.left() < 10 * PAUSE;
+    if over {
+        allowed.ran_out();
+    }
+    over
+}
