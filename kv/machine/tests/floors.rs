@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 const FLOORS: &str = "formats shared features dispatch";
 /// The same for the features.
 const FEATURES: &str =
-    "by_shard shards sessions tombstones quota feeds keys transactions moves backups level_1";
+    "by_shard shards sessions tombstones quota feeds keys apply transactions moves backups level_1";
 
 fn source(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(path)

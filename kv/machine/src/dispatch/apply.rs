@@ -72,10 +72,9 @@ impl KvMachine {
                 return Ok(self.execute(rows, at, shard, &ops)?.into());
             }
             Command::Notice { shard, id, notice } => {
-                let (shards, keys, feeds) = (&self.shards, &mut self.keys, &mut self.feeds);
-                let mut left = AT_ONCE;
-                let (place, notice) = ((shard, at.time_ms, &mut left), (id, &notice));
-                let response = self.txns.notice(shards, keys, feeds, rows, place, notice)?;
+                let ((mut apply, txns), mut left) = (self.lend(rows, at), AT_ONCE);
+                let response =
+                    txns.notice(&mut apply, &(shard, id, notice), at.time_ms, &mut left)?;
                 return Ok(response.into());
             }
             Command::Notices(notices) => {

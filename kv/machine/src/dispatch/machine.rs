@@ -1,5 +1,6 @@
 //! The machine, and how it is loaded.
 
+use crate::features::apply::Apply;
 use crate::features::backups::Backups;
 use crate::features::feeds::Feeds;
 use crate::features::keys::Keys;
@@ -12,6 +13,7 @@ use crate::features::transactions::Transactions;
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::GroupId;
 use kv_wire::api::ShardState;
+use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 use std::sync::Arc;
 
@@ -48,6 +50,25 @@ impl KvMachine {
     pub fn with_chunk_bytes(mut self, bytes: usize) -> KvMachine {
         self.moves.limit_chunks(bytes);
         self
+    }
+
+    /// What transactions and moves work on, for the entry at a position.
+    pub(super) fn lend<'a>(
+        &'a mut self,
+        rows: &'a mut Rows,
+        at: LogPosition,
+    ) -> (Apply<'a>, &'a mut Transactions) {
+        let apply = Apply {
+            shards: &mut self.shards,
+            sessions: &mut self.sessions,
+            tombstones: &mut self.tombstones,
+            space: &self.space,
+            feeds: &mut self.feeds,
+            keys: &mut self.keys,
+            rows,
+            at,
+        };
+        (apply, &mut self.txns)
     }
 
     /// Has all features read their rows, at a start and after a snapshot.

@@ -26,15 +26,7 @@ impl KvMachine {
             Err(reason) => return refused(reason),
         };
         for (shard, change) in changes {
-            config::change(
-                &mut self.shards,
-                &mut self.keys,
-                &self.tombstones,
-                rows,
-                at,
-                shard,
-                change,
-            )?;
+            config::change(&mut self.lend(rows, at).0, shard, change)?;
             self.put_shard(rows, at, shard)?;
         }
         Ok(Ack::Done)
@@ -47,7 +39,7 @@ impl KvMachine {
         shard: ShardId,
         num: ConfigNum,
     ) -> Result<Ack, StoreError> {
-        let ack = handover::freeze(&mut self.shards, &mut self.tombstones, rows, at, shard, num)?;
+        let ack = handover::freeze(&mut self.lend(rows, at).0, shard, num)?;
         self.stored(rows, at, shard, ack)
     }
 
@@ -103,8 +95,8 @@ impl KvMachine {
         from: &Cursor,
         chunk: &Chunk,
     ) -> Result<Ack, StoreError> {
-        let (shards, keys, before) = (&mut self.shards, &mut self.keys, rows.bytes());
-        let ack = handover::install(shards, keys, rows, at, (shard, num), from, chunk)?;
+        let before = rows.bytes();
+        let ack = handover::install(&mut self.lend(rows, at).0, shard, num, from, chunk)?;
         self.brought(rows, at, (shard, before), ack)
     }
 
@@ -112,11 +104,11 @@ impl KvMachine {
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        update @ (shard, ..): (ShardId, ConfigNum, &Delta),
+        (shard, num, delta): (ShardId, ConfigNum, &Delta),
     ) -> Result<Ack, StoreError> {
-        let (shards, keys, before) = (&mut self.shards, &mut self.keys, rows.bytes());
-        let (tombstones, txns) = (&mut self.tombstones, &mut self.txns);
-        let ack = receive::update(shards, keys, tombstones, txns, rows, at, update)?;
+        let before = rows.bytes();
+        let (mut apply, txns) = self.lend(rows, at);
+        let ack = receive::update(&mut apply, txns, shard, num, delta)?;
         self.brought(rows, at, (shard, before), ack)
     }
 
@@ -127,9 +119,9 @@ impl KvMachine {
         shard: ShardId,
         num: ConfigNum,
     ) -> Result<Ack, StoreError> {
-        let (shards, keys, before) = (&mut self.shards, &mut self.keys, rows.bytes());
-        let (sessions, txns) = (&mut self.sessions, &mut self.txns);
-        let ack = salvage::salvage(shards, keys, sessions, txns, rows, shard, num)?;
+        let before = rows.bytes();
+        let (mut apply, txns) = self.lend(rows, at);
+        let ack = salvage::salvage(&mut apply, txns, shard, num)?;
         self.brought(rows, at, (shard, before), ack)
     }
 
@@ -140,15 +132,8 @@ impl KvMachine {
         shard: ShardId,
         num: ConfigNum,
     ) -> Result<Ack, StoreError> {
-        let ack = handover::release(
-            &mut self.shards,
-            &mut self.keys,
-            &mut self.sessions,
-            &mut self.tombstones,
-            &mut self.txns,
-            rows,
-            (shard, num),
-        )?;
+        let (mut apply, txns) = self.lend(rows, at);
+        let ack = handover::release(&mut apply, txns, shard, num)?;
         if ack == Ack::Done {
             self.moves
                 .shard_changed(&self.shards, &self.keys, at, shard);
@@ -163,19 +148,11 @@ impl KvMachine {
         (shard, num): (ShardId, ConfigNum),
         keeper: GroupId,
     ) -> Result<Ack, StoreError> {
-        let (shards, tombstones) = (&mut self.shards, &mut self.tombstones);
-        if keeper == shards.group() {
-            let ack = cancel::keep(shards, tombstones, rows, (shard, num))?;
+        if keeper == self.shards.group() {
+            let ack = cancel::keep(&mut self.lend(rows, at).0, shard, num)?;
             return self.stored(rows, at, shard, ack);
         }
-        let ack = cancel::abandon(
-            shards,
-            &mut self.keys,
-            tombstones,
-            rows,
-            (shard, num),
-            keeper,
-        )?;
+        let ack = cancel::abandon(&mut self.lend(rows, at).0, shard, num, keeper)?;
         if ack == Ack::Done {
             self.space.arrived(&self.shards, rows, shard, 0)?;
             self.moves

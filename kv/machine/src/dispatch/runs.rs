@@ -47,10 +47,8 @@ impl KvMachine {
                 }
                 Share::Effects(effects) => {
                     self.keys.store_sizes(rows)?;
-                    let (keys, feeds) = (&mut self.keys, &mut self.feeds);
-                    let (shards, space) = (&self.shards, &self.space);
-                    self.txns
-                        .take_effects(shards, keys, feeds, space, rows, (at, effects))?
+                    let (mut apply, txns) = self.lend(rows, at);
+                    txns.take_effects(&mut apply, effects)?
                 }
             };
             if ran.1 != Some(Obstacle::Heavy) {
@@ -131,12 +129,9 @@ impl KvMachine {
         ) {
             (Some(reason), _) => Err(reason),
             (None, Some(claims)) => Ok(across::run_across(
-                &self.shards,
-                &mut self.keys,
-                &mut self.feeds,
-                rows,
-                at,
-                (&claims, ops),
+                &mut self.lend(rows, at).0,
+                &claims,
+                ops,
                 allowance,
             )?),
             (None, None) => {

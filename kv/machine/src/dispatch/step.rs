@@ -10,7 +10,7 @@ use ctrler_client::config::ShardId;
 use kv_wire::api::{Outcome, Response};
 use kv_wire::step::{Obstacle, Step, Stepped, Written};
 use kv_wire::txn::slices::AT_ONCE;
-use kv_wire::txn::{Addressed, Look, Parts, TxnId};
+use kv_wire::txn::{Addressed, Look};
 use raft::LogPosition;
 use raft::session::{MAX_REPLY, Seq};
 use raft::store::{Rows, StoreError};
@@ -41,7 +41,8 @@ impl KvMachine {
             return Ok(instead);
         }
         step.claims().for_each(|claim| self.keys.note_locked(claim));
-        let target = || self.shards.target_at(home, at);
+        let (mut apply, txns) = self.lend(rows, at);
+        let apply = &mut apply;
         let response = Response::Stepped(match step {
             Step::Nothing => Stepped::Nothing,
             Step::Run(writes) => {
@@ -55,39 +56,15 @@ impl KvMachine {
                     self.run_each(rows, at, home, (writes, &[]), allowance)?;
                 Stepped::Ran(written, obstacle)
             }
-            Step::Begin(secret, claim) => {
-                let begun = (target(), *secret);
-                self.txns
-                    .begin_txn(&self.shards, &self.feeds, &self.space, rows, begun, claim)?
-            }
-            Step::Lock(id, claim) => {
-                let holder = (target(), *id);
-                self.txns
-                    .lock_keys(&self.shards, &self.feeds, &self.space, rows, holder, claim)?
-            }
-            Step::Widen(id, claim) => {
-                let holder = (target(), *id);
-                self.txns
-                    .take_locks(&self.shards, &self.feeds, &self.space, rows, holder, claim)?
-            }
-            Step::LockAll(locker, claims) => {
-                let (shards, feeds, space) = (&self.shards, &self.feeds, &self.space);
-                let locker = (at, home, *locker);
-                self.txns
-                    .lock_all(shards, feeds, space, rows, locker, claims)?
-            }
-            Step::LockMore(id, claim) => {
-                let holder = (target(), *id);
-                self.txns
-                    .lock_more(&self.shards, &self.space, rows, holder, claim)?
-            }
-            Step::Stage { id, slices, adds } => {
-                self.txns
-                    .stage_all(&self.shards, &self.space, rows, *id, (slices, *adds))?
-            }
-            Step::Commit(id, parts) => self.commit(rows, (home, *id, parts), Commit::AtHome)?,
+            Step::Begin(secret, claim) => txns.begin_txn(apply, home, *secret, claim)?,
+            Step::Lock(id, claim) => txns.lock_keys(apply, home, *id, claim)?,
+            Step::Widen(id, claim) => txns.take_locks(apply, home, *id, claim)?,
+            Step::LockAll(locker, claims) => txns.lock_all(apply, home, *locker, claims)?,
+            Step::LockMore(id, claim) => txns.lock_more(apply, home, *id, claim)?,
+            Step::Stage { id, slices, adds } => txns.stage_all(apply, *id, slices, *adds)?,
+            Step::Commit(id, parts) => txns.commit_txn(apply, home, *id, parts, Commit::AtHome)?,
             Step::CommitAll { id, parts, adds } => {
-                self.commit(rows, (home, *id, parts), Commit::InGroup { adds: *adds })?
+                txns.commit_txn(apply, home, *id, parts, Commit::InGroup { adds: *adds })?
             }
             Step::Shared(shares) => self.share(rows, at, home, (shares, sets))?,
             Step::Flush(shards, database) => self.flush_each(rows, at, shards, *database)?,
@@ -107,17 +84,6 @@ impl KvMachine {
         }
     }
 
-    fn commit(
-        &mut self,
-        rows: &mut Rows,
-        decided: (ShardId, TxnId, &Parts),
-        commit: Commit,
-    ) -> Result<Stepped, StoreError> {
-        let (keys, feeds, space) = (&mut self.keys, &mut self.feeds, (&self.space, commit));
-        self.txns
-            .commit_txn(&self.shards, keys, feeds, space, rows, decided)
-    }
-
     /// Takes in notices, each in the time of its shard's copy.
     pub(super) fn notices(
         &mut self,
@@ -126,14 +92,11 @@ impl KvMachine {
         notices: &[Addressed],
     ) -> Result<Reply, StoreError> {
         let (mut confirmed, mut left) = (Vec::with_capacity(notices.len()), AT_ONCE);
-        for (shard, id, notice) in notices {
-            let now_ms = self
-                .shards
-                .get(*shard)
-                .map_or(0, |here| here.time(at.time_ms));
-            let (shards, keys, feeds) = (&self.shards, &mut self.keys, &mut self.feeds);
-            let (place, notice) = ((*shard, now_ms, &mut left), (*id, notice));
-            let response = self.txns.notice(shards, keys, feeds, rows, place, notice)?;
+        let (mut apply, txns) = self.lend(rows, at);
+        for notice in notices {
+            let here = apply.shards.get(notice.0);
+            let now_ms = here.map_or(0, |here| here.time(at.time_ms));
+            let response = txns.notice(&mut apply, notice, now_ms, &mut left)?;
             confirmed.push(response == Response::Stepped(Stepped::Done));
         }
         Ok(Response::Stepped(Stepped::Confirmed(confirmed)).into())

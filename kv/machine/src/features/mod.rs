@@ -1,6 +1,5 @@
 //! The middle floor. A feature keeps its state in a struct of its own, loaded from its rows. It
-//! gets the other features that it needs as its first parameters, and needs only those that come
-//! before it here:
+//! needs only those that come before it here. Transactions and moves get them in one [`apply`].
 //!
 //! | feature | state | needs |
 //! |---|---|---|
@@ -16,6 +15,7 @@
 //! | [`backups`] | the last hold and restore | shards, sessions, feeds, keys, transactions |
 //! | [`level_1`] | a row with the progress of the conversion | shards, keys |
 
+pub(crate) mod apply;
 pub(crate) mod backups;
 mod by_shard;
 pub(crate) mod feeds;

@@ -1,48 +1,49 @@
-//! [Cancelled](ctrler_client::cancel) moves. In the layouts of both groups, the shard keeps the owner of
-//! the configuration and gets the old one as its holder, until a later configuration moves it.
+//! Cancelled moves. In the layouts of both groups, the shard keeps the owner of the configuration
+//! and gets the old one as its holder, until a later configuration moves it.
 
 use super::handover::discard;
 use super::journal::drop_journal;
-use crate::features::keys::Keys;
+use crate::features::apply::Apply;
 use crate::features::shards::Shards;
-use crate::features::tombstones::Tombstones;
 use crate::formats::command::{Ack, refused};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_wire::api::ShardState;
-use raft::store::{Rows, StoreError};
+use raft::store::StoreError;
 
 /// Goes on serving a Leaving shard. Of a frozen one, the new owner may have all.
 pub(crate) fn keep(
-    shards: &mut Shards,
-    tombstones: &mut Tombstones,
-    rows: &mut Rows,
-    (shard, num): (ShardId, ConfigNum),
+    apply: &mut Apply<'_>,
+    shard: ShardId,
+    num: ConfigNum,
 ) -> Result<Ack, StoreError> {
-    match shards.fenced(shard, num, ShardState::Leaving) {
+    match apply.shards.fenced(shard, num, ShardState::Leaving) {
         Some(here) if !here.frozen => {}
         _ => return refused("frozen, or not leaving in this configuration"),
     }
-    drop_journal(shards, tombstones, rows, shard)?;
-    let here = shards.row_mut(shard);
+    drop_journal(apply.shards, apply.tombstones, apply.rows, shard)?;
+    let here = apply.shards.row_mut(shard);
     *here = here.served();
-    shards.put_holder(rows, shard, shards.group())?;
+    let own = apply.shards.group();
+    apply.shards.put_holder(apply.rows, shard, own)?;
     Ok(Ack::Done)
 }
 
 /// Drops what has arrived of a shard that its old owner has kept.
 pub(crate) fn abandon(
-    shards: &mut Shards,
-    keys: &mut Keys,
-    tombstones: &mut Tombstones,
-    rows: &mut Rows,
-    (shard, num): (ShardId, ConfigNum),
+    apply: &mut Apply<'_>,
+    shard: ShardId,
+    num: ConfigNum,
     keeper: GroupId,
 ) -> Result<Ack, StoreError> {
-    if shards.fenced(shard, num, ShardState::Arriving).is_none() {
+    if apply
+        .shards
+        .fenced(shard, num, ShardState::Arriving)
+        .is_none()
+    {
         return refused("not arriving in this configuration");
     }
-    discard(shards, keys, tombstones, rows, shard)?;
-    shards.put_holder(rows, shard, keeper)?;
+    discard(apply, shard)?;
+    apply.shards.put_holder(apply.rows, shard, keeper)?;
     Ok(Ack::Done)
 }
 

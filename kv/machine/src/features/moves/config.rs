@@ -1,7 +1,7 @@
 //! Entering and skipping configurations.
 
 use super::Moves;
-use crate::features::keys::Keys;
+use crate::features::apply::Apply;
 use crate::features::shards::Shards;
 use crate::features::tombstones::Tombstones;
 use crate::formats::absence;
@@ -200,42 +200,40 @@ fn judge(
 
 /// Carries out what a configuration changes about a shard.
 pub(crate) fn change(
-    shards: &mut Shards,
-    keys: &mut Keys,
-    tombstones: &Tombstones,
-    rows: &mut Rows,
-    at: LogPosition,
+    apply: &mut Apply<'_>,
     shard: ShardId,
     change: Change,
 ) -> Result<(), StoreError> {
-    let num = shards.config();
+    let num = apply.shards.config();
     match change {
         Change::Bootstrapped | Change::Arrive(_) => {
-            if tombstones.has(shard) {
+            if apply.tombstones.has(shard) {
                 world::mark!("shard: it comes back before its old copy is swept");
             }
             let row = match change {
                 Change::Arrive(from) => ShardRow::arriving(num, from),
                 _ => ShardRow::serving(num),
             };
-            if row.accepts() && shards.level() >= 3 {
-                absence::deleted(rows, (shard, num), absence::ALL_KEYS, 0)?;
+            if row.accepts() && apply.shards.level() >= 3 {
+                absence::deleted(apply.rows, (shard, num), absence::ALL_KEYS, 0)?;
             }
-            shards.insert(shard, row);
-            keys.insert(shard, Counters::empty(shards.level()));
-            keys.put_counters(rows, shard)?;
+            apply.shards.insert(shard, row);
+            apply
+                .keys
+                .insert(shard, Counters::empty(apply.shards.level()));
+            apply.keys.put_counters(apply.rows, shard)?;
         }
         Change::Serve => {
             world::mark!("shard: Held, then Serving");
-            let row = shards.row_mut(shard);
+            let row = apply.shards.row_mut(shard);
             *row = row.served();
         }
         Change::Leave(to, uid) => {
-            let row = shards.row_mut(shard);
+            let row = apply.shards.row_mut(shard);
             // No group serves a Held copy, so it can be frozen at once.
             if row.state == ShardState::Held {
                 world::mark!("shard: Held, then Leaving");
-                row.freeze(at);
+                row.freeze(apply.at);
             }
             row.state = ShardState::Leaving;
             row.peer = Some(to);
@@ -243,7 +241,7 @@ pub(crate) fn change(
         }
         Change::Hold => {
             world::mark!("shard: Serving, then Held");
-            shards.row_mut(shard).state = ShardState::Held;
+            apply.shards.row_mut(shard).state = ShardState::Held;
         }
     }
     Ok(())

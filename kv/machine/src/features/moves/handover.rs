@@ -1,10 +1,7 @@
 //! Freezing a copy, installing its chunks in the new group, and releasing it in the old one.
 
 use super::journal::drop_journal;
-use crate::features::keys::Keys;
-use crate::features::sessions::Sessions;
-use crate::features::shards::Shards;
-use crate::features::tombstones::Tombstones;
+use crate::features::apply::Apply;
 use crate::features::transactions::Transactions;
 use crate::formats::chunk::{self, Chunk};
 use crate::formats::command::{Ack, refused};
@@ -12,19 +9,15 @@ use crate::formats::state::Cursor;
 use crate::formats::{absence, keys};
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_wire::api::ShardState;
-use raft::LogPosition;
-use raft::store::{Rows, StoreError};
+use raft::store::StoreError;
 
 /// Stops serving a Leaving shard. Its new owner has entered the configuration and asks for it.
 pub(crate) fn freeze(
-    shards: &mut Shards,
-    tombstones: &mut Tombstones,
-    rows: &mut Rows,
-    at: LogPosition,
+    apply: &mut Apply<'_>,
     shard: ShardId,
     num: ConfigNum,
 ) -> Result<Ack, StoreError> {
-    let Some(here) = shards.fenced(shard, num, ShardState::Leaving) else {
+    let Some(here) = apply.shards.fenced(shard, num, ShardState::Leaving) else {
         world::mark!("move: a late freeze");
         return refused("not leaving in this configuration");
     };
@@ -33,24 +26,22 @@ pub(crate) fn freeze(
         return refused("already frozen");
     }
     world::mark!("move: a shard is frozen");
-    here.freeze(at);
-    drop_journal(shards, tombstones, rows, shard)?;
+    here.freeze(apply.at);
+    drop_journal(apply.shards, apply.tombstones, apply.rows, shard)?;
     Ok(Ack::Done)
 }
 
 /// Adds rows to an Arriving shard, if they begin at its cursor. With the last of them the shard
 /// is served, even while others of the configuration are still arriving.
 pub(crate) fn install(
-    shards: &mut Shards,
-    keys: &mut Keys,
-    rows: &mut Rows,
-    at: LogPosition,
-    (shard, num): (ShardId, ConfigNum),
+    apply: &mut Apply<'_>,
+    shard: ShardId,
+    num: ConfigNum,
     from: &Cursor,
     chunk: &Chunk,
 ) -> Result<Ack, StoreError> {
-    let level = shards.level();
-    let Some(here) = shards.fenced(shard, num, ShardState::Arriving) else {
+    let level = apply.shards.level();
+    let Some(here) = apply.shards.fenced(shard, num, ShardState::Arriving) else {
         world::mark!("move: rows of a shard that is not arriving");
         return refused("not arriving in this configuration");
     };
@@ -59,79 +50,76 @@ pub(crate) fn install(
         return refused("not at the cursor of the shard");
     }
     let incarnation = here.incarnation;
-    if let Err(reason) = chunk::check(from, chunk, at.time_ms, level) {
+    if let Err(reason) = chunk::check(from, chunk, apply.at.time_ms, level) {
         return refused(reason);
     }
     let frozen_at = chunk::install(
-        rows,
+        apply.rows,
         shard,
         incarnation,
         chunk,
-        at.time_ms,
-        keys.counters_mut(shard),
+        apply.at.time_ms,
+        apply.keys.counters_mut(shard),
     )?;
     here.changes = here.changes.max(chunk.changes);
     if level >= 3 {
-        keys.counters_mut(shard).more.created = here.changes;
+        apply.keys.counters_mut(shard).more.created = here.changes;
         // From a group of level 2 no deletions arrive: any key may have been deleted there.
         let (copy, all) = ((shard, incarnation), absence::ALL_KEYS);
         if chunk.next.is_none()
-            && rows
+            && apply
+                .rows
                 .get(&keys::deletions(shard, incarnation, all))?
                 .is_none()
         {
-            absence::deleted(rows, copy, all, here.changes)?;
+            absence::deleted(apply.rows, copy, all, here.changes)?;
         }
     }
-    keys.put_counters(rows, shard)?;
+    apply.keys.put_counters(apply.rows, shard)?;
     match &chunk.next {
         Some(next) => here.cursor = next.clone(),
         None => *here = here.served(),
     }
-    shards.advance(rows, frozen_at)?;
+    apply.shards.advance(apply.rows, frozen_at)?;
     Ok(Ack::Done)
 }
 
 /// Gives up a shard that its new owner has committed. Its rows are deleted later. Without the
 /// number of the configuration, a late command would delete a shard that has come back.
 pub(crate) fn release(
-    shards: &mut Shards,
-    keys: &mut Keys,
-    sessions: &mut Sessions,
-    tombstones: &mut Tombstones,
+    apply: &mut Apply<'_>,
     txns: &mut Transactions,
-    rows: &mut Rows,
-    (shard, num): (ShardId, ConfigNum),
+    shard: ShardId,
+    num: ConfigNum,
 ) -> Result<Ack, StoreError> {
-    let Some(here) = shards.fenced(shard, num, ShardState::Leaving) else {
+    let Some(here) = apply.shards.fenced(shard, num, ShardState::Leaving) else {
         world::mark!("move: a late release");
         return refused("not leaving in this configuration");
     };
     if !here.frozen {
         return refused("not even frozen");
     }
-    drop_journal(shards, tombstones, rows, shard)?;
+    drop_journal(apply.shards, apply.tombstones, apply.rows, shard)?;
     txns.forget(shard);
-    sessions.forget(shard);
-    discard(shards, keys, tombstones, rows, shard)?;
+    apply.sessions.forget(shard);
+    discard(apply, shard)?;
     Ok(Ack::Done)
 }
 
 /// Makes a shard Absent. The rows of its copy are deleted later.
-pub(super) fn discard(
-    shards: &mut Shards,
-    keys: &mut Keys,
-    tombstones: &mut Tombstones,
-    rows: &mut Rows,
-    shard: ShardId,
-) -> Result<(), StoreError> {
-    let (incarnation, generation) = (shards[shard].incarnation, shards[shard].generation());
-    let bytes = keys.counters(shard).bytes;
-    shards.remove(rows, shard)?;
-    keys.remove(rows, shard)?;
-    tombstones.bury(rows, shard, generation, bytes)?;
+pub(super) fn discard(apply: &mut Apply<'_>, shard: ShardId) -> Result<(), StoreError> {
+    let (incarnation, generation) = (
+        apply.shards[shard].incarnation,
+        apply.shards[shard].generation(),
+    );
+    let bytes = apply.keys.counters(shard).bytes;
+    apply.shards.remove(apply.rows, shard)?;
+    apply.keys.remove(apply.rows, shard)?;
+    apply
+        .tombstones
+        .bury(apply.rows, shard, generation, bytes)?;
     if generation != incarnation {
-        tombstones.bury(rows, shard, incarnation, 0)?;
+        apply.tombstones.bury(apply.rows, shard, incarnation, 0)?;
     }
     Ok(())
 }

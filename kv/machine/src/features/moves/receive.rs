@@ -1,8 +1,7 @@
 //! The new owner applies the rows of the rounds, in their order.
 
-use crate::features::keys::Keys;
-use crate::features::shards::Shards;
-use crate::features::tombstones::{SWEEP_BYTES, SWEEP_ROWS, Tombstones};
+use crate::features::apply::Apply;
+use crate::features::tombstones::{SWEEP_BYTES, SWEEP_ROWS};
 use crate::features::transactions::Transactions;
 use crate::formats::chunk::{CopiedRow, MAX_CHANGES, check_row, replace};
 use crate::formats::command::{Ack, refused};
@@ -12,7 +11,6 @@ use crate::formats::{absence, feed, keys};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_wire::api::ShardState;
-use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
 /// Latest time that is accepted from another group. Times must still be able to rise.
@@ -21,16 +19,14 @@ const MAX_TIME_MS: u64 = 1 << 62;
 /// Applies a delta that begins at the shard's position, or begins a later attempt. With the
 /// last one the shard is served.
 pub(crate) fn update(
-    shards: &mut Shards,
-    keys: &mut Keys,
-    tombstones: &mut Tombstones,
+    apply: &mut Apply<'_>,
     txns: &mut Transactions,
-    rows: &mut Rows,
-    at: LogPosition,
-    (shard, num, delta): (ShardId, ConfigNum, &Delta),
+    shard: ShardId,
+    num: ConfigNum,
+    delta: &Delta,
 ) -> Result<Ack, StoreError> {
-    let level = shards.level();
-    let Some(here) = shards.fenced(shard, num, ShardState::Arriving) else {
+    let level = apply.shards.level();
+    let Some(here) = apply.shards.fenced(shard, num, ShardState::Arriving) else {
         return refused("not arriving in this configuration");
     };
     let (from, position) = (&delta.from, here.position());
@@ -42,59 +38,53 @@ pub(crate) fn update(
         return refused(reason);
     }
     if begins {
-        begin_attempt(shards, keys, tombstones, rows, at, shard, from.attempt)?;
+        begin_attempt(apply, shard, from.attempt)?;
     }
-    let here = shards.row_mut(shard);
+    let here = apply.shards.row_mut(shard);
     for (key, value) in &delta.rows {
         let prefix = here.prefix_of(shard, key).expect("it was checked");
         // Copied, because the slice would keep the whole delta in memory.
         let value = value.as_deref().map(Bytes::copy_from_slice);
         let key = [&prefix[..], key].concat();
-        replace(rows, &key, value, keys.counters_mut(shard))?;
+        replace(apply.rows, &key, value, apply.keys.counters_mut(shard))?;
     }
-    here.clock = delta.time_ms as i64 - at.time_ms as i64;
+    here.clock = delta.time_ms as i64 - apply.at.time_ms as i64;
     here.rounds.received += delta.bytes() as u64;
     match delta.next {
         Next::At(ref next) => {
             (here.rounds.round, here.cursor) = (next.round, next.cursor.clone());
-            keys.put_counters(rows, shard)?;
+            apply.keys.put_counters(apply.rows, shard)?;
         }
         Next::End { changes, unix_ms } => {
-            complete(shards, keys, txns, rows, shard, changes)?;
-            shards.advance(rows, unix_ms)?;
+            complete(apply, txns, shard, changes)?;
+            apply.shards.advance(apply.rows, unix_ms)?;
         }
     }
     Ok(Ack::Done)
 }
 
 /// Empties an Arriving shard.
-fn begin_attempt(
-    shards: &mut Shards,
-    keys: &mut Keys,
-    tombstones: &mut Tombstones,
-    rows: &mut Rows,
-    at: LogPosition,
-    shard: ShardId,
-    attempt: u8,
-) -> Result<(), StoreError> {
-    let empty = Counters::empty(shards.level());
-    let here = shards.row_mut(shard);
+fn begin_attempt(apply: &mut Apply<'_>, shard: ShardId, attempt: u8) -> Result<(), StoreError> {
+    let empty = Counters::empty(apply.shards.level());
+    let here = apply.shards.row_mut(shard);
     here.rounds = Rounds {
         attempt,
-        began_ms: at.time_ms,
+        began_ms: apply.at.time_ms,
         ..Rounds::default()
     };
     let (old, incarnation) = (here.generation(), here.incarnation);
-    let before = std::mem::replace(keys.counters_mut(shard), empty);
+    let before = std::mem::replace(apply.keys.counters_mut(shard), empty);
     if before.keys > 0 || before.bytes > 0 {
         world::mark!("round: the copy begins anew");
-        here.flushed = Some(keys::generation(at.index));
-        tombstones.bury(rows, shard, old, before.bytes)?;
+        here.flushed = Some(keys::generation(apply.at.index));
+        apply
+            .tombstones
+            .bury(apply.rows, shard, old, before.bytes)?;
     }
-    feed::discard(rows, shard, incarnation);
+    feed::discard(apply.rows, shard, incarnation);
     let end = keys::copy_end(shard, incarnation);
     each_row(
-        rows,
+        apply.rows,
         keys::sessions(shard, incarnation),
         &end,
         |rows, key, _| rows.delete(key).map(drop),
@@ -103,25 +93,23 @@ fn begin_attempt(
 
 /// Serves a shard whose keys have versions up to `changes`. The caller stores its row.
 pub(super) fn complete(
-    shards: &mut Shards,
-    keys: &mut Keys,
+    apply: &mut Apply<'_>,
     txns: &mut Transactions,
-    rows: &mut Rows,
     shard: ShardId,
     changes: u64,
 ) -> Result<(), StoreError> {
-    let here = shards.row_mut(shard);
+    let here = apply.shards.row_mut(shard);
     here.changes = changes;
-    keys.counters_mut(shard).more.created = changes;
+    apply.keys.counters_mut(shard).more.created = changes;
     // A shard from before level 3 has no such row: any key may have been deleted then.
     let (incarnation, all) = (here.incarnation, absence::ALL_KEYS);
-    let flushes = rows.get(&keys::deletions(shard, incarnation, all))?;
+    let flushes = apply.rows.get(&keys::deletions(shard, incarnation, all))?;
     if flushes.is_none() {
-        absence::deleted(rows, (shard, incarnation), all, changes)?;
+        absence::deleted(apply.rows, (shard, incarnation), all, changes)?;
     }
     *here = here.served();
-    keys.put_counters(rows, shard)?;
-    txns.load(shards, rows, shard)
+    apply.keys.put_counters(apply.rows, shard)?;
+    txns.load(apply.shards, apply.rows, shard)
 }
 
 /// Checks that a delta can be applied. The error says what is wrong with it.

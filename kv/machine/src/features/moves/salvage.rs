@@ -5,9 +5,7 @@
 //! so those are dropped.
 
 use super::receive::{complete, each_row};
-use crate::features::keys::Keys;
-use crate::features::sessions::Sessions;
-use crate::features::shards::Shards;
+use crate::features::apply::Apply;
 use crate::features::transactions::Transactions;
 use crate::formats::chunk::replace;
 use crate::formats::command::{Ack, refused};
@@ -17,30 +15,27 @@ use crate::formats::rounds::LOST_CHANGES;
 use crate::formats::{absence, feed, value};
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_wire::api::ShardState;
-use raft::store::{Rows, StoreError};
+use raft::store::StoreError;
 
 /// Reads the whole copy in one command. The group serves nothing at that time.
 pub(crate) fn salvage(
-    shards: &mut Shards,
-    keys: &mut Keys,
-    sessions: &mut Sessions,
+    apply: &mut Apply<'_>,
     txns: &mut Transactions,
-    rows: &mut Rows,
     shard: ShardId,
     num: ConfigNum,
 ) -> Result<Ack, StoreError> {
-    let Some(here) = shards.fenced(shard, num, ShardState::Arriving) else {
+    let Some(here) = apply.shards.fenced(shard, num, ShardState::Arriving) else {
         return refused("not arriving in this configuration");
     };
     let (generation, incarnation) = (here.generation(), here.incarnation);
     let (mut changes, ledger) = (LOST_CHANGES, Ledger(shard, incarnation));
-    ledger.clear(rows)?;
+    ledger.clear(apply.rows)?;
     for (number, first, end) in [
         (generation, DATA, SESSIONS),
         (incarnation, SESSIONS, TRANSACTIONS + 1),
     ] {
         let key = |kind| [&keys::copy(shard, number)[..], &[kind]].concat();
-        each_row(rows, key(first), &key(end), |rows, key, row| {
+        each_row(apply.rows, key(first), &key(end), |rows, key, row| {
             if key[COPY_LEN] == DATA {
                 let head = value::head(rows, row)?;
                 changes = changes.max(head.change.saturating_add(LOST_CHANGES));
@@ -58,12 +53,15 @@ pub(crate) fn salvage(
                     );
                 }
             }
-            replace(rows, key, None, keys.counters_mut(shard))
+            replace(rows, key, None, apply.keys.counters_mut(shard))
         })?;
     }
-    feed::discard(rows, shard, incarnation);
-    absence::deleted(rows, (shard, incarnation), absence::ALL_KEYS, changes)?;
-    complete(shards, keys, txns, rows, shard, changes)?;
-    sessions.table(shards, shard).renumber(rows, changes)?;
+    feed::discard(apply.rows, shard, incarnation);
+    absence::deleted(apply.rows, (shard, incarnation), absence::ALL_KEYS, changes)?;
+    complete(apply, txns, shard, changes)?;
+    apply
+        .sessions
+        .table(apply.shards, shard)
+        .renumber(apply.rows, changes)?;
     Ok(Ack::Done)
 }

@@ -1,12 +1,10 @@
 //! A write whose keys are in several shards of this group. It is one entry, and takes no locks.
 
 use super::values::{look_to_change, store_part};
-use crate::features::feeds::Feeds;
-use crate::features::keys::Keys;
+use crate::features::apply::Apply;
 use crate::features::keys::budget::Failure;
 use crate::features::keys::view::View;
 use crate::features::keys::write::Allowance;
-use crate::features::shards::Shards;
 use kv_redis::collection::ROW_WORK;
 use kv_redis::{Keyspace, Kind};
 use kv_thresholds::Threshold;
@@ -15,56 +13,49 @@ use kv_wire::execute::{failed, is_heavy};
 use kv_wire::feed::TransactionId;
 use kv_wire::txn::scratch::{Lack, Scratch};
 use kv_wire::txn::{Claims, Parts, check_keys};
-use raft::LogPosition;
-use raft::store::{Rows, StoreError};
+use raft::store::StoreError;
 
 /// The work of running a write again because it has lacked a page.
 const RERUN_WORK: u64 = 256 << 10;
 
 /// Executes a write whose keys are free, and in several shards that are served here.
 pub(crate) fn run_across(
-    shards: &Shards,
-    keys: &mut Keys,
-    feeds: &mut Feeds,
-    rows: &mut Rows,
-    at: LogPosition,
-    (claims, ops): (&Claims, &[Op]),
+    apply: &mut Apply<'_>,
+    claims: &Claims,
+    ops: &[Op],
     allowance: &mut Allowance,
 ) -> Result<Vec<Outcome>, StoreError> {
-    let (outcomes, parts) = match compute(shards, feeds, rows, at, claims, ops, allowance) {
+    let (outcomes, parts) = match compute(apply, claims, ops, allowance) {
         Ok(computed) => computed,
         Err(failure) => return Ok(failed(ops.len(), 0, Outcome::TooLarge(failure.limit()?))),
     };
     let mut first = None;
     for (shard, part) in parts {
-        let target = shards.target_at(shard, at);
+        let target = apply.target(shard);
         let id = *first.get_or_insert(TransactionId {
             shard,
             version: target.change,
         });
-        store_part(keys, feeds, rows, target, (id, &part, false), |_| true)?;
-        shards.observe_execute(at, shard);
+        store_part(apply, target, id, (&part, false), |_| true)?;
+        apply.shards.observe_execute(apply.at, shard);
     }
     Ok(outcomes)
 }
 
 fn compute(
-    shards: &Shards,
-    feeds: &Feeds,
-    rows: &Rows,
-    at: LogPosition,
+    apply: &Apply<'_>,
     claims: &Claims,
     ops: &[Op],
     allowance: &mut Allowance,
 ) -> Result<(Vec<Outcome>, Parts), Failure> {
     check_keys(claims.values().flat_map(|claim| claim.keys.keys())).map_err(Failure::TooLarge)?;
-    let (mut scratch, mut left) = (Scratch::new(shards.level()), MAX_FOUND_BYTES as u64);
+    let (mut scratch, mut left) = (Scratch::new(apply.shards.level()), MAX_FOUND_BYTES as u64);
     let block = Threshold::StringBlock.get();
     for (shard, claim) in claims {
-        let target = shards.target_at(*shard, at);
+        let target = apply.target(*shard);
         let mut look = look_to_change(
-            feeds,
-            rows,
+            apply.feeds,
+            apply.rows,
             target,
             claim,
             if scratch.is_whole { left } else { 0 },
@@ -74,7 +65,7 @@ fn compute(
         for ((key, needed), found) in claim.keys.iter().zip(&mut look.found) {
             let is_short = found.kind != Kind::String || found.len <= block as u64;
             if *needed && is_short && found.exists() && found.value.is_none() && !scratch.is_whole {
-                found.value = View::of(rows, target).get(key)?;
+                found.value = View::of(apply.rows, target).get(key)?;
             }
         }
         scratch.add(*shard, claim, look);
@@ -102,7 +93,7 @@ fn compute(
         // Commands on strings count no work of their own, and run again too.
         allowance.work += RERUN_WORK + 256 * (scratch.found().count() + 4 * run.spent) as u64;
         for (shard, asked) in lacking {
-            let (mut view, mut pages) = (View::of(rows, shards.target_at(shard, at)), Vec::new());
+            let (mut view, mut pages) = (View::of(apply.rows, apply.target(shard)), Vec::new());
             for &number in &asked.numbers {
                 let page = match scratch.has_blocks(&asked.key) {
                     true => view.block(&asked.key, None, (number, block))?,

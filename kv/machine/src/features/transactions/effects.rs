@@ -2,11 +2,8 @@
 
 use super::Transactions;
 use super::values::{look_at_key, replaced_bytes, store_part};
-use crate::features::feeds::Feeds;
-use crate::features::keys::Keys;
+use crate::features::apply::Apply;
 use crate::features::keys::view::View;
-use crate::features::quota::Space;
-use crate::features::shards::Shards;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_wire::api::MAX_FOUND_BYTES;
@@ -15,8 +12,7 @@ use kv_wire::slot;
 use kv_wire::step::{Obstacle, Ran};
 use kv_wire::txn::effects::Effects;
 use kv_wire::txn::{ABSENT, Fact, Found, Part};
-use raft::LogPosition;
-use raft::store::{Rows, StoreError};
+use raft::store::StoreError;
 use std::borrow::Cow;
 use std::sync::Arc;
 use world::observe::is_looking;
@@ -25,24 +21,24 @@ impl Transactions {
     /// Stores all the effects, or none. At a limit it is `Crowded`: a coordinator knows what to do.
     pub(crate) fn take_effects(
         &self,
-        shards: &Shards,
-        keys: &mut Keys,
-        feeds: &mut Feeds,
-        space: &Space,
-        rows: &mut Rows,
-        (at, effects): (LogPosition, &Effects),
+        apply: &mut Apply<'_>,
+        effects: &Effects,
     ) -> Result<Ran, StoreError> {
         let stopped = |obstacle| Ok((Vec::new(), Some(obstacle)));
-        let found = match self.find_again(shards, feeds, rows, at, effects)? {
+        let found = match self.find_again(apply, effects)? {
             Ok(found) => found,
             Err(obstacle) => return stopped(obstacle),
         };
-        if !effects.parts.keys().all(|shard| shards.serves(*shard)) {
+        if !effects
+            .parts
+            .keys()
+            .all(|shard| apply.shards.serves(*shard))
+        {
             return stopped(Obstacle::Split);
         }
         // Else a key would expire between two of its changes, although the scripts saw it live.
         let is_late = |(shard, part): (&ShardId, &Arc<Part>)| {
-            let now = shards.target_at(*shard, at).now;
+            let now = apply.target(*shard).now;
             let mut deadlines = part.changes.iter().filter_map(|(_, to)| to.expires());
             deadlines.any(|left| left.after(now).remaining(now) == 0)
         };
@@ -51,7 +47,11 @@ impl Transactions {
             return stopped(Obstacle::Changed);
         }
         let stored = effects.parts.values().filter(|part| part.stores());
-        let lacks = |bytes| space.lacks_space_to(rows, shards.level(), bytes, effects.adds);
+        let lacks = |bytes| {
+            apply
+                .space
+                .lacks_space_to(apply.rows, apply.shards.level(), bytes, effects.adds)
+        };
         let bytes = stored.map(|part| part.bytes() as u64).reduce(|a, b| a + b);
         if bytes.and_then(lacks).is_some() {
             return stopped(Obstacle::Crowded);
@@ -62,15 +62,15 @@ impl Transactions {
         }
         let mut first = None;
         for (&shard, part) in &effects.parts {
-            let target = shards.target_at(shard, at);
+            let target = apply.target(shard);
             let version = target.change;
             let id = *first.get_or_insert(TransactionId { shard, version });
             let part = with_exact_deadlines(part, effects, &found);
-            let holds = |key: &Bytes| {
-                effects.place_of(key).is_some() && slot::shard(key, shards.total()) == shard
-            };
-            store_part(keys, feeds, rows, target, (id, &part, false), holds)?;
-            shards.observe_execute(at, shard);
+            let total = apply.shards.total();
+            let holds =
+                |key: &Bytes| effects.place_of(key).is_some() && slot::shard(key, total) == shard;
+            store_part(apply, target, id, (&part, false), holds)?;
+            apply.shards.observe_execute(apply.at, shard);
         }
         Ok((vec![Ok(Vec::new())], None))
     }
@@ -78,20 +78,17 @@ impl Transactions {
     /// The keys as they are now, if they are free, here, and as they were seen.
     fn find_again(
         &self,
-        shards: &Shards,
-        feeds: &Feeds,
-        rows: &Rows,
-        at: LogPosition,
+        apply: &Apply<'_>,
         effects: &Effects,
     ) -> Result<Result<Vec<Found>, Obstacle>, StoreError> {
         let (mut all, mut bytes) = (Vec::with_capacity(effects.seen.len()), 0);
         for seen in &effects.seen {
-            let shard = slot::shard(&seen.key, shards.total());
-            if let Some(obstacle) = self.obstacle(shards, shard, [&seen.key].into_iter()) {
+            let shard = slot::shard(&seen.key, apply.shards.total());
+            if let Some(obstacle) = self.obstacle(apply.shards, shard, [&seen.key].into_iter()) {
                 return Ok(Err(obstacle));
             }
-            let (hearers, target) = (feeds.report(shard).hearers, shards.target_at(shard, at));
-            let mut view = View::of(rows, target);
+            let (hearers, target) = (apply.feeds.report(shard).hearers, apply.target(shard));
+            let mut view = View::of(apply.rows, target);
             let looked = look_at_key(&mut view, hearers, &seen.key, None)
                 .and_then(|found| Ok((found, view.has_expired_fields(&seen.key)?)));
             let found = match looked {

@@ -4,12 +4,9 @@ use super::Transactions;
 use super::grants::weight;
 use super::table::lock_row;
 use super::values::{check_claim, look_to_change, store_part};
-use crate::features::feeds::Feeds;
-use crate::features::keys::Keys;
-use crate::features::quota::Space;
+use crate::features::apply::Apply;
 use crate::features::shards::Shards;
 use crate::formats::row::Row;
-use crate::formats::target::Target;
 use crate::formats::txn::{Fate, Lock, Record};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -17,8 +14,7 @@ use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_FOUND_BYTES, Response};
 use kv_wire::step::{Locker, Obstacle, Stepped};
 use kv_wire::txn::slices::AT_ONCE;
-use kv_wire::txn::{Claim, Claims, Fact, Notice, Part, Parts, TxnId, check_recorded};
-use raft::LogPosition;
+use kv_wire::txn::{Addressed, Claim, Claims, Fact, Notice, Part, Parts, TxnId, check_recorded};
 use raft::store::{Rows, StoreError};
 
 /// Most records of a group. Shards that arrive may bring more.
@@ -70,25 +66,24 @@ impl Transactions {
     /// Nothing else creates a record, so a transaction without one is over.
     pub(crate) fn begin_txn(
         &mut self,
-        shards: &Shards,
-        feeds: &Feeds,
-        space: &Space,
-        rows: &mut Rows,
-        (target, secret): (Target, u64),
+        apply: &mut Apply<'_>,
+        home: ShardId,
+        secret: u64,
         claim: &Claim,
     ) -> Result<Stepped, StoreError> {
         if !self.has_room_for_a_record() {
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }
-        let (home, version, now_ms) = (target.shard, target.change, target.now.log_ms);
+        let target = apply.target(home);
+        let (version, now_ms) = (target.change, target.now.log_ms);
         let id = TxnId {
             home,
             version,
             secret,
         };
-        let answer = self.lock_keys(shards, feeds, space, rows, (target, id), claim)?;
+        let answer = self.lock_keys(apply, home, id, claim)?;
         if matches!(answer, Stepped::Granted(..)) {
-            self.open(shards, rows, id, now_ms)?;
+            self.open(apply.shards, apply.rows, id, now_ms)?;
         }
         Ok(answer)
     }
@@ -96,36 +91,31 @@ impl Transactions {
     /// Locks the first keys of a transaction in a shard.
     pub(crate) fn lock_keys(
         &mut self,
-        shards: &Shards,
-        feeds: &Feeds,
-        space: &Space,
-        rows: &mut Rows,
-        (target, id): (Target, TxnId),
+        apply: &mut Apply<'_>,
+        shard: ShardId,
+        id: TxnId,
         claim: &Claim,
     ) -> Result<Stepped, StoreError> {
-        let shard = target.shard;
-        if id.home > shard || self.target_of(shards, shard, id).is_some() {
+        if id.home > shard || self.target_of(apply.shards, shard, id).is_some() {
             return Ok(Stepped::Invalid("a lock out of its order".to_owned()));
         }
-        self.take_locks(shards, feeds, space, rows, (target, id), claim)
+        self.take_locks(apply, shard, id, claim)
     }
 
     /// Locks the keys of several shards, or of none. The session's shard is `home`.
     pub(crate) fn lock_all(
         &mut self,
-        shards: &Shards,
-        feeds: &Feeds,
-        space: &Space,
-        rows: &mut Rows,
-        (at, home, locker): (LogPosition, ShardId, Locker),
+        apply: &mut Apply<'_>,
+        home: ShardId,
+        locker: Locker,
         claims: &Claims,
     ) -> Result<Stepped, StoreError> {
         if !claims.contains_key(&home) {
             return Ok(Stepped::Invalid(format!("expected keys of shard {home}")));
-        } else if !claims.keys().all(|shard| shards.serves(*shard)) {
+        } else if !claims.keys().all(|shard| apply.shards.serves(*shard)) {
             return Ok(Stepped::Stopped(Obstacle::Split));
         }
-        let first = shards.target_at(home, at);
+        let first = apply.target(home);
         let id = match locker {
             Locker::Lock(id) | Locker::Widen(id) => id,
             Locker::Begin(secret) if self.has_room_for_a_record() => {
@@ -144,17 +134,16 @@ impl Transactions {
         let room = Threshold::ShortValues.get() * ROOM_OF_ALL.div_ceil(claims.len());
         let mut looks = Vec::with_capacity(claims.len());
         for (shard, claim) in claims {
-            let holder = (shards.target_at(*shard, at), id);
-            match self.judge_claim(shards, feeds, space, rows, holder, (claim, room))? {
+            match self.judge_claim(apply, *shard, id, claim, room)? {
                 Stepped::Granted(_, look) => looks.push((*shard, look)),
                 refusal => return Ok(refusal),
             }
         }
         for (shard, claim) in claims {
-            self.grant(shards, rows, (shards.target_at(*shard, at), id), claim)?;
+            self.grant(apply, *shard, id, claim)?;
         }
         if matches!(locker, Locker::Begin(_)) {
-            self.open(shards, rows, id, first.now.log_ms)?;
+            self.open(apply.shards, apply.rows, id, first.now.log_ms)?;
         }
         Ok(Stepped::GrantedAll(id, looks.into_iter().collect()))
     }
@@ -163,17 +152,14 @@ impl Transactions {
     /// shard.
     pub(crate) fn take_locks(
         &mut self,
-        shards: &Shards,
-        feeds: &Feeds,
-        space: &Space,
-        rows: &mut Rows,
-        holder: (Target, TxnId),
+        apply: &mut Apply<'_>,
+        shard: ShardId,
+        id: TxnId,
         claim: &Claim,
     ) -> Result<Stepped, StoreError> {
-        let asked = (claim, Threshold::ShortValues.get());
-        let answer = self.judge_claim(shards, feeds, space, rows, holder, asked)?;
+        let answer = self.judge_claim(apply, shard, id, claim, Threshold::ShortValues.get())?;
         if matches!(answer, Stepped::Granted(..)) {
-            self.grant(shards, rows, holder, claim)?;
+            self.grant(apply, shard, id, claim)?;
         }
         Ok(answer)
     }
@@ -181,15 +167,14 @@ impl Transactions {
     /// The answer to a claim, with `room` for values. Here a shard judges its limits.
     fn judge_claim(
         &self,
-        shards: &Shards,
-        feeds: &Feeds,
-        space: &Space,
-        rows: &Rows,
-        (target, id): (Target, TxnId),
-        (claim, room): (&Claim, usize),
+        apply: &Apply<'_>,
+        shard: ShardId,
+        id: TxnId,
+        claim: &Claim,
+        room: usize,
     ) -> Result<Stepped, StoreError> {
-        let shard = target.shard;
-        if let Err(reason) = check_claim(shards, shard, claim) {
+        let target = apply.target(shard);
+        if let Err(reason) = check_claim(apply.shards, shard, claim) {
             return Ok(Stepped::Invalid(reason));
         }
         if self.fate(shard, id).is_some() {
@@ -209,14 +194,22 @@ impl Transactions {
         if self.is_crowded(lock_bytes(claim)) {
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }
-        if let Some(reason) = claim
-            .stores
-            .and_then(|bytes| space.lacks_space_to(rows, target.level, bytes, bytes > 0))
-        {
+        if let Some(reason) = claim.stores.and_then(|bytes| {
+            apply
+                .space
+                .lacks_space_to(apply.rows, target.level, bytes, bytes > 0)
+        }) {
             return Ok(Stepped::Full(reason));
         }
         let mut left = MAX_FOUND_BYTES as u64;
-        match look_to_change(feeds, rows, target, claim, room as u64, &mut left) {
+        match look_to_change(
+            apply.feeds,
+            apply.rows,
+            target,
+            claim,
+            room as u64,
+            &mut left,
+        ) {
             Ok(look) => Ok(Stepped::Granted(id, look)),
             Err(failure) => failure.limit().map(Stepped::Invalid),
         }
@@ -225,13 +218,14 @@ impl Transactions {
     /// Locks the keys of a claim that was judged.
     fn grant(
         &mut self,
-        shards: &Shards,
-        rows: &mut Rows,
-        (target, id): (Target, TxnId),
+        apply: &mut Apply<'_>,
+        shard: ShardId,
+        id: TxnId,
         claim: &Claim,
     ) -> Result<(), StoreError> {
-        let (shard, lock) = (target.shard, Lock::of(id, &target));
-        let held = self.unlock(shards, rows, (shard, id))?;
+        let target = apply.target(shard);
+        let lock = Lock::of(id, &target);
+        let held = self.unlock(apply.shards, apply.rows, (shard, id))?;
         if !held.is_empty() {
             let freed = held.iter().filter(|key| !claim.keys.contains_key(key));
             self.wakeup.line().unlock(freed);
@@ -239,7 +233,7 @@ impl Transactions {
         let row = lock.to_row();
         for key in claim.keys.keys() {
             let name = lock_row(shard, target.incarnation, key);
-            rows.known(&name, None).set_copy(&row);
+            apply.rows.known(&name, None).set_copy(&row);
             self.grants.add(shard, lock, key.clone());
         }
         world::mark!("txn: keys are locked");
@@ -251,18 +245,17 @@ impl Transactions {
     /// Decides a transaction: changes keys here, and keeps the other changes in the record.
     pub(crate) fn commit_txn(
         &mut self,
-        shards: &Shards,
-        keys: &mut Keys,
-        feeds: &mut Feeds,
-        (space, commit): (&Space, Commit),
-        rows: &mut Rows,
-        (home, id, parts): (ShardId, TxnId, &Parts),
+        apply: &mut Apply<'_>,
+        home: ShardId,
+        id: TxnId,
+        parts: &Parts,
+        commit: Commit,
     ) -> Result<Stepped, StoreError> {
         if self.open_record(home, id).is_none() {
             world::mark!("txn: a commit finds no open record");
             return Ok(Stepped::Over);
         }
-        if !parts.keys().all(|shard| *shard < shards.total()) {
+        if !parts.keys().all(|shard| *shard < apply.shards.total()) {
             return Ok(Stepped::Invalid(
                 "a change in a shard that cannot be locked".to_owned(),
             ));
@@ -272,16 +265,17 @@ impl Transactions {
             .values()
             .filter(|part| part.stores())
             .map(|part| part.bytes() as u64);
-        if let Some(reason) = stored
-            .reduce(|a, b| a + b)
-            .and_then(|n| space.lacks_space_to(rows, shards.level(), n, adds))
-        {
+        if let Some(reason) = stored.reduce(|a, b| a + b).and_then(|n| {
+            apply
+                .space
+                .lacks_space_to(apply.rows, apply.shards.level(), n, adds)
+        }) {
             return Ok(Stepped::Full(reason));
         }
         let (nothing, mut others) = (Part::default(), Vec::new());
         let mut own = vec![(home, parts.get(&home).map_or(&nothing, |part| part))];
         for (shard, part) in parts.iter().filter(|(shard, _)| **shard != home) {
-            match commit != Commit::AtHome && shards.serves(*shard) {
+            match commit != Commit::AtHome && apply.shards.serves(*shard) {
                 true => own.push((*shard, part)),
                 false => others.push((*shard, part.clone())),
             }
@@ -293,14 +287,16 @@ impl Transactions {
         world::show!(&Fact::Decided(id));
         let mut left = AT_ONCE;
         for (shard, part) in own {
-            self.finish_txn(shards, keys, feeds, rows, (shard, id), Some(part))?;
-            self.hasten(shards, (keys, feeds), rows, (shard, id), &mut left)?;
+            self.finish_txn(apply, shard, id, Some(part))?;
+            self.hasten(apply, shard, id, &mut left)?;
         }
         world::mark!("txn: it is decided");
         if commit != Commit::AtHome && others.is_empty() {
-            self.with_table(shards, home, |table| table.remove(rows, id))?;
+            self.with_table(apply.shards, home, |table| table.remove(apply.rows, id))?;
         } else {
-            self.with_table(shards, home, |table| table.decide(rows, id, others));
+            self.with_table(apply.shards, home, |table| {
+                table.decide(apply.rows, id, others)
+            });
             self.wakeup.has_chores();
         }
         Ok(Stepped::Done)
@@ -314,29 +310,27 @@ impl Transactions {
     /// not committed.
     fn finish_txn(
         &mut self,
-        shards: &Shards,
-        keys: &mut Keys,
-        feeds: &mut Feeds,
-        rows: &mut Rows,
-        (shard, id): (ShardId, TxnId),
+        apply: &mut Apply<'_>,
+        shard: ShardId,
+        id: TxnId,
         part: Option<&Part>,
     ) -> Result<(), StoreError> {
-        let Some(target) = self.target_of(shards, shard, id) else {
+        let Some(target) = self.target_of(apply.shards, shard, id) else {
             return Ok(());
         };
         if let Some(staging) = self.staging(shard, id) {
             if let Some(part) = part.filter(|_| staging.fate == Fate::Open) {
                 let holds = |key: &Bytes| self.tables[&shard].keys.get(key) == Some(id);
-                store_part(keys, feeds, rows, target, (id.into(), part, false), holds)?;
+                store_part(apply, target, id.into(), (part, false), holds)?;
             }
             let fate = part.map_or(Fate::Dropped, |_| Fate::Committed);
-            return self.decide_staging(shards, rows, (shard, id), fate);
+            return self.decide_staging(apply.shards, apply.rows, (shard, id), fate);
         }
-        let held = self.unlock(shards, rows, (shard, id))?;
+        let held = self.unlock(apply.shards, apply.rows, (shard, id))?;
         // They were locked, and are loaded, in their order.
         let holds = |key: &Bytes| held.binary_search(key).is_ok();
         if let Some(part) = part {
-            store_part(keys, feeds, rows, target, (id.into(), part, false), holds)?;
+            store_part(apply, target, id.into(), (part, false), holds)?;
         }
         self.wakeup.line().unlock(held.iter());
         Ok(())
@@ -346,28 +340,27 @@ impl Transactions {
     /// has so many slices `left`.
     pub(crate) fn notice(
         &mut self,
-        shards: &Shards,
-        keys: &mut Keys,
-        feeds: &mut Feeds,
-        rows: &mut Rows,
-        (shard, now_ms, left): (ShardId, u64, &mut usize),
-        (id, notice): (TxnId, &Notice),
+        apply: &mut Apply<'_>,
+        (shard, id, notice): &Addressed,
+        now_ms: u64,
+        left: &mut usize,
     ) -> Result<Response, StoreError> {
-        if let Some(refusal) = shards.refusal(shard) {
+        let (shard, id) = (*shard, *id);
+        if let Some(refusal) = apply.shards.refusal(shard) {
             return Ok(refusal);
         }
         let was_open = self.fate(shard, id) == Some(Fate::Open);
         match (notice, self.open_record(shard, id).cloned()) {
             (Notice::Renew, Some(mut record)) => {
                 record.renewed_ms = now_ms;
-                self.with_table(shards, shard, |table| table.put(rows, record))?;
+                self.with_table(apply.shards, shard, |table| table.put(apply.rows, record))?;
             }
             (Notice::Prolong, Some(mut record)) => {
                 record.prolong();
-                self.with_table(shards, shard, |table| table.put(rows, record))?;
+                self.with_table(apply.shards, shard, |table| table.put(apply.rows, record))?;
             }
             (Notice::Proceed, _) => {
-                let is_over = self.proceed(shards, (keys, feeds), rows, (shard, id))?;
+                let is_over = self.proceed(apply, shard, id)?;
                 let more = Stepped::Stopped(Obstacle::Heavy);
                 return Ok(Response::Stepped(if is_over {
                     Stepped::Done
@@ -376,24 +369,24 @@ impl Transactions {
                 }));
             }
             (Notice::Abort, Some(_)) | (Notice::Forget, None) => {
-                self.finish_txn(shards, keys, feeds, rows, (shard, id), None)?;
-                self.with_table(shards, shard, |table| table.remove(rows, id))?;
+                self.finish_txn(apply, shard, id, None)?;
+                self.with_table(apply.shards, shard, |table| table.remove(apply.rows, id))?;
             }
             (Notice::Release, None) => {
                 world::mark!("txn: a shard is told to release its locks");
-                self.finish_txn(shards, keys, feeds, rows, (shard, id), None)?
+                self.finish_txn(apply, shard, id, None)?
             }
             (Notice::Finish(part), None) => match check_recorded(std::iter::once(part)) {
                 Ok(()) => {
                     world::mark!("txn: a shard is told its changes");
-                    self.finish_txn(shards, keys, feeds, rows, (shard, id), Some(part))?
+                    self.finish_txn(apply, shard, id, Some(part))?
                 }
                 Err(reason) => return Ok(Response::Invalid(reason)),
             },
             _ => {}
         }
         if was_open && self.fate(shard, id) != Some(Fate::Open) {
-            self.hasten(shards, (keys, feeds), rows, (shard, id), left)?;
+            self.hasten(apply, shard, id, left)?;
         }
         Ok(Response::Stepped(Stepped::Done))
     }

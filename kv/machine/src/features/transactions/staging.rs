@@ -11,13 +11,10 @@
 use super::Transactions;
 use super::protocol::lock_bytes;
 use super::values::{check_claim, store_part};
-use crate::features::feeds::Feeds;
-use crate::features::keys::Keys;
-use crate::features::quota::Space;
+use crate::features::apply::Apply;
 use crate::features::shards::Shards;
 use crate::formats::keys;
 use crate::formats::row::Row;
-use crate::formats::target::Target;
 use crate::formats::txn::{Fate, Lock, Stage, Staging};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -64,14 +61,14 @@ impl Transactions {
     /// first lock, so all get the version and the time of this entry.
     pub(crate) fn lock_more(
         &mut self,
-        shards: &Shards,
-        space: &Space,
-        rows: &mut Rows,
-        (target, id): (Target, TxnId),
+        apply: &mut Apply<'_>,
+        shard: ShardId,
+        id: TxnId,
         claim: &Claim,
     ) -> Result<Stepped, StoreError> {
-        let (shard, lock) = (target.shard, Lock::of(id, &target));
-        if let Err(reason) = check_claim(shards, shard, claim) {
+        let target = apply.target(shard);
+        let lock = Lock::of(id, &target);
+        if let Err(reason) = check_claim(apply.shards, shard, claim) {
             return Ok(Stepped::Invalid(reason));
         }
         let Some(staging) = self.open_staging(shard, lock) else {
@@ -89,11 +86,15 @@ impl Transactions {
         if held + lock_bytes(claim) > MAX_STAGED_LOCKS {
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }
-        let lacks = |bytes| space.lacks_space_to(rows, target.level, bytes, bytes > 0);
+        let lacks = |bytes| {
+            apply
+                .space
+                .lacks_space_to(apply.rows, target.level, bytes, bytes > 0)
+        };
         if let Some(reason) = claim.stores.and_then(lacks) {
             return Ok(Stepped::Full(reason));
         }
-        self.keep_open(shards, rows, (shard, staging), &free)
+        self.keep_open(apply.shards, apply.rows, (shard, staging), &free)
     }
 
     /// Stores the staging of a transaction that goes on, and locks further keys that are free.
@@ -120,17 +121,16 @@ impl Transactions {
     /// See [`Step::Stage`](kv_wire::step::Step::Stage).
     pub(crate) fn stage_all(
         &mut self,
-        shards: &Shards,
-        space: &Space,
-        rows: &mut Rows,
+        apply: &mut Apply<'_>,
         id: TxnId,
-        (slices, adds): (&[(ShardId, Slice)], bool),
+        slices: &[(ShardId, Slice)],
+        adds: bool,
     ) -> Result<Stepped, StoreError> {
-        if !slices.iter().all(|(shard, _)| shards.serves(*shard)) {
+        if !slices.iter().all(|(shard, _)| apply.shards.serves(*shard)) {
             return Ok(Stepped::Stopped(Obstacle::Split));
         }
         for (shard, slice) in slices {
-            match self.stage(shards, space, rows, (*shard, id), (slice, adds))? {
+            match self.stage(apply, *shard, id, slice, adds)? {
                 Stepped::Done => {}
                 refusal => return Ok(refusal),
             }
@@ -141,26 +141,30 @@ impl Transactions {
     /// Here the quota is judged: nothing refuses a slice once it is committed.
     fn stage(
         &mut self,
-        shards: &Shards,
-        space: &Space,
-        rows: &mut Rows,
-        (shard, id): (ShardId, TxnId),
-        (slice, adds): (&Slice, bool),
+        apply: &mut Apply<'_>,
+        shard: ShardId,
+        id: TxnId,
+        slice: &Slice,
+        adds: bool,
     ) -> Result<Stepped, StoreError> {
         let held = self.lock_of(shard, id);
         let Some(mut staging) = held.and_then(|lock| self.open_staging(shard, lock)) else {
             return Ok(Stepped::Over);
         };
         let stored = slice.part.stores().then(|| slice.part.bytes() as u64);
-        let lacks = |bytes| space.lacks_space_to(rows, shards.level(), bytes, adds);
+        let lacks = |bytes| {
+            apply
+                .space
+                .lacks_space_to(apply.rows, apply.shards.level(), bytes, adds)
+        };
         if let Some(reason) = stored.and_then(lacks) {
             return Ok(Stepped::Full(reason));
         }
         world::mark!("staged: a slice is kept");
-        let stage = Stage(keys::copy(shard, shards[shard].incarnation), id);
-        staging.bytes += stage.put(rows, staging.slices.end, slice) as u64;
+        let stage = Stage(keys::copy(shard, apply.shards[shard].incarnation), id);
+        staging.bytes += stage.put(apply.rows, staging.slices.end, slice) as u64;
         staging.slices.end += 1;
-        self.keep_open(shards, rows, (shard, staging), &[])
+        self.keep_open(apply.shards, apply.rows, (shard, staging), &[])
     }
 
     /// Takes in the outcome of a large transaction, unless the shard knows it.
@@ -188,10 +192,9 @@ impl Transactions {
     /// of a slice does not count.
     pub(super) fn hasten(
         &mut self,
-        shards: &Shards,
-        (keys, feeds): (&mut Keys, &mut Feeds),
-        rows: &mut Rows,
-        (shard, id): (ShardId, TxnId),
+        apply: &mut Apply<'_>,
+        shard: ShardId,
+        id: TxnId,
         left: &mut usize,
     ) -> Result<(), StoreError> {
         let Some(Staging { slices, bytes, .. }) = self.staging(shard, id) else {
@@ -209,7 +212,7 @@ impl Transactions {
         if let Some(rest) = left.checked_sub(cost) {
             *left = rest;
             for _ in 0..steps {
-                if self.proceed(shards, (keys, feeds), rows, (shard, id))? {
+                if self.proceed(apply, shard, id)? {
                     return Ok(());
                 }
             }
@@ -221,10 +224,9 @@ impl Transactions {
     /// See [`Notice::Proceed`](kv_wire::txn::Notice::Proceed). Returns whether that is all.
     pub(super) fn proceed(
         &mut self,
-        shards: &Shards,
-        (keys, feeds): (&mut Keys, &mut Feeds),
-        rows: &mut Rows,
-        (shard, id): (ShardId, TxnId),
+        apply: &mut Apply<'_>,
+        shard: ShardId,
+        id: TxnId,
     ) -> Result<bool, StoreError> {
         let decided = self
             .staging(shard, id)
@@ -234,36 +236,36 @@ impl Transactions {
         };
         let (table, mut below) = (&self.tables[&shard], None);
         if let Some(number) = staging.slices.next() {
-            let encoded = table.stage(id).take(rows, number)?;
+            let encoded = table.stage(id).take(apply.rows, number)?;
             if staging.fate == Fate::Dropped {
                 world::mark!("staged: a slice is deleted");
-            } else if let Some(target) = self.target_of(shards, shard, id) {
+            } else if let Some(target) = self.target_of(apply.shards, shard, id) {
                 world::mark!("staged: a slice is applied");
                 let Slice { part, is_cut } = Slice::from_row(&encoded)?;
                 // Mostly it is the one behind the last.
                 let (held, next) = (table.held(id), Cell::new(0));
                 let holds = |key: &Bytes| {
-                    let guessed = Some(next.get()).filter(|at| held.get(*at) == Some(key));
+                    let guessed = Some(next.get()).filter(|place| held.get(*place) == Some(key));
                     let found = guessed.or_else(|| held.binary_search(key).ok());
-                    found.map(|at| next.set(at + 1)).is_some()
+                    found.map(|place| next.set(place + 1)).is_some()
                 };
-                store_part(keys, feeds, rows, target, (id.into(), &part, is_cut), holds)?;
+                store_part(apply, target, id.into(), (&part, is_cut), holds)?;
                 // The last key may have further changes. From level 5 on, messages come in the
                 // order in which they were sent, and so say nothing of those that follow.
                 let counts =
-                    |note: &&Note| shards.level() < 5 || !matches!(note, Note::Published(_));
+                    |note: &&Note| apply.shards.level() < 5 || !matches!(note, Note::Published(_));
                 let noted = part.notes.iter().filter(counts).map(Note::subject);
                 let changed = part.changes.iter().map(|(key, _)| key);
                 let last = changed.chain(noted).max().cloned().unwrap_or_default();
                 below = (!staging.slices.is_empty()).then_some(last);
             }
         }
-        let (freed, is_over) = self.with_table(shards, shard, |table| {
+        let (freed, is_over) = self.with_table(apply.shards, shard, |table| {
             let freed = table.unlist(id, 2 * Threshold::SliceKeys.get(), below.as_ref());
             staging.freed += freed as u32;
             let is_over = match staging.slices.is_empty() && !table.locks.contains_key(&id) {
-                true => table.remove_staging(rows, staging)?,
-                false => table.put_staging(rows, staging, &[]).map(|_| false)?,
+                true => table.remove_staging(apply.rows, staging)?,
+                false => table.put_staging(apply.rows, staging, &[]).map(|_| false)?,
             };
             Ok::<_, StoreError>((freed, is_over))
         })?;

@@ -1,9 +1,9 @@
 //! Reads and changes the keys of a transaction.
 
 use super::Transactions;
+use crate::features::apply::Apply;
 use crate::features::feeds::Feeds;
 use crate::features::feeds::report::Hearers;
-use crate::features::keys::Keys;
 use crate::features::keys::budget::Failure;
 use crate::features::keys::changes::Changes;
 use crate::features::keys::plain::set_plainly;
@@ -150,11 +150,12 @@ fn overwrite(changes: &mut Changes<'_>, key: &Bytes, write: &Overwrite) -> Resul
 /// Stores a part of a transaction, for the keys that it `holds`. No limit refuses that. `is_cut`:
 /// its last change goes on in another part.
 pub(super) fn store_part(
-    keys: &mut Keys,
-    feeds: &mut Feeds,
-    rows: &mut Rows,
+    Apply {
+        keys, feeds, rows, ..
+    }: &mut Apply<'_>,
     target: Target,
-    (id, part, is_cut): (TransactionId, &Part, bool),
+    id: TransactionId,
+    (part, is_cut): (&Part, bool),
     holds: impl Fn(&Bytes) -> bool,
 ) -> Result<(), StoreError> {
     let mut row = std::mem::take(&mut keys.row);
