@@ -60,6 +60,19 @@ async fn they_are_served_in_their_order_after_a_failover_and_a_move() {
 }
 
 #[simulated::test]
+async fn one_on_two_keys_that_times_out_in_an_outage_gets_nil_after_it() {
+    let cluster = groups(2).await;
+    let [low, high] = two_keys(&cluster).await;
+    let blocked = worker(&cluster, &format!("blpop {low} {high} 1"), 60_000).await;
+    let members = cluster.group(1);
+    members.iter().for_each(|key| cluster.nodes.pause(*key));
+    sleep(Duration::from_secs(7)).await;
+    members.iter().for_each(|key| cluster.nodes.resume(*key));
+    assert_eq!(blocked.await.expect("no panic"), Some(Reply::NullArray));
+    cluster.nodes.finish().await;
+}
+
+#[simulated::test]
 async fn a_new_wait_does_not_begin_at_a_silent_former_leader() {
     after_a_silent_member(groups(2).await).await;
 }
