@@ -16,10 +16,19 @@ use world::net::{CallError, Hello, HelloSource, Limits, Link};
 
 /// Time limit for one answer of a server.
 pub(super) const DEADLINE: Duration = Duration::from_secs(2);
-/// The same for its report, for which it asks the other members.
-const REPORT_DEADLINE: Duration = Duration::from_secs(4);
-/// The same for the first lookup of its name.
-const LOOKUP_DEADLINE: Duration = Duration::from_secs(6);
+/// The first lookup of its name may take this many times as long.
+const LOOKUP_DEADLINES: u32 = 3;
+
+/// What a server is asked.
+pub(super) struct Questions {
+    /// Time limit for one answer.
+    pub(super) deadline: Duration,
+    /// Also for its clock and its round trips. Its report then gets twice the time, because it asks
+    /// the other members.
+    pub(super) measures: bool,
+    /// For the samples of this last time.
+    pub(super) history: Duration,
+}
 
 /// What a server has answered.
 pub(super) struct Heard {
@@ -28,13 +37,12 @@ pub(super) struct Heard {
     pub(super) members: Option<Members>,
 }
 
-/// Asks the member of `group` at `address`, also for the samples of the last `history`. The error
-/// does not name the address.
+/// Asks the member of `group` at `address`. The error does not name the address.
 pub(super) async fn ask(
     group: GroupId,
     address: &str,
     hello: HelloSource,
-    history: Duration,
+    questions: Questions,
 ) -> Result<Heard, String> {
     let check = move |peer: &Hello| match peer.group {
         Some(found) if found == group => Ok(()),
@@ -43,17 +51,23 @@ pub(super) async fn ask(
         None => Err("what answers there is no server".to_owned()),
     };
     let link = Link::new(address, Limits::default(), hello, Arc::new(check));
-    link.look_up(LOOKUP_DEADLINE).await;
-    let mut answer = status(&link, group).await?;
-    answer.clock = clock(&link).await;
-    let (members, build, report) =
-        tokio::join!(members(&link, group), build(&link), report(&link, history));
+    let deadline = questions.deadline;
+    link.look_up(deadline * LOOKUP_DEADLINES).await;
+    let mut answer = status(&link, group, deadline).await?;
+    if questions.measures {
+        answer.clock = clock(&link).await;
+    }
+    let (members, build, report) = tokio::join!(
+        members(&link, group, deadline),
+        build(&link, deadline),
+        report(&link, &questions)
+    );
     (answer.build, answer.report) = (build, report);
     Ok(Heard { answer, members })
 }
 
-async fn call(link: &Link, channel: u8, body: Bytes) -> Result<Bytes, String> {
-    let answer = link.call(channel, body, DEADLINE).await;
+async fn call(link: &Link, channel: u8, body: Bytes, deadline: Duration) -> Result<Bytes, String> {
+    let answer = link.call(channel, body, deadline).await;
     answer.map_err(|error| match error {
         CallError::NotSent { reason, .. }
         | CallError::NoAnswer { reason, .. }
@@ -62,42 +76,57 @@ async fn call(link: &Link, channel: u8, body: Bytes) -> Result<Bytes, String> {
     })
 }
 
-async fn status(link: &Link, group: GroupId) -> Result<Answer, String> {
+async fn status(link: &Link, group: GroupId, deadline: Duration) -> Result<Answer, String> {
     let unreadable = || "it is busy, or of a build whose answer cannot be read".to_owned();
-    let (status, shards) = if group == 0 {
-        let request = encode(&ctrler_api::Request::Status);
-        let body = call(link, ctrler_api::CHANNEL, request).await?;
-        match ctrler_wire::from_bytes(&body, link.peer_protocol()) {
-            Some(ctrler_api::Response::Status(status)) => (status, Vec::new()),
-            _ => return Err(unreadable()),
-        }
-    } else {
-        let body = call(link, kv_api::CHANNEL, encode(&kv_api::Request::Status)).await?;
-        match kv_wire::from_bytes(&body, link.peer_protocol()) {
-            Some(kv_api::Response::Status(page)) => (page.replica, page.shards),
-            Some(other) => return Err(crate::unexpected(&other)),
-            None => return Err(unreadable()),
-        }
-    };
-    Ok(Answer {
+    let bare = |status| Answer {
         status,
-        shards,
+        shards: Vec::new(),
+        config: 0,
+        sweeping: 0,
+        redis: None,
+        redis_proxy: None,
         build: None,
         report: None,
         clock: None,
-    })
+    };
+    if group == 0 {
+        let request = encode(&ctrler_api::Request::Status);
+        let body = call(link, ctrler_api::CHANNEL, request, deadline).await?;
+        return match ctrler_wire::from_bytes(&body, link.peer_protocol()) {
+            Some(ctrler_api::Response::Status(status)) => Ok(bare(status)),
+            _ => Err(unreadable()),
+        };
+    }
+    let request = encode(&kv_api::Request::Status);
+    let body = call(link, kv_api::CHANNEL, request, deadline).await?;
+    match kv_wire::from_bytes(&body, link.peer_protocol()) {
+        Some(kv_api::Response::Status(page)) => Ok(Answer {
+            shards: page.shards,
+            config: page.config,
+            sweeping: page.sweeping,
+            redis: page.redis,
+            redis_proxy: page.redis_proxy,
+            ..bare(page.replica)
+        }),
+        Some(other) => Err(crate::unexpected(&other)),
+        None => Err(unreadable()),
+    }
 }
 
-async fn members(link: &Link, group: GroupId) -> Option<Members> {
+async fn members(link: &Link, group: GroupId, deadline: Duration) -> Option<Members> {
     let found = if group == 0 {
         let request = encode(&ctrler_api::Request::Members);
-        match decode(&call(link, ctrler_api::CHANNEL, request).await.ok()?)? {
+        match decode(
+            &call(link, ctrler_api::CHANNEL, request, deadline)
+                .await
+                .ok()?,
+        )? {
             ctrler_api::Response::Members(found) => found,
             _ => return None,
         }
     } else {
         let request = encode(&kv_api::Request::Members);
-        match decode(&call(link, kv_api::CHANNEL, request).await.ok()?)? {
+        match decode(&call(link, kv_api::CHANNEL, request, deadline).await.ok()?)? {
             kv_api::Response::Members(found) => found,
             _ => return None,
         }
@@ -105,8 +134,9 @@ async fn members(link: &Link, group: GroupId) -> Option<Members> {
     (!found.members.is_empty()).then_some(found)
 }
 
-async fn build(link: &Link) -> Option<Build> {
-    let body = call(link, level::CHANNEL, level::Request::Build.to_bytes()).await;
+async fn build(link: &Link, deadline: Duration) -> Option<Build> {
+    let request = level::Request::Build.to_bytes();
+    let body = call(link, level::CHANNEL, request, deadline).await;
     match level::Response::from_bytes(&body.ok()?) {
         Some(level::Response::Build(build)) => Some(build),
         Some(_) => None,
@@ -117,7 +147,8 @@ async fn build(link: &Link) -> Option<Build> {
 /// The server has read its clock at some moment between the call and its answer.
 async fn clock(link: &Link) -> Option<(i64, i64)> {
     let (sent_ms, sent) = (unix_ms(), now());
-    let body = call(link, report::CHANNEL, report::Request::Clock.to_bytes()).await;
+    let request = report::Request::Clock.to_bytes();
+    let body = call(link, report::CHANNEL, request, DEADLINE).await;
     let took = now().saturating_duration_since(sent).as_millis() as i64;
     let report::Response::Clock(shown) = report::Response::from_bytes(&body.ok()?)? else {
         return None;
@@ -126,10 +157,11 @@ async fn clock(link: &Link) -> Option<(i64, i64)> {
     Some((most.saturating_sub(took), most))
 }
 
-async fn report(link: &Link, history: Duration) -> Option<Report> {
+async fn report(link: &Link, questions: &Questions) -> Option<Report> {
     let request = report::Request::Report {
-        round_trips: true,
-        history_ms: history.as_millis() as u32,
+        round_trips: questions.measures,
+        history_ms: questions.history.as_millis() as u32,
     };
-    Report::ask(link, &request, REPORT_DEADLINE).await
+    let deadline = questions.deadline * (1 + u32::from(questions.measures));
+    Report::ask(link, &request, deadline).await
 }

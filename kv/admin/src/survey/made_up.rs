@@ -29,6 +29,7 @@ pub fn healthy(groups: u64, shards: u32) -> Survey {
     Survey {
         unix_ms: NOW_MS,
         config_error: None,
+        records: Default::default(),
         level: Some(3),
         groups: (0..=groups).map(group).collect(),
         config: Some(Config {
@@ -96,6 +97,10 @@ fn server(group: GroupId, node: u64, owners: &[Option<GroupId>]) -> Server {
         answer: Ok(Answer {
             status,
             shards: shards.collect(),
+            config: u64::from(group > 0),
+            sweeping: 0,
+            redis: None,
+            redis_proxy: None,
             build: Some(Build::own(3, Some(3))),
             report: Some(report),
             clock: Some((-1, 1)),

@@ -1,5 +1,5 @@
-//! The state of a whole cluster, as its servers tell it in one round of requests. `kvctl doctor`
-//! and the page both show a [`Survey`], and [`diagnosis`](crate::diagnosis) judges it.
+//! The state of a whole cluster, as its servers tell it in one round of requests. `kvctl status`,
+//! `kvctl doctor` and the page show a [`Survey`], and [`diagnosis`](crate::diagnosis) judges it.
 
 mod activity;
 mod ask;
@@ -16,7 +16,7 @@ pub use surveyor::Surveyor;
 
 use ctrler::autopilot::Overview;
 use ctrler::report::{Ailment, Backups, Health, Report, Sight};
-use ctrler_client::config::{Config, GroupId, ShardId};
+use ctrler_client::config::{Config, ConfigNum, GroupId, Record, ShardId};
 use ctrler_client::level::Build;
 use kv_client::api::ShardStatus;
 use kv_machine::level_1::LEVEL_1;
@@ -34,6 +34,8 @@ pub struct Survey {
     pub config: Option<Config>,
     /// Why it could not read one now.
     pub config_error: Option<String>,
+    /// What the controllers last said of the groups that may not be shut down.
+    pub records: BTreeMap<GroupId, Record>,
     /// The feature level of the cluster, if the controllers say it.
     pub level: Option<u32>,
     /// The controllers, then the groups that have joined and may not be shut down.
@@ -75,6 +77,14 @@ pub struct Answer {
     pub status: ReplicaStatus,
     /// A controller has none.
     pub shards: Vec<ShardStatus>,
+    /// The configuration that its group is in; 0 for a controller.
+    pub config: ConfigNum,
+    /// Bytes of handed-off shards that are not deleted yet.
+    pub sweeping: u64,
+    /// Its port for clients of Redis Cluster, "host:port".
+    pub redis: Option<String>,
+    /// Its port for any client of Redis.
+    pub redis_proxy: Option<String>,
     /// Its release and levels, if it says them.
     pub build: Option<Build>,
     /// `None`: its build makes no reports, or this one came too late.

@@ -1,10 +1,10 @@
 //! Takes surveys, and remembers between them what a single one cannot tell.
 
-use super::ask::{self, Heard};
+use super::ask::{self, Heard, Questions};
 use super::moves::{self, Phase};
 use super::{Group, Server, Survey, Timeline};
 use ctrler_client::Client;
-use ctrler_client::config::{Config, GroupId, ShardId};
+use ctrler_client::config::{Config, GroupId, Record, ShardId};
 use futures_util::future::join_all;
 use raft_api::{Member, Members};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,40 +32,65 @@ pub struct Surveyor {
     /// What the controllers last said. The groups are found with it while they are down.
     config: Option<Config>,
     cluster: Option<u128>,
-    known: BTreeMap<GroupId, Known>,
+    records: BTreeMap<GroupId, Record>,
+    /// Where each group is looked for.
+    known: BTreeMap<GroupId, BTreeSet<String>>,
     /// How far the moves were, and since when.
     progress: (Vec<(ShardId, GroupId, Phase, u64)>, Instant),
     /// `None`: no samples are asked for.
     timeline: Option<Timeline>,
+    /// `None`: it takes whole surveys.
+    glance: Option<Glance>,
 }
 
-/// Where a group is looked for.
-#[derive(Clone, Default)]
-struct Known {
-    addresses: BTreeSet<String>,
-    left: bool,
+/// What is special to [`Surveyor::glance`].
+struct Glance {
+    /// The user's addresses of controllers.
+    given: Vec<String>,
+    decisions: u32,
 }
 
 impl Surveyor {
     /// A surveyor of the cluster with these controllers.
     pub fn new(ctrlers: Vec<String>, hello: fn() -> Hello, deadline: Duration) -> Surveyor {
-        let surveyor = Surveyor {
-            ctrlers: Client::new(ctrlers.clone(), Arc::new(hello)),
+        let client = Client::new(ctrlers.clone(), Arc::new(hello));
+        Surveyor::with(client, hello, deadline).knowing(0, ctrlers)
+    }
+
+    /// One survey for an operator who waits for it. It measures neither clocks nor round trips,
+    /// and has so many `decisions` of the autopilot. Servers are asked where clients reach them:
+    /// controllers at the `given` addresses, members at the recorded ones.
+    pub async fn glance(
+        ctrlers: &Client,
+        given: &[String],
+        decisions: u32,
+        deadline: Duration,
+    ) -> Survey {
+        let given = given.to_vec();
+        let surveyor = Surveyor::with(ctrlers.clone(), Hello::operator, deadline);
+        let mut surveyor = surveyor.knowing(0, given.clone());
+        surveyor.glance = Some(Glance { given, decisions });
+        surveyor.take().await
+    }
+
+    fn with(ctrlers: Client, hello: fn() -> Hello, deadline: Duration) -> Surveyor {
+        Surveyor {
+            ctrlers,
             hello,
             deadline,
             config: None,
             cluster: None,
+            records: BTreeMap::new(),
             known: BTreeMap::new(),
             progress: (Vec::new(), now()),
             timeline: None,
-        };
-        surveyor.knowing(0, ctrlers)
+            glance: None,
+        }
     }
 
     /// Lets it find a group before the controllers have answered.
     pub fn knowing(mut self, group: GroupId, addresses: Vec<String>) -> Surveyor {
-        let known = self.known.entry(group).or_default();
-        known.addresses.extend(addresses);
+        self.known.entry(group).or_default().extend(addresses);
         self
     }
 
@@ -83,21 +108,27 @@ impl Surveyor {
     /// Asks the controllers, and then every server.
     pub async fn take(&mut self) -> Survey {
         let (ctrlers, deadline) = (self.ctrlers.clone(), self.deadline);
+        let (decisions, patience, at_once) = match &self.glance {
+            Some(glance) => (glance.decisions, self.patience(), Semaphore::MAX_PERMITS),
+            None => (DECISIONS, deadline, MAX_ASKED),
+        };
         let (read, level, autopilot) = tokio::join!(
             self.read_controllers(),
             ctrlers.level(deadline),
-            ctrler::autopilot::overview(&ctrlers, DECISIONS, deadline)
+            ctrler::autopilot::overview(&ctrlers, decisions, patience)
         );
         for (id, known) in &mut self.known {
-            known.addresses.extend(ctrlers.finder().addresses(*id, &[]));
+            if *id == 0 || self.glance.is_none() {
+                known.extend(ctrlers.finder().addresses(*id, &[]));
+            }
         }
         let unix_ms = unix_ms();
         if let Some(timeline) = &mut self.timeline {
             timeline.advance(unix_ms);
         }
-        let turns = Semaphore::new(MAX_ASKED);
+        let turns = Semaphore::new(at_once);
         let asked = self.known.iter();
-        let asked = asked.map(|(group, known)| self.ask_group(*group, &known.addresses, &turns));
+        let asked = asked.map(|(group, known)| self.ask_group(*group, known, &turns));
         let answers = join_all(asked).await;
         let ids: Vec<GroupId> = self.known.keys().copied().collect();
         let groups = ids.into_iter().zip(answers);
@@ -112,11 +143,20 @@ impl Surveyor {
             unix_ms,
             config: self.config.clone(),
             config_error: read.err(),
+            records: self.records.clone(),
             level: level.ok().flatten(),
             groups,
             moves,
             autopilot: autopilot.ok().flatten(),
             moves_still: now().saturating_duration_since(self.progress.1),
+        }
+    }
+
+    /// Time limit for one answer of a server.
+    fn patience(&self) -> Duration {
+        match self.glance {
+            Some(_) => ask::DEADLINE.min(self.deadline),
+            None => ask::DEADLINE,
         }
     }
 
@@ -133,11 +173,11 @@ impl Surveyor {
         records.retain(|_, record| !record.has_left());
         self.known
             .retain(|id, _| *id == 0 || records.contains_key(id));
-        for (id, record) in records {
-            let known = self.known.entry(id).or_default();
-            known.addresses.extend(record.group.servers);
-            known.left = record.left.is_some();
+        for (id, record) in &records {
+            let known = self.known.entry(*id).or_default();
+            known.extend(record.group.servers.iter().cloned());
         }
+        self.records = records;
         self.cluster = cluster.ok().map(|(id, ..)| id).or(self.cluster);
         self.config = Some(config);
         Ok(())
@@ -149,18 +189,34 @@ impl Surveyor {
         let hello: HelloSource = Arc::new(move || Hello { cluster, ..hello() });
         let ask = |address: String| {
             let history = self.timeline.as_ref().map(|all| all.missing(&address));
+            let questions = Questions {
+                deadline: self.patience(),
+                measures: self.glance.is_none(),
+                history: history.unwrap_or_default(),
+            };
             let hello = hello.clone();
             async move {
                 let _turn = turns.acquire().await;
-                let heard = ask::ask(id, &address, hello, history.unwrap_or_default()).await;
+                let heard = ask::ask(id, &address, hello, questions).await;
                 (address, heard)
             }
         };
         let mut answers = Answers::from_iter(join_all(known.iter().cloned().map(ask)).await);
+        // If no member answers there, the addresses of the configuration may still be right.
+        if self.glance.is_some()
+            && answers.values().all(Result::is_err)
+            && let Some(joined) = self.config.as_ref().and_then(|c| c.groups.get(&id))
+        {
+            let mut others = joined.servers.clone();
+            others.retain(|at| !known.contains(at));
+            let mut heard = join_all(others.into_iter().map(ask)).await;
+            heard.retain(|(_, heard)| heard.is_ok());
+            answers.extend(heard);
+        }
         let mut others = BTreeSet::new();
         for member in members(&answers) {
             // The surveyor may reach a member at another address than its group does.
-            if own_answer(&answers, &member).is_none() {
+            if own_answer(&answers, &member, &[]).is_none() {
                 others.extend(member.address.filter(|at| !answers.contains_key(at)));
             }
         }
@@ -170,7 +226,8 @@ impl Surveyor {
 
     /// Makes a group of its servers' answers, and notes where they are and what they did.
     fn take_in(&mut self, id: GroupId, answers: Answers) -> Group {
-        let mut servers = servers(&answers);
+        let given = self.glance.as_ref().map_or(&[][..], |glance| &glance.given);
+        let mut servers = servers(&answers, given);
         for server in &mut servers {
             if let (Some(timeline), Ok(said)) = (&mut self.timeline, &mut server.answer)
                 && let Some(report) = &mut said.report
@@ -182,9 +239,9 @@ impl Surveyor {
                 timeline.take_in((id, &server.address), made, &samples);
             }
         }
-        let known = self.known.entry(id).or_default();
-        known.addresses = servers.iter().map(|s| s.address.clone()).collect();
-        let left = known.left;
+        let addresses = servers.iter().map(|s| s.address.clone());
+        self.known.insert(id, addresses.collect());
+        let left = self.records.get(&id).is_some_and(|r| r.left.is_some());
         Group { id, left, servers }
     }
 }
@@ -196,16 +253,17 @@ fn members(answers: &Answers) -> Vec<Member> {
     best.map(|best| best.members).unwrap_or_default()
 }
 
-/// The address at which a member has answered under its own number, if possible its own.
-fn own_answer<'a>(answers: &'a Answers, member: &Member) -> Option<&'a String> {
+/// The address at which a member has answered under its own number: if possible a `given` one, or
+/// else its own.
+fn own_answer<'a>(answers: &'a Answers, member: &Member, given: &[String]) -> Option<&'a String> {
     let is_own = |heard: &Heard| heard.answer.status.node == member.node;
     let own = answers.iter().filter(|(_, h)| h.as_ref().is_ok_and(is_own));
     own.map(|(at, _)| at)
-        .max_by_key(|at| member.address.as_ref() == Some(at))
+        .max_by_key(|at| (given.contains(at), member.address.as_ref() == Some(at)))
 }
 
 /// A server for each member; for each address, if nobody has named the members.
-fn servers(answers: &Answers) -> Vec<Server> {
+fn servers(answers: &Answers, given: &[String]) -> Vec<Server> {
     let answer_at = |address: &str| match answers.get(address) {
         Some(Ok(heard)) => Ok(heard.answer.clone()),
         Some(Err(why)) => Err(why.clone()),
@@ -221,7 +279,7 @@ fn servers(answers: &Answers) -> Vec<Server> {
         return answers.keys().map(server).collect();
     }
     let server = |member: &Member| {
-        let address = own_answer(answers, member).or(member.address.as_ref());
+        let address = own_answer(answers, member, given).or(member.address.as_ref());
         let address = address.cloned().unwrap_or_default();
         let answer = answer_at(&address).and_then(|mut answer| {
             let node = answer.status.node;

@@ -1,48 +1,30 @@
 //! The builds and feature levels that `status` shows.
 
 use ctrler_client::config::GroupId;
-use ctrler_client::level::{self, Build};
-use futures_util::future::join_all;
+use ctrler_client::level::Build;
+use kv_admin::survey::Survey;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
-use world::net::Hello;
 
 /// The level of a cluster, and what its servers run.
 pub(super) struct Builds {
     /// `None`: the controllers do not answer, or are too old to say.
-    pub(super) level: Option<u32>,
+    level: Option<u32>,
     /// The groups whose leader is converting rows of level 1.
-    pub(super) converting: BTreeSet<GroupId>,
+    converting: BTreeSet<GroupId>,
     /// By address. `None`: the server does not answer.
     servers: BTreeMap<String, Option<Build>>,
 }
 
 impl Builds {
-    /// Asks the servers, all at the same time. `servers`: address, and whether it answers at all.
-    pub(super) async fn look(
-        level: Option<u32>,
-        servers: Vec<(&String, bool)>,
-        deadline: Duration,
-    ) -> Builds {
-        let mut all = BTreeMap::new();
-        let mut asked = Vec::new();
-        for (address, answers) in servers {
-            all.insert(address.clone(), None);
-            if answers {
-                asked.push(ask(address, deadline));
-            }
-        }
-        all.extend(join_all(asked).await);
+    pub(super) fn of(survey: &Survey) -> Builds {
+        let converting = survey.groups.iter().filter(|group| group.converts());
+        let servers = survey.servers();
+        let servers = servers.map(|(_, server)| (server.address.clone(), server.build().cloned()));
         Builds {
-            level,
-            converting: BTreeSet::new(),
-            servers: all,
+            level: survey.level,
+            converting: converting.map(|group| group.id).collect(),
+            servers: servers.collect(),
         }
-    }
-
-    pub(super) fn of(&self, address: &str) -> Option<&Build> {
-        self.servers.get(address)?.as_ref()
     }
 
     /// The level that `upgrade finish` leads to, if a server reads a higher one than the cluster's.
@@ -83,7 +65,7 @@ impl Builds {
     pub(super) fn lines<'a>(&self, members: impl Iterator<Item = (u64, &'a str)>) -> Vec<String> {
         let mut alike: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (node, address) in members {
-            if let Some(build) = self.of(address) {
+            if let Some(Some(build)) = self.servers.get(address) {
                 let nodes = alike.entry(describe(build)).or_default();
                 nodes.push(node.to_string());
             }
@@ -94,11 +76,6 @@ impl Builds {
         };
         alike.into_iter().map(line).collect()
     }
-}
-
-async fn ask(address: &str, deadline: Duration) -> (String, Option<Build>) {
-    let answer = level::build(address, Arc::new(Hello::operator), deadline).await;
-    (address.to_owned(), answer.ok().map(|(_, build)| build))
 }
 
 fn describe(build: &Build) -> String {

@@ -1,67 +1,65 @@
 //! `status --json`.
 
-use super::{Picture, role, speaker};
+use super::{Picture, exposure, report, role};
 use crate::query;
+use kv_admin::survey::Server;
 use kv_client::api::ShardStatus;
-use raft::replica::ReplicaStatus;
 use raft_api::Member;
 use serde_json::{Value, json};
 
 pub(super) fn to_json(picture: &Picture) -> Value {
+    let survey = &picture.survey;
     let groups: Vec<Value> = picture
-        .groups
-        .iter()
-        .map(|(group, members)| {
-            let record = picture.records.get(group);
-            let speaker = speaker(members);
-            let quota = picture.report(*group).and_then(|report| report.quota);
+        .groups()
+        .map(|group| {
+            let record = survey.records.get(&group.id);
+            let speaker = group.speaker();
+            let quota = report(group).and_then(|report| report.quota);
             json!({
-                "group": group,
+                "group": group.id,
                 "config": speaker.map(|page| page.config),
                 "settled": record.map(|r| r.settled),
                 "left": record.and_then(|r| r.left),
-                "leader": speaker.and_then(|page| page.replica.leader),
-                "members": members.iter().map(|(at, page)| {
-                    let mut member = member_json(at, page.as_ref().map(|p| &p.replica), picture);
-                    if let Ok(page) = page {
+                "leader": speaker.and_then(|page| page.status.leader),
+                "members": group.servers.iter().map(|server| {
+                    let mut member = member_json(server);
+                    if let Some(page) = server.said() {
                         member["redis"] = json!(page.redis);
                         member["redis_proxy"] = json!(page.redis_proxy);
                     }
                     member
                 }).collect::<Vec<_>>(),
-                "learners": picture.learners.get(group).map(|all| all.iter().map(learner_json).collect::<Vec<_>>()),
+                "learners": picture.learners.get(&group.id).map(|all| all.iter().map(learner_json).collect::<Vec<_>>()),
                 "shards": speaker.map(|page| page.shards.iter().map(shard_json).collect::<Vec<_>>()),
-                "copying": picture.copying(*group),
-                "old_lock": picture.old_lock(*group),
+                "copying": picture.copying(group),
+                "old_lock": picture.old_lock(group),
                 "quota_bytes": quota.map(|quota| quota.limit),
                 "quota_used_bytes": quota.map(|quota| quota.used),
                 "sweeping_bytes": speaker.map(|page| page.sweeping),
             })
         })
         .collect();
-    let ctrlers = picture
-        .ctrlers
-        .iter()
-        .map(|(at, page)| member_json(at, page.as_ref(), picture));
+    let ctrlers = picture.ctrlers().iter().map(member_json);
     json!({
-        "config": match &picture.config {
-            Ok(config) => query::to_json(config),
-            Err(error) => json!({ "error": error }),
+        "config": match &survey.config {
+            Some(config) => query::to_json(config),
+            None => json!({ "error": survey.config_error }),
         },
-        "not_served": picture.not_served().iter()
+        "not_served": survey.not_served().iter()
             .map(|(why, shards)| json!({ "why": why, "shards": shards }))
             .collect::<Vec<_>>(),
-        "level": picture.builds.level,
+        "level": survey.level,
         "upgrade_finish_due": picture.builds.is_finish_due(),
         "ctrlers": ctrlers.collect::<Vec<_>>(),
         "groups": groups,
-        "autopilot": picture.autopilot.as_ref().map(kv_admin::overview::autopilot_json),
+        "autopilot": survey.autopilot.as_ref().map(kv_admin::overview::autopilot_json),
     })
 }
 
-fn member_json(at: &str, page: Result<&ReplicaStatus, &String>, picture: &Picture) -> Value {
-    let (build, site) = (picture.builds.of(at), picture.exposure.site(at));
-    match page {
+fn member_json(server: &Server) -> Value {
+    let (at, build, report) = (&server.address, server.build(), server.report());
+    let site = server.sight().map(|sight| &sight.server);
+    match server.answer.as_ref().map(|said| &said.status) {
         Err(error) => json!({ "address": at, "error": error }),
         Ok(p) => json!({
             "address": at,
@@ -69,8 +67,8 @@ fn member_json(at: &str, page: Result<&ReplicaStatus, &String>, picture: &Pictur
             "build": build.and_then(|build| build.version.as_deref()),
             "level": build.and_then(|build| build.level),
             "reads_level": build.map(|build| build.reads),
-            "tls": picture.exposure.mode(at),
-            "beyond_loopback": picture.exposure.is_exposed(at),
+            "tls": report.map(exposure::mode),
+            "beyond_loopback": report.map(|report| !report.exposed.is_empty()),
             "zone": site.map(|site| &site.zone).filter(|zone| !zone.is_empty()),
             "machine": site.map(|site| &site.machine),
             "role": role(p),
@@ -84,7 +82,7 @@ fn member_json(at: &str, page: Result<&ReplicaStatus, &String>, picture: &Pictur
             "disk_bytes": p.disk_bytes,
             "disk_free_bytes": (p.free_bytes < u64::MAX).then_some(p.free_bytes),
             "disk_short": p.disk_short,
-            "sick": picture.exposure.ailment(at).map(|ailment| ailment.name()),
+            "sick": server.health().and_then(|own| own.ailment).map(|ailment| ailment.name()),
             "not_voting": p.not_voting,
             "writes_limited": p.writes_limited,
             "digest": format!("{:016x}", p.digest),

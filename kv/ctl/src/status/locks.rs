@@ -1,7 +1,8 @@
 //! The oldest lock of a group, and what it waits for.
 
-use super::{Picture, leads, speaker};
+use super::{Picture, report};
 use ctrler_client::config::{GroupId, ShardId};
+use kv_admin::survey::Group;
 use serde::Serialize;
 use std::fmt;
 
@@ -18,18 +19,20 @@ pub(super) struct OldLock {
 }
 
 impl Picture {
-    pub(super) fn old_lock(&self, group: GroupId) -> Option<OldLock> {
-        let lock = self
-            .report(group)?
-            .lock
-            .filter(|lock| lock.age_ms >= OLD_MS)?;
-        let decided_by = *self.config.as_ref().ok()?.shards.get(lock.home as usize)?;
-        let decider = decided_by.and_then(|owner| speaker(self.groups.get(&owner)?));
+    pub(super) fn old_lock(&self, group: &Group) -> Option<OldLock> {
+        let lock = report(group)?.lock.filter(|lock| lock.age_ms >= OLD_MS)?;
+        let decided_by = *self
+            .survey
+            .config
+            .as_ref()?
+            .shards
+            .get(lock.home as usize)?;
+        let decider = decided_by.and_then(|owner| self.survey.group(owner)?.leader());
         Some(OldLock {
             shard: lock.shard,
             age_ms: lock.age_ms,
             decided_by,
-            waits_for: match decider.is_some_and(leads) {
+            waits_for: match decider.is_some() {
                 true => "its client, or another of its shards",
                 false => "a leader",
             },

@@ -1,9 +1,10 @@
 //! How far the shards are that a group copies in rounds.
 
-use super::{Picture, speaker};
+use super::{Picture, report};
 use crate::table::size;
 use ctrler_client::config::{GroupId, ShardId};
 use kv_admin::diagnosis::time;
+use kv_admin::survey::Group;
 use serde::Serialize;
 use std::time::Duration;
 
@@ -21,15 +22,14 @@ pub(super) struct Copying {
 }
 
 impl Picture {
-    pub(super) fn copying(&self, group: GroupId) -> Vec<Copying> {
+    pub(super) fn copying(&self, group: &Group) -> Vec<Copying> {
         let copy = |group: GroupId, shard| {
-            let page = speaker(self.groups.get(&group)?)?;
+            let page = self.survey.group(group)?.speaker()?;
             page.shards.iter().find(|copy| copy.shard == shard)
         };
-        let report = self.report(group);
-        let arrivals = report.into_iter().flat_map(|report| &report.arrivals);
+        let arrivals = report(group).into_iter().flat_map(|of| &of.arrivals);
         let copying = arrivals.filter_map(|arriving| {
-            let new = copy(group, arriving.shard)?;
+            let new = copy(group.id, arriving.shard)?;
             let bytes = copy(new.peer?, new.shard).map(|old| old.bytes);
             Some(Copying {
                 shard: new.shard,

@@ -1,21 +1,22 @@
 //! The text of `status`: a headline, the configuration, and a table of members per group.
 
-use super::{Picture, Said, leads, role, speaker};
+use super::{Picture, exposure, report, role};
 use crate::served::headline;
 use crate::table::{Table, count, folded, ranges, shards, shown_bytes, size};
 use crate::{Io, autopilot, query};
 use ctrler::autopilot::{Mode, Overview};
-use ctrler_client::config::GroupId;
-use kv_client::api::{KvStatus, ShardState, ShardStatus};
+use kv_admin::survey::{Answer, Group, Server};
+use kv_client::api::{ShardState, ShardStatus};
 use raft::replica::ReplicaStatus;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Result;
 
 pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
-    if let Some(line) = headline(&picture.not_served()) {
+    let survey = &picture.survey;
+    if let Some(line) = headline(&survey.not_served()) {
         writeln!(io.out, "{}\n", folded("", &line))?;
     }
-    if let Ok(config) = &picture.config {
+    if let Some(config) = &survey.config {
         writeln!(
             io.out,
             "configuration {}: {}, {}",
@@ -31,44 +32,39 @@ pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
         query::print_pins(config, io)?;
     }
     writeln!(io.out, "\ncontrollers")?;
-    print_members(&picture.ctrlers, |page| page, picture, io)?;
+    print_members(picture.ctrlers(), picture, io)?;
     if picture.outdated {
         let note = "set --ctrlers or KV_CTRLERS to these addresses: the controllers have changed";
         print_note(note, io)?;
     }
-    for (group, members) in &picture.groups {
-        print_group(*group, members, picture, io)?;
+    for group in picture.groups() {
+        print_group(group, picture, io)?;
     }
     let is_used = |of: &&Overview| of.settings.mode != Mode::Off || !of.spares.is_empty();
-    if let Some(overview) = picture.autopilot.as_ref().filter(is_used) {
+    if let Some(overview) = survey.autopilot.as_ref().filter(is_used) {
         writeln!(io.out)?;
         autopilot::text::print(overview, io)?;
     }
     Ok(())
 }
 
-fn print_group(
-    group: GroupId,
-    members: &[Said<KvStatus>],
-    picture: &Picture,
-    io: &mut Io<'_>,
-) -> Result<()> {
-    let speaker = speaker(members);
+fn print_group(group: &Group, picture: &Picture, io: &mut Io<'_>) -> Result<()> {
+    let (id, members, speaker) = (group.id, &group.servers, group.speaker());
     let mut facts = Vec::new();
     if let Some(page) = speaker {
         facts.push(format!("in configuration {}", page.config));
     }
-    if let Some(record) = picture.records.get(&group) {
+    if let Some(record) = picture.survey.records.get(&id) {
         facts.push(format!("moves complete through {}", record.settled));
         if let Some(left) = record.left {
             facts.push(format!("left in {left} and still holds data"));
         }
     }
-    writeln!(io.out, "\ngroup {group}  {}", facts.join(", "))?;
-    print_members(members, |page| &page.replica, picture, io)?;
-    for learner in picture.learners.get(&group).into_iter().flatten() {
+    writeln!(io.out, "\ngroup {id}  {}", facts.join(", "))?;
+    print_members(members, picture, io)?;
+    for learner in picture.learners.get(&id).into_iter().flatten() {
         let (node, at) = (learner.node, learner.address.as_deref().unwrap_or("?"));
-        let note = format!("node {node} at {at} is a learner; see `kvctl member list {group}`");
+        let note = format!("node {node} at {at} is a learner; see `kvctl member list {id}`");
         print_note(&note, io)?;
     }
     print_redis_ports(members, io)?;
@@ -76,12 +72,12 @@ fn print_group(
         let note = "start its members; no member answers: its shards are not served";
         return print_note(note, io);
     };
-    if !leads(page) {
+    if group.leader().is_none() {
         let note = "start a majority of the members; no leader answers: its shards are not served";
         print_note(note, io)?;
     }
     print_shards(page, io)?;
-    let quota = picture.report(group).and_then(|report| report.quota);
+    let quota = report(group).and_then(|report| report.quota);
     if let Some(quota) = quota.filter(|quota| quota.is_near()) {
         let taken = kv_admin::diagnosis::taken(quota);
         print_note(&format!("warning: it has {taken}; see `kvctl doctor`"), io)?;
@@ -94,8 +90,8 @@ fn print_group(
 }
 
 /// Prints where clients of Redis reach the members, if they do.
-fn print_redis_ports(members: &[Said<KvStatus>], io: &mut Io<'_>) -> Result<()> {
-    let pages = || members.iter().filter_map(|(_, page)| page.as_ref().ok());
+fn print_redis_ports(members: &[Server], io: &mut Io<'_>) -> Result<()> {
+    let pages = || members.iter().filter_map(Server::said);
     let cluster: Vec<&str> = pages().filter_map(|page| page.redis.as_deref()).collect();
     let proxy = pages().filter_map(|page| page.redis_proxy.as_deref());
     let proxy: Vec<&str> = proxy.collect();
@@ -111,7 +107,7 @@ fn print_redis_ports(members: &[Said<KvStatus>], io: &mut Io<'_>) -> Result<()> 
 }
 
 /// Prints the shards of a group, one line for those in the same state.
-fn print_shards(page: &KvStatus, io: &mut Io<'_>) -> Result<()> {
+fn print_shards(page: &Answer, io: &mut Io<'_>) -> Result<()> {
     let mut by_state: BTreeMap<String, Vec<&ShardStatus>> = BTreeMap::new();
     // After many moves, each shard would have a line.
     let arrivals = BTreeSet::from_iter(page.shards.iter().map(|shard| shard.incarnation));
@@ -160,23 +156,19 @@ fn describe(shard: &ShardStatus) -> String {
 
 /// Prints a table of members, then its warnings, errors and builds: as cells, they would widen the
 /// table.
-fn print_members<T>(
-    members: &[Said<T>],
-    replica: impl Fn(&T) -> &ReplicaStatus,
-    picture: &Picture,
-    io: &mut Io<'_>,
-) -> Result<()> {
-    let pages = members.iter().filter_map(|(_, page)| page.as_ref().ok());
-    let newest = pages.map(|page| replica(page).commit).max().unwrap_or(0);
+fn print_members(members: &[Server], picture: &Picture, io: &mut Io<'_>) -> Result<()> {
+    let pages = members.iter().filter_map(Server::said);
+    let newest = pages.map(|page| page.status.commit).max().unwrap_or(0);
     let mut table = Table::new(&[
         "NODE", "ADDRESS", "ROLE", "TERM", "LOG", "COMMIT", "APPLIED", "LAG", "DISK", "FREE",
     ]);
     let mut notes = Vec::new();
-    for (at, page) in members {
-        match page {
+    for server in members {
+        let at = &server.address;
+        match &server.answer {
             Ok(page) => {
-                table.row(row(at, replica(page), newest));
-                notes.extend(warnings(replica(page)));
+                table.row(row(at, &page.status, newest));
+                notes.extend(warnings(&page.status));
             }
             Err(error) => {
                 table.row(vec!["?".into(), at.clone(), "no answer".into()]);
@@ -188,14 +180,13 @@ fn print_members<T>(
         }
     }
     table.print(io.out, "  ")?;
-    let answered = members.iter().filter_map(|(at, page)| {
-        let node = replica(page.as_ref().ok()?).node;
-        Some((node, at.as_str()))
-    });
+    let answered = members.iter();
+    let answered = answered.filter_map(|server| Some((server.said()?.status.node, server)));
     let answered: Vec<_> = answered.collect();
-    notes.extend(sites(&answered, picture));
-    notes.extend(picture.exposure.lines(&answered));
-    notes.extend(picture.builds.lines(answered.into_iter()));
+    notes.extend(sites(&answered));
+    notes.extend(exposure::lines(&answered));
+    let addresses = answered.iter().map(|(node, s)| (*node, s.address.as_str()));
+    notes.extend(picture.builds.lines(addresses));
     for note in notes {
         print_note(&note, io)?;
     }
@@ -203,9 +194,9 @@ fn print_members<T>(
 }
 
 /// The zones and machines of members, if their flags name any.
-fn sites(members: &[(u64, &str)], picture: &Picture) -> Option<String> {
-    let site = |(node, at): &(u64, &str)| {
-        let site = picture.exposure.site(at)?;
+fn sites(members: &[(u64, &Server)]) -> Option<String> {
+    let site = |(node, server): &(u64, &Server)| {
+        let (at, site) = (&server.address, &server.sight()?.server);
         let is_named = !at.starts_with(&format!("{}:", site.machine));
         let zone = (!site.zone.is_empty()).then(|| format!(" in {}", site.zone));
         let machine = is_named.then(|| format!(" on {}", site.machine));
