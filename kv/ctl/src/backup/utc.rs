@@ -1,27 +1,15 @@
 //! Times of day as text, in UTC.
 
-/// Year, month, day, hour, minute and second of a time in milliseconds since 1970.
-fn fields(unix_ms: u64) -> [u64; 6] {
-    /// The calendar repeats after 400 years.
-    const CYCLE_DAYS: u64 = 146_097;
-    let (days, second) = (unix_ms / 86_400_000, unix_ms / 1000 % 86_400);
-    let (mut year, mut day) = (1970 + 400 * (days / CYCLE_DAYS), days % CYCLE_DAYS);
-    let leap = |year: u64| {
-        u64::from(year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400)))
-    };
-    while day >= 365 + leap(year) {
-        day -= 365 + leap(year);
-        year += 1;
-    }
-    let mut month = 1;
-    for length in [31, 28 + leap(year), 31, 30, 31, 30, 31, 31, 30, 31, 30] {
-        if day < length {
-            break;
-        }
-        (month, day) = (month + 1, day - length);
-    }
-    let (hour, minute) = (second / 3600, second / 60 % 60);
-    [year, month, day + 1, hour, minute, second % 60]
+use time::{Duration, UtcDateTime};
+
+/// Year, month, day, hour, minute and second of a time in milliseconds since 1970. The calendar
+/// ends with the year 9999.
+fn fields(unix_ms: u64) -> [i32; 6] {
+    let at = UtcDateTime::UNIX_EPOCH.saturating_add(Duration::seconds((unix_ms / 1000) as i64));
+    let ((year, month, day), (hour, minute, second)) = (at.to_calendar_date(), at.as_hms());
+    let [month, day, hour, minute, second] =
+        [month as u8, day, hour, minute, second].map(i32::from);
+    [year, month, day, hour, minute, second]
 }
 
 /// "2024-02-29 13:05:09 UTC"
