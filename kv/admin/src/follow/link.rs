@@ -87,20 +87,33 @@ impl Info {
     }
 }
 
-pub(super) struct Link {
-    pub address: String,
+/// A connection to a Redis.
+pub struct Link {
+    pub(super) address: String,
     stream: Box<dyn Stream>,
     renamed: Renamed,
     /// What was read, and not taken yet.
-    pub buffer: BytesMut,
+    pub(super) buffer: BytesMut,
     /// The longest silence while an answer is awaited.
-    pub patience: Duration,
+    pub(super) patience: Duration,
     /// The server knows passwords, and has taken none of the login.
-    pub is_unknown: bool,
+    pub(super) is_unknown: bool,
 }
 
 impl Link {
-    pub async fn open(
+    /// One that has not logged in. `patience`: the longest silence while an answer is awaited.
+    pub fn new(address: &str, stream: Box<dyn Stream>, patience: Duration) -> Link {
+        Link {
+            address: address.into(),
+            stream,
+            renamed: Renamed::default(),
+            buffer: BytesMut::new(),
+            patience,
+            is_unknown: false,
+        }
+    }
+
+    pub(super) async fn open(
         dial: &dyn Dial,
         address: &str,
         (login, renamed): (&Login, &Renamed),
@@ -110,14 +123,8 @@ impl Link {
         let stream = stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let stream =
             stream.map_err(|error| Stop::Unavailable(format!("the source {address}: {error}")))?;
-        let mut link = Link {
-            address: address.into(),
-            stream,
-            renamed: renamed.clone(),
-            buffer: BytesMut::new(),
-            patience,
-            is_unknown: false,
-        };
+        let mut link = Link::new(address, stream, patience);
+        link.renamed = renamed.clone();
         // A server that needs no password refuses any, and works all the same.
         for (user, password) in [
             (&login.user, &login.password),
@@ -138,16 +145,16 @@ impl Link {
         Ok(link)
     }
 
-    pub fn trouble(&self, why: impl std::fmt::Display) -> Stop {
+    pub(super) fn trouble(&self, why: impl std::fmt::Display) -> Stop {
         Stop::Unavailable(format!("the source {}: {why}", self.address))
     }
 
-    pub fn refusal(&self, why: impl std::fmt::Display) -> Stop {
+    pub(super) fn refusal(&self, why: impl std::fmt::Display) -> Stop {
         Stop::Refused(self.trouble(why).to_string())
     }
 
     /// What an error reply means.
-    pub fn judge(&self, error: &str) -> Stop {
+    pub(super) fn judge(&self, error: &str) -> Stop {
         let said = shown_bytes(
             error
                 .split(", with args")
@@ -163,7 +170,7 @@ impl Link {
         }
     }
 
-    pub async fn send(&mut self, commands: &[Vec<Bytes>]) -> Result<(), Stop> {
+    pub(super) async fn send(&mut self, commands: &[Vec<Bytes>]) -> Result<(), Stop> {
         let mut bytes = BytesMut::new();
         for (name, args) in commands.iter().filter_map(|words| words.split_first()) {
             let words = [self.renamed.at_source(name)].into_iter().chain(args);
@@ -180,7 +187,7 @@ impl Link {
     }
 
     /// Adds to the buffer what arrives within some time. Returns whether anything has.
-    pub async fn fill_within(&mut self, time: Duration) -> Result<bool, Stop> {
+    pub(super) async fn fill_within(&mut self, time: Duration) -> Result<bool, Stop> {
         if self.buffer.capacity() - self.buffer.len() < READ / 16 {
             self.buffer.reserve(READ);
         }
@@ -192,7 +199,7 @@ impl Link {
         }
     }
 
-    pub async fn fill(&mut self) -> Result<(), Stop> {
+    pub(super) async fn fill(&mut self) -> Result<(), Stop> {
         match self.fill_within(self.patience).await? {
             true => Ok(()),
             false => Err(self.trouble(format_args!("it is silent for {:?}", self.patience))),
@@ -200,7 +207,7 @@ impl Link {
     }
 
     /// The next line that is not empty. A master sends empty ones while it prepares a copy.
-    pub async fn line(&mut self) -> Result<String, Stop> {
+    pub(super) async fn line(&mut self) -> Result<String, Stop> {
         loop {
             match self.buffer.iter().position(|byte| *byte == b'\n') {
                 Some(end) => {
@@ -215,7 +222,7 @@ impl Link {
         }
     }
 
-    pub fn garbled(&self) -> Stop {
+    pub(super) fn garbled(&self) -> Stop {
         self.refusal("it does not answer as a Redis does")
     }
 
@@ -270,7 +277,7 @@ impl Link {
     }
 
     /// The same if none is an error, other than `WRONGTYPE`.
-    pub async fn ask_all(&mut self, commands: &[Vec<Bytes>]) -> Result<Vec<Reply>, Stop> {
+    pub(super) async fn ask_all(&mut self, commands: &[Vec<Bytes>]) -> Result<Vec<Reply>, Stop> {
         let replies = self.exchange(commands).await?;
         let inner = replies.iter().flat_map(elements);
         let error = replies.iter().chain(inner).find_map(|reply| match reply {

@@ -292,8 +292,9 @@ impl<'a> Finder<'a> {
     }
 }
 
-/// The masters in the reply of a node to `CLUSTER SLOTS`, if all slots have one.
-fn of_cluster(node: &str, rows: &[Reply]) -> Option<Vec<Master>> {
+/// The first slot, the last slot and the master of each row in the reply of a node to
+/// `CLUSTER SLOTS`, in the order of the slots. `None`: a row cannot be read.
+pub fn slot_ranges(node: &str, rows: &[Reply]) -> Option<Vec<(u32, u32, String)>> {
     let mut ranges = Vec::new();
     for row in rows {
         let [Reply::Integer(first), Reply::Integer(last), master, ..] = elements(row) else {
@@ -314,8 +315,13 @@ fn of_cluster(node: &str, rows: &[Reply]) -> Option<Vec<Master>> {
         ));
     }
     ranges.sort();
+    Some(ranges)
+}
+
+/// The masters in that reply, if all slots have one.
+fn of_cluster(node: &str, rows: &[Reply]) -> Option<Vec<Master>> {
     let (mut all, mut next) = (Vec::<Master>::new(), 0);
-    for (first, last, address) in ranges {
+    for (first, last, address) in slot_ranges(node, rows)? {
         (first == next).then_some(())?;
         next = last.checked_add(1)?;
         match all.iter_mut().find(|one| one.address == address) {

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use kv_redis::Reply;
 
 /// A command whose words are separated by spaces, with further arguments.
-pub(super) fn command(words: &str, args: impl IntoIterator<Item = Bytes>) -> Vec<Bytes> {
+pub fn command(words: &str, args: impl IntoIterator<Item = Bytes>) -> Vec<Bytes> {
     let words = words.split(' ').map(|word| Bytes::from(word.to_owned()));
     words.chain(args).collect()
 }
 
 /// The text of a reply; none if it is no string.
-pub(super) fn text(reply: &Reply) -> String {
+pub fn text(reply: &Reply) -> String {
     match reply {
         Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into(),
         Reply::Simple(text) => text.clone(),
@@ -20,7 +20,7 @@ pub(super) fn text(reply: &Reply) -> String {
 }
 
 /// The elements of a reply; none if it is no array.
-pub(super) fn elements(reply: &Reply) -> &[Reply] {
+pub fn elements(reply: &Reply) -> &[Reply] {
     match reply {
         Reply::Array(all) => all,
         _ => &[],

@@ -5,12 +5,12 @@ use super::{Finding, Weight};
 use crate::Failure;
 use crate::args::Check;
 use crate::data::shown_bytes;
-use crate::import::redis::{Found, Login, Node, databases, each_master, libraries, scan};
+use crate::import::redis::{Found, Login, Node, databases, each_master, fields, libraries, scan};
 use crate::import::{MAX_CONTENT, Stop, counted};
 use crate::table::size;
 use bytes::Bytes;
-use kv_redis::{MAX_STRING, table};
-use redis::{FromRedisValue, Value, cmd, pipe};
+use kv_admin::follow::{command, elements, text};
+use kv_redis::{MAX_STRING, Reply, table};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -71,7 +71,10 @@ pub(super) fn survey(
         Survey::default(),
     );
     let visit = |node: &mut Node<'_>| survey.ask(node).and_then(|()| survey.scan(node));
-    each_master(&login, visit).map_err(|Stop { why, code, .. }| Failure { message: why, code })?;
+    // A node cannot block the runtime's thread.
+    let visited = std::thread::scope(|scope| scope.spawn(|| each_master(&login, visit)).join());
+    let visited = visited.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    visited.map_err(|Stop { why, code, .. }| Failure { message: why, code })?;
     let figures = json!({ "masters": survey.masters, "keys": survey.keys, "bytes": survey.bytes, "disk_bytes": 2 * survey.bytes });
     Ok((survey.findings(), figures))
 }
@@ -81,15 +84,11 @@ fn listed<'a>(words: impl IntoIterator<Item = &'a String>) -> String {
 }
 
 impl Survey {
-    fn ask_if_allowed<T: FromRedisValue + Default>(
-        &mut self,
-        node: &mut Node<'_>,
-        line: &'static str,
-    ) -> Result<T, Stop> {
-        let (name, argument) = line.split_once(' ').unwrap_or((line, ""));
-        let answer = node.ask_if_allowed(cmd(name).arg(argument))?;
+    /// Empty if the server refuses.
+    fn text_of(&mut self, node: &mut Node<'_>, line: &'static str) -> Result<String, Stop> {
+        let answer = node.ask_if_allowed(line, [])?;
         self.refused.extend(answer.is_none().then_some(line));
-        Ok(answer.unwrap_or_default())
+        Ok(answer.as_ref().map(text).unwrap_or_default())
     }
 
     fn ask(&mut self, node: &mut Node<'_>) -> Result<(), Stop> {
@@ -97,10 +96,7 @@ impl Survey {
         self.versions
             .extend(Some(node.version.clone()).filter(|version| !version.is_empty()));
         // cmdstat_client|list:calls=3,usec=…
-        for line in self
-            .ask_if_allowed::<String>(node, "INFO commandstats")?
-            .lines()
-        {
+        for line in self.text_of(node, "INFO commandstats")?.lines() {
             if let Some((name, rest)) = line
                 .strip_prefix("cmdstat_")
                 .and_then(|line| line.split_once(":calls="))
@@ -110,7 +106,7 @@ impl Survey {
             }
         }
         // module:name=ReJSON,ver=… Two are built into the servers.
-        let modules = self.ask_if_allowed::<String>(node, "INFO modules")?;
+        let modules = self.text_of(node, "INFO modules")?;
         let name = |line: &str| {
             Some(
                 line.strip_prefix("module:name=")?
@@ -126,7 +122,7 @@ impl Survey {
                 .filter(|name| !matches!(&name[..], "lua" | "vectorset")),
         );
         // Services that forbid CONFIG still show these.
-        for line in self.ask_if_allowed::<String>(node, "INFO memory")?.lines() {
+        for line in self.text_of(node, "INFO memory")?.lines() {
             match line.split_once(':') {
                 Some(("maxmemory", bytes)) => self.max_memory += bytes.parse().unwrap_or(0),
                 Some(("maxmemory_policy", policy)) => {
@@ -138,10 +134,9 @@ impl Survey {
             }
         }
         for name in ["maxclients", "notify-keyspace-events", "timeout"] {
-            let found = node
-                .ask_if_allowed::<BTreeMap<String, String>>(cmd("CONFIG").arg("GET").arg(name))?;
+            let found = node.ask_if_allowed("CONFIG GET", [name.into()])?;
             self.refused.extend(found.is_none().then_some("CONFIG GET"));
-            self.settings.extend(found.unwrap_or_default());
+            self.settings.extend(found.iter().flat_map(fields));
         }
         let renamed = renamed(node)?;
         self.refused
@@ -281,29 +276,27 @@ fn weighed(
 ) -> Result<Vec<(Bytes, bool, u64)>, Stop> {
     if let (None, Some((key, ..))) = (*weighs, found.first()) {
         *weighs = Some(
-            node.ask_if_allowed::<Value>(cmd("MEMORY").arg("USAGE").arg(&key[..]))?
+            node.ask_if_allowed("MEMORY USAGE", [key.clone()])?
                 .is_some(),
         );
     }
     let (weighs, is_measured) = (*weighs == Some(true), node.spares_keys);
-    let mut questions = pipe();
+    let mut questions = Vec::new();
     for (key, ..) in found
         .iter()
         .filter(|(_, is_string, _)| weighs && !(*is_string && is_measured))
     {
-        questions.cmd("MEMORY").arg("USAGE").arg(&key[..]);
+        questions.push(command("MEMORY USAGE", [key.clone()]));
     }
-    let mut answers = node.ask_all(&mut questions)?.into_iter();
+    let mut answers = node.ask_all(&questions)?.into_iter();
+    let number = |reply: Reply| text(&reply).parse::<u64>().unwrap_or(0);
     let weigh = |(key, is_string, len): Found| {
         if is_string && is_measured {
             return Ok((key, true, len as u64));
         }
-        let bytes = answers
-            .next()
-            .and_then(|bytes| u64::from_redis_value(bytes).ok());
-        let bytes = match bytes.unwrap_or(0) {
+        let bytes = match answers.next().map_or(0, number) {
             bytes if is_string && bytes > MAX_STRING as u64 => {
-                node.ask(cmd("STRLEN").arg(&key[..]))?
+                number(node.ask("STRLEN", [key.clone()])?)
             }
             bytes if is_string => bytes.saturating_sub(key.len() as u64 + ENTRY_BYTES),
             bytes => bytes,
@@ -318,14 +311,21 @@ fn renamed(node: &mut Node<'_>) -> Result<Option<Vec<String>>, Stop> {
     if node.major_version() < 7 {
         return Ok(None);
     }
-    let Some(mut names) = node.ask_if_allowed::<Vec<String>>(cmd("COMMAND").arg("LIST"))? else {
+    let Some(names) = node.ask_if_allowed("COMMAND LIST", [])? else {
         return Ok(None);
     };
+    let mut names = Vec::from_iter(elements(&names).iter().map(text));
     names.retain(|name| !name.contains('|'));
-    let rows = node.ask_if_allowed::<Vec<Value>>(cmd("COMMAND").arg("INFO").arg(&names))?;
+    let rows = node.ask_if_allowed("COMMAND INFO", names.iter().cloned().map(Bytes::from))?;
     let unknown =
-        |(name, row): (String, Value)| (row == Value::Nil).then(|| name.to_ascii_uppercase());
-    Ok(rows.map(|rows| names.into_iter().zip(rows).filter_map(unknown).collect()))
+        |(name, row): (&String, &Reply)| (*row == Reply::Null).then(|| name.to_ascii_uppercase());
+    Ok(rows.map(|rows| {
+        names
+            .iter()
+            .zip(elements(&rows))
+            .filter_map(unknown)
+            .collect()
+    }))
 }
 
 /// About the commands that the source has served, and Holdfast lacks.

@@ -4,12 +4,10 @@
 mod cluster;
 mod login;
 mod node;
-mod secure;
 mod tls;
 
 pub(crate) use login::{Login, first_line, read};
-pub(crate) use node::Node;
-pub(crate) use tls::explained;
+pub(crate) use node::{Node, fields};
 
 use super::queue::{Item, Left, Sender, Stop};
 use super::record::{Change, Record, check_length, database};
@@ -17,12 +15,12 @@ use super::runs;
 use crate::Failure;
 use crate::args::{Import, Url};
 use bytes::Bytes;
+use kv_admin::follow::{command, elements, text};
 use kv_admin::foreign::forgets_producers;
 use kv_client::api::check_key;
 use kv_redis::dump::file::{self, Dialect, Entry};
 use kv_redis::op::Lifetime;
-use kv_redis::{Kind, dump};
-use redis::{Value, cmd, pipe};
+use kv_redis::{Kind, Reply, dump};
 use std::time::Duration;
 use world::clock::unix_ms;
 
@@ -47,7 +45,7 @@ pub(crate) fn each_master(
     login: &Login,
     mut visit: impl FnMut(&mut Node<'_>) -> Result<(), Stop>,
 ) -> Result<(), Stop> {
-    let mut first = Node::connect(login, login.address())?;
+    let mut first = Node::connect(login, &login.address)?;
     if !first.is_cluster() {
         return visit(&mut first);
     }
@@ -67,8 +65,8 @@ pub(crate) fn databases(node: &mut Node<'_>) -> Result<Option<Vec<(i64, u64)>>, 
         let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
         Some((number.parse().ok()?, rest.split(',').next()?.parse().ok()?))
     };
-    let info = node.ask_if_allowed::<String>(cmd("INFO").arg("keyspace"))?;
-    Ok(info.map(|info| info.lines().filter_map(parse).collect()))
+    let info = node.ask_if_allowed("INFO keyspace", [])?;
+    Ok(info.map(|info| text(&info).lines().filter_map(parse).collect()))
 }
 
 /// Visits the keys of a database that Holdfast can hold, some at a time. `leave` gets each other
@@ -82,21 +80,37 @@ pub(crate) fn scan(
     node.select(number)?;
     let mut cursor = 0_u64;
     loop {
-        let mut scan = cmd("SCAN");
-        scan.arg(cursor).arg("COUNT").arg(SCAN_KEYS);
-        let keys: Vec<Vec<u8>>;
-        (cursor, keys) = node.ask(scan.arg("MATCH").arg(pattern))?;
+        let step = format!("SCAN {cursor} COUNT {SCAN_KEYS} MATCH");
+        let step = scanned(&node.ask(&step, [Bytes::copy_from_slice(pattern)])?);
+        let keys;
+        (cursor, keys) = step.ok_or_else(|| node.refusal("its reply to SCAN cannot be read"))?;
         match database(number) {
             Ok(own) => {
                 sizes(node, (own, keys), measures, leave).and_then(|found| visit(node, found))?
             }
             Err(_) => keys
                 .into_iter()
-                .for_each(|key| leave(key.into(), &format!("database {number}"))),
+                .for_each(|key| leave(key, &format!("database {number}"))),
         }
         if cursor == 0 {
             return Ok(());
         }
+    }
+}
+
+/// The cursor and the keys in a reply to `SCAN`.
+fn scanned(reply: &Reply) -> Option<(u64, Vec<Bytes>)> {
+    let [cursor, Reply::Array(keys)] = elements(reply) else {
+        return None;
+    };
+    let keys: Option<_> = keys.iter().map(bulk).collect();
+    Some((text(cursor).parse().ok()?, keys?))
+}
+
+fn bulk(reply: &Reply) -> Option<Bytes> {
+    match reply {
+        Reply::Bulk(bytes) => Some(bytes.clone()),
+        _ => None,
     }
 }
 
@@ -105,12 +119,12 @@ pub(crate) fn libraries(node: &mut Node<'_>) -> Result<Option<Vec<Bytes>>, Stop>
     if node.major_version() < 7 {
         return Ok(Some(Vec::new()));
     }
-    let payload = node.ask_if_allowed::<Vec<u8>>(cmd("FUNCTION").arg("DUMP"))?;
-    let read = |payload: Vec<u8>| dump::read_libraries(&payload, super::MAX_CONTENT);
-    payload
-        .map(read)
-        .transpose()
-        .map_err(|_| node.refusal("its functions cannot be read"))
+    let Some(reply) = node.ask_if_allowed("FUNCTION DUMP", [])? else {
+        return Ok(None);
+    };
+    let all = bulk(&reply).and_then(|all| dump::read_libraries(&all, super::MAX_CONTENT).ok());
+    all.map(Some)
+        .ok_or_else(|| node.refusal("its functions cannot be read"))
 }
 
 impl Source {
@@ -151,7 +165,7 @@ impl Source {
 
     /// Reads the keys of one server.
     fn copy(&self, node: &mut Node<'_>, queue: &Sender) -> Result<(), Stop> {
-        let mut wanted = vec![self.login.database()];
+        let mut wanted = vec![self.login.database];
         match (databases(node)?, self.takes_all) {
             (Some(all), true) => wanted = all.into_iter().map(|(number, _)| number).collect(),
             (None, true) => {
@@ -187,11 +201,17 @@ impl Source {
 
 fn has_our_time(node: &mut Node<'_>) -> Result<bool, Stop> {
     let before = unix_ms();
-    let time = node.ask_if_allowed::<(i64, i64)>(&cmd("TIME"))?;
+    let time = node.ask_if_allowed("TIME", [])?;
     let ours = before - MAX_SKEW_MS..=unix_ms() + MAX_SKEW_MS;
-    let ms =
-        |(seconds, micros): (i64, i64)| seconds.saturating_mul(1000).saturating_add(micros / 1000);
-    Ok(time.is_some_and(|time| ours.contains(&ms(time))))
+    let ms = |time: Reply| {
+        let part = |at: usize| text(elements(&time).get(at)?).parse::<i64>().ok();
+        Some(
+            part(0)?
+                .saturating_mul(1000)
+                .saturating_add(part(1)? / 1000),
+        )
+    };
+    Ok(time.and_then(ms).is_some_and(|ms| ours.contains(&ms)))
 }
 
 fn leave_out(queue: &Sender, key: Bytes, kind: &str) {
@@ -205,39 +225,36 @@ pub(crate) type Found = (Bytes, bool, usize);
 /// The keys that Holdfast can hold. Reports the others.
 fn sizes(
     node: &mut Node<'_>,
-    (database, keys): (u8, Vec<Vec<u8>>),
+    (database, keys): (u8, Vec<Bytes>),
     measures: bool,
     leave: &mut dyn FnMut(Bytes, &str),
 ) -> Result<Vec<Found>, Stop> {
-    let mut questions = pipe();
+    let mut questions = Vec::new();
     for key in &keys {
-        questions.cmd("TYPE").arg(key);
+        questions.push(command("TYPE", [key.clone()]));
         if measures {
-            questions.cmd("STRLEN").arg(key);
+            questions.push(command("STRLEN", [key.clone()]));
         }
     }
-    let answers = node.ask_all(&mut questions)?;
+    let answers = node.ask_all(&questions)?;
     let mut found = Vec::new();
     for (key, answers) in keys
         .into_iter()
-        .map(Bytes::from)
         .zip(answers.chunks(1 + usize::from(measures)))
     {
         match answers {
-            [Value::SimpleString(kind), ..] if kind == "none" => {}
-            [Value::SimpleString(kind), ..] if Kind::named(kind.as_bytes()).is_none() => {
-                leave(key, kind)
-            }
+            [Reply::Simple(kind), ..] if kind == "none" => {}
+            [Reply::Simple(kind), ..] if Kind::named(kind.as_bytes()).is_none() => leave(key, kind),
             _ if check_key(&kv_redis::database::key(database, &key)).is_err() => {
                 leave(key, "long key")
             }
-            [Value::SimpleString(kind), ..] if kind != "string" => {
+            [Reply::Simple(kind), ..] if kind != "string" => {
                 found.push((key, false, READ_BYTES / COLLECTIONS))
             }
-            [_, Value::Int(length)] if check_length(*length as usize).is_err() => {
+            [_, Reply::Integer(length)] if check_length(*length as usize).is_err() => {
                 leave(key, "long value")
             }
-            [_, Value::Int(length)] => found.push((key, true, *length as usize)),
+            [_, Reply::Integer(length)] => found.push((key, true, *length as usize)),
             [_] => found.push((key, true, 0)),
             _ => leave(key, "changed its type"),
         }
@@ -267,21 +284,18 @@ fn values(
     has_warned: &mut bool,
     queue: &Sender,
 ) -> Result<(), Stop> {
-    let mut questions = pipe();
+    let mut questions = Vec::new();
     let deadline = if has_dates { "PEXPIRETIME" } else { "PTTL" };
     for (key, is_string, _) in &keys {
-        questions
-            .cmd(if *is_string { "GET" } else { "DUMP" })
-            .arg(&key[..])
-            .cmd(deadline)
-            .arg(&key[..]);
+        let read = if *is_string { "GET" } else { "DUMP" };
+        questions.extend([read, deadline].map(|name| command(name, [key.clone()])));
     }
-    let mut answers = node.ask_all(&mut questions)?.into_iter();
+    let mut answers = node.ask_all(&questions)?.into_iter();
     for (key, is_string, _) in keys {
         let (value, lifetime) = match (answers.next(), answers.next()) {
             // It is gone by now.
-            (Some(Value::Nil), _) | (_, Some(Value::Int(-2))) => continue,
-            (Some(Value::BulkString(value)), Some(Value::Int(ms))) => match ms {
+            (Some(Reply::Null), _) | (_, Some(Reply::Integer(-2))) => continue,
+            (Some(Reply::Bulk(value)), Some(Reply::Integer(ms))) => match ms {
                 -1 => (value, Lifetime::Unlimited),
                 _ if has_dates => (value, Lifetime::Until(ms)),
                 _ => (value, Lifetime::Limited(ms)),
@@ -295,11 +309,8 @@ fn values(
             queue.send(Item::Left(Left::Doubt(forgets_producers(&key))));
         }
         let (change, flaw) = match is_string {
-            true => (Ok(Change::Set(value.into(), lifetime)), "long value"),
-            false => (
-                Change::of_payload(value.into(), lifetime),
-                "unknown encoding",
-            ),
+            true => (Ok(Change::Set(value, lifetime)), "long value"),
+            false => (Change::of_payload(value, lifetime), "unknown encoding"),
         };
         match change.and_then(|change| Record::new(0, key.clone(), change)) {
             Ok(record) => queue.send(Item::Record(record.within(database))),

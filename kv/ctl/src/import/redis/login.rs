@@ -1,56 +1,56 @@
 //! Where the source is, and how to log in there. No error repeats the URL or the password.
 
-use super::secure::Secure;
 use super::tls;
 use crate::Failure;
 use crate::args::{RedisAccess, Url};
 use crate::data::usage;
-use redis::{
-    Client, ConnectionAddr, ConnectionInfo, ConnectionLike, IntoConnectionInfo, ProtocolVersion,
-    RedisResult,
-};
-use rustls::ClientConfig;
+use kv_admin::follow::{Dial, Stream};
+use percent_encoding::percent_decode_str;
+use rustls::pki_types::ServerName;
+use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+use world::Boxed;
 
 /// The variable with the password. `REDISCLI_AUTH` is not read: it often has that of this cluster,
 /// which must not go to another server.
 const VARIABLE: &str = "KV_REDIS_PASSWORD";
 
+#[derive(Default)]
 pub(crate) struct Login {
-    info: ConnectionInfo,
-    pub tls: Option<Arc<ClientConfig>>,
-    timeout: Duration,
+    /// `HOST:PORT`, or the path of a socket.
+    pub address: String,
+    pub user: Option<String>,
+    pub password: Option<String>,
+    pub database: i64,
+    pub tls: Option<TlsConnector>,
+    /// Of one request.
+    pub timeout: Duration,
 }
 
 impl Login {
     pub fn new(url: &Url, args: &RedisAccess, timeout: Duration) -> Result<Login, Failure> {
-        let info = parse(&url.0).ok_or_else(|| {
+        let (mut login, has_tls) = parse(&url.0).ok_or_else(|| {
             usage(
                 "expected redis://USER@HOST:PORT/DB, rediss://… or unix:///PATH. Put a \
                  password into KV_REDIS_PASSWORD or --redis-password-file",
             )
         })?;
-        let mut settings = info
-            .redis_settings()
-            .clone()
-            .set_protocol(ProtocolVersion::RESP2);
         let password = match &args.redis_password_file {
             Some(path) => Some(first_line(&read(path)?)),
-            None if settings.password().is_some() => None,
+            None if login.password.is_some() => None,
             None => std::env::var(VARIABLE).ok().filter(|text| !text.is_empty()),
         };
-        if let Some(password) = password {
-            settings = settings.set_password(password);
-        }
-        if settings.username().is_some() && settings.password().is_none() {
+        login.password = password.or(login.password);
+        if login.user.is_some() && login.password.is_none() {
             return Err(usage(
                 "the URL names a user: expected a password in KV_REDIS_PASSWORD or \
                  --redis-password-file",
             ));
         }
-        let has_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
         if !has_tls && (args.redis_ca.is_some() || args.redis_cert.is_some()) {
             return Err(usage(
                 "--redis-ca and --redis-cert need a URL with rediss://",
@@ -59,52 +59,42 @@ impl Login {
         let tls = has_tls.then(|| tls::config(args)).transpose();
         let tls =
             tls.map_err(|error| usage(&format!("the certificates for the Redis: {error}")))?;
-        let info = info.set_redis_settings(settings);
-        Ok(Login { info, tls, timeout })
-    }
-
-    pub fn address(&self) -> ConnectionAddr {
-        self.info.addr().clone()
-    }
-
-    /// The user and the password.
-    pub fn credentials(&self) -> [Option<String>; 2] {
-        let settings = self.info.redis_settings();
-        [settings.username(), settings.password()].map(|word| word.map(Into::into))
-    }
-
-    pub fn database(&self) -> i64 {
-        self.info.redis_settings().db()
-    }
-
-    pub fn connect(&self, address: ConnectionAddr) -> RedisResult<Box<dyn ConnectionLike>> {
-        if let (ConnectionAddr::TcpTls { host, port, .. }, Some(tls)) = (&address, &self.tls) {
-            let login = self.info.redis_settings();
-            return Ok(Box::new(Secure::connect(
-                (host, *port),
-                tls.clone(),
-                login,
-                self.timeout,
-            )?));
-        }
-        let client = Client::open(self.info.clone().set_addr(address))?;
-        let connection = client.get_connection_with_timeout(self.timeout)?;
-        connection.set_read_timeout(Some(self.timeout))?;
-        connection.set_write_timeout(Some(self.timeout))?;
-        Ok(Box::new(connection))
+        (login.tls, login.timeout) = (tls.map(Into::into), timeout);
+        Ok(login)
     }
 
     /// A server's words without the password: one that does not know `AUTH` repeats it.
     pub fn hide_password(&self, text: &str) -> String {
         let text = text.split(", with args beginning").next().unwrap_or(text);
-        match self.info.redis_settings().password() {
+        match &self.password {
             Some(password) if !password.is_empty() => text.replace(password, "…"),
             _ => text.to_owned(),
         }
     }
 }
 
-fn parse(url: &str) -> Option<ConnectionInfo> {
+impl Dial for Login {
+    fn dial<'a>(&'a self, address: &'a str) -> Boxed<'a, io::Result<Box<dyn Stream>>> {
+        Box::pin(async move {
+            if address.starts_with('/') {
+                return Ok(Box::new(UnixStream::connect(address).await?) as Box<dyn Stream>);
+            }
+            let socket = world::net::socket::prepare(TcpStream::connect(address).await?)?;
+            let Some(tls) = &self.tls else {
+                return Ok(Box::new(socket) as _);
+            };
+            let host = address
+                .rsplit_once(':')
+                .map_or(address, |(host, _)| host)
+                .trim_matches(['[', ']']);
+            let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+            Ok(Box::new(tls.connect(name, socket).await.map_err(tls::explained)?) as _)
+        })
+    }
+}
+
+/// What a URL says, and whether it asks for TLS.
+fn parse(url: &str) -> Option<(Login, bool)> {
     let (scheme, rest) = url
         .trim()
         .split_once("://")
@@ -119,9 +109,32 @@ fn parse(url: &str) -> Option<ConnectionInfo> {
     } else {
         ""
     };
-    format!("{scheme}://{host}{rest}")
-        .into_connection_info()
-        .ok()
+    let url = url::Url::parse(&format!("{scheme}://{host}{rest}")).ok()?;
+    let mut login = Login::default();
+    let has_tls = match (url.scheme(), url.fragment()) {
+        ("redis" | "valkey", _) => false,
+        ("rediss" | "valkeys", None | Some("insecure")) => true,
+        ("unix" | "redis+unix" | "valkey+unix", _) => {
+            let query = BTreeMap::from_iter(url.query_pairs().into_owned());
+            login.address = url.to_file_path().ok()?.to_str()?.into();
+            login.database = query.get("db").map_or(Some(0), |db| db.parse().ok())?;
+            (login.user, login.password) = (query.get("user").cloned(), query.get("pass").cloned());
+            return Some((login, false));
+        }
+        _ => return None,
+    };
+    let host = url
+        .host_str()
+        .filter(|host| !matches!(*host, "0.0.0.0" | "[::]"))?;
+    login.address = format!("{host}:{}", url.port().unwrap_or(6379));
+    login.database = match url.path().trim_matches('/') {
+        "" => 0,
+        number => number.parse().ok()?,
+    };
+    let decoded = |text| percent_decode_str(text).decode_utf8().map(String::from);
+    login.user = Some(decoded(url.username()).ok()?).filter(|user| !user.is_empty());
+    login.password = url.password().map(decoded).transpose().ok()?;
+    Some((login, has_tls))
 }
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
@@ -132,4 +145,31 @@ pub(crate) fn first_line(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let line = text.trim_start_matches('\u{feff}').lines().next();
     line.unwrap_or_default().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_names_the_server_the_login_and_the_database() {
+        let said = |url: &str| {
+            let (of, has_tls) = parse(url)?;
+            let [user, password] = [of.user, of.password].map(Option::unwrap_or_default);
+            Some(format!(
+                "{} {user}:{password} {} {has_tls}",
+                of.address, of.database
+            ))
+        };
+        for (url, parts) in [
+            (":7", "127.0.0.1:7 : 0 false"),
+            ("rediss://a%40:b%2F@[::1]/3", "[::1]:6379 a@:b/ 3 true"),
+            ("unix:///s?db=2&user=a&pass=b", "/s a:b 2 false"),
+        ] {
+            assert_eq!(said(url).as_deref(), Some(parts));
+        }
+        for url in ["http://h", "redis://", "h/x", "0.0.0.0", "redis://:a/b@h"] {
+            assert_eq!(said(url), None, "{url}");
+        }
+    }
 }

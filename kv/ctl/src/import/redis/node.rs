@@ -4,20 +4,28 @@ use super::super::queue::Stop;
 use super::login::Login;
 use crate::data::shown_bytes;
 use crate::exit;
-use redis::{
-    Cmd, ConnectionAddr, ConnectionLike, ErrorKind, FromRedisValue, Pipeline, RedisError, Value,
-    cmd,
-};
+use bytes::Bytes;
+use kv_admin::follow::{self, Dial, Link, command, elements, text};
+use kv_redis::Reply;
 use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use tokio::runtime::{Builder, Runtime};
+use world::clock::{now, timeout};
 
 /// What to do when slots of the source move.
 pub(super) const RESHARDING: &str = "keys may be missed while slots move or a master is replaced: \
                                      run the command again when that is over";
 
+/// What to do when the source is silent, and when it closes the connection.
+const SILENT: &str = "; --timeout gives it more time; a port with TLS needs rediss://";
+const CLOSED: &str = "; a port with TLS needs rediss://, and may need --redis-ca and --redis-cert";
+
+/// It blocks its thread, which must be none of another runtime.
 pub(crate) struct Node<'a> {
     login: &'a Login,
-    pub address: ConnectionAddr,
-    connection: Box<dyn ConnectionLike>,
+    pub address: String,
+    link: Link,
+    runtime: Runtime,
     mode: String,
     pub version: String,
     database: i64,
@@ -26,26 +34,42 @@ pub(crate) struct Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    pub fn connect(login: &'a Login, address: ConnectionAddr) -> Result<Node<'a>, Stop> {
-        let connection = login.connect(address.clone());
+    pub fn connect(login: &'a Login, address: &str) -> Result<Node<'a>, Stop> {
+        let failed = |error: io::Error| {
+            let hint = match error.kind() {
+                ErrorKind::TimedOut => SILENT,
+                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
+                    CLOSED
+                }
+                _ => "",
+            };
+            unavailable(format!("the source {address}: {error}{hint}"))
+        };
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(failed)?;
+        let stream = runtime.block_on(async { timeout(login.timeout, login.dial(address)).await });
+        let stream = stream.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
         let mut node = Node {
-            connection: connection.map_err(|error| stop(login, &address, &error))?,
+            link: Link::new(address, stream.map_err(failed)?, login.timeout),
+            runtime,
             login,
-            address,
+            address: address.into(),
             mode: String::new(),
             version: String::new(),
-            database: login.database(),
+            database: 0,
             spares_keys: false,
         };
+        node.log_in(login.user.as_deref())?;
+        node.select(login.database)?;
         // Every user may send HELLO. Redis 5 and some proxies do not know it.
-        match node.ask_if_allowed::<BTreeMap<String, Value>>(cmd("HELLO").arg(2))? {
+        match node.ask_if_allowed("HELLO 2", [])? {
             Some(hello) => {
-                let text = |name| String::from_redis_value_ref(hello.get(name)?).ok();
-                node.mode = text("mode").unwrap_or_default();
-                node.version = text("version").unwrap_or_default();
+                let mut hello = fields(&hello);
+                node.mode = hello.remove("mode").unwrap_or_default();
+                node.version = hello.remove("version").unwrap_or_default();
             }
             None => {
-                let info: String = node.ask(cmd("INFO").arg("server"))?;
+                let info = text(&node.ask("INFO server", [])?);
                 let mode = info.lines().find_map(|line| line.split_once("_mode:"));
                 node.mode = mode.map_or("", |(_, mode)| mode).to_owned();
             }
@@ -55,10 +79,29 @@ impl<'a> Node<'a> {
         }
         // A cache must go on knowing its cold keys. Redis has this from 7.2 on.
         if node.major_version() >= 7 && !node.version.starts_with("7.0.") {
-            let reply = node.ask_if_allowed::<Value>(cmd("CLIENT").arg("NO-TOUCH").arg("ON"))?;
-            node.spares_keys = reply.is_some();
+            node.spares_keys = node.ask_if_allowed("CLIENT NO-TOUCH ON", [])?.is_some();
         }
         Ok(node)
+    }
+
+    fn log_in(&mut self, user: Option<&str>) -> Result<(), Stop> {
+        let Some(password) = self.login.password.as_deref() else {
+            return Ok(());
+        };
+        let words = user
+            .into_iter()
+            .chain([password])
+            .map(|word| word.to_owned().into());
+        match self.exchange(&[command("AUTH", words)])?.remove(0) {
+            // Redis 5 has no users.
+            Reply::Error(error)
+                if user.is_some() && error.contains("wrong number of arguments") =>
+            {
+                self.log_in(None)
+            }
+            Reply::Error(error) => Err(self.said(&error, "are the user and the password right?")),
+            _ => Ok(()),
+        }
     }
 
     pub fn is_cluster(&self) -> bool {
@@ -74,77 +117,94 @@ impl<'a> Node<'a> {
     pub fn select(&mut self, number: i64) -> Result<(), Stop> {
         match std::mem::replace(&mut self.database, number) == number {
             true => Ok(()),
-            false => self.ask(cmd("SELECT").arg(number)),
+            false => self.ask(&format!("SELECT {number}"), []).map(drop),
         }
     }
 
-    pub fn ask<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<T, Stop> {
-        let answer = command.query(&mut *self.connection);
-        answer.map_err(|error| stop(self.login, &self.address, &error))
+    fn exchange(&mut self, commands: &[Vec<Bytes>]) -> Result<Vec<Reply>, Stop> {
+        let begun = now();
+        let replies = self.runtime.block_on(self.link.exchange(commands));
+        replies.map_err(|stop| match stop {
+            follow::Stop::Refused(why) => Stop::no(why),
+            _ if begun.elapsed() >= self.login.timeout => unavailable(format!("{stop}{SILENT}")),
+            _ => unavailable(format!("{stop}{CLOSED}")),
+        })
+    }
+
+    /// Sends words that are separated by spaces, with further arguments.
+    pub fn ask(
+        &mut self,
+        words: &str,
+        args: impl IntoIterator<Item = Bytes>,
+    ) -> Result<Reply, Stop> {
+        match self.exchange(&[command(words, args)])?.remove(0) {
+            Reply::Error(error) => Err(self.judge(&error)),
+            reply => Ok(reply),
+        }
     }
 
     /// `None` if the server does not know the command, or does not let this user send it.
-    pub fn ask_if_allowed<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<Option<T>, Stop> {
-        match command.query(&mut *self.connection) {
-            Ok(answer) => Ok(Some(answer)),
-            Err(error) if matches!(error.code(), Some("ERR" | "NOPERM")) => Ok(None),
-            Err(error) => Err(stop(self.login, &self.address, &error)),
+    pub fn ask_if_allowed(
+        &mut self,
+        words: &str,
+        args: impl IntoIterator<Item = Bytes>,
+    ) -> Result<Option<Reply>, Stop> {
+        match self.exchange(&[command(words, args)])?.remove(0) {
+            Reply::Error(error) if matches!(code(&error), "ERR" | "NOPERM") => Ok(None),
+            Reply::Error(error) => Err(self.judge(&error)),
+            reply => Ok(Some(reply)),
         }
     }
 
     /// One answer for each command. The only error among them is `WRONGTYPE`.
-    pub fn ask_all(&mut self, commands: &mut Pipeline) -> Result<Vec<Value>, Stop> {
-        if commands.is_empty() {
-            return Ok(Vec::new());
-        }
-        let fail = |error: RedisError| stop(self.login, &self.address, &error);
-        let answers = commands.ignore_errors().query(&mut *self.connection);
-        let answers: Vec<Value> = answers.map_err(fail)?;
-        for answer in &answers {
-            if let Value::ServerError(error) = answer
-                && error.code() != "WRONGTYPE"
-            {
-                return Err(fail(error.clone().into()));
-            }
-        }
-        Ok(answers)
+    pub fn ask_all(&mut self, commands: &[Vec<Bytes>]) -> Result<Vec<Reply>, Stop> {
+        let answers = self.exchange(commands)?;
+        let error = answers.iter().find_map(|answer| match answer {
+            Reply::Error(error) if code(error) != "WRONGTYPE" => Some(self.judge(error)),
+            _ => None,
+        });
+        error.map_or(Ok(answers), Err)
     }
 
     /// This server is no source, for this reason.
     pub fn refusal(&self, why: &str) -> Stop {
         Stop::no(format!("the source {}: {why}", self.address))
     }
+
+    /// What an error reply means.
+    fn judge(&self, error: &str) -> Stop {
+        let hint = match code(error) {
+            "MOVED" | "ASK" | "TRYAGAIN" => RESHARDING,
+            "NOAUTH" => "put its password into KV_REDIS_PASSWORD or --redis-password-file",
+            "NOPERM" => {
+                "the user needs +@read on all keys, +select for other databases, and in a cluster +cluster"
+            }
+            _ => "",
+        };
+        self.said(error, hint)
+    }
+
+    fn said(&self, error: &str, hint: &str) -> Stop {
+        let said = shown_bytes(self.login.hide_password(error).as_bytes());
+        let separator = if hint.is_empty() { "" } else { "; " };
+        self.refusal(&format!("{said}{separator}{hint}"))
+    }
 }
 
-fn stop(login: &Login, address: &ConnectionAddr, error: &RedisError) -> Stop {
-    let hint = match error.code() {
-        Some("MOVED" | "ASK" | "TRYAGAIN") => RESHARDING,
-        Some("NOAUTH") => "put its password into KV_REDIS_PASSWORD or --redis-password-file",
-        Some("NOPERM") => {
-            "the user needs +@read on all keys, +select for other databases, and in a cluster +cluster"
-        }
-        _ if error.kind() == ErrorKind::AuthenticationFailed => {
-            "are the user and the password right?"
-        }
-        _ if error.is_timeout() => "--timeout gives it more time; a port with TLS needs rediss://",
-        _ if error.is_connection_dropped() && !error.is_connection_refusal() => {
-            "a port with TLS needs rediss://, and may need --redis-ca and --redis-cert"
-        }
-        _ => "",
-    };
-    let said = match (error.code(), error.detail()) {
-        (Some(code), Some(detail)) => format!("{code} {detail}"),
-        _ => error.to_string(),
-    };
-    let said = shown_bytes(login.hide_password(&said).as_bytes());
-    let separator = if hint.is_empty() { "" } else { "; " };
+fn code(error: &str) -> &str {
+    error.split(' ').next().unwrap_or(error)
+}
+
+fn unavailable(why: String) -> Stop {
+    let code = exit::UNAVAILABLE;
     Stop {
-        line: None,
-        why: format!("the source {address}: {said}{separator}{hint}"),
-        code: if error.is_io_error() {
-            exit::UNAVAILABLE
-        } else {
-            exit::NO
-        },
+        code,
+        ..Stop::no(why)
     }
+}
+
+/// A reply that has names and values in turn.
+pub(crate) fn fields(reply: &Reply) -> BTreeMap<String, String> {
+    let pairs = elements(reply).chunks_exact(2);
+    pairs.map(|pair| (text(&pair[0]), text(&pair[1]))).collect()
 }

@@ -67,7 +67,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 /// The error of a handshake, with the flag that may help.
-pub(crate) fn explained(error: io::Error) -> io::Error {
+pub(super) fn explained(error: io::Error) -> io::Error {
     use CertificateError::{NotValidForName, NotValidForNameContext, Other, UnknownIssuer};
     let advice = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(
