@@ -5,7 +5,7 @@ use crate::older;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_wire::api::{Outcome, Response};
-use kv_wire::feed::Told;
+use kv_wire::feed::FeedReply;
 use kv_wire::step::Stepped;
 use raft_api::Refusal;
 use world::net::CallError;
@@ -18,7 +18,7 @@ pub enum Answer {
     /// The same for a step.
     Stepped(Stepped),
     /// What shards say about their feeds.
-    Fed(Vec<(ShardId, Told)>),
+    Feed(Vec<(ShardId, FeedReply)>),
     /// The value that was read.
     Value(Option<Bytes>),
     /// The id of the session that was opened.
@@ -145,7 +145,7 @@ impl From<Response> for Answer {
         Answer::RouteError(match response {
             Response::Written(outcomes) => return Answer::Written(outcomes),
             Response::Stepped(stepped) => return Answer::Stepped(stepped),
-            Response::Fed(told) => return Answer::Fed(told),
+            Response::Feed(told) => return Answer::Feed(told),
             Response::Value(value) => return Answer::Value(value),
             Response::Replies(replies) => return Answer::Replies(replies),
             Response::Long(bytes) => return Answer::Long(bytes),

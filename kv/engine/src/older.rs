@@ -64,13 +64,14 @@ pub(crate) fn request(request: &Request) -> Option<Request> {
             ref ops,
         } => self::ops(ops).map(|ops| Request::Write { shard, seq, ops }),
         // Such a server has only strings of database 0: a scan from the last place finds nothing.
-        Request::Sift {
+        Request::ScanFiltered {
             shard,
             from,
             count,
-            sieve,
+            filter,
         } => {
-            let has_any = sieve.database == 0 && sieve.kind.is_none_or(|kind| kind == Kind::String);
+            let has_any =
+                filter.database == 0 && filter.kind.is_none_or(|kind| kind == Kind::String);
             let from = if has_any {
                 from
             } else {

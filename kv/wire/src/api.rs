@@ -4,7 +4,7 @@
 //! the limits. Messages are encoded with postcard: the order of variants and fields is the wire
 //! format.
 
-use crate::feed::{self, Errand, Told};
+use crate::feed::{self, FeedReply, FeedRequest};
 use crate::limits::bounded;
 pub use crate::op::{
     MAX_BATCH, MAX_BATCH_BYTES, MAX_FOUND_BYTES, MAX_KEY, MAX_LARGE_BYTES, MAX_LARGE_KEYS,
@@ -117,10 +117,10 @@ pub enum Request {
     },
     /// A request about the feeds of shards. Feature level 3.
     #[doc(hidden)]
-    Feed(Arc<Errand>),
+    Feed(Arc<FeedRequest>),
     /// Like `Scan`, for other keys than all of database 0. Feature level 3.
     #[doc(hidden)]
-    Sift {
+    ScanFiltered {
         /// The shard.
         shard: ShardId,
         /// Where to begin.
@@ -128,19 +128,19 @@ pub enum Request {
         /// Keys to look at, about.
         count: u32,
         /// Which of them are returned.
-        sieve: Sieve,
+        filter: ScanFilter,
     },
 }
 
 #[doc(hidden)]
-pub use crate::question::Sieve;
+pub use crate::question::ScanFilter;
 
 impl Request {
     /// For how long a server may hold it, if it is meant to wait.
     #[doc(hidden)]
     pub fn hold(&self) -> Option<Duration> {
         match self {
-            Request::Feed(errand) => errand.call.pulls().map(|_| feed::HOLD),
+            Request::Feed(request) => request.call.pulls().map(|_| feed::HOLD),
             Request::Txn { call, .. } => match **call {
                 Call::Await(..) => Some(feed::HOLD),
                 Call::Poll(_) => Some(crate::question::POLL),
@@ -234,7 +234,7 @@ pub enum Response {
     Stepped(Stepped),
     /// To Feed: the answers of the shards that are served here, at least one.
     #[doc(hidden)]
-    Fed(Vec<(ShardId, Told)>),
+    Feed(Vec<(ShardId, FeedReply)>),
 }
 
 /// The state of a shard in one group. `kv/docs/shards.md` has the transitions.

@@ -186,14 +186,14 @@ impl Pause {
 /// A request for several shards. A group answers for those that it serves. It may be repeated, and
 /// come at any later time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Errand {
+pub struct FeedRequest {
     /// What is asked of each.
     pub call: Call,
     /// The shards, each with the caller's position if it has one.
     pub shards: Vec<(ShardId, Option<Position>)>,
 }
 
-/// What an [`Errand`] asks of a shard.
+/// What an [`FeedRequest`] asks of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
     /// Renews a subscription. Without a position, begins one if there is none.
@@ -243,11 +243,11 @@ impl Call {
     }
 }
 
-impl Errand {
+impl FeedRequest {
     /// One without positions.
-    pub fn new(call: Call, shards: impl IntoIterator<Item = ShardId>) -> Errand {
+    pub fn new(call: Call, shards: impl IntoIterator<Item = ShardId>) -> FeedRequest {
         let shards = shards.into_iter().map(|shard| (shard, None)).collect();
-        Errand { call, shards }
+        FeedRequest { call, shards }
     }
 
     /// Whether it goes into the log.
@@ -310,7 +310,7 @@ pub const MAX_NAMES: usize = MAX_VALUE;
 
 /// The answer of one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Told {
+pub enum FeedReply {
     /// To Join: where the caller reads on.
     At(Position),
     /// To Pull: each [`Entry`], encoded, with the ordinal behind it.

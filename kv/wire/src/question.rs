@@ -41,13 +41,13 @@ pub enum Question {
     /// Like `Call::Look` without locks, with room for so many bytes of values.
     Look(ShardId, Box<Claim>, u64),
     /// About so many keys of these shards, from a cursor on.
-    Scan(RangeInclusive<ShardId>, u64, u32, Sieve),
+    Scan(RangeInclusive<ShardId>, u64, u32, ScanFilter),
 }
 
 /// Which keys a scan returns.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sieve {
+pub struct ScanFilter {
     /// Those of this database.
     pub database: u8,
     /// Only those of this kind.

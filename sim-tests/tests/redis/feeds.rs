@@ -2,7 +2,7 @@
 
 use super::*;
 use kv_client::api::{Request, Response};
-use kv_client::feed::{Call as Asked, Errand, Told, Topic};
+use kv_client::feed::{Call as Asked, FeedReply, FeedRequest, Topic};
 use kv_client::{WatchError, Watched};
 use sim_tests::sim::nodes::Launch;
 use tokio::time::timeout;
@@ -151,12 +151,12 @@ async fn a_member_that_lags_does_not_call_a_position_lost() {
         let joined = at
             .client()
             .cluster()
-            .errand(Errand::new(Asked::Join(topic.clone()), [0]))
+            .ask_feeds(FeedRequest::new(Asked::Join(topic.clone()), [0]))
             .await;
-        let Ok([Told::At(position)]) = joined.as_deref() else {
+        let Ok([FeedReply::At(position)]) = joined.as_deref() else {
             panic!("{joined:?}")
         };
-        let pull = Errand {
+        let pull = FeedRequest {
             call: Asked::Pull(topic),
             shards: vec![(0, Some(*position))],
         };
@@ -186,7 +186,7 @@ async fn a_group_without_a_configuration_does_not_refuse_for_its_level() {
     let cluster = KvCluster::with_groups(options, &[1]).await;
     cluster.agreed(2).await;
     let leader = cluster.address(2, cluster.leader(2).await);
-    let join = Request::Feed(Errand::new(Asked::Join(Topic::Messages(1)), [0]).into());
+    let join = Request::Feed(FeedRequest::new(Asked::Join(Topic::Messages(1)), [0]).into());
     let answer = cluster
         .nodes
         .run(async move { kv_admin::ask(&leader, &join, None, LONG).await })

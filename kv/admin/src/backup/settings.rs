@@ -4,7 +4,7 @@ use super::BackupError;
 use super::groups::Groups;
 use super::manifest::{Eviction, Settings};
 use kv_client::Client;
-use kv_client::feed::{Call, Errand, Setting, Told};
+use kv_client::feed::{Call, FeedReply, FeedRequest, Setting};
 use kv_redis::channels::Classes;
 use kv_redis::database;
 use kv_redis::eviction::{Limit, Policy};
@@ -23,8 +23,12 @@ impl Shards {
     }
 
     /// Sends a call to the first `shards`.
-    async fn ask(&self, call: Call, shards: u32) -> Result<Vec<Told>, BackupError> {
-        let told = self.0.cluster().errand(Errand::new(call, 0..shards)).await;
+    async fn ask(&self, call: Call, shards: u32) -> Result<Vec<FeedReply>, BackupError> {
+        let told = self
+            .0
+            .cluster()
+            .ask_feeds(FeedRequest::new(call, 0..shards))
+            .await;
         told.map_err(|error| match error {
             error if error.is_final() => BackupError::Refused(error.to_string()),
             error => BackupError::Unavailable(error.to_string()),
@@ -35,7 +39,7 @@ impl Shards {
     async fn notifications(&self, shards: u32) -> Result<Setting, BackupError> {
         let all = self.ask(Call::Setting, shards).await?.into_iter();
         let all = all.filter_map(|told| match told {
-            Told::Setting(setting) => Some(setting),
+            FeedReply::Setting(setting) => Some(setting),
             _ => None,
         });
         Ok(all.max().unwrap_or_default())
@@ -45,7 +49,7 @@ impl Shards {
     async fn limit(&self, database: u8, shards: u32) -> Result<Limit, BackupError> {
         let all = self.ask(Call::Limit(database), shards).await?.into_iter();
         let all = all.filter_map(|told| match told {
-            Told::Limit(limit, _) => Some(limit),
+            FeedReply::Limit(limit, _) => Some(limit),
             _ => None,
         });
         Ok(all.max().unwrap_or_default())

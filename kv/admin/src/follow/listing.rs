@@ -5,7 +5,7 @@ use super::source::Slots;
 use super::state;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::api::Sieve;
+use kv_client::api::ScanFilter;
 use kv_client::{Client, slot};
 use kv_redis::database;
 
@@ -57,7 +57,7 @@ impl<'a> Listing<'a> {
                     shard,
                     cursor,
                     PAGE,
-                    Sieve {
+                    ScanFilter {
                         database,
                         kind: None,
                     },

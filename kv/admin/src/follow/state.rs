@@ -11,7 +11,7 @@
 use super::notice::Stop;
 use super::source::{Mark, Slots};
 use bytes::Bytes;
-use kv_client::feed::{Call, Errand, Pause, Told};
+use kv_client::feed::{Call, FeedReply, FeedRequest, Pause};
 use kv_client::txn::Claims;
 use kv_client::txn::scratch::Scratch;
 use kv_client::{Client, slot};
@@ -201,10 +201,10 @@ pub(super) async fn change(
 pub(super) async fn pauses(client: &Client) -> Result<Vec<Pause>, Stop> {
     let all = client
         .cluster()
-        .errand(Errand::new(Call::Pause, 0..shards(client).await?))
+        .ask_feeds(FeedRequest::new(Call::Pause, 0..shards(client).await?))
         .await?;
     let pause = |told| match told {
-        Told::Pause(pause) => pause,
+        FeedReply::Pause(pause) => pause,
         _ => Pause::default(),
     };
     Ok(all.into_iter().map(pause).collect())
@@ -215,7 +215,7 @@ pub(super) async fn pause(client: &Client, stamp: u64, is_over: bool) -> Result<
     let call = Call::SetPause(Pause { stamp, is_over });
     client
         .cluster()
-        .errand(Errand::new(call, 0..shards(client).await?))
+        .ask_feeds(FeedRequest::new(call, 0..shards(client).await?))
         .await?;
     Ok(())
 }

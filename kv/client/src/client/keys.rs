@@ -6,7 +6,7 @@ use crate::error::ReadError;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
-use kv_wire::api::Sieve;
+use kv_wire::api::ScanFilter;
 use kv_wire::slot;
 
 /// Keys that the servers look at in one round, together.
@@ -18,7 +18,7 @@ const MAX_WIDTH: usize = 250;
 pub struct Keys {
     client: Client,
     prefix: Bytes,
-    sieve: Sieve,
+    filter: ScanFilter,
     /// The shards that are begun and not finished, each with the place where it continues: a hash
     /// slot in the upper 32 bits, a place within it in the lower ones. At most [`MAX_WIDTH`].
     begun: Vec<(ShardId, u64)>,
@@ -62,7 +62,7 @@ impl Client {
         Keys {
             client: self.clone(),
             prefix: Bytes::copy_from_slice(prefix),
-            sieve: Sieve::default(),
+            filter: ScanFilter::default(),
             begun: Vec::new(),
             untouched: first,
             width: 1,
@@ -75,7 +75,7 @@ impl Keys {
     /// For Holdfast's own programs: those of another database.
     #[doc(hidden)]
     pub fn in_database(mut self, database: u8) -> Keys {
-        (self.sieve.database, self.prefix) =
+        (self.filter.database, self.prefix) =
             (database, kv_redis::database::key(database, &self.prefix));
         self
     }
@@ -103,7 +103,7 @@ impl Keys {
         let asked = self.begun.len().min(self.width);
         let each = (ROUND / asked) as u32;
         let step = |&(shard, from): &(ShardId, u64)| {
-            self.client.cluster.scan(shard, from, each, self.sieve)
+            self.client.cluster.scan(shard, from, each, self.filter)
         };
         let steps: Vec<_> = self.begun[..asked].iter().map(step).collect();
         let answers = try_join_all(steps).await?;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_engine::Failure;
 use kv_redis::{Read, Reply};
-use kv_wire::api::Sieve;
+use kv_wire::api::ScanFilter;
 
 impl Client {
     /// Returns the value of a key, or `None` when the key does not exist. The read is linearizable:
@@ -65,7 +65,7 @@ impl Client {
     ) -> Result<(Vec<Bytes>, Option<u64>), ReadError> {
         Ok(self
             .cluster
-            .scan(shard, cursor, count, Sieve::default())
+            .scan(shard, cursor, count, ScanFilter::default())
             .await?)
     }
 }

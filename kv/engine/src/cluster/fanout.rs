@@ -1,4 +1,4 @@
-//! Sends an [`Errand`] to the groups of its shards, with one request for each.
+//! Sends an [`FeedRequest`] to the groups of its shards, with one request for each.
 
 use super::Cluster;
 use crate::answer::{Answer, RouteError};
@@ -8,7 +8,7 @@ use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kv_wire::api::Request;
-use kv_wire::feed::{Errand, Told};
+use kv_wire::feed::{FeedReply, FeedRequest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct Attempt {
     pub(super) id: u64,
     pub(super) route: Option<Route>,
     /// The shards that have answered.
-    pub told: Vec<(ShardId, Told)>,
+    pub told: Vec<(ShardId, FeedReply)>,
     /// The others.
     pub rest: BTreeSet<ShardId>,
     /// Failures in a row.
@@ -51,17 +51,17 @@ impl Fanout {
     }
 
     /// Begins an attempt at each group that seems to serve some of the shards.
-    pub fn send(&mut self, errand: Errand, failures: u32) {
+    pub fn send(&mut self, request: FeedRequest, failures: u32) {
         let mut groups = BTreeMap::new();
-        for (shard, position) in errand.shards {
+        for (shard, position) in request.shards {
             let route = self.router.route(shard);
             let group = route.as_ref().ok().map(|route| route.group);
             let (_, shards) = groups.entry(group).or_insert((route, Vec::new()));
             shards.push((shard, position));
         }
         for (route, shards) in groups.into_values() {
-            let call = errand.call.clone();
-            self.send_to(route, Errand { call, shards }, failures);
+            let call = request.call.clone();
+            self.send_to(route, FeedRequest { call, shards }, failures);
         }
     }
 
@@ -69,11 +69,11 @@ impl Fanout {
     pub(super) fn send_to(
         &mut self,
         route: Result<Route, RouteError>,
-        errand: Errand,
+        request: FeedRequest,
         failures: u32,
     ) -> u64 {
         self.sent += 1;
-        let attempt = attempt(self.router.clone(), self.sent, route, errand, failures);
+        let attempt = attempt(self.router.clone(), self.sent, route, request, failures);
         let permit = self.permit.clone();
         self.attempts.push(tokio::spawn(async move {
             let _permit = permit;
@@ -96,25 +96,25 @@ async fn attempt(
     router: Arc<Router>,
     id: u64,
     route: Result<Route, RouteError>,
-    mut errand: Errand,
+    mut request: FeedRequest,
     failures: u32,
 ) -> Attempt {
     // A refusal is about the first shard, and a long answer prefers it, so they take turns.
-    let first = world::random::random_u64() % errand.shards.len() as u64;
-    errand.shards.rotate_left(first as usize);
-    let first = errand.shards[0].0;
-    let mut rest: BTreeSet<_> = errand.shards.iter().map(|(shard, _)| *shard).collect();
+    let first = world::random::random_u64() % request.shards.len() as u64;
+    request.shards.rotate_left(first as usize);
+    let first = request.shards[0].0;
+    let mut rest: BTreeSet<_> = request.shards.iter().map(|(shard, _)| *shard).collect();
     let answer = match &route {
         Ok(route) => {
             router
-                .ask(route, Request::Feed(errand.into()), failures)
+                .ask(route, Request::Feed(request.into()), failures)
                 .await
         }
         Err(error) => Answer::RouteError(error.clone()),
     };
     let route = route.ok();
     let (mut told, error) = match answer {
-        Answer::Fed(told) => (told, None),
+        Answer::Feed(told) => (told, None),
         Answer::Invalid(failure) => (Vec::new(), Some(failure)),
         other => {
             let error = match other {
@@ -144,11 +144,11 @@ async fn attempt(
 }
 
 impl Cluster {
-    /// Repeats an errand without positions until each shard has answered.
-    pub async fn errand(&self, errand: Errand) -> Result<Vec<Told>, Failure> {
+    /// Repeats a request without positions until each shard has answered.
+    pub async fn ask_feeds(&self, request: FeedRequest) -> Result<Vec<FeedReply>, Failure> {
         let (mut fanout, mut all, mut last) = (Fanout::new(self), Vec::new(), None);
-        let (call, shards) = (errand.call.clone(), errand.shards.len());
-        fanout.send(errand, 0);
+        let (call, shards) = (request.call.clone(), request.shards.len());
+        fanout.send(request, 0);
         let collect = async {
             while all.len() < shards {
                 let attempt = fanout.next().await;
@@ -157,7 +157,10 @@ impl Cluster {
                     None => all.extend(attempt.told.into_iter().map(|(_, told)| told)),
                     error => last = error,
                 }
-                fanout.send(Errand::new(call.clone(), attempt.rest), attempt.failures);
+                fanout.send(
+                    FeedRequest::new(call.clone(), attempt.rest),
+                    attempt.failures,
+                );
             }
             Ok(all)
         };

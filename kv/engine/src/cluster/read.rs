@@ -7,7 +7,7 @@ use crate::router::{self, Route};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::{Read, Reply};
-use kv_wire::api::{self, Request, Sieve};
+use kv_wire::api::{self, Request, ScanFilter};
 use kv_wire::slot;
 
 impl Cluster {
@@ -66,7 +66,7 @@ impl Cluster {
         shard: ShardId,
         from: u64,
         count: u32,
-        sieve: Sieve,
+        filter: ScanFilter,
     ) -> Result<(Vec<Bytes>, Option<u64>), Failure> {
         let shards = self.config().await?.shards.len();
         if shard as usize >= shards {
@@ -74,13 +74,13 @@ impl Cluster {
                 "there is no shard {shard}: the cluster has {shards}"
             )));
         }
-        let request = |shard| match sieve == Sieve::default() {
+        let request = |shard| match filter == ScanFilter::default() {
             true => Request::Scan { shard, from, count },
-            false => Request::Sift {
+            false => Request::ScanFiltered {
                 shard,
                 from,
                 count,
-                sieve,
+                filter,
             },
         };
         match self.ask(|_| shard, request).await? {

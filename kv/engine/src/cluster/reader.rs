@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::router::{Novelty, Route};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::{Either, select};
-use kv_wire::feed::{Call, Entry, Errand, Mark, Position, Told, Topic};
+use kv_wire::feed::{Call, Entry, FeedReply, FeedRequest, Mark, Position, Topic};
 use kv_wire::per_shard::PerShard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -114,9 +114,9 @@ impl Reader {
                 continue;
             }
             if pull.attempt.is_none() {
-                let errand = self.next_pull(&pull);
-                pull.follows = matches!(errand.call, Call::Follow(..));
-                pull.attempt = Some(self.pulls.send_to(Ok(pull.route.clone()), errand, 0));
+                let request = self.next_pull(&pull);
+                pull.follows = matches!(request.call, Call::Follow(..));
+                pull.attempt = Some(self.pulls.send_to(Ok(pull.route.clone()), request, 0));
             }
             self.groups.insert(group, pull);
         }
@@ -130,25 +130,25 @@ impl Reader {
         }
     }
 
-    fn errand<'a>(&self, call: Call, shards: impl Iterator<Item = &'a ShardId>) -> Errand {
+    fn request<'a>(&self, call: Call, shards: impl Iterator<Item = &'a ShardId>) -> FeedRequest {
         let shards = shards.map(|shard| (*shard, self.position(*shard)));
         let shards = shards.collect();
-        Errand { call, shards }
+        FeedRequest { call, shards }
     }
 
-    fn next_pull(&self, pull: &Pull) -> Errand {
+    fn next_pull(&self, pull: &Pull) -> FeedRequest {
         let (topic, shards) = (self.topic.clone(), pull.shards.iter());
         let has_marks = (self.pulls.router).may_have(pull.route.group, Novelty::Questions);
         match pull.mark {
-            _ if !has_marks || shards.len() == 1 => self.errand(Call::Pull(topic), shards),
-            None => self.errand(Call::Follow(topic, None), shards),
-            mark => self.errand(Call::Follow(topic, mark), shards.take(1)),
+            _ if !has_marks || shards.len() == 1 => self.request(Call::Pull(topic), shards),
+            None => self.request(Call::Follow(topic, None), shards),
+            mark => self.request(Call::Follow(topic, mark), shards.take(1)),
         }
     }
 
     fn join(&mut self, shards: BTreeSet<ShardId>, failures: u32) {
-        let errand = self.errand(Call::Join(self.topic.clone()), shards.iter());
-        self.joins.send(errand, failures);
+        let request = self.request(Call::Join(self.topic.clone()), shards.iter());
+        self.joins.send(request, failures);
         self.joining.extend(shards);
     }
 
@@ -158,7 +158,7 @@ impl Reader {
         }
         self.join(attempt.rest, attempt.failures);
         for (shard, told) in attempt.told {
-            let (Told::At(position), Some(route)) = (told, &attempt.route) else {
+            let (FeedReply::At(position), Some(route)) = (told, &attempt.route) else {
                 return Err(Failure::Compacted);
             };
             self.positions.insert(shard, Some(position));
@@ -193,12 +193,12 @@ impl Reader {
         };
         (pull.attempt, pull.mark) = (None, None);
         match (&mut attempt.told[..], &attempt.error) {
-            ([(_, Told::Followed(mark, found))], _) => {
+            ([(_, FeedReply::Followed(mark, found))], _) => {
                 let count: usize = found.iter().map(|(_, entries)| entries.len()).sum();
                 pull.mark = mark.filter(|_| count <= FEW);
                 // The others are on their way into this pull, or another one.
                 found.retain(|(shard, _)| pull.shards.contains(shard));
-                let told = |(shard, entries)| (shard, Told::Entries(entries));
+                let told = |(shard, entries)| (shard, FeedReply::Entries(entries));
                 attempt.told = std::mem::take(found).into_iter().map(told).collect();
                 attempt.rest.clear();
             }
@@ -217,7 +217,8 @@ impl Reader {
         self.join(attempt.rest, attempt.failures);
         let mut all = Vec::new();
         for (shard, told) in attempt.told {
-            let (Told::Entries(entries), Some(Some(at))) = (told, self.positions.get_mut(&shard))
+            let (FeedReply::Entries(entries), Some(Some(at))) =
+                (told, self.positions.get_mut(&shard))
             else {
                 return Err(Failure::Compacted);
             };

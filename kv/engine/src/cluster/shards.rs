@@ -8,7 +8,7 @@ use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
 use kv_redis::{Read, Reply};
 use kv_wire::ShardSize;
-use kv_wire::api::{MAX_BATCH, Op, Outcome, Request, Response, ShardState, Sieve};
+use kv_wire::api::{MAX_BATCH, Op, Outcome, Request, Response, ScanFilter, ShardState};
 use kv_wire::step::{Step, Stepped};
 use std::collections::BTreeMap;
 use world::clock::{now, timeout};
@@ -141,7 +141,7 @@ impl Cluster {
                     shard,
                     from,
                     MAX_BATCH as u32,
-                    Sieve {
+                    ScanFilter {
                         database,
                         kind: None,
                     },

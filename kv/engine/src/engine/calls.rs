@@ -8,7 +8,7 @@ use crate::job::Job;
 use crate::timeouts::{Allowed, Place};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
-use kv_wire::feed::{Errand, Told};
+use kv_wire::feed::{FeedReply, FeedRequest};
 use kv_wire::step::Lane;
 use kv_wire::{Outcome, ShardSize};
 use smallvec::SmallVec;
@@ -96,10 +96,10 @@ impl Context<'_> {
         self.engine.batches.note_contention();
     }
 
-    /// The answers of all shards of an errand.
-    pub async fn errand(self, errand: Errand) -> Result<Vec<Told>, Failure> {
-        let changes = errand.changes();
-        let send = |cluster: Cluster| async move { cluster.errand(errand).await };
+    /// The answers of all shards of a request.
+    pub async fn ask_feeds(self, request: FeedRequest) -> Result<Vec<FeedReply>, Failure> {
+        let changes = request.changes();
+        let send = |cluster: Cluster| async move { cluster.ask_feeds(request).await };
         match self.call_at(Place::AllGroups, send).await {
             Err(Failure::Unavailable(reason)) if changes => Err(Failure::unknown(reason)),
             told => told,

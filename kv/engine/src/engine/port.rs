@@ -11,7 +11,7 @@ use crate::timeouts::{Allowed, Place};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::{Read, Reply};
-use kv_wire::api::{Op, Outcome, Request, Response, Sieve};
+use kv_wire::api::{Op, Outcome, Request, Response, ScanFilter};
 use kv_wire::slot;
 
 /// Where a command has come in.
@@ -182,22 +182,22 @@ impl<'a> Context<'a> {
         shard: ShardId,
         from: u64,
         count: u32,
-        sieve: Sieve,
+        filter: ScanFilter,
     ) -> Result<(Vec<Bytes>, Option<u64>), Failure> {
         let Some(own) = self.own() else {
             let scan =
-                |cluster: Cluster| async move { cluster.scan(shard, from, count, sieve).await };
+                |cluster: Cluster| async move { cluster.scan(shard, from, count, filter).await };
             return self.call(&[shard], scan).await;
         };
         let at = self.target(slot::slots(shard, self.shards().await?).0, shard)?;
         match own
             .read(
                 at,
-                Request::Sift {
+                Request::ScanFiltered {
                     shard,
                     from,
                     count,
-                    sieve,
+                    filter,
                 },
                 true,
             )

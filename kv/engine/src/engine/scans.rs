@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use kv_wire::api::Sieve;
+use kv_wire::api::ScanFilter;
 use kv_wire::question::{Answered, Question};
 use kv_wire::txn::MAX_SHARDS;
 use std::collections::BTreeMap;
@@ -24,11 +24,11 @@ impl Context<'_> {
         shards: &[ShardId],
         from: u64,
         count: u32,
-        sieve: Sieve,
+        filter: ScanFilter,
     ) -> Option<(Vec<Bytes>, Option<u64>)> {
         let (first, last) = (*shards.first()?, *shards.last()?);
         let to = (self.queried_with(first, false)?, first);
-        let question = Question::Scan(first..=last, from, count, sieve);
+        let question = Question::Scan(first..=last, from, count, filter);
         match self.engine.queries.ask_one(to, question).await {
             Answered::Keys(keys, next) => Some((keys, next)),
             _ => None,

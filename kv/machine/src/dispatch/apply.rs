@@ -80,11 +80,11 @@ impl KvMachine {
             Command::Notices(notices) => {
                 return self.journaling(rows, |machine, rows| machine.notices(rows, at, &notices));
             }
-            Command::Feed(errand) => {
+            Command::Feed(request) => {
                 return self.journaling(rows, |machine, rows| {
                     let feeds = &mut machine.feeds;
-                    let response = feeds.run_errand(&mut machine.shards, rows, at, &errand)?;
-                    if let Call::SetLimit(database, _) = errand.call {
+                    let response = feeds.run_request(&mut machine.shards, rows, at, &request)?;
+                    if let Call::SetLimit(database, _) = request.call {
                         machine.keys.drop_unlimited_weights(feeds, database);
                     }
                     Ok(response.into())

@@ -87,7 +87,7 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
     match query {
         Query::Get { .. } | Query::Read { .. } => Some(Answer::Timed(None, Response::Busy)),
         Query::Scan { .. }
-        | Query::Sift(..)
+        | Query::ScanFiltered(..)
         | Query::Blocks(..)
         | Query::Pages(..)
         | Query::Presence(..)

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::{Deadline, Read, Reply};
 use kv_thresholds::Threshold;
-use kv_wire::api::{Response, Sieve, check_key, check_read};
+use kv_wire::api::{Response, ScanFilter, check_key, check_read};
 use kv_wire::question::{Answered, Question};
 use kv_wire::slot;
 use kv_wire::step::{Obstacle, Stepped};
@@ -62,8 +62,8 @@ impl KvMachine {
                         .look_at(shards, feeds, rows, place, None, (claim, *room));
                     look.map(timed)
                 }
-                Question::Scan(shards, from, count, sieve) => {
-                    let found = self.scan_on(rows, now_ms, shards, (*from, *count), *sieve);
+                Question::Scan(shards, from, count, filter) => {
+                    let found = self.scan_on(rows, now_ms, shards, (*from, *count), *filter);
                     found.map(|answered| (None, answered))
                 }
                 Question::Programs(_) => match (programs.next(), asked.now) {
@@ -107,7 +107,7 @@ impl KvMachine {
         now_ms: u64,
         shards: &RangeInclusive<ShardId>,
         (from, count): (u64, u32),
-        sieve: Sieve,
+        filter: ScanFilter,
     ) -> Result<Answered, StoreError> {
         let (began, total, mut all) = (now(), self.shards.total(), Vec::new());
         let mut bytes = 0;
@@ -119,7 +119,7 @@ impl KvMachine {
             );
             let is_enough =
                 left == 0 || bytes > Threshold::RunBytes.get() || began.elapsed() > TURN;
-            let query = Query::Sift(shard, from, left, sieve);
+            let query = Query::ScanFiltered(shard, from, left, filter);
             let is_free =
                 self.shards.serves(shard) && self.txns.locked_for(&self.shards, &query).is_empty();
             let answer =

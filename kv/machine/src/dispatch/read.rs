@@ -11,7 +11,7 @@ use crate::formats::query::{Answer, Page, Query};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
-use kv_wire::api::{Response, ShardStatus, Sieve};
+use kv_wire::api::{Response, ScanFilter, ShardStatus};
 use raft::store::{Rows, StoreError};
 
 impl KvMachine {
@@ -26,7 +26,7 @@ impl KvMachine {
         {
             return Ok(refusal);
         }
-        let scan = |shard, from, count, sieve| {
+        let scan = |shard, from, count, filter| {
             let locked_at = |key: &[u8]| self.txns.locked_at(shard, key);
             self.keys
                 .scan(
@@ -34,7 +34,7 @@ impl KvMachine {
                     rows,
                     (now_ms, locked_at),
                     (shard, from, count),
-                    sieve,
+                    filter,
                 )
                 .map(Answer::Response)
         };
@@ -60,8 +60,8 @@ impl KvMachine {
                 let stock = |key: &Bytes| reading::stock(&self.shards, rows, key);
                 Answer::Stocks(keys.iter().map(stock).collect::<Result<_, _>>()?)
             }
-            Query::Scan { shard, from, count } => scan(shard, from, count, Sieve::default())?,
-            Query::Sift(shard, from, count, sieve) => scan(shard, from, count, sieve)?,
+            Query::Scan { shard, from, count } => scan(shard, from, count, ScanFilter::default())?,
+            Query::ScanFiltered(shard, from, count, filter) => scan(shard, from, count, filter)?,
             Query::Pages(shard, ref asked) => {
                 Answer::Response(reading::fetch_pages(&self.shards, rows, shard, asked)?)
             }
@@ -168,9 +168,9 @@ impl KvMachine {
             Query::Backlog(log_ms) => {
                 Answer::Backlog(self.txns.backlog(&self.shards, log_ms.unwrap_or(now_ms)))
             }
-            Query::Feed(ref errand) => {
+            Query::Feed(ref request) => {
                 let size = |shard, database| self.keys.weight(shard, database);
-                Answer::Response(self.feeds.read_feeds(&self.shards, rows, errand, size)?)
+                Answer::Response(self.feeds.read_feeds(&self.shards, rows, request, size)?)
             }
             Query::Feeds(log_ms) => {
                 Answer::Feeds(self.feeds.summary(&self.shards, &self.space, log_ms))

@@ -15,7 +15,7 @@ use super::state::{Cursor, Run, to_runs};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use kv_wire::api::Op;
-use kv_wire::feed::Errand;
+use kv_wire::feed::FeedRequest;
 use kv_wire::txn::{Addressed, Notice, TxnId};
 use raft::protocol::NodeId;
 use raft::session::Seq;
@@ -183,7 +183,7 @@ pub enum Command {
         notice: Notice,
     },
     /// Changes subscriptions of shards. Level 3.
-    Feed(Arc<Errand>),
+    Feed(Arc<FeedRequest>),
     /// Deletes a bounded number of old rows of feeds, and lets subscriptions lapse. Level 3.
     Trim,
     /// Lets all subscriptions lapse, because the group may have lost entries. Level 3.
@@ -215,8 +215,8 @@ pub enum Command {
     },
     /// Deletes keys of databases that evict, unless they have changed or are locked. Level 4.
     Evict(Vec<Victim>),
-    /// [Cancels](ctrler_client::cancel) a move. The group `keeper` goes on serving the shard, unless it is
-    /// frozen. Once that is recorded, the new owner drops its copy. Level 4.
+    /// [Cancels](ctrler_client::cancel) a move. The group `keeper` goes on serving the shard,
+    /// unless it is frozen. Once that is recorded, the new owner drops its copy. Level 4.
     Cancel {
         /// The shard.
         shard: ShardId,
@@ -308,7 +308,7 @@ impl Command {
             Command::FreezePlain { .. } | Command::Notices(_) => 4,
             Command::FreezeOlder { .. } | Command::List { .. } | Command::Evict(_) => 4,
             Command::Cancel { .. } | Command::Redirect { .. } => 4,
-            Command::Feed(errand) => errand.level(),
+            Command::Feed(request) => request.level(),
             Command::Notice { notice, .. } => notice.level(),
             Command::Dated { command, .. } => command.level().max(3),
             Command::Backup(Step::Load(load)) if load.records.iter().any(Record::is_of_level_4) => {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use ctrler_client::report::{Arriving, Sizes};
 use kv_wire::api::{Outcome, Response, ShardStatus};
-use kv_wire::feed::Errand;
+use kv_wire::feed::FeedRequest;
 use kv_wire::question::{Answered, Questions, Stock};
 use kv_wire::txn::scratch::Scratch;
 use kv_wire::txn::{Claim, Parts, TxnId};
@@ -147,12 +147,12 @@ pub enum Query {
     Remains(TxnId),
     /// A `Scan` or `Sizes` that is answered with [`Answer::Locked`] while its shards have locks.
     Unlocked(Box<Query>),
-    /// An errand that changes nothing. Answered with a `Response`.
-    Feed(Arc<Errand>),
+    /// A request that changes nothing. Answered with a `Response`.
+    Feed(Arc<FeedRequest>),
     /// Answered with the [`Summary`] of the feeds at this log time.
     Feeds(u64),
-    /// A `Scan` with its shard, cursor and count, of the keys that pass a sieve.
-    Sift(ShardId, u64, u32, kv_wire::api::Sieve),
+    /// A `Scan` with its shard, cursor and count, of the keys that pass a filter.
+    ScanFiltered(ShardId, u64, u32, kv_wire::api::ScanFilter),
     /// Pages of a collection. Answered with a `Response`.
     Pages(ShardId, Box<kv_wire::txn::Fetch>),
     /// Whether a key holds a collection. Answered with a `Response`.

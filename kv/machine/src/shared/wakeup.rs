@@ -51,17 +51,17 @@ impl Wakeup {
     }
 
     /// Where changes wait during a hold.
-    pub fn door(&self) -> &Door {
+    pub fn backup_pause(&self) -> &Door {
         &self.door
     }
 
     /// Where the writers of a shard wait for its move.
-    pub fn brake(&self) -> &Brake {
+    pub fn move_throttle(&self) -> &Brake {
         &self.brake
     }
 
     /// Where requests wait for locked keys.
-    pub fn line(&self) -> &Line {
+    pub fn lock_queue(&self) -> &Line {
         &self.line
     }
 

@@ -3,7 +3,7 @@
 use super::golden::hex;
 use kv_machine::command::Command;
 use kv_redis::channels::{Classes, Filter, Kind, Message, Note};
-use kv_wire::feed::{Call, Entry, Errand, Event, Pause, Position, Setting, Told, Topic};
+use kv_wire::feed::{Call, Entry, Event, FeedReply, FeedRequest, Pause, Position, Setting, Topic};
 use kv_wire::step::{Step, Stepped};
 use kv_wire::txn::{Audience, Change, Claim, Found, Look, Notice, Part, Remaining, TxnId};
 use std::sync::Arc;
@@ -105,13 +105,13 @@ fn golden_feeds() {
         since: 4,
         ordinal: 5,
     };
-    let errand = Errand {
+    let request = FeedRequest {
         call: Call::Join(Topic::Key(key())),
         shards: vec![(7, Some(at))],
     };
     has(
         [
-            Command::Feed(errand.into()),
+            Command::Feed(request.into()),
             Command::Trim,
             Command::EndFeeds,
         ],
@@ -127,7 +127,7 @@ fn golden_feeds() {
     });
     has(Call::Follow(Topic::Prefix(key()), mark), "0c 01016b 010607");
     has(
-        Told::Followed(mark, vec![(1, vec![(key(), 6)])]),
+        FeedReply::Followed(mark, vec![(1, vec![(key(), 6)])]),
         "0a 010607 01 01 01016b06",
     );
     let counts = vec![(
@@ -153,10 +153,10 @@ fn golden_feeds() {
     has(Call::Set(Setting { stamp: 1, classes }), "05 01 c030");
     has(
         [
-            Told::At(at),
-            Told::Entries(vec![(key(), 6)]),
-            Told::Compacted,
-            Told::Done,
+            FeedReply::At(at),
+            FeedReply::Entries(vec![(key(), 6)]),
+            FeedReply::Compacted,
+            FeedReply::Done,
         ],
         "000405 0101016b06 02 03",
     );
@@ -203,5 +203,5 @@ fn golden_pause() {
     let (stamp, is_over) = (5, true);
     let pause = Pause { stamp, is_over };
     has([Call::Pause, Call::SetPause(pause)], "0a 0b0501");
-    has(Told::Pause(pause), "09 0501");
+    has(FeedReply::Pause(pause), "09 0501");
 }

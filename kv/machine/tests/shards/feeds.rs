@@ -8,26 +8,26 @@ use kv_machine::rounds::Turn;
 use kv_redis::Reply;
 use kv_redis::channels::{Classes, Filter, Kind};
 use kv_wire::api::{Op, Response};
-use kv_wire::feed::{Call, Entry, Errand, Event, Position, Setting, Told, Topic};
+use kv_wire::feed::{Call, Entry, Event, FeedReply, FeedRequest, Position, Setting, Topic};
 use world::codec::decode;
 
 const HOUR_MS: u64 = 3_600_000;
 
 fn respond(group: &mut Group, call: Call, from: Option<Position>) -> Response {
-    let errand = Errand {
+    let request = FeedRequest {
         call,
         shards: vec![(0, from)],
     };
-    match errand.changes() {
-        true => decode(&group.commit(&Command::Feed(errand.into()), 1)).unwrap(),
-        false => group.ask(&Query::Feed(errand.into())),
+    match request.changes() {
+        true => decode(&group.commit(&Command::Feed(request.into()), 1)).unwrap(),
+        false => group.ask(&Query::Feed(request.into())),
     }
 }
 
 /// `None`: the shard is not served there.
-fn tell(group: &mut Group, call: Call, from: Option<Position>) -> Option<Told> {
+fn tell(group: &mut Group, call: Call, from: Option<Position>) -> Option<FeedReply> {
     match respond(group, call, from) {
-        Response::Fed(mut told) => Some(told.remove(0).1),
+        Response::Feed(mut told) => Some(told.remove(0).1),
         Response::WrongGroup { .. } => None,
         other => panic!("{other:?}"),
     }
@@ -53,7 +53,7 @@ struct Reader(Topic, Position);
 impl Reader {
     fn join(group: &mut Group, topic: Topic) -> Reader {
         match tell(group, Call::Join(topic.clone()), None) {
-            Some(Told::At(position)) => Reader(topic, position),
+            Some(FeedReply::At(position)) => Reader(topic, position),
             other => panic!("{other:?}"),
         }
     }
@@ -62,7 +62,7 @@ impl Reader {
         Reader::join(cluster.owner(), Topic::Prefix(prefix.into()))
     }
 
-    fn renew(&self, group: &mut Group) -> Option<Told> {
+    fn renew(&self, group: &mut Group) -> Option<FeedReply> {
         tell(group, Call::Join(self.0.clone()), Some(self.1))
     }
 
@@ -71,13 +71,13 @@ impl Reader {
         let mut all = Vec::new();
         loop {
             match tell(group, Call::Pull(self.0.clone()), Some(self.1)) {
-                Some(Told::Entries(entries)) if !entries.is_empty() => {
+                Some(FeedReply::Entries(entries)) if !entries.is_empty() => {
                     for (entry, ordinal) in entries {
                         self.1.ordinal = ordinal;
                         all.push(shown(decode(&entry).unwrap()));
                     }
                 }
-                Some(Told::Compacted) => return vec!["compacted".into()],
+                Some(FeedReply::Compacted) => return vec!["compacted".into()],
                 _ => return all,
             }
         }
@@ -104,7 +104,7 @@ fn listen(cluster: &mut Cluster, number: u64, pattern: &'static str, count: u64)
         number,
         counts,
     };
-    assert_eq!(tell(cluster.owner(), call, None), Some(Told::Done));
+    assert_eq!(tell(cluster.owner(), call, None), Some(FeedReply::Done));
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_reader_gets_each_change_once_whenever_the_shard_moves() {
                         written.push(format!("k={}", written.len()));
                     }
                     2 => {
-                        assert_ne!(reader.renew(group), Some(Told::Compacted));
+                        assert_ne!(reader.renew(group), Some(FeedReply::Compacted));
                         seen.extend(reader.read(group));
                     }
                     3 => group.restart(0),
@@ -194,7 +194,7 @@ fn a_reader_that_joins_again_keeps_its_position() {
     let mut cluster = Cluster::new(&[3], usize::MAX);
     let reader = Reader::of(&mut cluster, "");
     run(&mut cluster, "set k unread");
-    assert_eq!(reader.renew(cluster.owner()), Some(Told::At(reader.1)));
+    assert_eq!(reader.renew(cluster.owner()), Some(FeedReply::At(reader.1)));
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn a_lapse_leaves_no_row_and_no_unseen_gap() {
     (0..3000).for_each(|_| run(&mut cluster, "set a 1"));
     cluster.owner().commit(&Command::Trim, HOUR_MS);
     cluster.owner().restart(0);
-    assert_eq!(old.renew(cluster.owner()), Some(Told::Compacted));
+    assert_eq!(old.renew(cluster.owner()), Some(FeedReply::Compacted));
     done(cluster.owner(), &Command::Trim);
     run(&mut cluster, "set a unseen");
     assert_eq!(cluster.owner().members[0].rows.len(), rows);
@@ -276,7 +276,7 @@ fn too_many_topics_are_refused_until_unread_ones_lapse() {
     let mut cluster = Cluster::new(&[3], usize::MAX);
     let join = |group: &mut Group, n| {
         let call = Call::Join(Topic::Key(format!("{n:65024}").into()));
-        matches!(respond(group, call, None), Response::Fed(_))
+        matches!(respond(group, call, None), Response::Feed(_))
     };
     let group = cluster.owner();
     assert_eq!((0..1000).find(|n| !join(group, *n)), Some(512));

@@ -6,7 +6,7 @@ use kv_machine::command::{Ack, Command};
 use kv_machine::query::Query;
 use kv_redis::database;
 use kv_thresholds::Threshold;
-use kv_wire::api::{Op, Response, Sieve};
+use kv_wire::api::{Op, Response, ScanFilter};
 
 fn put(cluster: &mut Cluster, database: u8, names: std::ops::Range<u32>) {
     for name in names {
@@ -25,11 +25,11 @@ fn put(cluster: &mut Cluster, database: u8, names: std::ops::Range<u32>) {
 fn scan(cluster: &mut Cluster, database: u8) -> (usize, usize) {
     let (mut cursor, mut found, mut steps) = (Some(0), 0, 0);
     while let Some(from) = cursor {
-        let query = Query::Sift(
+        let query = Query::ScanFiltered(
             0,
             from,
             10,
-            Sieve {
+            ScanFilter {
                 database,
                 kind: None,
             },

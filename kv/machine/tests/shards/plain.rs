@@ -8,7 +8,7 @@ use kv_machine::value::PIECE_BYTES;
 use kv_redis::parse::{self, Clock};
 use kv_redis::{Reply, database};
 use kv_wire::api::{MAX_KEY, Op, Outcome};
-use kv_wire::feed::{Call, Errand, Topic};
+use kv_wire::feed::{Call, FeedRequest, Topic};
 use kv_wire::slot;
 use kv_wire::step::{Batch, Share, Step, Stepped};
 use kv_wire::txn::claims;
@@ -61,7 +61,7 @@ fn obstacle(rng: &mut Rng, group: &Group) -> Option<Command> {
             let disks = [(1, group.members[0].rows.bytes() + rng.below(40_000))].into();
             Command::Quota { disks }
         }
-        4 => Command::Feed(Errand::new(Call::Join(Topic::Key(key)), [shard]).into()),
+        4 => Command::Feed(FeedRequest::new(Call::Join(Topic::Key(key)), [shard]).into()),
         _ => return None,
     })
 }

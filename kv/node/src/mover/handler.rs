@@ -60,7 +60,7 @@ impl MoveHandler<'_> {
             MoveRequest::Copy { shard, .. } | MoveRequest::CopyAt { shard, .. },
         ) = (&answer, &ask.request)
         {
-            self.wakeup.brake().sent(*shard, delta);
+            self.wakeup.move_throttle().sent(*shard, delta);
         }
         match answer {
             MoveReply::Delta(first) if leads => self.read_on(&ask, first).await,
@@ -91,7 +91,7 @@ impl MoveHandler<'_> {
             match self.query(&query).await {
                 Ok(PullReply::Delta(delta)) if delta.from == from => {
                     world::mark!("round: an answer has several chunks");
-                    self.wakeup.brake().sent(shard, &delta);
+                    self.wakeup.move_throttle().sent(shard, &delta);
                     (bytes, next) = (bytes + delta.bytes(), delta.next.clone());
                     deltas.push(delta);
                 }
@@ -185,7 +185,10 @@ impl MoveHandler<'_> {
             return self.propose(Command::FreezePlain { shard, num }).await;
         }
         // No entry of this level judges that. So none may come between the look and the freeze.
-        let (door, id) = (self.wakeup.door(), world::random::random_u64().into());
+        let (door, id) = (
+            self.wakeup.backup_pause(),
+            world::random::random_u64().into(),
+        );
         let term = self.replica.leader().1;
         if !self.replica.is_leader() || !door.close(id, CLOSED).await {
             return Err(MoveReply::Busy);

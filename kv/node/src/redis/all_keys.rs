@@ -9,7 +9,7 @@ use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_redis::table::AllKeys;
 use kv_redis::{Reply, glob, number};
-use kv_wire::api::Sieve;
+use kv_wire::api::ScanFilter;
 use kv_wire::slot::shard_of;
 use kv_wire::{ShardSize, slot};
 use std::collections::BTreeMap;
@@ -30,22 +30,22 @@ const MAX_PATTERN: usize = 1 << 10;
 
 /// Answers one of these commands.
 pub(super) async fn answer(store: &Store, database: u8, asked: AllKeys, args: &[Bytes]) -> Reply {
-    let (sieve, flushed) = (
-        Sieve {
+    let (filter, flushed) = (
+        ScanFilter {
             database,
             kind: None,
         },
         (asked == AllKeys::FlushDatabase).then_some(database),
     );
     let result = match asked {
-        AllKeys::Scan => scan(store, sieve, args).await,
-        AllKeys::Keys => keys(store, sieve, &args[0])
+        AllKeys::Scan => scan(store, filter, args).await,
+        AllKeys::Keys => keys(store, filter, &args[0])
             .await
             .map(|all| Reply::Array(all.into_iter().map(Reply::Bulk).collect())),
         AllKeys::Size => size(store)
             .await
             .map(|all| Reply::Integer(all.get(&database).map_or(0, |(keys, _)| *keys as i64))),
-        AllKeys::Random => random_key(store, sieve).await,
+        AllKeys::Random => random_key(store, filter).await,
         AllKeys::Swap => Err(Reply::error(
             "only a transaction can carry out this command",
         )),
@@ -76,11 +76,11 @@ struct Listed<'a> {
     shards: Vec<ShardId>,
     /// Number of shards of the cluster.
     total: u32,
-    sieve: Sieve,
+    filter: ScanFilter,
 }
 
 impl<'a> Listed<'a> {
-    async fn of(store: &'a Store, sieve: Sieve) -> Result<Listed<'a>, Reply> {
+    async fn of(store: &'a Store, filter: ScanFilter) -> Result<Listed<'a>, Reply> {
         let total = store.shards().await?;
         let shards = match store.kind() {
             Kind::Proxy => (0..total).collect(),
@@ -96,7 +96,7 @@ impl<'a> Listed<'a> {
             store,
             shards,
             total,
-            sieve,
+            filter,
         })
     }
 
@@ -124,8 +124,8 @@ impl<'a> Listed<'a> {
             let scan = async |run: &[ShardId]| {
                 let from = from.max(self.start(run[0]));
                 match run {
-                    [shard] => Some(store.scan(*shard, from, each, self.sieve).await),
-                    run => store.scan_on(run, from, each, self.sieve).await.map(Ok),
+                    [shard] => Some(store.scan(*shard, from, each, self.filter).await),
+                    run => store.scan_on(run, from, each, self.filter).await.map(Ok),
                 }
             };
             let answers = join_all(Vec::from_iter(runs.iter().map(|run| scan(run)))).await;
@@ -170,10 +170,10 @@ pub(super) struct Scan<'a> {
     count: usize,
     pub(super) pattern: Option<&'a Bytes>,
     /// `None`: the type is unknown.
-    pub(super) sieve: Option<Sieve>,
+    pub(super) filter: Option<ScanFilter>,
 }
 
-pub(super) fn parse_scan(mut sieve: Sieve, args: &[Bytes]) -> Result<Scan<'_>, Reply> {
+pub(super) fn parse_scan(mut filter: ScanFilter, args: &[Bytes]) -> Result<Scan<'_>, Reply> {
     let invalid = || Reply::error("invalid cursor");
     let cursor = number::integer(&args[0]).and_then(|c| u64::try_from(c).ok());
     let cursor = cursor.ok_or_else(invalid)?;
@@ -188,33 +188,33 @@ pub(super) fn parse_scan(mut sieve: Sieve, args: &[Bytes]) -> Result<Scan<'_>, R
                 }
             }
             (b"type", Some(given)) => {
-                sieve.kind = kv_redis::Kind::named(given);
-                of_kind = sieve.kind.is_some();
+                filter.kind = kv_redis::Kind::named(given);
+                of_kind = filter.kind.is_some();
             }
             _ => return Err(Reply::error("syntax error")),
         }
     }
-    let (count, sieve) = (count.min(STEP as i64) as usize, of_kind.then_some(sieve));
+    let (count, filter) = (count.min(STEP as i64) as usize, of_kind.then_some(filter));
     Ok(Scan {
         cursor,
         count,
         pattern,
-        sieve,
+        filter,
     })
 }
 
-async fn scan(store: &Store, all: Sieve, args: &[Bytes]) -> Result<Reply, Reply> {
+async fn scan(store: &Store, all: ScanFilter, args: &[Bytes]) -> Result<Reply, Reply> {
     let Scan {
         cursor,
         count,
         pattern,
-        sieve,
+        filter,
     } = parse_scan(all, args)?;
-    let (mut found, next) = Listed::of(store, sieve.unwrap_or(all))
+    let (mut found, next) = Listed::of(store, filter.unwrap_or(all))
         .await?
         .step(cursor, count)
         .await?;
-    found.retain(|key| sieve.is_some() && pattern.is_none_or(|p| glob::matches(p, key, false)));
+    found.retain(|key| filter.is_some() && pattern.is_none_or(|p| glob::matches(p, key, false)));
     let keys = found.into_iter().map(Reply::Bulk).collect();
     Ok(Reply::Array(vec![
         Reply::bulk(next.unwrap_or(0).to_string()),
@@ -231,8 +231,8 @@ fn check_pattern(pattern: &Bytes) -> Result<&Bytes, Reply> {
     }
 }
 
-async fn keys(store: &Store, sieve: Sieve, pattern: &Bytes) -> Result<Vec<Bytes>, Reply> {
-    let mut all = pages(store, (sieve, pattern), 0, (usize::MAX, 0)).await?;
+async fn keys(store: &Store, filter: ScanFilter, pattern: &Bytes) -> Result<Vec<Bytes>, Reply> {
+    let mut all = pages(store, (filter, pattern), 0, (usize::MAX, 0)).await?;
     Ok(all.remove(&0).unwrap_or_default().0)
 }
 
@@ -240,12 +240,12 @@ async fn keys(store: &Store, sieve: Sieve, pattern: &Bytes) -> Result<Vec<Bytes>
 /// Each page stands under its cursor, with that of the next one, or 0.
 pub(super) async fn pages(
     store: &Store,
-    (sieve, pattern): (Sieve, &Bytes),
+    (filter, pattern): (ScanFilter, &Bytes),
     mut start: u64,
     (page, mut enough): (usize, usize),
 ) -> Result<BTreeMap<u64, (Vec<Bytes>, u64)>, Reply> {
     let (pattern, mut pages) = (check_pattern(pattern)?, BTreeMap::new());
-    let listed = Listed::of(store, sieve).await?;
+    let listed = Listed::of(store, filter).await?;
     let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, Some(start));
     let (most, mut turn) = (FEW_KEYS_BYTES.max(store.capacity().bytes / 2), None);
     while let Some(from) = cursor {
@@ -288,7 +288,7 @@ pub(super) async fn of_slot(store: &Store, slot: u32, count: usize) -> Result<Ve
         // Most slots have few keys, and the step would read on into the next ones.
         let step = (2 * found.len()).clamp(16, STEP);
         let (keys, next) = store
-            .scan(shard, from, step as u32, Sieve::default())
+            .scan(shard, from, step as u32, ScanFilter::default())
             .await?;
         found.extend(keys.into_iter().filter(|key| slot::slot(key) == slot));
         cursor = next;
@@ -316,9 +316,9 @@ pub(super) async fn size(store: &Store) -> Result<BTreeMap<u8, (u64, u64)>, Repl
     Ok(all)
 }
 
-async fn random_key(store: &Store, sieve: Sieve) -> Result<Reply, Reply> {
+async fn random_key(store: &Store, filter: ScanFilter) -> Result<Reply, Reply> {
     let mut sizes = sizes(store).await?;
-    sizes.retain(|size| size.keys > 0 && size.database == sieve.database);
+    sizes.retain(|size| size.keys > 0 && size.database == filter.database);
     let total = store.shards().await?;
     let drawn = world::random::random_u64();
     let start = drawn as usize % sizes.len().max(1);
@@ -332,7 +332,7 @@ async fn random_key(store: &Store, sieve: Sieve) -> Result<Reply, Reply> {
             store,
             shards,
             total,
-            sieve,
+            filter,
         };
         // From a random place on, then from the beginning. Keys may have expired.
         for mut cursor in [Some(place), Some(0)] {

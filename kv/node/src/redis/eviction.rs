@@ -6,7 +6,7 @@ use super::store::Store;
 use bytes::Bytes;
 use kv_redis::Reply;
 use kv_redis::eviction::{Limit, Policy};
-use kv_wire::feed::{Call, Errand, Told};
+use kv_wire::feed::{Call, FeedReply, FeedRequest};
 use std::time::Duration;
 use world::clock::timeout;
 
@@ -29,10 +29,10 @@ async fn ask(store: &Store, database: u8, shards: u32) -> Result<Vec<(Limit, u64
         return Ok(Vec::new());
     }
     let all = store
-        .errand(Errand::new(Call::Limit(database), 0..shards))
+        .ask_feeds(FeedRequest::new(Call::Limit(database), 0..shards))
         .await?;
     let limit = |told| match told {
-        Told::Limit(limit, bytes) => {
+        FeedReply::Limit(limit, bytes) => {
             store.learn_limit(database, limit);
             Some((limit, bytes))
         }
@@ -154,7 +154,7 @@ impl Change {
         }
         new.stamp = new.stamp.saturating_add(1);
         store
-            .errand(Errand::new(Call::SetLimit(database, new), 0..shards))
+            .ask_feeds(FeedRequest::new(Call::SetLimit(database, new), 0..shards))
             .await?;
         store.learn_limit(database, new);
         Ok(())

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::try_join;
 use kv_redis::eviction::Limit;
 use kv_redis::{Reply, glob};
-use kv_wire::feed::{Call, Errand, Told};
+use kv_wire::feed::{Call, FeedReply, FeedRequest};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -365,9 +365,9 @@ async fn keyspace(port: &Port) -> Vec<String> {
 async fn timed_hashes(store: &Store) -> Result<BTreeMap<u8, u64>, Reply> {
     let mut all = BTreeMap::new();
     if store.level() >= 4 {
-        let errand = Errand::new(Call::Timed, 0..store.shards().await?);
-        for told in store.errand(errand).await? {
-            if let Told::Timed(counts) = told {
+        let request = FeedRequest::new(Call::Timed, 0..store.shards().await?);
+        for told in store.ask_feeds(request).await? {
+            if let FeedReply::Timed(counts) = told {
                 counts
                     .into_iter()
                     .for_each(|(database, count)| *all.entry(database).or_default() += count);

@@ -19,7 +19,7 @@ use kv_redis::Reply;
 use kv_wire::ShardSize;
 use kv_wire::api::{MAX_KEY, MAX_STRING, MAX_VALUE, Op, Outcome};
 use kv_wire::capacity::Capacity;
-use kv_wire::feed::{Errand, Told};
+use kv_wire::feed::{FeedReply, FeedRequest};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -161,9 +161,9 @@ impl Store {
             })
     }
 
-    /// The answers of all shards of an errand.
-    pub(super) async fn errand(&self, errand: Errand) -> Result<Vec<Told>, Reply> {
-        self.told(self.context().errand(errand).await)
+    /// The answers of all shards of a request.
+    pub(super) async fn ask_feeds(&self, request: FeedRequest) -> Result<Vec<FeedReply>, Reply> {
+        self.told(self.context().ask_feeds(request).await)
     }
 
     pub(super) fn rights(&self) -> &Rights {

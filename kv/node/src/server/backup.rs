@@ -85,7 +85,7 @@ impl BackupService {
     }
 
     async fn take_step(&self, mut step: Step, deadline: Duration) -> Response {
-        let door = self.wakeup.door();
+        let door = self.wakeup.backup_pause();
         if !self.replica.is_leader() || self.replica.is_catching_up() {
             return Response::NotNow;
         }

@@ -13,7 +13,7 @@ use kv_machine::inspect::inspect;
 use kv_machine::query::{Chosen, Query};
 use kv_machine::wakeup::Wakeup;
 use kv_redis::database::COUNT;
-use kv_wire::feed::{Call, Errand, Told};
+use kv_wire::feed::{Call, FeedReply, FeedRequest};
 use raft::Replica;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
@@ -122,12 +122,12 @@ async fn survey(service: &KvService, client: &Cluster, elsewhere: &Sizes) -> Inf
             let others = (0..)
                 .zip(&config.shards)
                 .filter(|(_, owner)| **owner != Some(service.group));
-            let errand = Errand::new(Call::Limit(database), others.map(|(shard, _)| shard));
+            let request = FeedRequest::new(Call::Limit(database), others.map(|(shard, _)| shard));
             let size = |told| match told {
-                Told::Limit(_, bytes) => bytes,
+                FeedReply::Limit(_, bytes) => bytes,
                 _ => 0,
             };
-            if let Ok(all) = client.errand(errand).await {
+            if let Ok(all) = client.ask_feeds(request).await {
                 lock(elsewhere)[usize::from(database)] = Some(all.into_iter().map(size).sum());
             }
         }

@@ -164,10 +164,10 @@ impl Guarded {
             }
             Request::Transfer { to } => audit::transfer(self.inner.group, *to),
             Request::ChangeMembers(change) => audit::members(self.inner.group, change),
-            Request::Feed(errand) => {
-                let (guard, peer, errand) = (self.guard.clone(), peer.clone(), errand.clone());
+            Request::Feed(request) => {
+                let (guard, peer, request) = (self.guard.clone(), peer.clone(), request.clone());
                 let check = move || {
-                    access::check_feed(&guard.rights(Caller::of(&peer))?, &errand.call)
+                    access::check_feed(&guard.rights(Caller::of(&peer))?, &request.call)
                         .map_err(Refusal::Denied)
                 };
                 let answer = check().map(|()| pass(body))?;
@@ -213,13 +213,13 @@ fn limited(
         }
         Request::Txn { call, .. } => access::check_call(&rights, call)?,
         Request::Close { session, .. } => *session = reveal(*session),
-        Request::Open { .. } | Request::Scan { .. } | Request::Sift { .. } => {}
+        Request::Open { .. } | Request::Scan { .. } | Request::ScanFiltered { .. } => {}
         _ => rights.check(Right::Admin, b"")?,
     }
     let answer = pass(encode(&request));
     if !matches!(
         request,
-        Request::Open { .. } | Request::Scan { .. } | Request::Sift { .. }
+        Request::Open { .. } | Request::Scan { .. } | Request::ScanFiltered { .. }
     ) {
         return Ok(answer);
     }

@@ -26,7 +26,9 @@ pub(super) fn begin<'a>(
                 (Kind::Other, None)
             }
         },
-        Request::Scan { shard, .. } | Request::Sift { shard, .. } => (Kind::Scan, Some(*shard)),
+        Request::Scan { shard, .. } | Request::ScanFiltered { shard, .. } => {
+            (Kind::Scan, Some(*shard))
+        }
         Request::Open { shard } | Request::Close { shard, .. } => (Kind::Session, Some(*shard)),
         Request::Identify
         | Request::Feed(_)

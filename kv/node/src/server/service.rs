@@ -244,14 +244,18 @@ impl KvService {
                 let query = Query::Scan { shard, from, count };
                 Box::pin(self.read_all(query, deadline, watch)).await
             }
-            Request::Sift {
+            Request::ScanFiltered {
                 shard,
                 from,
                 count,
-                sieve,
+                filter,
             } => {
-                Box::pin(self.read_all(Query::Sift(shard, from, count, sieve), deadline, watch))
-                    .await
+                Box::pin(self.read_all(
+                    Query::ScanFiltered(shard, from, count, filter),
+                    deadline,
+                    watch,
+                ))
+                .await
             }
             Request::Write { shard, seq, ops } => match check_write(&ops) {
                 Ok(()) => {
@@ -269,7 +273,9 @@ impl KvService {
             Request::Txn { shard, call } => {
                 Box::pin(self.take_call(shard, *call, deadline, watch)).await
             }
-            Request::Feed(errand) => Box::pin(self.take_errand(errand, deadline, watch)).await,
+            Request::Feed(request) => {
+                Box::pin(self.take_feed_request(request, deadline, watch)).await
+            }
             // A session takes little space, and clients need one to delete keys on a full disk.
             Request::Open { shard } => {
                 self.write(Cow::Owned(Command::Open { shard }), false, deadline, watch)

@@ -1,4 +1,4 @@
-//! Answers an [`Errand`] for those of its shards that are served here.
+//! Answers an [`FeedRequest`] for those of its shards that are served here.
 
 use super::Feeds;
 use super::queue::Room;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::{Filter, Kind};
 use kv_wire::api::Response;
-use kv_wire::feed::{Call, Entry, Errand, MAX_NAMES, Position, Told, Topic, sources};
+use kv_wire::feed::{Call, Entry, FeedReply, FeedRequest, MAX_NAMES, Position, Topic, sources};
 use kv_wire::slot;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
@@ -22,13 +22,15 @@ fn misplaced() -> Result<Response, StoreError> {
     Ok(Response::Invalid("not a request of this kind".to_owned()))
 }
 
-/// The shards of an errand that are served here. Without any, the refusal of the first.
-fn asked_here(shards: &Shards, errand: &Errand) -> Result<Asked, Response> {
-    errand.check().map_err(Response::Invalid)?;
-    let mut asked = errand.shards.clone();
+/// The shards of a request that are served here. Without any, the refusal of the first.
+fn asked_here(shards: &Shards, request: &FeedRequest) -> Result<Asked, Response> {
+    request.check().map_err(Response::Invalid)?;
+    let mut asked = request.shards.clone();
     asked.retain(|(shard, _)| shards.serves(*shard));
     match asked.is_empty() {
-        true => Err(shards.refusal(errand.shards[0].0).unwrap_or(Response::Busy)),
+        true => Err(shards
+            .refusal(request.shards[0].0)
+            .unwrap_or(Response::Busy)),
         false => Ok(asked),
     }
 }
@@ -49,16 +51,16 @@ impl Feeds {
         (since == from.since && found.queue.reaches(from.ordinal)).then_some(found)
     }
 
-    /// Carries out an errand that [changes](Errand::changes) something.
-    pub(crate) fn run_errand(
+    /// Carries out a request that [changes](FeedRequest::changes) something.
+    pub(crate) fn run_request(
         &mut self,
         shards: &mut Shards,
         rows: &mut Rows,
         at: LogPosition,
-        errand: &Errand,
+        request: &FeedRequest,
     ) -> Result<Response, StoreError> {
-        let asked = asked_here(shards, errand);
-        let asked = match asked.and_then(|asked| self.with_room(shards, &errand.call, asked)) {
+        let asked = asked_here(shards, request);
+        let asked = match asked.and_then(|asked| self.with_room(shards, &request.call, asked)) {
             Ok(asked) => asked,
             Err(refusal) => return Ok(refusal),
         };
@@ -66,7 +68,7 @@ impl Feeds {
         for (shard, from) in asked {
             let row = &shards[shard];
             let (place, version) = ((shard, row.time(at.time_ms)), row.change(at.index));
-            let told = match &errand.call {
+            let told = match &request.call {
                 Call::Join(topic) => self.join(shards, rows, place, version, topic, from)?,
                 Call::Listen {
                     server,
@@ -75,19 +77,19 @@ impl Feeds {
                 } => self.listen(shards, rows, place, *server, *number, counts)?,
                 Call::Set(setting) => {
                     self.open_feed(shards, shard).raise(rows, *setting)?;
-                    Told::Done
+                    FeedReply::Done
                 }
                 Call::SetLimit(database, limit) => {
                     self.open_feed(shards, shard)
                         .raise_limit(rows, *database, *limit)?;
                     self.wakeup.limits().raise(*database, *limit);
-                    Told::Done
+                    FeedReply::Done
                 }
                 Call::SetPause(pause) => {
                     self.open_feed(shards, shard).raise_pause(rows, *pause)?;
                     shards.set_paused(shard, self.pause(shard).lasts());
                     self.wakeup.expires();
-                    Told::Done
+                    FeedReply::Done
                 }
                 Call::Pull(_)
                 | Call::Follow(..)
@@ -102,7 +104,7 @@ impl Feeds {
             };
             all.push((shard, told));
         }
-        Ok(Response::Fed(all))
+        Ok(Response::Feed(all))
     }
 
     /// Refuses new subscriptions of watchers that the group has no room for.
@@ -138,10 +140,10 @@ impl Feeds {
         version: u64,
         topic: &Topic,
         from: Option<Position>,
-    ) -> Result<Told, StoreError> {
+    ) -> Result<FeedReply, StoreError> {
         let (since, ordinal) = match (from, self.subscription(shard, topic)) {
             (Some(from), _) if self.reaching(shard, topic, from).is_none() => {
-                return Ok(Told::Compacted);
+                return Ok(FeedReply::Compacted);
             }
             (Some(from), _) => (from.since, from.ordinal),
             (None, Some((since, shared))) => (since, shared.queue.end()),
@@ -164,7 +166,7 @@ impl Feeds {
             subscription.renewed_ms = Some(now_ms);
             subscription.store_lease(rows)
         })?;
-        Ok(Told::At(Position { since, ordinal }))
+        Ok(FeedReply::At(Position { since, ordinal }))
     }
 
     fn listen(
@@ -175,10 +177,10 @@ impl Feeds {
         server: u64,
         number: u64,
         counts: &[(Filter, u64)],
-    ) -> Result<Told, StoreError> {
+    ) -> Result<FeedReply, StoreError> {
         let since = match self.subscription(shard, &Topic::Messages(server)) {
-            None => return Ok(Told::Compacted),
-            Some((_, found)) if number <= found.listeners().listened => return Ok(Told::Done),
+            None => return Ok(FeedReply::Compacted),
+            Some((_, found)) if number <= found.listeners().listened => return Ok(FeedReply::Done),
             Some((since, _)) => since,
         };
         world::mark!("feed: the subscribers of a server change");
@@ -197,55 +199,57 @@ impl Feeds {
             (shard, now_ms),
             vec![(vec![since], Entry::Listening(number), None)],
         )?;
-        Ok(Told::Done)
+        Ok(FeedReply::Done)
     }
 
-    /// Answers an errand that changes nothing. `size` is that of a database in a shard.
+    /// Answers a request that changes nothing. `size` is that of a database in a shard.
     pub(crate) fn read_feeds(
         &self,
         shards: &Shards,
         rows: &Rows,
-        errand: &Errand,
+        request: &FeedRequest,
         size: impl Fn(ShardId, u8) -> u64,
     ) -> Result<Response, StoreError> {
-        let asked = match asked_here(shards, errand) {
+        let asked = match asked_here(shards, request) {
             Ok(asked) => asked,
             Err(refusal) => return Ok(refusal),
         };
-        if let Call::Follow(topic, Some(mark)) = &errand.call {
+        if let Call::Follow(topic, Some(mark)) = &request.call {
             let told = self.behind(rows, topic, *mark)?;
-            return Ok(Response::Fed(vec![(asked[0].0, told)]));
+            return Ok(Response::Feed(vec![(asked[0].0, told)]));
         }
         let (mut all, mut room, mut names) = (Vec::with_capacity(asked.len()), Room::default(), 0);
         for (shard, from) in asked {
             let feed = self.copies.get(&shard);
-            let told = match (&errand.call, from) {
+            let told = match (&request.call, from) {
                 (Call::Pull(topic) | Call::Follow(topic, _), Some(from)) => {
                     match self.reaching(shard, topic, from) {
                         Some(found) => {
-                            Told::Entries(found.queue.read(rows, from.ordinal, &mut room)?)
+                            FeedReply::Entries(found.queue.read(rows, from.ordinal, &mut room)?)
                         }
-                        None => Told::Compacted,
+                        None => FeedReply::Compacted,
                     }
                 }
                 (Call::End(topic), _) => match self.subscription(shard, topic) {
-                    Some((since, found)) => Told::End(
+                    Some((since, found)) => FeedReply::End(
                         shard,
                         Position {
                             since,
                             ordinal: found.queue.end(),
                         },
                     ),
-                    None => Told::Compacted,
+                    None => FeedReply::Compacted,
                 },
                 (Call::Limit(database), _) => {
-                    Told::Limit(self.limit(shard, *database), size(shard, *database))
+                    FeedReply::Limit(self.limit(shard, *database), size(shard, *database))
                 }
                 (Call::Timed, _) => {
-                    Told::Timed(Ledger(shard, shards[shard].incarnation).timed(rows)?)
+                    FeedReply::Timed(Ledger(shard, shards[shard].incarnation).timed(rows)?)
                 }
-                (Call::Pause, _) => Told::Pause(self.pause(shard)),
-                (Call::Setting, _) => Told::Setting(feed.map(|of| of.setting).unwrap_or_default()),
+                (Call::Pause, _) => FeedReply::Pause(self.pause(shard)),
+                (Call::Setting, _) => {
+                    FeedReply::Setting(feed.map(|of| of.setting).unwrap_or_default())
+                }
                 (Call::Count(kind, these), _) => {
                     let mut counts =
                         feed.map_or(Vec::new(), |of| count(of, *kind, these.as_deref()));
@@ -255,14 +259,14 @@ impl Feeds {
                         let reason = format!("a group's channels have more than {MAX_NAMES} bytes");
                         return Ok(Response::Invalid(reason));
                     }
-                    Told::Counts(counts)
+                    FeedReply::Counts(counts)
                 }
                 _ => return misplaced(),
             };
             all.push((shard, told));
         }
-        Ok(Response::Fed(match &errand.call {
-            Call::Follow(topic, _) => self.marked(topic, errand, all),
+        Ok(Response::Feed(match &request.call {
+            Call::Follow(topic, _) => self.marked(topic, request, all),
             _ => all,
         }))
     }

@@ -7,31 +7,31 @@ use super::Feeds;
 use super::queue::Room;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_wire::feed::{Errand, Mark, Told, Topic};
+use kv_wire::feed::{FeedReply, FeedRequest, Mark, Topic};
 use raft::store::{Rows, StoreError};
 
 impl Feeds {
-    /// The short form of the answers to an errand without a mark, if each shard has told entries.
+    /// The short form of the answers to a request without a mark, if each shard has told entries.
     pub(super) fn marked(
         &self,
         topic: &Topic,
-        errand: &Errand,
-        all: Vec<(ShardId, Told)>,
-    ) -> Vec<(ShardId, Told)> {
-        let has_entries = |(_, told): &(_, Told)| matches!(told, Told::Entries(_));
-        if all.len() < errand.shards.len() || !all.iter().all(has_entries) {
+        request: &FeedRequest,
+        all: Vec<(ShardId, FeedReply)>,
+    ) -> Vec<(ShardId, FeedReply)> {
+        let has_entries = |(_, told): &(_, FeedReply)| matches!(told, FeedReply::Entries(_));
+        if all.len() < request.shards.len() || !all.iter().all(has_entries) {
             return all;
         }
         let (mut found, mut has_all) = (Vec::new(), true);
-        for ((shard, told), (_, from)) in all.into_iter().zip(&errand.shards) {
-            if let (Told::Entries(entries), Some(from)) = (told, from) {
+        for ((shard, told), (_, from)) in all.into_iter().zip(&request.shards) {
+            if let (FeedReply::Entries(entries), Some(from)) = (told, from) {
                 has_all &= self.reaches_the_end((shard, topic), from.ordinal, &entries);
                 found.extend((!entries.is_empty()).then_some((shard, entries)));
             }
         }
         let held = self.topics.get(topic).filter(|_| has_all);
-        let mark = held.map(|held| held.mark(errand.shards.len()));
-        vec![(errand.shards[0].0, Told::Followed(mark, found))]
+        let mark = held.map(|held| held.mark(request.shards.len()));
+        vec![(request.shards[0].0, FeedReply::Followed(mark, found))]
     }
 
     /// The entries behind a mark. Neither they nor a new mark: the reader must name its positions.
@@ -40,8 +40,11 @@ impl Feeds {
         rows: &Rows,
         topic: &Topic,
         mark: Mark,
-    ) -> Result<Told, StoreError> {
-        let (void, held) = (Told::Followed(None, Vec::new()), self.topics.get(topic));
+    ) -> Result<FeedReply, StoreError> {
+        let (void, held) = (
+            FeedReply::Followed(None, Vec::new()),
+            self.topics.get(topic),
+        );
         let Some((held, firsts)) = held.and_then(|held| Some((held, held.since(mark)?))) else {
             world::mark!("feed: a mark is void");
             return Ok(void);
@@ -57,7 +60,7 @@ impl Feeds {
             has_all &= self.reaches_the_end((shard, topic), from, &entries);
             found.push((shard, entries));
         }
-        Ok(Told::Followed(has_all.then(|| held.mark(0)), found))
+        Ok(FeedReply::Followed(has_all.then(|| held.mark(0)), found))
     }
 
     /// Whether these are all entries from an ordinal on.

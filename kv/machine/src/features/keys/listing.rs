@@ -12,7 +12,7 @@ use ctrler_client::config::ShardId;
 use ctrler_client::report::Sizes;
 use kv_redis::{Now, Reply, database};
 use kv_thresholds::Threshold;
-use kv_wire::api::{Response, Sieve};
+use kv_wire::api::{Response, ScanFilter};
 use raft::store::{Rows, StoreError};
 use std::cmp::Reverse;
 
@@ -82,7 +82,7 @@ impl Keys {
         rows: &Rows,
         (now_ms, locked_at): (u64, impl Fn(&[u8]) -> Option<Now>),
         (shard, from, count): (ShardId, u64, u32),
-        sieve: Sieve,
+        filter: ScanFilter,
     ) -> Result<Response, StoreError> {
         let here = match shards.served_for_read(shard) {
             Ok(here) => here,
@@ -92,15 +92,15 @@ impl Keys {
             return Ok(Response::Invalid(format!("{from} is not a cursor")));
         };
         let target = shards.target(shard, here, here.time(now_ms), 0);
-        let (found, next) = self.rows_of(shards, rows, &target, (from, count), sieve.database)?;
+        let (found, next) = self.rows_of(shards, rows, &target, (from, count), filter.database)?;
         let (mut keys, now) = (Vec::with_capacity(found.len()), target.now);
         for (row, value) in found {
             let row = row.slice(keys::COPY_LEN..);
             let head = value::head(rows, &value)?;
             if let Some(key) = keys::key_in(&row)
                 && (head.lives(now) || locked_at(key).is_some_and(|then| head.lives(then)))
-                && sieve.kind.is_none_or(|kind| kind == head.value.kind())
-                && database::of(key) == sieve.database
+                && filter.kind.is_none_or(|kind| kind == head.value.kind())
+                && database::of(key) == filter.database
             {
                 keys.push(Bytes::copy_from_slice(key));
             }

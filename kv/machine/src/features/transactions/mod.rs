@@ -74,12 +74,14 @@ impl Transactions {
         shard: ShardId,
     ) -> Result<(), StoreError> {
         let small = self.with_table(shards, shard, |table| table.load(rows))?;
-        self.wakeup.line().lock(small.iter().map(|(key, _)| key));
+        self.wakeup
+            .lock_queue()
+            .lock(small.iter().map(|(key, _)| key));
         for (key, lock) in small {
             self.grants.add(shard, lock, key);
         }
         for (id, list) in self.locked(shard).large.iter().flat_map(|all| all.lists()) {
-            self.wakeup.line().list((shard, *id), list.iter());
+            self.wakeup.lock_queue().list((shard, *id), list.iter());
         }
         if self.has(shard) {
             world::mark!("txn: locks or records are read from their rows");
@@ -93,12 +95,12 @@ impl Transactions {
         if let Some(table) = self.tables.remove(&shard) {
             self.totals.replace(table.counts(), Counts::default());
             for id in table.keys.lists().keys() {
-                self.wakeup.line().unlist((shard, *id), usize::MAX);
+                self.wakeup.lock_queue().unlist((shard, *id), usize::MAX);
             }
         }
         for id in Vec::from_iter(self.grants.of(shard).map(|grant| grant.lock.id)) {
             let grant = self.grants.remove(shard, id);
-            (self.wakeup.line()).unlock(grant.iter().flat_map(|grant| &grant.keys));
+            (self.wakeup.lock_queue()).unlock(grant.iter().flat_map(|grant| &grant.keys));
         }
     }
 
@@ -111,7 +113,7 @@ impl Transactions {
             && self.totals.bytes == sum(|table| table.bytes)
             && self.totals.staged_bytes == sum(|table| table.staged_bytes)
             && self.grants.bytes == grants::weight(small())
-            && self.wakeup.line().locked() == small().count() + sum(|table| table.keys.len())
+            && self.wakeup.lock_queue().locked() == small().count() + sum(|table| table.keys.len())
     }
 
     /// Whether a shard has locks or records.
@@ -171,7 +173,7 @@ impl Transactions {
     pub(crate) fn locked_for(&self, shards: &Shards, query: &Query) -> Vec<Bytes> {
         let (range, database) = match *query {
             Query::Scan { shard, .. } => (shard..=shard, Some(0)),
-            Query::Sift(shard, .., sieve) => (shard..=shard, Some(sieve.database)),
+            Query::ScanFiltered(shard, .., filter) => (shard..=shard, Some(filter.database)),
             _ => (0..=ShardId::MAX, None),
         };
         self.last_keys(shards, range, database)

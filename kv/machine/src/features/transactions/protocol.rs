@@ -228,7 +228,7 @@ impl Transactions {
         let held = self.unlock(apply.shards, apply.rows, (shard, id))?;
         if !held.is_empty() {
             let freed = held.iter().filter(|key| !claim.keys.contains_key(key));
-            self.wakeup.line().unlock(freed);
+            self.wakeup.lock_queue().unlock(freed);
         }
         let row = lock.to_row();
         for key in claim.keys.keys() {
@@ -238,7 +238,7 @@ impl Transactions {
         }
         world::mark!("txn: keys are locked");
         world::show!(&Fact::Locked(id, claim.keys.keys().cloned().collect()));
-        self.wakeup.line().lock(claim.keys.keys());
+        self.wakeup.lock_queue().lock(claim.keys.keys());
         Ok(())
     }
 
@@ -332,7 +332,7 @@ impl Transactions {
         if let Some(part) = part {
             store_part(apply, target, id.into(), (part, false), holds)?;
         }
-        self.wakeup.line().unlock(held.iter());
+        self.wakeup.lock_queue().unlock(held.iter());
         Ok(())
     }
 

@@ -111,7 +111,7 @@ impl Transactions {
         self.with_table(shards, shard, |table| {
             table.put_staging(rows, staging, &[&earlier, further])
         })?;
-        let line = self.wakeup.line();
+        let line = self.wakeup.lock_queue();
         line.list(of, earlier.iter());
         line.list(of, further.iter());
         line.unlock(earlier.iter());
@@ -269,7 +269,7 @@ impl Transactions {
             };
             Ok::<_, StoreError>((freed, is_over))
         })?;
-        self.wakeup.line().unlist((shard, id), freed);
+        self.wakeup.lock_queue().unlist((shard, id), freed);
         Ok(is_over)
     }
 }

@@ -6,7 +6,7 @@ use crate::redis::store::{self, Store};
 use bytes::Bytes;
 use kv_redis::channels::{Kind, plain};
 use kv_redis::{Reply, glob};
-use kv_wire::feed::{Call, Errand, Told};
+use kv_wire::feed::{Call, FeedReply, FeedRequest};
 use kv_wire::slot;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,8 +70,10 @@ impl Census<'_> {
                 None => (0..total).collect(),
             };
             let call = Call::Count(kind, names.map(Vec::from_iter));
-            for told in store.errand(Errand::new(call, shards)).await? {
-                let Told::Counts(counts) = told else { continue };
+            for told in store.ask_feeds(FeedRequest::new(call, shards)).await? {
+                let FeedReply::Counts(counts) = told else {
+                    continue;
+                };
                 counts
                     .into_iter()
                     .for_each(|(name, count)| *sums.entry(name).or_default() += count);

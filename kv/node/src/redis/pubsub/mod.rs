@@ -17,7 +17,7 @@ pub(super) use registry::Registry;
 use ctrler_client::config::ShardId;
 use kv_engine::{Cluster, Failure, Fanout, Reader};
 use kv_redis::channels::Filter;
-use kv_wire::feed::{Errand, Topic};
+use kv_wire::feed::{FeedRequest, Topic};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -122,8 +122,8 @@ impl Hub {
         let mut reader = Reader::new(client, Topic::Messages(server));
         // Each shard has one call under way, which carries all that has gathered.
         let (mut listens, mut busy) = (Fanout::new(client), BTreeSet::new());
-        let errand = |shards: &BTreeSet<ShardId>| {
-            Errand::new(
+        let request = |shards: &BTreeSet<ShardId>| {
+            FeedRequest::new(
                 self.registry().listen(server, shards),
                 shards.iter().copied(),
             )
@@ -140,7 +140,7 @@ impl Hub {
             };
             if !due.is_empty() {
                 world::mark!("pubsub: a change is sent to its shards");
-                listens.send(errand(&due), 0);
+                listens.send(request(&due), 0);
             }
             tokio::select! {
                 biased;
@@ -152,7 +152,7 @@ impl Hub {
                     for (shard, _) in &attempt.told {
                         busy.remove(shard);
                     }
-                    listens.send(errand(&attempt.rest), attempt.failures);
+                    listens.send(request(&attempt.rest), attempt.failures);
                 }
                 pulled = reader.step() => match pulled {
                     Ok(entries) => {

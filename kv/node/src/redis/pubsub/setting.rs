@@ -5,7 +5,7 @@ use crate::redis::store::Store;
 use bytes::Bytes;
 use kv_redis::Reply;
 use kv_redis::channels::Classes;
-use kv_wire::feed::{Call, Errand, Setting, Told};
+use kv_wire::feed::{Call, FeedReply, FeedRequest, Setting};
 use std::time::Duration;
 use world::clock::timeout;
 
@@ -15,9 +15,11 @@ const WAIT: Duration = Duration::from_secs(1);
 
 /// The highest setting of the first `shards`.
 async fn newest(store: &Store, shards: u32) -> Result<Setting, Reply> {
-    let all = store.errand(Errand::new(Call::Setting, 0..shards)).await?;
+    let all = store
+        .ask_feeds(FeedRequest::new(Call::Setting, 0..shards))
+        .await?;
     let settings = all.into_iter().filter_map(|told| match told {
-        Told::Setting(setting) => Some(setting),
+        FeedReply::Setting(setting) => Some(setting),
         _ => None,
     });
     Ok(settings.max().unwrap_or_default())
@@ -40,7 +42,7 @@ pub(in crate::redis) async fn set(store: &Store, classes: Classes) -> Result<Rep
     let stamp = newest(store, shards).await?.stamp.saturating_add(1);
     let call = Call::Set(Setting { stamp, classes });
     store
-        .errand(Errand::new(call, 0..shards))
+        .ask_feeds(FeedRequest::new(call, 0..shards))
         .await
         .map(|_| Reply::ok())
 }

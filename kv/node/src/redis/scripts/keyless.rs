@@ -9,7 +9,7 @@ use ctrler::access::Rights;
 use ctrler_client::users::Right;
 use kv_redis::table::{AllKeys, Remote};
 use kv_redis::{KeyspaceMut, Reply, database};
-use kv_wire::api::Sieve;
+use kv_wire::api::ScanFilter;
 use kv_wire::txn::scratch::Scratch;
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ impl Keyless<'_, '_> {
         };
         let (own, args) = (asked.database, &asked.args[..]);
         match command {
-            AllKeys::Keys => Ok(bulks(self.list(sieve(own), &args[0], None)?.0)),
+            AllKeys::Keys => Ok(bulks(self.list(filter(own), &args[0], None)?.0)),
             AllKeys::Scan => self.scan(own, args),
             AllKeys::Size => Ok(match self.inquiries.reply(asked)? {
                 Reply::Integer(before) => Reply::Integer((before + self.keys.added(own)).max(0)),
@@ -43,9 +43,14 @@ impl Keyless<'_, '_> {
     }
 
     /// The names that the user may read: all, or a page from a cursor on.
-    fn list(&mut self, sieve: Sieve, glob: &Bytes, cursor: Option<u64>) -> Result<Page, String> {
+    fn list(
+        &mut self,
+        filter: ScanFilter,
+        glob: &Bytes,
+        cursor: Option<u64>,
+    ) -> Result<Page, String> {
         let pattern = Pattern {
-            sieve,
+            filter,
             glob: glob.clone(),
             in_pages: cursor.is_some(),
         };
@@ -57,12 +62,13 @@ impl Keyless<'_, '_> {
     }
 
     fn scan(&mut self, database: u8, args: &[Bytes]) -> Result<Reply, String> {
-        let (names, next) = match parse_scan(sieve(database), args) {
+        let (names, next) = match parse_scan(filter(database), args) {
             Ok(
                 scan @ Scan {
-                    sieve: Some(sieve), ..
+                    filter: Some(filter),
+                    ..
                 },
-            ) => self.list(sieve, scan.pattern.unwrap_or(&ALL), Some(scan.cursor))?,
+            ) => self.list(filter, scan.pattern.unwrap_or(&ALL), Some(scan.cursor))?,
             Ok(_) => Page::default(),
             Err(error) => return Ok(error),
         };
@@ -85,7 +91,7 @@ impl Keyless<'_, '_> {
         }
         let mut cursor = 0;
         loop {
-            let (names, next) = self.list(sieve(asked.database), &ALL, Some(cursor))?;
+            let (names, next) = self.list(filter(asked.database), &ALL, Some(cursor))?;
             if next == 0 || !names.is_empty() {
                 return Ok(Reply::value(names.into_iter().next()));
             }
@@ -106,7 +112,7 @@ impl Keyless<'_, '_> {
         };
         let (mut names, mut result) = (BTreeSet::new(), Ok(Reply::ok()));
         for number in numbers {
-            names.extend(self.list(sieve(number), &ALL, None)?.0);
+            names.extend(self.list(filter(number), &ALL, None)?.0);
         }
         // It goes on after a failure, so that one run finds all that the copy lacks.
         for name in names {
@@ -123,7 +129,7 @@ impl Keyless<'_, '_> {
             return Ok(error);
         }
         for number in databases {
-            for name in self.list(sieve(number), &ALL, None)?.0 {
+            for name in self.list(filter(number), &ALL, None)?.0 {
                 self.keys.delete(&database::key(number, &name))?;
             }
         }
@@ -133,8 +139,8 @@ impl Keyless<'_, '_> {
 
 static ALL: Bytes = Bytes::from_static(b"*");
 
-fn sieve(database: u8) -> Sieve {
-    Sieve {
+fn filter(database: u8) -> ScanFilter {
+    ScanFilter {
         database,
         kind: None,
     }

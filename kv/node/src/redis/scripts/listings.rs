@@ -6,7 +6,7 @@ use crate::redis::store::Store;
 use bytes::Bytes;
 use kv_redis::{Reply, database, glob};
 use kv_thresholds::Threshold;
-use kv_wire::api::Sieve;
+use kv_wire::api::ScanFilter;
 use kv_wire::txn::Found;
 use kv_wire::txn::scratch::{Scratch, values_above};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ const SAMPLE: usize = 32;
 /// What a script lists.
 #[derive(Clone, PartialEq)]
 pub(super) struct Pattern {
-    pub(super) sieve: Sieve,
+    pub(super) filter: ScanFilter,
     pub(super) glob: Bytes,
     /// `SCAN`, and not `KEYS`.
     pub(super) in_pages: bool,
@@ -46,7 +46,7 @@ pub(super) struct Listings {
 
 impl Pattern {
     fn takes(&self, key: &[u8], found: &Found) -> bool {
-        let Sieve { database, kind } = self.sieve;
+        let ScanFilter { database, kind } = self.filter;
         database::of(key) == database
             && found.exists()
             && kind.is_none_or(|kind| kind == found.kind)
@@ -54,7 +54,7 @@ impl Pattern {
     }
 
     fn key(&self, name: &Bytes) -> Bytes {
-        database::key(self.sieve.database, name)
+        database::key(self.filter.database, name)
     }
 }
 
@@ -110,8 +110,8 @@ impl Listings {
             true => (Threshold::ScriptPage.get(), GROWTH * count(&pages)),
             false => (usize::MAX, 0),
         };
-        let (sieve, glob) = (pattern.sieve, &pattern.glob);
-        let mut more = Box::pin(all_keys::pages(store, (sieve, glob), cursor, steps)).await?;
+        let (filter, glob) = (pattern.filter, &pattern.glob);
+        let mut more = Box::pin(all_keys::pages(store, (filter, glob), cursor, steps)).await?;
         let sorted = move || {
             more.values_mut().for_each(|page| page.0.sort_unstable());
             more

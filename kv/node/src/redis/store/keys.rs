@@ -6,7 +6,7 @@ use ctrler_client::config::ShardId;
 use ctrler_client::users::Right;
 use kv_engine::{Failure, Job, Program, Read, Reads, Room, Tentative, Work, Write, Writes};
 use kv_redis::{Reply, database};
-use kv_wire::api::{Op, Outcome, Sieve};
+use kv_wire::api::{Op, Outcome, ScanFilter};
 use kv_wire::step::Batch;
 use std::sync::Arc;
 
@@ -115,9 +115,9 @@ impl Store {
         shard: ShardId,
         from: u64,
         count: u32,
-        sieve: Sieve,
+        filter: ScanFilter,
     ) -> Result<Scanned, Reply> {
-        let scanned = self.context().scan(shard, from, count, sieve).await;
+        let scanned = self.context().scan(shard, from, count, filter).await;
         Ok(self.visible(self.told(scanned)?))
     }
 
@@ -127,9 +127,9 @@ impl Store {
         shards: &[ShardId],
         from: u64,
         count: u32,
-        sieve: Sieve,
+        filter: ScanFilter,
     ) -> Option<Scanned> {
-        Some(self.visible(self.context().scan_on(shards, from, count, sieve).await?))
+        Some(self.visible(self.context().scan_on(shards, from, count, filter).await?))
     }
 
     fn visible(&self, (mut keys, next): Scanned) -> Scanned {

@@ -21,7 +21,7 @@ use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
 use kv_engine::{Cluster, Failure, Reader};
 use kv_redis::{Read, database};
-use kv_wire::feed::{Call, Entry, Errand, HOLD, Position, Told, Topic};
+use kv_wire::feed::{Call, Entry, FeedReply, FeedRequest, HOLD, Position, Topic};
 use kv_wire::slot;
 use recent::Moment;
 use std::collections::{BTreeMap, BTreeSet};
@@ -189,12 +189,12 @@ impl Tracking {
     /// Waits until all changes so far have reached the table: of these shards, or of all.
     async fn catch_up(&self, shards: Option<BTreeSet<ShardId>>) -> Option<()> {
         let total = self.shards().await?;
-        let errand = Errand::new(
+        let request = FeedRequest::new(
             Call::End(Topic::Names),
             shards.unwrap_or_else(|| (0..total).collect()),
         );
-        for told in self.client.errand(errand).await.ok()? {
-            let Told::End(shard, end) = told else {
+        for told in self.client.ask_feeds(request).await.ok()? {
+            let FeedReply::End(shard, end) = told else {
                 return None;
             };
             let has = |at: &Position| at.since == end.since && at.ordinal >= end.ordinal;

@@ -8,7 +8,7 @@ use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
 use kv_machine::reply::Reply;
 use kv_wire::api::Response;
-use kv_wire::feed::{Call, Errand, HOLD, Told};
+use kv_wire::feed::{Call, FeedReply, FeedRequest, HOLD};
 use raft::measure::Stopwatch;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,39 +21,39 @@ const TICK: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_secs(10);
 
 impl KvService {
-    pub(super) async fn take_errand(
+    pub(super) async fn take_feed_request(
         &self,
-        errand: Arc<Errand>,
+        request: Arc<FeedRequest>,
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
-        if let Err(reason) = errand.check() {
+        if let Err(reason) = request.check() {
             return self.too_large(reason);
         }
         // As release 0.3.0, for which such a member stands in the simulation.
-        if matches!(errand.call, Call::Follow(..)) && self.reads < 4 {
+        if matches!(request.call, Call::Follow(..)) && self.reads < 4 {
             return Response::Malformed("a request that this version does not know".into()).into();
         }
-        if errand.changes() {
+        if request.changes() {
             return self
-                .write(Cow::Owned(Command::Feed(errand)), false, deadline, watch)
+                .write(Cow::Owned(Command::Feed(request)), false, deadline, watch)
                 .await;
         }
-        let query = Query::Feed(errand.clone());
-        let Some(topic) = errand.call.pulls() else {
+        let query = Query::Feed(request.clone());
+        let Some(topic) = request.call.pulls() else {
             return Served::of_read(self.read(query, deadline, watch).await);
         };
         let (start, bell) = (now(), self.wakeup.bells().of(topic));
         let ring = bell.next_ring();
         // Linearizable: a member that lags would take a position that it has not reached for lost.
         let first = self.read(query.clone(), deadline.min(HOLD), watch).await;
-        let is_empty = |(_, told): &(_, Told)| *told == Told::Entries(Vec::new());
-        let is_idle = |all: &[(_, Told)]| match all {
-            [(_, Told::Followed(mark, found))] => mark.is_some() && found.is_empty(),
-            all => all.len() == errand.shards.len() && all.iter().all(is_empty),
+        let is_empty = |(_, told): &(_, FeedReply)| *told == FeedReply::Entries(Vec::new());
+        let is_idle = |all: &[(_, FeedReply)]| match all {
+            [(_, FeedReply::Followed(mark, found))] => mark.is_some() && found.is_empty(),
+            all => all.len() == request.shards.len() && all.iter().all(is_empty),
         };
         let idle = match Served::of_read(first) {
-            Served::Read(Response::Fed(all), _) if is_idle(&all) => Response::Fed(all),
+            Served::Read(Response::Feed(all), _) if is_idle(&all) => Response::Feed(all),
             served => return served,
         };
         match timeout(deadline.min(HOLD).saturating_sub(start.elapsed()), ring).await {

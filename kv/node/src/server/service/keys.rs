@@ -40,7 +40,7 @@ impl KvService {
                     (expires, Served::Read(response, charge))
                 }
                 Ok((Answer::Locked(keys), _charge)) => {
-                    let join = || self.wakeup.line().join((shard, 0), keys, Intent::Use);
+                    let join = || self.wakeup.lock_queue().join((shard, 0), keys, Intent::Use);
                     match Box::pin(place.get_or_insert_with(join).turn(start + deadline / 2)).await
                     {
                         true => continue,
@@ -116,7 +116,7 @@ impl KvService {
             _admitted = Some(Box::pin(self.headroom.admit(bytes as u64, deadline / 2)).await);
             deadline = deadline.saturating_sub(began.elapsed());
         }
-        let (brake, shards) = (self.wakeup.brake(), self.wakeup.shards());
+        let (brake, shards) = (self.wakeup.move_throttle(), self.wakeup.shards());
         let passed = match &*command {
             Command::Step { step, .. } => Box::pin(brake.pass_step(step, shards, deadline)).await,
             command => brake.pass(command, deadline).await,
@@ -124,7 +124,7 @@ impl KvService {
         let Some(deadline) = passed else {
             return Response::Busy.into();
         };
-        let Some((_inside, deadline)) = self.wakeup.door().enter(deadline).await else {
+        let Some((_inside, deadline)) = self.wakeup.backup_pause().enter(deadline).await else {
             return Response::Busy.into();
         };
         let bytes = match self.proposer.encode(&command, deadline).await {

@@ -55,7 +55,7 @@ impl KvService {
                 _ => Intent::Use,
             };
             let name = (again.changes().unwrap_or_default(), 0);
-            let place = _place.insert(self.wakeup.line().join(name, keys, intent));
+            let place = _place.insert(self.wakeup.lock_queue().join(name, keys, intent));
             if !Box::pin(place.turn(start + deadline / 2)).await {
                 return Response::Busy.into();
             }
@@ -71,7 +71,7 @@ impl KvService {
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
-        let (line, grows) = (self.wakeup.line(), step.stores());
+        let (line, grows) = (self.wakeup.lock_queue(), step.stores());
         let places = match &*step {
             Step::Begin(secret, claim) | Step::Lock(TxnId { secret, .. }, claim) => {
                 line.pass(*secret, [(shard, claim)].into_iter())
@@ -150,7 +150,10 @@ impl KvService {
         };
         // In all lines at once: one after the other, it would wait for newer locks too.
         let passes = |key| async move {
-            let place = self.wakeup.line().join((0, 0), vec![key], Intent::Use);
+            let place = self
+                .wakeup
+                .lock_queue()
+                .join((0, 0), vec![key], Intent::Use);
             place.turn(start + deadline / 2).await
         };
         let all: FuturesUnordered<_> = keys.into_iter().map(passes).collect();
@@ -252,7 +255,7 @@ impl KvService {
         if !self.replica.is_leader() {
             return self.not_the_leader().into();
         }
-        let place = self.wakeup.line().join(name, keys, intent);
+        let place = self.wakeup.lock_queue().join(name, keys, intent);
         let answer = match place.turn(now() + deadline / 2).await {
             true => Stepped::Done,
             false => Stepped::Stopped(Obstacle::Locked(name.0)),

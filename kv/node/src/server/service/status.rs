@@ -76,7 +76,7 @@ impl KvService {
 
     async fn sight(&self) -> report::Sight {
         let mut sight = report::Sight::of(&self.replica);
-        sight.is_busy |= self.wakeup.door().is_closed();
+        sight.is_busy |= self.wakeup.backup_pause().is_closed();
         let bytes = match sight.leads {
             Some(_) => inspect(&self.replica, Query::RowBytes).await,
             None => Some(Default::default()),

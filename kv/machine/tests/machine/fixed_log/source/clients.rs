@@ -7,7 +7,7 @@ use kv_machine::command::{Command, LEVEL};
 use kv_redis::channels::{Classes, Filter, Kind};
 use kv_redis::{Patch, Read, Reply, Write};
 use kv_wire::api::{Op, Outcome, Response};
-use kv_wire::feed::{Call, Errand, Position, Setting, Told, Topic};
+use kv_wire::feed::{Call, FeedReply, FeedRequest, Position, Setting, Topic};
 use kv_wire::step::{Batch, Step};
 use kv_wire::txn::scratch::Scratch;
 use kv_wire::txn::{ABSENT, Change, Notice, Part, Parts, claims};
@@ -242,15 +242,15 @@ fn flushes(log: &mut Recorder) {
 
 fn feeds(log: &mut Recorder) {
     let topic = Topic::Key("{b}n".into());
-    let Some(Response::Fed(told)) = log.feed(Call::Join(topic.clone())) else {
+    let Some(Response::Feed(told)) = log.feed(Call::Join(topic.clone())) else {
         panic!("two shards are served");
     };
-    let Told::At(at) = told[0].1 else {
+    let FeedReply::At(at) = told[0].1 else {
         panic!("{told:?}");
     };
     let renew = |log: &mut Recorder, shards| {
         let call = Call::Join(topic.clone());
-        log.propose(Command::Feed(Errand { call, shards }.into()));
+        log.propose(Command::Feed(FeedRequest { call, shards }.into()));
     };
     renew(
         log,

@@ -9,7 +9,7 @@ use kv_machine::query::Query;
 use kv_machine::state::Run;
 use kv_redis::channels::{Classes, Filter, Kind};
 use kv_wire::api::{Op, Response};
-use kv_wire::feed::{Call, Errand, Setting, Topic};
+use kv_wire::feed::{Call, FeedRequest, Setting, Topic};
 use kv_wire::step::{Step, Stepped};
 use kv_wire::txn::{Claim, Look, Notice, TxnId, claims};
 use raft::Machine;
@@ -160,7 +160,7 @@ impl Recorder {
     }
 
     pub fn feed(&mut self, call: Call) -> Option<Response> {
-        self.propose(Command::Feed(Errand::new(call, 0..SHARDS).into()))
+        self.propose(Command::Feed(FeedRequest::new(call, 0..SHARDS).into()))
     }
 
     /// The keyspace notifications that [`Recorder::subscribe`] turns on.
