@@ -96,8 +96,8 @@ impl Lists {
         lock(&self.below).values().all(|until| *until < us)
     }
 
-    /// Whether some servers may have known of level 4 during this time, and others not, in a cluster
-    /// that began below it.
+    /// Whether some servers may have known of level 4 during this time, and others not, in a
+    /// cluster that began below it.
     pub(super) fn rises_to_level_4(&self, from: u64, until: u64) -> bool {
         let risen = lock(&self.risen);
         let is_felt = |at: &u64| from < at + CALM.as_micros() as u64;
