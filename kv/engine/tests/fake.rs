@@ -140,8 +140,18 @@ impl World {
         work: W,
         script: impl IntoIterator<Item = (&'static str, Option<Response>)>,
     ) -> W::Done {
+        self.run(self.engine.execute(work, &self.caller), script)
+            .await
+    }
+
+    /// The same for any call.
+    pub async fn run<T>(
+        &self,
+        call: impl Future<Output = T>,
+        script: impl IntoIterator<Item = (&'static str, Option<Response>)>,
+    ) -> T {
         lock(&self.groups.0).extend(script);
-        let done = self.engine.execute(work, &self.caller).await;
+        let done = call.await;
         assert_eq!(*lock(&self.groups.0), [], "these were not asked for");
         done
     }

@@ -6,8 +6,8 @@ use kv_engine::{Failure, Port, Read, Room, Write, Writes};
 use kv_redis::Reply;
 use kv_wire::api::{Op, Outcome, Response};
 use kv_wire::execute::HEAVY;
-use kv_wire::step::{Batch, Obstacle, Stepped};
-use kv_wire::txn::{ABSENT, Found, Look};
+use kv_wire::step::{Batch, Obstacle, Step, Stepped};
+use kv_wire::txn::{ABSENT, Claim, Found, Look};
 use world::testing::block_on_test;
 
 const DONE: Outcome = Outcome::Written { len: 1 };
@@ -121,6 +121,24 @@ fn no_write_overtakes_one_whose_outcome_is_unknown() {
         ];
         assert_eq!(
             world.execute(Write(put(KEYS[1])), script).await,
+            Ok(vec![DONE])
+        );
+    });
+}
+
+#[test]
+fn a_lock_that_was_given_up_is_not_asked_for_again() {
+    block_on_test(async {
+        let (world, mut claim) = (World::start().await, Claim::default());
+        claim.keys.insert(KEYS[0].into(), false);
+        let cluster = world.engine.cluster();
+        cluster.config().await.expect("a configuration");
+        let begin = cluster.step(0, Step::Begin(1, claim).into());
+        assert!(world.run(begin, vec![("begin", None); 3]).await.is_err());
+        let gap = Response::Refused(raft_api::Refusal::Gap(0));
+        let script = [("shared", Some(gap)), filler(), shared(1, None)];
+        assert_eq!(
+            world.execute(Write(put(KEYS[0])), script).await,
             Ok(vec![DONE])
         );
     });

@@ -71,9 +71,9 @@ impl<T: WriteHandle<P::Done>, P: Payload> Numbered<T, P> {
     }
 
     /// Starts another attempt. False when the caller gave up while no attempt could have an effect,
-    /// or when it gave up a pop: the write must not be sent.
+    /// or when it gave up a pop or a lock: the write must not be sent.
     pub fn start(&self) -> bool {
-        if !self.wanted() && self.ops.pops() {
+        if !self.wanted() && self.ops.needs_its_caller() {
             return false;
         }
         self.in_flight > 0 || self.in_doubt || self.handle.as_ref().is_none_or(WriteHandle::start)

@@ -20,8 +20,8 @@ pub trait Payload: Default + Send + Sync + 'static {
     fn bytes(&self) -> usize;
     /// Whether it may make the stored data grow.
     fn stores(&self) -> bool;
-    /// Whether it may take elements out, which are lost if nobody gets the reply.
-    fn pops(&self) -> bool;
+    /// Whether it does harm if nobody gets the reply: it may take elements out, or lock keys.
+    fn needs_its_caller(&self) -> bool;
     /// The request that carries it.
     fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request;
     /// The result in an answer. The error is any other answer.
@@ -45,7 +45,7 @@ impl Payload for Vec<Op> {
         self.iter().any(Op::stores)
     }
 
-    fn pops(&self) -> bool {
+    fn needs_its_caller(&self) -> bool {
         self.iter().any(pops)
     }
 
@@ -118,8 +118,8 @@ impl Payload for Revocable {
         self.step.stores()
     }
 
-    fn pops(&self) -> bool {
-        self.step.ops().any(pops)
+    fn needs_its_caller(&self) -> bool {
+        self.step.ops().any(pops) || self.step.claims().next().is_some()
     }
 
     fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request {
