@@ -7,7 +7,7 @@ use kv_machine::keys::{self, COPY_LEN, DATA, DELETIONS, FROZEN_AT, LISTED, LISTS
 use kv_machine::state::{Meta, Row, ShardRow};
 use kv_machine::value::Head;
 use raft::store::Rows;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use world::observe::Ownership;
 
 /// Bytes of a state beyond which reading all of it takes too long.
@@ -20,26 +20,45 @@ type Copy = (u32, BTreeMap<Vec<u8>, Bytes>);
 pub(super) struct Copies {
     /// The last copy of each shard that was frozen.
     frozen: BTreeMap<u64, Option<Copy>>,
-    /// Groups and the shards that they are receiving.
-    arriving: BTreeSet<(u64, u64)>,
+    /// Groups and the shards that they are receiving, with whether some group had level 2 when that
+    /// began. Such a move may go on in chunks, however the levels rise meanwhile.
+    arriving: BTreeMap<(u64, u64), bool>,
+    /// Whether each group has level 3 or more.
+    has_rounds: BTreeMap<u64, bool>,
 }
 
 impl Copies {
+    /// Takes in that a group has come to level 3 or above.
+    pub(super) fn has_risen(&mut self, group: u64) {
+        self.has_rounds.insert(group, true);
+    }
+
     /// Takes in the new state of a shard. Returns whether it has arrived.
     ///
     /// # Panics
     /// When it has, and differs from the frozen copy (I57).
     pub(super) fn changed(&mut self, group: u64, now: Ownership, rows: &Rows) -> bool {
         let (shard, is) = (now.shard, |state| now.state == state as u64);
+        self.has_rounds.entry(group).or_default();
         if is(ShardState::Arriving) {
-            self.arriving.insert((group, shard));
+            let may_be_chunks = self.has_rounds.values().any(|has| !has);
+            self.arriving.entry((group, shard)).or_insert(may_be_chunks);
             return false;
         } else if is(ShardState::Leaving) && !now.accepts {
             self.frozen.insert(shard, copy(rows, shard as u32));
         }
-        let has_arrived = self.arriving.remove(&(group, shard)) && now.accepts;
+        let may_be_chunks = self.arriving.remove(&(group, shard));
+        let has_arrived = may_be_chunks.is_some() && now.accepts;
         if has_arrived
-            && let Some(Some(frozen)) = self.frozen.remove(&shard)
+            && let Some(Some((level, all))) = self.frozen.remove(&shard)
+            && let frozen = (
+                if may_be_chunks == Some(true) {
+                    2
+                } else {
+                    level
+                },
+                all,
+            )
             && let Some(arrived) = copy(rows, shard as u32)
             && let Some(row) = difference(&frozen, &arrived)
         {
