@@ -135,7 +135,8 @@ pub use client::{
 pub use error::{BuildError, ReadError, WatchError, WriteError};
 #[doc(hidden)]
 pub use kv_engine::{
-    Fanout, Fits, LONG_RUN, Novelty, Reader, answer, local, older, route, stream, write_handle,
+    Computation as Job, Fanout, Fits, LONG_RUN, Novelty, Reader, answer, local, older, route,
+    stream, write_handle,
 };
 #[doc(inline)]
 pub use kv_wire::feed::{Event, TransactionId};
