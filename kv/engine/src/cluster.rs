@@ -6,6 +6,7 @@ mod admission;
 mod compute;
 mod coordinator;
 mod fanout;
+mod line;
 mod locked;
 mod looks;
 mod moments;
@@ -19,7 +20,9 @@ mod unlocked;
 mod write;
 
 pub use compute::{Computation, Options};
+pub(crate) use coordinator::channels;
 pub use fanout::{Attempt, Fanout};
+pub use line::{Seat, Waits};
 pub use locked::Locked;
 pub use patience::LONG_RUN;
 pub use reader::{Pulled, Reader};
@@ -29,13 +32,13 @@ use crate::answer::RouteError;
 use crate::failure::Failure;
 use crate::local::LocalServer;
 use crate::router::Router;
-use crate::stream::Revocable;
+use crate::stream::{Parcels, Revocable};
 use crate::writers::Writers;
 use ctrler_client::config::Config;
 use futures_util::future::join;
 use kv_wire::api::{MAX_FOUND_BYTES, Op};
 use kv_wire::capacity::Capacity;
-use kv_wire::step::Lane;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;
 use world::clock::{Duration, Instant, now};
@@ -93,6 +96,9 @@ struct Inner {
     writers: Writers<Vec<Op>>,
     /// They have sessions of their own, so they never queue behind a write.
     steps: Writers<Revocable>,
+    jobs: Writers<Parcels>,
+    /// The highest time of a ticket that it has made or heard of.
+    tickets: AtomicU64,
     /// Bytes of long values that transactions may have fetched together.
     values: Arc<Semaphore>,
     /// Computations that may be heavy at a time.
@@ -122,8 +128,10 @@ impl Cluster {
         };
         let router = Router::new(controllers.clone(), limits, hello, server);
         let inner = Arc::new(Inner {
-            writers: Writers::new(router.clone(), Lane::Writes),
-            steps: Writers::new(router.clone(), Lane::Steps),
+            writers: Writers::new(router.clone()),
+            steps: Writers::new(router.clone()),
+            jobs: Writers::new(router.clone()),
+            tickets: AtomicU64::default(),
             values: Semaphore::new(MAX_FOUND_BYTES).into(),
             threads: Semaphore::new(compute::THREADS).into(),
             heavy: Semaphore::new(compute::HEAVY_AT_ONCE).into(),

@@ -12,7 +12,6 @@ mod read;
 mod reads;
 mod scans;
 mod together;
-mod turns;
 mod writes;
 
 pub use doubts::Doubts;
@@ -21,10 +20,10 @@ pub use read::Read;
 pub use reads::Reads;
 pub use writes::{Tentative, Write, Writes};
 
-use crate::batches::Batches;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::job::Job;
+use crate::jobs::Jobs;
 use crate::local::OwnGroup;
 use crate::shared::{Entries, Queries};
 use crate::timeouts::CommandTime;
@@ -37,8 +36,7 @@ pub struct Engine {
     own: Option<Arc<dyn OwnGroup>>,
     entries: Entries,
     queries: Queries,
-    batches: Arc<Batches>,
-    turns: Arc<turns::Turns>,
+    jobs: Jobs,
     /// Each pipeline that goes to several groups holds a clone.
     spread: Arc<()>,
     /// The number of shards, once the controllers have told it. It never changes.
@@ -71,16 +69,18 @@ pub trait Work {
     fn execute(self, context: Context<'_>) -> impl Future<Output = Self::Done> + Send;
 }
 
-/// A job whose keys are not all known before, such as a script.
-pub struct Program(pub Arc<dyn Job>);
+/// Consecutive jobs whose keys are not all known before, such as scripts. The first ones are
+/// carried out, at least one.
+pub struct Programs<I>(pub I);
 
-impl Work for Program {
-    type Done = Result<Vec<Outcome>, Failure>;
+impl<I: Iterator<Item = Arc<dyn Job>> + Send> Work for Programs<I> {
+    type Done = Vec<Result<Vec<Outcome>, Failure>>;
 
     async fn execute(self, context: Context<'_>) -> Self::Done {
-        context.shards().await?;
-        context.settle().await?;
-        context.in_a_batch(self.0, &[]).await
+        match context.settle().await {
+            Ok(()) => context.as_jobs(self.0, &[], false).await,
+            Err(failure) => vec![Err(failure)],
+        }
     }
 }
 
@@ -90,12 +90,11 @@ impl Engine {
         let entries = Entries::new(own.clone(), cluster.clone());
         let queries = Queries::new(own.clone(), cluster.with_timeout(cluster.timeout() / 4));
         Arc::new(Engine {
-            batches: Batches::new(cluster.clone(), entries.clone(), queries.clone()),
+            jobs: Jobs::new(cluster.clone(), entries.clone(), queries.clone()),
             cluster,
             own,
             entries,
             queries,
-            turns: Arc::default(),
             spread: Arc::default(),
             shards: OnceLock::new(),
         })

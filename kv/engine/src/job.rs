@@ -1,17 +1,34 @@
-//! What a batch needs to know of a script, a transaction or a write.
+//! What a round needs to know of a script, a transaction or a write.
 
 use crate::room::Room;
 use crate::route::Kind;
 use bytes::Bytes;
+use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::capacity::Size;
+use kv_wire::program::{Shipped, ShippedStep};
 use kv_wire::txn::scratch::Scratch;
 use kv_wire::txn::{Claim, Claims, claims};
+use std::borrow::Cow;
 use std::sync::Arc;
 use world::clock::Instant;
+use world::codec::encode;
 
 /// The outcomes of a job, and the keys that it has used if it may use any.
 pub type Done = (Vec<Outcome>, Vec<Bytes>);
+
+/// What one run of a job is given.
+#[derive(Clone, Copy)]
+pub struct Allowance {
+    /// Its time of day, in microseconds.
+    pub unix_us: i64,
+    /// When nobody waits for it any more.
+    pub deadline: Instant,
+    /// Strangers wait for it, so it has only a few milliseconds.
+    pub is_light: bool,
+    /// With longer replies than this it has no outcomes, and no effect.
+    pub room: usize,
+}
 
 /// A function of keys that is atomic. It may run several times, and only the last run counts.
 pub trait Job: Send + Sync {
@@ -31,18 +48,19 @@ pub trait Job: Send + Sync {
     /// Whether it takes [`Route::Staged`](crate::route::Route::Staged).
     fn is_large(&self) -> bool;
 
-    /// Runs it at a time of day, in microseconds. If an outcome fails, it has changed nothing.
-    fn run_on(&self, keys: &mut Scratch<'_>, unix_us: i64, deadline: Instant) -> Done;
+    /// Runs it. If an outcome fails, it has changed nothing.
+    fn run_on(&self, keys: &mut Scratch<'_>, allowed: &Allowance) -> Done;
 
     /// The same for the jobs that tend to need the same keys besides those that they name.
     fn habit(&self) -> Option<u64> {
         None
     }
 
-    /// Of a [`Kind::Script`]: what a leader needs to run it.
-    fn ship(&self, _with_source: bool) -> Bytes {
-        Bytes::new()
-    }
+    /// Whether another server can run it.
+    fn can_ship(&self) -> bool;
+
+    /// What that needs: an encoded [`Shipped`].
+    fn ship(&self, with_source: bool) -> Bytes;
 }
 
 /// The operations of one write.
@@ -86,13 +104,27 @@ impl Job for Plain {
         Size::of(&self.ops) > Size::Small
     }
 
-    fn run_on(&self, keys: &mut Scratch<'_>, _: i64, _: Instant) -> Done {
-        let outcomes = match &self.room {
-            Some(room) => keys.run_write_within(&self.ops, |bytes| room.fits(bytes)),
-            // A large one has the copy to itself, so its keys need no second one to be undone.
-            None if self.is_large() => keys.run(&self.ops),
-            None => keys.run_write(&self.ops),
+    fn run_on(&self, keys: &mut Scratch<'_>, allowed: &Allowance) -> Done {
+        let fits =
+            |bytes| bytes <= allowed.room && self.room.as_ref().is_none_or(|room| room.fits(bytes));
+        // A large one has the copy to itself, so its keys need no second one to be undone.
+        let outcomes = match self.room.is_none() && self.is_large() {
+            true => keys.run(&self.ops),
+            false => keys.run_write_within(&self.ops, fits),
         };
         (outcomes, Vec::new())
+    }
+
+    fn can_ship(&self) -> bool {
+        self.bytes() <= Threshold::HeavyBytes.get()
+    }
+
+    fn ship(&self, _: bool) -> Bytes {
+        let steps = self.ops.iter().map(|op| ShippedStep::Op(Cow::Borrowed(op)));
+        encode(&Shipped {
+            grants: None,
+            level: kv_redis::level::NEWEST,
+            steps: steps.collect(),
+        })
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  Engine::execute ─▶ route ─┬─ Shared ───▶ shared: one entry or query for many callers ─┐
-//!                      ▲     ├─ Locks ────▶ batches: one transaction for many callers ───┤
+//!                      ▲     ├─ Job ──────▶ jobs: an attempt, or else a round at a home ─┤
 //!                      │     └─ Alone, Unlocked, Staged, Older, Parts ───────────────────┤
 //!                      │                                                                 ▼
 //!                      └─ a Failure that another route may overcome ◀── Cluster: sessions, leaders
@@ -14,7 +14,6 @@
 //! for groups of earlier releases.
 
 pub mod answer;
-mod batches;
 mod cluster;
 mod drive;
 mod driver;
@@ -22,6 +21,7 @@ mod engine;
 mod failure;
 pub mod gather;
 mod job;
+mod jobs;
 pub mod local;
 pub mod locking;
 pub mod older;
@@ -35,14 +35,15 @@ pub mod write_handle;
 mod writers;
 
 pub use cluster::{
-    Attempt, Cluster, Computation, Fanout, Fits, LONG_RUN, Locked, Options, Pulled, Reader,
-    Settings,
+    Attempt, Cluster, Computation, Fanout, Fits, LONG_RUN, Locked, Options, Pulled, Reader, Seat,
+    Settings, Waits,
 };
 pub use engine::{
-    Caller, Context, Doubts, Engine, Port, Program, Read, Reads, Tentative, Work, Write, Writes,
+    Caller, Context, Doubts, Engine, Port, Programs, Read, Reads, Tentative, Work, Write, Writes,
     are_spread, one_slot,
 };
 pub use failure::Failure;
-pub use job::{Done, Job, Plain};
+pub use job::{Allowance, Done, Job, Plain};
+pub use jobs::HomeQueue;
 pub use room::{Room, pool};
 pub use router::Novelty;

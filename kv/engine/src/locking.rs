@@ -1,7 +1,8 @@
-//! The order in which a coordinator takes its locks.
+//! The order in which a coordinator takes its locks. Pure.
 //!
-//! It waits for a shard only while it holds nothing in that shard or above it, so no transactions
-//! wait for each other in a circle.
+//! Usually it asks for all at once. After a refusal it gives up all, and waits in the lines of all
+//! its groups. *In order*, it waits for a shard while it holds only lower ones. Either way no
+//! transactions wait for each other in a circle.
 
 use ctrler_client::config::ShardId;
 use kv_wire::txn::TxnId;
@@ -14,8 +15,8 @@ pub enum Next {
     Begin(ShardId),
     /// Lock all these at once.
     Lock(TxnId, Vec<ShardId>),
-    /// Wait for its turn in this shard, then call [`Locking::waited`].
-    Wait(ShardId),
+    /// Wait for its turn in all these, then call [`Locking::waited`].
+    Wait(Vec<ShardId>),
     /// Give up all locks: call [`Locking::restart`].
     Abort,
     /// All shards are locked.
@@ -30,8 +31,9 @@ pub struct Locking {
     held: BTreeSet<ShardId>,
     /// The lowest shard that has refused since the last wait.
     refused: Option<ShardId>,
-    /// Locking all at once has failed, or is not worth the risk.
-    one_by_one: bool,
+    /// It has had its turn, and no answer since.
+    has_waited: bool,
+    is_in_order: bool,
 }
 
 impl Locking {
@@ -48,32 +50,40 @@ impl Locking {
         self.id
     }
 
+    /// Whether it locks in order.
+    pub fn is_in_order(&self) -> bool {
+        self.is_in_order
+    }
+
     /// What follows when all requests are answered.
     pub fn next(&self) -> Next {
-        let mut missing = self.missing.iter().copied();
-        match (self.refused, self.id) {
-            (Some(shard), _) if self.held.last() > Some(&shard) => Next::Abort,
-            (Some(shard), _) => Next::Wait(shard),
-            (None, None) => Next::Begin(missing.next().expect("a transaction has a shard")),
-            (None, Some(id)) if self.missing.is_empty() => Next::Compute(id),
-            (None, Some(id)) if self.one_by_one => Next::Lock(id, missing.take(1).collect()),
-            (None, Some(id)) => Next::Lock(id, missing.collect()),
+        let first = self.missing.first().copied();
+        match (self.refused, self.id, self.is_in_order) {
+            (Some(_), Some(_), false) => Next::Abort,
+            (Some(_), None, false) => Next::Wait(self.reach().collect()),
+            (Some(shard), _, true) if first == Some(shard) => Next::Wait(vec![shard]),
+            (_, None, _) => Next::Begin(first.expect("a transaction has a shard")),
+            (_, Some(id), _) if first.is_none() => Next::Compute(id),
+            (_, Some(id), true) => Next::Lock(id, first.into_iter().collect()),
+            (_, Some(id), false) => Next::Lock(id, self.reach().collect()),
         }
     }
 
-    /// The shards that it does not hold, in their order.
-    pub fn missing(&self) -> impl Iterator<Item = ShardId> {
-        self.missing.iter().copied()
-    }
-
-    /// The lowest shard that has refused since the last wait.
-    pub fn awaited(&self) -> Option<ShardId> {
-        self.refused
+    /// The shards that its next steps may lock. In order, they end before one that has refused, and
+    /// a turn is good for only one.
+    pub fn reach(&self) -> impl Iterator<Item = ShardId> {
+        let (end, most) = match (self.is_in_order, self.has_waited) {
+            (false, _) => (None, usize::MAX),
+            (true, false) => (self.refused, usize::MAX),
+            (true, true) => (None, 1),
+        };
+        let below = self.missing.range(..end.unwrap_or(ShardId::MAX));
+        below.copied().take(most)
     }
 
     /// A shard has locked its keys.
     pub fn granted(&mut self, shard: ShardId, id: TxnId) {
-        self.id = Some(id);
+        (self.id, self.has_waited) = (Some(id), false);
         self.missing.remove(&shard);
         self.held.insert(shard);
     }
@@ -88,24 +98,24 @@ impl Locking {
     /// Another transaction is before this one in a shard.
     pub fn refused(&mut self, shard: ShardId) {
         self.refused = Some(self.refused.map_or(shard, |other| other.min(shard)));
-        self.one_by_one |= self.id.is_some();
+        self.has_waited = false;
     }
 
-    /// From now on it asks for one shard at a time.
-    pub fn be_careful(&mut self) {
-        self.one_by_one = true;
+    /// From its next attempt on it locks in order.
+    pub fn keep_order(&mut self) {
+        (self.is_in_order, self.refused, self.has_waited) = (true, None, false);
     }
 
     /// The wait is over.
     pub fn waited(&mut self) {
-        self.refused = None;
+        (self.refused, self.has_waited) = (None, true);
     }
 
     /// Ends the present attempt. Returns its name, and the shards that it holds.
     pub fn restart(&mut self) -> Option<(TxnId, BTreeSet<ShardId>)> {
         let held = std::mem::take(&mut self.held);
         self.missing.extend(&held);
-        self.refused = None;
+        self.has_waited = false;
         Some((self.id.take()?, held))
     }
 }

@@ -4,7 +4,6 @@
 //! is no stop, and is never tried again under another number.
 
 use ctrler_client::config::ShardId;
-use kv_thresholds::Threshold;
 use kv_wire::step::Obstacle;
 
 /// A way to the keys.
@@ -16,12 +15,24 @@ pub enum Route {
     Alone,
     /// As a write of feature level 2, which has neither steps nor locks.
     Older,
-    /// The group's leader runs it on its rows. Its effects then go into a shared entry.
-    Leader,
+    /// In a request of its own, while it is first in the line for its keys.
+    InTurn,
     /// It only reads, and looks twice: it counts if its keys have not changed in between.
     Unlocked,
-    /// Under locks, in one transaction with others that want the same keys.
-    Locks,
+    /// As a [job](crate::Job), which takes the next six.
+    Job,
+    /// The group's leader runs it on its rows. Its effects then go into a shared entry.
+    Leader,
+    /// Under locks of its own, if nobody else has or wants its keys.
+    Attempt,
+    /// In a round at the leader of its home.
+    Home,
+    /// In a round of its own server.
+    Round,
+    /// The same, with the jobs that wait for the group of this shard.
+    Aside(ShardId),
+    /// The same, with those that have its first key. It has all its time and memory there.
+    Heavy,
     /// Under locks of its own, in as many entries as it needs, and beside the server's other work.
     Staged,
     /// As one request for each shard, and so not atomically.
@@ -58,9 +69,11 @@ pub enum Kind {
     Script,
     /// Something else that only a coordinator can do.
     Program,
+    /// Any of those, as a job that no leader runs at first.
+    Job,
 }
 
-/// What the choice depends on, of one read, one write, or one batch of programs.
+/// What the choice depends on, of one read, one write, or one run of jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
     /// What it is.
@@ -73,8 +86,6 @@ pub struct Shape {
     pub is_large: bool,
     /// It is a transaction that changes nothing.
     pub only_reads: bool,
-    /// Further writes of its caller wait behind it.
-    pub is_run: bool,
 }
 
 impl Shape {
@@ -86,7 +97,6 @@ impl Shape {
             needs_steps: true,
             is_large: false,
             only_reads: false,
-            is_run: false,
         }
     }
 
@@ -102,27 +112,38 @@ pub struct View {
     pub level: u32,
     /// It sends through sessions, and so to any group. The cluster port has none.
     pub has_sessions: bool,
-    /// It has others to share an entry with, and the time to fall back from that.
+    /// It can share an entry, or a job's home, with others, and has the time to fall back from that.
     pub shares: bool,
-    /// Others keep changing its keys under locks.
-    pub is_contended: bool,
+    /// Its work may wait in a round. That of the Rust client may not: a call that is dropped must
+    /// give up its transaction.
+    pub has_rounds: bool,
+    /// It has met other work on its keys, or those are noted for a home.
+    pub has_met: bool,
 }
 
 /// Why a route has not taken some work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// Its entry had no room left for it.
+    /// Its entry or its round had no room left for it.
     Unreached,
     /// Its shared entry was refused as a whole, perhaps for another one's sake.
     Unshared,
     /// A transaction has locked one of its keys in this shard.
     Locked(ShardId),
+    /// That lock lasts, or the group of this shard is silent.
+    Blocked(ShardId),
+    /// Another job of its server is trying its keys.
+    Met,
     /// One of its shards is served by another group.
     Split,
     /// It is too much work for the group's own turn.
     Heavy,
+    /// Its reply is too long for a receipt.
+    Long,
     /// A key has changed since it was read.
     Changed,
+    /// It has waited for a lock, and that is gone.
+    Free,
     /// The group's feature level is too low.
     TooNew,
     /// It exceeds a limit.
@@ -140,31 +161,23 @@ impl From<Obstacle> for Stop {
     }
 }
 
-/// What follows a stop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Next {
-    /// It takes this route.
-    Take(Route),
-    /// It waits for its turn at its keys in this shard, and takes the same route again.
-    AfterTurn(ShardId),
-    /// Its sender gets an error.
-    Refuse,
-}
-
 /// The first route.
 pub fn route(work: Shape, view: View) -> Route {
     let is_older = view.level < 3 && (!view.has_sessions || !work.needs_steps);
     let is_staged_read = work.is_large && view.level >= 4 && view.has_sessions;
-    let may_look = view.level >= 3 && view.has_sessions && !view.is_contended;
+    let may_look = view.level >= 3 && view.has_sessions && !view.has_met;
     match (work.kind, work.span) {
+        (Kind::Script | Kind::Job, _) if work.is_large => Route::Staged,
+        (Kind::Script | Kind::Job, _) if view.has_met => round(view),
+        (Kind::Script, Span::Shard | Span::Group) if view.level >= 4 => Route::Leader,
+        (Kind::Script | Kind::Job, _) => Route::Attempt,
         (Kind::Versions, _) if view.has_sessions => Route::Parts,
         (_, Span::Shard) if work.is_read() && !is_staged_read => Route::Alone,
         _ if work.is_read() => coordinated_read(work, view),
         (_, Span::Groups) if work.only_reads && may_look => Route::Unlocked,
         _ if work.is_large && view.level >= 3 => Route::Staged,
-        (Kind::Program, _) | (_, Span::Groups) => Route::Locks,
-        (Kind::Script, _) if view.level < 4 => Route::Locks,
-        (Kind::Script, _) => Route::Leader,
+        (Kind::Program, _) | (_, Span::Groups) => Route::Job,
+        _ if view.has_met => Route::Job,
         (_, Span::Shard) if is_older => Route::Older,
         (Kind::Write | Kind::Delete, _) if view.shares && view.level >= 3 => Route::Shared,
         _ => Route::Alone,
@@ -173,46 +186,65 @@ pub fn route(work: Shape, view: View) -> Route {
 
 /// The route of a read that no member carries out by itself.
 fn coordinated_read(work: Shape, view: View) -> Route {
-    match (work.is_large, view.is_contended) {
+    match (work.is_large, view.has_met) {
         (true, _) => Route::Staged,
-        (false, true) => Route::Locks,
+        (false, true) => Route::Job,
         (false, false) => Route::Unlocked,
     }
 }
 
-/// What follows the stop of a route. It is the work's `stops`-th for a lock or a change.
-pub fn next(tried: Route, stop: Stop, stops: usize, work: Shape, view: View) -> Next {
-    use Route::{Alone, Leader, Locks, Older, Parts, Shared, Staged, Unlocked};
-    // A turn lets the whole run through and a lock only its first write, so a run tries longer.
-    let is_patient = stops / (1 + usize::from(work.is_run)) < Threshold::WriteTries.get();
-    let is_divisible = matches!(work.kind, Kind::Delete | Kind::DivisibleRead) && view.has_sessions;
-    match (tried, stop) {
-        // A coordinator has higher limits than a member.
-        (Alone, Stop::Heavy) if work.is_read() => Next::Take(coordinated_read(work, view)),
-        (Alone, Stop::Limit) if work.is_read() && view.level >= 4 => {
-            Next::Take(coordinated_read(work, view))
-        }
-        (Unlocked, Stop::Changed) if work.is_read() => Next::Take(Locks),
-        // A read may have a longer reply than a write.
-        (Locks, _) if work.is_read() => Next::Take(Staged),
-        (Alone | Unlocked | Staged, _) if work.is_read() && is_divisible => Next::Take(Parts),
-        _ if work.is_read() => Next::Refuse,
-        (Unlocked, _) => Next::Take(if work.is_large { Staged } else { Locks }),
-        (Shared | Leader, Stop::Unreached) => Next::Take(tried),
-        (Shared | Alone, Stop::Locked(shard)) if view.has_sessions && is_patient => {
-            Next::AfterTurn(shard)
-        }
-        // Without a session it waits in the leader's line by itself.
-        (Shared, Stop::Locked(_)) if view.has_sessions => Next::Take(Locks),
-        (Shared, _) => Next::Take(Alone),
-        (Leader, Stop::Changed) if is_patient => Next::Take(Leader),
-        (Leader, _) => Next::Take(Locks),
-        (Alone, Stop::TooNew) if work.span == Span::Shard => Next::Take(Older),
-        (Alone | Older, Stop::Locked(_) | Stop::Split | Stop::Heavy) => Next::Take(Locks),
-        (Staged, Stop::TooNew) if work.kind != Kind::Program => Next::Take(Alone),
-        (Alone | Locks | Staged, Stop::TooNew | Stop::Limit) if is_divisible => Next::Take(Parts),
-        (Alone | Older | Locks | Staged | Parts, _) => Next::Refuse,
+/// That of a job which has met others.
+fn round(view: View) -> Route {
+    if view.shares {
+        Route::Home
+    } else {
+        Route::Round
     }
+}
+
+/// What follows the stop of a route. `None`: its sender gets an error.
+pub fn next(tried: Route, stop: Stop, work: Shape, view: View) -> Option<Route> {
+    use Route::{
+        Alone, Aside, Attempt, Heavy, Home, InTurn, Job, Leader, Older, Parts, Round, Shared,
+        Staged, Unlocked,
+    };
+    let is_divisible = matches!(work.kind, Kind::Delete | Kind::DivisibleRead) && view.has_sessions;
+    Some(match (tried, stop) {
+        // A coordinator has higher limits than a member.
+        (Alone, Stop::Heavy) if work.is_read() => coordinated_read(work, view),
+        (Alone, Stop::Limit) if work.is_read() && view.level >= 4 => coordinated_read(work, view),
+        (Unlocked, Stop::Changed) if work.is_read() => Job,
+        // A read may have a longer reply than a write.
+        (Job, _) if work.is_read() => Staged,
+        (Alone | Unlocked | Staged, _) if work.is_read() && is_divisible => Parts,
+        _ if work.is_read() => return None,
+        (Unlocked, _) if work.is_large => Staged,
+        (Unlocked, _) => Job,
+        (Shared | Leader, Stop::Unreached) => tried,
+        // Without a session it waits in the leader's line by itself.
+        (Shared, Stop::Locked(_)) if view.has_sessions => Job,
+        (Shared, _) => Alone,
+        (Alone, Stop::Locked(_)) if !view.has_rounds => InTurn,
+        (Alone, Stop::TooNew) if work.span == Span::Shard => Older,
+        (Alone | InTurn | Older, Stop::Locked(_) | Stop::Split | Stop::Heavy) => Job,
+        (Leader | Attempt, Stop::Locked(_) | Stop::Met | Stop::Changed) => round(view),
+        (Leader, _) => Attempt,
+        (Home | Round | Aside(_), Stop::Blocked(shard)) => Aside(shard),
+        (Home | Round | Aside(_), Stop::Heavy) => Heavy,
+        (Home | Round | Aside(_), Stop::Unreached) => round(view),
+        (Heavy, Stop::Unreached) => Heavy,
+        (Job, Stop::Free) => route(work, view),
+        (_, Stop::Free) => return None,
+        (Home, _) => Round,
+        (Round | Aside(_) | Heavy, _) => Staged,
+        (Staged, Stop::TooNew)
+            if !matches!(work.kind, Kind::Program | Kind::Script | Kind::Job) =>
+        {
+            Alone
+        }
+        (Alone | Job | Staged, Stop::TooNew | Stop::Limit) if is_divisible => Parts,
+        (Alone | InTurn | Older | Job | Attempt | Staged | Parts, _) => return None,
+    })
 }
 
 #[cfg(test)]

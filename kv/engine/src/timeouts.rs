@@ -19,6 +19,8 @@ use world::sync::lock;
 /// Time for a command unless a flag sets another. It outlasts a change of leader and a shard's
 /// move, and with the spare time it is less than the 5 s after which common clients give up.
 pub const TIMEOUT: Duration = Duration::from_secs(4);
+/// With less time than this left, no write is sent.
+pub(crate) const LEAST_TIME: Duration = Duration::from_millis(50);
 /// The spare time is the timeout divided by this.
 const SPARE: u32 = 8;
 
@@ -170,9 +172,9 @@ impl Allowed {
         overdue.spent |= self.spare;
     }
 
-    /// Notes a step that has ended without a result, if its time is over.
+    /// Notes a step that has ended without a result, if too little time is left for another.
     pub fn failed(&self) {
-        if self.left().is_zero() {
+        if self.left() <= LEAST_TIME {
             self.ran_out();
         }
     }

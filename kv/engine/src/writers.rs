@@ -8,7 +8,6 @@ use crate::failure::Failure;
 use crate::router::Router;
 use crate::stream::Payload;
 use crate::write_handle::{self, WriteResult};
-use ctrler_client::config::ShardId;
 use kv_wire::step::Lane;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -17,11 +16,10 @@ use tokio::sync::{mpsc, oneshot};
 use world::clock::{Instant, now};
 use world::sync::lock;
 
-/// The tasks of a client and its clones, one per shard that they have written to.
+/// The tasks of a client and its clones, one for each session.
 pub struct Writers<P: Payload> {
     router: Arc<Router>,
-    lane: fn(ShardId) -> Lane,
-    tasks: Mutex<BTreeMap<ShardId, Arc<Writer<P>>>>,
+    tasks: Mutex<BTreeMap<Lane, Arc<Writer<P>>>>,
 }
 
 /// Access to the task of one shard.
@@ -31,10 +29,9 @@ struct Writer<P: Payload> {
 }
 
 impl<P: Payload> Writers<P> {
-    pub fn new(router: Arc<Router>, lane: fn(ShardId) -> Lane) -> Writers<P> {
+    pub fn new(router: Arc<Router>) -> Writers<P> {
         Writers {
             router,
-            lane,
             tasks: Mutex::default(),
         }
     }
@@ -42,12 +39,12 @@ impl<P: Payload> Writers<P> {
     /// Executes a write before `deadline`. `timeout` is the time of the whole call, for errors.
     pub async fn write(
         &self,
-        shard: ShardId,
+        lane: Lane,
         ops: Arc<P>,
         deadline: Instant,
         timeout: Duration,
     ) -> WriteResult<P::Done> {
-        let writer = self.writer(shard);
+        let writer = self.writer(lane);
         let (held, mut waiting) = write_handle::pair();
         let mut left = deadline.saturating_duration_since(now());
         if world::perhaps!("write: its time runs out") {
@@ -66,25 +63,25 @@ impl<P: Payload> Writers<P> {
             waiting.give_up().unwrap_or_else(unanswered)
         });
         result.map_err(|failure| match failure {
-            Failure::Unknown(why, _) => Failure::Unknown(why, Some((self.lane)(shard))),
+            Failure::Unknown(why, _) => Failure::Unknown(why, Some(lane)),
             other => other,
         })
     }
 
-    /// The task of a shard, started by its first write.
-    fn writer(&self, shard: ShardId) -> Arc<Writer<P>> {
+    /// The task of a session, started by its first write.
+    fn writer(&self, lane: Lane) -> Arc<Writer<P>> {
         let spawn = || {
             let (sender, inbox) = mpsc::channel(driver::INBOX);
             let errors = SharedErrors::default();
             let router = self.router.clone();
-            world::sync::spawn(driver::run(shard, router, inbox, errors.clone()));
+            world::sync::spawn(driver::run(lane.shard(), router, inbox, errors.clone()));
             Arc::new(Writer {
                 inbox: sender,
                 errors,
             })
         };
         let mut tasks = lock(&self.tasks);
-        tasks.entry(shard).or_insert_with(spawn).clone()
+        tasks.entry(lane).or_insert_with(spawn).clone()
     }
 
     /// Closes all sessions without a write in flight.

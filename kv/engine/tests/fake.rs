@@ -37,7 +37,8 @@ fn kind(request: &Request) -> &'static str {
             _ => "another step",
         },
         Request::Txn { call, .. } => match **call {
-            Call::Wait { .. } => "wait",
+            Call::Queue(_) => "queue",
+            Call::Questions(_) => "questions",
             Call::Look { .. } => "look",
             _ => "another call",
         },

@@ -6,6 +6,8 @@ use kv_engine::{Failure, Port, Read, Room, Write, Writes};
 use kv_redis::Reply;
 use kv_wire::api::{Op, Outcome, Response};
 use kv_wire::execute::HEAVY;
+use kv_wire::line::{HOLD, Standing};
+use kv_wire::question::Answered;
 use kv_wire::step::{Batch, Obstacle, Step, Stepped};
 use kv_wire::txn::{ABSENT, Claim, Found, Look};
 use world::testing::block_on_test;
@@ -71,16 +73,52 @@ fn exists_both() -> kv_redis::Read {
 }
 
 #[test]
-fn a_run_goes_on_behind_the_write_that_has_met_a_lock() {
+fn the_rest_of_a_run_that_has_met_a_lock_shares_one_round() {
     block_on_test(async {
-        let (world, writes) = (World::start().await, vec![Batch(put(KEYS[0])); 2]);
+        let (world, writes) = (World::start().await, vec![Batch(put(KEYS[0])); 3]);
+        let ran = Answered::Computed(vec![vec![DONE]; 2], Some(Box::default()));
         let script = [
             shared(1, Some(Obstacle::Locked(0))),
-            ("wait", stepped(Stepped::Done)),
+            ("questions", stepped(Stepped::Answered(vec![ran]))),
             shared(1, None),
         ];
         let done = world.execute(Writes(writes), script).await;
-        assert_eq!(done, [Ok(vec![DONE]), Ok(vec![DONE])]);
+        assert_eq!(done, vec![Ok(vec![DONE]); 3]);
+    });
+}
+
+#[test]
+fn a_write_of_the_rust_client_that_has_met_a_lock_takes_none_itself() {
+    block_on_test(async {
+        let mut world = World::start().await;
+        world.caller.port = Port::Library;
+        let ran = |done, obstacle| {
+            (
+                "run",
+                stepped(Stepped::Ran(vec![Ok(vec![DONE]); done], obstacle)),
+            )
+        };
+        let turn = Standing {
+            is_turn: true,
+            ..Standing::default()
+        };
+        let turn = ("queue", stepped(Stepped::Standing(turn.into())));
+        let write = async {
+            let done = world
+                .engine
+                .execute(Write(put(KEYS[0])), &world.caller)
+                .await;
+            // It leaves the line meanwhile.
+            world::clock::sleep(HOLD).await;
+            done
+        };
+        let script = [
+            ran(0, Some(Obstacle::Locked(0))),
+            turn.clone(),
+            ran(1, None),
+            turn,
+        ];
+        assert_eq!(world.run(write, script).await, Ok(vec![DONE]));
     });
 }
 
@@ -147,7 +185,7 @@ fn a_lock_that_was_given_up_is_not_asked_for_again() {
 #[test]
 fn a_read_across_groups_counts_when_two_looks_agree() {
     block_on_test(async {
-        let looks = [1, 1, 1, 2, 1, 2, 1, 2].map(look).into();
+        let looks = [1, 2, 1, 2].map(look).into();
         let reply = read(&World::start().await, exists_both(), looks).await;
         assert_eq!(reply, Ok(Reply::Integer(0)));
     });

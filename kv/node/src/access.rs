@@ -9,8 +9,9 @@ use kv_redis::database::name;
 use kv_redis::{KeyList, Read, Words};
 use kv_wire::api::Op;
 use kv_wire::feed::{self, Topic};
+use kv_wire::line::Queue;
 use kv_wire::question::Question;
-use kv_wire::step::{Share, Step};
+use kv_wire::step::Step;
 use kv_wire::txn::effects::Effects;
 use kv_wire::txn::{Call, Fetch, Notice, Part};
 
@@ -33,10 +34,13 @@ pub(crate) fn check(rights: &Rights, op: &Op) -> Result<(), String> {
 pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
     let read = |key: &Bytes| rights.check(Right::Read, name(key));
     let claimed = step.claims().flat_map(|claim| claim.keys.keys());
-    let seen = step.shares().iter().filter_map(Share::effects);
     claimed
-        .chain(seen.flat_map(Effects::keys))
+        .chain(step.effects().flat_map(Effects::keys))
         .try_for_each(read)?;
+    // Its receipts name the sessions of others.
+    if let Step::Round(..) = step {
+        check_all(rights)?;
+    }
     let mut changed = step.parts().flat_map(Part::subjects).peekable();
     if changed.peek().is_some() {
         acl::check_native(rights, "write", false)?;
@@ -52,7 +56,10 @@ pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
 pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
     match call {
         Call::Look { claim, .. } => check_keys(rights, Right::Read, claim.keys.keys().collect()),
-        Call::Wait { keys, .. } => check_keys(rights, Right::Read, keys.iter().collect()),
+        Call::Queue(Queue { keys, .. }) if keys.is_empty() => Ok(()),
+        Call::Wait { keys, .. } | Call::Queue(Queue { keys, .. }) => {
+            check_keys(rights, Right::Read, keys.iter().collect())
+        }
         Call::Pages(Fetch { key, .. }) | Call::Blocks(Fetch { key, .. }) | Call::Await(key, _) => {
             rights.check(Right::Read, name(key))
         }
@@ -65,13 +72,18 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
             Question::Look(_, claim, _) => {
                 check_keys(rights, Right::Read, claim.keys.keys().collect())
             }
-            // Servers send the others, and the next two calls, for their connections.
-            _ => rights
-                .check(Right::Write, b"")
-                .and_then(|()| acl::check_native(rights, "write", true)),
+            // Servers send the others, and the next calls, for their connections.
+            _ => check_all(rights),
         }),
+        Call::Jobs(_) => check_all(rights),
         Call::Interest(_) | Call::Poll(_) => rights.check(Right::Write, b""),
     }
+}
+
+/// For a request that may do anything with any key.
+fn check_all(rights: &Rights) -> Result<(), String> {
+    rights.check(Right::Write, b"")?;
+    acl::check_native(rights, "write", true)
 }
 
 fn check_notice(rights: &Rights, notice: &Notice) -> Result<(), String> {

@@ -69,9 +69,9 @@ table! {
     SharedRunBytes = 256 << 10, least 64;
     /// Runs to different groups that take no longer than a transaction. More become one.
     FewRuns = 4, least 1;
-    /// Pipelines of a port that may do so. More would meet at their locks.
+    /// Pipelines of a port that may do so. The runs of more share their entries, which is cheaper.
     FewPipelines = 8, least 1;
-    /// Scripts and writes that share a transaction.
+    /// Scripts and writes that share a round.
     BatchScripts = 256, least 1;
     /// Scripts that the cluster keeps although only `EVAL` has brought them.
     SharedScripts = 500, least 2;
@@ -81,10 +81,8 @@ table! {
     /// The work of one log entry or one query: some milliseconds, for which all other keys of the
     /// group wait. A coordinator does what is heavier.
     LightWork = 24 << 20, least 4 << 10;
-    /// Attempts of a write that meets others, after which it takes locks.
+    /// Attempts without locks whose keys change, after which a write or a script takes them.
     WriteTries = 3, least 1;
-    /// The same for a read whose keys change.
-    ReadTries = 2, least 1;
     /// Bytes of the values that come along with a lock or a first look. The others are fetched.
     ShortValues = 4 << 10, least 1;
     /// Pages that a coordinator asks for in one request.

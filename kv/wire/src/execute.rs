@@ -75,7 +75,7 @@ pub fn all<K: Atomic>(changes: &mut K, ops: &[Op]) -> Result<Vec<Outcome>, K::Fa
 }
 
 /// Bytes of the replies among these.
-pub(crate) fn reply_bytes(outcomes: &[Outcome]) -> usize {
+pub fn reply_bytes(outcomes: &[Outcome]) -> usize {
     let size = |outcome: &Outcome| match outcome {
         Outcome::Reply(reply) => reply.size(),
         _ => 0,

@@ -5,9 +5,11 @@
 //! Logs contain steps and sessions their results, so variants are only appended.
 
 use crate::limits::{bounded, size};
+use crate::line::Standing;
 pub use crate::obstacle::Obstacle;
 use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, check_write};
 use crate::question::{Answered, Stock};
+use crate::round::{Ending, MAX_REPORT, Receipt, Report};
 use crate::txn::effects::Effects;
 use crate::txn::slices::Slice;
 use crate::txn::{Claim, Claims, Look, Looks, MAX_SHARDS, Part, Parts, Presence, TxnId};
@@ -30,6 +32,16 @@ pub enum Lane {
     Writes(ShardId),
     /// That of the steps with this home.
     Steps(ShardId),
+    /// One of those of the [jobs](crate::round::Jobs) for this home.
+    Jobs(ShardId, u8),
+}
+
+impl Lane {
+    /// The shard that has the session.
+    pub fn shard(self) -> ShardId {
+        let (Lane::Writes(shard) | Lane::Steps(shard) | Lane::Jobs(shard, _)) = self;
+        shard
+    }
 }
 
 /// A step.
@@ -85,6 +97,8 @@ pub enum Step {
     /// Deletes all keys of these shards, or those in one database. It leaves out a shard that is
     /// elsewhere, moves, has locks, or has keys that must stay. Level 4.
     Flush(BTreeSet<ShardId>, Option<u8>),
+    /// Commits a round and stores its receipts in sessions of the home, or does neither. Level 5.
+    Round(#[serde(deserialize_with = "bounded")] Vec<Receipt>, Ending),
 }
 
 /// What one connection, or one batch of scripts, has in a [`Step::Shared`].
@@ -146,6 +160,12 @@ pub enum Stepped {
     Answered(Vec<Answered>),
     /// To a poll of awaited keys: the number of the last change that it tells, and those keys.
     Changed(u64, Vec<(Bytes, Stock)>),
+    /// To Round: nothing happened, because the number of a receipt is not the next of its session.
+    Misnumbered,
+    /// To jobs.
+    Report(Box<Report>),
+    /// To a poll of the line.
+    Standing(Box<Standing>),
 }
 
 /// The results of the first writes of a share, and what has stopped the next. If nothing has, the
@@ -192,6 +212,7 @@ impl Step {
             Step::Commit(..) => self.parts().map(Part::level).fold(3, u32::max),
             Step::Shared(_) | Step::LockAll(..) | Step::CommitAll { .. } | Step::YieldIn(_) => 4,
             Step::LockMore(..) | Step::Stage { .. } | Step::Flush(..) => 4,
+            Step::Round(..) => 5,
         }
     }
 
@@ -201,6 +222,16 @@ impl Step {
             Step::Shared(shares) => shares,
             _ => &[],
         }
+    }
+
+    /// What it commits without locks.
+    pub fn effects(&self) -> impl Iterator<Item = &Effects> + Clone {
+        let own = match self {
+            Step::Round(_, Ending::Effects(effects)) => Some(&**effects),
+            _ => None,
+        };
+        own.into_iter()
+            .chain(self.shares().iter().filter_map(Share::effects))
     }
 
     /// Its writes.
@@ -235,11 +266,13 @@ impl Step {
     /// The changes of each transaction that it commits.
     pub fn commits(&self) -> impl Iterator<Item = &Parts> {
         let own = match self {
-            Step::Commit(_, parts) | Step::CommitAll { parts, .. } => Some(parts),
+            Step::Commit(_, parts)
+            | Step::CommitAll { parts, .. }
+            | Step::Round(_, Ending::Commit { parts, .. }) => Some(parts),
             _ => None,
         };
-        let effects = self.shares().iter().filter_map(Share::effects);
-        own.into_iter().chain(effects.map(|effects| &effects.parts))
+        own.into_iter()
+            .chain(self.effects().map(|effects| &effects.parts))
     }
 
     /// All changes that it commits or stages.
@@ -280,28 +313,34 @@ impl Step {
     pub fn check(&self) -> Result<(), String> {
         match self {
             Step::Run(_) => self.check_writes(1),
-            Step::Shared(shares) => {
-                let effects = || shares.iter().filter_map(Share::effects);
-                check_keys(effects().flat_map(Effects::keys))?;
-                let parts = effects().flat_map(|effects| effects.parts.values());
-                check_parts(parts.map(|part| &**part))?;
-                self.check_writes(SHARED_RUNS)
+            Step::Shared(_) => self
+                .check_effects()
+                .and_then(|()| self.check_writes(SHARED_RUNS)),
+            Step::Round(receipts, _) if !receipts.iter().all(Receipt::fits) => {
+                Err(format!("a receipt may have {MAX_REPORT} bytes"))
             }
+            Step::Round(_, Ending::Effects(_)) => self.check_effects(),
             Step::Stage { slices, .. } => check_parts(slices.iter().map(|(_, slice)| &slice.part)),
             Step::Begin(_, claim)
             | Step::Lock(_, claim)
             | Step::Widen(_, claim)
             | Step::LockMore(_, claim) => check_keys(claim.keys.keys()),
             Step::LockAll(_, claims) => check_claims(claims),
-            Step::Commit(_, parts) | Step::CommitAll { parts, .. } => {
-                check_recorded(parts.values())
-            }
+            Step::Commit(_, parts)
+            | Step::CommitAll { parts, .. }
+            | Step::Round(_, Ending::Commit { parts, .. }) => check_recorded(parts.values()),
             Step::Flush(shards, _) if shards.len() > MAX_SHARDS => {
                 Err(format!("one flush may have {MAX_SHARDS} shards"))
             }
             Step::Flush(_, database) => check_write(&[Op::flush(*database)]),
             Step::Nothing | Step::Yield | Step::YieldIn(_) => Ok(()),
         }
+    }
+
+    fn check_effects(&self) -> Result<(), String> {
+        check_keys(self.effects().flat_map(Effects::keys))?;
+        let parts = self.effects().flat_map(|effects| effects.parts.values());
+        check_parts(parts.map(|part| &**part))
     }
 
     /// The limits of each write, and those of so many `runs` for all.

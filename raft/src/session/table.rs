@@ -175,6 +175,20 @@ impl Table {
         Ok(Verdict::Execute)
     }
 
+    /// Whether [`Table::judge`] would let a write be executed without making room. It changes
+    /// nothing, so several sessions can be asked before any of them stores a reply.
+    pub fn is_next(&mut self, rows: &Rows, seq: Seq) -> Result<bool, StoreError> {
+        let is_next = |session: Session| {
+            let unacked = session.last - session.acked.max(seq.acked).min(session.last);
+            seq.acked < seq.seq
+                && seq.seq - 1 == session.last
+                && unacked < WINDOW_REPLIES
+                && (unacked == 0 || session.bytes < WINDOW_BYTES as u64)
+        };
+        let session = self.session(rows, seq.session)?;
+        Ok(session.is_some_and(is_next) && self.bytes() < MAX_TABLE_BYTES as u64)
+    }
+
     /// Stores the reply of the write just executed, and deletes the replies that the client has
     /// acknowledged. The reply is at most [`MAX_REPLY`] bytes long.
     pub fn store(

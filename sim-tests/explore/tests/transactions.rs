@@ -5,22 +5,25 @@ use explore::transactions::{Bound, explore};
 use std::time::Duration;
 
 fn whole(shards: [&'static [u32]; 2], moving: Option<u32>, restarts: u8) {
-    let is_staged = false;
+    // One that does not lock in order begins anew after a refusal.
+    let (is_staged, in_order) = (false, [true, restarts == 0]);
     exhaust(Bound {
         shards,
         moving,
         restarts,
         is_staged,
+        in_order,
     });
 }
 
 fn staged(moving: Option<u32>) {
-    let (shards, restarts, is_staged) = ([&[0, 1][..], &[1]], 0, true);
+    let (shards, restarts, is_staged, in_order) = ([&[0, 1][..], &[1]], 0, true, [true, false]);
     exhaust(Bound {
         shards,
         moving,
         restarts,
         is_staged,
+        in_order,
     });
 }
 

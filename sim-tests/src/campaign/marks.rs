@@ -19,7 +19,6 @@ pub const EXPECTED: &[&str] = &[
     "backup: a slice is staged at the cut",
     "backup: another member is asked for the keys",
     "backup: it completes a large transaction",
-    "batch: the next begins beside one that takes long",
     "birth: it waits for a member",
     "blocked: a command begins to wait",
     "blocked: a pop begins",
@@ -91,6 +90,17 @@ pub const EXPECTED: &[&str] = &[
     "identity: an emptied directory is refused",
     "identity: the same boot number with another nonce is refused",
     "install: a suffix of the log is kept",
+    "jobs: a full round begins beside the last",
+    "jobs: a receipt is stored",
+    "jobs: a round has a request that is settled already",
+    "jobs: a round has no key in its home",
+    "jobs: a round leaves out those that are blocked",
+    "jobs: a round turns out to need locks",
+    "jobs: an empty step settles their request",
+    "jobs: some belong to a lower home",
+    "jobs: their request comes again",
+    "jobs: they are sent to their home",
+    "jobs: writes go back to the shared entries",
     "leader: deposed with proposals under way",
     "leader: it begins with entries of earlier terms not committed",
     "log: a conflicting suffix is replaced",
@@ -214,6 +224,8 @@ pub const EXPECTED: &[&str] = &[
     "txn: it finds further keys before it takes locks",
     "txn: it hears that a shard is locked",
     "txn: it is decided",
+    "txn: it keeps only its place in the group that blocks it",
+    "txn: it locks in order",
     "txn: it locks keys that it has not named",
     "txn: it waits for a lock",
     "txn: its commit is sent",
@@ -238,8 +250,8 @@ pub const EXPECTED: &[&str] = &[
 /// Whether a mark lies on the way of a command. Crowded plans aim mostly at those.
 pub fn is_step(mark: &str) -> bool {
     const STEPS: &[&str] = &[
-        "blocked", "client", "expiry", "feed", "flush", "move", "proxy", "pubsub", "read", "round",
-        "script", "staged", "txn", "write",
+        "blocked", "client", "expiry", "feed", "flush", "jobs", "move", "proxy", "pubsub", "read",
+        "round", "script", "staged", "txn", "write",
     ];
     mark.split_once(':')
         .is_some_and(|(who, _)| STEPS.contains(&who))

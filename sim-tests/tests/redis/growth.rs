@@ -160,11 +160,9 @@ async fn a_common_key_costs_no_more_in_a_crowd() {
     grow((2, 6, 1), loads, none).await;
 }
 
-/// An expected failure: see the hot keys in `kv/docs/defects.md`. It fails when that is mended.
 #[simulated::test]
 #[ignore = "long tier"]
-#[should_panic = "UNAVAILABLE"]
-async fn hot_keys_that_scripts_compute_still_fail_in_a_crowd() {
+async fn hot_keys_that_scripts_compute_cost_no_more_in_a_crowd() {
     let loads = &[(
         "ping",
         "eval return(redis.call('incr','hot'..redis.call('incr','hot?')%100)) 0",

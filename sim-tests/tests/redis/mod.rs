@@ -21,6 +21,7 @@ mod moments;
 mod order;
 mod outage;
 mod redirects;
+mod rounds;
 mod runs;
 mod scripts;
 mod sentinel;

@@ -2,6 +2,7 @@
 
 use super::*;
 use kv_client::Watched;
+use kv_client::txn::{Call, Notice};
 use world::net::inject::{Verdict, set_judge};
 
 fn digest(source: &str) -> String {
@@ -139,28 +140,42 @@ async fn a_late_answer_does_not_bring_a_flushed_script_back() {
     cluster.nodes.finish().await;
 }
 
-/// The first script keeps the others waiting, so that they share a transaction. Level 4 would also
-/// notice the deletion alone.
+/// The first script waits for a lock and the others for that one, so they share a transaction.
+/// Level 4 would also notice the deletion alone.
 #[simulated::test]
 async fn a_watch_notices_a_key_that_one_script_creates_and_the_next_deletes() {
     let cluster = at_level(3, 1).await;
+    let c = cluster.clone();
     let test = async move {
         let (mut watching, mut scripts) = (proxy(1).await, Vec::new());
         ask(&mut watching, "watch k").await;
         for verb in ["exists", "incr", "del"] {
+            ask(
+                &mut watching,
+                &format!("script load return(redis.call('{verb}','k'))"),
+            )
+            .await;
             scripts.push((verb, proxy(1).await));
         }
+        let shard = kv_client::slot::shard(b"k", KvOptions::default().shards);
+        let abort = Call::Tell(super::sharing::lock(&c, shard, "k").await, Notice::Abort);
         let mut running = Vec::new();
         for (verb, mut redis) in scripts {
             let line = format!("eval return(redis.call('{verb}','k')) 1 k");
             running.push(world::sync::spawn(
                 async move { ask(&mut redis, &line).await },
             ));
-            tokio::time::sleep(Duration::from_millis(11)).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
+        c.client()
+            .cluster()
+            .call(shard, abort)
+            .await
+            .expect("an abort");
         for (script, reply) in running.into_iter().zip([0, 1, 1]) {
             assert_eq!(script.await.expect("a reply"), Reply::Integer(reply));
         }
+        assert!(world::observe::sink::hits("script: several share a transaction") > 0);
         assert_eq!(ask(&mut watching, "multi;exec").await, Reply::NullArray);
     };
     cluster.nodes.run(test).await;

@@ -2,6 +2,7 @@
 
 use super::Cluster;
 use super::coordinator::Coordinator;
+use super::line::Waits;
 use super::looks::{Fetching, unexpected};
 use super::patience::Patience;
 use crate::failure::Failure;
@@ -44,6 +45,8 @@ pub struct Options {
     pub blocks: bool,
     /// It may compute for long, whatever its claims are.
     pub is_large: bool,
+    /// What it does when others have its keys.
+    pub waits: Waits,
 }
 
 /// What has come of a job on one look at its keys.
@@ -234,11 +237,14 @@ impl Cluster {
         claims: Claims,
         job: Computation<T>,
         Options {
-            unnamed, blocks, ..
+            unnamed,
+            blocks,
+            waits,
+            ..
         }: Options,
         patience: Arc<Patience>,
     ) -> Result<T, Failure> {
-        let mut coordinator = Coordinator::new(self, claims, patience.clone());
+        let mut coordinator = Coordinator::new(self, claims, patience.clone(), waits);
         let mut searches = 0;
         let attempts = async {
             let shards = self.shards().await?;

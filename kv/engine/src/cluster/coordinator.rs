@@ -5,9 +5,13 @@ mod light;
 mod locks;
 mod many_keys;
 mod staging;
+mod waiting;
+
+pub(crate) use ending::channels;
 
 use super::Cluster;
 use super::admission::Turn;
+use super::line::Waits;
 use super::looks::{Fetching, Loaded, Looks, unexpected};
 use super::moments::Moments;
 use super::patience::Patience;
@@ -20,8 +24,9 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::{Either, join_all, select};
 use kv_thresholds::Threshold;
+use kv_wire::line::Ticket;
 use kv_wire::step::{Locker, Stepped};
-use kv_wire::txn::{Addressed, Call, Claim, Claimed, Claims, Look, Notice, TxnId};
+use kv_wire::txn::{Addressed, Claim, Claimed, Claims, Look, Notice, TxnId};
 use light::{LOOSE_IN_A_SEARCH, Light};
 use many_keys::Further;
 use staging::Pulse;
@@ -42,10 +47,6 @@ const SILENCE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(20);
 /// Attempts that fail so, after which a large transaction gives up if they have taken its timeout.
 const FAILURES: u32 = 3;
-/// How long it waits for a shard while it holds a higher one. The wait may be part of a deadlock.
-const OUT_OF_ORDER: Duration = Duration::from_millis(50);
-/// One that has waited for this long sends one step at a time, and so does not risk its locks.
-const LATE: Duration = Duration::from_millis(750);
 
 /// How a transaction reaches the logs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,13 +64,9 @@ pub(super) struct Coordinator<'a> {
     cluster: &'a Cluster,
     claims: Claims,
     began: Instant,
-    /// The time that it has waited for locks.
-    waited: Duration,
     patience: Arc<Patience>,
     way: Way,
-    /// It takes the first locks of each shard, and then the slices of all groups side by side. Once
-    /// it has met others, it locks all keys in their order.
-    is_hasty: bool,
+    waits: Waits,
     /// It replaces so many bytes in some shard that only slices can lock them.
     is_bulky: bool,
     light: Light,
@@ -80,7 +77,10 @@ pub(super) struct Coordinator<'a> {
     /// The memory for many keys.
     memory: Option<OwnedSemaphorePermit>,
     pulse: OnceLock<Pulse>,
-    secret: u64,
+    /// Its name is the secret of the next attempt.
+    ticket: Ticket,
+    /// A shard of each group in whose line it may have a place.
+    lines: BTreeSet<ShardId>,
     locking: Locking,
     strides: Strides,
     looks: Looks,
@@ -89,22 +89,35 @@ pub(super) struct Coordinator<'a> {
 }
 
 impl<'a> Coordinator<'a> {
-    pub(super) fn new(cluster: &'a Cluster, claims: Claims, patience: Arc<Patience>) -> Self {
+    pub(super) fn new(
+        cluster: &'a Cluster,
+        claims: Claims,
+        patience: Arc<Patience>,
+        waits: Waits,
+    ) -> Self {
+        let mut locking = Locking::new(claims.keys().copied());
+        let ticket = match (&waits, claims.keys().next()) {
+            (Waits::AsRound(seat), Some(first)) => {
+                locking.refused(*first);
+                seat.ticket
+            }
+            _ => cluster.ticket(),
+        };
         Coordinator {
             cluster,
             began: now(),
-            waited: Duration::ZERO,
             patience,
             way: Way::Usual,
-            is_hasty: true,
+            waits,
             is_bulky: false,
             light: Light::default(),
             is_eager: false,
             turn: None,
             memory: None,
             pulse: OnceLock::new(),
-            secret: world::random::random_u64(),
-            locking: Locking::new(claims.keys().copied()),
+            ticket,
+            lines: BTreeSet::new(),
+            locking,
             strides: Strides::default(),
             claims,
             looks: Looks::new(),
@@ -116,54 +129,65 @@ impl<'a> Coordinator<'a> {
     /// Locks all keys, and returns them. After an error nothing is locked, and nothing has changed.
     pub(super) fn acquire(&mut self) -> Boxed<'_, Result<Loaded, Failure>> {
         Box::pin(async move {
-            if self.claims.is_empty() {
-                return Ok((self.cluster.scratch(Fetching::Blocks), None));
+            let acquired = self.attempts().await;
+            match acquired {
+                Ok(_) => self.lines.clear(),
+                Err(_) => self.leave_lines(None),
             }
-            let (mut failures, mut first_failure) = (0, None);
-            loop {
-                self.choose_way().await?;
-                if self.memory.is_none() {
-                    if !self.be_admitted().await || !self.reserve(true).await {
-                        let why = "other large transactions took all the time";
-                        return Err(Failure::Unavailable(why.into()));
-                    }
-                    self.patience.progress();
-                }
-                let error = match self.attempt().await {
-                    Ok(Some(loaded)) => {
-                        let (took, waited) = (self.began.elapsed(), self.waited);
-                        let shards = self.claims.len();
-                        tracing::trace!(shards, ?took, ?waited, "a transaction has its locks");
-                        return Ok(loaded);
-                    }
-                    Ok(None) => None,
-                    Err(error) => Some(before_the_commit(error)),
-                };
-                self.abandon().await;
-                match error {
-                    None => {}
-                    Some(Failure::Unavailable(reason)) => {
-                        sleep(PAUSE).await;
-                        // What the other groups grant is no progress while one is down.
-                        let failing = first_failure.get_or_insert_with(now).elapsed();
-                        failures += 1;
-                        let is_down = failures >= FAILURES && failing >= self.patience.step();
-                        if now() >= self.patience.deadline() || is_down {
-                            return Err(Failure::Unavailable(reason));
-                        }
-                    }
-                    // The values in one shard are more than one entry may replace.
-                    Some(limit)
-                        if limit.stop() == Some(Stop::Limit)
-                            && self.way != Way::Whole
-                            && !self.is_bulky =>
-                    {
-                        (self.way, self.is_bulky) = (Way::Sliced, true);
-                    }
-                    Some(error) => return Err(error),
-                }
-            }
+            acquired
         })
+    }
+
+    async fn attempts(&mut self) -> Result<Loaded, Failure> {
+        let Some(first) = self.claims.keys().next() else {
+            return Ok((self.cluster.scratch(Fetching::Blocks), None));
+        };
+        if matches!(&self.waits, Waits::AsRound(seat) if seat.home > Some(*first)) {
+            return Err(Stop::Split.into());
+        }
+        let (mut failures, mut first_failure) = (0, None);
+        loop {
+            self.choose_way().await?;
+            if self.memory.is_none() {
+                if !self.be_admitted().await || !self.reserve(true).await {
+                    let why = "other large transactions took all the time";
+                    return Err(Failure::Unavailable(why.into()));
+                }
+                self.patience.progress();
+            }
+            let error = match self.attempt().await {
+                Ok(Some(loaded)) => {
+                    let (took, shards) = (self.began.elapsed(), self.claims.len());
+                    tracing::trace!(shards, ?took, "a transaction has its locks");
+                    return Ok(loaded);
+                }
+                Ok(None) => None,
+                Err(error) => Some(before_the_commit(error)),
+            };
+            self.abandon().await;
+            match error {
+                None => {}
+                Some(Failure::Unavailable(reason)) => {
+                    sleep(PAUSE).await;
+                    // What the other groups grant is no progress while one is down.
+                    let failing = first_failure.get_or_insert_with(now).elapsed();
+                    failures += 1;
+                    let is_down = failures >= FAILURES && failing >= self.patience.step();
+                    if now() >= self.patience.deadline() || is_down {
+                        return Err(Failure::Unavailable(reason));
+                    }
+                }
+                // The values in one shard are more than one entry may replace.
+                Some(limit)
+                    if limit.stop() == Some(Stop::Limit)
+                        && self.way != Way::Whole
+                        && !self.is_bulky =>
+                {
+                    (self.way, self.is_bulky) = (Way::Sliced, true);
+                }
+                Some(error) => return Err(error),
+            }
+        }
     }
 
     /// `None`: another attempt must follow.
@@ -176,7 +200,7 @@ impl<'a> Coordinator<'a> {
             match self.locking.next() {
                 Next::Begin(home) => {
                     if !self
-                        .lock_shards(&[home], Locker::Begin(self.secret))
+                        .lock_shards(&[home], Locker::Begin(self.ticket.name))
                         .await?
                     {
                         return Ok(None);
@@ -187,52 +211,23 @@ impl<'a> Coordinator<'a> {
                         return Ok(None);
                     }
                 }
-                Next::Wait(shard) => {
-                    world::mark!("txn: it waits for a lock");
-                    self.await_turn(shard, None).await?;
-                }
-                Next::Abort => {
-                    let brief = Some(cluster.timeout.min(OUT_OF_ORDER));
-                    let refused = self.locking.awaited().filter(|_| self.strides.are_groups());
-                    match refused {
-                        Some(shard) if self.await_turn(shard, brief).await.is_ok() => {}
-                        _ => {
-                            self.strides.keep_order();
-                            return Ok(None);
-                        }
-                    }
-                }
+                Next::Wait(shards) => self.wait(shards).await?,
+                Next::Abort => return Ok(None),
                 Next::Compute(id) => {
-                    if self.way == Way::Sliced && self.is_hasty {
-                        self.is_hasty = Box::pin(self.lock_more(Further::All)).await?;
-                        if !self.is_hasty {
-                            world::mark!("staged: it starts over, and locks its keys in order");
-                            return Ok(None);
-                        }
+                    // It has only the first locks of each shard, and takes the slices of all groups
+                    // side by side.
+                    if self.way == Way::Sliced
+                        && !self.locking.is_in_order()
+                        && !Box::pin(self.lock_more(Further::All)).await?
+                    {
+                        world::mark!("staged: it starts over, and locks its keys in order");
+                        self.keep_order();
+                        return Ok(None);
                     }
                     return self.load(id).await;
                 }
             }
         }
-    }
-
-    /// Waits in the line of a shard, for at most `brief`.
-    async fn await_turn(&mut self, shard: ShardId, brief: Option<Duration>) -> Result<(), Failure> {
-        let keys = self.first_claim(shard).keys.into_keys().collect();
-        let patience = brief.map_or_else(|| self.patience.clone(), Patience::new);
-        let turn = (self.cluster).await_turn(shard, keys, (self.secret, true), patience);
-        let since = now();
-        let turn = self.alive(turn).await;
-        self.waited += since.elapsed();
-        turn?;
-        self.locking.waited();
-        if self.way == Way::Sliced && self.locking.id().is_none() {
-            self.slow_down();
-        }
-        if self.began.elapsed() > LATE {
-            self.locking.be_careful();
-        }
-        Ok(())
     }
 
     /// Looks at the shards that were locked in slices, and fetches the values. `None`: another
@@ -297,7 +292,7 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Locks further keys, if they are free. A further shard is claimed like `others`. `None`:
-    /// nothing is locked, and the next attempt asks for all keys in their order.
+    /// nothing is locked, and the next attempt asks for all keys from the start.
     pub(super) fn widen<'b>(
         &'b mut self,
         mut keys: Vec<(ShardId, Bytes)>,
@@ -408,41 +403,8 @@ fn refusal(answer: Stepped) -> Failure {
             Failure::Invalid("a group has too little --memory to lock so many keys".into())
         }
         Stepped::Over => Failure::Unavailable("the transaction has lost its locks".into()),
+        Stepped::Misnumbered => Failure::Stopped(Stop::Unreached),
         Stepped::Stopped(_) => Failure::Unavailable("a group has too many transactions".into()),
         other => unexpected(&other),
-    }
-}
-
-impl Cluster {
-    /// See [`Call::Wait`].
-    pub(super) fn await_turn(
-        &self,
-        shard: ShardId,
-        keys: Vec<Bytes>,
-        (ticket, locks): (u64, bool),
-        patience: Arc<Patience>,
-    ) -> Boxed<'_, Result<(), Failure>> {
-        Box::pin(async move {
-            let wait = Call::Wait {
-                keys,
-                ticket,
-                locks,
-            };
-            loop {
-                let cluster = self.until(patience.deadline());
-                match cluster.call(shard, wait.clone()).await {
-                    Ok(Stepped::Done) => {
-                        patience.stands_in_line();
-                        return Ok(());
-                    }
-                    Ok(_) => patience.stands_in_line(),
-                    Err(Failure::Unavailable(_)) => {
-                        let reason = format!("a transaction has locked a key of shard {shard}");
-                        return Err(Failure::Unavailable(reason));
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-        })
     }
 }

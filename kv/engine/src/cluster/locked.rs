@@ -2,6 +2,7 @@
 
 use super::Cluster;
 use super::coordinator::Coordinator;
+use super::line::Waits;
 use super::looks::Loaded;
 use super::patience::Patience;
 use crate::failure::Failure;
@@ -18,7 +19,8 @@ pub struct Locked<'a> {
 impl Cluster {
     /// Locks keys, and fetches their whole values. After an error nothing is locked.
     pub async fn lock(&self, claims: Claims) -> Result<Locked<'_>, Failure> {
-        let mut coordinator = Coordinator::new(self, claims, Patience::new(self.timeout));
+        let mut coordinator =
+            Coordinator::new(self, claims, Patience::new(self.timeout), Waits::Always);
         coordinator.is_eager = true;
         let loaded = coordinator.acquire().await?;
         Ok(Locked {

@@ -3,8 +3,10 @@
 use super::Cluster;
 use crate::failure::Failure;
 use crate::router::Novelty;
+use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
+use kv_wire::slot;
 use kv_wire::step::Stepped;
 use kv_wire::txn::{Addressed, Call};
 use world::clock::now;
@@ -13,6 +15,31 @@ impl Cluster {
     /// The group that seems to serve a shard.
     pub fn group_of(&self, shard: ShardId) -> Option<GroupId> {
         self.inner.router.group_of(shard)
+    }
+
+    /// The lowest shard of the groups that seem to have these keys, and whether those are several.
+    pub(crate) fn first_of<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a Bytes>,
+        shards: u32,
+    ) -> (Option<ShardId>, bool) {
+        self.inner
+            .router
+            .first_of(keys.map(|key| slot::shard(key, shards)))
+    }
+
+    /// The lowest shard of the group that seems to have this one.
+    pub(crate) fn first_beside(&self, shard: ShardId) -> ShardId {
+        self.inner
+            .router
+            .first_of([shard].into_iter())
+            .0
+            .unwrap_or(shard)
+    }
+
+    /// The feature level of the server in whose process it runs, or 0.
+    pub(crate) fn local_level(&self) -> u32 {
+        self.inner.router.local_level()
     }
 
     /// Whether the cluster seems to have no further group.

@@ -1,4 +1,4 @@
-//! Reads of keys in any shards. They look twice, and take locks only if their keys keep changing.
+//! Reads of keys in any shards. They look twice, and take locks only if a key has changed.
 
 use super::Cluster;
 use super::compute::{Computation, Computed, Options};
@@ -13,11 +13,7 @@ use kv_wire::capacity::are_many;
 use kv_wire::txn::{Claims, claims};
 use std::sync::Arc;
 use world::Boxed;
-use world::clock::{Duration, now};
 use world::sync::apart;
-
-/// After this long no further try begins. Looks that have waited for locks would do so again.
-const QUICK: Duration = Duration::from_millis(100);
 
 /// Whether a reply of so many bytes may be kept. It may be asked often, and the last answer counts.
 pub type Fits = Arc<dyn Fn(usize) -> bool + Send + Sync>;
@@ -42,7 +38,7 @@ impl Cluster {
         })
     }
 
-    /// The same without locks. `None`: its keys keep changing.
+    /// The same without locks. `None`: a key has changed meanwhile.
     pub(crate) fn read_unlocked<'a>(
         &'a self,
         read: &'a Read,
@@ -103,7 +99,7 @@ impl Cluster {
         })
     }
 
-    /// Runs a job that changes nothing on keys of one moment. `None`: they keep changing. `early`
+    /// Runs a job that changes nothing on keys of one moment. `None`: one has changed. `early`
     /// may tell its result from the first look. `is_eager`: it reads whole values.
     async fn unlocked<T: Send + 'static>(
         &self,
@@ -112,7 +108,7 @@ impl Cluster {
         early: impl Fn(&Looks) -> Option<T>,
         patience: &Patience,
     ) -> Result<Option<T>, Failure> {
-        let (began, cluster) = (now(), || self.until(patience.deadline()));
+        let cluster = || self.until(patience.deadline());
         let mut groups = claims.keys().filter_map(|shard| self.group_of(*shard));
         let is_new = groups.all(|group| self.may_have(group, Novelty::Level4));
         let fetching = if is_new && !is_eager {
@@ -120,32 +116,29 @@ impl Cluster {
         } else {
             Fetching::Values
         };
-        let is_quick = |tries: &usize| *tries == 0 || began.elapsed() < QUICK;
-        for _ in (0..Threshold::ReadTries.get()).take_while(is_quick) {
-            let (first, is_one_moment) = cluster()
-                .look_per_group(claims, Threshold::ShortValues.get() as u64)
-                .await?;
-            patience.progress();
-            if let Some(result) = early(&first) {
-                return Ok(Some(result));
-            }
-            let seen = versions(&first);
-            // The memory is free again before the second look, which may wait for locks.
-            let result = match self.load(None, (claims, first), fetching, patience).await? {
-                Some((mut scratch, _memory)) => {
-                    match self.run_job(&mut scratch, job, false, patience).await? {
-                        Computed::Done(result, ..) => result,
-                        Computed::Lacks(_) | Computed::Stale => break,
-                    }
+        let room = Threshold::ShortValues.get() as u64;
+        let (first, is_one_moment) = cluster().look_per_group(claims, room).await?;
+        patience.progress();
+        if let Some(result) = early(&first) {
+            return Ok(Some(result));
+        }
+        let seen = versions(&first);
+        // The memory is free again before the second look, which may wait for locks.
+        let computed = match self.load(None, (claims, first), fetching, patience).await? {
+            Some((mut scratch, _memory)) => {
+                match self.run_job(&mut scratch, job, false, patience).await? {
+                    Computed::Done(result, ..) => Some(result),
+                    Computed::Lacks(_) | Computed::Stale => None,
                 }
-                None => continue,
-            };
-            if is_one_moment || versions(&cluster().look_at_all(claims, 0).await?) == seen {
-                return Ok(Some(result));
             }
+            None => None,
+        };
+        if computed.is_some()
+            && (is_one_moment || versions(&cluster().look_at_all(claims, 0).await?) == seen)
+        {
+            return Ok(computed);
         }
         world::mark!("read: its keys keep changing, and are locked");
-        tracing::trace!(took = ?began.elapsed(), "a read has failed without locks");
         Ok(None)
     }
 

@@ -2,14 +2,14 @@
 
 use super::Cluster;
 use super::compute::Options;
-use super::patience::Patience;
+use super::line::Waits;
 use crate::failure::Failure;
 use crate::older;
-use crate::stream::Revocable;
-use bytes::Bytes;
+use crate::stream::{Parcels, Revocable};
 use ctrler_client::config::ShardId;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::capacity::Size;
+use kv_wire::round::Report;
 use kv_wire::step::{Batch, Lane, Step, Stepped};
 use kv_wire::txn::claims;
 use kv_wire::txn::scratch::Scratch;
@@ -32,7 +32,7 @@ impl Cluster {
     ) -> Result<Stepped, Failure> {
         let (steps, deadline) = (&self.inner.steps, now() + self.timeout);
         steps
-            .write(shard, step.into(), deadline, self.timeout)
+            .write(Lane::Steps(shard), step.into(), deadline, self.timeout)
             .await
     }
 
@@ -41,7 +41,16 @@ impl Cluster {
         match lane {
             Lane::Steps(home) => self.step(home, Arc::default()).await.map(drop),
             Lane::Writes(shard) => self.write_plain(shard, Arc::default()).await.map(drop),
+            Lane::Jobs(..) => self.send_jobs(lane, Parcels::default()).await.map(drop),
         }
+    }
+
+    /// Lets their home carry out jobs.
+    pub(crate) async fn send_jobs(&self, lane: Lane, jobs: Parcels) -> Result<Report, Failure> {
+        let (writers, deadline) = (&self.inner.jobs, now() + self.timeout);
+        writers
+            .write(lane, jobs.into(), deadline, self.timeout)
+            .await
     }
 
     /// A write that is no step, and so works at every level. It waits at a lock, and later ones to
@@ -52,7 +61,11 @@ impl Cluster {
         ops: Arc<Vec<Op>>,
     ) -> Result<Vec<Outcome>, Failure> {
         let (writers, deadline) = (&self.inner.writers, now() + self.timeout);
-        older::written(writers.write(shard, ops, deadline, self.timeout).await?)
+        older::written(
+            writers
+                .write(Lane::Writes(shard), ops, deadline, self.timeout)
+                .await?,
+        )
     }
 
     /// The same, or under locks if that is too much for one entry.
@@ -94,8 +107,8 @@ impl Cluster {
         })
     }
 
-    /// Executes valid writes in their order, as one transaction. `None`: one of them fails, and
-    /// none has had an effect.
+    /// Executes valid writes in their order, as one transaction that waits for no lock. `None`: one
+    /// of them fails, and none has had an effect.
     pub(crate) fn write_together<'a>(
         &'a self,
         writes: &'a [Batch],
@@ -104,19 +117,11 @@ impl Cluster {
             let ops = writes.iter().flat_map(|write| &write.0);
             let (claims, writes) = (claims(ops, self.shards().await?), writes.to_vec());
             let run = Arc::new(move |keys: &mut Scratch<'static>| keys.run_each(&writes));
-            self.transact(claims, run, Options::default()).await
+            let options = Options {
+                waits: Waits::Never,
+                ..Options::default()
+            };
+            self.transact(claims, run, options).await
         })
-    }
-
-    /// Waits until it is the turn of a write at keys of a shard. All its waits have one `ticket`.
-    pub(crate) async fn await_keys(
-        &self,
-        shard: ShardId,
-        keys: Vec<Bytes>,
-        ticket: u64,
-    ) -> Result<(), Failure> {
-        let patience = Patience::new(self.timeout);
-        self.await_turn(shard, keys, (ticket, false), patience)
-            .await
     }
 }

@@ -1,7 +1,7 @@
 //! Calls to the cluster in the time that a command has. Each notes what its caller must know later:
 //! that a place has not answered in time, or that a write may still take effect.
 
-use super::Context;
+use super::{Context, Port};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::job::Job;
@@ -9,7 +9,6 @@ use crate::timeouts::{Allowed, Place};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
 use kv_wire::feed::{FeedReply, FeedRequest};
-use kv_wire::step::Lane;
 use kv_wire::{Outcome, ShardSize};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -62,10 +61,9 @@ impl Context<'_> {
     pub async fn settle(self) -> Result<(), Failure> {
         while let Some(lane) = self.caller.doubts.first() {
             world::mark!("proxy: a write waits for one whose outcome is unknown");
-            let (Lane::Writes(home) | Lane::Steps(home)) = lane;
             let settle = |cluster: Cluster| async move { cluster.settle(lane).await };
             // Boxed, or the future of every write would be larger.
-            let result = Box::pin(self.call(&[home], settle)).await;
+            let result = Box::pin(self.call(&[lane.shard()], settle)).await;
             result.map_err(|failure| match failure {
                 Failure::Overdue => failure,
                 _ => Failure::unavailable("an earlier write of this connection has no outcome yet"),
@@ -75,25 +73,31 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// Runs a job that names keys of the `named` shards, with others that want the same keys.
-    pub(super) async fn in_a_batch(
+    /// The results of the first of consecutive jobs, at least of one. That names keys of the
+    /// `named` shards. `has_met`: it has found them locked or changing.
+    pub(super) async fn as_jobs(
         self,
-        job: Arc<dyn Job>,
+        jobs: impl Iterator<Item = Arc<dyn Job>>,
         named: &[ShardId],
-    ) -> Result<Vec<Outcome>, Failure> {
-        let (shards, batches) = (self.shards().await?, &self.engine.batches);
-        let submit = |cluster: Cluster| batches.submit(job, shards, cluster.timeout());
-        self.call(named, submit).await
+        has_met: bool,
+    ) -> Vec<Result<Vec<Outcome>, Failure>> {
+        let mut run = match self.shards().await {
+            Ok(shards) => self.engine.jobs.run_of(jobs, shards, has_met),
+            Err(failure) => return vec![Err(failure)],
+        };
+        match self
+            .call(named, |cluster| run.carry_out(cluster.timeout()))
+            .await
+        {
+            Ok(done) => done.into_iter().map(Ok).collect(),
+            Err(unknown @ Failure::Unknown(..)) => vec![Err(unknown); run.len()],
+            Err(failure) => vec![Err(failure)],
+        }
     }
 
-    /// Whether a read or a pop of these keys had better take locks at once.
-    pub fn is_contended(self, keys: &[&Bytes]) -> bool {
-        self.engine.batches.is_contended(keys)
-    }
-
-    /// Notes that a read has found its keys changing too often, or a pop its first key empty.
-    pub fn note_contention(self) {
-        self.engine.batches.note_contention();
+    /// Whether work on one of these keys goes to a home at once.
+    pub fn is_noted<'k>(self, keys: impl IntoIterator<Item = &'k Bytes>) -> bool {
+        self.caller.port == Port::Proxy && self.engine.jobs.is_noted(keys)
     }
 
     /// The answers of all shards of a request.

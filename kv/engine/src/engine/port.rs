@@ -6,7 +6,8 @@ use crate::failure::Failure;
 use crate::local::{OwnGroup, Target};
 use crate::route::Route;
 use crate::router::Novelty;
-use crate::shared::{Entries, To};
+use crate::shared::To;
+use crate::timeouts::LEAST_TIME;
 use crate::timeouts::{Allowed, Place};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -88,7 +89,7 @@ impl<'a> Context<'a> {
             To::Group(group) => Place::Group(Some(group)),
         };
         let allowed = self.allow(place).ok()?;
-        let least = Entries::LEAST_TIME.max(self.caller.time.timeout() / 2);
+        let least = LEAST_TIME.max(self.caller.time.timeout() / 2);
         (allowed.left() >= least).then_some((to, allowed))
     }
 

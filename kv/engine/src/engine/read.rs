@@ -5,7 +5,7 @@ use super::{Context, Work};
 use crate::cluster::Cluster;
 use crate::drive::{Task, drive};
 use crate::failure::Failure;
-use crate::job::Plain;
+use crate::job::{Job, Plain};
 use crate::room::Room;
 use crate::route::{Kind, Route, Shape, Span, Stop, View};
 use ctrler_client::config::ShardId;
@@ -77,7 +77,8 @@ impl Task for Reading<'_> {
             level: self.context.level(),
             has_sessions: self.context.has_sessions(),
             shares: false,
-            is_contended: self.context.is_contended(&self.work.read.key_list()),
+            has_rounds: true,
+            has_met: self.context.is_noted(self.work.read.key_list()),
         }
     }
 
@@ -114,21 +115,31 @@ impl Reading<'_> {
             Route::Unlocked => {
                 let look =
                     |cluster: Cluster| async move { cluster.read_unlocked(read, fits).await };
-                context.call(&named, look).await?.ok_or_else(|| {
-                    context.note_contention();
-                    Stop::Changed.into()
-                })
+                context
+                    .call(&named, look)
+                    .await?
+                    .ok_or(Stop::Changed.into())
             }
-            Route::Locks => {
-                let job = Plain::new(vec![Op::Redis(kv_redis::Op::Read(read.clone()))]);
-                let submit = |cluster: Cluster| async move {
-                    let batches = &context.engine.batches;
-                    match batches.submit(job, shards, cluster.timeout()).await {
+            Route::Job => {
+                let job: Arc<dyn Job> =
+                    Plain::new(vec![Op::Redis(kv_redis::Op::Read(read.clone()))]);
+                let mut run = context
+                    .engine
+                    .jobs
+                    .run_of(std::iter::once(job), shards, true);
+                let carry_out = |cluster: Cluster| async move {
+                    match run.carry_out(cluster.timeout()).await {
                         Err(Failure::Full(_)) => Err(Stop::Limit.into()),
-                        outcomes => outcomes.map_err(Failure::of_a_read),
+                        done => done.map_err(Failure::of_a_read),
                     }
                 };
-                match context.call(&named, submit).await?.pop() {
+                match context
+                    .call(&named, carry_out)
+                    .await?
+                    .into_iter()
+                    .flatten()
+                    .next()
+                {
                     Some(Outcome::Reply(reply)) if fits(reply.size()) => Ok(reply),
                     Some(Outcome::Reply(reply)) => Err(Failure::ReplyTooLong(reply.size() as u64)),
                     _ => Err(Stop::Limit.into()),

@@ -6,10 +6,9 @@ use super::{Context, Work};
 use crate::cluster::{Cluster, Fits};
 use crate::drive::{Task, drive};
 use crate::failure::Failure;
-use crate::job::Plain;
+use crate::job::{Job, Plain};
 use crate::room::Room;
 use crate::route::{Kind, Route, Shape, Span, Stop, View};
-use crate::shared::Entries;
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
@@ -20,7 +19,6 @@ use kv_wire::{limits, slot};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use world::clock::now;
-use world::random::random_u64;
 
 type Outcomes = Result<Vec<Outcome>, Failure>;
 
@@ -52,8 +50,8 @@ pub(super) struct Writing<'a> {
     room: Option<Arc<Room>>,
     /// Counts them among the pipelines that go back and forth between groups.
     spread: Option<Arc<()>>,
-    /// Gives them their rank in the lines for locked keys, once they have met one.
-    ticket: Option<u64>,
+    /// It has found its keys locked or changing.
+    has_met: bool,
 }
 
 impl Work for Writes {
@@ -106,7 +104,7 @@ async fn write_each(
         stopped: None,
         room,
         spread: None,
-        ticket: None,
+        has_met: false,
     };
     if writing.rest.len() > Threshold::FewRuns.get()
         && context.sends_steps()
@@ -117,7 +115,7 @@ async fn write_each(
     while let Some(Batch(ops)) = writing.rest.front() {
         let result = match writing.shape_of(ops) {
             Ok(first) => {
-                (writing.first, writing.is_fresh) = (first, true);
+                (writing.first, writing.is_fresh, writing.has_met) = (first, true, false);
                 drive(first.1, &mut writing).await
             }
             Err(failure) => Err(failure),
@@ -136,51 +134,33 @@ impl Task for Writing<'_> {
     type Done = ();
 
     fn view(&self) -> View {
-        let (context, (home, shape)) = (self.context, self.first);
-        let keys = || Vec::from_iter(self.rest[0].0.iter().flat_map(Op::key_list));
+        let (context, (home, _)) = (self.context, self.first);
+        let keys = self.rest[0].0.iter().flat_map(Op::key_list);
         // Without a session each refusal costs an entry, and the next write may get the same.
         let has_failed = !context.has_sessions() && self.done.last().is_some_and(Result::is_err);
         View {
             level: context.level(),
             has_sessions: context.has_sessions(),
             shares: !has_failed && context.shared_with(home, false).is_some(),
-            is_contended: shape.only_reads && context.is_contended(&keys()),
+            has_rounds: context.caller.port != Port::Library,
+            has_met: context.is_noted(keys),
         }
     }
 
     async fn attempt(&mut self, route: Route) -> Result<(), Failure> {
-        match (
-            route,
-            self.stopped.take(),
-            std::mem::take(&mut self.is_fresh),
-        ) {
-            (Route::Shared, Some(stop), _) => Err(stop.into()),
-            (Route::Shared, None, _) => self.write_shared().await,
+        let (stopped, is_fresh) = (self.stopped.take(), std::mem::take(&mut self.is_fresh));
+        let result = match (route, stopped) {
+            (Route::Shared, Some(stop)) => Err(stop.into()),
+            (Route::Shared, None) => self.write_shared().await,
             // Boxed, or the future of every write would be as large as these.
-            (Route::Older, _, true) => Box::pin(self.write_older()).await,
-            _ => match Box::pin(self.write_first(route)).await? {
-                // A limit that shows only when it runs.
-                all if self.first.1.kind == Kind::Delete && all.iter().any(Outcome::fails) => {
-                    Err(Stop::Limit.into())
-                }
-                all => {
-                    self.end_first(Ok(all));
-                    Ok(())
-                }
-            },
+            (Route::Older, _) if is_fresh => Box::pin(self.write_older()).await,
+            _ => Box::pin(self.write_first(route)).await,
+        };
+        if let Err(Failure::Stopped(stop @ (Stop::Locked(_) | Stop::Changed | Stop::Free))) = result
+        {
+            self.has_met = stop != Stop::Free;
         }
-    }
-
-    async fn await_turn(&mut self, shard: ShardId) -> Result<(), Failure> {
-        let keys = self.rest[0].0.iter().flat_map(Op::key_list);
-        let keys = keys.filter(|key| slot::shard(key, self.shards) == shard);
-        let keys = Vec::from_iter(BTreeSet::from_iter(keys.cloned()));
-        let (turns, ticket) = (
-            &self.context.engine.turns,
-            *self.ticket.get_or_insert_with(random_u64),
-        );
-        let turn = |cluster| turns.wait(cluster, shard, keys, ticket);
-        self.context.call(&[shard], turn).await
+        result
     }
 }
 
@@ -252,7 +232,6 @@ impl Writing<'_> {
                 || ops.iter().any(|op| op.words().is_some()),
             is_large,
             only_reads: span == Span::Groups && ops.iter().all(reads),
-            is_run: self.rest.len() > 1,
         };
         Ok((home, shape))
     }
@@ -290,10 +269,9 @@ impl Writing<'_> {
             Ok(carried) => carried,
             Err(failure) => {
                 // The entry had the time of its most hurried write.
-                if allowed.left() < Entries::LEAST_TIME
-                    || matches!(failure, Failure::Unavailable(_))
-                {
-                    allowed.ran_out();
+                match failure {
+                    Failure::Unavailable(_) => allowed.ran_out(),
+                    _ => allowed.failed(),
                 }
                 context.note_doubt(&failure);
                 self.done.resize(self.done.len() + count, Err(failure));
@@ -325,37 +303,63 @@ impl Writing<'_> {
     }
 
     /// Any other route, for the first write.
-    async fn write_first(&self, route: Route) -> Outcomes {
+    async fn write_first(&mut self, route: Route) -> Result<(), Failure> {
         let (context, ops) = (self.context, self.rest[0].0.clone());
         let keys = || ops.iter().flat_map(Op::key_list);
         let few = keys().filter(|_| route != Route::Staged);
         let named = Vec::from_iter(BTreeSet::from_iter(
             few.map(|key| slot::shard(key, self.shards)),
         ));
-        if matches!(route, Route::Alone | Route::Older | Route::Locks) {
+        if matches!(route, Route::Alone | Route::Older | Route::Job) {
             check_write(&ops).map_err(Failure::Invalid)?;
         }
-        match route {
+        let all = match route {
             Route::Parts => {
                 let keys = Vec::from_iter(keys().cloned());
-                Ok(vec![Outcome::Reply(context.delete_in_parts(&keys).await?)])
+                vec![Ok(vec![Outcome::Reply(
+                    context.delete_in_parts(&keys).await?,
+                )])]
             }
-            Route::Unlocked => self.read_unlocked(&named, &ops).await,
-            // A call that is dropped must give up its transaction, so it shares none.
-            Route::Locks | Route::Staged if context.caller.port == Port::Library => {
+            Route::Unlocked => vec![self.read_unlocked(&named, &ops).await],
+            Route::InTurn => {
+                let (home, keys) = (named[0], keys().cloned().collect());
+                let write =
+                    |cluster: Cluster| async move { cluster.write_in_turn(home, keys, ops).await };
+                vec![context.call(&named, write).await]
+            }
+            Route::Job | Route::Staged if context.caller.port == Port::Library => {
                 let write = |cluster: Cluster| async move { cluster.write_locked(ops).await };
-                context.call(&named, write).await
+                vec![context.call(&named, write).await]
             }
-            Route::Locks | Route::Staged => {
+            Route::Job | Route::Staged => {
                 context.settle().await?;
-                let job = match &self.room {
-                    Some(room) => Plain::within(ops, room.clone()),
-                    None => Plain::new(ops),
-                };
-                context.in_a_batch(job, &named).await
+                context.as_jobs(self.jobs(ops), &named, self.has_met).await
             }
-            _ => context.write_alone(route, &named, ops, true).await,
+            _ => vec![context.write_alone(route, &named, ops, true).await],
+        };
+        match &all[..] {
+            [Err(failure)] => return Err(failure.clone()),
+            // A limit that shows only when it runs.
+            [Ok(all)] if self.first.1.kind == Kind::Delete && all.iter().any(Outcome::fails) => {
+                return Err(Stop::Limit.into());
+            }
+            _ => all.into_iter().for_each(|result| self.end_first(result)),
         }
+        Ok(())
+    }
+
+    /// The first write as a job, and those that may share its round.
+    fn jobs(&self, ops: Vec<Op>) -> impl Iterator<Item = Arc<dyn Job>> + Send {
+        let first: Arc<dyn Job> = match &self.room {
+            Some(room) => Plain::within(ops, room.clone()),
+            None => Plain::new(ops),
+        };
+        let follows = |Batch(ops): &Batch| -> Option<Arc<dyn Job>> {
+            let (_, shape) = self.shape_of(ops).ok()?;
+            (self.first.1.kind == Kind::Write && shape.kind == Kind::Write)
+                .then(|| Plain::new(ops.clone()) as _)
+        };
+        std::iter::once(first).chain(self.rest.iter().skip(1).map_while(follows))
     }
 
     /// [`Route::Unlocked`]. No outcomes: its replies have no room.
@@ -363,10 +367,7 @@ impl Writing<'_> {
         world::mark!("read: a transaction over groups takes no locks");
         let fits: Fits = (self.room.as_ref()).map_or(Arc::new(|_| true), Room::judge);
         let look = |cluster: Cluster| async move { cluster.read_all_unlocked(ops, fits).await };
-        let Some(all) = self.context.call(named, look).await? else {
-            self.context.note_contention();
-            return Err(Stop::Changed.into());
-        };
+        let all = self.context.call(named, look).await?.ok_or(Stop::Changed)?;
         match all.iter().any(|one| matches!(one, Outcome::TooLarge(_))) {
             true => Err(Stop::Limit.into()),
             false => Ok(all),
@@ -379,7 +380,8 @@ impl Writing<'_> {
         let context = self.context;
         let home = |Batch(ops): &Batch| {
             let (home, work) = self.shape_of(ops).ok()?;
-            (work.span == Span::Shard).then_some(home)
+            let is_noted = context.is_noted(ops.iter().flat_map(Op::key_list));
+            (work.span == Span::Shard && !is_noted).then_some(home)
         };
         let Some(homes) = self.rest.iter().map(home).collect::<Option<Vec<ShardId>>>() else {
             return;
@@ -394,7 +396,7 @@ impl Writing<'_> {
         if runs.len() <= Threshold::FewRuns.get().max(2 * parts) {
             return;
         }
-        // Many such pipelines would meet at their locks. Their runs share entries instead.
+        // The runs of many such pipelines share their entries, which is cheaper.
         let spread = self.spread.insert(context.engine.spread.clone());
         if Arc::strong_count(spread) - 1 > Threshold::FewPipelines.get()
             || context.settle().await.is_err()

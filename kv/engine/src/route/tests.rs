@@ -1,16 +1,20 @@
 use super::*;
 
 const READS: [Kind; 3] = [Kind::Read, Kind::DivisibleRead, Kind::Versions];
-const KINDS: [Kind; 5] = [
+const KINDS: [Kind; 6] = [
     Kind::Write,
     Kind::WriteWithValue,
     Kind::Delete,
     Kind::Script,
     Kind::Program,
+    Kind::Job,
 ];
-const STOPS: [Stop; 7] = [
+/// Those after which work does not wait and try again.
+const STOPS: [Stop; 9] = [
     Stop::Unshared,
     Stop::Locked(3),
+    Stop::Met,
+    Stop::Long,
     Stop::Split,
     Stop::Heavy,
     Stop::Changed,
@@ -31,13 +35,15 @@ fn view(level: u32, has_sessions: bool) -> View {
         level,
         has_sessions,
         shares: true,
-        is_contended: false,
+        has_rounds: true,
+        has_met: false,
     }
 }
 
 #[test]
 fn each_kind_of_work_takes_its_cheapest_route() {
-    use {Kind::*, Route::*, Span::*};
+    use Kind::{Delete, Program, Read, Script, Versions, Write, WriteWithValue};
+    use {Route::*, Span::*};
     for (kind, span, level, expected) in [
         (Read, Shard, 4, Alone),
         (Read, Groups, 4, Unlocked),
@@ -46,13 +52,13 @@ fn each_kind_of_work_takes_its_cheapest_route() {
         (Write, Group, 3, Shared),
         (Write, Shard, 2, Older),
         (Write, Group, 2, Alone),
-        (Write, Groups, 4, Locks),
+        (Write, Groups, 4, Job),
         (WriteWithValue, Shard, 4, Alone),
         (Delete, Group, 4, Shared),
         (Script, Group, 4, Leader),
-        (Script, Shard, 3, Locks),
-        (Script, Groups, 4, Locks),
-        (Program, Shard, 4, Locks),
+        (Script, Shard, 3, Attempt),
+        (Script, Groups, 4, Attempt),
+        (Program, Shard, 4, Job),
     ] {
         let taken = route(work(kind, span), view(level, true));
         assert_eq!(taken, expected, "{kind:?} in a {span:?} at level {level}");
@@ -63,6 +69,7 @@ fn each_kind_of_work_takes_its_cheapest_route() {
 fn large_work_is_staged_wherever_there_are_locks() {
     for (kind, level) in KINDS
         .into_iter()
+        .filter(|kind| !matches!(kind, Kind::Script | Kind::Job))
         .flat_map(|kind| [2, 3, 4].map(|level| (kind, level)))
     {
         let work = Shape {
@@ -74,17 +81,13 @@ fn large_work_is_staged_wherever_there_are_locks() {
 }
 
 /// The most routes that some work can still take, whatever stops it.
-fn longest(tried: Route, stops: usize, work: Shape, view: View, depth: usize) -> usize {
+fn longest(tried: Route, work: Shape, view: View, depth: usize) -> usize {
     assert!(depth < 20, "{work:?} goes in a circle through {tried:?}");
-    let after = |stop| {
-        let stops = stops + usize::from(matches!(stop, Stop::Locked(_) | Stop::Changed));
-        match next(tried, stop, stops, work, view) {
-            Next::Take(route) => longest(route, stops, work, view, depth + 1),
-            Next::AfterTurn(_) => longest(tried, stops, work, view, depth + 1),
-            Next::Refuse => 0,
-        }
-    };
-    1 + STOPS.into_iter().map(after).max().unwrap_or(0)
+    let routes = STOPS
+        .into_iter()
+        .filter_map(|stop| next(tried, stop, work, view));
+    let rest = routes.map(|route| longest(route, work, view, depth + 1));
+    1 + rest.max().unwrap_or(0)
 }
 
 #[test]
@@ -102,7 +105,7 @@ fn all_work_ends_after_a_few_routes() {
                         only_reads,
                         ..work(kind, span)
                     };
-                    assert!(longest(route(work, view), 0, work, view, 0) <= 7);
+                    assert!(longest(route(work, view), work, view, 0) <= 7);
                 }
             }
         }
@@ -113,7 +116,25 @@ fn all_work_ends_after_a_few_routes() {
 fn only_del_mget_and_exists_give_up_being_atomic() {
     for kind in KINDS.into_iter().chain(READS) {
         let (work, view) = (work(kind, Span::Groups), view(4, true));
-        let in_parts = next(Route::Staged, Stop::Limit, 0, work, view) == Next::Take(Route::Parts);
+        let in_parts = next(Route::Staged, Stop::Limit, work, view) == Some(Route::Parts);
         assert_eq!(in_parts, matches!(kind, Kind::Delete | Kind::DivisibleRead));
+    }
+}
+
+#[test]
+fn work_that_has_met_others_makes_no_attempt_of_its_own() {
+    let met = |shares| View {
+        has_met: true,
+        shares,
+        ..view(5, true)
+    };
+    for (kind, span, view, expected) in [
+        (Kind::Write, Span::Shard, met(true), Route::Job),
+        (Kind::DivisibleRead, Span::Groups, met(true), Route::Job),
+        (Kind::Read, Span::Shard, met(true), Route::Alone),
+        (Kind::Script, Span::Group, met(true), Route::Home),
+        (Kind::Job, Span::Groups, met(false), Route::Round),
+    ] {
+        assert_eq!(route(work(kind, span), view), expected, "{kind:?}");
     }
 }

@@ -21,6 +21,7 @@ use group::Group;
 use kv_wire::api::{CHANNEL, FORWARD_CHANNEL, Request, Response};
 use kv_wire::limits;
 pub use novelties::Novelty;
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use timing::attempt_deadline;
@@ -143,6 +144,28 @@ impl Router {
     /// The group that the next attempt for a shard goes to.
     pub fn group_of(&self, shard: ShardId) -> Option<GroupId> {
         self.state().group_of(shard)
+    }
+
+    /// The lowest shard of any of the groups of these shards, and whether those are several.
+    pub(crate) fn first_of(
+        &self,
+        shards: impl Iterator<Item = ShardId>,
+    ) -> (Option<ShardId>, bool) {
+        let (state, mut lowest) = (self.state(), None);
+        let mut groups = SmallVec::<[Option<GroupId>; 4]>::new();
+        for shard in shards {
+            let group = state.group_of(shard);
+            groups.extend((!groups.contains(&group)).then_some(group));
+            lowest = Some(lowest.map_or(shard, |lowest| shard.min(lowest)));
+        }
+        let first = |lowest| {
+            let owners = state.config.iter().flat_map(|config| &config.shards);
+            let below = (0..lowest)
+                .zip(owners)
+                .find(|(_, owner)| groups.contains(owner));
+            below.map_or(lowest, |(shard, _)| shard)
+        };
+        (lowest.map(first), groups.len() > 1)
     }
 
     pub fn has_one_group(&self) -> bool {

@@ -8,13 +8,17 @@ use world::clock::now;
 /// After this time a group is asked again: it may have been upgraded.
 const REMEMBERED: Duration = Duration::from_secs(2);
 
-/// What a group of release 0.3.0 lacks.
+/// What a group of an earlier release lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Novelty {
     /// The log entries of feature level 4.
     Level4,
     /// A leader that takes [questions](kv_wire::question) and [marks](kv_wire::feed::Mark).
     Questions,
+    /// One that takes [tickets](kv_wire::line).
+    Tickets,
+    /// One that takes [jobs](kv_wire::round), at feature level 5.
+    Rounds,
 }
 
 impl Router {

@@ -12,6 +12,7 @@ use crate::local::OwnGroup;
 use crate::route::Stop;
 use crate::router::Novelty;
 use crate::stream::Revocable;
+use crate::timeouts::LEAST_TIME;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
 use kv_redis::Words;
@@ -63,9 +64,6 @@ struct Sender {
 pub(crate) struct Entries(Arc<Gatherer<Sender>>);
 
 impl Entries {
-    /// The least time that a share must have left.
-    pub(crate) const LEAST_TIME: Duration = Duration::from_millis(50);
-
     pub(crate) fn new(own: Option<Arc<dyn OwnGroup>>, cluster: Cluster) -> Entries {
         let slow = Mutex::default();
         Entries(Gatherer::new(Sender { own, cluster, slow }))
@@ -184,7 +182,7 @@ impl Carrier for Sender {
             };
             let left = writes.by_ref().take(length).skip(written.len());
             let left: Vec<Batch> = left.cloned().collect();
-            let is_late = |_: &&String| owner.deadline <= now() + Entries::LEAST_TIME;
+            let is_late = |_: &&String| owner.deadline <= now() + LEAST_TIME;
             match late.as_ref().filter(is_late) {
                 Some(why) => owner.tell(Err(Failure::unavailable(why))),
                 None => owner.tell(Ok((written, stop.map(|stop| (stop, left))))),

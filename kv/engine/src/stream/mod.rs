@@ -19,7 +19,7 @@ use crate::write_handle::WriteHandle;
 use kv_wire::api::Op;
 use numbered::Numbered;
 pub use numbered::{Attempt, Sending};
-pub use payload::{Payload, Revocable};
+pub use payload::{Parcels, Payload, Revocable};
 use raft_api::WINDOW_REPLIES;
 use std::collections::VecDeque;
 use std::sync::Arc;

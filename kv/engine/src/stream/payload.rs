@@ -1,11 +1,13 @@
-//! What a stream carries: the operations of writes, or steps.
+//! What a stream carries: the operations of writes, steps, or jobs.
 
 use crate::answer::Answer;
 use ctrler_client::config::ShardId;
 use kv_redis::Words;
 use kv_wire::api::{Op, Outcome, Request};
 use kv_wire::limits::size;
+use kv_wire::round::{Jobs, Parcel, Report};
 use kv_wire::step::{Share, Step, Stepped};
+use kv_wire::txn::Call;
 use raft_api::Seq;
 use std::sync::{Arc, Weak};
 
@@ -142,5 +144,65 @@ impl Payload for Revocable {
 
     fn did_nothing(stepped: &Stepped) -> bool {
         *stepped == Stepped::Nothing
+    }
+}
+
+/// Jobs for their home. One whose caller is gone is left out of further copies.
+#[derive(Default)]
+pub struct Parcels {
+    /// Each is wanted as long as its second part lives.
+    pub all: Vec<(Parcel, Weak<()>)>,
+    /// See [`Jobs::locks`].
+    pub locks: bool,
+}
+
+impl Payload for Parcels {
+    type Done = Report;
+
+    fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    fn bytes(&self) -> usize {
+        self.all.iter().map(|(own, _)| own.program.len()).sum()
+    }
+
+    /// A full disk shows in their fates.
+    fn stores(&self) -> bool {
+        false
+    }
+
+    fn needs_its_caller(&self) -> bool {
+        !self.is_empty()
+    }
+
+    fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request {
+        if self.is_empty() {
+            let ops = Vec::new();
+            return Request::Write { shard, seq, ops };
+        }
+        let wanted = |(parcel, wanted): &(Parcel, Weak<()>)| Parcel {
+            program: wanted
+                .upgrade()
+                .map(|_| parcel.program.clone())
+                .unwrap_or_default(),
+            ..*parcel
+        };
+        let (all, locks) = (self.all.iter().map(wanted).collect(), self.locks);
+        let call = Call::Jobs(Jobs { seq, all, locks }.into()).into();
+        Request::Txn { shard, call }
+    }
+
+    fn done(answer: Answer) -> Result<Report, Answer> {
+        match answer {
+            Answer::Stepped(Stepped::Report(report)) => Ok(*report),
+            Answer::Stepped(Stepped::Nothing) => Ok(Report::default()),
+            Answer::Written(outcomes) if outcomes.is_empty() => Ok(Report::default()),
+            other => Err(other),
+        }
+    }
+
+    fn did_nothing(report: &Report) -> bool {
+        !report.has_done()
     }
 }

@@ -10,6 +10,7 @@ mod moves;
 mod questions;
 mod read;
 mod replica;
+mod rounds;
 mod runs;
 mod step;
 pub(crate) mod upgrade;

@@ -68,6 +68,9 @@ impl KvMachine {
             }
             Step::Shared(shares) => self.share(rows, at, home, (shares, sets))?,
             Step::Flush(shards, database) => self.flush_each(rows, at, shards, *database)?,
+            Step::Round(receipts, ending) => {
+                self.end_round(rows, at, (home, seq), receipts, ending)?
+            }
             Step::Yield => Stepped::Stopped(Obstacle::Locked(home)),
             Step::YieldIn(shard) => Stepped::Stopped(Obstacle::Locked(*shard)),
         });

@@ -393,8 +393,7 @@ impl Command {
             Command::Evict(victims) => keys.extend(victims.iter().map(|(key, _)| key)),
             Command::Step { step, .. } => {
                 keys.extend(step.claims().flat_map(|claim| claim.keys.keys()));
-                let effects = step.shares().iter().filter_map(|share| share.effects());
-                keys.extend(effects.flat_map(|effects| effects.keys()));
+                keys.extend(step.effects().flat_map(|effects| effects.keys()));
             }
             _ => {}
         }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 pub(crate) type Holders = HashMap<Bytes, (ShardId, TxnId)>;
 
 /// The keys of large transactions, by their holders.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Hash)]
 pub(crate) struct Lists<T> {
     lists: BTreeMap<T, VecDeque<Bytes>>,
 }

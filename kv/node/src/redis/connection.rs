@@ -1,9 +1,9 @@
 //! A connection: bytes in, commands in their order, replies out in the same order.
 //!
 //! The commands of a pipeline take effect one after the other. Consecutive writes go together,
-//! so that they share a log entry, and consecutive reads are served at one moment. Between a write
-//! and a read the connection waits. A read with a long reply takes effect when it is repeated, so
-//! nothing behind it begins before that.
+//! so that they share a log entry. So do consecutive scripts, and consecutive reads are served at
+//! one moment. Between these kinds the connection waits. A read with a long reply takes effect when
+//! it is repeated, so nothing behind it begins before that.
 //!
 //! Many clients send a whole pipeline before they read a reply. While such a client takes none, no
 //! command is begun, and what it sends is kept as a backlog: requests are small where replies are
@@ -419,6 +419,7 @@ impl<'a> Served<'a> {
                 self.queue(self.session.phase_of(&write.ops), Work::Write(write), size)
             }
             Begun::Read(read) => self.queue(Phase::Read, Work::Read(read), size),
+            Begun::Script(script) => self.queue(Phase::Script, Work::Script(script), size),
         }
         let hoards = self.session.held() > FLOOR;
         self.watch.hoards = hoards.then(|| self.watch.hoards.unwrap_or_else(now));

@@ -1,6 +1,5 @@
 //! The leader's [chores](Chore): it finishes committed transactions, and ends abandoned ones.
 
-use super::local::Local;
 use super::service::KvService;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::StreamExt;
@@ -22,7 +21,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use world::clock::{now, sleep, timeout};
-use world::net::Limits;
 
 /// Time between two looks for chores that come with age, and before one is tried again.
 const TICK: Duration = Duration::from_millis(250);
@@ -31,9 +29,7 @@ const TICK: Duration = Duration::from_millis(250);
 const SHARED: Duration = Duration::from_secs(1);
 
 /// Runs until the future is dropped. Does nothing on a member that does not lead.
-pub(super) async fn run(service: KvService, controllers: Vec<String>, limits: Limits) {
-    let local = Arc::new(Local::new(service.clone()));
-    let client = Cluster::new(local.settings(controllers, &limits));
+pub(super) async fn run(service: KvService, client: Cluster) {
     let notices = Gatherer::new(Notices(client.clone()));
     let janitor = Janitor {
         service,

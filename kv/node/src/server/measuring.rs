@@ -22,6 +22,7 @@ pub(super) fn begin<'a>(
             }
             Call::Questions(_) => (Kind::Read, None),
             Call::Tell(..) | Call::TellAll(_) => (Kind::Write, Some(*shard)),
+            Call::Queue(_) | Call::Jobs(_) => (Kind::Other, None),
             Call::Wait { .. } | Call::Await(..) | Call::Interest(_) | Call::Poll(_) => {
                 (Kind::Other, None)
             }

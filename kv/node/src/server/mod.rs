@@ -32,11 +32,13 @@ use ctrler_client::users::wire::HOLD;
 use forwarder::Forwarder;
 use futures_util::future::join;
 use guarded::Guarded;
+use kv_engine::{Cluster, HomeQueue};
 use kv_machine::command::LEVEL;
 use kv_machine::inspect::inspect;
 use kv_machine::query::{Page, Query};
 use kv_machine::wakeup::Wakeup;
 use kv_machine::{KvMachine, level_1};
+use local::Local;
 use proposer::Proposer;
 use raft::Replica;
 use raft::identity::SPARE;
@@ -273,11 +275,13 @@ impl Member {
             self.wakeup.clone(),
             service.proposer.clone(),
         ));
-        let mut tidying = Box::pin(janitor::run(
-            service.clone(),
-            controllers.clone(),
-            self.limits.clone(),
-        ));
+        let local = Arc::new(Local::new(service.clone()));
+        let (cluster, runner) = (
+            Cluster::new(local.settings(controllers.clone(), &self.limits)),
+            service.runner.clone(),
+        );
+        (service.home).get_or_init(|| HomeQueue::new(&cluster, move |program| runner.job(program)));
+        let mut tidying = Box::pin(janitor::run(service.clone(), cluster));
         let mut trimming = Box::pin(service.clone().trim_feeds());
         let mut evicting = Box::pin(eviction::run(service.clone(), controllers.clone()));
         let mut listing = Box::pin(lists::run(self.replica.clone()));
@@ -351,6 +355,7 @@ impl Member {
             reporter: self.reporter.clone(),
             ports: Arc::new(redis.addresses()),
             runner: Arc::new(LightRuns::default()),
+            home: Arc::default(),
             reads: self.reads,
             capacity: kv_wire::capacity::Capacity::of(self.limits.longest_backlog()),
         }

@@ -5,6 +5,7 @@
 //! it applies the command.
 
 mod feeds;
+mod jobs;
 mod keys;
 mod locks;
 mod peers;
@@ -78,6 +79,8 @@ pub(crate) struct KvService {
     pub(super) reporter: Arc<Reporter<KvMachine>>,
     pub(super) ports: Arc<PortAddresses>,
     pub(super) runner: Arc<dyn Runner>,
+    /// It calls this service, so it is made after it.
+    pub(super) home: Arc<std::sync::OnceLock<kv_engine::HomeQueue>>,
     /// The highest level that this member reads.
     pub(super) reads: u32,
     /// The limits of a transaction, by this server's memory.

@@ -20,10 +20,12 @@ use crate::capacity::Capacity;
 pub use crate::capacity::{MAX_KEYS, MAX_SHARDS};
 use crate::feed::TransactionId;
 use crate::limits::bounded;
+use crate::line::Queue;
 use crate::op::{MAX_STRING, MAX_VALUE, Op};
 use crate::per_shard::PerShard;
 pub use crate::question::Presence;
 use crate::question::{Interest, Poll, Questions};
+use crate::round::Jobs;
 use crate::{limits, slot};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -260,7 +262,7 @@ impl Notice {
     }
 }
 
-/// A request that needs no session.
+/// A request about transactions that is no step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
     /// Reads keys.
@@ -272,7 +274,8 @@ pub enum Call {
         /// Most bytes of values in the answer.
         room: u64,
     },
-    /// Waits at the leader, for a while, until it is the caller's turn at these keys.
+    /// Waits at the leader, for a while, until it is the caller's turn at these keys of one shard.
+    /// A caller that will lock them takes its shards in their order.
     Wait {
         /// The keys.
         keys: Vec<Bytes>,
@@ -299,6 +302,10 @@ pub enum Call {
     Poll(Poll),
     /// Like Pages for a string, in blocks of `width` bytes. Zeros at their ends are left out.
     Blocks(Fetch),
+    /// Polls the leader's line, which holds that until it has news.
+    Queue(Queue),
+    /// Lets the leader carry out jobs. Unlike the others it has a number. Level 5.
+    Jobs(Arc<Jobs>),
 }
 
 /// A notice about a transaction, with the shard that it is for.

@@ -20,6 +20,7 @@ use super::{ABSENT, Claim, Found, Look, Part, Parts, Reading, Remaining};
 use crate::capacity::Capacity;
 use crate::execute;
 use crate::op::{MAX_FOUND_BYTES, Op, Outcome, check_key};
+use crate::round::Receipt;
 use crate::step::Batch;
 use blocks::Blocks;
 use bytes::Bytes;
@@ -168,6 +169,8 @@ pub struct Scratch<'a> {
     pub adds: bool,
     /// Its time of day was shown to a script, so no later one may have an earlier time.
     pub shows_time: bool,
+    /// They are stored by the entry that commits its changes.
+    pub receipts: Vec<Receipt>,
     /// Bytes of stored pages that were replaced or deleted.
     replaced: usize,
     source: Option<&'a dyn Source>,

@@ -64,7 +64,7 @@ fn open((group, stored): &Stored) -> (KvMachine, Rows) {
 }
 
 impl State {
-    fn answer(&self, query: &Query) -> Answer {
+    pub(super) fn answer(&self, query: &Query) -> Answer {
         self.open
             .0
             .read_typed(&self.open.1, 0, query)

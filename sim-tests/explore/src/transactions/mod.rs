@@ -10,6 +10,8 @@
 //! - if nothing can happen without a coordinator, no lock, record or slice is left.
 
 mod groups;
+pub mod receipts;
+pub mod tickets;
 
 use crate::search::{self, Limits, Model, Report, Spent};
 use groups::{Groups, Message, SHARDS, Seen, StateId, key};
@@ -38,6 +40,8 @@ pub struct Bound {
     pub restarts: u8,
     /// The first transaction stages its changes, each in two slices.
     pub is_staged: bool,
+    /// Which of them lock in order.
+    pub in_order: [bool; 2],
 }
 
 impl Bound {
@@ -179,15 +183,16 @@ impl Transactions {
                         self.send(world, n, shard, Step::Lock(id, claims[&shard].clone()));
                     }
                 }
-                Next::Wait(shard)
-                    if self
-                        .seen(world, shard)
+                Next::Wait(shards) => {
+                    let is_free = |seen: &&Seen| matches!(seen, Seen::Value(_));
+                    if !shards
                         .iter()
-                        .any(|seen| matches!(seen, Seen::Value(_))) =>
-                {
+                        .all(|shard| self.seen(world, *shard).iter().any(is_free))
+                    {
+                        return;
+                    }
                     world.coordinators[n].locking.waited();
                 }
-                Next::Wait(_) => return,
                 Next::Abort => self.restart(world, n),
                 Next::Compute(id) => {
                     let mut scratch = Scratch::new(3);
@@ -322,7 +327,7 @@ impl Transactions {
         }
         let awaits = |own: &Coordinator, other: &Coordinator| {
             own.unanswered.is_empty()
-                && matches!(own.locking.next(), Next::Wait(shard) if other.looks.contains_key(&shard))
+                && matches!(own.locking.next(), Next::Wait(all) if all.iter().any(|one| other.looks.contains_key(one)))
         };
         let [a, b] = &world.coordinators;
         if awaits(a, b) && awaits(b, a) {
@@ -348,6 +353,9 @@ impl Model for Transactions {
                 .groups
                 .start(n as u64 + 1, (self.bound.moving, self.bound.level()));
             world.coordinators[n].locking = Locking::new(self.ops[n].0.keys().copied());
+            if self.bound.in_order[n] {
+                world.coordinators[n].locking.keep_order();
+            }
         }
         self.settle(world).expect("nothing has happened")
     }

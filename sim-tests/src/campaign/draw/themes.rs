@@ -73,7 +73,7 @@ pub(super) const THEMES: &[Theme] = &[
     Theme {
         favourites: &[Transactions],
         likely: &[Renames, Watchers, Pops, Lifetimes],
-        thresholds: &[ShortValues, RecordPiece, WriteTries, ReadTries],
+        thresholds: &[ShortValues, RecordPiece, WriteTries],
         ..PLAIN
     },
     Theme {

@@ -10,6 +10,7 @@ use kv_redis::Keyspace;
 use kv_redis::channels::Note;
 use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_BATCH, MAX_VALUE};
+use kv_wire::round::{Ending, Receipt};
 use kv_wire::step::{Step, Stepped};
 use kv_wire::txn::scratch::Scratch;
 use kv_wire::txn::{Addressed, Fact, Notice, Part, Parts, TxnId, check_recorded, slices};
@@ -24,7 +25,7 @@ const RELEASE: Duration = Duration::from_millis(100);
 
 /// The highest channel that gets a message in each shard but the home. It is locked until all are
 /// sent.
-fn channels(parts: &Parts, home: ShardId) -> Vec<(ShardId, Bytes)> {
+pub(crate) fn channels(parts: &Parts, home: ShardId) -> Vec<(ShardId, Bytes)> {
     let last = |(shard, part): (&ShardId, &Arc<Part>)| {
         let messages = part
             .notes
@@ -61,7 +62,12 @@ impl Coordinator<'_> {
             let parts = scratch.take_parts_after(|shard| self.moments.age_ms(shard));
             world::show!(&Fact::Computed(id, scratch.readings(), parts.clone()));
             let changes = parts.values().any(|part| part.subjects().next().is_some());
-            let messages = channels(&parts, id.home);
+            let (messages, receipts) = (
+                channels(&parts, id.home),
+                std::mem::take(&mut scratch.receipts),
+            );
+            // With receipts, the servers of its jobs wait for that.
+            let awaits_messages = !messages.is_empty() && receipts.is_empty();
             // Slices spare the other keys a long entry.
             let is_long = |weight| weight > slices::AT_ONCE * Threshold::SliceBytes.get();
             let is_cut = scratch.weight_in_one_entry(&parts).is_none_or(is_long);
@@ -76,7 +82,7 @@ impl Coordinator<'_> {
             };
             drop(heavy);
             let answer = match left {
-                Ok(Some(parts)) => self.alive(self.decide(id, parts, adds)).await,
+                Ok(Some(parts)) => self.alive(self.decide(id, parts, adds, receipts)).await,
                 Ok(None) => Ok(Stepped::Over),
                 // The next attempt may find its group again.
                 Err(Failure::Unavailable(_)) if now() < self.patience.deadline() => {
@@ -94,8 +100,9 @@ impl Coordinator<'_> {
                     if self.patience.is_long() && (is_staged || self.way == Way::Sliced) {
                         Box::pin(self.until_applied()).await;
                     }
-                    if !messages.is_empty() {
-                        Box::pin(self.until_sent(messages)).await;
+                    if awaits_messages {
+                        let cluster = self.cluster.until(self.patience.deadline());
+                        Box::pin(cluster.until_sent(messages)).await;
                     }
                     return Ok(true);
                 }
@@ -111,23 +118,22 @@ impl Coordinator<'_> {
         })
     }
 
-    /// Waits until the shards of these channels have the messages of a commit. The caller's next
-    /// message would overtake them, and a subscriber that leaves next would miss them.
-    async fn until_sent(&self, channels: Vec<(ShardId, Bytes)>) {
-        // If a group stays down, time must be left to tell of the commit.
-        let left = self.patience.deadline().saturating_duration_since(now());
-        let cluster = self.cluster.with_timeout(left * 3 / 4);
-        let free = |(shard, channel)| cluster.await_keys(shard, vec![channel], self.secret);
-        join_all(channels.into_iter().map(free)).await;
-    }
-
     /// Sends the commit. `adds`: it does more than move data or change deadlines.
-    async fn decide(&self, id: TxnId, parts: Parts, adds: bool) -> Result<Stepped, Failure> {
+    async fn decide(
+        &self,
+        id: TxnId,
+        parts: Parts,
+        adds: bool,
+        receipts: Vec<Receipt>,
+    ) -> Result<Stepped, Failure> {
         let send = async |step: Step| {
             let cluster = self.cluster.until(self.patience.deadline());
             cluster.step(id.home, step.into()).await
         };
         world::mark!("txn: its commit is sent");
+        if !receipts.is_empty() {
+            return send(Step::Round(receipts, Ending::Commit { id, parts, adds })).await;
+        }
         if let Some(group) = self.group_of(id.home) {
             let parts = parts.clone();
             let answer = send(Step::CommitAll { id, parts, adds }).await;

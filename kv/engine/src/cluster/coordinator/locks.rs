@@ -3,6 +3,7 @@
 use super::light::LOOSE;
 use super::many_keys::Further;
 use super::{Coordinator, SILENCE, Way, refusal};
+use crate::cluster::line::Waits;
 use crate::cluster::looks::Looks;
 use crate::failure::Failure;
 use crate::router::Novelty;
@@ -23,11 +24,11 @@ impl Coordinator<'_> {
         if !self.list_locks(LOOSE).await? {
             return Ok(false);
         }
-        let (steps, first) = (self.steps(shards, self.locking.missing()), shards[0]);
+        let (steps, first) = (self.steps(shards, self.locking.reach()), shards[0]);
         if !self.lock_all(steps, by).await? {
             // A group may have turned out too old for so many keys.
             return Ok(self.way != Way::Sliced || self.may_slice());
-        } else if self.is_hasty || self.takes_one_step(first) {
+        } else if !self.locking.is_in_order() || self.takes_one_step(first) {
             return Ok(true);
         }
         Box::pin(self.lock_more(Further::Of(first))).await
@@ -61,11 +62,12 @@ impl Coordinator<'_> {
         let weigh = |shard| match self.way {
             Way::Usual | Way::Whole => 0,
             // Its slices come before any higher shard.
-            Way::Sliced if !self.is_hasty && !self.takes_one_step(shard) => usize::MAX,
+            Way::Sliced if self.locking.is_in_order() && !self.takes_one_step(shard) => usize::MAX,
             Way::Sliced => slices::claim_weight(&self.first_claim(shard)),
         };
         let missing = missing.map(|shard| (shard, self.group_of(shard)));
-        self.strides.steps(wanted, missing, weigh)
+        self.strides
+            .steps(wanted, missing, weigh, self.locking.is_in_order())
     }
 
     /// Sends steps that lock shards, all at once. Returns whether all are granted.
@@ -78,7 +80,7 @@ impl Coordinator<'_> {
         let locks = join_all(steps.iter().map(|shards| self.lock_step(shards, by)));
         let (answers, mut result, mut all) = (self.alive(locks).await, Ok(()), true);
         let round_trip = sent.elapsed();
-        for answer in answers {
+        for (answer, shards) in answers.into_iter().zip(&steps) {
             all &= matches!(answer, Ok(Stepped::GrantedAll(..)));
             match answer {
                 Ok(Stepped::GrantedAll(id, looks)) => {
@@ -95,11 +97,17 @@ impl Coordinator<'_> {
                 Ok(Stepped::Stopped(Obstacle::Locked(shard)))
                     if self.claims.contains_key(&shard) =>
                 {
-                    self.locking.refused(shard);
-                    self.strides.refused();
+                    self.locking.refused(shard)
                 }
                 Ok(Stepped::Stopped(Obstacle::Split)) => self.strides.split(),
                 Ok(other) => result = Err(refusal(other)),
+                // The shard of its session does not answer.
+                Err(error @ (Failure::Unavailable(_) | Failure::Unknown(..)))
+                    if now() < self.patience.deadline() =>
+                {
+                    let keys = self.claims[&shards[0]].keys.keys().cloned().collect();
+                    result = Err(self.blocked(shards[0], keys, false).unwrap_or(error));
+                }
                 Err(error) => result = Err(error),
             }
         }
@@ -108,9 +116,10 @@ impl Coordinator<'_> {
 
     /// Locks shards of one group. A grant has the looks at all of them.
     async fn lock_step(&self, shards: &[ShardId], by: Locker) -> Result<Stepped, Failure> {
-        let deadline = match by {
-            Locker::Begin(_) => self.patience.deadline(),
-            Locker::Lock(_) | Locker::Widen(_) => self.patience.deadline().min(now() + SILENCE),
+        let deadline = match (by, &self.waits) {
+            // Nobody waits for it yet.
+            (Locker::Begin(_), Waits::Always | Waits::Never) => self.patience.deadline(),
+            _ => self.patience.deadline().min(now() + SILENCE),
         };
         let (cluster, first) = (self.cluster.until(deadline), shards[0]);
         let claim = |shard: &ShardId| self.first_claim(*shard);

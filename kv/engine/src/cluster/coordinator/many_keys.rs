@@ -33,16 +33,11 @@ enum Halt {
     Failed(Failure),
 }
 
-/// What one group has done so far.
-#[derive(Default)]
-struct Granted {
-    /// When the last slice of each shard was sent.
-    sent: BTreeMap<ShardId, Instant>,
-    waited: Duration,
-}
+/// When the last slice of each shard of one group was sent.
+type Granted = BTreeMap<ShardId, Instant>;
 
 /// What the groups share.
-struct Round {
+struct Slicing {
     id: TxnId,
     /// How often a slice may wait.
     waits: u32,
@@ -67,23 +62,20 @@ impl Coordinator<'_> {
             own.push((*shard, claim));
             self.keep_alive();
         }
-        let round = Round {
+        let slicing = Slicing {
             id: self.locking.id().expect("it has begun"),
             waits,
             has_failed: AtomicBool::new(false),
         };
         let each = groups.values_mut();
-        let each = each.map(|(own, granted)| self.lock_in_turn(&round, own, granted));
+        let each = each.map(|(own, granted)| self.lock_in_turn(&slicing, own, granted));
         let halts = join_all(Vec::from_iter(each)).await;
         let granted = Vec::from_iter(groups.into_values().map(|(_, granted)| granted));
-        for Granted { sent, waited } in granted {
-            self.waited += waited;
-            for (shard, sent) in sent {
-                self.looks.remove(&shard);
-                self.light.listed(shard);
-                self.locking.granted(shard, round.id);
-                self.moments.locked(shard, sent..now());
-            }
+        for (shard, sent) in granted.into_iter().flatten() {
+            self.looks.remove(&shard);
+            self.light.listed(shard);
+            self.locking.granted(shard, slicing.id);
+            self.moments.locked(shard, sent..now());
         }
         let mut has_all = true;
         for halt in halts.into_iter().filter_map(Result::err) {
@@ -100,17 +92,17 @@ impl Coordinator<'_> {
     /// Locks the keys of one group in their order, until it or another group fails.
     async fn lock_in_turn(
         &self,
-        round: &Round,
+        slicing: &Slicing,
         claims: &[(ShardId, &Claim)],
         granted: &mut Granted,
     ) -> Result<(), Halt> {
         for (shard, claim) in claims {
             for slice in slices::of_claim(claim) {
-                if round.has_failed.load(Relaxed) {
+                if slicing.has_failed.load(Relaxed) {
                     return Err(Halt::Refused);
                 }
-                let locked = self.lock_slice(round, (*shard, slice), granted).await;
-                locked.inspect_err(|_| round.has_failed.store(true, Relaxed))?;
+                let locked = self.lock_slice(slicing, (*shard, slice), granted).await;
+                locked.inspect_err(|_| slicing.has_failed.store(true, Relaxed))?;
             }
         }
         Ok(())
@@ -118,17 +110,17 @@ impl Coordinator<'_> {
 
     async fn lock_slice(
         &self,
-        round: &Round,
+        slicing: &Slicing,
         (shard, slice): (ShardId, Claim),
         granted: &mut Granted,
     ) -> Result<(), Halt> {
-        let (step, mut waits) = (Arc::new(Step::LockMore(round.id, slice)), round.waits);
+        let (step, mut waits) = (Arc::new(Step::LockMore(slicing.id, slice)), slicing.waits);
         loop {
             let (sent, answer) = (now(), self.novel(shard, step.clone()).await);
             match answer.map_err(Halt::Failed)?.ok_or(Halt::TooNew)? {
                 Stepped::Done => {
                     world::mark!("staged: a slice of keys is locked");
-                    granted.sent.insert(shard, sent);
+                    granted.insert(shard, sent);
                     self.patience.progress();
                     return Ok(());
                 }
@@ -141,8 +133,9 @@ impl Coordinator<'_> {
             world::mark!("staged: a slice of keys waits for a lock");
             let keys = step.claims().flat_map(|claim| claim.keys.keys().cloned());
             let (keys, briefly) = (keys.collect(), self.cluster.with_timeout(BEHIND_OTHERS));
-            let _ = briefly.await_keys(shard, keys, self.secret).await;
-            granted.waited += sent.elapsed();
+            let _ = briefly
+                .await_keys(shard, keys, Some(slicing.id.secret))
+                .await;
             if now() >= self.patience.deadline() {
                 return Err(Halt::Failed(out_of_time()));
             }

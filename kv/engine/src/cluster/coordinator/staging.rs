@@ -39,7 +39,7 @@ impl Coordinator<'_> {
         self.way != Way::Whole && self.claims.keys().all(has_level)
     }
 
-    fn count_keys(&self) -> usize {
+    pub(super) fn count_keys(&self) -> usize {
         self.claims.values().map(|claim| claim.keys.len()).sum()
     }
 
@@ -53,20 +53,10 @@ impl Coordinator<'_> {
         }
         if self.way == Way::Sliced {
             self.patience.lengthen().await;
-            if !self.is_hasty {
-                self.slow_down();
-            }
             let checked = self.cluster.capacity().check_claims(&self.claims);
             checked.map_err(Failure::Invalid)?;
         }
         Ok(())
-    }
-
-    /// From now on it locks all its keys in their order.
-    pub(super) fn slow_down(&mut self) {
-        self.is_hasty = false;
-        self.locking.be_careful();
-        self.strides.keep_order();
     }
 
     /// Waits for its turn, if it has many keys and none yet. It holds no locks.

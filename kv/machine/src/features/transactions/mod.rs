@@ -74,10 +74,8 @@ impl Transactions {
         shard: ShardId,
     ) -> Result<(), StoreError> {
         let small = self.with_table(shards, shard, |table| table.load(rows))?;
-        self.wakeup
-            .lock_queue()
-            .lock(small.iter().map(|(key, _)| key));
         for (key, lock) in small {
+            self.wakeup.lock_queue().lock(lock.id, [&key].into_iter());
             self.grants.add(shard, lock, key);
         }
         for (id, list) in self.locked(shard).large.iter().flat_map(|all| all.lists()) {

@@ -238,7 +238,7 @@ impl Transactions {
         }
         world::mark!("txn: keys are locked");
         world::show!(&Fact::Locked(id, claim.keys.keys().cloned().collect()));
-        self.wakeup.lock_queue().lock(claim.keys.keys());
+        self.wakeup.lock_queue().lock(id, claim.keys.keys());
         Ok(())
     }
 

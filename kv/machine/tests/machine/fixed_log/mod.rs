@@ -13,6 +13,9 @@ mod variants;
 use groups::{Entry, Groups};
 use kv_machine::command::Command;
 use kv_redis::table::{self, Action};
+use kv_wire::round::Ending;
+use kv_wire::step::Step;
+use kv_wire::txn::TxnId;
 use variants::Variants;
 
 /// The level of the last release.
@@ -40,7 +43,22 @@ const LOGS: [Log; 2] = [
 
 /// A command for each variant that no release has.
 fn later_commands() -> Vec<Command> {
-    Vec::new()
+    let (home, version, secret) = (0, 1, 2);
+    let commit = Ending::Commit {
+        id: TxnId {
+            home,
+            version,
+            secret,
+        },
+        parts: Default::default(),
+        adds: true,
+    };
+    let round = |ending| Command::Step {
+        shard: home,
+        seq: None,
+        step: Step::Round(Vec::new(), ending).into(),
+    };
+    vec![round(commit), round(Ending::Effects(Box::default()))]
 }
 
 impl Log {

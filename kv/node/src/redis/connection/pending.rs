@@ -1,7 +1,8 @@
 //! The commands of a connection that are under way, in the order of their replies.
 
 use super::in_order::InOrder;
-use crate::redis::session::{Done, Piped, Reads, Session, Slot};
+use crate::redis::scripts::Pipeline;
+use crate::redis::session::{Done, Piped, Reads, Script, Session, Slot};
 use futures_util::FutureExt;
 use kv_redis::Read;
 use kv_thresholds::Threshold;
@@ -18,6 +19,7 @@ pub(super) enum Work {
     Future(BoxFuture<Done>),
     Read(Read),
     Write(Piped),
+    Script(Box<Script>),
     /// Nothing.
     Ready(Done),
 }
@@ -25,17 +27,18 @@ pub(super) enum Work {
 #[derive(Default)]
 pub(super) struct Pending {
     running: InOrder<Running>,
-    /// Reads behind those. They begin when nothing runs, so none overtakes another.
-    reads: VecDeque<Unread>,
-    /// Whether there are any reads, here or among those that run.
-    is_reading: bool,
+    /// Reads or scripts behind those. They begin when nothing runs, so none overtakes another.
+    series: VecDeque<Series>,
+    /// Whether there are any, here or among those that run.
+    has_series: bool,
     /// Or writes, likewise.
     writes: VecDeque<Slot>,
 }
 
-/// Consecutive reads, or the reply to a command between them.
-enum Unread {
+/// Consecutive reads or scripts, or the reply to a command between them.
+enum Series {
     Reads(Reads),
+    Scripts(Pipeline),
     Ready(Box<Done>),
 }
 
@@ -43,12 +46,13 @@ enum Running {
     One(BoxFuture<Done>),
     Many(BoxFuture<Vec<Done>>),
     Reads(BoxFuture<(Vec<Done>, Option<Reads>)>),
+    Scripts(BoxFuture<(Vec<Done>, Option<Pipeline>)>),
 }
 
 enum Ended {
     One(Done),
-    /// With the reads that are left to do.
-    Many(Vec<Done>, Option<Reads>),
+    /// With those that are left to do.
+    Many(Vec<Done>, Option<Series>),
 }
 
 impl Future for Running {
@@ -60,7 +64,11 @@ impl Future for Running {
             Running::Many(future) => future.poll_unpin(cx).map(|all| Ended::Many(all, None)),
             Running::Reads(future) => {
                 let ended = future.poll_unpin(cx);
-                ended.map(|(first, rest)| Ended::Many(first, rest))
+                ended.map(|(first, rest)| Ended::Many(first, rest.map(Series::Reads)))
+            }
+            Running::Scripts(future) => {
+                let ended = future.poll_unpin(cx);
+                ended.map(|(first, rest)| Ended::Many(first, rest.map(Series::Scripts)))
             }
         }
     }
@@ -68,31 +76,40 @@ impl Future for Running {
 
 impl Pending {
     pub(super) fn is_empty(&self) -> bool {
-        self.running.is_empty() && self.reads.is_empty() && self.writes.is_empty()
+        self.running.is_empty() && self.series.is_empty() && self.writes.is_empty()
     }
 
     /// Whether [`Pending::drive`] has nothing to do.
     pub(super) fn is_at_rest(&self) -> bool {
-        self.is_empty() && !self.is_reading
+        self.is_empty() && !self.has_series
     }
 
     pub(super) fn push(&mut self, work: Work, session: &Session) {
         match work {
             Work::Future(future) => self.running.push_back(Running::One(future)),
             Work::Read(read) => {
-                self.is_reading = true;
-                match self.reads.back_mut() {
-                    Some(Unread::Reads(reads)) => reads.push(read),
-                    _ => self.reads.push_back(Unread::Reads(session.reads(read))),
+                self.has_series = true;
+                match self.series.back_mut() {
+                    Some(Series::Reads(reads)) => reads.push(read),
+                    _ => self.series.push_back(Series::Reads(session.reads(read))),
+                }
+            }
+            Work::Script(script) => {
+                self.has_series = true;
+                if !matches!(self.series.back(), Some(Series::Scripts(_))) {
+                    self.series.push_back(Series::Scripts(Pipeline::default()));
+                }
+                if let Some(Series::Scripts(all)) = self.series.back_mut() {
+                    all.push(script.0, script.1);
                 }
             }
             Work::Write(write) => self.writes.push_back(Slot::Write(write)),
             Work::Ready(done) if !self.writes.is_empty() => {
                 self.writes.push_back(Slot::Ready(done.into()))
             }
-            // Reads that run may leave some of them for later, which come before this.
-            Work::Ready(done) if self.is_reading => {
-                self.reads.push_back(Unread::Ready(done.into()))
+            // Those that run may leave some of them for later, which come before this.
+            Work::Ready(done) if self.has_series => {
+                self.series.push_back(Series::Ready(done.into()))
             }
             Work::Ready(done) => self.push(Work::Future(Box::pin(ready(done))), session),
         }
@@ -138,22 +155,35 @@ impl Pending {
         true
     }
 
-    /// Begins the next reads, if nothing runs and no read before them has yet to be repeated.
-    /// Returns whether anything has changed.
-    fn start_reads(&mut self, session: &Session, done: &mut VecDeque<Done>, repeats: bool) -> bool {
-        if !self.running.is_empty() || !self.is_reading {
+    /// Begins the next reads or scripts, if nothing runs and no read before them has yet to be
+    /// repeated. Returns whether anything has changed.
+    fn start_series(
+        &mut self,
+        session: &Session,
+        done: &mut VecDeque<Done>,
+        repeats: bool,
+    ) -> bool {
+        if !self.running.is_empty() || !self.has_series {
             return false;
         }
-        self.is_reading = !self.reads.is_empty();
+        self.has_series = !self.series.is_empty();
         if repeats || done.iter().any(Done::is_unread) {
             return false;
         }
-        match self.reads.pop_front() {
-            Some(Unread::Reads(reads)) => {
+        match self.series.pop_front() {
+            Some(Series::Reads(reads)) => {
                 let future = session.read_some(reads);
                 self.running.push_back(Running::Reads(future));
             }
-            Some(Unread::Ready(ready)) => done.push_back(*ready),
+            // Their replies may be long, and cannot be repeated.
+            Some(scripts @ Series::Scripts(_)) if !done.is_empty() => {
+                self.series.push_front(scripts);
+                return false;
+            }
+            Some(Series::Scripts(all)) => self
+                .running
+                .push_back(Running::Scripts(session.run_some(all))),
+            Some(Series::Ready(ready)) => done.push_back(*ready),
             None => return false,
         }
         true
@@ -175,10 +205,10 @@ impl Pending {
                 Poll::Ready(Some(Ended::Many(many, rest))) => {
                     done.extend(many);
                     if let Some(rest) = rest {
-                        self.reads.push_front(Unread::Reads(rest));
+                        self.series.push_front(rest);
                     }
                 }
-                _ if self.start_reads(session, done, repeats) => {}
+                _ if self.start_series(session, done, repeats) => {}
                 _ if self.start_writes(session, done) => {}
                 _ => break,
             }

@@ -179,8 +179,8 @@ impl Host<'_, '_> {
             Ok(op) => op.for_client(protocol, || self.rng.next_u64()),
             // Only locks keep the time from going back, and only its own server logs a denial.
             Err(_)
-                if self.limits.is_light
-                    && (self.keys.shows_time || self.denied.get().is_some()) =>
+                if self.keys.shows_time && self.keys.has_source()
+                    || self.limits.is_light && self.denied.get().is_some() =>
             {
                 return Err(NOT_AT_A_LEADER.into());
             }

@@ -1,11 +1,11 @@
-//! A program as [routing](crate::redis::routing) sees it.
+//! A program as the engine sees it.
 
 use super::light;
 use super::program::{Program, Step};
 use bytes::Bytes;
 use ctrler_client::users::Right;
 use kv_engine::route::Kind;
-use kv_engine::{Done, Job};
+use kv_engine::{Allowance, Done, Job};
 use kv_redis::database;
 use kv_script::Limits;
 use kv_wire::api::{MAX_BATCH_BYTES, Outcome};
@@ -16,7 +16,6 @@ use kv_wire::txn::scratch::Scratch;
 use kv_wire::txn::{Claim, Claims};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
-use world::clock::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 impl Program {
@@ -39,7 +38,14 @@ impl Program {
 impl Job for Program {
     fn kind(&self) -> Kind {
         let is_followed = self.fate.trace.is_some() || self.fate.footprint.is_some();
-        match !is_followed && !self.fate.is_full && self.steps.iter().all(light::takes) {
+        // Only grants go to another server.
+        let has_rules =
+            self.rights.rules().is_some() && self.rights.grants().is_some_and(|all| all.is_empty());
+        match !is_followed
+            && !has_rules
+            && !self.fate.is_full
+            && self.steps.iter().all(light::takes)
+        {
             true => Kind::Script,
             false => Kind::Program,
         }
@@ -93,7 +99,11 @@ impl Job for Program {
     }
 
     /// With as much memory as it turns out to need.
-    fn run_on(&self, keys: &mut Scratch<'_>, unix_us: i64, deadline: Instant) -> Done {
+    fn run_on(&self, keys: &mut Scratch<'_>, allowed: &Allowance) -> Done {
+        let (unix_us, deadline) = (allowed.unix_us, allowed.deadline);
+        if allowed.is_light {
+            return self.run_within(keys, &self.light_limits(), unix_us, Some(allowed));
+        }
         let (failures, spent) = (&self.fate.failures, keys.spending());
         let input = self.input_bytes(keys);
         let size = || self.runs.size(failures.load(Relaxed), input);
@@ -109,7 +119,7 @@ impl Job for Program {
                 );
             };
             let limits = Limits::new(memory, self.fate.killed.clone());
-            let done = self.run_within(keys, &limits, unix_us, Some(deadline));
+            let done = self.run_within(keys, &limits, unix_us, Some(allowed));
             if !limits.lacks_memory()
                 || self.runs.size(failures.load(Relaxed) + 1, input) <= Some(memory)
             {
@@ -140,6 +150,10 @@ impl Job for Program {
             }
             _ => None,
         })
+    }
+
+    fn can_ship(&self) -> bool {
+        self.kind() == Kind::Script
     }
 
     fn ship(&self, with_source: bool) -> Bytes {

@@ -1,24 +1,23 @@
 //! Scripts that their group's leader runs beside its rows, for any server.
 //!
-//! Such a run is a read: it returns its changes, and the server that has the connection commits
-//! them under its own session number. It shares the thread of the replica, so it has a few
-//! milliseconds. A script that needs more runs again on its own server, under locks.
+//! Such a run is a read: it returns its changes, and whoever has asked for it commits them. It
+//! shares the thread of the replica, so it has a few milliseconds. A script that needs more runs
+//! again on its own server, under locks.
 
 use super::program::{Program, Step};
 use super::runs::Runs;
 use crate::server::service::Runner;
 use bytes::Bytes;
 use ctrler::access::Rights;
-use ctrler_client::users::Grant;
+use kv_engine::{Job, Plain};
 use kv_machine::query::Programs;
-use kv_redis::{Keyspace, Reply};
+use kv_redis::Keyspace;
 use kv_script::{Code, Invocation};
 use kv_thresholds::Threshold;
-use kv_wire::api::Op;
+use kv_wire::program::{Shipped, ShippedStep};
 use kv_wire::txn::scratch::Scratch;
-use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use world::clock::{Duration, now};
 use world::codec::{decode, encode};
@@ -28,31 +27,6 @@ use world::sync::lock;
 const MAX_SOURCE: usize = 256 << 10;
 /// No further program of a batch begins after this long.
 const TURN: Duration = Duration::from_millis(5);
-
-/// A program on its way to a leader. Fields and variants are the wire format.
-#[derive(Serialize, Deserialize)]
-struct Shipped<'a> {
-    /// `None`: its user may do everything with keys.
-    grants: Option<BTreeSet<Grant>>,
-    level: u32,
-    steps: Vec<ShippedStep<'a>>,
-}
-
-#[derive(Serialize, Deserialize)]
-enum ShippedStep<'a> {
-    Op(Cow<'a, Op>),
-    Reply(Cow<'a, Reply>),
-    Script {
-        digest: Cow<'a, str>,
-        source: Option<Bytes>,
-        function: Option<Cow<'a, str>>,
-        keys: Cow<'a, [Bytes]>,
-        args: Cow<'a, [Bytes]>,
-        seed: u64,
-        database: u8,
-        writes: bool,
-    },
-}
 
 /// Whether a leader may run a step.
 pub(super) fn takes(step: &Step) -> bool {
@@ -193,6 +167,15 @@ impl LightRuns {
 }
 
 impl Runner for LightRuns {
+    fn job(&self, program: &Bytes) -> Option<Arc<dyn Job>> {
+        let program = self.program(program)?;
+        // A write knows which values it needs, and what it stores.
+        Some(match program.as_write() {
+            Some(ops) if ops.len() == program.steps.len() => Plain::new(ops),
+            _ => Arc::new(program),
+        })
+    }
+
     fn prepare(&self, programs: &[Bytes]) -> Option<Programs> {
         let programs: Vec<Program> = programs.iter().map_while(|one| self.program(one)).collect();
         if programs.is_empty() {

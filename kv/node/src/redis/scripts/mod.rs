@@ -2,7 +2,7 @@
 //! no member runs Lua when it applies it.
 //!
 //! A [`Task`] finds its code in the cache or the library, and becomes a [`Program`].
-//! [Routing](super::routing) lets its group's leader run that ([`light`]), or this server.
+//! The engine lets its group's leader run that ([`light`]), its home, or this server.
 
 mod cache;
 mod host;
@@ -12,6 +12,7 @@ mod keyless;
 mod library;
 mod light;
 mod listings;
+mod pipeline;
 mod program;
 mod runs;
 mod sharing;
@@ -19,6 +20,7 @@ mod trace;
 
 pub(super) use inquiries::Inquiry;
 pub(crate) use light::LightRuns;
+pub(super) use pipeline::Pipeline;
 
 use super::acl::Denial;
 use super::errors::noperm;
@@ -77,6 +79,7 @@ pub(super) enum Task {
 }
 
 /// `EVAL`, `EVALSHA` or `FCALL`.
+#[derive(Clone)]
 pub(super) struct Request {
     script: Script,
     name: Bytes,
@@ -126,6 +129,14 @@ impl Task {
 }
 
 impl Caller {
+    fn log_denial_in(&self, program: &Program) {
+        program
+            .fate
+            .denied
+            .get()
+            .inspect(|why| self.log_denial(why));
+    }
+
     fn log_denial(&self, denial: &Denial) {
         (self.denied)(denial);
         let by = audit::who_at(self.rights.user().map(|(name, _)| name), self.from);
@@ -193,9 +204,7 @@ impl Scripts {
         {
             trace.show(instruments);
         }
-        if let Some(why) = program.fate.denied.get() {
-            caller.log_denial(why);
-        }
+        caller.log_denial_in(&program);
         if flushes {
             // With some slack for clocks that run at different speeds.
             world::clock::sleep(cache::LEASE * 9 / 8).await;
@@ -228,9 +237,7 @@ impl Scripts {
             };
             return Ok(program.with_replies(outcomes));
         }
-        if program.steps.iter().all(light::takes) {
-            program.find_first_key();
-        }
+        program.find_first_key();
         // What a transaction will ask is known, so it need not take its locks to find that out.
         for step in &program.steps {
             while let Step::Keyless(asked) = step

@@ -5,13 +5,13 @@ use super::inquiries::{Inquiries, Inquiry};
 use super::keyless::Keyless;
 use super::library;
 use super::listings::Listings;
-use super::runs::Runs;
+use super::runs::{LEAST_MEMORY, Runs};
 use super::trace::Trace;
 use crate::redis::levels::Levels;
 use crate::redis::tracking::Footprint;
 use bytes::Bytes;
 use ctrler::access::Rights;
-use kv_engine::Done;
+use kv_engine::{Allowance, Done};
 use kv_redis::table::{Killed, Library};
 use kv_redis::{Reply, Words, database};
 use kv_script::{Code, Invocation, Limits};
@@ -20,7 +20,7 @@ use kv_wire::execute::{self, failed};
 use kv_wire::txn::scratch::{Lack, Scratch};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
-use world::clock::{Instant, now, unix_ms};
+use world::clock::{now, unix_ms};
 use world::rng::Rng;
 
 pub(super) struct Program {
@@ -114,7 +114,7 @@ impl Program {
     /// If it names no key, finds the first that it uses, which depends on no stored data. That then
     /// counts as named: it tells the program's group, and which earlier runs were like it.
     pub(super) fn find_first_key(&self) {
-        if self.keys().next().is_none() {
+        if self.keys().next().is_none() && self.steps.iter().all(super::light::takes) {
             let mut nothing = Scratch::new(self.level);
             self.run_lightly(&mut nothing, 1000 * unix_ms());
             if let Some(key) = nothing.first_lacking {
@@ -169,12 +169,16 @@ impl Program {
         named.chain(self.fate.first_key.get().cloned())
     }
 
-    /// One run with little memory and time, beside the rows of a group. `None`: that was not
-    /// enough.
-    pub(super) fn run_lightly(&self, keys: &mut Scratch<'_>, unix_us: i64) -> Option<Vec<Outcome>> {
-        let mut limits = Limits::new(self.runs.size(0, 0)?, self.fate.killed.clone());
+    /// The limits of a run with little memory and time.
+    pub(super) fn light_limits(&self) -> Limits {
+        let mut limits = Limits::new(LEAST_MEMORY, self.fate.killed.clone());
         limits.is_light = true;
-        let (outcomes, _) = self.run_within(keys, &limits, unix_us, None);
+        limits
+    }
+
+    /// One such run, beside the rows of a group. `None`: that was not enough.
+    pub(super) fn run_lightly(&self, keys: &mut Scratch<'_>, unix_us: i64) -> Option<Vec<Outcome>> {
+        let (outcomes, _) = self.run_within(keys, &self.light_limits(), unix_us, None);
         let is_too_large = |outcome: &Outcome| matches!(outcome, Outcome::TooLarge(_));
         (!outcomes.iter().any(is_too_large)).then_some(outcomes)
     }
@@ -184,7 +188,7 @@ impl Program {
         keys: &mut Scratch,
         limits: &Limits,
         unix_us: i64,
-        deadline: Option<Instant>,
+        allowed: Option<&Allowance>,
     ) -> Done {
         let mut outcomes = Vec::with_capacity(self.steps.len());
         keys.begin_write();
@@ -192,7 +196,7 @@ impl Program {
         self.fate.footprint.iter().for_each(|own| own.restart());
         for step in &self.steps {
             // Nobody waits for its result any more, and its thread is needed.
-            let is_late = deadline.is_some_and(|deadline| now() > deadline);
+            let is_late = allowed.is_some_and(|allowed| now() > allowed.deadline);
             let outcome = match is_late {
                 true => Outcome::TooLarge("the time of the transaction is over".into()),
                 false => self
@@ -217,6 +221,10 @@ impl Program {
                 );
             }
             outcomes.push(outcome);
+        }
+        if allowed.is_some_and(|allowed| execute::reply_bytes(&outcomes) > allowed.room) {
+            keys.undo_write();
+            return Done::default();
         }
         match keys.keep_write() {
             Ok(used) => (outcomes, used),

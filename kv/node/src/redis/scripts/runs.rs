@@ -14,8 +14,10 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use world::clock::{Duration, Instant, now};
 use world::sync::lock;
 
-/// Bytes with which a program begins, and those of its second run.
-const SMALL: [usize; 2] = [2 << 20, 16 << 20];
+/// Bytes with which a program begins.
+pub(super) const LEAST_MEMORY: usize = 2 << 20;
+/// Those, and the bytes of its second run.
+const SMALL: [usize; 2] = [LEAST_MEMORY, 16 << 20];
 /// Most bytes of the pool: the largest size for each thread.
 const MAX_POOL: u64 = 8 * MAX_MEMORY as u64;
 /// A script that has run for less is not killed. It is somebody's ordinary work.

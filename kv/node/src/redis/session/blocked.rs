@@ -224,8 +224,8 @@ impl Blocked {
     /// element: they may be of other groups, and would need locks.
     async fn try_at_once(&mut self) -> Result<Option<Reply>, Reply> {
         let (mut tries, keys) = (Vec::new(), Vec::from_iter(&self.command.keys));
-        let context = self.store.context();
-        if self.command.kind != Kind::Stream && context.is_contended(&keys) {
+        if self.command.kind != Kind::Stream && self.store.context().is_noted(keys.iter().copied())
+        {
             // Its neighbours' locks would make every key seem to have an element.
             tries.push(keys.len());
         } else if self.command.kind != Kind::Stream {
@@ -244,10 +244,7 @@ impl Blocked {
         }
         // If the first is empty by now, the second try has all the others.
         let last = tries.last().filter(|_| tries.len() > 1);
-        for (before, keys) in tries.first().into_iter().chain(last).enumerate() {
-            if before > 0 {
-                context.note_contention();
-            }
+        for keys in tries.first().into_iter().chain(last) {
             let op = self.command.op_of_first(*keys, false);
             let reply = self.perform(&self.store, op).await?;
             if !Blocking::is_nothing(&reply) {

@@ -245,6 +245,7 @@ impl Session {
                 let some = self.read_some(self.reads(read));
                 Box::pin(async { some.await.0.remove(0) })
             }
+            Begun::Script(_) => return self.behind(first, self.alone(begun)),
             Begun::Now(_) | Begun::Quit(_) => return begun,
         };
         let both = async {

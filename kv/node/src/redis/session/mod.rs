@@ -10,6 +10,7 @@ mod piped;
 mod publisher;
 mod queued;
 mod reads;
+mod scripts;
 mod settings;
 mod stages;
 mod subscriber;
@@ -20,6 +21,7 @@ mod values;
 
 pub(super) use piped::Slot;
 pub(super) use reads::Reads;
+pub(super) use scripts::Script;
 
 pub(super) use stages::{Begun, Done, LongRead, Phase, Piped, Shown};
 
@@ -30,7 +32,7 @@ use super::instruments::{Calls, Feed};
 use super::port::Port;
 use super::pubsub::Announced;
 use super::remote;
-use super::scripts::{Caller, Inquiry, Task};
+use super::scripts::{Inquiry, Task};
 use super::store::{Kind, Store, is_slotless, only_reply};
 use crate::access;
 use bytes::Bytes;
@@ -41,7 +43,6 @@ use kv_redis::blocking::Blocking;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, AllKeys, Command, Control, InTransaction, Pubsub, Remote};
 use kv_redis::{Protocol, Reply, Words};
-use kv_wire::capacity::are_many;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use subscriber::Subscriber;
@@ -49,7 +50,6 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use transaction::{Transaction, Watch};
 use user::Login;
 use world::clock::{Instant, now, unix_ms};
-use world::net::BoxFuture;
 use world::random::random_u64;
 use world::sync::lock;
 
@@ -248,6 +248,9 @@ impl Session {
         let concern = self.concern(named, &arguments);
         self.footprint = concern.as_ref().and_then(|of| of.footprint.clone());
         let mut begun = self.take(named, &arguments, began);
+        if concern.is_some() {
+            begun = self.alone(begun);
+        }
         (self.announced, self.footprint) = (None, None);
         self.begun += u64::from(!matches!(begun, Begun::Now(_) | Begun::Quit(_)));
         if let (Some(concern), Some(command)) = (concern, named) {
@@ -257,7 +260,7 @@ impl Session {
         }
         let reply = match &begun {
             Begun::Now(done) | Begun::Quit(done) => done.reply.reply(),
-            Begun::Later(..) | Begun::Read(_) | Begun::Write(_) => None,
+            Begun::Later(..) | Begun::Read(_) | Begun::Write(_) | Begun::Script(_) => None,
         };
         self.calls.begin(named, arguments, began, reply);
         if was_special || is_special(self) {
@@ -330,7 +333,7 @@ impl Session {
             }
             Action::Script(script, only_reads) => {
                 match Task::script(script, only_reads, self.database, command.args(arguments)) {
-                    Ok(task) => return self.compute_one(task),
+                    Ok(task) => return self.script(task),
                     Err(reply) => reply,
                 }
             }
@@ -352,61 +355,6 @@ impl Session {
         let op = parser.parse(request, Clock { unix_ms: unix_ms() })?;
         let op = self.port.store.levels().correct(op);
         Ok(op.for_client(self.protocol, random_u64))
-    }
-
-    /// Carries out tasks as one transaction that this server coordinates.
-    fn compute(&self, tasks: Vec<Task>) -> impl Future<Output = super::store::Outcomes> + use<> {
-        let (port, rights) = (self.port.clone(), self.rights.clone());
-        let (store, from, is_long) = (self.relay(), self.from, are_many(tasks.len()));
-        let (denied, footprint) = (Box::new(self.denials("lua")), self.footprint.clone());
-        let has_scripts = tasks.iter().any(|task| matches!(task, Task::Script(_)));
-        let limited = Some(self.database).filter(|_| has_scripts && store.has_binding_limits());
-        let computing = async move {
-            let is_full = match limited {
-                Some(database) => Box::pin(port.shared.fullness.is_full(&store, database, 0)).await,
-                None => false,
-            };
-            let (own, keys) = (port.clone(), store.apart());
-            let ask = move |asked: Inquiry| -> BoxFuture<Reply> {
-                let (port, store) = (own.clone(), keys.apart());
-                Box::pin(async move {
-                    remote::answer(&port, (&store, asked.database), asked.remote, &asked.args).await
-                })
-            };
-            let caller = Caller {
-                store,
-                rights,
-                from,
-                denied,
-                port: port.kind,
-                footprint,
-                is_full,
-                ask: Box::new(ask),
-                monitored: port
-                    .instruments
-                    .monitors
-                    .any()
-                    .then(|| port.instruments.clone()),
-            };
-            let outcomes = port.shared.scripts.perform(caller, tasks).await?;
-            if outcomes
-                .iter()
-                .any(|one| matches!(one, kv_wire::api::Outcome::TooLarge(_)))
-            {
-                port.instruments
-                    .measures()
-                    .hit(raft::measure::Limit::Script);
-            }
-            Ok(outcomes)
-        };
-        world::sync::apart(Box::pin(computing), move || is_long)
-    }
-
-    fn compute_one(&self, task: Task) -> Begun {
-        let outcomes = self.compute(vec![task]);
-        self.later(Phase::Alone, async {
-            outcomes.await.map_or_else(|error| error, only_reply)
-        })
     }
 
     fn control(&mut self, control: Control, args: &[Bytes]) -> Begun {

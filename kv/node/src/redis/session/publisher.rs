@@ -91,7 +91,7 @@ impl Session {
         );
         let (ops, any) = match &begun {
             Begun::Write(write) => (&write.ops[..], false),
-            Begun::Later(..) if any || command.has("write") => (&[][..], any),
+            Begun::Later(..) | Begun::Script(_) if any || command.has("write") => (&[][..], any),
             _ => return begun,
         };
         let hub = &self.port.shared.hub;
@@ -116,7 +116,7 @@ impl Session {
             sends
         };
         world::mark!("pubsub: a write waits for a change of the subscribers");
-        let command = match begun {
+        let command = match self.alone(begun) {
             Begun::Write(write) => self.write_one(write),
             Begun::Later(_, command) => command,
             other => return other,

@@ -2,6 +2,7 @@
 
 use super::change::Change;
 use super::queued::Queued;
+use super::scripts::Script;
 use crate::redis::store::Unread;
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
@@ -24,6 +25,8 @@ pub(in crate::redis) enum Phase {
     Relay,
     /// Reads: likewise, or at one moment.
     Read,
+    /// Scripts: likewise.
+    Script,
     /// One command at a time.
     Alone,
 }
@@ -46,6 +49,8 @@ pub(in crate::redis) enum Begun {
     Read(Read),
     /// A write that may share an entry with its neighbours: see `Session::write_each`.
     Write(Piped),
+    /// A script that may share a round with its neighbours: see `Session::run_some`.
+    Script(Box<Script>),
 }
 
 /// A command that writes, or a transaction. Its reply is short.

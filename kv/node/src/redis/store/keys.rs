@@ -4,7 +4,7 @@ use super::Store;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use ctrler_client::users::Right;
-use kv_engine::{Failure, Job, Program, Read, Reads, Room, Tentative, Work, Write, Writes};
+use kv_engine::{Failure, Job, Programs, Read, Reads, Room, Tentative, Work, Write, Writes};
 use kv_redis::{Reply, database};
 use kv_wire::api::{Op, Outcome, ScanFilter};
 use kv_wire::step::Batch;
@@ -104,9 +104,18 @@ impl Store {
         self.told(self.execute(Tentative(ops.to_vec(), room.clone())).await)
     }
 
-    /// See [`Program`].
+    /// See [`Programs`].
+    pub(in crate::redis) async fn compute_some(
+        &self,
+        jobs: impl Iterator<Item = Arc<dyn Job>> + Send,
+    ) -> Vec<Outcomes> {
+        let all = self.execute(Programs(jobs)).await.into_iter();
+        all.map(|outcomes| self.told(outcomes)).collect()
+    }
+
+    /// The same for one.
     pub(in crate::redis) async fn compute(&self, job: Arc<dyn Job>) -> Outcomes {
-        self.told(self.execute(Program(job)).await)
+        self.compute_some(std::iter::once(job)).await.remove(0)
     }
 
     /// One step through a shard, as far as the user may see its keys.

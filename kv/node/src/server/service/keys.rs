@@ -40,7 +40,7 @@ impl KvService {
                     (expires, Served::Read(response, charge))
                 }
                 Ok((Answer::Locked(keys), _charge)) => {
-                    let join = || self.wakeup.lock_queue().join((shard, 0), keys, Intent::Use);
+                    let join = || self.wakeup.lock_queue().join(shard, keys, Intent::Use);
                     match Box::pin(place.get_or_insert_with(join).turn(start + deadline / 2)).await
                     {
                         true => continue,

@@ -9,11 +9,13 @@ use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kv_machine::command::Command;
-use kv_machine::line::Intent;
+use kv_machine::line::{Intent, Wish};
 use kv_machine::query::{Answer, Query};
 use kv_machine::reply::Reply;
 use kv_machine::write::is_flush;
-use kv_wire::api::{Op, Response};
+use kv_wire::api::Response;
+use kv_wire::line::{HOLD, Queue, Standing, Ticket};
+use kv_wire::slot;
 use kv_wire::step::{Locker, Obstacle, Step, Stepped};
 use kv_wire::txn::{Call, TxnId, check_keys};
 use raft::measure::Stopwatch;
@@ -54,8 +56,8 @@ impl KvService {
                 }
                 _ => Intent::Use,
             };
-            let name = (again.changes().unwrap_or_default(), 0);
-            let place = _place.insert(self.wakeup.lock_queue().join(name, keys, intent));
+            let shard = again.changes().unwrap_or_default();
+            let place = _place.insert(self.wakeup.lock_queue().join(shard, keys, intent));
             if !Box::pin(place.turn(start + deadline / 2)).await {
                 return Response::Busy.into();
             }
@@ -72,33 +74,37 @@ impl KvService {
         watch: &Stopwatch,
     ) -> Served {
         let (line, grows) = (self.wakeup.lock_queue(), step.stores());
-        let places = match &*step {
+        let (name, claims) = match &*step {
             Step::Begin(secret, claim) | Step::Lock(TxnId { secret, .. }, claim) => {
-                line.pass(*secret, [(shard, claim)].into_iter())
+                (Some(*secret), vec![(shard, claim)])
             }
             Step::LockAll(Locker::Begin(secret) | Locker::Lock(TxnId { secret, .. }), claims) => {
-                line.pass(*secret, claims.iter().map(|(shard, claim)| (*shard, claim)))
+                let each = claims.iter().map(|(shard, claim)| (*shard, claim));
+                (Some(*secret), each.collect())
             }
-            _ => Ok(Vec::new()),
+            _ => (None, Vec::new()),
         };
-        if let Step::LockMore(id, _) = *step {
-            line.give_up((shard, id.secret));
-        }
+        let place = name.map(|name| line.pass(name, &claims));
         // Members keep all locks in memory.
         if lists_locks(&step) && line.locked() > 2 * self.capacity.keys {
             step = Arc::default();
         }
-        if let Err(behind) = places {
+        if let Some(Err(behind)) = place {
             step = Arc::new(match behind == shard {
                 true => Step::Yield,
                 false => Step::YieldIn(behind),
             });
         }
-        let (seq, awaited) = (Some(seq), line.keeps_places().then(|| step.clone()));
+        let seq = Some(seq);
         let command = Cow::Owned(Command::Step { shard, seq, step });
         let served = self.write(command, grows, deadline, watch).await;
-        if let Some(step) = awaited {
-            line.written(step.ops().flat_map(Op::key_list));
+        // It has waited for keys that another group has, and will not come back for them.
+        if let Some(name) = name
+            && let Served::Reply(Reply::Client(response) | Reply::Written(response, _)) = &served
+            && let Response::WrongGroup { .. }
+            | Response::Stepped(Stepped::Stopped(Obstacle::Split)) = response
+        {
+            line.give_up(name);
         }
         served
     }
@@ -150,10 +156,7 @@ impl KvService {
         };
         // In all lines at once: one after the other, it would wait for newer locks too.
         let passes = |key| async move {
-            let place = self
-                .wakeup
-                .lock_queue()
-                .join((0, 0), vec![key], Intent::Use);
+            let place = self.wakeup.lock_queue().join(0, vec![key], Intent::Use);
             place.turn(start + deadline / 2).await
         };
         let all: FuturesUnordered<_> = keys.into_iter().map(passes).collect();
@@ -202,8 +205,8 @@ impl KvService {
                 ticket,
                 locks,
             } => {
-                let intent = if locks { Intent::Lock } else { Intent::Use };
-                self.wait((shard, ticket), keys, intent, deadline).await
+                self.wait(shard, keys, locks.then_some(ticket), deadline)
+                    .await
             }
             Call::Pages(asked) => Served::of_read(
                 self.read(Query::Pages(shard, asked.into()), deadline, watch)
@@ -226,6 +229,12 @@ impl KvService {
             {
                 Response::Malformed("a request that this version does not know".into()).into()
             }
+            // Likewise as release 0.4.0.
+            Call::Queue(_) | Call::Jobs(_) if self.reads < 5 => {
+                Response::Malformed("a request that this version does not know".into()).into()
+            }
+            Call::Queue(queue) => self.poll_line(queue, deadline).await,
+            Call::Jobs(jobs) => self.take_jobs(shard, jobs, deadline, watch).await,
             Call::Blocks(asked) => Served::of_read(
                 self.read(Query::Blocks(shard, asked.into()), deadline, watch)
                     .await,
@@ -242,25 +251,69 @@ impl KvService {
         }
     }
 
+    /// The answer to a request for a place, if that gets none.
+    fn without_a_place(&self, keys: &[Bytes]) -> Option<Served> {
+        match check_keys(keys.iter()) {
+            Err(reason) => Some(self.too_large(reason)),
+            Ok(()) => (!self.replica.is_leader()).then(|| self.not_the_leader().into()),
+        }
+    }
+
+    /// See [`Call::Wait`]. Only a caller that will lock has a name, and keeps its place.
     async fn wait(
         &self,
-        name: (ShardId, u64),
+        shard: ShardId,
         keys: Vec<Bytes>,
-        intent: Intent,
+        name: Option<u64>,
         deadline: Duration,
     ) -> Served {
-        if let Err(reason) = check_keys(keys.iter()) {
-            return self.too_large(reason);
+        if let Some(refusal) = self.without_a_place(&keys) {
+            return refusal;
         }
-        if !self.replica.is_leader() {
-            return self.not_the_leader().into();
-        }
-        let place = self.wakeup.lock_queue().join(name, keys, intent);
+        let wish = Wish {
+            intent: name.map_or(Intent::Use, |_| Intent::Lock),
+            keys: keys.into_iter().collect(),
+            shards: [shard].into(),
+        };
+        let place = self.wakeup.lock_queue().queue(name, None, wish);
         let answer = match place.turn(now() + deadline / 2).await {
             true => Stepped::Done,
-            false => Stepped::Stopped(Obstacle::Locked(name.0)),
+            false => Stepped::Stopped(Obstacle::Locked(shard)),
         };
-        place.keep();
+        if name.is_some() {
+            place.keep();
+        }
         Response::Stepped(answer).into()
+    }
+
+    /// See [`Call::Queue`].
+    async fn poll_line(&self, queue: Queue, deadline: Duration) -> Served {
+        if let Some(refusal) = self.without_a_place(&queue.keys) {
+            return refusal;
+        }
+        let (line, Ticket { time, name }) = (self.wakeup.lock_queue(), queue.ticket);
+        let (shards, comes_back) = (self.wakeup.shards(), !queue.keys.is_empty());
+        let wish = Wish {
+            intent: match queue.is_in_order {
+                true => Intent::LockNext,
+                false => Intent::LockAll,
+            },
+            shards: queue
+                .keys
+                .iter()
+                .map(|key| slot::shard(key, shards))
+                .collect(),
+            keys: queue.keys.into_iter().collect(),
+        };
+        let place = line.queue(Some(name), Some(time), wish);
+        let is_news = |own: &Standing| {
+            own.is_overtaken && own.lasting.is_empty()
+                || !queue.is_patient && !own.lasting.is_empty()
+        };
+        let standing = place.wait(now() + HOLD.min(deadline / 2), is_news).await;
+        if comes_back {
+            place.keep();
+        }
+        Response::Stepped(Stepped::Standing(standing.into())).into()
     }
 }

@@ -17,6 +17,9 @@ use world::clock::unix_ms;
 pub(crate) trait Runner: Send + Sync {
     /// Decodes the first programs. `None`: not even one, because it lacks the source.
     fn prepare(&self, programs: &[Bytes]) -> Option<Programs>;
+
+    /// Decodes one for a round. `None`: it lacks the source.
+    fn job(&self, program: &Bytes) -> Option<Arc<dyn kv_engine::Job>>;
 }
 
 impl KvService {

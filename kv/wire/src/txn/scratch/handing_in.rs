@@ -6,8 +6,8 @@ use crate::txn::effects::{Effects, Seen};
 use crate::txn::{Change, Part, Parts, check_parts, slices};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-
 use kv_thresholds::Threshold;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Key {
@@ -66,6 +66,19 @@ impl Scratch<'_> {
             self.count(kept as usize)?;
         }
         Ok(())
+    }
+
+    /// The keys that have changed since their look, and the channels that get messages.
+    pub fn changed(&self) -> BTreeSet<&Bytes> {
+        let keys = self.keys.iter();
+        let keys = keys.filter_map(|(name, key)| (key.found.version != key.seen).then_some(name));
+        keys.chain(self.parts.values().flat_map(|part| part.subjects()))
+            .collect()
+    }
+
+    /// Its messages, and the changes that are handed in so far.
+    pub fn parts(&self) -> &Parts {
+        &self.parts
     }
 
     /// Whether its changes may make the stored data grow.

@@ -29,6 +29,11 @@ impl<'a> Scratch<'a> {
         scratch
     }
 
+    /// Whether it is beside the rows of a group, and so has no locks.
+    pub fn has_source(&self) -> bool {
+        self.source.is_some()
+    }
+
     /// Whether it has a source that has left a run without something. No other run would get that.
     pub fn is_stuck(&self) -> bool {
         self.source.is_some()

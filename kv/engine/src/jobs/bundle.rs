@@ -1,0 +1,147 @@
+//! The jobs of one request, and how a round runs those of many on one copy. Pure.
+
+use super::plan::Plan;
+use crate::cluster::channels;
+use crate::job::Allowance;
+use kv_thresholds::Threshold;
+use kv_wire::api::Outcome;
+use kv_wire::execute::reply_bytes;
+use kv_wire::round::{Fate, MAX_REPORT, Receipt, Report};
+use kv_wire::txn::scratch::Scratch;
+use raft_api::Seq;
+use std::sync::{Arc, Weak};
+use world::sync::lock;
+
+/// Bytes of the replies in one receipt. The rest is for all else.
+const RECEIPT_ROOM: usize = MAX_REPORT / 2;
+
+/// Jobs that are settled together: those of a request, or consecutive ones of a connection.
+#[derive(Clone)]
+pub(super) struct Bundle {
+    /// That of the request.
+    pub(super) seq: Option<Seq>,
+    pub(super) slots: Vec<Slot>,
+    /// Somebody waits for them as long as this lives.
+    pub(super) wanted: Weak<()>,
+}
+
+#[derive(Clone)]
+pub(super) struct Slot {
+    pub(super) plan: Arc<Plan>,
+    /// It is carried out only if the one before it is.
+    pub(super) follows: bool,
+    /// It has one before its round if it is left out.
+    pub(super) fate: Option<Fate>,
+}
+
+impl Bundle {
+    /// The jobs that are not left out.
+    pub(super) fn open(&self) -> impl Iterator<Item = &Arc<Plan>> {
+        let open = self.slots.iter().filter(|slot| slot.fate.is_none());
+        open.map(|slot| &slot.plan)
+    }
+
+    /// Leaves out the jobs that get a fate, and those that follow them. Returns whether any did.
+    pub(super) fn leave_out(&mut self, fate: impl Fn(&Plan) -> Option<Fate>) -> bool {
+        let (mut is_cut, before) = (false, self.open().count());
+        for slot in &mut self.slots {
+            if slot.fate.is_none() {
+                slot.fate = (is_cut && slot.follows)
+                    .then_some(Fate::Again)
+                    .or_else(|| fate(&slot.plan));
+            }
+            is_cut = slot.fate.is_some();
+        }
+        self.open().count() < before
+    }
+
+    /// The report in which each job that is not left out has the fate that `open` gives it. That is
+    /// told whether the job follows one that is not done.
+    pub(super) fn report(&self, mut open: impl FnMut(&Slot, bool) -> Fate) -> Report {
+        let mut fates: Vec<Fate> = Vec::with_capacity(self.slots.len());
+        for slot in &self.slots {
+            let is_cut = slot.follows && !matches!(fates.last(), None | Some(Fate::Done(_)));
+            fates.push(slot.fate.clone().unwrap_or_else(|| open(slot, is_cut)));
+        }
+        Report {
+            fates,
+            ..Report::default()
+        }
+    }
+
+    /// Without any job that is done, an empty step will do.
+    pub(super) fn receipt(&self, report: &Report) -> Option<Receipt> {
+        let seq = self.seq.filter(|_| report.has_done())?;
+        let report = report.clone();
+        Some(Receipt { seq, report })
+    }
+}
+
+/// Runs the first bundles, at least one, and returns their reports. `home` has their sessions.
+pub(super) fn run(
+    bundles: &[Bundle],
+    home: u32,
+    keys: &mut Scratch<'static>,
+    mut allowed: Allowance,
+) -> Vec<Report> {
+    let (mut reports, mut is_first) = (Vec::with_capacity(bundles.len()), true);
+    // The memory of a light run counts what all before it have read.
+    let is_full = |keys: &Scratch<'_>| keys.spent > Threshold::HeavyBytes.get();
+    for bundle in bundles {
+        if !is_first && is_full(keys) {
+            break;
+        }
+        let (short, mut left) = (Threshold::LongReply.get(), RECEIPT_ROOM);
+        reports.push(bundle.report(|slot, is_cut| {
+            // A run that lacks pages counts for nothing. It goes on to find more of them.
+            let is_left_out = is_cut && !keys.lacks_pages() || !is_first && is_full(keys);
+            if is_left_out || bundle.wanted.strong_count() == 0 {
+                return Fate::Again;
+            }
+            // A connection has memory for one long reply.
+            let is_short = bundle.seq.is_some() || slot.follows;
+            allowed.room = if is_short {
+                short.min(left)
+            } else {
+                usize::MAX
+            };
+            let outcomes = run_one(&slot.plan, keys, &allowed);
+            let is_alone = std::mem::take(&mut is_first) && !allowed.is_light;
+            let is_too_large = outcomes
+                .iter()
+                .any(|one| matches!(one, Outcome::TooLarge(_)));
+            allowed.unix_us += 1;
+            match outcomes.is_empty() && is_short {
+                true if slot.follows || left < short => Fate::Again,
+                true => Fate::Long,
+                // They share the limits, so only the first can have met one by itself.
+                false if is_too_large && !is_alone => Fate::Heavy,
+                false => {
+                    left = left.saturating_sub(reply_bytes(&outcomes));
+                    Fate::Done(outcomes)
+                }
+            }
+        }));
+    }
+    let changed = keys.changed();
+    for plan in bundles.iter().flat_map(Bundle::open) {
+        let has_changed = plan.known_keys().iter().any(|key| changed.contains(key));
+        lock(&plan.last).has_changed = has_changed;
+    }
+    for (report, bundle) in reports.iter_mut().zip(bundles) {
+        if bundle.seq.is_some() && report.has_done() {
+            report.channels = channels(keys.parts(), home);
+            keys.receipts.extend(bundle.receipt(report));
+        }
+    }
+    reports
+}
+
+fn run_one(plan: &Plan, keys: &mut Scratch<'static>, allowed: &Allowance) -> Vec<Outcome> {
+    let showed_time = std::mem::take(&mut keys.shows_time);
+    let (outcomes, used) = plan.job.run_on(keys, allowed);
+    let last = &mut *lock(&plan.last);
+    (last.used, last.shows_time) = (used, keys.shows_time);
+    keys.shows_time |= showed_time;
+    outcomes
+}

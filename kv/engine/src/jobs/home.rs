@@ -1,0 +1,130 @@
+//! A leader's part: it runs the jobs that servers send to one of its shards.
+
+use super::bundle::{Bundle, Slot};
+use super::plan::Plan;
+use super::queue::{Lane, Rounds};
+use super::transact::Transactor;
+use crate::cluster::Cluster;
+use crate::job::{Job, Plain};
+use crate::shared::{Entries, Queries};
+use crate::timeouts::TIMEOUT;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use futures_util::future::{FutureExt, Shared};
+use kv_wire::round::{Fate, Home, Jobs, Parcel, Report};
+use lru::LruCache;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Mutex};
+use tokio::sync::oneshot;
+use world::clock::now;
+use world::sync::{lock, spawn};
+
+/// The sessions whose last request is remembered.
+const SESSIONS: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
+
+/// Makes a job of a [`Parcel`]. `None`: it lacks the source of a script.
+type Decode = dyn Fn(&Bytes) -> Option<Arc<dyn Job>> + Send + Sync;
+
+/// The number of a session's last request, and its report while that is under way.
+type Last = (u64, Option<Shared<oneshot::Receiver<Report>>>);
+
+/// The rounds of a leader.
+pub struct HomeQueue(Arc<Inner>);
+
+struct Inner {
+    rounds: Arc<Rounds>,
+    decode: Box<Decode>,
+    /// Only receipts make a request run once. This spares a round the failure for a second copy.
+    last: Mutex<LruCache<(ShardId, u64), Last>>,
+}
+
+impl HomeQueue {
+    /// It reaches all groups, its own too, through `cluster`.
+    pub fn new(
+        cluster: &Cluster,
+        decode: impl Fn(&Bytes) -> Option<Arc<dyn Job>> + Send + Sync + 'static,
+    ) -> HomeQueue {
+        let cluster = cluster.with_timeout(TIMEOUT);
+        HomeQueue(Arc::new(Inner {
+            rounds: Rounds::new(Transactor {
+                entries: Entries::new(None, cluster.clone()),
+                queries: Queries::new(None, cluster.with_timeout(TIMEOUT / 4)),
+                learned: Default::default(),
+                cluster,
+            }),
+            decode: Box::new(decode),
+            last: LruCache::sparse(SESSIONS).into(),
+        }))
+    }
+
+    /// Lets a request wait for a round, which goes on if this is dropped. A report in which a job
+    /// is done has its receipt. Any other has none yet, and says nothing of what has happened.
+    /// `None`: an earlier copy has had its round.
+    pub async fn carry_out(&self, home: ShardId, jobs: Arc<Jobs>) -> Option<Report> {
+        let (session, number) = ((home, jobs.seq.session), jobs.seq.seq);
+        let report = {
+            let mut last = lock(&self.0.last);
+            match last.get(&session) {
+                Some((known, report)) if *known >= number => {
+                    world::mark!("jobs: their request comes again");
+                    report.clone().filter(|_| *known == number)?
+                }
+                _ => {
+                    let (inner, (done, report)) = (self.0.clone(), oneshot::channel());
+                    spawn(async move {
+                        let _ = done.send(inner.in_a_round(home, &jobs).await.unwrap_or_default());
+                        let mut last = lock(&inner.last);
+                        if let Some(own) = last.peek_mut(&session).filter(|own| own.0 == number) {
+                            own.1 = None;
+                        }
+                    });
+                    let report = report.shared();
+                    last.put(session, (number, Some(report.clone())));
+                    report
+                }
+            }
+        };
+        Some(report.await.unwrap_or_default())
+    }
+}
+
+impl Inner {
+    async fn in_a_round(&self, shard: ShardId, jobs: &Jobs) -> Option<Report> {
+        let Transactor {
+            cluster, learned, ..
+        } = &self.rounds.transactor;
+        let (shards, alive) = (cluster.shards().await.ok()?, Arc::new(()));
+        let slot = |Parcel { program, follows }: &Parcel| {
+            let job = (self.decode)(program).ok_or(Fate::NoSource);
+            let job = job.and_then(|job| {
+                if job.is_large() {
+                    Err(Fate::Heavy)
+                } else {
+                    Ok(job)
+                }
+            });
+            let none = || Arc::new(Plan::bare(Plain::new(Vec::new())));
+            Slot {
+                fate: job.as_ref().err().cloned(),
+                plan: job.map_or_else(|_| none(), |job| learned.plan(job, shards)),
+                follows: *follows,
+            }
+        };
+        let mut bundle = Bundle {
+            seq: Some(jobs.seq),
+            slots: jobs.all.iter().map(slot).collect(),
+            wanted: Arc::downgrade(&alive),
+        };
+        bundle.leave_out(|_| None);
+        // A job that needs locks would take those of other requests along.
+        let keys = || bundle.open().flat_map(|plan| &plan.keys);
+        let locks = jobs.locks
+            || cluster.first_of(keys(), shards).1
+            || self.rounds.hot.of(keys()).is_some();
+        let (lane, deadline) = (Lane::Home(Home { shard, locks }), now() + cluster.timeout());
+        self.rounds
+            .submit(lane, bundle, cluster.ticket(), deadline)
+            .await
+            .ok()
+    }
+}

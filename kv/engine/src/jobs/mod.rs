@@ -1,0 +1,374 @@
+//! Scripts, and reads and writes that need locks.
+//!
+//! A job first tries by itself, and waits for nobody. If it meets another, it goes to its *home*:
+//! the leader of the first group among its keys. That runs all jobs that wait as one transaction, a
+//! *round*, and says where their keys belong. The server *notes* that for a second, and jobs on
+//! noted keys go there at once. A job that cannot travel joins a round of its own server.
+//! `kv/docs/internals.md` has the rules.
+
+mod bundle;
+mod home;
+mod notes;
+mod plan;
+mod queue;
+mod round;
+mod transact;
+mod travel;
+
+pub use home::HomeQueue;
+
+use crate::cluster::{Cluster, Waits};
+use crate::drive::{Task, drive};
+use crate::failure::Failure;
+use crate::job::Job;
+use crate::route::{Kind, Route, Shape, Span, Stop, View};
+use crate::router::Novelty;
+use crate::shared::{Entries, Queries};
+use bundle::{Bundle, Slot};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_thresholds::Threshold;
+use kv_wire::api::Outcome;
+use kv_wire::capacity::UNADMITTED_KEYS;
+use kv_wire::line::Ticket;
+use kv_wire::round::{Fate, Home, Report};
+use notes::{Attempts, Notes, joined};
+use plan::{Load, Plan};
+use queue::{Lane, Rounds, late};
+use std::sync::Arc;
+use transact::{Terms, Transactor};
+use travel::Travel;
+use world::clock::{Duration, Instant, now};
+use world::sync::apart;
+
+/// What the jobs of one server share.
+pub(crate) struct Jobs {
+    rounds: Arc<Rounds>,
+    travel: Travel,
+    notes: Notes,
+    attempts: Attempts,
+}
+
+/// Consecutive jobs of a connection on their way. If one is left out, so are those behind it.
+pub(crate) struct Run<'a> {
+    jobs: &'a Jobs,
+    plans: Vec<Arc<Plan>>,
+    /// The cluster's number of shards.
+    shards: u32,
+    shape: Shape,
+    /// By its keys and their notes.
+    home: Home,
+    has_met: bool,
+    /// How often a round has left it out without a reason.
+    misses: usize,
+    with_source: bool,
+    /// It gets one when it first waits, and keeps that.
+    ticket: Option<Ticket>,
+    deadline: Instant,
+}
+
+/// The outcomes of the first jobs of a run, at least of one.
+type Done = Vec<Vec<Outcome>>;
+
+impl Jobs {
+    pub(crate) fn new(cluster: Cluster, entries: Entries, queries: Queries) -> Jobs {
+        Jobs {
+            travel: Travel::new(cluster.clone()),
+            rounds: Rounds::new(Transactor {
+                cluster,
+                entries,
+                queries,
+                learned: Default::default(),
+            }),
+            notes: Notes::default(),
+            attempts: Attempts::default(),
+        }
+    }
+
+    pub(crate) fn is_noted<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> bool {
+        self.notes.of(keys).is_some()
+    }
+
+    /// The first jobs that go together, at least one. `has_met`: the first has met a lock.
+    pub(crate) fn run_of(
+        &self,
+        mut all: impl Iterator<Item = Arc<dyn Job>>,
+        shards: u32,
+        has_met: bool,
+    ) -> Run<'_> {
+        let Transactor {
+            cluster, learned, ..
+        } = &self.rounds.transactor;
+        let first = all.next().expect("a run has a job");
+        // What is done for each key of a large one must delay nobody.
+        let first = match first.is_large() {
+            true => Arc::new(Plan::bare(first)),
+            false => learned.plan(first, shards),
+        };
+        let is_large = |plan: &Plan| plan.keys.len() > UNADMITTED_KEYS || plan.job.is_large();
+        // Its home, whether that is by a note, and whether it needs several groups.
+        let place = |plan: &Plan| {
+            let (shard, locks) = cluster.first_of(plan.keys.iter(), shards);
+            let own = Home {
+                shard: shard.unwrap_or(0),
+                locks: locks || shard.is_none(),
+            };
+            let noted = self.notes.of(&plan.keys);
+            (
+                noted.map_or(own, |noted| joined(own, noted)),
+                noted.is_some(),
+                own.locks,
+            )
+        };
+        let (mut home, is_noted, is_across) = place(&first);
+        let (mut meets, is_script) = (has_met || is_noted, first.job.kind() == Kind::Script);
+        let shape = Shape {
+            is_large: is_large(&first),
+            ..Shape::new(
+                if is_script { Kind::Script } else { Kind::Job },
+                if is_across { Span::Groups } else { Span::Group },
+            )
+        };
+        let (mut load, mut plans) = (Load::default(), vec![first.clone()]);
+        load.add(&plans);
+        while !shape.is_large
+            && let Some(job) = all
+                .next()
+                .filter(|job| !job.is_large() && job.can_ship() == first.job.can_ship())
+        {
+            let plan = learned.plan(job, shards);
+            let (own, is_noted, is_across) = place(&plan);
+            // Those that need locks meet each other. Scripts of one group share a run at its leader.
+            let (needs_round, is_along) = (
+                meets || is_noted || is_across || home.locks,
+                is_script && own == home,
+            );
+            if !(needs_round || is_along) || is_large(&plan) || !load.add([&plan]) {
+                break;
+            }
+            (meets, home) = (needs_round, joined(home, own));
+            plans.push(plan);
+        }
+        home.locks |= has_met;
+        Run {
+            jobs: self,
+            plans,
+            shards,
+            shape,
+            home,
+            has_met: meets,
+            misses: 0,
+            with_source: false,
+            ticket: None,
+            deadline: now(),
+        }
+    }
+}
+
+impl Task for Run<'_> {
+    type Done = Done;
+
+    fn view(&self) -> View {
+        let transactor = &self.jobs.rounds.transactor;
+        let cluster = &transactor.cluster;
+        let has_rounds = |group| cluster.may_have(group, Novelty::Rounds);
+        View {
+            level: 3 + u32::from(transactor.leader_of(self.home.shard).is_some()),
+            has_sessions: true,
+            // Without its receipt the outcome is unknown, so it needs the time to get that.
+            shares: now() + cluster.timeout() / 2 <= self.deadline
+                && self.misses <= 2 * Threshold::WriteTries.get()
+                && self.plans[0].job.can_ship()
+                && cluster.local_level() >= 5
+                && cluster.group_of(self.home.shard).is_some_and(has_rounds),
+            has_rounds: true,
+            has_met: self.has_met,
+        }
+    }
+
+    async fn attempt(&mut self, route: Route) -> Result<Done, Failure> {
+        let lane = match route {
+            Route::Leader => return self.at_leader().await,
+            Route::Attempt | Route::Staged => return Box::pin(self.alone(route)).await,
+            Route::Aside(shard) => {
+                Lane::Aside(self.jobs.rounds.transactor.cluster.first_beside(shard))
+            }
+            Route::Heavy => Lane::Heavy(self.plans[0].keys.first().cloned()),
+            _ => Lane::Home(self.home),
+        };
+        if now() >= self.deadline {
+            return Err(late());
+        }
+        Box::pin(self.in_a_round(lane, route == Route::Home)).await
+    }
+}
+
+impl Run<'_> {
+    /// How many jobs its last attempt had.
+    pub(crate) fn len(&self) -> usize {
+        self.plans.len()
+    }
+
+    /// After a failure none has had an effect, unless that is an unknown outcome.
+    pub(crate) async fn carry_out(&mut self, time: Duration) -> Result<Done, Failure> {
+        self.deadline = now() + time;
+        drive(self.shape, self).await
+    }
+
+    /// No outcome leaves before the entry, or the quorum round of the query, confirms what was
+    /// read.
+    async fn at_leader(&mut self) -> Result<Done, Failure> {
+        let (transactor, shard) = (&self.jobs.rounds.transactor, self.home.shard);
+        let ran = async {
+            let (outcomes, effects) = transactor
+                .at_leader(shard, &self.plans, self.deadline)
+                .await?;
+            if let Some(effects) = effects {
+                let changed = effects.parts.values().flat_map(|part| part.subjects());
+                let _attempt = self
+                    .jobs
+                    .attempts
+                    .begin(effects.keys(), changed)
+                    .ok_or(Stop::Met)?;
+                transactor.commit(shard, effects, self.deadline).await?;
+            }
+            Ok(outcomes)
+        };
+        let ran = ran.await;
+        self.home.locks |= matches!(
+            ran,
+            Err(Failure::Stopped(
+                Stop::Locked(_) | Stop::Split | Stop::Heavy
+            ))
+        );
+        ran
+    }
+
+    /// Carries out the first job under locks of its own.
+    async fn alone(&mut self, route: Route) -> Result<Done, Failure> {
+        self.plans.truncate(1);
+        let (rounds, plan) = (self.jobs.rounds.clone(), self.plans[0].clone());
+        let (_attempt, waits) = match route {
+            Route::Staged => (None, Waits::Always),
+            _ => {
+                self.home.locks = true;
+                let attempt = self.jobs.attempts.begin(plan.keys.iter(), plan.keys.iter());
+                (Some(attempt.ok_or(Stop::Met)?), Waits::Never)
+            }
+        };
+        let (shards, deadline, is_large) = (self.shards, self.deadline, plan.job.is_large());
+        if is_large {
+            world::mark!("staged: a large job goes alone");
+        }
+        let run = async move {
+            let Transactor { learned, .. } = &rounds.transactor;
+            let outcomes = rounds
+                .transactor
+                .alone(
+                    &plan,
+                    &Terms {
+                        shards,
+                        deadline,
+                        waits,
+                    },
+                )
+                .await;
+            match &outcomes {
+                Ok(_) if !is_large => learned.learn(&plan),
+                Err(Failure::Unavailable(_) | Failure::Unknown(..)) => learned.forget(&plan),
+                _ => {}
+            }
+            Ok(vec![outcomes?])
+        };
+        apart(Box::pin(run), move || is_large).await
+    }
+
+    async fn in_a_round(&mut self, lane: Lane, travels: bool) -> Result<Done, Failure> {
+        let (Jobs { rounds, notes, .. }, home) = (self.jobs, self.home);
+        let cluster = &rounds.transactor.cluster;
+        match lane {
+            // Its neighbours need not find that out by themselves.
+            Lane::Home(_) if self.ticket.is_none() && !self.jobs.is_noted(&self.plans[0].keys) => {
+                notes.set(&self.plans[0].keys, home.shard, Some(home))
+            }
+            Lane::Home(_) => {}
+            Lane::Aside(_) | Lane::Heavy(_) => self.plans.truncate(1),
+        }
+        let ticket = *self.ticket.get_or_insert_with(|| cluster.ticket());
+        let is_home = matches!(lane, Lane::Home(_));
+        let report = if travels {
+            let sent = self
+                .jobs
+                .travel
+                .send(home, self.plans.clone(), self.with_source, self.deadline)
+                .await;
+            let group = cluster.group_of(home.shard).unwrap_or_default();
+            cluster
+                .if_it_has(group, Novelty::Rounds, sent)
+                .unwrap_or(Err(Stop::TooNew.into()))?
+        } else {
+            let alive = Arc::new(());
+            let slot = |(place, plan): (usize, &Arc<Plan>)| Slot {
+                plan: plan.clone(),
+                follows: place > 0,
+                fate: None,
+            };
+            let bundle = Bundle {
+                seq: None,
+                slots: self.plans.iter().enumerate().map(slot).collect(),
+                wanted: Arc::downgrade(&alive),
+            };
+            rounds.submit(lane, bundle, ticket, self.deadline).await?
+        };
+        self.take_in(report, is_home.then_some(home.shard)).await
+    }
+
+    /// `said_by`: the home that has made the report, if one has.
+    async fn take_in(&mut self, report: Report, said_by: Option<ShardId>) -> Result<Done, Failure> {
+        let Report {
+            fates,
+            channels,
+            homes,
+            hot,
+        } = report;
+        if let Some(said_by) = said_by {
+            let home = Home {
+                shard: said_by,
+                locks: true,
+            };
+            self.jobs
+                .notes
+                .set_hashed(hot.into_iter(), said_by, Some(home));
+            for (plan, home) in self.plans.iter().zip(&homes) {
+                self.jobs.notes.set(&plan.keys, said_by, *home);
+            }
+        }
+        let (mut done, mut fate) = (Vec::new(), Fate::Again);
+        for one in fates {
+            let Fate::Done(outcomes) = one else {
+                fate = one;
+                break;
+            };
+            done.push(outcomes);
+        }
+        if !done.is_empty() {
+            if !channels.is_empty() {
+                let cluster = self.jobs.rounds.transactor.cluster.until(self.deadline);
+                cluster.until_sent(channels).await;
+            }
+            return Ok(done);
+        }
+        let named = homes.first().copied().flatten();
+        self.home = named.map_or(self.home, |named| joined(self.home, named));
+        self.misses += usize::from(matches!(fate, Fate::Again | Fate::NoSource | Fate::Free));
+        self.home.locks |= self.misses > Threshold::WriteTries.get();
+        self.with_source |= fate == Fate::NoSource;
+        Err(Failure::Stopped(match fate {
+            Fate::Blocked(shard) => Stop::Blocked(shard),
+            Fate::Heavy => Stop::Heavy,
+            Fate::Long => Stop::Long,
+            Fate::Free if self.plans[0].job.kind() == Kind::Write => Stop::Free,
+            Fate::Done(_) | Fate::Again | Fate::NoSource | Fate::Free => Stop::Unreached,
+        }))
+    }
+}

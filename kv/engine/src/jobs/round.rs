@@ -1,0 +1,449 @@
+//! One round: the jobs that have waited in a lane take effect together, and each hears where its
+//! keys belong.
+
+use super::bundle::{self, Bundle, Slot};
+use super::notes::hash;
+use super::plan::Plan;
+use super::queue::{Lane, Rounds, Track, Waiting, late};
+use super::transact::Terms;
+use crate::cluster::{Seat, Settings, Waits};
+use crate::failure::Failure;
+use crate::job::Allowance;
+use crate::route::{Kind, Stop};
+use crate::timeouts::LEAST_TIME;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_thresholds::Threshold;
+use kv_wire::execute::reply_bytes;
+use kv_wire::line::Ticket;
+use kv_wire::round::{Ending, Fate, Home, Receipt, Report};
+use kv_wire::slot;
+use kv_wire::step::{Step, Stepped};
+use kv_wire::txn::scratch::Scratch;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use world::Boxed;
+use world::clock::{Instant, now};
+use world::random::random_u64;
+use world::sync::{lock, spawn};
+
+/// Most keys that a report names besides those of its own jobs.
+const HOT_KEYS: usize = 256;
+
+struct Round<'a> {
+    rounds: &'a Arc<Rounds>,
+    track: Track,
+    /// The oldest is first.
+    all: Vec<Waiting>,
+    /// The cluster's number of shards.
+    shards: u32,
+    /// The lowest home of the others that it has waited for.
+    met: Option<ShardId>,
+}
+
+impl Rounds {
+    /// Settles these bundles, or lets them wait again. `name` is that of its place in the lines.
+    pub(super) fn run(
+        self: Arc<Self>,
+        track: Track,
+        all: Vec<Waiting>,
+        name: u64,
+    ) -> Boxed<'static, ()> {
+        Box::pin(async move {
+            let shards = self.transactor.cluster.shards().await;
+            let mut round = Round {
+                rounds: &self,
+                track,
+                all,
+                shards: *shards.as_ref().unwrap_or(&0),
+                met: None,
+            };
+            let reports = match shards {
+                Ok(_) => round.carry_out(name).await,
+                Err(failure) => Err(failure),
+            };
+            round.end(reports);
+        })
+    }
+
+    /// Lets no round wait for the group of a shard until that answers. Gives up a place there.
+    fn avoid(self: &Arc<Self>, shard: ShardId, ticket: Ticket) {
+        let cluster = self.transactor.cluster.with_timeout(Settings::TIMEOUT);
+        let (rounds, group) = (self.clone(), cluster.group_of(shard));
+        if lock(&self.silent).insert(group) {
+            spawn(async move {
+                cluster.leave_line(shard, ticket).await;
+                lock(&rounds.silent).remove(&group);
+            });
+        }
+    }
+}
+
+impl Round<'_> {
+    fn plans(&self) -> Vec<Arc<Plan>> {
+        self.all
+            .iter()
+            .flat_map(|one| one.bundle.open())
+            .cloned()
+            .collect()
+    }
+
+    fn deadline(&self) -> Instant {
+        self.all
+            .iter()
+            .map(|one| one.deadline)
+            .min()
+            .unwrap_or_else(now)
+    }
+
+    fn home(&self) -> Option<Home> {
+        match self.track.0 {
+            Lane::Home(home) => Some(home),
+            Lane::Aside(_) | Lane::Heavy(_) => None,
+        }
+    }
+
+    /// The reports of the first bundles. The others have had no effect.
+    async fn carry_out(&mut self, mut name: u64) -> Result<Vec<Report>, Failure> {
+        let mut may_be_light = true;
+        loop {
+            self.leave_out_silent();
+            self.dismiss();
+            let plans = self.plans();
+            if plans.is_empty() {
+                return Ok(Vec::new());
+            } else if plans.len() > 1 {
+                world::mark!("script: several share a transaction");
+            }
+            if let Some(home) = self.home().filter(|_| std::mem::take(&mut may_be_light)) {
+                match self.without_locks(home, &plans).await {
+                    Err(Failure::Stopped(Stop::Free)) => {
+                        world::mark!("jobs: writes go back to the shared entries");
+                        let free = |one: &Waiting| one.bundle.report(|_, _| Fate::Free);
+                        return Ok(self.all.iter().map(free).collect());
+                    }
+                    Err(Failure::Stopped(_)) if home.locks => {}
+                    Err(Failure::Stopped(_)) => {
+                        world::mark!("jobs: a round turns out to need locks");
+                        self.track.0 = Lane::Home(Home {
+                            locks: true,
+                            ..home
+                        });
+                        return Ok(Vec::new());
+                    }
+                    reports => return reports,
+                }
+            }
+            let seat = Arc::new(Seat {
+                ticket: Ticket {
+                    name,
+                    ..self.all[0].ticket
+                },
+                home: self.all[0]
+                    .bundle
+                    .seq
+                    .and(self.home())
+                    .map(|home| home.shard),
+                heard: Default::default(),
+            });
+            let result = self.under_locks(&plans, &seat).await;
+            let heard = std::mem::take(&mut *lock(&seat.heard));
+            self.met = self.met.into_iter().chain(heard.met).min();
+            match result {
+                Err(Failure::Stopped(Stop::Blocked(shard))) => {
+                    world::mark!("jobs: a round leaves out those that are blocked");
+                    let blocked = BTreeSet::from_iter(heard.blocked);
+                    self.split(Fate::Blocked(shard), |key| blocked.contains(key));
+                    if heard.is_silent {
+                        self.rounds.avoid(shard, seat.ticket);
+                    }
+                }
+                Err(Failure::Stopped(Stop::Split)) => {
+                    world::mark!("jobs: some belong to a lower home");
+                    let shards = self.shards;
+                    self.split(Fate::Again, |key| {
+                        Some(slot::shard(key, shards)) < seat.home
+                    });
+                }
+                reports => return reports,
+            }
+            // Its places are being given up.
+            name = random_u64();
+        }
+    }
+
+    /// Gives a fate to the jobs that need one of some keys, or else to all.
+    fn split(&mut self, fate: Fate, is_one: impl Fn(&Bytes) -> bool) {
+        let needs = |plan: &Plan| plan.known_keys().iter().any(&is_one);
+        let is_shared = !self.plans().iter().any(|plan| needs(plan));
+        for one in &mut self.all {
+            one.bundle
+                .leave_out(|plan| (is_shared || needs(plan)).then(|| fate.clone()));
+        }
+    }
+
+    fn leave_out_silent(&mut self) {
+        let (cluster, silent) = (
+            &self.rounds.transactor.cluster,
+            lock(&self.rounds.silent).clone(),
+        );
+        let blocked = |plan: &Plan| {
+            let mut shards = plan.keys.iter().map(|key| slot::shard(key, self.shards));
+            shards
+                .find(|shard| silent.contains(&cluster.group_of(*shard)))
+                .map(Fate::Blocked)
+        };
+        if !silent.is_empty() && !matches!(self.track.0, Lane::Heavy(_)) {
+            self.all
+                .iter_mut()
+                .for_each(|one| _ = one.bundle.leave_out(blocked));
+        }
+    }
+
+    /// Answers the bundles that have no job or no time left.
+    fn dismiss(&mut self) {
+        let is_over =
+            |one: &mut Waiting| one.deadline <= now() || one.bundle.open().next().is_none();
+        for one in Vec::from_iter(self.all.extract_if(.., is_over)) {
+            match one.bundle.open().count() {
+                1.. => drop(one.done.send(Err(late()))),
+                0 => self.tell_all(one, Fate::Again),
+            }
+        }
+    }
+
+    /// Lets the leader of its home run it, if it needs no other group.
+    async fn without_locks(&self, home: Home, plans: &[Arc<Plan>]) -> Result<Vec<Report>, Failure> {
+        let (
+            Rounds {
+                transactor, hot, ..
+            },
+            deadline,
+        ) = (&**self.rounds, self.deadline());
+        let keys = || plans.iter().flat_map(|plan| &plan.keys);
+        if !plans.iter().all(|plan| plan.job.can_ship())
+            || transactor.cluster.first_of(keys(), self.shards) != (Some(home.shard), false)
+            || hot.of(keys()).is_some()
+        {
+            return Err(Stop::Split.into());
+        }
+        for _ in 0..Threshold::WriteTries.get() {
+            let (outcomes, effects) = transactor.at_leader(home.shard, plans, deadline).await?;
+            let has_changed = effects.as_ref().is_some_and(|own| !own.parts.is_empty());
+            plans
+                .iter()
+                .for_each(|plan| lock(&plan.last).has_changed = has_changed);
+            // Under locks no job is left out for another one's obstacle.
+            if home.locks && outcomes.len() < plans.len()
+                || outcomes
+                    .iter()
+                    .any(|own| reply_bytes(own) > Threshold::LongReply.get())
+            {
+                break;
+            }
+            let (mut outcomes, mut reports) = (outcomes.into_iter(), Vec::new());
+            for one in &self.all {
+                if outcomes.len() > 0 {
+                    reports.push(
+                        one.bundle
+                            .report(|_, _| outcomes.next().map_or(Fate::Again, Fate::Done)),
+                    );
+                }
+            }
+            let each = self.all.iter().zip(&reports);
+            let receipts = Vec::from_iter(each.filter_map(|(one, own)| one.bundle.receipt(own)));
+            let committed = match effects {
+                _ if !receipts.iter().all(Receipt::fits) => break,
+                effects if !receipts.is_empty() => {
+                    let step = Step::Round(receipts, Ending::Effects(effects.unwrap_or_default()));
+                    match transactor
+                        .cluster
+                        .until(deadline)
+                        .step(home.shard, step.into())
+                        .await
+                    {
+                        Ok(Stepped::Done) => Ok(()),
+                        Ok(Stepped::Stopped(obstacle)) => Err(obstacle.into()),
+                        Ok(_) => Err(Failure::unavailable(
+                            "one of its requests is settled already",
+                        )),
+                        Err(failure) => Err(failure),
+                    }
+                }
+                Some(effects) => transactor.commit(home.shard, effects, deadline).await,
+                None => Ok(()),
+            };
+            match committed {
+                // Their locks would send the next writes here, and so on for ever.
+                Err(Failure::Stopped(Stop::Changed))
+                    if plans.iter().all(|plan| plan.job.kind() == Kind::Write) =>
+                {
+                    return Err(Stop::Free.into());
+                }
+                Err(Failure::Stopped(Stop::Changed | Stop::Unreached)) if !home.locks => {}
+                committed => return committed.map(|()| reports),
+            }
+        }
+        Err(Stop::Heavy.into())
+    }
+
+    async fn under_locks(
+        &self,
+        plans: &[Arc<Plan>],
+        seat: &Arc<Seat>,
+    ) -> Result<Vec<Report>, Failure> {
+        let is_light = !matches!(self.track.0, Lane::Heavy(_));
+        let terms = Terms {
+            shards: self.shards,
+            deadline: self.deadline(),
+            waits: if is_light {
+                Waits::AsRound(seat.clone())
+            } else {
+                Waits::Always
+            },
+        };
+        let bundles: Vec<Bundle> = self.all.iter().map(|one| one.bundle.clone()).collect();
+        let home = seat.home.unwrap_or_default();
+        let run = move |keys: &mut Scratch<'static>, allowed| {
+            bundle::run(
+                &bundles,
+                home,
+                keys,
+                Allowance {
+                    is_light,
+                    ..allowed
+                },
+            )
+        };
+        let stores = plans.iter().any(|plan| plan.job.may_store()).then_some(1);
+        self.rounds
+            .transactor
+            .under_locks(plans, &terms, stores, run)
+            .await
+    }
+
+    fn end(mut self, reports: Result<Vec<Report>, Failure>) {
+        let mut all = std::mem::take(&mut self.all).into_iter();
+        let failure = match reports {
+            Err(failure) => failure,
+            Ok(reports) => {
+                let mut done = Vec::from_iter(reports.into_iter().zip(all.by_ref()));
+                done.iter()
+                    .for_each(|(report, one)| self.take_in(&one.bundle, report));
+                let mut hot = BTreeSet::new();
+                for (report, one) in &mut done {
+                    self.name_homes(&one.bundle, report, &mut hot);
+                }
+                for (mut report, one) in done {
+                    report
+                        .hot
+                        .extend(hot.iter().filter(|_| one.bundle.seq.is_some()));
+                    let _ = one.done.send(Ok(report));
+                }
+                if all.len() > 0 {
+                    self.rounds.add(self.track.clone(), all.collect());
+                }
+                return;
+            }
+        };
+        for one in all {
+            let is_late = one.deadline <= now() + LEAST_TIME;
+            match &failure {
+                Failure::Unavailable(_) | Failure::Stopped(_) if !is_late => {
+                    self.tell_all(one, Fate::Again)
+                }
+                Failure::Stopped(_) => drop(one.done.send(Err(late()))),
+                Failure::Unknown(..) | Failure::Unavailable(_) => {
+                    (one.bundle.open())
+                        .for_each(|plan| self.rounds.transactor.learned.forget(plan));
+                    let _ = one.done.send(Err(failure.clone()));
+                }
+                // It may be the fault of only one of them.
+                _ => self.tell_all(one, Fate::Heavy),
+            }
+        }
+    }
+
+    /// Learns the keys of the jobs that are done, and which of those are hot.
+    fn take_in(&self, bundle: &Bundle, report: &Report) {
+        let Rounds {
+            transactor, hot, ..
+        } = &**self.rounds;
+        for (slot, fate) in bundle.slots.iter().zip(&report.fates) {
+            let Fate::Done(_) = fate else {
+                continue;
+            };
+            transactor.learned.learn(&slot.plan);
+            let (keys, last) = (slot.plan.known_keys(), lock(&slot.plan.last));
+            if last.has_changed
+                && (last.shows_time || transactor.cluster.first_of(keys.iter(), self.shards).1)
+            {
+                hot.set(
+                    &keys,
+                    0,
+                    Some(Home {
+                        shard: 0,
+                        locks: true,
+                    }),
+                );
+            }
+        }
+    }
+
+    fn tell_all(&self, one: Waiting, fate: Fate) {
+        let mut report = one.bundle.report(|_, _| fate.clone());
+        self.name_homes(&one.bundle, &mut report, &mut BTreeSet::new());
+        let _ = one.done.send(Ok(report));
+    }
+
+    /// Adds the keys that stay at this home to `hot`. A server that learned only those of its own
+    /// jobs would keep trying the others by itself.
+    fn name_homes(&self, bundle: &Bundle, report: &mut Report, hot: &mut BTreeSet<u64>) {
+        for (Slot { plan, .. }, fate) in bundle.slots.iter().zip(&report.fates) {
+            let home = self.home_of(plan, fate);
+            if matches!(fate, Fate::Done(_))
+                && home == self.home().filter(|own| own.locks)
+                && home.is_some()
+            {
+                hot.extend(
+                    plan.keys
+                        .iter()
+                        .take(HOT_KEYS.saturating_sub(hot.len()))
+                        .map(hash),
+                );
+            }
+            report.homes.push(home);
+        }
+    }
+
+    /// Where the next jobs on the keys of one should go. A write of one group goes nowhere unless
+    /// others keep locking its keys, or it would keep those behind it at the locks for ever.
+    fn home_of(&self, plan: &Plan, fate: &Fate) -> Option<Home> {
+        let (cluster, keys) = (&self.rounds.transactor.cluster, plan.known_keys());
+        let (first, is_across) = cluster.first_of(keys.iter(), self.shards);
+        let (first, own) = (
+            first?,
+            self.home()
+                .or(first.map(|shard| Home { shard, locks: true }))?,
+        );
+        let met = self
+            .met
+            .filter(|met| *met < own.shard)
+            .map(|met| cluster.first_beside(met));
+        let shard = met.unwrap_or(own.shard).min(first);
+        if shard < own.shard || self.rounds.hot.of(&keys).is_some() {
+            return Some(Home { shard, locks: true });
+        }
+        match fate {
+            Fate::Done(_) => {
+                let is_busy = plan.job.kind() != Kind::Write && lock(&plan.last).has_changed;
+                is_busy.then_some(Home {
+                    shard: first,
+                    locks: is_across,
+                })
+            }
+            Fate::Free => None,
+            _ => Some(own),
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! How a transaction waits for its keys in the line of a group's leader. Releases up to 0.4.0 know
+//! only [`Call::Wait`](crate::txn::Call::Wait), and answer `Malformed`.
+
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How long a leader holds a poll at most. A group that is late by as much counts as silent.
+pub const HOLD: Duration = Duration::from_millis(250);
+
+/// The order of a transaction in all lines. The lower one is ahead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Ticket {
+    /// Microseconds since 1970, raised above all tickets that its owner had heard of.
+    pub time: u64,
+    /// The [secret](crate::txn::TxnId::secret) with which it will lock.
+    pub name: u64,
+}
+
+/// Takes a place in the line, or keeps it. A transaction has one in each group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Queue {
+    /// Its keys in this group. None: it gives its place up.
+    pub keys: Vec<Bytes>,
+    /// Its ticket.
+    pub ticket: Ticket,
+    /// It locks shard after shard, and may hold locks meanwhile.
+    pub is_in_order: bool,
+    /// It knows of the lasting locks, so they do not end the poll.
+    pub is_patient: bool,
+}
+
+/// The answer to a [`Queue`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standing {
+    /// Its keys are free, and nobody is ahead.
+    pub is_turn: bool,
+    /// The highest time of any ticket here.
+    pub highest: u64,
+    /// Those of its keys whose locks have lasted for a second.
+    pub lasting: Vec<Bytes>,
+    /// The lowest home of the transactions that it has waited for.
+    pub met: Option<ShardId>,
+    /// Others use `Wait` for its keys, and go first until it locks in order too.
+    pub is_overtaken: bool,
+}
