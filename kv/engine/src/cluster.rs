@@ -10,6 +10,7 @@ mod line;
 mod locked;
 mod looks;
 mod moments;
+mod older;
 mod patience;
 mod read;
 mod reader;

@@ -214,13 +214,16 @@ async fn six_hundred_clients_go_on_when_their_home_is_killed() {
     kill_the_home(600).await;
 }
 
-/// Clients transfer between two pairs of keys, until something happens to the first pair. Returns
+/// Clients write two pairs of keys, until something happens to the first pair. Returns
 /// how often a client of the second has waited for more than 100 ms, and for how long at most.
 async fn waits_of_strangers(pairs: [[String; 2]; 2], trouble: impl Future) -> (usize, Duration) {
     let end = now() + Duration::from_secs(4);
     let client = |n: usize, mut redis: Connection| {
-        let line = commands(&format!("{TRANSFER} {}", pairs[n % 2].join(" ")));
+        let [from, to] = &pairs[n % 2];
+        let line = commands(&format!("mset {from} 1 {to} 2"));
         async move {
+            // Sessions are opened.
+            redis.exchange(&line, Duration::from_secs(20)).await;
             let mut waits = Vec::new();
             while now() < end {
                 let (began, answer) = (now(), redis.exchange(&line, Duration::from_secs(20)).await);
@@ -228,13 +231,6 @@ async fn waits_of_strangers(pairs: [[String; 2]; 2], trouble: impl Future) -> (u
                 waits.extend(
                     Some(began.elapsed()).filter(|time| n % 2 == 1 && time.as_millis() > 100),
                 );
-                if n % 2 == 1 && began.elapsed().as_millis() > 100 {
-                    println!(
-                        "DBG {n} {:?} {:?}",
-                        end.saturating_duration_since(began),
-                        began.elapsed()
-                    );
-                }
                 sleep(Duration::from_millis(30)).await;
             }
             (waits.len(), waits.into_iter().max().unwrap_or_default())

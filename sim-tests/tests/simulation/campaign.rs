@@ -14,8 +14,6 @@ const SEEDS: u64 = 72;
 const FIRST: u64 = 24;
 /// The directory of the kept plans that `cargo test` runs, among the others.
 const NEWEST: &str = "newest";
-/// That of the plans that show a known slowness on hot keys. Each must end in a late reply.
-const FAILING: &str = "failing";
 
 /// The campaign's seed number `n` under a `MADSIM_TEST_SEED`. Those of neighbours do not overlap.
 fn nth(seed: u64, n: u64) -> u64 {
@@ -46,18 +44,10 @@ pub fn trials(executable: &Executable, seeds: Range<u64>) -> Result<Vec<Trial>, 
             continue;
         };
         let name = format!("campaign::kept::{}", name.trim_end_matches(".plan"));
-        let is_in = |directory| path.parent().is_some_and(|p| p.ends_with(directory));
-        let case = case(executable, Some(("HOLDFAST_PLAN", path)));
+        let is_newest = path.parent().is_some_and(|own| own.ends_with(NEWEST));
         // A plan has its own seed.
-        let trial = match is_in(FAILING) {
-            true => Trial::test(name.clone(), move || match case.run(&name, 1) {
-                Err(output) if output.contains("I41: 2000 ms without a fault") => Ok(()),
-                Err(output) => Err(output.into()),
-                Ok(()) => Err(format!("it passes now: move it out of {FAILING}").into()),
-            }),
-            false => case.trial(name, 1..2),
-        };
-        trials.push(trial.with_ignored_flag(!is_in(NEWEST)));
+        let trial = case(executable, Some(("HOLDFAST_PLAN", path))).trial(name, 1..2);
+        trials.push(trial.with_ignored_flag(!is_newest));
     }
     Ok(trials)
 }

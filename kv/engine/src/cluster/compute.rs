@@ -6,7 +6,6 @@ use super::line::Waits;
 use super::looks::{Fetching, unexpected};
 use super::patience::Patience;
 use crate::failure::Failure;
-use crate::router::Novelty;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
@@ -140,17 +139,11 @@ impl Cluster {
                     false => cluster.call(*shard, Call::Pages(fetch.clone())),
                 };
                 let calls = Vec::from_iter(pages.iter().map(call));
-                for (answer, (shard, fetch)) in join_all(calls).await.into_iter().zip(pages) {
-                    if let Err(Failure::TooNew(_)) = answer
-                        && let Some(group) = self.group_of(*shard)
-                    {
-                        self.inner.router.lacks(group, Novelty::Level4);
-                        return Ok(Computed::Stale);
-                    }
-                    match answer? {
-                        Stepped::Pages(pages) => fetched += clean.supply(fetch, pages),
-                        Stepped::Over => return Ok(Computed::Stale),
-                        other => return Err(unexpected(&other)),
+                for (answer, (_, fetch)) in join_all(calls).await.into_iter().zip(pages) {
+                    match answer {
+                        Ok(Stepped::Pages(pages)) => fetched += clean.supply(fetch, pages),
+                        Ok(Stepped::Over) | Err(Failure::TooNew(_)) => return Ok(Computed::Stale),
+                        other => return Err(unexpected(&other?)),
                     }
                 }
                 patience.progress();

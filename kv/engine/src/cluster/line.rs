@@ -4,7 +4,6 @@ use super::Cluster;
 use super::looks::unexpected;
 use super::patience::Patience;
 use crate::failure::Failure;
-use crate::router::Novelty;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
@@ -72,31 +71,19 @@ impl Cluster {
         }
     }
 
-    /// Whether the leader of a shard may take tickets.
-    pub(super) fn has_tickets(&self, shard: ShardId) -> bool {
-        (self.group_of(shard)).is_none_or(|group| self.may_have(group, Novelty::Tickets))
-    }
-
     /// Polls the line of a shard's group. `None`: its leader takes no tickets.
     pub(crate) async fn poll_line(
         &self,
         shard: ShardId,
         queue: Queue,
     ) -> Result<Option<Standing>, Failure> {
-        if !self.has_tickets(shard) {
-            return Ok(None);
-        }
         match self.call(shard, Call::Queue(queue)).await {
             Ok(Stepped::Standing(standing)) => {
                 self.inner.tickets.fetch_max(standing.highest, Relaxed);
                 Ok(Some(*standing))
             }
             Ok(other) => Err(unexpected(&other)),
-            Err(Failure::TooNew(_)) => {
-                let group = self.group_of(shard);
-                group.inspect(|group| self.inner.router.lacks(*group, Novelty::Tickets));
-                Ok(None)
-            }
+            Err(Failure::TooNew(_)) => Ok(None),
             Err(failure) => Err(failure),
         }
     }

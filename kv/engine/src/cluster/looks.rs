@@ -5,7 +5,6 @@ use super::patience::Patience;
 use crate::answer::Answer;
 use crate::failure::Failure;
 use crate::older;
-use crate::router::Novelty;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -82,11 +81,14 @@ impl Cluster {
                 shard,
                 call: Box::new(call.clone()),
             };
-            match self.ask(|_| shard, request).await? {
-                Answer::Stepped(Stepped::Invalid(reason)) => Err(older::failure(reason)),
-                Answer::Stepped(stepped) => Ok(stepped),
-                other => Err(unexpected(&other)),
-            }
+            let ask = async {
+                match self.ask(|_| shard, request).await? {
+                    Answer::Stepped(Stepped::Invalid(reason)) => Err(older::failure(reason)),
+                    Answer::Stepped(stepped) => Ok(stepped),
+                    other => Err(unexpected(&other)),
+                }
+            };
+            self.adapted(shard, (&call).into(), ask).await
         })
     }
 
@@ -196,11 +198,9 @@ impl Cluster {
         let mut deadline = now() + self.timeout;
         for pack in packs(claims) {
             let mut rest = &pack[..];
-            while let Some(group) = group.filter(|group| self.may_have(*group, Novelty::Questions))
-                && rest.len() > 1
-            {
+            while group.is_some() && rest.len() > 1 {
                 deadline = now() + self.timeout;
-                let answered = self.look_together(group, rest, room).await?;
+                let answered = self.look_together(rest, room).await?;
                 let (asked, later) = rest.split_at(answered.len().min(rest.len()));
                 let looked = |((shard, claim), answered): (&(ShardId, &Claim), _)| match answered {
                     Answered::Looked(look) if look.found.len() == claim.keys.len() => {
@@ -237,7 +237,6 @@ impl Cluster {
     /// The answers of a group to the first of these looks, if it has any.
     async fn look_together(
         &self,
-        group: GroupId,
         claims: &[(ShardId, &Claim)],
         room: u64,
     ) -> Result<Vec<Answered>, Failure> {
@@ -246,14 +245,11 @@ impl Cluster {
         };
         let (all, limit) = (claims.iter().map(ask).collect(), 0);
         let call = Call::Questions(Questions { all, limit }.into());
-        let answer = self.call(claims[0].0, call).await;
-        if let Err(late @ Failure::Unavailable(_)) = answer {
-            return Err(late);
+        match self.call(claims[0].0, call).await {
+            Ok(Stepped::Answered(all)) => Ok(all),
+            Err(late @ Failure::Unavailable(_)) => Err(late),
+            _ => Ok(Vec::new()),
         }
-        Ok(match self.if_it_has(group, Novelty::Questions, answer) {
-            Some(Ok(Stepped::Answered(all))) => all,
-            _ => Vec::new(),
-        })
     }
 
     /// An empty copy. Its commands behave as they do in the entries of the server's own group.

@@ -3,7 +3,7 @@
 use super::Cluster;
 use crate::answer::{Answer, RouteError};
 use crate::failure::Failure;
-use crate::router::{Novelty, Route};
+use crate::router::Route;
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
 use kv_redis::{Read, Reply};
@@ -117,15 +117,15 @@ impl Cluster {
         mut shards: Vec<ShardId>,
         database: Option<u8>,
     ) -> Result<Vec<ShardId>, Failure> {
-        if let [home, _, ..] = shards[..]
-            && let Some(group) = self.group_of(home)
-            && self.may_have(group, Novelty::Level4)
-        {
+        if let [home, _, ..] = shards[..] {
             let step = Step::Flush(shards.iter().copied().collect(), database);
-            let answer = self.if_it_has(group, Novelty::Level4, self.step(home, step.into()).await);
-            if let Some(Stepped::Confirmed(done)) = answer.transpose()? {
-                let mut done = done.into_iter();
-                shards.retain(|_| done.next() != Some(true));
+            match self.step(home, step.into()).await {
+                Ok(Stepped::Confirmed(done)) => {
+                    let mut done = done.into_iter();
+                    shards.retain(|_| done.next() != Some(true));
+                }
+                Ok(_) | Err(Failure::TooNew(_)) => {}
+                Err(failure) => return Err(failure),
             }
         }
         Ok(shards)

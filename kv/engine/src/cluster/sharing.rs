@@ -1,8 +1,6 @@
 //! What it takes to send one request per group, for many commands.
 
 use super::Cluster;
-use crate::failure::Failure;
-use crate::router::Novelty;
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
@@ -47,38 +45,15 @@ impl Cluster {
         self.inner.router.has_one_group()
     }
 
-    /// Whether a group may have something: it has not refused that lately.
-    pub fn may_have(&self, group: GroupId, novelty: Novelty) -> bool {
-        self.inner.router.may_have(group, novelty)
-    }
-
-    /// The result of a request that needs a novelty. `None`: the group lacks that.
-    pub fn if_it_has<T>(
-        &self,
-        group: GroupId,
-        novelty: Novelty,
-        result: Result<T, Failure>,
-    ) -> Option<Result<T, Failure>> {
-        if let Err(Failure::TooNew(_)) = result {
-            self.inner.router.lacks(group, novelty);
-            return None;
-        }
-        Some(result)
-    }
-
     /// Sends notices for shards that seem to be of one group, in one entry if it can. Returns which
     /// of them are confirmed from a log.
     pub async fn tell_all(&self, notices: Vec<Addressed>) -> Vec<bool> {
         let (mut confirmed, deadline) = (Vec::new(), now() + self.timeout);
         if let [(first, ..), _, ..] = notices[..]
-            && let Some(group) = self.group_of(first)
-            && self.may_have(group, Novelty::Level4)
+            && let Ok(Stepped::Confirmed(all)) =
+                self.call(first, Call::TellAll(notices.clone())).await
         {
-            let told = self.call(first, Call::TellAll(notices.clone())).await;
-            if let Some(Ok(Stepped::Confirmed(all))) = self.if_it_has(group, Novelty::Level4, told)
-            {
-                confirmed = all;
-            }
+            confirmed = all;
         }
         confirmed.resize(notices.len(), false);
         if !confirmed.contains(&false) {

@@ -109,8 +109,9 @@ impl Cluster {
         patience: &Patience,
     ) -> Result<Option<T>, Failure> {
         let cluster = || self.until(patience.deadline());
-        let mut groups = claims.keys().filter_map(|shard| self.group_of(*shard));
-        let is_new = groups.all(|group| self.may_have(group, Novelty::Level4));
+        let is_new = claims
+            .keys()
+            .all(|shard| self.may_have(*shard, Novelty::Level4));
         let fetching = if is_new && !is_eager {
             Fetching::Blocks
         } else {

@@ -3,8 +3,10 @@
 use super::Cluster;
 use super::compute::Options;
 use super::line::Waits;
+use super::older::Needs;
 use crate::failure::Failure;
 use crate::older;
+use crate::router::Novelty;
 use crate::stream::{Parcels, Revocable};
 use ctrler_client::config::ShardId;
 use kv_wire::api::{Op, Outcome};
@@ -31,9 +33,9 @@ impl Cluster {
         step: Revocable,
     ) -> Result<Stepped, Failure> {
         let (steps, deadline) = (&self.inner.steps, now() + self.timeout);
-        steps
-            .write(Lane::Steps(shard), step.into(), deadline, self.timeout)
-            .await
+        let needs = Needs::from(&*step.step);
+        let write = steps.write(Lane::Steps(shard), step.into(), deadline, self.timeout);
+        self.adapted(shard, needs, write).await
     }
 
     /// Waits until all that was sent in a session has its outcome.
@@ -48,9 +50,13 @@ impl Cluster {
     /// Lets their home carry out jobs.
     pub(crate) async fn send_jobs(&self, lane: Lane, jobs: Parcels) -> Result<Report, Failure> {
         let (writers, deadline) = (&self.inner.jobs, now() + self.timeout);
-        writers
-            .write(lane, jobs.into(), deadline, self.timeout)
-            .await
+        // An empty one only settles a session, which every group can do.
+        let needs = match jobs.all.is_empty() {
+            true => Needs::Nothing,
+            false => Needs::Novelty(Novelty::Rounds),
+        };
+        let write = writers.write(lane, jobs.into(), deadline, self.timeout);
+        self.adapted(lane.shard(), needs, write).await
     }
 
     /// A write that is no step, and so works at every level. It waits at a lock, and later ones to

@@ -96,8 +96,7 @@ impl<'a> Context<'a> {
     /// Where a read of a shard may share a query.
     pub(super) fn queried_with(self, shard: ShardId, read_only: bool) -> Option<To> {
         let (to, _) = self.shared_with(shard, read_only)?;
-        let is_old = |group| !self.engine.cluster.may_have(group, Novelty::Questions);
-        (!matches!(to, To::Group(group) if is_old(group))).then_some(to)
+        (to == To::Here || self.engine.cluster.may_have(shard, Novelty::Questions)).then_some(to)
     }
 
     /// The failure of a command with these keys. Redis clients know the rule that holds below level

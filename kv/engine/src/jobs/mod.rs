@@ -171,7 +171,6 @@ impl Task for Run<'_> {
     fn view(&self) -> View {
         let transactor = &self.jobs.rounds.transactor;
         let cluster = &transactor.cluster;
-        let has_rounds = |group| cluster.may_have(group, Novelty::Rounds);
         View {
             level: 3 + u32::from(transactor.leader_of(self.home.shard).is_some()),
             has_sessions: true,
@@ -180,7 +179,8 @@ impl Task for Run<'_> {
                 && self.misses <= 2 * Threshold::WriteTries.get()
                 && self.plans[0].job.can_ship()
                 && cluster.local_level() >= 5
-                && cluster.group_of(self.home.shard).is_some_and(has_rounds),
+                && cluster.group_of(self.home.shard).is_some()
+                && cluster.may_have(self.home.shard, Novelty::Rounds),
             has_rounds: true,
             has_met: self.has_met,
         }
@@ -297,15 +297,10 @@ impl Run<'_> {
         let ticket = *self.ticket.get_or_insert_with(|| cluster.ticket());
         let is_home = matches!(lane, Lane::Home(_));
         let report = if travels {
-            let sent = self
-                .jobs
-                .travel
-                .send(home, self.plans.clone(), self.with_source, self.deadline)
-                .await;
-            let group = cluster.group_of(home.shard).unwrap_or_default();
-            cluster
-                .if_it_has(group, Novelty::Rounds, sent)
-                .unwrap_or(Err(Stop::TooNew.into()))?
+            let (plans, travel) = (self.plans.clone(), &self.jobs.travel);
+            travel
+                .send(home, plans, self.with_source, self.deadline)
+                .await?
         } else {
             let alive = Arc::new(());
             let slot = |(place, plan): (usize, &Arc<Plan>)| Slot {

@@ -46,12 +46,8 @@ type Refuses = fn(&Scratch<'static>) -> bool;
 impl Transactor {
     /// The group of a shard, if its leader runs jobs.
     pub(super) fn leader_of(&self, shard: ShardId) -> Option<GroupId> {
-        let has = |group: &GroupId| {
-            [Novelty::Level4, Novelty::Questions]
-                .iter()
-                .all(|one| self.cluster.may_have(*group, *one))
-        };
-        self.cluster.group_of(shard).filter(has)
+        let has = |novelty| self.cluster.may_have(shard, novelty);
+        (self.cluster.group_of(shard)).filter(|_| has(Novelty::Level4) && has(Novelty::Questions))
     }
 
     /// Lets the leader of a shard's group run jobs on its rows. That is a read.

@@ -13,7 +13,7 @@ use crate::route::Stop;
 use crate::router::Novelty;
 use crate::stream::Revocable;
 use crate::timeouts::LEAST_TIME;
-use ctrler_client::config::{GroupId, ShardId};
+use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_redis::Words;
 use kv_thresholds::Threshold;
@@ -103,7 +103,11 @@ impl Carrier for Sender {
     type Item = Item;
 
     fn fit(&self, (to, _): (To, bool), items: &VecDeque<Item>) -> usize {
-        let runs = if self.has_level_4(to) { SHARED_RUNS } else { 1 };
+        let runs = if self.has_level_4(to, items[0].shard) {
+            SHARED_RUNS
+        } else {
+            1
+        };
         let (mut writes, mut ops, mut pops, mut bytes) = (0, 0, 0, 0);
         let fits = |Item { share, .. }: &&Item| {
             let all = || share.writes().iter().flat_map(|write| &write.0);
@@ -141,7 +145,7 @@ impl Carrier for Sender {
         }
         // Level 3 has only runs, which end at the first obstacle. Effects then have no result.
         let lengths: Vec<usize> = shares.iter().map(|share| share.writes().len()).collect();
-        let step = Arc::new(match self.has_level_4(to) {
+        let step = Arc::new(match self.has_level_4(to, home) {
             true => Step::Shared(shares),
             false => Step::Run(shares.iter().flat_map(Share::writes).cloned().collect()),
         });
@@ -153,9 +157,9 @@ impl Carrier for Sender {
             .collect();
         let answer = match to {
             To::Here => self.own().propose(home, step.clone(), left).await,
-            To::Group(group) => tokio::select! {
+            To::Group(_) => tokio::select! {
                 biased;
-                answer = self.send_numbered((group, home), Revocable { step: step.clone(), wanted }, left) => answer,
+                answer = self.send_numbered(home, Revocable { step: step.clone(), wanted }, left) => answer,
                 // An empty step takes its number.
                 _ = join_all(owners.iter_mut().map(|owner| owner.done.closed())), if are_pops => return,
             },
@@ -192,10 +196,10 @@ impl Carrier for Sender {
 }
 
 impl Sender {
-    fn has_level_4(&self, to: To) -> bool {
+    fn has_level_4(&self, to: To, shard: ShardId) -> bool {
         match to {
             To::Here => self.own().level() >= 4,
-            To::Group(group) => self.cluster.may_have(group, Novelty::Level4),
+            To::Group(_) => self.cluster.may_have(shard, Novelty::Level4),
         }
     }
 
@@ -207,7 +211,7 @@ impl Sender {
 
     async fn send_numbered(
         &self,
-        (group, home): (GroupId, ShardId),
+        home: ShardId,
         step: Revocable,
         left: Duration,
     ) -> Result<Stepped, Failure> {
@@ -223,8 +227,7 @@ impl Sender {
         if answer.is_ok() {
             lock(&self.slow).remove(&home);
         }
-        let answer = self.cluster.if_it_has(group, Novelty::Level4, answer);
-        answer.unwrap_or(Ok(Stepped::Nothing))
+        answer
     }
 }
 

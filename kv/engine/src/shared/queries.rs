@@ -6,7 +6,6 @@ use super::To;
 use crate::cluster::Cluster;
 use crate::gather::{Carrier, Gatherer};
 use crate::local::OwnGroup;
-use crate::router::Novelty;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::Read;
@@ -120,13 +119,9 @@ impl Carrier for Sender {
                     _ => None,
                 }
             }
-            To::Group(group) => {
-                let answer = self
-                    .cluster
-                    .call(shard, Call::Questions(request(all).into()))
-                    .await;
-                let answer = self.cluster.if_it_has(group, Novelty::Questions, answer);
-                answer.and_then(Result::ok)
+            To::Group(_) => {
+                let call = Call::Questions(request(all).into());
+                self.cluster.call(shard, call).await.ok()
             }
         };
         // Those who are not told ask alone.

@@ -2,7 +2,6 @@
 
 use super::{Coordinator, Light, Way, refusal, tell};
 use crate::failure::Failure;
-use crate::router::Novelty;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
@@ -126,22 +125,13 @@ impl Coordinator<'_> {
         adds: bool,
         receipts: Vec<Receipt>,
     ) -> Result<Stepped, Failure> {
-        let send = async |step: Step| {
-            let cluster = self.cluster.until(self.patience.deadline());
-            cluster.step(id.home, step.into()).await
-        };
+        let cluster = self.cluster.until(self.patience.deadline());
         world::mark!("txn: its commit is sent");
-        if !receipts.is_empty() {
-            return send(Step::Round(receipts, Ending::Commit { id, parts, adds })).await;
+        if receipts.is_empty() {
+            return cluster.commit(id, parts, adds).await;
         }
-        if let Some(group) = self.group_of(id.home) {
-            let parts = parts.clone();
-            let answer = send(Step::CommitAll { id, parts, adds }).await;
-            if let Some(answer) = self.cluster.if_it_has(group, Novelty::Level4, answer) {
-                return answer;
-            }
-        }
-        send(Step::Commit(id, parts)).await
+        let step = Step::Round(receipts, Ending::Commit { id, parts, adds });
+        cluster.step(id.home, step.into()).await
     }
 
     /// Gives up the locks of an attempt that will never commit.

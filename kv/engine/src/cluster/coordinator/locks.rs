@@ -50,7 +50,7 @@ impl Coordinator<'_> {
     /// The group of a shard, if it locks several shards in one step.
     pub(super) fn group_of(&self, shard: ShardId) -> Option<GroupId> {
         let group = self.cluster.group_of(shard);
-        group.filter(|group| self.cluster.may_have(*group, Novelty::Level4))
+        group.filter(|_| self.cluster.may_have(shard, Novelty::Level4))
     }
 
     /// The shards of the next steps that lock these, and `missing` ones along with them.
@@ -124,12 +124,13 @@ impl Coordinator<'_> {
         let (cluster, first) = (self.cluster.until(deadline), shards[0]);
         let claim = |shard: &ShardId| self.first_claim(*shard);
         let answer = match (self.cluster.group_of(first), shards) {
-            (Some(group), [_, _, ..]) => {
+            (Some(_), [_, _, ..]) => {
                 world::mark!("txn: one step locks several shards");
                 let claims = shards.iter().map(|shard| (*shard, claim(shard))).collect();
-                let answer = cluster.step(first, Step::LockAll(by, claims).into()).await;
-                let answer = cluster.if_it_has(group, Novelty::Level4, answer);
-                answer.unwrap_or(Ok(Stepped::Stopped(Obstacle::Split)))?
+                match cluster.step(first, Step::LockAll(by, claims).into()).await {
+                    Err(Failure::TooNew(_)) => Stepped::Stopped(Obstacle::Split),
+                    answer => answer?,
+                }
             }
             (None, [_, _, ..]) => Stepped::Stopped(Obstacle::Split),
             _ => {

@@ -32,10 +32,7 @@ impl Drop for Pulse {
 impl Coordinator<'_> {
     /// Whether all its groups may take slices.
     pub(super) fn may_slice(&self) -> bool {
-        let has_level = |shard: &ShardId| {
-            let group = self.cluster.group_of(*shard);
-            group.is_none_or(|group| self.cluster.may_have(group, Novelty::Level4))
-        };
+        let has_level = |shard: &ShardId| self.cluster.may_have(*shard, Novelty::Level4);
         self.way != Way::Whole && self.claims.keys().all(has_level)
     }
 
@@ -129,11 +126,7 @@ impl Coordinator<'_> {
     ) -> Result<Option<Stepped>, Failure> {
         let cluster = self.cluster.until(self.patience.deadline());
         match cluster.step(shard, step).await {
-            Err(Failure::TooNew(_)) => {
-                let group = cluster.group_of(shard);
-                group.inspect(|group| cluster.inner.router.lacks(*group, Novelty::Level4));
-                Ok(None)
-            }
+            Err(Failure::TooNew(_)) => Ok(None),
             answer => answer.map(Some).map_err(before_the_commit),
         }
     }

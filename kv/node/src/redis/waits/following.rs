@@ -8,7 +8,7 @@ use super::lines::{Lines, UNSEEN};
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::select;
-use kv_engine::{Cluster, Novelty};
+use kv_engine::{Cluster, Failure, Novelty};
 use kv_wire::question::{Interest, MAX_QUESTIONS, Poll, Stock};
 use kv_wire::slot;
 use kv_wire::step::Stepped;
@@ -78,7 +78,7 @@ impl Following {
         let home = slot::shard(&key, shards);
         match self.commands.group_of(home) {
             None => self.stray(key, shards),
-            Some(group) if !self.commands.may_have(group, Novelty::Questions) => {
+            Some(_) if !self.commands.may_have(home, Novelty::Questions) => {
                 spawn(self.clone().follow_key(key, shards));
             }
             Some(group) => {
@@ -170,11 +170,8 @@ impl Following {
 
     /// `None`: the set is of no more use.
     async fn call(&self, set: &Set, call: Call) -> Option<Stepped> {
-        let answer = self.commands.call(set.home, call).await;
-        match self
-            .commands
-            .if_it_has(set.group, Novelty::Questions, answer)?
-        {
+        match self.commands.call(set.home, call).await {
+            Err(Failure::TooNew(_)) => None,
             Ok(_) if self.commands.group_of(set.home) != Some(set.group) => None,
             Ok(answer) => Some(answer),
             // The leader has no room. It is asked again, and others may be gone by then.
