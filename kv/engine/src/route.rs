@@ -112,7 +112,7 @@ pub struct View {
     pub level: u32,
     /// It sends through sessions, and so to any group. The cluster port has none.
     pub has_sessions: bool,
-    /// It can share an entry, or a job's home, with others, and has the time to fall back from that.
+    /// It can share an entry or a home with others, and has the time to fall back from that.
     pub shares: bool,
     /// Its work may wait in a round. That of the Rust client may not: a call that is dropped must
     /// give up its transaction.

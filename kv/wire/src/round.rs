@@ -7,8 +7,6 @@
 
 use crate::limits::bounded;
 use crate::op::Outcome;
-use crate::txn::effects::Effects;
-use crate::txn::{Parts, TxnId};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use raft_api::Seq;
@@ -105,20 +103,4 @@ impl Receipt {
         let size = postcard::ser_flavors::Size::default();
         postcard::serialize_with_flavor(&self.report, size).is_ok_and(|size| size <= MAX_REPORT)
     }
-}
-
-/// How a round takes effect.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ending {
-    /// It has taken no locks.
-    Effects(Box<Effects>),
-    /// See [`Step::CommitAll`](crate::step::Step::CommitAll).
-    Commit {
-        /// The transaction.
-        id: TxnId,
-        /// Its changes.
-        parts: Parts,
-        /// It does more than move data or change deadlines.
-        adds: bool,
-    },
 }

@@ -9,7 +9,7 @@ use crate::line::Standing;
 pub use crate::obstacle::Obstacle;
 use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, check_write};
 use crate::question::{Answered, Stock};
-use crate::round::{Ending, MAX_REPORT, Receipt, Report};
+use crate::round::{MAX_REPORT, Receipt, Report};
 use crate::txn::effects::Effects;
 use crate::txn::slices::Slice;
 use crate::txn::{Claim, Claims, Look, Looks, MAX_SHARDS, Part, Parts, Presence, TxnId};
@@ -99,6 +99,22 @@ pub enum Step {
     Flush(BTreeSet<ShardId>, Option<u8>),
     /// Commits a round and stores its receipts in sessions of the home, or does neither. Level 5.
     Round(#[serde(deserialize_with = "bounded")] Vec<Receipt>, Ending),
+}
+
+/// How a round takes effect.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Ending {
+    /// It has taken no locks.
+    Effects(Box<Effects>),
+    /// See [`Step::CommitAll`].
+    Commit {
+        /// The transaction.
+        id: TxnId,
+        /// Its changes.
+        parts: Parts,
+        /// It does more than move data or change deadlines.
+        adds: bool,
+    },
 }
 
 /// What one connection, or one batch of scripts, has in a [`Step::Shared`].

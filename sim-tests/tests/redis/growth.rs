@@ -2,6 +2,7 @@
 //! entries, the requests between servers, their bytes and the simulated time for each element.
 
 use super::counts::{cost, on};
+use super::rounds::{kill_the_home, stay_within};
 use super::*;
 use world::net::Kind;
 use world::net::inject::{Verdict, set_judge};
@@ -168,4 +169,16 @@ async fn hot_keys_that_scripts_compute_cost_no_more_in_a_crowd() {
         "eval return(redis.call('incr','hot'..redis.call('incr','hot?')%100)) 0",
     )];
     grow((4, 60, 1), loads, none).await;
+}
+
+#[simulated::test]
+#[ignore = "long tier"]
+async fn hot_keys_of_four_groups_cost_less_with_more_clients() {
+    stay_within(4, &[(8, 6.0), (64, 0.8), (600, 0.15)]).await;
+}
+
+#[simulated::test]
+#[ignore = "long tier"]
+async fn six_hundred_clients_go_on_when_their_home_is_killed() {
+    kill_the_home(600, "jobs: a receipt is stored").await;
 }

@@ -46,7 +46,7 @@ async fn price(
     clients: usize,
     line: impl Fn(usize) -> String,
 ) -> (f64, Duration) {
-    let (times, mut longest) = ((400 / clients).max(4), Duration::ZERO);
+    let (times, mut longest) = ((400 / clients).max(10), Duration::ZERO);
     let run = |times| {
         let line = &line;
         crowd(clients, any_proxy(cluster), move |n, mut redis| {
@@ -76,7 +76,7 @@ async fn price(
 }
 
 /// For each number of clients, the most entries for an operation.
-async fn stay_within(groups: u64, limits: &'static [(usize, f64)]) {
+pub(super) async fn stay_within(groups: u64, limits: &'static [(usize, f64)]) {
     on(groups, |cluster| async move {
         let ([near, far], mut faults) = (two_keys(&cluster).await, Vec::new());
         let add = "local\tid=redis.call('incr',KEYS[1])redis.call('hset','job'..id,'f','v')return(redis.call('lpush',KEYS[2],id))";
@@ -112,12 +112,6 @@ async fn stay_within(groups: u64, limits: &'static [(usize, f64)]) {
 #[simulated::test]
 async fn hot_keys_of_two_groups_cost_less_with_more_clients() {
     stay_within(2, &[(8, 3.5), (64, 0.5)]).await;
-}
-
-#[simulated::test]
-#[ignore = "long tier"]
-async fn hot_keys_of_four_groups_cost_less_with_more_clients() {
-    stay_within(4, &[(8, 6.0), (64, 0.8), (600, 0.15)]).await;
 }
 
 #[simulated::test]
@@ -161,8 +155,8 @@ async fn the_scripts_of_a_pipeline_share_a_round_and_keep_their_order() {
     .await;
 }
 
-/// Each client counts its own transfers in the same script.
-async fn kill_the_home(clients: usize) {
+/// Each client counts its own transfers in the same script. The home dies at a mark.
+pub(super) async fn kill_the_home(clients: usize, mark: &'static str) {
     on(2, |cluster| async move {
         let (leader, end) = (cluster.leader(1).await, now() + Duration::from_millis(300));
         let address = |n: usize| match n as u64 % 5 {
@@ -186,17 +180,16 @@ async fn kill_the_home(clients: usize) {
             }
         };
         let kill = async {
-            // Its next commit is in the log, and nobody has heard of it.
             sleep(Duration::from_millis(200)).await;
-            let stored = hits("jobs: a receipt is stored");
-            while hits("jobs: a receipt is stored") == stored {
+            let before = hits(mark);
+            while hits(mark) == before {
                 sleep(Duration::from_micros(20)).await;
             }
             cluster.nodes.kill(cluster.key(1, leader));
             now()
         };
         let (_, killed) = tokio::join!(crowd(clients, address, client), kill);
-        assert!(killed.elapsed() < Duration::from_secs(5), "{:?}", killed.elapsed());
+        assert!(killed.elapsed() < Duration::from_secs(2), "{:?}", killed.elapsed());
         assert_eq!(total(ask(&mut proxy(2).await, &format!("mget {}", accounts())).await), 0);
         cluster.nodes.start(cluster.key(1, leader));
     })
@@ -205,13 +198,35 @@ async fn kill_the_home(clients: usize) {
 
 #[simulated::test]
 async fn no_job_is_lost_or_runs_twice_when_its_home_is_killed() {
-    kill_the_home(40).await;
+    // Its commit is in the log, and nobody has heard of it.
+    kill_the_home(40, "jobs: a receipt is stored").await;
 }
 
 #[simulated::test]
-#[ignore = "long tier"]
-async fn six_hundred_clients_go_on_when_their_home_is_killed() {
-    kill_the_home(600).await;
+async fn a_new_leader_frees_the_keys_of_a_round_that_was_open() {
+    kill_the_home(40, "txn: all its keys are locked").await;
+}
+
+#[simulated::test]
+async fn long_replies_on_hot_keys_share_their_entries() {
+    on(2, |cluster| async move {
+        let [near, far] = two_keys(&cluster).await;
+        let fill = format!("set long {}", "x".repeat(100 << 10));
+        ask(&mut proxy(1).await, &fill).await;
+        let script =
+            "redis.call('incr',KEYS[1])redis.call('incr',KEYS[2])return(redis.call('get',KEYS[3]))";
+        let client = |_, mut redis| {
+            let line = format!("eval {script} 3 {near} {far} long");
+            async move {
+                for _ in 0..4 {
+                    assert!(matches!(ask(&mut redis, &line).await, Reply::Bulk(_)));
+                }
+            }
+        };
+        let spent = cost(&cluster, crowd(100, super::counts::first_proxy, client)).await;
+        assert!(spent <= 120, "{spent} entries");
+    })
+    .await;
 }
 
 /// Clients write two pairs of keys, until something happens to the first pair. Returns

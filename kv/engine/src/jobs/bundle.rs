@@ -15,6 +15,9 @@ use world::sync::lock;
 /// Bytes of the replies in one receipt. The rest is for all else.
 const RECEIPT_ROOM: usize = MAX_REPORT / 2;
 
+/// The jobs of a round may read as much as so many heavy ones.
+const HEAVY_RUNS: usize = 16;
+
 /// Jobs that are settled together: those of a request, or consecutive ones of a connection.
 #[derive(Clone)]
 pub(super) struct Bundle {
@@ -85,16 +88,16 @@ pub(super) fn run(
     mut allowed: Allowance,
 ) -> Vec<Report> {
     let (mut reports, mut is_first) = (Vec::with_capacity(bundles.len()), true);
-    // The memory of a light run counts what all before it have read.
-    let is_full = |keys: &Scratch<'_>| keys.spent > Threshold::HeavyBytes.get();
+    let (most, mut spent) = (Threshold::HeavyBytes.get(), 0);
+    let is_full = |keys: &Scratch<'_>, spent| spent > HEAVY_RUNS * most || keys.growth() > most;
     for bundle in bundles {
-        if !is_first && is_full(keys) {
+        if !is_first && is_full(keys, spent) {
             break;
         }
         let (short, mut left) = (Threshold::LongReply.get(), RECEIPT_ROOM);
         reports.push(bundle.report(|slot, is_cut| {
             // A run that lacks pages counts for nothing. It goes on to find more of them.
-            let is_left_out = is_cut && !keys.lacks_pages() || !is_first && is_full(keys);
+            let is_left_out = is_cut && !keys.lacks_pages() || !is_first && is_full(keys, spent);
             if is_left_out || bundle.wanted.strong_count() == 0 {
                 return Fate::Again;
             }
@@ -105,8 +108,13 @@ pub(super) fn run(
             } else {
                 usize::MAX
             };
-            let outcomes = run_one(&slot.plan, keys, &allowed);
             let is_alone = std::mem::take(&mut is_first) && !allowed.is_light;
+            // What the others have read does not count against its memory.
+            if !is_alone {
+                keys.spent = 0;
+            }
+            let outcomes = run_one(&slot.plan, keys, &allowed);
+            spent += keys.spent;
             let is_too_large = outcomes
                 .iter()
                 .any(|one| matches!(one, Outcome::TooLarge(_)));

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::{FutureExt, Shared};
 use kv_wire::round::{Fate, Home, Jobs, Parcel, Report};
+use kv_wire::txn::TxnId;
 use lru::LruCache;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex};
@@ -55,6 +56,11 @@ impl HomeQueue {
             decode: Box::new(decode),
             last: LruCache::sparse(SESSIONS).into(),
         }))
+    }
+
+    /// Whether a transaction seems to be the round of some leader. A few others do too.
+    pub fn is_round(id: TxnId) -> bool {
+        id.secret & super::round::OF_A_HOME == 0
     }
 
     /// Lets a request wait for a round, which goes on if this is dropped. A report in which a job

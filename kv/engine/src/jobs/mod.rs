@@ -46,6 +46,8 @@ pub(crate) struct Jobs {
     rounds: Arc<Rounds>,
     travel: Travel,
     notes: Notes,
+    /// The keys of jobs whose replies were too long for a receipt. The next would travel in vain.
+    long: Notes,
     attempts: Attempts,
 }
 
@@ -81,6 +83,7 @@ impl Jobs {
                 learned: Default::default(),
             }),
             notes: Notes::default(),
+            long: Notes::default(),
             attempts: Attempts::default(),
         }
     }
@@ -138,7 +141,7 @@ impl Jobs {
         {
             let plan = learned.plan(job, shards);
             let (own, is_noted, is_across) = place(&plan);
-            // Those that need locks meet each other. Scripts of one group share a run at its leader.
+            // Those that need locks meet each other. Those of one group share a leader's run.
             let (needs_round, is_along) = (
                 meets || is_noted || is_across || home.locks,
                 is_script && own == home,
@@ -178,6 +181,7 @@ impl Task for Run<'_> {
             shares: now() + cluster.timeout() / 2 <= self.deadline
                 && self.misses <= 2 * Threshold::WriteTries.get()
                 && self.plans[0].job.can_ship()
+                && self.jobs.long.of(&self.plans[0].keys).is_none()
                 && cluster.local_level() >= 5
                 && cluster.group_of(self.home.shard).is_some()
                 && cluster.may_have(self.home.shard, Novelty::Rounds),
@@ -358,6 +362,9 @@ impl Run<'_> {
         self.misses += usize::from(matches!(fate, Fate::Again | Fate::NoSource | Fate::Free));
         self.home.locks |= self.misses > Threshold::WriteTries.get();
         self.with_source |= fate == Fate::NoSource;
+        if fate == Fate::Long {
+            self.jobs.long.set(&self.plans[0].keys, 0, Some(self.home));
+        }
         Err(Failure::Stopped(match fate {
             Fate::Blocked(shard) => Stop::Blocked(shard),
             Fate::Heavy => Stop::Heavy,

@@ -16,9 +16,9 @@ use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
 use kv_wire::execute::reply_bytes;
 use kv_wire::line::Ticket;
-use kv_wire::round::{Ending, Fate, Home, Receipt, Report};
+use kv_wire::round::{Fate, Home, Receipt, Report};
 use kv_wire::slot;
-use kv_wire::step::{Step, Stepped};
+use kv_wire::step::{Ending, Step, Stepped};
 use kv_wire::txn::scratch::Scratch;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,6 +29,9 @@ use world::sync::{lock, spawn};
 
 /// Most keys that a report names besides those of its own jobs.
 const HOT_KEYS: usize = 256;
+
+/// These bits of its secret are 0 if a leader coordinates a round.
+pub(super) const OF_A_HOME: u64 = 0xfff;
 
 struct Round<'a> {
     rounds: &'a Arc<Rounds>,
@@ -134,16 +137,16 @@ impl Round<'_> {
                     reports => return reports,
                 }
             }
+            let home = self.all[0].bundle.seq.and(self.home());
+            if home.is_some() {
+                name &= !OF_A_HOME;
+            }
             let seat = Arc::new(Seat {
                 ticket: Ticket {
                     name,
                     ..self.all[0].ticket
                 },
-                home: self.all[0]
-                    .bundle
-                    .seq
-                    .and(self.home())
-                    .map(|home| home.shard),
+                home: home.map(|home| home.shard),
                 heard: Default::default(),
             });
             let result = self.under_locks(&plans, &seat).await;

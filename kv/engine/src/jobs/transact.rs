@@ -1,4 +1,4 @@
-//! The two ways in which jobs take effect: at their group's leader and in one entry, or under locks.
+//! The two ways in which jobs take effect: at their leader and in one entry, or under locks.
 
 use super::plan::{Learned, Plan};
 use crate::cluster::{Cluster, Computation, LONG_RUN, Options, Waits};

@@ -1,7 +1,7 @@
 //! Sends jobs to their home. Those of all connections share a request.
 //!
-//! A request has a number in a session that has no other under way. It is repeated under that number
-//! until its receipt comes, and only then may a job that was not carried out get another.
+//! A request has a number in a session that has no other under way. It is repeated under that
+//! number until its receipt comes, and only then may a job that was not carried out get another.
 
 use super::plan::{Load, Plan};
 use crate::cluster::Cluster;

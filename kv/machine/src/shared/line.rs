@@ -10,7 +10,7 @@ pub use places::{Intent, LASTING, Name, Number, Places, Wish};
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_wire::line::Standing;
+use kv_wire::line::{HOLD, Standing};
 use kv_wire::txn::{Claim, TxnId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use world::clock::{Instant, now, timeout};
 use world::sync::lock;
 
-/// How often a waiter looks at what comes with time. A caller without a ticket never says that it
+/// How often a waiter lets places lapse. A caller without a ticket never says that it
 /// leaves, so its place is kept for only this long.
 const MOMENT: Duration = Duration::from_millis(50);
 
@@ -186,7 +186,15 @@ impl Place<'_> {
             if standing.is_turn || is_news(&standing) || left.is_zero() {
                 return standing;
             }
-            let _ = timeout(left.min(MOMENT), bell.notified()).await;
+            // A look at all its keys is too dear for each moment.
+            let due = now() + left.min(HOLD);
+            while now() < due
+                && timeout(MOMENT.min(due - now()), bell.notified())
+                    .await
+                    .is_err()
+            {
+                self.line.present(|_, _| ());
+            }
         }
     }
 

@@ -5,8 +5,8 @@ use ctrler_client::config::{GroupId, ShardId};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use kv_engine::Cluster;
 use kv_engine::gather::{Carrier, Gatherer};
+use kv_engine::{Cluster, HomeQueue};
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
 use kv_machine::txn::Chore;
@@ -117,12 +117,24 @@ impl Janitor {
         let KvService {
             replica, wakeup, ..
         } = &self.service;
-        while !replica.is_leader() {
-            sleep(TICK).await;
+        if !replica.is_leader() {
+            while !replica.is_leader() {
+                sleep(TICK).await;
+            }
+            return self.orphans().await;
         }
         let _ = timeout(TICK, wakeup.until_chores()).await;
         let query = Query::Chores(replica.log_time().unwrap_or(0));
         inspect(replica, query).await.unwrap_or_default()
+    }
+
+    /// Aborts the open rounds of earlier leaders. They would keep their keys until they are missed.
+    async fn orphans(&self) -> Vec<Chore> {
+        let all = (self.service.replica).read_typed(Query::Chores(u64::MAX / 2), SHARED);
+        let all = all.await.ok().and_then(|(all, _)| all.try_into().ok());
+        let mut all: Vec<Chore> = all.unwrap_or_default();
+        all.retain(|chore| matches!(chore, Chore::Abort(id) if HomeQueue::is_round(*id)));
+        all
     }
 
     async fn carry_out(&self, chore: Chore, shards: Vec<ShardId>) -> Chore {

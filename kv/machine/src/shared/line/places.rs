@@ -71,6 +71,8 @@ pub struct Places {
     waiters: BTreeMap<Number, Waiter>,
     queues: BTreeMap<Bytes, BTreeMap<Number, Intent>>,
     flushes: BTreeSet<Number>,
+    /// The number of those with [`Intent::Lock`].
+    ticketless: usize,
     names: BTreeMap<Name, Number>,
     lapses: BTreeSet<(Duration, Number)>,
     highest: u64,
@@ -123,7 +125,13 @@ impl Places {
         let same = before.filter(|place| self.waiters[place].wish == wish);
         let time = time.or(same.map(|(ticket, _)| ticket.time));
         let time = time.unwrap_or(self.highest.saturating_add(1));
+        let woken = self.woken.len();
         before.inspect(|place| self.leave(*place));
+        // A poll changes nothing for the others.
+        if same.is_some_and(|(ticket, _)| ticket.time == time) {
+            self.woken.truncate(woken);
+        }
+        self.ticketless += usize::from(wish.intent == Intent::Lock);
         (self.highest, self.arrivals) = (self.highest.max(time), self.arrivals + 1);
         let ticket = Ticket {
             time,
@@ -175,7 +183,10 @@ impl Places {
         let Some(waiter) = self.waiters.remove(&place) else {
             return;
         };
-        self.flushes.remove(&place);
+        self.ticketless -= usize::from(waiter.wish.intent == Intent::Lock);
+        if self.flushes.remove(&place) {
+            self.woken.extend(self.waiters.keys());
+        }
         if self.names.get(&place.0.name) == Some(&place) {
             self.names.remove(&place.0.name);
         }
@@ -216,7 +227,9 @@ impl Places {
             highest: self.highest,
             lasting,
             met: *met,
-            is_overtaken: wish.intent == Intent::LockAll && wish.keys.iter().any(is_overtaken),
+            is_overtaken: self.ticketless > 0
+                && wish.intent == Intent::LockAll
+                && wish.keys.iter().any(is_overtaken),
         })
     }
 
@@ -304,12 +317,9 @@ impl Places {
         };
         let mut is_woken = [false; 2];
         for (place, intent) in queue {
+            let own = &mut is_woken[usize::from(intent.may_hold_locks())];
             let is_due = matches!(intent, Intent::Use | Intent::Flush)
-                || !self.waiters[place].is_stuck
-                    && !std::mem::replace(
-                        &mut is_woken[usize::from(intent.may_hold_locks())],
-                        true,
-                    );
+                || !*own && !self.waiters[place].is_stuck && !std::mem::replace(own, true);
             self.woken.extend(is_due.then_some(*place));
         }
     }

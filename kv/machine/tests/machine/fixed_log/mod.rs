@@ -13,8 +13,7 @@ mod variants;
 use groups::{Entry, Groups};
 use kv_machine::command::Command;
 use kv_redis::table::{self, Action};
-use kv_wire::round::Ending;
-use kv_wire::step::Step;
+use kv_wire::step::{Ending, Step};
 use kv_wire::txn::TxnId;
 use variants::Variants;
 

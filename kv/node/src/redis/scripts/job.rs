@@ -44,7 +44,7 @@ impl Job for Program {
         match !is_followed
             && !has_rules
             && !self.fate.is_full
-            && self.steps.iter().all(light::takes)
+            && self.steps.iter().all(Step::is_light)
         {
             true => Kind::Script,
             false => Kind::Program,

@@ -4,7 +4,7 @@
 //! shares the thread of the replica, so it has a few milliseconds. A script that needs more runs
 //! again on its own server, under locks.
 
-use super::program::{Program, Step};
+use super::program::{MAX_SOURCE, Program, Step};
 use super::runs::Runs;
 use crate::server::service::Runner;
 use bytes::Bytes;
@@ -23,25 +23,10 @@ use world::clock::{Duration, now};
 use world::codec::{decode, encode};
 use world::sync::lock;
 
-/// A longer source never goes to a leader.
-const MAX_SOURCE: usize = 256 << 10;
 /// No further program of a batch begins after this long.
 const TURN: Duration = Duration::from_millis(5);
 
-/// Whether a leader may run a step.
-pub(super) fn takes(step: &Step) -> bool {
-    match step {
-        Step::Script { invocation, .. } => {
-            let args = invocation.args.iter().map(Bytes::len).sum::<usize>();
-            invocation.code.source.len() <= MAX_SOURCE && args <= Threshold::HeavyBytes.get()
-        }
-        Step::Op(op) => op.bytes() <= Threshold::HeavyBytes.get(),
-        Step::Reply(_) => true,
-        Step::Library(..) | Step::Keyless(_) | Step::Share(_) => false,
-    }
-}
-
-/// A program of such steps, encoded.
+/// A program whose steps a leader may run, encoded.
 pub(super) fn ship(program: &Program, with_source: bool) -> Bytes {
     let steps = program.steps.iter().filter_map(|step| {
         Some(match *step {

@@ -15,6 +15,7 @@ use kv_engine::{Allowance, Done};
 use kv_redis::table::{Killed, Library};
 use kv_redis::{Reply, Words, database};
 use kv_script::{Code, Invocation, Limits};
+use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_BATCH, Op, Outcome};
 use kv_wire::execute::{self, failed};
 use kv_wire::txn::scratch::{Lack, Scratch};
@@ -22,6 +23,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use world::clock::{now, unix_ms};
 use world::rng::Rng;
+
+/// A longer source never goes to a leader.
+pub(super) const MAX_SOURCE: usize = 256 << 10;
 
 pub(super) struct Program {
     pub(super) steps: Vec<Step>,
@@ -81,6 +85,21 @@ pub(super) enum Step {
     Reply(Reply),
 }
 
+impl Step {
+    /// Whether a leader may run it.
+    pub(super) fn is_light(&self) -> bool {
+        match self {
+            Step::Script { invocation, .. } => {
+                let args = invocation.args.iter().map(Bytes::len).sum::<usize>();
+                invocation.code.source.len() <= MAX_SOURCE && args <= Threshold::HeavyBytes.get()
+            }
+            Step::Op(op) => op.bytes() <= Threshold::HeavyBytes.get(),
+            Step::Reply(_) => true,
+            Step::Library(..) | Step::Keyless(_) | Step::Share(_) => false,
+        }
+    }
+}
+
 impl Program {
     /// Its operations, if a group can carry out all that it does.
     pub(super) fn as_write(&self) -> Option<Vec<Op>> {
@@ -114,7 +133,7 @@ impl Program {
     /// If it names no key, finds the first that it uses, which depends on no stored data. That then
     /// counts as named: it tells the program's group, and which earlier runs were like it.
     pub(super) fn find_first_key(&self) {
-        if self.keys().next().is_none() && self.steps.iter().all(super::light::takes) {
+        if self.keys().next().is_none() && self.steps.iter().all(Step::is_light) {
             let mut nothing = Scratch::new(self.level);
             self.run_lightly(&mut nothing, 1000 * unix_ms());
             if let Some(key) = nothing.first_lacking {

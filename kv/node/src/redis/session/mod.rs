@@ -21,9 +21,8 @@ mod values;
 
 pub(super) use piped::Slot;
 pub(super) use reads::Reads;
-pub(super) use scripts::Script;
 
-pub(super) use stages::{Begun, Done, LongRead, Phase, Piped, Shown};
+pub(super) use stages::{Begun, Done, LongRead, Phase, Piped, Script, Shown};
 
 use super::acl::Denial;
 use super::clients::Client;

@@ -1,6 +1,6 @@
 //! Scripts, and transactions that this server computes.
 
-use super::{Begun, Done, Phase, Session};
+use super::{Begun, Done, Phase, Script, Session};
 use crate::redis::port::Port;
 use crate::redis::remote;
 use crate::redis::scripts::{Caller, Inquiry, Pipeline, Task};
@@ -10,9 +10,6 @@ use kv_wire::api::Outcome;
 use kv_wire::capacity::are_many;
 use raft::measure::Limit;
 use world::net::BoxFuture;
-
-/// A script that may go together with its neighbours.
-pub(in crate::redis) struct Script(pub(in crate::redis) Caller, pub(in crate::redis) Task);
 
 fn count_limits(port: &Port, outcomes: &Outcomes) {
     if outcomes

@@ -2,7 +2,7 @@
 
 use super::change::Change;
 use super::queued::Queued;
-use super::scripts::Script;
+use crate::redis::scripts::{Caller, Task};
 use crate::redis::store::Unread;
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
@@ -52,6 +52,9 @@ pub(in crate::redis) enum Begun {
     /// A script that may share a round with its neighbours: see `Session::run_some`.
     Script(Box<Script>),
 }
+
+/// A script that may go together with its neighbours.
+pub(in crate::redis) struct Script(pub(in crate::redis) Caller, pub(in crate::redis) Task);
 
 /// A command that writes, or a transaction. Its reply is short.
 pub(in crate::redis) struct Piped {

@@ -50,6 +50,16 @@ fn the_lowest_ticket_is_first_whenever_it_comes_and_leaves_with_its_locks() {
 }
 
 #[test]
+fn a_poll_wakes_nobody_and_a_place_that_leaves_only_the_next() {
+    let mut line = Places::default();
+    let all = [7, 8, 9].map(|time| join(&mut line, Some(time), "a", Intent::LockAll));
+    let first = join(&mut line, Some(7), "a", Intent::LockAll);
+    assert_eq!(line.woken, []);
+    line.leave(first);
+    assert_eq!(line.woken, [all[1]]);
+}
+
+#[test]
 fn a_read_waits_only_for_locks_and_holds_up_only_later_ones() {
     let mut line = Places::default();
     line.lock(id(1), keys("locked").iter());
