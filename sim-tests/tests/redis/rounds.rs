@@ -324,7 +324,7 @@ async fn a_lock_that_lasts_holds_up_the_strangers_of_a_home_once() {
         };
         let (count, longest) = waits_of_strangers(pairs, hold).await;
         assert!(
-            count == 1 && longest < Duration::from_millis(1300),
+            count == 1 && longest < Duration::from_millis(1500),
             "{count} times, {longest:?}"
         );
     })

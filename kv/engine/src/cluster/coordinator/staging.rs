@@ -2,6 +2,7 @@
 //! `kv/docs/internals.md` has the rules.
 
 use super::{Coordinator, RENEW, Way, before_the_commit, refusal, tell};
+use crate::cluster::line::Waits;
 use crate::cluster::patience::LONG_RUN;
 use crate::failure::Failure;
 use crate::router::Novelty;
@@ -74,7 +75,16 @@ impl Coordinator<'_> {
             .turn(keys, period, &self.patience))
         .await;
         self.patience.progress();
+        // With the ticket of its arrival, it would pass those who are about to lock.
+        if self.is_large_and_alone() {
+            self.ticket.time = self.cluster.ticket().time;
+        }
         self.turn.is_some()
+    }
+
+    /// Whether it had to be admitted, and is no round.
+    pub(super) fn is_large_and_alone(&self) -> bool {
+        self.turn.is_some() && !matches!(self.waits, Waits::AsRound(_))
     }
 
     /// Takes the memory for its keys. Only one that `waits` for it may hold no locks.

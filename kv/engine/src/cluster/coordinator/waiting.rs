@@ -40,6 +40,10 @@ impl Coordinator<'_> {
             || !is_in_order
                 && self.count_keys() <= SLICES * Threshold::SliceKeys.get()
                 && check_keys(keys()).is_ok();
+        // Each poll names all keys, which is too dear for a long line of large ones.
+        if has_place && shards.len() > 1 && self.is_large_and_alone() {
+            self.wait_in_lines(&shards[..1]).await?;
+        }
         if has_place && self.wait_in_lines(&shards).await? {
             self.locking.waited();
         } else if is_in_order {
