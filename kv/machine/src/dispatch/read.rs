@@ -169,6 +169,10 @@ impl KvMachine {
                 Answer::Backlog(self.txns.backlog(&self.shards, log_ms.unwrap_or(now_ms)))
             }
             Query::Feed(ref request) => {
+                // After a start or a move, a full database would seem empty until the next step.
+                if matches!(request.call, kv_wire::feed::Call::Limit(_)) {
+                    self.keys.weigh(&self.shards, &self.feeds, rows)?;
+                }
                 let size = |shard, database| self.keys.weight(shard, database);
                 Answer::Response(self.feeds.read_feeds(&self.shards, rows, request, size)?)
             }
