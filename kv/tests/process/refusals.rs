@@ -200,8 +200,9 @@ fn strangers_are_refused_on_every_port_and_told_why() {
     for (port, open) in PORTS.into_iter().zip(&mut opened) {
         let error = until("a removed user is refused", PATIENCE, || {
             let error = site.read(open, "a").err();
-            // A request may cross the end of its connection.
-            error.filter(|error| !error.contains("no answer"))
+            // A request may cross the end of its connection, on the wire or still in the queue.
+            let crossed = ["no answer", "not sent: closed"];
+            error.filter(|error| !crossed.iter().any(|text| error.contains(text)))
         });
         let reasons: &[&str] = match port {
             // They end at once, unless a command comes first.
