@@ -51,7 +51,10 @@ fn agree(rows: &Rows, expected: &Rows) {
     assert_eq!(content(rows), content(expected));
     for n in [0, LARGE / 2, LARGE - 1] {
         let key = row(2, n);
-        assert_eq!(rows.get(&key).unwrap(), expected.get(&key).unwrap());
+        let value = expected.get(&key).unwrap();
+        assert_eq!(rows.get(&key).unwrap(), value);
+        let peeked = rows.peek(&[Some(key[..].into())])[0];
+        assert!(peeked.is_none() || peeked == value.as_deref());
     }
 }
 

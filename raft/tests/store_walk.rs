@@ -178,6 +178,11 @@ impl Walk {
             self.store.rows().get(&key)?,
             self.model.rows.get(&key).cloned()
         );
+        let keys = [(); 8].map(|()| Some(self.key()[..].into()));
+        for (key, value) in keys.iter().flatten().zip(self.store.rows().peek(&keys)) {
+            let expected = self.model.rows.get(&key[..]).map(|value| &value[..]);
+            assert!(value.is_none() || value == expected, "{key:?}");
+        }
         Ok(())
     }
 

@@ -121,9 +121,16 @@ pub enum Ending {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Share {
     /// See [`Step::Run`].
-    Run(#[serde(deserialize_with = "bounded")] Vec<Batch>),
+    Run(#[serde(deserialize_with = "bounded_writes")] Writes),
     /// Counts as one write without outcomes.
     Effects(Box<Effects>),
+}
+
+/// Those of a share. Most connections have one at a time.
+pub type Writes = smallvec::SmallVec<[Batch; 1]>;
+
+fn bounded_writes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Writes, D::Error> {
+    bounded(deserializer).map(Writes::from_vec)
 }
 
 /// Who takes the locks of a [`Step::LockAll`].

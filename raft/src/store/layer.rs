@@ -13,8 +13,10 @@ use super::totals::Summand;
 use bytes::Bytes;
 use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::{RawEntryApiV1, RawEntryMut};
+use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, Hasher, RandomState};
+use std::hint::black_box;
 use std::sync::{LazyLock, Mutex, MutexGuard};
 use world::sync::lock;
 
@@ -24,6 +26,12 @@ pub(super) const ROW_OVERHEAD: usize = 128;
 
 /// Fewer slots are removed one by one, and more in a pass over the table.
 const FEW: usize = 4 << 10;
+
+/// Keys that are [found together](Layer::find_each) without an allocation.
+pub(super) const AT_ONCE: usize = 64;
+
+/// Keys that no layer above has decided, each with a number.
+pub(super) type Open<'a> = SmallVec<[(usize, Sought<'a>); AT_ONCE]>;
 
 /// The key of a changed row, and its value. `None`: the row is removed.
 pub(super) type Change<'a> = (&'a [u8], Option<&'a Value>);
@@ -93,6 +101,39 @@ impl Layer {
     fn position(&self, Sought { key, hash }: Sought<'_>) -> Option<usize> {
         let table = self.map.raw_entry_v1();
         table.index_from_hash(hash, |found| found[..] == *key)
+    }
+
+    /// Hands the values of keys to `found`, and leaves those that the layers below decide.
+    ///
+    /// A lookup waits for memory twice: for its position, and for its slot. In a pass over all keys
+    /// those waits overlap. So the first pass compares no key, and may guess wrong.
+    pub(super) fn find_each<'a>(
+        &'a self,
+        open: &mut Open<'_>,
+        mut found: impl FnMut(usize, &'a Value),
+    ) {
+        let table = || self.map.raw_entry_v1();
+        let guess = |(_, sought): &(_, Sought)| table().index_from_hash(sought.hash, |_| true);
+        let guesses = SmallVec::<[_; AT_ONCE]>::from_iter(open.iter().map(guess));
+        for (key, slot) in guesses.iter().filter_map(|at| self.map.get_index((*at)?)) {
+            black_box((key.first().copied(), slot.value.is_some()));
+        }
+        let mut guesses = guesses.iter().map(|at| self.map.get_index((*at)?));
+        open.retain(|&mut (number, sought)| {
+            let change =
+                guesses
+                    .next()
+                    .flatten()
+                    .and_then(|(key, slot)| match key[..] == *sought.key {
+                        true => Some(slot.value.as_ref()),
+                        false => Some(self.find(sought)?.0),
+                    });
+            change
+                .flatten()
+                .into_iter()
+                .for_each(|value| found(number, value));
+            change.is_none() && self.dropped.hidden(sought.key) == 0
+        });
     }
 
     /// Looks a key up once, for reading and for changing it.

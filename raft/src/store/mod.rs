@@ -48,8 +48,8 @@
 //! `hot.rs` and `cache.rs` hold rows in memory. `base.rs`, `runs/`, `current.rs` and `condemned.rs`
 //! are the files on disk. `open.rs` finds them at a start, and `files.rs` removes them. `pin.rs`
 //! keeps the rows of one moment for a reader, and `pins.rs` takes their space back. `family.rs`
-//! drops rows unread, and `cold.rs` reads without waiting. `former/` converts from and to the state
-//! files of earlier releases.
+//! drops rows unread, `peek.rs` looks many up together, and `cold.rs` reads without waiting.
+//! `former/` converts from and to the state files of earlier releases.
 
 mod arena;
 mod base;
@@ -77,6 +77,7 @@ mod layer;
 mod merge;
 mod open;
 mod options;
+mod peek;
 mod pin;
 mod pins;
 mod plan;

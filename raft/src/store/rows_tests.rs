@@ -73,6 +73,11 @@ fn nothing_shows_whether_a_row_is_hot() {
             step.run(&mut rows, &mut model, &key, byte);
             let found = rows.get(&key).unwrap();
             assert_eq!(found.as_ref(), model.get(&key), "{steps:?} {below}");
+            let peeked = rows.peek(&[Some(key[..].into())])[0];
+            assert!(
+                peeked.is_none() || peeked == found.as_deref(),
+                "{steps:?} {below}"
+            );
             assert!(agrees(&rows, &model), "{steps:?} {below}");
         }
         let frozen = rows.freeze();

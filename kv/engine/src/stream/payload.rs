@@ -96,7 +96,7 @@ impl Revocable {
                     .zip(&self.wanted)
                     .filter(|of| is_gone(of.1))
                 {
-                    *share = Share::Run(Vec::new());
+                    *share = Share::Run(Default::default());
                 }
                 Arc::new(Step::Shared(shares))
             }

@@ -1,7 +1,6 @@
 //! Answers the [questions](kv_wire::question) of many connections in one query.
 
 use super::machine::KvMachine;
-use crate::features::keys::reading::within;
 use crate::formats::query::{Answer, Asked, Query};
 use crate::formats::row::encoded_len;
 use bytes::Bytes;
@@ -13,7 +12,8 @@ use kv_wire::question::{Answered, Question};
 use kv_wire::slot;
 use kv_wire::step::{Obstacle, Stepped};
 use kv_wire::txn::check_keys;
-use raft::store::{Rows, StoreError};
+use raft::store::{Key, Rows, StoreError};
+use smallvec::SmallVec;
 use std::ops::RangeInclusive;
 use std::slice::from_ref;
 use world::clock::{Duration, now};
@@ -35,14 +35,29 @@ impl KvMachine {
         let (questions, limit) = (&asked.questions.all, asked.questions.limit);
         let (began, mut bytes, mut programs) = (now(), 0, asked.programs.iter());
         let mut answers = Vec::with_capacity(questions.len());
-        for question in questions {
+        let mut rows_found = SmallVec::new();
+        for (number, question) in questions.iter().enumerate() {
+            if number % Rows::AT_ONCE == 0 {
+                let next = questions[number..].iter().take(Rows::AT_ONCE);
+                let keys = next.map(|question| self.first_row(question));
+                rows_found = rows.peek(&SmallVec::<[_; Rows::AT_ONCE]>::from_iter(keys));
+            }
+            if let Question::Read(shard, Read::Get(key)) = question
+                && let Some(row) = rows_found[number % Rows::AT_ONCE]
+                && let (at, locked) = ((&self.shards, *shard), self.txns.locked(*shard))
+                && let Some(reply) = self.keys.get_plainly(at, locked, (key, row), limit)
+            {
+                bytes += reply.size();
+                answers.push((None, Answered::Reply(reply)));
+                match bytes > Threshold::RunBytes.get() {
+                    true => break,
+                    false => continue,
+                }
+            }
             let answer = match question {
                 Question::Read(_, read) if check_read(from_ref(read)).is_err() => Ok(open()),
                 Question::Read(shard, read) => {
-                    let respond = |replies| within(replies, limit);
-                    let read =
-                        self.read_free(rows, now_ms, *shard, (from_ref(read), limit), respond);
-                    read.map(timed)
+                    self.answer_read(rows, (*shard, now_ms), read, limit)
                 }
                 Question::Probe(_, key) if check_key(key).is_err() => Ok(open()),
                 Question::Probe(shard, key) => {
@@ -98,6 +113,40 @@ impl KvMachine {
             }
         }
         Ok(Answer::Each(answers))
+    }
+
+    /// The row of the first key of a read, if that is of the shard which it names.
+    fn first_row(&self, question: &Question) -> Option<Key> {
+        let Question::Read(named, read) = question else {
+            return None;
+        };
+        let (shard, row) = self.shards.row_of(read.key_list().first()?)?;
+        (shard == *named).then_some(row)
+    }
+
+    fn answer_read(
+        &self,
+        rows: &Rows,
+        at: (ShardId, u64),
+        read: &Read,
+        limit: u64,
+    ) -> Result<Timed, StoreError> {
+        let (locked, mut answered) = (self.txns.locked(at.0), Answered::Open);
+        let keep = |reply: Reply| {
+            answered = match reply.size() as u64 {
+                bytes if bytes > limit => Answered::Long(bytes),
+                _ => Answered::Reply(reply),
+            }
+        };
+        let holds = self.keys.read_keys(
+            &self.shards,
+            rows,
+            at,
+            locked,
+            (from_ref(read), limit),
+            keep,
+        )?;
+        Ok(holds.map_or_else(timed, |until| (until, answered)))
     }
 
     /// Scans one shard after the other, up to one that is elsewhere or has locks.

@@ -197,9 +197,15 @@ impl KvMachine {
         reads: (&[kv_redis::Read], u64),
         respond: impl FnOnce(Vec<Reply>) -> Response,
     ) -> Result<Answer, StoreError> {
-        let locked = self.txns.locked(shard);
-        self.keys
-            .read_keys(&self.shards, rows, (shard, now_ms), locked, reads, respond)
+        let (locked, mut replies) = (self.txns.locked(shard), Vec::with_capacity(reads.0.len()));
+        let keep = |reply| replies.push(reply);
+        let holds =
+            self.keys
+                .read_keys(&self.shards, rows, (shard, now_ms), locked, reads, keep)?;
+        Ok(holds.map_or_else(
+            |instead| instead,
+            |until| Answer::Timed(until, respond(replies)),
+        ))
     }
 
     fn page(&self) -> Page {

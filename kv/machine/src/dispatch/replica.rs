@@ -9,7 +9,6 @@ use crate::formats::row::encoded_len;
 use crate::formats::sets;
 use bytes::Bytes;
 use kv_wire::api::Response;
-use kv_wire::slot;
 use kv_wire::txn::Fact;
 use raft::store::{Key, Rows, StoreError};
 use raft::{LogPosition, Machine, TypedMachine};
@@ -49,14 +48,10 @@ impl Machine for KvMachine {
     }
 
     fn rows_of(&self, command: &[u8]) -> Vec<Key> {
-        let row = |key: &Bytes| {
-            let shard = slot::shard(key, self.shards.total().max(1));
-            let here = self.shards.get(shard)?;
-            Some(self.shards.target(shard, here, 0, 0).data(key))
-        };
         let command = Command::from_bytes(command);
         let keys = command.iter().flat_map(Command::keys);
-        keys.filter_map(row).collect()
+        keys.filter_map(|key| Some(self.shards.row_of(key)?.1))
+            .collect()
     }
 
     fn read(&self, rows: &Rows, time_ms: u64, query: &[u8]) -> Result<Bytes, StoreError> {

@@ -10,8 +10,9 @@ use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::execute::is_heavy;
 use kv_wire::slot;
-use kv_wire::step::{Batch, Obstacle, Ran, Share, Stepped, Written};
+use kv_wire::step::{Batch, MAX_RUN, Obstacle, Ran, Share, Stepped, Written};
 use kv_wire::txn::claims;
+use kv_wire::txn::effects::Effects;
 use raft::LogPosition;
 use raft::session::MAX_REPLY;
 use raft::store::{Rows, StoreError};
@@ -20,6 +21,8 @@ use raft::store::{Rows, StoreError};
 pub(super) const FRAME: usize = 32;
 /// The same for each share of a shared step.
 const SHARE_FRAME: usize = 10;
+/// So many shares have their rows [warmed](Rows::warm) together.
+const WARMED: usize = 16;
 /// Bytes of the session's room that a plain `SET` counts for: those of the result `OK`.
 const OK_BYTES: usize = 7;
 
@@ -36,8 +39,15 @@ impl KvMachine {
         let (mut all, room) = (Vec::with_capacity(shares.len()), Some(whole));
         let allowance = &mut Allowance { work: 0, room };
         let mut next = 0;
-        for share in shares {
+        for (number, share) in shares.iter().enumerate() {
             let first = next;
+            if number % WARMED == 0 {
+                self.warm(
+                    rows,
+                    &shares[number..shares.len().min(number + WARMED)],
+                    sets.get(first..).unwrap_or_default(),
+                );
+            }
             next += share.writes().len();
             let (work, room) = (allowance.work, allowance.room);
             let ran = match share {
@@ -68,6 +78,26 @@ impl KvMachine {
         self.keys.store_sizes(rows)?;
         all.resize(shares.len(), (Vec::new(), None));
         Ok(Stepped::Shared(all))
+    }
+
+    /// Prepares the lookups of shares. `sets` begin with those of the first.
+    fn warm(&self, rows: &Rows, shares: &[Share], sets: &Sets<'_>) {
+        let writes = shares.iter().flat_map(Share::writes);
+        let plain = sets
+            .iter()
+            .take(writes.clone().count())
+            .flatten()
+            .map(|set| set.key);
+        let named = writes.flat_map(|write| &write.0).flat_map(Op::key_list);
+        let seen = shares
+            .iter()
+            .filter_map(Share::effects)
+            .flat_map(Effects::keys);
+        let keys = plain.chain(named.chain(seen).map(|key| &key[..]));
+        rows.warm(
+            keys.take(MAX_RUN)
+                .filter_map(|key| Some(self.shards.row_of(key)?.1)),
+        );
     }
 
     /// Executes writes until one meets an obstacle. A plain `SET` that is done has no outcome.

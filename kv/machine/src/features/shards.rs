@@ -249,6 +249,14 @@ impl Shards {
         Ok(here)
     }
 
+    /// The shard of a key and its row, if that shard is here.
+    pub(crate) fn row_of(&self, key: &[u8]) -> Option<(ShardId, raft::store::Key)> {
+        let place = keys::Place::of(key);
+        let shard = kv_wire::slot::shard_of(place.slot.into(), self.total());
+        let row = keys::data_at(shard, self.get(shard)?.generation(), place, key);
+        Some((shard, row))
+    }
+
     /// The shard, if it is in this state and the group is in exactly this configuration.
     pub(crate) fn fenced(
         &mut self,

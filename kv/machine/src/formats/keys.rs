@@ -286,9 +286,14 @@ impl Place {
 
 /// Key of the row of a client's key.
 pub fn data(shard: ShardId, incarnation: ConfigNum, key: &[u8]) -> Key {
+    data_at(shard, incarnation, Place::of(key), key)
+}
+
+/// The same for a key whose place is known.
+pub(crate) fn data_at(shard: ShardId, incarnation: ConfigNum, place: Place, key: &[u8]) -> Key {
     let mut prefix = [DATA; DATA_PREFIX_LEN];
     prefix[..COPY_LEN].copy_from_slice(&copy(shard, incarnation));
-    prefix[COPY_LEN + 1..].copy_from_slice(&Place::of(key).to_bytes());
+    prefix[COPY_LEN + 1..].copy_from_slice(&place.to_bytes());
     let mut row = Key::from_slice(&prefix);
     row.extend_from_slice(key);
     row

@@ -1,18 +1,22 @@
-//! The short way of plain `SET`s stores what the usual one does, which a run of level 3 takes.
+//! The short way of plain `SET`s stores what the usual one does, which a run of level 3 takes. That
+//! of `GET`s leaves to the usual one what that may refuse.
 
 use super::group::Group;
 use super::shares::{group, step};
 use bytes::Bytes;
-use kv_machine::command::Command;
+use kv_machine::command::{Command, Enter};
+use kv_machine::query::{Answer, Asked, Query};
+use kv_machine::state::to_runs;
 use kv_machine::value::PIECE_BYTES;
 use kv_redis::parse::{self, Clock};
 use kv_redis::{Reply, database};
 use kv_wire::api::{MAX_KEY, Op, Outcome};
 use kv_wire::feed::{Call, FeedRequest, Topic};
+use kv_wire::question::{Answered, Question, Questions};
 use kv_wire::slot;
 use kv_wire::step::{Batch, Share, Step, Stepped};
 use kv_wire::txn::claims;
-use raft::{LogPosition, Machine};
+use raft::{LogPosition, Machine, TypedMachine};
 use world::rng::Rng;
 
 fn op(words: &[&[u8]]) -> Op {
@@ -76,7 +80,10 @@ fn a_shared_step_stores_and_answers_what_a_run_does() {
                 assert_eq!(short.commit(&command, 1), usual.commit(&command, 1));
             }
             let writes = Vec::from_iter((0..=rng.below(8)).map(|_| write(&mut rng)));
-            let shared = Step::Shared(vec![Share::Run(Vec::new()), Share::Run(writes.clone())]);
+            let shared = Step::Shared(vec![
+                Share::Run(Default::default()),
+                Share::Run(writes.clone().into()),
+            ]);
             let (Stepped::Shared(mut all), Stepped::Ran(expected, obstacle)) = (
                 step(&mut short, 0, shared),
                 step(&mut usual, 0, Step::Run(writes.clone())),
@@ -107,8 +114,12 @@ fn a_shared_step_stores_and_answers_what_a_run_does() {
 #[test]
 fn its_limits_hold_and_a_damaged_entry_stops_the_member() {
     let set = |key: &[u8], bytes| Batch(vec![op(&[b"set", key, &vec![0; bytes]])]);
-    let command = |writes| {
-        let (shard, seq, step) = (0, None, Step::Shared(vec![Share::Run(writes)]).into());
+    let command = |writes: Vec<Batch>| {
+        let (shard, seq, step) = (
+            0,
+            None,
+            Step::Shared(vec![Share::Run(writes.into())]).into(),
+        );
         Command::Step { shard, seq, step }
     };
     let mut group = group();
@@ -157,4 +168,44 @@ fn a_deadline_before_the_last_one_found_is_found_too() {
     assert_eq!(next, [9000, 5000, 7000, 6999]);
     group.commit(&Command::Expire { shard }, 8000);
     assert_eq!(group.page().shards[shard as usize].keys, 1);
+}
+
+/// The answer to a `GET` that names this shard, and takes a reply of so many bytes.
+fn get(group: &Group, shard: u32, key: &Bytes, limit: u64) -> Answered {
+    let all = vec![Question::Read(shard, kv_redis::Read::Get(key.clone()))];
+    let asked = Asked {
+        questions: Questions { all, limit }.into(),
+        programs: Vec::new(),
+        now: None,
+    };
+    let (member, query) = (&group.members[0], Query::Each(asked.into()));
+    match member
+        .machine
+        .read_typed(&member.rows, group.time_ms, &query)
+    {
+        Ok(Answer::Each(mut one)) => one.remove(0).1,
+        _ => panic!("it is not answered"),
+    }
+}
+
+#[test]
+fn a_row_in_memory_is_no_reply_if_it_is_long_locked_or_not_served() {
+    let (mut group, keys) = (group(), [0, 1].map(|shard| super::steps::key(shard, 3, 0)));
+    for (shard, key) in (0..).zip(&keys) {
+        let set = vec![Batch(vec![op(&[b"set", key, b"value"])])];
+        step(&mut group, shard, Step::Run(set));
+        let found = Answered::Reply(Reply::bulk("value"));
+        assert_eq!(get(&group, shard, key, 21), found);
+        assert_eq!(get(&group, shard, key, 20), Answered::Long(21));
+        assert_eq!(get(&group, 1 - shard, key, 99), Answered::Open);
+    }
+    let key = keys[1].clone();
+    let claim = claims(&[Op::Delete { key }], 3).remove(&1);
+    step(&mut group, 1, Step::Begin(1, claim.expect("its shard")));
+    assert_eq!(get(&group, 1, &keys[1], 99), Answered::Open);
+
+    let (num, owners) = (2, to_runs(&[None, Some(1), Some(2)]));
+    let uids = vec![(1, 1), (2, 2)];
+    super::cluster::done(&mut group, &Command::Enter(Enter { num, owners, uids }));
+    assert_eq!(get(&group, 0, &keys[0], 99), Answered::Open);
 }

@@ -8,8 +8,9 @@ use crate::formats::locked::Locked;
 use crate::formats::pages::Pages;
 use crate::formats::query::{Answer, Query};
 use crate::formats::{keys, value};
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_redis::{Keyspace, Kind, Read, Reply};
+use kv_redis::{Deadline, Keyspace, Kind, Read, Reply};
 use kv_wire::api::{MAX_VALUE, Response};
 use kv_wire::execute::long_value;
 use kv_wire::question::Stock;
@@ -42,9 +43,33 @@ pub(crate) fn only_string(mut replies: Vec<Reply>) -> Response {
     }
 }
 
+/// Until when the replies to reads hold. The error is the answer in their place.
+pub(crate) type Holds = Result<Option<Deadline>, Answer>;
+
+fn refused(response: Response) -> Result<Holds, StoreError> {
+    Ok(Err(Answer::Timed(None, response)))
+}
+
 impl Keys {
-    /// Executes reads on one state. `respond` makes the response from their replies. A single
-    /// value of more than `limit` bytes is not read.
+    /// The short way of a `GET` whose row is at hand. `None`: it has to take the usual one, because
+    /// of its shard, a lock, a deadline or its length.
+    pub(crate) fn get_plainly(
+        &self,
+        (shards, shard): (&Shards, ShardId),
+        locked: Locked<'_>,
+        (key, row): (&Bytes, &[u8]),
+        limit: u64,
+    ) -> Option<Reply> {
+        let fits = |value: &&[u8]| (Reply::Null.size() + value.len()) as u64 <= limit;
+        let value = value::plain(row).filter(|value| fits(value) && !locked.has(key))?;
+        shards.served_for_read(shard).ok()?;
+        world::mark!("read: a plain GET takes the short way");
+        self.note_reads([key]);
+        Some(Reply::Bulk(Bytes::copy_from_slice(value)))
+    }
+
+    /// Executes reads on one state, and hands their replies to `keep`. A single value of more than
+    /// `limit` bytes is not read.
     pub(crate) fn read_keys(
         &self,
         shards: &Shards,
@@ -52,23 +77,27 @@ impl Keys {
         (shard, now_ms): (ShardId, u64),
         locked: Locked<'_>,
         (reads, limit): (&[Read], u64),
-        respond: impl FnOnce(Vec<Reply>) -> Response,
-    ) -> Result<Answer, StoreError> {
-        let refused = |response| Ok(Answer::Timed(None, response));
+        mut keep: impl FnMut(Reply),
+    ) -> Result<Holds, StoreError> {
         let here = match shards.served_for_read(shard) {
             Ok(here) => here,
             Err(refusal) => return refused(refusal),
         };
-        for key in reads.iter().flat_map(Read::key_list) {
-            let of = slot::shard(key, shards.total());
-            if of != shard {
-                let reason = format!("a key of shard {of} in a read from shard {shard}");
-                return refused(Response::Invalid(reason));
+        let mut is_locked = false;
+        for read in reads {
+            let keys = read.key_list();
+            for key in &keys {
+                let of = slot::shard(key, shards.total());
+                if of != shard {
+                    let reason = format!("a key of shard {of} in a read from shard {shard}");
+                    return refused(Response::Invalid(reason));
+                }
+                is_locked |= locked.has(key);
             }
         }
-        let keys = || reads.iter().flat_map(Read::key_list);
-        if locked.has_any(keys()) {
-            return Ok(Answer::Locked(keys().cloned().collect()));
+        if is_locked {
+            let keys = reads.iter().flat_map(Read::key_list);
+            return Ok(Err(Answer::Locked(keys.cloned().collect())));
         }
         let is_use = |read: &&Read| {
             !matches!(
@@ -96,10 +125,9 @@ impl Keys {
                 _ => {}
             }
         }
-        let mut replies = Vec::with_capacity(reads.len());
         for read in reads {
             match read.execute(&mut view) {
-                Ok(reply) => replies.push(reply),
+                Ok(reply) => keep(reply),
                 Err(Failure::TooLarge(reason)) => return refused(Response::Invalid(reason)),
                 Err(Failure::Store(error)) => return Err(error),
             }
@@ -111,8 +139,7 @@ impl Keys {
             };
             observe(shards.site(), event);
         }
-        let deadline = view.deadline().map(|at| here.log_deadline(at));
-        Ok(Answer::Timed(deadline, respond(replies)))
+        Ok(Ok(view.deadline().map(|at| here.log_deadline(at))))
     }
 }
 
