@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use world::net::{Limits, PROTOCOL};
 
-/// The settings of a replica. [`Options::new`] has the defaults, and [`Options::fit`] lowers them
-/// for a machine with little memory.
+/// The settings of a replica. [`Options::new`] has the defaults, and [`Options::fit`] changes them
+/// for the memory of a machine.
 #[derive(Clone)]
 pub struct Options {
     /// The replica group; 0 is the group of controllers.

@@ -1,8 +1,9 @@
 //! Sizes every cache and queue of a server from one figure: the memory that it may use.
 //!
-//! The defaults of [`Options`] are those for [`AMPLE_MEMORY`] and more. With less, each shrinks in
+//! The defaults of [`Options`] are those for [`AMPLE_MEMORY`]. With less, each shrinks in
 //! proportion. Together they then take about half of the memory; the rest is for the program, for
-//! what the allocator keeps, and for the copies of a long value on its way.
+//! what the allocator keeps, and for the copies of a long value on its way. With much more, the
+//! state is flushed less often.
 //!
 //! Nothing here changes what a server accepts or stores, so members of one group may differ.
 
@@ -10,6 +11,14 @@ use super::Options;
 
 /// Memory in bytes from which on the caches and queues have their full sizes.
 const AMPLE_MEMORY: u64 = 1 << 30;
+
+/// For each multiple of this memory, as much log again lies between two flushes, up to so many
+/// times the usual. A start applies that log again.
+const LONGER_LOG: (u64, u64) = (4 << 30, 4);
+
+/// The overlays grow with it, up to this factor. The first scan of one sorts all its keys, and
+/// nothing is applied meanwhile.
+const LARGER_OVERLAY: usize = 2;
 
 /// Least memory in bytes with which a server starts.
 pub const LEAST_MEMORY: u64 = 128 << 20;
@@ -28,7 +37,7 @@ const LARGE: (u64, u64) = (7, 512 << 20);
 const BESIDE_A_FRAME: usize = 2 << 20;
 
 impl Options {
-    /// Lowers the default sizes to those of a server that may use `memory` bytes. The error names
+    /// Changes the default sizes to those of a server that may use `memory` bytes. The error names
     /// [`LEAST_MEMORY`].
     ///
     /// `connections` replaces the share of [`Limits::memory`](world::net::Limits::memory). What it
@@ -75,7 +84,14 @@ impl Options {
             *size = (part(*size as u64, rest) as usize).max(least);
         }
         self.store.index_bytes = usize::try_from(rest / 4).unwrap_or(usize::MAX);
-        self.store.cache_bytes = (rest.saturating_sub(AMPLE_MEMORY) / 8).min(MAX_CACHE) as usize;
+        let log = (rest / LONGER_LOG.0).clamp(1, LONGER_LOG.1) as usize;
+        let overlay = log.min(LARGER_OVERLAY);
+        self.flush_log_bytes *= log;
+        self.max_unflushed_bytes *= log;
+        self.store.overlay_bytes *= overlay;
+        self.store.overlay_limit *= overlay;
+        let cache = (rest.saturating_sub(AMPLE_MEMORY) / 8).min(MAX_CACHE);
+        self.store.cache_bytes = overlay * cache as usize;
         // A start reads these too.
         self.log.recover_bytes = part(self.log.recover_bytes, rest);
         self.log.segment_bytes = part(self.log.segment_bytes, rest);
@@ -120,9 +136,27 @@ mod tests {
 
     #[test]
     fn a_large_machine_has_the_defaults() {
-        for memory in [AMPLE_MEMORY, 64 << 30, u64::MAX] {
+        for memory in [AMPLE_MEMORY, 7 << 30] {
             assert_eq!(sizes(&fitted(memory, None)), sizes(&defaults()));
         }
+    }
+
+    #[test]
+    fn a_larger_one_flushes_less_often_up_to_a_limit() {
+        let in_mib = |memory| {
+            let options = fitted(memory, None);
+            let store = &options.store;
+            [
+                store.overlay_bytes,
+                store.cache_bytes,
+                options.flush_log_bytes,
+            ]
+            .map(|size| size >> 20)
+        };
+        assert_eq!(in_mib(4 << 30), [32, 80, 48]);
+        assert_eq!(in_mib(8 << 30), [64, 160, 96]);
+        assert_eq!(in_mib(16 << 30), [64, 160, 192]);
+        assert_eq!(in_mib(u64::MAX), in_mib(16 << 30));
     }
 
     #[test]
@@ -160,6 +194,6 @@ mod tests {
             fitted(128 * MIB, Some(1 << 30)).store.overlay_bytes,
             4 << 20
         );
-        assert_eq!(fitted(8 << 30, Some(1 << 30)).store.overlay_bytes, 32 << 20);
+        assert_eq!(fitted(4 << 30, Some(1 << 30)).store.overlay_bytes, 32 << 20);
     }
 }
