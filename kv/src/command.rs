@@ -124,6 +124,10 @@ pub struct Args {
     /// 0, never]
     #[arg(long, env = "KV_IDLE_TIMEOUT", value_name = "TIME", value_parser = startup::parse_duration)]
     pub idle_timeout: Option<Duration>,
+    /// Threads that serve nothing but the connections of Redis clients [default: 0 with fewer than
+    /// four cores, or else half the cores, at most 8]
+    #[arg(long, env = "KV_IO_THREADS", value_name = "N", value_parser = startup::within(0..=64_usize))]
+    pub io_threads: Option<usize>,
     /// TOML file whose keys are the names of these flags; flags and variables override it
     #[arg(long, env = "KV_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -232,6 +236,7 @@ async fn start(args: Args) -> Result<(), String> {
             sentinel_names: args.sentinel_names.unwrap_or_default().0,
             timeout: args.redis_timeout,
             idle_timeout: args.idle_timeout,
+            io_threads: args.io_threads.unwrap_or_else(startup::io_threads),
             memory: Some(memory),
         },
     };

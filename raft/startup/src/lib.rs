@@ -38,13 +38,16 @@ use world::net::credentials::installed_tls;
 use world::net::tls::Tls;
 use world::net::{Hello, Limits, Link};
 
-/// Threads that run a server's tasks: one for the Raft task and one for connections. More do not
-/// help, because disk work runs on other threads.
+/// Threads that run a server's tasks: one for the Raft task and one for all else. More do not help,
+/// because disk work and the connections of Redis clients have other threads.
 const WORKERS: usize = 2;
 
 /// On machines with fewer cores, a single thread runs a server's tasks. There, handing work from
 /// thread to thread costs more than a second thread gains.
 const MULTI_THREAD_CORES: usize = 4;
+
+/// More threads for connections would only wait for those that run the tasks.
+const MAX_IO_THREADS: usize = 8;
 
 /// Exit code after a panic: that of any Rust program whose main thread panics.
 const PANICKED: i32 = 101;
@@ -95,12 +98,23 @@ pub fn spare_files(limits: &Limits) -> usize {
     open_files.saturating_sub(needed as u64).min(MOST as u64) as usize
 }
 
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
+/// The usual number of [threads for connections](world::threads) on this machine.
+pub fn io_threads() -> usize {
+    match cores() {
+        ..MULTI_THREAD_CORES => 0,
+        cores => (cores / 2).min(MAX_IO_THREADS),
+    }
+}
+
 /// Runs a program to its end on a new runtime and returns its exit code: 0, or 1 after printing its
 /// error to standard error. From now on a panic in any task or thread ends the process.
 pub fn run<E: Display>(program: impl Future<Output = Result<(), E>>) -> i32 {
     exit_on_panic();
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let mut builder = if cores < MULTI_THREAD_CORES {
+    let mut builder = if cores() < MULTI_THREAD_CORES {
         tokio::runtime::Builder::new_current_thread()
     } else {
         let mut builder = tokio::runtime::Builder::new_multi_thread();

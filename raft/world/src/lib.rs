@@ -39,6 +39,7 @@
 //! | [`memory`], [`files`], [`signal`] | the process's memory, open files, termination signals |
 //! | [`process`] | its processor time and its open files, for metrics |
 //! | [`sync`], [`fair_gate`] | locks; waiting first come, first served |
+//! | [`threads`] | further threads for connections |
 //! | [`log_backoff`] | warnings about a lasting condition at growing intervals |
 //! | [`panic`](mod@panic) | turns the panics of foreign code into errors |
 //! | [`testing`] | runs one test body in either world |
@@ -137,6 +138,7 @@ pub mod rng;
 pub mod signal;
 pub mod sync;
 pub mod testing;
+pub mod threads;
 
 pub use observe::{Event, Site, observe};
 

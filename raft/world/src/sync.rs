@@ -7,6 +7,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use tokio::task::JoinHandle;
 
+#[cfg(not(madsim))]
+thread_local! {
+    /// On a [thread for connections](crate::threads): the runtime that has started it.
+    pub(crate) static MAIN: std::cell::OnceCell<tokio::runtime::Handle> = const { std::cell::OnceCell::new() };
+}
+
 /// Locks a mutex, and ignores that another thread may have panicked while holding it. The guarded
 /// data must therefore be consistent between any two statements.
 pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -26,7 +32,12 @@ pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// it does so once for each type of result.
 #[track_caller]
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-    tokio::spawn::<Boxed<'static, T>>(Box::pin(task))
+    let task: Boxed<'static, T> = Box::pin(task);
+    #[cfg(not(madsim))]
+    if let Some(main) = MAIN.with(|main| main.get().cloned()) {
+        return main.spawn(task);
+    }
+    tokio::spawn(task)
 }
 
 /// For a future that waits long, in a task that is woken often: it is polled only when it has woken

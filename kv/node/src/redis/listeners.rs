@@ -21,6 +21,7 @@ use std::sync::Arc;
 use tracing::info;
 use world::net::{Hello, Limits, Refusals, Server, StreamPort};
 use world::sync::lock;
+use world::threads::Threads;
 
 /// Sent to a connection that is not served.
 const REFUSALS: Refusals = Refusals {
@@ -37,6 +38,8 @@ pub(crate) struct RedisPorts {
     addresses: PortAddresses,
     options: RedisOptions,
     running: Running,
+    /// They outlast the ports, for the connections that are left.
+    _threads: Threads,
 }
 
 impl RedisPorts {
@@ -48,13 +51,14 @@ impl RedisPorts {
         own: &str,
         running: Running,
     ) -> Result<RedisPorts, String> {
-        let bind = async |addr: &Option<String>| match addr {
-            Some(addr) => server
-                .stream_port(addr)
-                .await
-                .map(Some)
-                .map_err(|e| e.to_string()),
-            None => Ok(None),
+        let has_ports = options.cluster.is_some() || options.proxy.is_some();
+        let threads = Threads::start(if has_ports { options.io_threads } else { 0 })
+            .map_err(|error| format!("cannot start the threads of --io-threads: {error}"))?;
+        let bind = async |addr: &Option<String>| {
+            let Some(addr) = addr else { return Ok(None) };
+            let mut port = server.stream_port(addr).await.map_err(|e| e.to_string())?;
+            port.spread(threads.clone());
+            Ok::<_, String>(Some(port))
         };
         let (cluster, mut proxy) = (bind(&options.cluster).await?, bind(&options.proxy).await?);
         if let (Some(port), Some(path)) = (&mut proxy, &options.socket) {
@@ -83,6 +87,7 @@ impl RedisPorts {
             addresses,
             options: options.clone(),
             running,
+            _threads: threads,
         })
     }
 
@@ -106,7 +111,8 @@ impl RedisPorts {
         }
         let PortAddresses { redis, proxy } = &self.addresses;
         let (asked, sentinel) = self.sentinel.unzip();
-        info!(redis, proxy, sentinel, "Redis ports");
+        let io_threads = self.options.io_threads;
+        info!(redis, proxy, sentinel, io_threads, "Redis ports");
         lock(&service.standing).port = sentinel;
         let local = Arc::new(Local::new(service.clone()));
         let connect = || Cluster::new(local.settings(ctrlers.clone(), &limits));

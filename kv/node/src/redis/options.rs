@@ -25,6 +25,8 @@ pub struct RedisOptions {
     pub timeout: Option<Duration>,
     /// Time after which an idle connection is closed; by default, and with zero, it never is.
     pub idle_timeout: Option<Duration>,
+    /// Threads that serve nothing but connections; by default there are none.
+    pub io_threads: usize,
     /// Bytes that the whole server may use, of which scripts and transactions get their shares. By
     /// default there is enough for their full sizes.
     pub memory: Option<u64>,

@@ -10,6 +10,7 @@ use super::socket::{Socket, close};
 use super::stream::Stream;
 use super::stream_memory::Memory;
 use super::tls::{self, NotAccepted};
+use crate::threads::Threads;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -24,6 +25,7 @@ pub struct StreamPort {
     addr: SocketAddr,
     #[cfg(not(madsim))]
     unix: Option<super::unix::Listener>,
+    threads: Threads,
     ports: Arc<Ports>,
 }
 
@@ -120,6 +122,7 @@ impl StreamPort {
             addr,
             #[cfg(not(madsim))]
             unix: None,
+            threads: Threads::default(),
             ports,
         })
     }
@@ -140,6 +143,11 @@ impl StreamPort {
     #[cfg(madsim)]
     pub fn listen_at(&mut self, _: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Serves its connections over TCP on these threads, which take turns.
+    pub fn spread(&mut self, threads: Threads) {
+        self.threads = threads;
     }
 
     /// The limits of the server.
@@ -164,23 +172,25 @@ impl StreamPort {
             if !has_room {
                 ports.pressure.note(Limited::Rejected);
             }
-            crate::sync::spawn(connection(Incoming {
+            connection(Incoming {
                 socket,
                 peer,
                 slot,
                 has_room,
                 refusals,
                 ports: ports.clone(),
-            }))
-            .abort_handle()
+            })
         };
         let tcp = ports.accept(&self.listener, self.addr, |socket, peer, slot| {
-            start(Arrived::Tcp(socket), peer, slot)
+            self.threads
+                .serve(socket, |socket| start(Arrived::Tcp(socket), peer, slot))
         });
         #[cfg(not(madsim))]
         if let Some(unix) = &self.unix {
             let peer = SocketAddr::from(([127, 0, 0, 1], 0));
             let next = || async { Ok((Arrived::Unix(unix.accept().await?), peer)) };
+            let start =
+                |socket, peer, slot| crate::sync::spawn(start(socket, peer, slot)).abort_handle();
             tokio::join!(tcp, ports.admit(next, self.addr, start));
             return;
         }
