@@ -3,9 +3,9 @@
 FROM rust:1-slim-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked -p kv --bins \
+RUN cargo build --profile dist --locked -p kv --bins \
  && mkdir /out \
- && cp target/release/ctrler target/release/kv target/release/kvctl /out/
+ && cp target/dist/ctrler target/dist/kv target/dist/kvctl /out/
 
 FROM debian:bookworm-slim
 # The servers run without privileges and can write only to /data.
