@@ -151,6 +151,10 @@ impl<P: Payload> Task<P> {
                 {
                     self.stream.expire("the session was idle for too long");
                 }
+                // Or one silent member could take all the time of the first write after an outage.
+                if self.stream.is_idle() && self.used.elapsed() > router::MEMORY {
+                    self.stream.forget_failures();
+                }
                 self.used = now();
                 self.stream.submit(ops, handle);
             }

@@ -24,6 +24,7 @@ pub use novelties::Novelty;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+pub(crate) use timing::MEMORY;
 use timing::attempt_deadline;
 use tokio::sync::Notify;
 use world::clock::{Duration, Instant, sleep, timeout};

@@ -7,6 +7,8 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(4), Duration::from_
 /// First and longest time for one attempt. The time doubles with each failure in a row. Only a
 /// server that hangs or is cut off costs the whole time: a closed connection fails at once.
 const ATTEMPT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
+/// Failures of so long ago say nothing about the next attempt.
+pub const MEMORY: Duration = ATTEMPT.1;
 /// A large request gets one more second per this number of bytes.
 const ATTEMPT_BYTES_PER_SEC: usize = 1 << 20;
 

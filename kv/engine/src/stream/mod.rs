@@ -120,6 +120,11 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
         self.new_epoch();
     }
 
+    /// The next failure counts as the first.
+    pub fn forget_failures(&mut self) {
+        self.failures = 0;
+    }
+
     /// Continues after a halt.
     pub fn resume(&mut self) {
         self.halted = false;
