@@ -353,6 +353,7 @@ impl Client {
             port: Port::Library,
             time: CommandTime::Until(now() + self.timeout()),
             doubts: Arc::default(),
+            stopped: None,
         };
         Box::pin(async move { Ok(self.inner.engine.execute(Write(ops), &caller).await?) })
     }

@@ -1,8 +1,9 @@
 //! The entry for all commands on keys, and what their callers share.
 //!
-//! Each kind of [`Work`] describes itself to [`route`](crate::route), and makes the attempts that
-//! [`drive`](crate::drive) asks for.
+//! Most commands need only a [`Burst`]. Each kind of [`Work`] describes itself to
+//! [`route`](crate::route), and makes the attempts that [`drive`](crate::drive) asks for.
 
+mod burst;
 mod calls;
 mod doubts;
 mod older;
@@ -11,13 +12,17 @@ mod port;
 mod read;
 mod reads;
 mod scans;
+mod sent;
+mod shape;
 mod together;
 mod writes;
 
+pub use burst::{Burst, Joined, RunSize};
 pub use doubts::Doubts;
 pub use port::{Port, are_spread, one_slot};
 pub use read::Read;
 pub use reads::Reads;
+pub use sent::{Came, Results, Sent};
 pub use writes::{Tentative, Write, Writes};
 
 use crate::cluster::Cluster;
@@ -25,6 +30,7 @@ use crate::failure::Failure;
 use crate::job::Job;
 use crate::jobs::Jobs;
 use crate::local::OwnGroup;
+use crate::route::Stop;
 use crate::shared::{Entries, Queries};
 use crate::timeouts::CommandTime;
 use kv_wire::Outcome;
@@ -51,6 +57,8 @@ pub struct Caller {
     pub time: CommandTime,
     /// Those of its connection.
     pub doubts: Arc<Doubts>,
+    /// What has stopped the command in its [`Burst`].
+    pub stopped: Option<Stop>,
 }
 
 /// An engine at work for one command of a caller.

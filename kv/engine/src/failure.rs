@@ -73,6 +73,11 @@ impl Failure {
         Failure::Unknown(reason.to_string(), None)
     }
 
+    /// That of a write whose entry nobody awaits any more.
+    pub(crate) fn server_stops() -> Failure {
+        Failure::unknown("the server stops")
+    }
+
     /// A [`Failure::InPart`].
     pub fn in_part(self) -> Failure {
         Failure::InPart(self.into())

@@ -2,6 +2,8 @@
 //! ports of a server and the Rust client both use it. Programs use `kv-client`.
 //!
 //! ```text
+//!  Burst ───────────────────────────────────┐
+//!    ▼ what it has left                     ▼
 //!  Engine::execute ─▶ route ─┬─ Shared ───▶ shared: one entry or query for many callers ─┐
 //!                      ▲     ├─ Job ──────▶ jobs: an attempt, or else a round at a home ─┤
 //!                      │     └─ Alone, Unlocked, Staged, Older, Parts ───────────────────┤
@@ -39,8 +41,8 @@ pub use cluster::{
     Settings, Waits,
 };
 pub use engine::{
-    Caller, Context, Doubts, Engine, Port, Programs, Read, Reads, Tentative, Work, Write, Writes,
-    are_spread, one_slot,
+    Burst, Caller, Came, Context, Doubts, Engine, Joined, Port, Programs, Read, Reads, Results,
+    RunSize, Sent, Tentative, Work, Write, Writes, are_spread, one_slot,
 };
 pub use failure::Failure;
 pub use job::{Allowance, Done, Job, Plain};

@@ -157,6 +157,11 @@ impl Allowed {
         self.until.saturating_duration_since(now())
     }
 
+    /// When it ends.
+    pub(crate) fn until(&self) -> Instant {
+        self.until
+    }
+
     /// The step has waited without success.
     pub fn ran_out(&self) {
         let Some(timeouts) = &self.timeouts else {

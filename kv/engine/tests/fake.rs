@@ -22,11 +22,13 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 pub const KEYS: [&str; 2] = ["b", "a"];
 
 /// The kinds of request that are due, in their order, each with its answer. `None`: it is lost.
+/// Sessions are opened without being due.
 #[derive(Default)]
 pub struct Groups(Mutex<VecDeque<(&'static str, Option<Response>)>>);
 
 fn kind(request: &Request) -> &'static str {
     match request {
+        Request::Open { .. } => "open",
         Request::Write { ops, .. } if ops.is_empty() => "filler",
         Request::Write { .. } => "write",
         Request::Read { .. } => "read",
@@ -52,7 +54,8 @@ impl LocalServer for Groups {
     }
 
     fn call(self: Arc<Self>, request: Request, _: Duration) -> BoxFuture<Response> {
-        if let Request::Open { .. } = request {
+        let is_due = |(due, _): &(&str, _)| *due == kind(&request);
+        if kind(&request) == "open" && !lock(&self.0).front().is_some_and(is_due) {
             return Box::pin(async { Response::Session(1) });
         }
         let (due, answer) = lock(&self.0).pop_front().unwrap_or(("nothing", None));
@@ -127,6 +130,7 @@ impl World {
             port: Port::Proxy,
             time: CommandTime::PerStep(TIMEOUT),
             doubts: Arc::default(),
+            stopped: None,
         };
         World {
             groups,

@@ -2,7 +2,7 @@
 
 use crate::fake::{KEYS, World};
 use bytes::Bytes;
-use kv_engine::{Failure, Port, Read, Room, Write, Writes};
+use kv_engine::{Burst, Came, Failure, Joined, Port, Read, Room, Write, Writes};
 use kv_redis::Reply;
 use kv_wire::api::{Op, Outcome, Response};
 use kv_wire::execute::HEAVY;
@@ -10,6 +10,8 @@ use kv_wire::line::{HOLD, Standing};
 use kv_wire::question::Answered;
 use kv_wire::step::{Batch, Obstacle, Step, Stepped};
 use kv_wire::txn::{ABSENT, Claim, Found, Look};
+use std::future::poll_fn;
+use world::clock::{Duration, sleep};
 use world::testing::block_on_test;
 
 const DONE: Outcome = Outcome::Written { len: 1 };
@@ -84,6 +86,71 @@ fn the_rest_of_a_run_that_has_met_a_lock_shares_one_round() {
         ];
         let done = world.execute(Writes(writes), script).await;
         assert_eq!(done, vec![Ok(vec![DONE]); 3]);
+    });
+}
+
+/// What comes of a burst of writes to the first key.
+async fn burst_of(world: &World, writes: usize) -> Vec<Came> {
+    let (context, mut burst) = (world.engine.context(&world.caller), Burst::default());
+    context.shards().await.expect("a configuration");
+    for _ in 0..writes {
+        assert_eq!(context.join_write(&mut burst, put(KEYS[0])), Joined::Yes);
+    }
+    assert_eq!(context.join_write(&mut burst, put(KEYS[1])), Joined::No);
+    let read = kv_redis::Read::Get(KEYS[0].into());
+    assert_eq!(context.join_read(&mut burst, read, false), Joined::Next);
+    let mut sent = context.send(burst).expect("it has writes");
+    poll_fn(|cx| context.poll_burst(&mut sent, cx))
+        .await
+        .collect()
+}
+
+#[test]
+fn a_write_that_its_burst_has_left_at_a_lock_does_not_try_the_shared_entry_again() {
+    block_on_test(async {
+        let mut world = World::start().await;
+        let script = [shared(1, Some(Obstacle::Locked(0)))];
+        let came = world.run(burst_of(&world, 3), script).await;
+        let [Came::Written(_), Came::Stopped(stop)] = came[..] else {
+            panic!("one is written, and the next is stopped");
+        };
+        world.caller.stopped = Some(stop);
+        let ran = Answered::Computed(vec![vec![DONE]], None);
+        let script = [("questions", stepped(Stepped::Answered(vec![ran])))];
+        assert_eq!(
+            world.execute(Write(put(KEYS[0])), script).await,
+            Ok(vec![DONE])
+        );
+    });
+}
+
+#[test]
+fn an_unknown_outcome_reaches_all_writes_of_a_burst_and_keeps_the_next_out() {
+    block_on_test(async {
+        let world = World::start().await;
+        let came = world
+            .run(burst_of(&world, 2), vec![("shared", None); 3])
+            .await;
+        let is_unknown = |came: &Came| matches!(came, Came::Failed(Failure::Unknown(..)));
+        assert!(came.len() == 2 && came.iter().all(is_unknown));
+        let context = world.engine.context(&world.caller);
+        assert_eq!(
+            context.join_write(&mut Burst::default(), put(KEYS[1])),
+            Joined::No
+        );
+    });
+}
+
+#[test]
+fn the_first_write_after_an_outage_has_time_for_a_second_attempt() {
+    block_on_test(async {
+        let world = World::start().await;
+        let lost = world.execute(Write(put(KEYS[0])), vec![("open", None); 3]);
+        assert!(matches!(lost.await, Err(Failure::Unavailable(_))));
+        sleep(Duration::from_secs(5)).await;
+        let script = [("open", None), shared(1, None)];
+        let done = world.execute(Write(put(KEYS[0])), script).await;
+        assert_eq!(done, Ok(vec![DONE]));
     });
 }
 

@@ -24,6 +24,9 @@ impl Limits {
 /// Bytes of an inline request, or of a length that does not end.
 pub const MAX_LINE: usize = 64 << 10;
 
+/// Arguments for which there is room before they arrive.
+const FEW_ARGUMENTS: usize = 16;
+
 /// The limits of Redis. What exceeds them is taken for bytes that make no sense.
 const SENSIBLE: Limits = Limits {
     arguments: i32::MAX as usize,
@@ -145,7 +148,7 @@ impl Parser {
                         };
                         self.missing = usize::try_from(count).unwrap_or(0);
                         // The number is a claim: memory is taken as arguments arrive.
-                        self.arguments.reserve(self.missing.min(16));
+                        self.arguments.reserve(self.missing.min(FEW_ARGUMENTS));
                         continue;
                     }
                     Some(_) => match self.inline(buffer)? {
@@ -206,6 +209,14 @@ impl Parser {
                 self.held = 0;
                 return Ok(Some(std::mem::take(&mut self.arguments)));
             }
+        }
+    }
+
+    /// Takes back the list of a request's arguments, so that the next needs no new one.
+    pub fn reuse(&mut self, mut arguments: Vec<Bytes>) {
+        if self.arguments.capacity() == 0 && arguments.capacity() <= FEW_ARGUMENTS {
+            arguments.clear();
+            self.arguments = arguments;
         }
     }
 

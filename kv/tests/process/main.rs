@@ -17,6 +17,7 @@ mod program;
 mod secured;
 
 mod addresses;
+mod allocations;
 mod alone;
 mod autopilot;
 mod backups;
@@ -55,6 +56,8 @@ mod replaced;
 mod scripts;
 mod stops;
 mod survival;
+#[cfg(target_os = "linux")]
+mod threads;
 mod tls;
 mod transactions;
 mod transfers;

@@ -38,10 +38,15 @@ pub struct Histogram {
 impl Histogram {
     /// Counts one duration.
     pub fn observe(&self, took: Duration) {
+        self.observe_many(took, 1);
+    }
+
+    /// Counts it so many times.
+    pub fn observe_many(&self, took: Duration, count: u64) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let bucket = u64::BITS - micros.saturating_sub(1).leading_zeros();
-        self.buckets[(bucket as usize).min(BUCKETS - 1)].add(1);
-        self.micros.add(micros);
+        self.buckets[(bucket as usize).min(BUCKETS - 1)].add(count);
+        self.micros.add(micros.saturating_mul(count));
     }
 
     /// Forgets what it has counted.

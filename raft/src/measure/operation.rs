@@ -133,9 +133,14 @@ struct Ended {
 impl Operations {
     /// Counts one.
     pub fn add(&self, port: Port, kind: Kind, outcome: Outcome, took: Duration) {
+        self.add_many(port, kind, outcome, took, 1);
+    }
+
+    /// Counts so many that are alike.
+    pub fn add_many(&self, port: Port, kind: Kind, outcome: Outcome, took: Duration, count: u64) {
         let ended = &self.0[port as usize][kind as usize];
-        ended.outcomes[outcome as usize].add(1);
-        ended.times.observe(took);
+        ended.outcomes[outcome as usize].add(count);
+        ended.times.observe_many(took, count);
     }
 
     /// How many have ended so.
@@ -249,7 +254,7 @@ impl Drop for Operation<'_> {
             Some(port) => (&measures.operations, port),
             None => (&measures.steps, Port::Native),
         };
-        (0..self.count).for_each(|_| requests.add(port, self.kind, self.outcome, total));
+        requests.add_many(port, self.kind, self.outcome, total, self.count as u64);
         // Changes of members and leaders take their time.
         if self.kind != Kind::Other
             && measures.is_slow(total)

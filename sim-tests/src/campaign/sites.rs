@@ -12,6 +12,7 @@ pub const ALL: &[(&str, u64)] = &[
     ("call: it is given up, and arrives later", 40),
     ("call: it is lost", 40),
     ("call: its caller is slow to take the answer", 100),
+    ("connection: a command stays out of its burst", 500),
     ("txn: a lock counts as old", 200),
     ("txn: an open one counts as old", 60),
     (TIMEOUT, 80),

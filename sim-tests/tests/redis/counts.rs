@@ -124,9 +124,11 @@ async fn a_script_in_one_group_is_one_entry_and_one_that_only_reads_is_none() {
             format!("eval {ADD_JOB} 2 id events job: total"),
             "eval return(redis.call('hlen','job:'..redis.call('get',KEYS[1]))) 1 id",
         );
+        // The library gets both scripts, and then a burst opens the session of its first key.
         pipe(&mut redis, &format!("{add};{read}")).await;
+        ask(&mut redis, &add).await;
         let adds = async {
-            for n in 2..32 {
+            for n in 3..33 {
                 assert_eq!(ask(&mut redis, &add).await, Reply::Integer(2 * n));
             }
         };

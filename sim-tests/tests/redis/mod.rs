@@ -2,6 +2,7 @@
 
 mod acl;
 mod blocking;
+mod bursts;
 mod collections;
 mod connections;
 mod counts;

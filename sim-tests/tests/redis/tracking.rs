@@ -2,6 +2,7 @@
 
 use super::counts::on;
 use super::*;
+use world::observe::sink::hits;
 
 /// A connection that tracks, and the one that gets its invalidations.
 async fn caching(options: &str) -> (Connection, Connection) {
@@ -75,6 +76,10 @@ async fn a_write_through_the_same_server_is_answered_behind_its_invalidation() {
                     .contains("tracking_total_keys:0")
             );
         }
+        // A burst would not wait for that.
+        let bursts = hits("burst: it is sent");
+        pipe(&mut other, "set a0 2;set a0 3").await;
+        assert_eq!(hits("burst: it is sent"), bursts);
     })
     .await;
 }

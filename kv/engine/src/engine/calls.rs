@@ -57,6 +57,15 @@ impl Context<'_> {
         }
     }
 
+    /// Takes in the failure of a shared entry, which had the time of its most hurried write.
+    pub(super) fn note_failed_entry(self, allowed: &Allowed, failure: &Failure) {
+        match failure {
+            Failure::Unavailable(_) => allowed.ran_out(),
+            _ => allowed.failed(),
+        }
+        self.note_doubt(failure);
+    }
+
     /// Waits until no earlier write of the caller can take effect any more.
     pub async fn settle(self) -> Result<(), Failure> {
         while let Some(lane) = self.caller.doubts.first() {
@@ -85,6 +94,7 @@ impl Context<'_> {
             Ok(shards) => self.engine.jobs.run_of(jobs, shards, has_met),
             Err(failure) => return vec![Err(failure)],
         };
+        run.stopped = self.caller.stopped;
         match self
             .call(named, |cluster| run.carry_out(cluster.timeout()))
             .await

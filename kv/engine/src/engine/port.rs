@@ -94,9 +94,10 @@ impl<'a> Context<'a> {
     }
 
     /// Where a read of a shard may share a query.
-    pub(super) fn queried_with(self, shard: ShardId, read_only: bool) -> Option<To> {
-        let (to, _) = self.shared_with(shard, read_only)?;
-        (to == To::Here || self.engine.cluster.may_have(shard, Novelty::Questions)).then_some(to)
+    pub(super) fn queried_with(self, shard: ShardId, read_only: bool) -> Option<(To, Allowed)> {
+        let has_queries = || self.engine.cluster.may_have(shard, Novelty::Questions);
+        self.shared_with(shard, read_only)
+            .filter(|(to, _)| *to == To::Here || has_queries())
     }
 
     /// The failure of a command with these keys. Redis clients know the rule that holds below level

@@ -1,7 +1,7 @@
 //! Takes the consecutive writes of a caller along their routes, in their order. A *run* of writes
 //! to one group goes together. A single write is a run of one.
 
-use super::port::{Port, are_spread, one_slot};
+use super::port::Port;
 use super::{Context, Work};
 use crate::cluster::{Cluster, Fits};
 use crate::drive::{Task, drive};
@@ -13,12 +13,10 @@ use ctrler_client::config::ShardId;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome, check_write};
-use kv_wire::capacity::Size;
+use kv_wire::slot;
 use kv_wire::step::{Batch, Share, Written};
-use kv_wire::{limits, slot};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use world::clock::now;
 
 type Outcomes = Result<Vec<Outcome>, Failure>;
 
@@ -44,7 +42,7 @@ pub(super) struct Writing<'a> {
     first: (ShardId, Shape),
     /// It has been on no route yet.
     is_fresh: bool,
-    /// What has stopped it in the run of the write before it.
+    /// What has stopped it in its burst, or in the run of the write before it.
     stopped: Option<Stop>,
     /// That of a [`Tentative`].
     room: Option<Arc<Room>>,
@@ -101,7 +99,7 @@ async fn write_each(
         shards,
         first: (0, Shape::new(Kind::Write, Span::Shard)),
         is_fresh: true,
-        stopped: None,
+        stopped: context.caller.stopped,
         room,
         spread: None,
         has_met: false,
@@ -164,76 +162,10 @@ impl Task for Writing<'_> {
     }
 }
 
-impl Context<'_> {
-    /// Whether the keys of a write seem to be of several groups.
-    pub async fn spans_groups(self, ops: &[Op]) -> Result<bool, Failure> {
-        let span = self.span(ops, self.shards().await?);
-        Ok(self.is_large(ops) || span.is_ok_and(|(_, span)| span == Span::Groups))
-    }
-
-    /// The lowest shard of a write, and where its keys seem to be.
-    fn span(self, ops: &[Op], shards: u32) -> Result<(ShardId, Span), Failure> {
-        let (home, is_alone) = limits::home(ops, shards).map_err(Failure::Invalid)?;
-        if is_alone {
-            return Ok((home, Span::Shard));
-        }
-        let (own, mut keys) = (self.destination(home), ops.iter().flat_map(Op::key_list));
-        match keys.all(|key| self.destination(slot::shard(key, shards)) == own) {
-            true => Ok((home, Span::Group)),
-            false => Ok((home, Span::Groups)),
-        }
-    }
-
-    /// Whether a write takes [`Route::Staged`].
-    fn is_large(self, ops: &[Op]) -> bool {
-        match Size::of(ops) {
-            Size::Small => false,
-            Size::Slow => self.own_level() >= 4,
-            Size::Large => self.own_level() >= 4 || self.sends_steps(),
-        }
-    }
-}
-
 impl Writing<'_> {
-    /// The lowest shard of a write and what it is, or why its port does not take it.
+    /// See [`Context::shape_of`].
     pub(super) fn shape_of(&self, ops: &[Op]) -> Result<(ShardId, Shape), Failure> {
-        let (context, keys) = (self.context, || ops.iter().flat_map(Op::key_list));
-        if !context.has_sessions() {
-            one_slot(keys())?;
-        }
-        let kind = match ops {
-            _ if self.room.is_some() => Kind::Program,
-            [Op::Redis(kv_redis::Op::Write(kv_redis::Write::Delete(keys)))]
-                if context.caller.port == Port::Proxy && are_spread(keys) =>
-            {
-                Kind::Delete
-            }
-            _ if ops.iter().any(returns_value) => Kind::WriteWithValue,
-            _ => Kind::Write,
-        };
-        let is_large = context.is_large(ops);
-        // A DEL beyond the limits is done in parts.
-        if !is_large && kind != Kind::Delete {
-            check_write(ops).map_err(Failure::Invalid)?;
-        }
-        let (home, span) = match is_large {
-            true => (
-                keys().next().map_or(0, |key| slot::shard(key, self.shards)),
-                Span::Groups,
-            ),
-            false => context.span(ops, self.shards)?,
-        };
-        let reads = |op: &Op| matches!(op, Op::Redis(kv_redis::Op::Read(_)) | Op::Expect { .. });
-        let shape = Shape {
-            kind,
-            span,
-            needs_steps: span != Span::Shard
-                || are_spread(keys())
-                || ops.iter().any(|op| op.words().is_some()),
-            is_large,
-            only_reads: span == Span::Groups && ops.iter().all(reads),
-        };
-        Ok((home, shape))
+        self.context.shape_of(ops, self.shards, self.room.is_some())
     }
 
     pub(super) fn end_first(&mut self, result: Outcomes) {
@@ -264,16 +196,11 @@ impl Writing<'_> {
         let count = 1 + behind.take_while(goes_along).count();
         let run = Share::Run(self.rest.drain(..count).collect());
         world::mark!("write: a run is sent");
-        let carried = (context.engine.entries).carry((to, home), run, now() + allowed.left());
+        let carried = (context.engine.entries).carry((to, home), run, allowed.until());
         let (written, stopped) = match carried.await {
             Ok(carried) => carried,
             Err(failure) => {
-                // The entry had the time of its most hurried write.
-                match failure {
-                    Failure::Unavailable(_) => allowed.ran_out(),
-                    _ => allowed.failed(),
-                }
-                context.note_doubt(&failure);
+                context.note_failed_entry(&allowed, &failure);
                 self.done.resize(self.done.len() + count, Err(failure));
                 return Ok(());
             }
@@ -413,13 +340,5 @@ impl Writing<'_> {
             Ok(None) | Err(_) => return,
         };
         self.rest.clear();
-    }
-}
-
-fn returns_value(op: &Op) -> bool {
-    match op {
-        Op::Redis(kv_redis::Op::Write(write)) => write.returns_value(),
-        Op::Redis(kv_redis::Op::Read(_)) => true,
-        _ => false,
     }
 }

@@ -16,6 +16,8 @@ mod transact;
 mod travel;
 
 pub use home::HomeQueue;
+pub(crate) use notes::Attempt;
+pub(crate) use transact::computed;
 
 use crate::cluster::{Cluster, Waits};
 use crate::drive::{Task, drive};
@@ -32,6 +34,7 @@ use kv_wire::api::Outcome;
 use kv_wire::capacity::UNADMITTED_KEYS;
 use kv_wire::line::Ticket;
 use kv_wire::round::{Fate, Home, Report};
+use kv_wire::txn::effects::Effects;
 use notes::{Attempts, Notes, joined};
 use plan::{Load, Plan};
 use queue::{Lane, Rounds, late};
@@ -61,6 +64,8 @@ pub(crate) struct Run<'a> {
     /// By its keys and their notes.
     home: Home,
     has_met: bool,
+    /// What has stopped it at its leader, in its burst.
+    pub(crate) stopped: Option<Stop>,
     /// How often a round has left it out without a reason.
     misses: usize,
     with_source: bool,
@@ -90,6 +95,23 @@ impl Jobs {
 
     pub(crate) fn is_noted<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> bool {
         self.notes.of(keys).is_some()
+    }
+
+    /// Whether a job is a script that seems to need only these keys, and to have them to itself.
+    pub(crate) fn has_only(&self, job: &dyn Job, keys: &[Bytes]) -> bool {
+        (job.kind() == Kind::Script && keys.len() <= UNADMITTED_KEYS && !job.is_large())
+            && (!self.is_noted(keys) && !self.rounds.transactor.learned.knows(job))
+    }
+
+    /// Whether the leader of a shard's group runs scripts.
+    pub(crate) fn has_leader(&self, shard: ShardId) -> bool {
+        self.rounds.transactor.leader_of(shard).is_some()
+    }
+
+    /// Begins to commit effects. `None`: another job of this server is changing what they read.
+    pub(crate) fn attempt_of(&self, effects: &Effects) -> Option<Attempt> {
+        let changed = effects.parts.values().flat_map(|part| part.subjects());
+        self.attempts.begin(effects.keys(), changed)
     }
 
     /// The first jobs that go together, at least one. `has_met`: the first has met a lock.
@@ -160,6 +182,7 @@ impl Jobs {
             shape,
             home,
             has_met: meets,
+            stopped: None,
             misses: 0,
             with_source: false,
             ticket: None,
@@ -191,8 +214,9 @@ impl Task for Run<'_> {
     }
 
     async fn attempt(&mut self, route: Route) -> Result<Done, Failure> {
+        let stopped = self.stopped.take();
         let lane = match route {
-            Route::Leader => return self.at_leader().await,
+            Route::Leader => return self.at_leader(stopped).await,
             Route::Attempt | Route::Staged => return Box::pin(self.alone(route)).await,
             Route::Aside(shard) => {
                 Lane::Aside(self.jobs.rounds.transactor.cluster.first_beside(shard))
@@ -221,24 +245,22 @@ impl Run<'_> {
 
     /// No outcome leaves before the entry, or the quorum round of the query, confirms what was
     /// read.
-    async fn at_leader(&mut self) -> Result<Done, Failure> {
+    async fn at_leader(&mut self, stopped: Option<Stop>) -> Result<Done, Failure> {
         let (transactor, shard) = (&self.jobs.rounds.transactor, self.home.shard);
         let ran = async {
             let (outcomes, effects) = transactor
                 .at_leader(shard, &self.plans, self.deadline)
                 .await?;
             if let Some(effects) = effects {
-                let changed = effects.parts.values().flat_map(|part| part.subjects());
-                let _attempt = self
-                    .jobs
-                    .attempts
-                    .begin(effects.keys(), changed)
-                    .ok_or(Stop::Met)?;
+                let _attempt = self.jobs.attempt_of(&effects).ok_or(Stop::Met)?;
                 transactor.commit(shard, effects, self.deadline).await?;
             }
             Ok(outcomes)
         };
-        let ran = ran.await;
+        let ran = match stopped {
+            Some(stop) => Err(stop.into()),
+            None => ran.await,
+        };
         self.home.locks |= matches!(
             ran,
             Err(Failure::Stopped(

@@ -5,10 +5,11 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_wire::round::Home;
 use lru::LruCache;
+use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use world::clock::{Duration, Instant, now};
 use world::sync::lock;
 
@@ -86,11 +87,11 @@ impl Notes {
 }
 
 /// The keys of the first attempts that are under way.
-#[derive(Default)]
-pub(super) struct Attempts(Mutex<BTreeSet<u64>>);
+#[derive(Clone, Default)]
+pub(super) struct Attempts(Arc<Mutex<BTreeSet<u64>>>);
 
 /// One of them, until this is dropped.
-pub(super) struct Attempt<'a>(&'a Attempts, Vec<u64>);
+pub(crate) struct Attempt(Attempts, SmallVec<[u64; 2]>);
 
 impl Attempts {
     /// Begins one that will lock or change the `taken` keys. `None`: another has a `wanted` one.
@@ -98,19 +99,19 @@ impl Attempts {
         &self,
         mut wanted: impl Iterator<Item = &'a Bytes>,
         taken: impl Iterator<Item = &'a Bytes>,
-    ) -> Option<Attempt<'_>> {
+    ) -> Option<Attempt> {
         let mut all = lock(&self.0);
         if !all.is_empty() && wanted.any(|key| all.contains(&hash(key))) {
             return None;
         }
         Some(Attempt(
-            self,
+            self.clone(),
             taken.map(hash).filter(|key| all.insert(*key)).collect(),
         ))
     }
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for Attempt {
     fn drop(&mut self) {
         let mut all = lock(&self.0.0);
         self.1.iter().for_each(|key| _ = all.remove(key));

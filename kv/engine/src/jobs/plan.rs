@@ -103,6 +103,12 @@ impl Learned {
         })
     }
 
+    /// Whether jobs like this one have needed keys that they do not name.
+    pub(super) fn knows(&self, job: &dyn Job) -> bool {
+        let all = lock(&self.0);
+        !all.is_empty() && job.habit().is_some_and(|habit| all.contains(&habit))
+    }
+
     /// Takes in the keys of a run. One at a leader has none: there an unnamed key costs nothing.
     pub(super) fn learn(&self, plan: &Plan) {
         let used = &lock(&plan.last).used;

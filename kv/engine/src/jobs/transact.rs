@@ -40,6 +40,18 @@ pub(super) struct Terms {
 /// The outcomes of the first jobs, and the effects without which those do not count.
 pub(super) type Computed = (Vec<Vec<Outcome>>, Option<Box<Effects>>);
 
+/// What a leader has made of so many jobs. `None`: it has not tried them.
+pub(crate) fn computed(answered: Answered, jobs: usize) -> Option<Result<Computed, Stop>> {
+    match answered {
+        Answered::Computed(all, effects) if (1..=jobs).contains(&all.len()) => {
+            world::mark!("script: its group's leader has run it");
+            Some(Ok((all, effects)))
+        }
+        Answered::Stopped(obstacle) => Some(Err(obstacle.into())),
+        _ => None,
+    }
+}
+
 /// Whether there are to be no outcomes and no effects, because of what a job has stored.
 type Refuses = fn(&Scratch<'static>) -> bool;
 
@@ -59,14 +71,9 @@ impl Transactor {
     ) -> Result<Computed, Failure> {
         let to = To::Group(self.leader_of(shard).ok_or(Stop::Unshared)?);
         let left = deadline.saturating_duration_since(now());
-        match timeout(left / 2, self.ask_leader((to, shard), plans)).await {
-            Ok(Answered::Computed(all, effects)) if (1..=plans.len()).contains(&all.len()) => {
-                world::mark!("script: its group's leader has run it");
-                Ok((all, effects))
-            }
-            Ok(Answered::Stopped(obstacle)) => Err(obstacle.into()),
-            _ => Err(Stop::Unshared.into()),
-        }
+        let answered = timeout(left / 2, self.ask_leader((to, shard), plans)).await;
+        let ran = answered.ok().and_then(|one| computed(one, plans.len()));
+        Ok(ran.unwrap_or(Err(Stop::Unshared))?)
     }
 
     async fn ask_leader(&self, to: (To, ShardId), plans: &[Arc<Plan>]) -> Answered {

@@ -72,29 +72,39 @@ impl Entries {
     /// Carries out a share, of which `shard` is one shard. A connection has one at a time.
     pub(crate) async fn carry(
         &self,
-        (to, shard): (To, ShardId),
+        to: (To, ShardId),
         share: Share,
         deadline: Instant,
     ) -> Result<Carried, Failure> {
-        let (done, carried) = oneshot::channel();
         // A step has the time of its most hurried owner, which is too little for a blocking pop.
-        let is_patient = deadline > now() + PATIENT;
-        let wanted = is_patient.then(|| Arc::new(()));
+        let wanted = (deadline > now() + PATIENT).then(|| Arc::new(()));
+        let carried = self.add(to, share, deadline, wanted.as_ref().map(Arc::downgrade));
+        carried
+            .await
+            .unwrap_or_else(|_| Err(Failure::server_stops()))
+    }
+
+    /// The same without a future. `wanted`: it is a blocking pop, and lives as long as this.
+    pub(crate) fn add(
+        &self,
+        (to, shard): (To, ShardId),
+        share: Share,
+        deadline: Instant,
+        wanted: Option<Weak<()>>,
+    ) -> oneshot::Receiver<Result<Carried, Failure>> {
+        let ((done, carried), is_patient) = (oneshot::channel(), wanted.is_some());
         let owner = Owner {
             deadline,
             done,
-            wanted: wanted.as_ref().map(Arc::downgrade),
+            wanted,
         };
-        self.0.add(
-            (to, is_patient),
-            Item {
-                share,
-                shard,
-                owner,
-            },
-        );
-        let stops = |_| Err(Failure::unknown("the server stops"));
-        carried.await.unwrap_or_else(stops)
+        let item = Item {
+            share,
+            shard,
+            owner,
+        };
+        self.0.add((to, is_patient), item);
+        carried
     }
 }
 

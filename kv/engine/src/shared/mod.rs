@@ -4,7 +4,7 @@
 mod entries;
 mod queries;
 
-pub(crate) use entries::Entries;
+pub(crate) use entries::{Carried, Entries};
 pub(crate) use queries::{Queries, request};
 
 use ctrler_client::config::GroupId;

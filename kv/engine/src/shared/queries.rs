@@ -40,21 +40,25 @@ impl Queries {
     }
 
     /// The answers to the first questions, in their order. None: there was no room for them.
-    pub(crate) async fn ask(
+    pub(crate) async fn ask(&self, to: (To, ShardId), questions: Vec<Question>) -> Vec<Answered> {
+        let answered = self.add(to, questions).await;
+        answered.unwrap_or_else(|_| vec![Answered::Open])
+    }
+
+    /// The same without a future. If the query fails, no answers come.
+    pub(crate) fn add(
         &self,
         (to, shard): (To, ShardId),
         questions: Vec<Question>,
-    ) -> Vec<Answered> {
+    ) -> oneshot::Receiver<Vec<Answered>> {
         let (done, answered) = oneshot::channel();
-        self.0.add(
-            to,
-            Item {
-                questions,
-                shard,
-                done,
-            },
-        );
-        answered.await.unwrap_or_else(|_| vec![Answered::Open])
+        let item = Item {
+            questions,
+            shard,
+            done,
+        };
+        self.0.add(to, item);
+        answered
     }
 
     /// The answer to one question.
@@ -104,7 +108,8 @@ impl Carrier for Sender {
         if items.len() > 1 {
             world::mark!("read: several connections share a query");
         }
-        let (shard, mut all) = (items[0].shard, Vec::new());
+        let count = items.iter().map(|item| item.questions.len()).sum();
+        let (shard, mut all) = (items[0].shard, Vec::with_capacity(count));
         let take = |mut item: Item| {
             let count = item.questions.len();
             all.append(&mut item.questions);

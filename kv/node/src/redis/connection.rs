@@ -1,15 +1,17 @@
 //! A connection: bytes in, commands in their order, replies out in the same order.
 //!
-//! The commands of a pipeline take effect one after the other. Consecutive writes go together,
-//! so that they share a log entry. So do consecutive scripts, and consecutive reads are served at
-//! one moment. Between these kinds the connection waits. A read with a long reply takes effect when
-//! it is repeated, so nothing behind it begins before that.
+//! The commands of a pipeline take effect one after the other, mostly in a [`burst`]. Otherwise
+//! too, consecutive writes go together, so that they share a log entry. So do consecutive scripts,
+//! and consecutive reads are served at one moment. Between these kinds the connection waits. A read
+//! with a long reply takes effect when it is repeated, so nothing behind it begins before that.
 //!
 //! Many clients send a whole pipeline before they read a reply. While such a client takes none, no
 //! command is begun, and what it sends is kept as a backlog: requests are small where replies are
 //! large. When the backlog is full, every command that is not begun gets an error.
 
 mod ahead;
+mod begin;
+mod burst;
 mod in_order;
 mod inbox;
 mod intake;
@@ -20,16 +22,13 @@ mod pushes;
 mod watch;
 
 use super::port::Port;
-use super::pubsub::Announced;
-use super::session::{Begun, Done, LongRead, Phase, SHORT, Session, Shown};
+use super::session::{Done, LongRead, Phase, SHORT, Session, Shown};
 use super::stop::Running;
-use ahead::{Ahead, Request};
-use bytes::Bytes;
+use ahead::Ahead;
 use inbox::Inbox;
 use intake::Intake;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
-use kv_wire::api::MAX_BATCH_BYTES;
 use outbox::Outbox;
 use pending::{Pending, Work};
 use std::collections::VecDeque;
@@ -42,13 +41,15 @@ use std::task::{Context, Poll};
 use tokio::sync::OwnedSemaphorePermit;
 use watch::{Verdict, Watch};
 use world::clock::{Instant, now};
-use world::net::{BoxFuture, Connection, FLOOR, Incoming, Memory, Stream};
+use world::net::{BoxFuture, Connection, Incoming, Memory, Stream};
 use world::sync::{apart_while, seldom, uninterrupted};
 
 /// Bytes counted for a command under way besides its arguments and its reply.
 const COMMAND_BYTES: usize = 1 << 10;
 /// Commands for which an idle connection keeps room in its queues.
 const IDLE_ROOM: usize = 4;
+/// Bytes of a buffer that an idle connection keeps. Like its task, they are outside the budget.
+const IDLE_BYTES: usize = 512;
 /// Bytes of requests from which a connection is served on other threads. Parsing a million words,
 /// or freeing them, takes longer than other connections may wait.
 const LARGE_BYTES: usize = 4 << 20;
@@ -105,7 +106,9 @@ struct Served<'a> {
     outbox: Outbox,
     watch: Watch,
     intake: Intake,
-    /// Commands begun, in order.
+    /// Bytes for the replies to the burst that is under way.
+    burst_replies: usize,
+    /// Other commands that are begun, in order.
     pending: Pending,
     /// Commands before those that are done, and wait for room in the outbox.
     done: VecDeque<Done>,
@@ -130,6 +133,8 @@ struct Served<'a> {
     turn: usize,
     /// The socket has had nothing to read in this turn, and will wake the task.
     is_drained: bool,
+    /// Its last read in this turn has left nothing in the socket.
+    has_emptied: bool,
     /// The last attempt to read found no memory.
     starved: bool,
     /// It was one to read ahead; the backlog had no memory, or had reached its limit.
@@ -150,6 +155,7 @@ impl<'a> Served<'a> {
             outbox: Outbox::default(),
             watch: Watch::new(),
             intake: Intake::Open,
+            burst_replies: 0,
             pending: Pending::default(),
             done: VecDeque::new(),
             sizes: VecDeque::new(),
@@ -162,6 +168,7 @@ impl<'a> Served<'a> {
             refusal: Reply::Null,
             turn: Threshold::ConnectionTurn.get(),
             is_drained: false,
+            has_emptied: false,
             starved: false,
             reads_ahead: false,
             backlog_starved: false,
@@ -205,7 +212,8 @@ impl<'a> Served<'a> {
     /// Does what can be done. Ready with a read whose long reply has its memory now, or with `None`
     /// when the connection ends.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Box<LongRead>>>> {
-        (self.turn, self.is_drained) = (Threshold::ConnectionTurn.get(), false);
+        (self.turn, self.is_drained, self.has_emptied) =
+            (Threshold::ConnectionTurn.get(), false, false);
         (self.hearing).take_if(|hearing| hearing.as_mut().poll(cx).is_ready());
         // Before a blocked command may pop: its client may be gone.
         while self.session.is_blocked()
@@ -219,14 +227,21 @@ impl<'a> Served<'a> {
             while self.turn > 0 && (self.collect(cx) | self.begin() | self.read(cx)?) {
                 self.turn = self.turn.saturating_sub(1);
             }
-            if self.sizes.is_empty() && self.inbox.silent().is_some() && self.inbox.half().is_none()
-            {
+            if self.send_burst() {
+                continue;
+            }
+            let is_silent = self.inbox.silent().is_some() && self.inbox.half().is_none();
+            if is_silent && self.sizes.is_empty() && !self.session.has_sent_burst() {
                 self.session.caught_up();
             }
             if !self.feed(cx) || !self.deliver(cx) {
                 return Poll::Ready(Ok(None));
             }
             let mut again = self.write(cx)? && !self.is_at_rest();
+            if !again && self.turn > 0 && self.is_calm(cx) {
+                self.memory.settle(self.held(), self.inbox.backlog());
+                return Poll::Pending;
+            }
             match self.poll_long(cx) {
                 Poll::Ready(Some(read)) => return Poll::Ready(Ok(Some(read))),
                 Poll::Ready(None) => again = true,
@@ -294,7 +309,11 @@ impl<'a> Served<'a> {
     /// Bytes of memory that the connection takes, without its backlog.
     fn held(&self) -> usize {
         let requests = self.inbox.held() + self.ahead.held();
-        requests + self.pending_bytes + self.outbox.held() + self.session.held()
+        requests
+            + self.burst_bytes()
+            + self.pending_bytes
+            + self.outbox.held()
+            + self.session.held()
     }
 
     /// Whether nothing is under way, and all replies are sent.
@@ -304,11 +323,17 @@ impl<'a> Served<'a> {
 
     /// Whether the replies to all commands that were begun are sent.
     fn is_answered(&self) -> bool {
-        self.sizes.is_empty() && self.long.is_none() && self.outbox.is_empty()
+        self.sizes.is_empty()
+            && self.long.is_none()
+            && self.outbox.is_empty()
+            && !self.session.has_sent_burst()
     }
 
     fn is_under_way(&self) -> bool {
-        !self.pending.is_empty() || !self.done.is_empty() || self.repeats()
+        !self.pending.is_empty()
+            || !self.done.is_empty()
+            || self.repeats()
+            || self.session.has_sent_burst()
     }
 
     /// Whether the next reply can be taken in.
@@ -316,152 +341,12 @@ impl<'a> Served<'a> {
         self.long.is_none() && self.outbox.has_room()
     }
 
-    /// Whether another command may be begun. One at a time always may, whatever others hold.
-    fn has_room(&mut self) -> bool {
-        let may = self.next.is_none() && self.phase != Phase::Alone;
-        let bytes = self.held() + COMMAND_BYTES + SHORT;
-        (may && self.sizes.len() < Threshold::PendingCommands.get() && self.takes_reply())
-            && (self.is_answered() || self.memory.try_hold(bytes))
-    }
-
-    /// Begins the commands that have arrived, as far as their order allows. Returns whether there
-    /// were any.
-    fn begin(&mut self) -> bool {
-        let mut began = false;
-        if !self.is_under_way() {
-            self.phase = Phase::Any;
-            if let Some((phase, command)) = self.next.take() {
-                self.push(phase, command);
-                began = true;
-            }
-        }
-        while self.turn > 0
-            && let Some(request) = self.next_request()
-        {
-            (self.turn, began) = (self.turn - 1, true);
-            match (request.words, &self.intake) {
-                (Ok(words), Intake::Open) => self.begin_one(words, request.announced),
-                (Ok(_), _) => self.refused += 1,
-                (Err(error), Intake::Open) if request.is_too_large => {
-                    if let Begun::Now(done) = self.session.refuse(error) {
-                        self.push_done(done);
-                    }
-                }
-                (Err(_), _) if request.is_too_large => self.refused += 1,
-                (Err(error), Intake::Open) => {
-                    self.close_intake();
-                    self.push_done(Done::reply(error));
-                }
-                (Err(_), _) => self.close_intake(),
-            }
-        }
-        self.look_ahead();
-        began
-    }
-
-    /// The next request, if it may be begun now.
-    fn next_request(&mut self) -> Option<Request> {
-        let open = match self.intake {
-            Intake::Closed => return None,
-            Intake::Refusing => false,
-            Intake::Open => true,
-        };
-        // Without bytes the parser is asked anyway: it finds that the connection must read.
-        let arrived = !self.ahead.is_empty() || self.inbox.has_bytes();
-        if open && arrived && !self.has_room() {
-            return None;
-        }
-        if let Some(first) = self.ahead.first() {
-            return match open && self.is_early(first) {
-                true => None,
-                false => self.ahead.pop(),
-            };
-        }
-        let request = self.parse()?;
-        if open && self.is_early(&request) {
-            self.ahead.push(request, &self.session);
-            return None;
-        }
-        Some(request)
-    }
-
-    /// Whether a request must wait before it is begun.
-    fn is_early(&self, request: &Request) -> bool {
-        request.words.as_ref().is_ok_and(|words| {
-            self.hearing.is_some() && Session::needs_users(words)
-                || self.is_under_way() && Session::changes_replies(words)
-        })
-    }
-
-    fn begin_one(&mut self, request: Vec<Bytes>, announced: Option<Announced>) {
-        let argument = |argument: &Bytes| argument.len() + size_of::<Bytes>();
-        let mut size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
-        let held = self.session.held();
-        let begun = self.session.begin(request, announced);
-        // A transaction takes its memory along. Outside of the account while there is room: it may
-        // wait for others whose replies wait for this connection's memory.
-        let mut queued = held.saturating_sub(self.session.held());
-        if size > MAX_BATCH_BYTES {
-            (size, queued) = (COMMAND_BYTES, queued + size);
-        }
-        let size = match self.port.shared.execute(queued) {
-            Some(permit) => (size, Some(permit)),
-            None => (size + queued, None),
-        };
-        match begun {
-            Begun::Now(done) => self.push_done(done),
-            Begun::Quit(done) => {
-                self.close_intake();
-                self.push_done(done);
-            }
-            Begun::Later(phase, command) => self.queue(phase, Work::Future(command), size),
-            Begun::Write(write) => {
-                self.queue(self.session.phase_of(&write.ops), Work::Write(write), size)
-            }
-            Begun::Read(read) => self.queue(Phase::Read, Work::Read(read), size),
-            Begun::Script(script) => self.queue(Phase::Script, Work::Script(script), size),
-        }
-        let hoards = self.session.held() > FLOOR;
-        self.watch.hoards = hoards.then(|| self.watch.hoards.unwrap_or_else(now));
-    }
-
-    /// Lets a command of `size` bytes run, now or when those before it have ended.
-    fn queue(&mut self, phase: Phase, command: Work, (size, permit): Size) {
-        let goes = self.phase.goes_with(phase) || !self.is_under_way();
-        let reply = if matches!(command, Work::Write(_)) {
-            0
-        } else {
-            SHORT
-        };
-        self.count((size + reply, permit));
-        match goes {
-            true => self.push(phase, command),
-            false => self.next = Some((phase, command)),
-        }
-    }
-
-    fn count(&mut self, size: Size) {
-        self.pending_bytes += size.0;
-        self.sizes.push_back(size);
-    }
-
-    fn push(&mut self, phase: Phase, command: Work) {
-        self.phase = phase;
-        self.pending.push(command, &self.session);
-    }
-
-    fn push_done(&mut self, done: Done) {
-        if self.sizes.is_empty() && self.takes_reply() {
-            return self.finish(done, now());
-        }
-        self.count((COMMAND_BYTES + done.size(), None));
-        self.pending.push(Work::Ready(done), &self.session);
-    }
-
     /// Drives the commands under way, and takes their replies in as far as there is room. Returns
     /// whether there were any.
     fn collect(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.sizes.is_empty() && self.refused == 0 && self.pending.is_at_rest() {
+        if self.session.has_sent_burst() {
+            return self.collect_burst(cx);
+        } else if self.sizes.is_empty() && self.refused == 0 && self.pending.is_at_rest() {
             return false;
         }
         let repeats = self.repeats();

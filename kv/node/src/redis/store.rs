@@ -13,6 +13,7 @@ use super::levels::{ClusterLevel, Levels};
 use crate::server::service::KvService;
 use ctrler::access::{Guard, Rights};
 use ctrler_client::config::ShardId;
+use kv_engine::route::Stop;
 use kv_engine::timeouts::{Allowed, CommandTime, Place, Timeouts};
 use kv_engine::{Caller, Context, Doubts, Engine, Failure, Port, Room};
 use kv_redis::Reply;
@@ -23,6 +24,7 @@ use kv_wire::feed::{FeedReply, FeedRequest};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use world::clock::Instant;
 
 /// Commands of a port that collect the keys for a long reply at a time.
 const LONG_LISTINGS: usize = 2;
@@ -33,6 +35,16 @@ pub(super) struct Store {
     caller: Caller,
     /// Scans leave out the keys that these do not let read.
     rights: Rights,
+}
+
+/// What a command has behind it that has left its burst without a reply.
+#[derive(Clone, Copy)]
+pub(super) struct Tried {
+    pub(super) began: Instant,
+    /// `None`: the burst has not come to it.
+    pub(super) stop: Option<Stop>,
+    /// Of a read: the bytes of its reply, which is long.
+    pub(super) long: Option<usize>,
 }
 
 /// What all commands of a port share.
@@ -69,6 +81,7 @@ impl Store {
             },
             time: CommandTime::PerStep(timeout),
             doubts: Arc::default(),
+            stopped: None,
         };
         Store {
             port: Arc::new(port),
@@ -100,8 +113,25 @@ impl Store {
                 port: self.caller.port,
                 time: CommandTime::Begun(timeouts.clone(), world::clock::now()),
                 doubts,
+                stopped: None,
             },
             rights,
+        }
+    }
+
+    /// The same for a command that its burst has left, with the rest of its time.
+    pub(super) fn after(mut self, tried: Option<Tried>) -> Store {
+        if let Some(tried) = tried.filter(|tried| tried.stop.is_some()) {
+            self.begin_at(tried.began);
+            self.caller.stopped = tried.stop;
+        }
+        self
+    }
+
+    /// Lets the time of its command count from another moment.
+    pub(super) fn begin_at(&mut self, at: Instant) {
+        if let CommandTime::Begun(_, begun) = &mut self.caller.time {
+            *begun = at;
         }
     }
 

@@ -7,6 +7,7 @@
 use super::{COMMAND_BYTES, Served};
 use crate::redis::pubsub::Announced;
 use crate::redis::session::{Phase, Session};
+use crate::redis::store::Tried;
 use bytes::Bytes;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
@@ -18,6 +19,8 @@ pub(super) struct Request {
     /// It only exceeds a limit, and further ones follow.
     pub(super) is_too_large: bool,
     pub(super) announced: Option<Announced>,
+    /// It has left a burst, and joins no other.
+    pub(super) tried: Option<Tried>,
     /// Its bytes, if it subscribes or unsubscribes.
     subscription: Option<usize>,
 }
@@ -28,6 +31,7 @@ impl Request {
             words,
             is_too_large: false,
             announced: None,
+            tried: None,
             subscription: None,
         }
     }
@@ -66,9 +70,15 @@ impl Ahead {
         {
             let bytes = COMMAND_BYTES + words.iter().map(Bytes::len).sum::<usize>();
             (request.subscription, self.bytes) = (Some(bytes), self.bytes + bytes);
-            request.announced = session.announce(words);
+            request.announced = request.announced.or_else(|| session.announce(words));
         }
         self.requests.push_back(request);
+    }
+
+    /// Puts one before all others.
+    pub(super) fn put_back(&mut self, request: Request, session: &Session) {
+        self.push(request, session);
+        self.requests.rotate_right(1);
     }
 
     pub(super) fn pop(&mut self) -> Option<Request> {

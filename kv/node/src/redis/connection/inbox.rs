@@ -1,5 +1,6 @@
 //! The bytes that a client sends, until they are requests.
 
+use super::IDLE_BYTES;
 use bytes::{Bytes, BytesMut};
 use kv_redis::request::{Limits, Parser, ProtocolError};
 use kv_wire::capacity::Capacity;
@@ -41,6 +42,8 @@ pub(super) enum Filled {
 pub(super) struct Inbox {
     /// What the parser reads next.
     buffer: BytesMut,
+    /// The last buffer, if it was small. The next request may have its memory.
+    spent: BytesMut,
     /// Bytes that the buffer keeps in memory besides a long argument: requests that were taken from
     /// it share its allocation.
     block: usize,
@@ -110,6 +113,11 @@ impl Inbox {
         self.silent = None;
     }
 
+    /// Whether the last read has left nothing to read.
+    pub(super) fn has_emptied(&self) -> bool {
+        self.emptied && self.backlog.is_empty()
+    }
+
     /// Whether the connection keeps up with its client.
     pub(super) fn is_caught_up(&self) -> bool {
         self.emptied && self.silent().is_some()
@@ -141,9 +149,20 @@ impl Inbox {
         let within = self.parser.is_within_request() || !self.buffer.is_empty();
         self.half = (self.dry && within).then(|| self.half.unwrap_or_else(now));
         if !within {
-            (self.buffer, self.block) = (BytesMut::new(), 0);
+            let (spent, block) = (
+                std::mem::take(&mut self.buffer),
+                std::mem::take(&mut self.block),
+            );
+            if (1..=IDLE_BYTES).contains(&block) {
+                self.spent = spent;
+            }
         }
         Ok(request)
+    }
+
+    /// Takes back the list of a request's words.
+    pub(super) fn reuse(&mut self, words: Vec<Bytes>) {
+        self.parser.reuse(words);
     }
 
     /// From now on requests are only counted: [`Inbox::next`] returns them without their arguments.
@@ -262,7 +281,9 @@ impl Inbox {
     }
 
     fn append(&mut self, bytes: &[u8]) -> usize {
-        if self.spare() < bytes.len() {
+        if self.buffer.capacity() == 0 && !bytes.is_empty() && self.spent.try_reclaim(bytes.len()) {
+            (self.buffer, self.block) = (std::mem::take(&mut self.spent), IDLE_BYTES);
+        } else if self.spare() < bytes.len() {
             self.grow(bytes.len());
         }
         self.buffer.extend_from_slice(bytes);

@@ -74,10 +74,11 @@ impl Served<'_> {
 
     /// Reads once, if there is a use for it. Returns whether something has changed.
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        if self.is_drained
-            && self.is_open()
-            && self.inbox.is_dry()
-            && self.outbox.blocked().is_none()
+        // What arrives behind a burst may as well wait in the socket.
+        let may_wait = self.session.has_sent_burst() && self.watch.stops.is_none()
+            || self.session.is_gathering() && self.has_emptied;
+        if (may_wait || self.is_drained && self.inbox.is_dry())
+            && (self.is_open() && self.outbox.blocked().is_none())
         {
             return Ok(false);
         }
@@ -90,7 +91,11 @@ impl Served<'_> {
             Intake::Closed if self.inbox.is_closed() => None,
             Intake::Closed => Some(self.inbox.discard(self.socket, cx)?),
             _ if self.reads_ahead => Some(self.inbox.read_ahead(self.socket, self.memory, cx)?),
-            _ if self.inbox.is_over() && !self.ahead.is_empty() => None,
+            _ if self.inbox.is_over()
+                && (!self.ahead.is_empty() || self.session.burst_size().0 > 0) =>
+            {
+                None
+            }
             // The client may have closed only its own direction: what it asked for is answered.
             _ if self.inbox.is_over() => {
                 self.close_intake();
@@ -126,7 +131,7 @@ impl Served<'_> {
         }
         match filled {
             Some(Filled::Bytes(bytes)) => {
-                self.watch.active = now();
+                (self.watch.active, self.has_emptied) = (now(), self.inbox.has_emptied());
                 let stats = &self.port.instruments.stats;
                 stats.tick(self.watch.active);
                 stats.received.add(bytes as u64);
@@ -144,7 +149,9 @@ impl Served<'_> {
                 Ok(false)
             }
             // Nothing is under way that would give memory back.
-            Some(Filled::Full) if open && self.is_answered() => Ok(self.enlarge(held, cx)),
+            Some(Filled::Full) if open && self.is_answered() && !self.session.is_gathering() => {
+                Ok(self.enlarge(held, cx))
+            }
             _ => Ok(false),
         }
     }

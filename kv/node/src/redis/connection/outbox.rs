@@ -1,5 +1,6 @@
 //! Replies, until the socket has taken them.
 
+use super::IDLE_BYTES;
 use bytes::{Buf, BytesMut};
 use kv_redis::{Protocol, Reply};
 use kv_thresholds::Threshold;
@@ -126,7 +127,10 @@ impl Outbox {
         }
         if self.out.is_empty() {
             // One long reply must not keep its memory.
-            *self = Outbox::default();
+            let spent = std::mem::take(self);
+            if spent.held <= IDLE_BYTES {
+                self.out = spent.out;
+            }
         } else if self.out.len() <= keep {
             (self.blocked, self.unsent) = (None, None);
         } else {

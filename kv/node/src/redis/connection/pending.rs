@@ -3,10 +3,11 @@
 use super::in_order::InOrder;
 use crate::redis::scripts::Pipeline;
 use crate::redis::session::{Done, Piped, Reads, Script, Session, Slot};
+use crate::redis::store::Tried;
 use futures_util::FutureExt;
+use kv_engine::RunSize;
 use kv_redis::Read;
 use kv_thresholds::Threshold;
-use kv_wire::api::{MAX_BATCH, Op};
 use std::collections::VecDeque;
 use std::future::ready;
 use std::pin::Pin;
@@ -17,7 +18,7 @@ use world::net::BoxFuture;
 /// What a command has yet to do.
 pub(super) enum Work {
     Future(BoxFuture<Done>),
-    Read(Read),
+    Read(Read, Option<Tried>),
     Write(Piped),
     Script(Box<Script>),
     /// Nothing.
@@ -87,11 +88,13 @@ impl Pending {
     pub(super) fn push(&mut self, work: Work, session: &Session) {
         match work {
             Work::Future(future) => self.running.push_back(Running::One(future)),
-            Work::Read(read) => {
+            Work::Read(read, tried) => {
                 self.has_series = true;
                 match self.series.back_mut() {
                     Some(Series::Reads(reads)) => reads.push(read),
-                    _ => self.series.push_back(Series::Reads(session.reads(read))),
+                    _ => self
+                        .series
+                        .push_back(Series::Reads(session.reads(read, tried))),
                 }
             }
             Work::Script(script) => {
@@ -124,26 +127,10 @@ impl Pending {
         {
             return false;
         }
-        let (mut writes, mut ops, mut bytes, mut pops) = (0, 0, 0, 0);
-        let fits = |slot: &&Slot| {
-            let Slot::Write(write) = slot else {
-                return true;
-            };
-            writes += 1;
-            ops += write.ops.len();
-            bytes += write.ops.iter().map(Op::bytes).sum::<usize>();
-            pops += usize::from(
-                write
-                    .ops
-                    .iter()
-                    .filter_map(Op::words)
-                    .any(kv_redis::Words::returns_elements),
-            );
-            writes == 1
-                || pops <= Threshold::RunPops.get()
-                    && writes <= Threshold::RunWrites.get()
-                    && ops <= MAX_BATCH
-                    && bytes <= Threshold::RunBytes.get()
+        let mut run = RunSize::default();
+        let fits = |slot: &&Slot| match slot {
+            Slot::Write(write) => run.add(&write.ops),
+            Slot::Ready(_) => true,
         };
         let count = self.writes.iter().take_while(fits).count();
         let mut slots = self.writes.drain(..count).peekable();

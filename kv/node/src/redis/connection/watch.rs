@@ -178,8 +178,10 @@ impl Served<'_> {
         let streams = longer(self.watch.stops, STREAMING) && self.inbox.is_caught_up();
         longer(self.watch.stops, CUT)
             || match self.intake {
+                // Some of its requests may come back.
+                _ if self.session.has_sent_burst() => false,
                 Intake::Open => (quiet || streams) && self.is_between_requests(),
-                _ => quiet && self.refused == 0,
+                _ => quiet && self.refused == 0 && self.ahead.is_empty(),
             }
     }
 

@@ -10,6 +10,7 @@ use kv_redis::Reply;
 use kv_redis::table::Command;
 use raft::measure::{Kind, Outcome};
 use std::collections::VecDeque;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::{Instant, now};
@@ -19,22 +20,27 @@ use world::sync::lock;
 const IDLE_ROOM: usize = 4;
 
 /// A command with its row. The words include its name.
-pub(in crate::redis) struct Request {
+pub(in crate::redis) struct Request<W = Vec<Bytes>> {
     pub(in crate::redis) command: &'static Command,
-    pub(in crate::redis) words: Vec<Bytes>,
+    pub(in crate::redis) words: W,
 }
 
 /// A command that has arrived.
-struct Call {
-    request: Request,
+pub(super) struct Call<W = Vec<Bytes>> {
+    pub(super) request: Request<W>,
     /// Of EXEC: the commands of its transaction.
-    queued: Vec<Request>,
-    began: Instant,
+    pub(super) queued: Vec<Request<W>>,
+    pub(super) began: Instant,
 }
+
+/// The words of a request, its own or borrowed.
+pub(super) trait Words: Deref<Target = [Bytes]> {}
+
+impl<W: Deref<Target = [Bytes]>> Words for W {}
 
 /// The commands of a connection.
 pub(in crate::redis) struct Calls {
-    instruments: Arc<Instruments>,
+    pub(super) instruments: Arc<Instruments>,
     client: Arc<Client>,
     /// Those that are under way, in the order of their replies.
     under_way: VecDeque<Call>,
@@ -123,15 +129,15 @@ impl Calls {
     pub(in crate::redis) fn count_long(&self, read: &kv_redis::Read, reply: &Reply) {
         use kv_redis::Read::{Dump, Get, GetAll, GetVersion};
         let stats = &self.instruments.stats;
-        match read {
-            GetAll(keys) => count_lookups(stats, "mget", keys.len(), reply),
-            Get(_) | GetVersion(_) | Dump(_) => count_lookups(stats, "get", 1, reply),
-            _ => {}
-        }
+        stats.count_lookups(match read {
+            GetAll(keys) => lookups("mget", keys.len(), reply),
+            Get(_) | GetVersion(_) | Dump(_) => lookups("get", 1, reply),
+            _ => (0, 0),
+        });
         self.count_errors(reply);
     }
 
-    fn record(&self, call: &Call, reply: Option<&Reply>, at: Instant) {
+    pub(super) fn record(&self, call: &Call<impl Words>, reply: Option<&Reply>, at: Instant) {
         let (instruments, measures) = (&self.instruments, self.instruments.measures());
         let (stats, took) = (&instruments.stats, at.saturating_duration_since(call.began));
         let row = stats.of(call.request.command);
@@ -173,8 +179,16 @@ impl Calls {
         }
     }
 
+    /// Counts a command whose connection has ended before its reply.
+    pub(super) fn abandon(&self, call: &Call<impl Words>) {
+        let instruments = &self.instruments;
+        let kind = self.kind(call, instruments.stats.of(call.request.command).kind);
+        let (operations, took) = (&instruments.measures().operations, call.began.elapsed());
+        operations.add(instruments.port, kind, Outcome::Abandoned, took);
+    }
+
     /// The kind of a command whose row has `own`. A transaction has that of its commands.
-    fn kind(&self, call: &Call, own: Kind) -> Kind {
+    fn kind(&self, call: &Call<impl Words>, own: Kind) -> Kind {
         let has = |kind: &Kind| {
             let mut queued = call.queued.iter();
             queued.any(|one| self.instruments.stats.of(one.command).kind == *kind)
@@ -186,7 +200,7 @@ impl Calls {
     }
 
     /// The line has neither keys nor values: more people read logs than may read data.
-    fn log(&self, call: &Call, outcome: Outcome, took: Duration, at: Instant) {
+    fn log(&self, call: &Call<impl Words>, outcome: Outcome, took: Duration, at: Instant) {
         if let Some(unlogged) = self.instruments.slow_lines.admit(at) {
             tracing::warn!(
                 port = self.instruments.port.name(),
@@ -203,16 +217,11 @@ impl Calls {
 
 impl Drop for Calls {
     fn drop(&mut self) {
-        let instruments = &self.instruments;
-        for call in &self.under_way {
-            let kind = self.kind(call, instruments.stats.of(call.request.command).kind);
-            let (operations, took) = (&instruments.measures().operations, call.began.elapsed());
-            operations.add(instruments.port, kind, Outcome::Abandoned, took);
-        }
+        self.under_way.iter().for_each(|call| self.abandon(call));
     }
 }
 
-impl Call {
+impl<W: Words> Call<W> {
     /// For the slow log: a transaction is one entry, from MULTI to EXEC.
     fn words(&self) -> impl Iterator<Item = &Bytes> {
         static MULTI: Bytes = Bytes::from_static(b"MULTI");
@@ -224,21 +233,31 @@ impl Call {
 }
 
 /// Counts a command that was carried out.
-fn count(stats: &Stats, row: &Row, request: &Request, reply: Option<&Reply>, took: Duration) {
+fn count(
+    stats: &Stats,
+    row: &Row,
+    request: &Request<impl Words>,
+    reply: Option<&Reply>,
+    took: Duration,
+) {
     stats.commands.add(1);
     row.times.observe(took);
     match reply {
         Some(Reply::Error(_)) => row.failed.add(1),
-        Some(reply) => count_lookups(stats, request.command.name, request.words.len() - 1, reply),
+        Some(reply) => stats.count_lookups(lookups(
+            request.command.name,
+            request.words.len() - 1,
+            reply,
+        )),
         None => {}
     }
 }
 
-/// Counts the keys that a command has found and missed, if its reply tells.
-fn count_lookups(stats: &Stats, command: &str, keys: usize, reply: &Reply) {
+/// The keys that a command has found and missed, if its reply tells.
+pub(super) fn lookups(command: &str, keys: usize, reply: &Reply) -> (usize, usize) {
     let is_found = |reply: &Reply| !matches!(reply, Reply::Null | Reply::NullArray);
     let (found, keys) = match (command, reply) {
-        (_, Reply::Error(_)) => return,
+        (_, Reply::Error(_)) => (0, 0),
         ("get" | "getv" | "getex" | "getdel" | "getset" | "dump", _) => (is_found(reply).into(), 1),
         ("mget", Reply::Array(values)) => (values.iter().filter(|v| is_found(v)).count(), keys),
         ("exists" | "touch", Reply::Integer(found)) => (*found as usize, keys),
@@ -246,10 +265,9 @@ fn count_lookups(stats: &Stats, command: &str, keys: usize, reply: &Reply) {
         ("ttl" | "pttl" | "expiretime" | "pexpiretime", _) => {
             ((*reply != Reply::Integer(-2)).into(), 1)
         }
-        _ => return,
+        _ => (0, 0),
     };
-    stats.hits.add(found as u64);
-    stats.misses.add(keys.saturating_sub(found) as u64);
+    (found, keys.saturating_sub(found))
 }
 
 fn first_word(reply: &Reply) -> Option<&str> {
@@ -272,7 +290,7 @@ fn outcome(reply: &Reply) -> Outcome {
 }
 
 /// Whether a command was turned away before it could do anything, and did not merely fail.
-fn is_rejected(request: &Request, reply: Option<&Reply>) -> bool {
+fn is_rejected(request: &Request<impl Words>, reply: Option<&Reply>) -> bool {
     match reply.and_then(first_word) {
         None => false,
         Some("NOAUTH" | "NOPERM" | "MOVED" | "CROSSSLOT" | "MISCONF") => true,

@@ -10,6 +10,7 @@ mod secrets;
 mod settings;
 mod slowlog;
 mod stats;
+mod tally;
 mod words;
 
 pub(super) use calls::{Calls, Request};

@@ -57,8 +57,8 @@ pub(in crate::redis) struct Stats {
     errors: Mutex<BTreeMap<String, u64>>,
     error_replies: Counter,
     pub(super) commands: Counter,
-    pub(super) hits: Counter,
-    pub(super) misses: Counter,
+    hits: Counter,
+    misses: Counter,
     /// Bytes from clients.
     pub(in crate::redis) received: Counter,
     /// Bytes to them.
@@ -92,6 +92,16 @@ impl Stats {
 
     pub(super) fn of(&self, command: &Command) -> &Row {
         &self.rows[command.name]
+    }
+
+    /// Counts keys that were found, and keys that were not.
+    pub(super) fn count_lookups(&self, (hits, misses): (usize, usize)) {
+        if hits > 0 {
+            self.hits.add(hits as u64);
+        }
+        if misses > 0 {
+            self.misses.add(misses as u64);
+        }
     }
 
     /// Counts an error reply by its first word.

@@ -116,6 +116,16 @@ impl Cache {
             .map(|(code, _)| code.clone())
     }
 
+    /// A script for which the library need not be asked now. `is_brought`: by `EVAL`, so the
+    /// library has to get it.
+    pub(super) fn at_once(&self, digest: &str, is_brought: bool, at: Instant) -> Option<Arc<Code>> {
+        let mut known = lock(&self.known);
+        known.trusted.filter(|until| at < *until)?;
+        let (code, seen) = known.all.get(digest)?;
+        let is_stored = seen.is_some_and(|seen| at < seen + KEPT);
+        (code.name.is_none() && (is_stored || !is_brought)).then(|| code.clone())
+    }
+
     /// Whether the library has not answered a moment ago.
     pub(super) fn is_cut_off(&self) -> bool {
         let silent = lock(&self.known).silent;

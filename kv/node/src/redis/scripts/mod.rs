@@ -4,6 +4,7 @@
 //! A [`Task`] finds its code in the cache or the library, and becomes a [`Program`].
 //! The engine lets its group's leader run that ([`light`]), its home, or this server.
 
+mod burst;
 mod cache;
 mod host;
 mod inquiries;

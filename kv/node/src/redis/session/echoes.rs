@@ -241,8 +241,8 @@ impl Session {
         let command: BoxFuture<_> = match begun {
             Begun::Later(_, command) => command,
             Begun::Write(write) => self.write_one(write),
-            Begun::Read(read) => {
-                let some = self.read_some(self.reads(read));
+            Begun::Read(read, tried) => {
+                let some = self.read_some(self.reads(read, tried));
                 Box::pin(async { some.await.0.remove(0) })
             }
             Begun::Script(_) => return self.behind(first, self.alone(begun)),

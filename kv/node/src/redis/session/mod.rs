@@ -2,6 +2,7 @@
 
 mod acl;
 mod blocked;
+mod burst;
 mod change;
 mod echoes;
 mod login;
@@ -10,6 +11,7 @@ mod piped;
 mod publisher;
 mod queued;
 mod reads;
+mod requests;
 mod scripts;
 mod settings;
 mod stages;
@@ -21,6 +23,7 @@ mod values;
 
 pub(super) use piped::Slot;
 pub(super) use reads::Reads;
+pub(super) use requests::Left;
 
 pub(super) use stages::{Begun, Done, LongRead, Phase, Piped, Script, Shown};
 
@@ -28,12 +31,14 @@ use super::acl::Denial;
 use super::clients::Client;
 use super::errors::wrong_number;
 use super::instruments::{Calls, Feed};
+use super::levels::Levels;
 use super::port::Port;
 use super::pubsub::Announced;
 use super::remote;
 use super::scripts::{Inquiry, Task};
-use super::store::{Kind, Store, is_slotless, only_reply};
+use super::store::{Kind, Store, Tried, is_slotless, only_reply};
 use crate::access;
+use burst::Burst;
 use bytes::Bytes;
 use ctrler::access::{Denied, Rights};
 use kv_engine::timeouts::Timeouts;
@@ -79,12 +84,15 @@ pub(super) struct Session {
     timeouts: Arc<Timeouts>,
     doubts: Arc<Doubts>,
     calls: Calls,
+    burst: Burst,
     /// MONITOR was sent: the lines that wait for this connection.
     feed: Option<Feed>,
     /// While it has subscribed to something.
     subscriber: Option<Box<Subscriber>>,
     /// That of the request which is being begun.
     announced: Option<Announced>,
+    /// Likewise.
+    tried: Option<Tried>,
     /// Likewise.
     footprint: Option<Arc<super::tracking::Footprint>>,
     /// While it has `CLIENT TRACKING` on.
@@ -98,15 +106,19 @@ impl Drop for Session {
     fn drop(&mut self) {
         self.port.clients.remove(self.client.id);
         self.stop_monitoring();
+        self.abandon_burst();
     }
 }
 
 impl Session {
     pub(super) fn new(port: Arc<Port>, peer: SocketAddr, local: Option<SocketAddr>) -> Session {
         let client = port.clients.add(peer, local);
+        let (timeouts, doubts) = (port.store.timeouts(), Arc::<Doubts>::default());
         Session {
-            timeouts: port.store.timeouts(),
-            doubts: Arc::default(),
+            burst: Burst::new(port.store.within(&timeouts, doubts.clone(), Rights::none())),
+            timeouts,
+            doubts,
+            tried: None,
             calls: Calls::new(port.instruments.clone(), client.clone()),
             feed: None,
             subscriber: None,
@@ -169,13 +181,19 @@ impl Session {
     /// The keys, for a command that is begun now.
     fn store(&self) -> Store {
         let (doubts, rights) = (self.doubts.clone(), self.rights.clone());
-        self.port.store.within(&self.timeouts, doubts, rights)
+        self.port
+            .store
+            .within(&self.timeouts, doubts, rights)
+            .after(self.tried)
     }
 
     /// The same as the proxy port sees them.
     fn relay(&self) -> Store {
         let (doubts, rights) = (self.doubts.clone(), self.rights.clone());
-        self.port.relay.within(&self.timeouts, doubts, rights)
+        self.port
+            .relay
+            .within(&self.timeouts, doubts, rights)
+            .after(self.tried)
     }
 
     /// The same for a write.
@@ -239,10 +257,18 @@ impl Session {
     }
 
     /// Begins a request: the command's name, and its arguments.
-    pub(super) fn begin(&mut self, arguments: Vec<Bytes>, announced: Option<Announced>) -> Begun {
+    pub(super) fn begin(
+        &mut self,
+        arguments: Vec<Bytes>,
+        announced: Option<Announced>,
+        tried: Option<Tried>,
+    ) -> Begun {
         let is_special = |own: &Session| own.read_only || own.transaction.is_some();
-        let (began, was_special) = (now(), is_special(self));
-        self.announced = announced;
+        let (began, was_special) = (
+            tried.map_or_else(now, |tried| tried.began),
+            is_special(self),
+        );
+        (self.announced, self.tried) = (announced, tried);
         let named = table::named(&arguments);
         let concern = self.concern(named, &arguments);
         self.footprint = concern.as_ref().and_then(|of| of.footprint.clone());
@@ -250,7 +276,7 @@ impl Session {
         if concern.is_some() {
             begun = self.alone(begun);
         }
-        (self.announced, self.footprint) = (None, None);
+        (self.announced, self.tried, self.footprint) = (None, None, None);
         self.begun += u64::from(!matches!(begun, Begun::Now(_) | Begun::Quit(_)));
         if let (Some(concern), Some(command)) = (concern, named) {
             begun = self.track(concern, (command, &arguments), begun);
@@ -259,7 +285,7 @@ impl Session {
         }
         let reply = match &begun {
             Begun::Now(done) | Begun::Quit(done) => done.reply.reply(),
-            Begun::Later(..) | Begun::Read(_) | Begun::Write(_) | Begun::Script(_) => None,
+            Begun::Later(..) | Begun::Read(..) | Begun::Write(_) | Begun::Script(_) => None,
         };
         self.calls.begin(named, arguments, began, reply);
         if was_special || is_special(self) {
@@ -351,8 +377,21 @@ impl Session {
     }
 
     fn parse(&self, parser: table::Parser, request: &[Bytes]) -> Result<kv_redis::Op, Reply> {
-        let op = parser.parse(request, Clock { unix_ms: unix_ms() })?;
-        let op = self.port.store.levels().correct(op);
+        self.parse_at(parser, request, self.moment())
+    }
+
+    /// What the operations of requests depend on at present.
+    fn moment(&self) -> (Clock, Levels) {
+        (Clock { unix_ms: unix_ms() }, self.port.store.levels())
+    }
+
+    fn parse_at(
+        &self,
+        parser: table::Parser,
+        request: &[Bytes],
+        (clock, levels): (Clock, Levels),
+    ) -> Result<kv_redis::Op, Reply> {
+        let op = levels.correct(parser.parse(request, clock)?);
         Ok(op.for_client(self.protocol, random_u64))
     }
 
@@ -421,7 +460,7 @@ impl Session {
             return self.compute_one(Task::Op(kv_wire::Op::Redis(op)));
         }
         match op {
-            kv_redis::Op::Read(read) => Begun::Read(read),
+            kv_redis::Op::Read(read) => Begun::Read(read, self.tried),
             kv_redis::Op::Write(write) if write.returns_value() => {
                 let op = kv_wire::Op::Redis(kv_redis::Op::Write(write));
                 self.write_with_value(vec![op], only_reply)
@@ -434,6 +473,7 @@ impl Session {
             op => Begun::Write(Piped {
                 ops: vec![kv_wire::Op::Redis(op)],
                 queued: None,
+                tried: self.tried,
             }),
         }
     }

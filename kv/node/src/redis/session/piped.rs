@@ -33,7 +33,10 @@ fn done(queued: Option<Box<Queued>>, outcomes: Outcomes) -> Done {
 impl Session {
     /// Carries out a write that has no neighbours.
     pub(in crate::redis) fn write_one(&self, write: Piped) -> BoxFuture<Done> {
-        let (store, keys) = (self.store_for(&write.ops), self.keys_to_echo(&write.ops));
+        let (store, keys) = (
+            self.store_for(&write.ops).after(write.tried),
+            self.keys_to_echo(&write.ops),
+        );
         let write = async move { done(write.queued, store.write(write.ops).await) };
         self.echoed(keys, false, Box::pin(write))
     }
@@ -43,16 +46,19 @@ impl Session {
         &self,
         slots: impl ExactSizeIterator<Item = Slot>,
     ) -> BoxFuture<Vec<Done>> {
-        let mut writes = Vec::with_capacity(slots.len());
+        let (mut writes, mut first) = (Vec::with_capacity(slots.len()), None);
         let place = |slot| match slot {
-            Slot::Write(Piped { ops, queued }) => {
+            Slot::Write(Piped { ops, queued, tried }) => {
+                first.get_or_insert(tried);
                 writes.push(Batch(ops));
                 Place::Write(queued)
             }
             Slot::Ready(done) => Place::Ready(done),
         };
         let places: Vec<Place> = slots.map(place).collect();
-        let store = self.store_for(writes.first().map_or(&[], |first| &first.0));
+        let store = self
+            .store_for(writes.first().map_or(&[], |first| &first.0))
+            .after(first.flatten());
         let keys = self.keys_to_echo(writes.iter().flat_map(|write| &write.0));
         let all = async move {
             let mut outcomes = store.write_each(writes).await;

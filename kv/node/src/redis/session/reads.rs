@@ -1,7 +1,7 @@
 //! Consecutive reads of a connection. They take effect in their order, or at one moment.
 
 use super::{Done, LongRead, Session};
-use crate::redis::store::{Store, Unread};
+use crate::redis::store::{Store, Tried, Unread};
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
 use tokio::sync::OwnedSemaphorePermit;
@@ -13,6 +13,8 @@ pub(in crate::redis) struct Reads {
     read_only: bool,
     /// An attempt to serve them together has come to little, and so would the next.
     has_failed: bool,
+    /// Of the first.
+    tried: Option<Tried>,
 }
 
 impl Reads {
@@ -22,11 +24,12 @@ impl Reads {
 }
 
 impl Session {
-    pub(in crate::redis) fn reads(&self, first: Read) -> Reads {
+    pub(in crate::redis) fn reads(&self, first: Read, tried: Option<Tried>) -> Reads {
         Reads {
             all: vec![first],
             read_only: self.read_only,
             has_failed: false,
+            tried,
         }
     }
 
@@ -35,14 +38,18 @@ impl Session {
         &self,
         mut reads: Reads,
     ) -> BoxFuture<(Vec<Done>, Option<Reads>)> {
-        let (store, read_only) = (self.store(), reads.read_only);
+        let tried = reads.tried.take().filter(|tried| tried.stop.is_some());
+        let (store, read_only) = (self.store().after(tried), reads.read_only);
         Box::pin(async move {
-            let together = store.read_some(kv_engine::Reads {
+            let together = kv_engine::Reads {
                 reads: &reads.all,
                 read_only,
                 has_failed: &mut reads.has_failed,
-            });
-            let mut found = together.await;
+            };
+            let mut found = match tried {
+                Some(tried) => Vec::from_iter(tried.long.map(Unread::Long).map(Err)),
+                None => store.read_some(together).await,
+            };
             if found.is_empty() {
                 let first = reads.all.remove(0);
                 // Boxed, or the future of every GET would be larger.

@@ -3,7 +3,7 @@
 use super::change::Change;
 use super::queued::Queued;
 use crate::redis::scripts::{Caller, Task};
-use crate::redis::store::Unread;
+use crate::redis::store::{Tried, Unread};
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
 use kv_wire::api::Op;
@@ -46,7 +46,7 @@ pub(in crate::redis) enum Begun {
     /// It is carried out when the future is polled.
     Later(Phase, BoxFuture<Done>),
     /// A read that may share a query with its neighbours: see `Session::read_some`.
-    Read(Read),
+    Read(Read, Option<Tried>),
     /// A write that may share an entry with its neighbours: see `Session::write_each`.
     Write(Piped),
     /// A script that may share a round with its neighbours: see `Session::run_some`.
@@ -61,6 +61,7 @@ pub(in crate::redis) struct Piped {
     pub(in crate::redis) ops: Vec<Op>,
     /// Of a transaction.
     pub(super) queued: Option<Box<Queued>>,
+    pub(super) tried: Option<Tried>,
 }
 
 /// A reply, and what the connection remembers from now on.

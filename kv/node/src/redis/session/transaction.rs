@@ -40,6 +40,11 @@ impl Watch {
         *self = Watch::default();
     }
 
+    /// Whether the next transaction depends on nothing.
+    pub(super) fn is_empty(&self) -> bool {
+        self.versions.is_empty() && !self.refused
+    }
+
     pub(super) fn bytes(&self) -> usize {
         match self.versions.is_empty() {
             true => 0,
@@ -315,7 +320,11 @@ impl Session {
         let is_spread = are_spread(ops.iter().flat_map(Op::key_list));
         if !returns_value && !reads && !is_spread && may_share && !ops.is_empty() {
             let queued = Some(Box::new(queued));
-            return Begun::Write(Piped { ops, queued });
+            return Begun::Write(Piped {
+                ops,
+                queued,
+                tried: self.tried,
+            });
         }
         if let Err(refusal) = self.port.store.check_slots(&ops) {
             return self.now(refusal);

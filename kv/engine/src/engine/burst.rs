@@ -1,0 +1,215 @@
+//! The usual way of a command: into the open entry or query of its group, without its own future.
+//!
+//! A *burst* is the consecutive reads, writes or scripts of a caller that are of one group. They
+//! make their first attempt together. One that this leaves without a result has had no effect, and
+//! goes on as [`Work`](super::Work), with the [stop](super::Caller::stopped) that it has met.
+
+use super::Context;
+use super::port::one_slot;
+use super::sent::{Awaited, Sent, Target};
+use crate::job::Job;
+use crate::route::{Kind, Route, View, route};
+use crate::shared::To;
+use crate::timeouts::Allowed;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_redis::{Read, Words};
+use kv_thresholds::Threshold;
+use kv_wire::api::{MAX_BATCH, Op};
+use kv_wire::question::Question;
+use kv_wire::slot;
+use kv_wire::step::{Batch, Share, Writes};
+
+/// A burst that takes further commands.
+#[derive(Default)]
+pub struct Burst {
+    /// Its first command decides that.
+    target: Option<Target>,
+    /// Only one of the three has any.
+    reads: Vec<Question>,
+    writes: Writes,
+    /// [Shipped](Job::ship).
+    scripts: Vec<Bytes>,
+    run: RunSize,
+}
+
+/// Whether a burst has taken a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Joined {
+    /// It has.
+    Yes,
+    /// The command may begin the next burst. It would wait for this one on any route.
+    Next,
+    /// The command takes another route, perhaps together with those before it.
+    No,
+}
+
+/// What the writes of one run have together.
+#[derive(Default)]
+pub struct RunSize {
+    writes: usize,
+    ops: usize,
+    bytes: usize,
+    pops: usize,
+}
+
+impl RunSize {
+    /// Adds a write. Returns whether all fit into one run. The first always does.
+    pub fn add(&mut self, ops: &[Op]) -> bool {
+        let mut words = ops.iter().filter_map(Op::words);
+        self.writes += 1;
+        self.ops += ops.len();
+        self.bytes += ops.iter().map(Op::bytes).sum::<usize>();
+        self.pops += usize::from(words.any(Words::returns_elements));
+        self.writes == 1
+            || self.pops <= Threshold::RunPops.get()
+                && self.writes <= Threshold::RunWrites.get()
+                && self.ops <= MAX_BATCH
+                && self.bytes <= Threshold::RunBytes.get()
+    }
+}
+
+impl Burst {
+    /// The number of its commands.
+    fn len(&self) -> usize {
+        self.writes.len() + self.with_values()
+    }
+
+    /// Whether it has none.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The number of those whose replies may have values.
+    pub fn with_values(&self) -> usize {
+        self.reads.len() + self.scripts.len()
+    }
+}
+
+impl Context<'_> {
+    /// Adds a read. `read_only`: see [`Read::read_only`](super::Read::read_only).
+    pub fn join_read(self, burst: &mut Burst, read: Read, read_only: bool) -> Joined {
+        if burst.reads.len() < burst.len() {
+            return Joined::Next;
+        }
+        let slot = match &read {
+            Read::Get(key) => Some(slot::slot(key)),
+            read => Some(read.key_list())
+                .filter(|keys| !keys.is_empty())
+                .and_then(|keys| one_slot(keys).ok()),
+        };
+        let Some((slot, shards)) = slot.zip(self.known_shards()) else {
+            return Joined::No;
+        };
+        let shard = slot::shard_of(slot, shards);
+        if !self.aim(burst, shard, || self.queried_with(shard, read_only)) {
+            return Joined::No;
+        }
+        burst.reads.push(Question::Read(shard, read));
+        Joined::Yes
+    }
+
+    /// Adds a write.
+    pub fn join_write(self, burst: &mut Burst, ops: Vec<Op>) -> Joined {
+        if burst.writes.len() < burst.len() {
+            return Joined::Next;
+        }
+        let shape = |shards| self.shape_of(&ops, shards, false).ok();
+        let Some((shard, shape)) = self.known_shards().and_then(shape) else {
+            return Joined::No;
+        };
+        let view = View {
+            level: self.level(),
+            has_sessions: self.has_sessions(),
+            shares: true,
+            has_rounds: true,
+            has_met: self.is_noted(ops.iter().flat_map(Op::key_list)),
+        };
+        let first = || self.shared_with(shard, false).filter(|_| self.is_settled());
+        if shape.kind != Kind::Write
+            || route(shape, view) != Route::Shared
+            || !self.aim(burst, shard, first)
+        {
+            return Joined::No;
+        } else if !burst.run.add(&ops) {
+            return Joined::Next;
+        }
+        burst.writes.push(Batch(ops));
+        Joined::Yes
+    }
+
+    /// Adds a script that names these keys, for [`Route::Leader`].
+    pub fn join_script(self, burst: &mut Burst, script: &dyn Job, keys: &[Bytes]) -> Joined {
+        if burst.scripts.len() < burst.len() {
+            return Joined::Next;
+        }
+        let jobs = &self.engine.jobs;
+        let Some(shards) = self
+            .known_shards()
+            .filter(|_| !keys.is_empty() && jobs.has_only(script, keys))
+        else {
+            return Joined::No;
+        };
+        for shard in keys.iter().map(|key| slot::shard(key, shards)) {
+            let may_run = |_: &_| self.is_settled() && jobs.has_leader(shard);
+            if !self.aim(burst, shard, || {
+                self.shared_with(shard, false).filter(may_run)
+            }) {
+                return Joined::No;
+            }
+        }
+        burst.run.bytes += script.bytes();
+        let is_full = burst.scripts.len() >= Threshold::BatchScripts.get()
+            || burst.run.bytes > Threshold::RunBytes.get();
+        if is_full && !burst.is_empty() {
+            return Joined::Next;
+        }
+        burst.scripts.push(script.ship(false));
+        Joined::Yes
+    }
+
+    /// Whether no earlier write of the caller can take effect any more.
+    fn is_settled(self) -> bool {
+        self.caller.doubts.first().is_none()
+    }
+
+    /// Whether a command on a shard goes where the burst does. `first` says where one goes alone.
+    fn aim(
+        self,
+        burst: &mut Burst,
+        shard: ShardId,
+        first: impl FnOnce() -> Option<(To, Allowed)>,
+    ) -> bool {
+        if let Some(target) = &mut burst.target {
+            let is_only = || self.engine.cluster.has_one_group();
+            return *target.is_only.get_or_insert_with(is_only)
+                || self.destination(shard) == Some(target.to);
+        }
+        burst.target = first().map(|(to, allowed)| Target {
+            to,
+            shard,
+            is_only: None,
+            allowed,
+        });
+        burst.target.is_some()
+    }
+
+    /// Sends a burst. `None`: it has no command.
+    pub fn send(self, burst: Burst) -> Option<Sent> {
+        let (count, target) = (burst.len(), burst.target?);
+        let (queries, to) = (&self.engine.queries, (target.to, target.shard));
+        let awaited = if !burst.writes.is_empty() {
+            let (run, deadline) = (Share::Run(burst.writes), target.allowed.until());
+            Awaited::Writes(self.engine.entries.add(to, run, deadline, None))
+        } else if !burst.scripts.is_empty() {
+            Awaited::Scripts(queries.add(to, vec![Question::Programs(burst.scripts)]))
+        } else {
+            Awaited::Reads(queries.add(to, burst.reads))
+        };
+        (count > 0).then_some(Sent {
+            target,
+            awaited,
+            count,
+        })
+    }
+}

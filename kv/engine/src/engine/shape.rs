@@ -1,0 +1,95 @@
+//! Describes a write to [`route`](crate::route).
+
+use super::Context;
+use super::port::{Port, are_spread, one_slot};
+use crate::failure::Failure;
+use crate::route::{Kind, Shape, Span};
+use ctrler_client::config::ShardId;
+use kv_wire::api::{Op, check_write};
+use kv_wire::capacity::Size;
+use kv_wire::{limits, slot};
+
+impl Context<'_> {
+    /// Whether the keys of a write seem to be of several groups.
+    pub async fn spans_groups(self, ops: &[Op]) -> Result<bool, Failure> {
+        let span = self.span(ops, self.shards().await?);
+        Ok(self.is_large(ops) || span.is_ok_and(|(_, span)| span == Span::Groups))
+    }
+
+    /// The lowest shard of a write, and where its keys seem to be.
+    fn span(self, ops: &[Op], shards: u32) -> Result<(ShardId, Span), Failure> {
+        let (home, is_alone) = limits::home(ops, shards).map_err(Failure::Invalid)?;
+        if is_alone {
+            return Ok((home, Span::Shard));
+        }
+        let (own, mut keys) = (self.destination(home), ops.iter().flat_map(Op::key_list));
+        match keys.all(|key| self.destination(slot::shard(key, shards)) == own) {
+            true => Ok((home, Span::Group)),
+            false => Ok((home, Span::Groups)),
+        }
+    }
+
+    /// Whether a write takes [`Route::Staged`].
+    fn is_large(self, ops: &[Op]) -> bool {
+        match Size::of(ops) {
+            Size::Small => false,
+            Size::Slow => self.own_level() >= 4,
+            Size::Large => self.own_level() >= 4 || self.sends_steps(),
+        }
+    }
+
+    /// The lowest shard of a write and what it is, or why its port does not take it.
+    /// `is_tentative`: see [`Tentative`](super::Tentative).
+    pub(super) fn shape_of(
+        self,
+        ops: &[Op],
+        shards: u32,
+        is_tentative: bool,
+    ) -> Result<(ShardId, Shape), Failure> {
+        let keys = || ops.iter().flat_map(Op::key_list);
+        if !self.has_sessions() {
+            one_slot(keys())?;
+        }
+        let kind = match ops {
+            _ if is_tentative => Kind::Program,
+            [Op::Redis(kv_redis::Op::Write(kv_redis::Write::Delete(keys)))]
+                if self.caller.port == Port::Proxy && are_spread(keys) =>
+            {
+                Kind::Delete
+            }
+            _ if ops.iter().any(returns_value) => Kind::WriteWithValue,
+            _ => Kind::Write,
+        };
+        let is_large = self.is_large(ops);
+        // A DEL beyond the limits is done in parts.
+        if !is_large && kind != Kind::Delete {
+            check_write(ops).map_err(Failure::Invalid)?;
+        }
+        let (home, span) = match is_large {
+            true => (
+                keys().next().map_or(0, |key| slot::shard(key, shards)),
+                Span::Groups,
+            ),
+            false => self.span(ops, shards)?,
+        };
+        let reads = |op: &Op| matches!(op, Op::Redis(kv_redis::Op::Read(_)) | Op::Expect { .. });
+        let shape = Shape {
+            kind,
+            span,
+            needs_steps: span != Span::Shard
+                || are_spread(keys())
+                || ops.iter().any(|op| op.words().is_some()),
+            is_large,
+            only_reads: span == Span::Groups && ops.iter().all(reads),
+        };
+        Ok((home, shape))
+    }
+}
+
+fn returns_value(op: &Op) -> bool {
+    match op {
+        Op::Redis(kv_redis::Op::Write(write)) => write.returns_value(),
+        Op::Redis(kv_redis::Op::Read(_)) => true,
+        _ => false,
+    }
+}

@@ -1,0 +1,172 @@
+//! When a connection begins a request, and what that waits for.
+
+use super::ahead::Request;
+use super::intake::Intake;
+use super::pending::Work;
+use super::{COMMAND_BYTES, Served, Size};
+use crate::redis::pubsub::Announced;
+use crate::redis::session::{Begun, Done, Phase, SHORT, Session};
+use crate::redis::store::Tried;
+use bytes::Bytes;
+use kv_thresholds::Threshold;
+use kv_wire::api::MAX_BATCH_BYTES;
+use world::clock::now;
+use world::net::FLOOR;
+
+impl Served<'_> {
+    /// Whether another command may be begun. One at a time always may, whatever others hold.
+    fn has_room(&mut self) -> bool {
+        // A burst asks for its memory when it is sent.
+        if self.session.is_gathering() {
+            return true;
+        }
+        let may =
+            self.next.is_none() && self.phase != Phase::Alone && !self.session.has_sent_burst();
+        (may && self.sizes.len() < Threshold::PendingCommands.get() && self.takes_reply())
+            && (self.is_answered() || self.memory.try_hold(self.held() + COMMAND_BYTES + SHORT))
+    }
+
+    /// Begins the commands that have arrived, as far as their order allows. Returns whether there
+    /// were any.
+    pub(super) fn begin(&mut self) -> bool {
+        let mut began = false;
+        if !self.is_under_way() {
+            self.phase = Phase::Any;
+            if let Some((phase, command)) = self.next.take() {
+                self.push(phase, command);
+                began = true;
+            }
+        }
+        while self.turn > 0
+            && let Some(request) = self.next_request()
+        {
+            (self.turn, began) = (self.turn - 1, true);
+            let Some(request) = self.gather(request) else {
+                continue;
+            };
+            match (request.words, &self.intake) {
+                (Ok(words), Intake::Open) => {
+                    self.begin_one(words, request.announced, request.tried)
+                }
+                (Ok(_), _) => self.refused += 1,
+                (Err(error), Intake::Open) if request.is_too_large => {
+                    if let Begun::Now(done) = self.session.refuse(error) {
+                        self.push_done(done);
+                    }
+                }
+                (Err(_), _) if request.is_too_large => self.refused += 1,
+                (Err(error), Intake::Open) => {
+                    self.close_intake();
+                    self.push_done(Done::reply(error));
+                }
+                (Err(_), _) => self.close_intake(),
+            }
+        }
+        self.look_ahead();
+        began
+    }
+
+    /// The next request, if it may be begun now.
+    fn next_request(&mut self) -> Option<Request> {
+        let open = match self.intake {
+            Intake::Closed => return None,
+            Intake::Refusing => false,
+            Intake::Open => true,
+        };
+        // Without bytes the parser is asked anyway: it finds that the connection must read.
+        let arrived = !self.ahead.is_empty() || self.inbox.has_bytes();
+        if open && arrived && !self.has_room() {
+            return None;
+        }
+        if let Some(first) = self.ahead.first() {
+            return match open && self.is_early(first) {
+                true => None,
+                false => self.ahead.pop(),
+            };
+        }
+        let request = self.parse()?;
+        if open && self.is_early(&request) {
+            self.ahead.push(request, &self.session);
+            return None;
+        }
+        Some(request)
+    }
+
+    /// Whether a request must wait before it is begun.
+    fn is_early(&self, request: &Request) -> bool {
+        request.words.as_ref().is_ok_and(|words| {
+            self.hearing.is_some() && Session::needs_users(words)
+                || self.is_under_way() && Session::changes_replies(words)
+        })
+    }
+
+    fn begin_one(
+        &mut self,
+        request: Vec<Bytes>,
+        announced: Option<Announced>,
+        tried: Option<Tried>,
+    ) {
+        let argument = |argument: &Bytes| argument.len() + size_of::<Bytes>();
+        let mut size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
+        let held = self.session.held();
+        let begun = self.session.begin(request, announced, tried);
+        // A transaction takes its memory along. Outside of the account while there is room: it may
+        // wait for others whose replies wait for this connection's memory.
+        let mut queued = held.saturating_sub(self.session.held());
+        if size > MAX_BATCH_BYTES {
+            (size, queued) = (COMMAND_BYTES, queued + size);
+        }
+        let size = match self.port.shared.execute(queued) {
+            Some(permit) => (size, Some(permit)),
+            None => (size + queued, None),
+        };
+        match begun {
+            Begun::Now(done) => self.push_done(done),
+            Begun::Quit(done) => {
+                self.close_intake();
+                self.push_done(done);
+            }
+            Begun::Later(phase, command) => self.queue(phase, Work::Future(command), size),
+            Begun::Write(write) => {
+                self.queue(self.session.phase_of(&write.ops), Work::Write(write), size)
+            }
+            Begun::Read(read, tried) => self.queue(Phase::Read, Work::Read(read, tried), size),
+            Begun::Script(script) => self.queue(Phase::Script, Work::Script(script), size),
+        }
+        let hoards = self.session.held() > FLOOR;
+        self.watch.hoards = hoards.then(|| self.watch.hoards.unwrap_or_else(now));
+    }
+
+    /// Lets a command of `size` bytes run, now or when those before it have ended.
+    fn queue(&mut self, phase: Phase, command: Work, (size, permit): Size) {
+        let goes = self.phase.goes_with(phase) || !self.is_under_way();
+        let reply = if matches!(command, Work::Write(_)) {
+            0
+        } else {
+            SHORT
+        };
+        self.count((size + reply, permit));
+        match goes {
+            true => self.push(phase, command),
+            false => self.next = Some((phase, command)),
+        }
+    }
+
+    fn count(&mut self, size: Size) {
+        self.pending_bytes += size.0;
+        self.sizes.push_back(size);
+    }
+
+    fn push(&mut self, phase: Phase, command: Work) {
+        self.phase = phase;
+        self.pending.push(command, &self.session);
+    }
+
+    pub(super) fn push_done(&mut self, done: Done) {
+        if self.sizes.is_empty() && self.takes_reply() {
+            return self.finish(done, now());
+        }
+        self.count((COMMAND_BYTES + done.size(), None));
+        self.pending.push(Work::Ready(done), &self.session);
+    }
+}
