@@ -180,5 +180,8 @@ async fn hot_keys_of_four_groups_cost_less_with_more_clients() {
 #[simulated::test]
 #[ignore = "long tier"]
 async fn six_hundred_clients_go_on_when_their_home_is_killed() {
-    kill_the_home(600, "jobs: a receipt is stored").await;
+    on(2, |cluster| async move {
+        kill_the_home(&cluster, 600, "jobs: a receipt is stored").await
+    })
+    .await;
 }

@@ -156,55 +156,75 @@ async fn the_scripts_of_a_pipeline_share_a_round_and_keep_their_order() {
 }
 
 /// Each client counts its own transfers in the same script. The home dies at a mark.
-pub(super) async fn kill_the_home(clients: usize, mark: &'static str) {
-    on(2, |cluster| async move {
-        let (leader, end) = (cluster.leader(1).await, now() + Duration::from_millis(300));
-        let address = |n: usize| match n as u64 % 5 {
-            other @ 0..2 => redis_address(RedisPort::Proxy, 1, 1 + (leader + other) % 3),
-            other => redis_address(RedisPort::Proxy, 2, other - 1),
-        };
-        let script = "redis.call('decr',KEYS[1])redis.call('incr',KEYS[2])return(redis.call('incr',KEYS[3]))";
-        let client = |n, mut redis: Connection| async move {
-            let (mut count, mut is_last) = (0, false);
-            while !is_last {
-                is_last = now() > end;
-                let line = commands(&drawn(&format!("eval {script} 3 ? ? own{n}")));
-                match redis.exchange(&line, Duration::from_secs(20)).await.remove(0) {
-                    Ok(reply) => {
-                        count += 1;
-                        assert_eq!(reply, Reply::Integer(count));
-                    }
-                    Err(Failure::Refused(_)) => is_last = false,
-                    Err(unknown) => panic!("{unknown:?}"),
+pub(super) async fn kill_the_home(cluster: &KvCluster, clients: usize, mark: &'static str) {
+    let (leader, end) = (cluster.leader(1).await, now() + Duration::from_millis(300));
+    let began = world::clock::unix_ms();
+    let address = |n: usize| match n as u64 % 5 {
+        other @ 0..2 => redis_address(RedisPort::Proxy, 1, 1 + (leader + other) % 3),
+        other => redis_address(RedisPort::Proxy, 2, other - 1),
+    };
+    let script =
+        "redis.call('decr',KEYS[1])redis.call('incr',KEYS[2])return(redis.call('incr',KEYS[3]))";
+    let client = |n, mut redis: Connection| async move {
+        let (mut count, mut is_last) = (0, false);
+        while !is_last {
+            is_last = now() > end;
+            let line = commands(&drawn(&format!("eval {script} 3 ? ? own{n}-{began}")));
+            match redis
+                .exchange(&line, Duration::from_secs(20))
+                .await
+                .remove(0)
+            {
+                Ok(reply) => {
+                    count += 1;
+                    assert_eq!(reply, Reply::Integer(count));
                 }
+                Err(Failure::Refused(_)) => is_last = false,
+                Err(unknown) => panic!("{unknown:?}"),
             }
-        };
-        let kill = async {
-            sleep(Duration::from_millis(200)).await;
-            let before = hits(mark);
-            while hits(mark) == before {
-                sleep(Duration::from_micros(20)).await;
-            }
-            cluster.nodes.kill(cluster.key(1, leader));
-            now()
-        };
-        let (_, killed) = tokio::join!(crowd(clients, address, client), kill);
-        assert!(killed.elapsed() < Duration::from_secs(2), "{:?}", killed.elapsed());
-        assert_eq!(total(ask(&mut proxy(2).await, &format!("mget {}", accounts())).await), 0);
-        cluster.nodes.start(cluster.key(1, leader));
-    })
-    .await;
+        }
+    };
+    let kill = async {
+        sleep(Duration::from_millis(200)).await;
+        let before = hits(mark);
+        while hits(mark) == before {
+            sleep(Duration::from_micros(20)).await;
+        }
+        cluster.nodes.kill(cluster.key(1, leader));
+        now()
+    };
+    let (_, killed) = tokio::join!(crowd(clients, address, client), kill);
+    assert!(
+        killed.elapsed() < Duration::from_secs(2),
+        "{:?}",
+        killed.elapsed()
+    );
+    assert_eq!(
+        total(ask(&mut proxy(2).await, &format!("mget {}", accounts())).await),
+        0
+    );
+    cluster.nodes.start(cluster.key(1, leader));
 }
 
 #[simulated::test]
 async fn no_job_is_lost_or_runs_twice_when_its_home_is_killed() {
     // Its commit is in the log, and nobody has heard of it.
-    kill_the_home(40, "jobs: a receipt is stored").await;
+    on(2, |cluster| async move {
+        kill_the_home(&cluster, 40, "jobs: a receipt is stored").await
+    })
+    .await;
 }
 
 #[simulated::test]
 async fn a_new_leader_frees_the_keys_of_a_round_that_was_open() {
-    kill_the_home(40, "txn: all its keys are locked").await;
+    on(2, |cluster| async move {
+        // Mostly the commit is on its way to the followers by then.
+        for _ in 0..8 {
+            kill_the_home(&cluster, 40, "txn: all its keys are locked").await;
+            sleep(Duration::from_secs(1)).await;
+        }
+    })
+    .await;
 }
 
 #[simulated::test]

@@ -40,9 +40,9 @@ async fn a_scan_waits_in_the_lines_of_all_locked_keys_at_once() {
             ask(&mut redis, "mset {k}1 v {k}2 v;dbsize").await;
             let (first, second) = (lock(&at, shard, one).await, lock(&at, shard, other).await);
             let count = world::sync::spawn(async move { ask(&mut redis, "dbsize").await });
-            sleep(Duration::from_millis(200)).await;
+            // All of this has to fit into the time for which the leader holds the count.
+            sleep(Duration::from_millis(60)).await;
             abort(second).await.expect("it is ended");
-            sleep(Duration::from_millis(100)).await;
             let third = lock(&at, shard, other).await;
             abort(first).await.expect("it is ended");
             let counted = tokio::time::timeout(Duration::from_millis(500), count).await;
