@@ -9,6 +9,7 @@
 //! cargo trial cpu
 //! cargo trial repair
 //! cargo trial shards
+//! cargo trial versus target/dist
 //! ```
 //!
 //! The servers and the attackers are child processes of this program and use the loopback
@@ -22,6 +23,7 @@ mod fleet;
 mod repair;
 mod server;
 mod shards;
+mod versus;
 mod witness;
 
 /// The allocator of the servers' own programs.
@@ -102,6 +104,9 @@ fn run() -> i32 {
             #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
             seconds: u64,
         },
+        /// Loads a group of three and Redis in turns: prints their rates, and the time of the
+        /// leader's threads
+        Versus(versus::Args),
         /// Puts into a group of three, 1 024 at a time: prints the servers' processor time per put
         Cpu {
             /// Seconds of load
@@ -126,6 +131,7 @@ fn run() -> i32 {
             Args::Shards { many, seconds } => {
                 shards::run(many, std::time::Duration::from_secs(seconds)).await
             }
+            Args::Versus(args) => versus::run(args).await,
             Args::Cpu { seconds } => cpu::run(seconds).await,
         }
     })
