@@ -13,6 +13,7 @@ mod session;
 mod session_walk;
 mod store;
 mod store_common;
+mod store_difference;
 mod store_family;
 mod store_former;
 mod store_index;

@@ -15,7 +15,7 @@ pub(super) const MAX_SHORT: usize = 1 << 10;
 pub(super) const TOLERATED_WASTE: usize = 256 << 10;
 
 /// The value of a row in a layer.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) enum Value {
     /// A part of a chunk.
     InChunk(BytesMut),

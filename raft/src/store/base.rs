@@ -152,19 +152,27 @@ impl Base {
         Ok(None)
     }
 
-    /// The rows and deletion markers of a span.
+    /// The rows and deletion markers of a span, without those of the `skipped` oldest runs of each
+    /// part.
     pub(super) fn read<'a>(
         &'a self,
         span: Span<'a>,
+        skipped: &'a dyn Fn(&Part) -> usize,
     ) -> impl Iterator<Item = Result<Row, StoreError>> + 'a {
+        let mut parts = self.parts_of(span).iter();
+        std::iter::from_fn(move || span.next(&mut parts))
+            .flat_map(move |part| part.read(skipped(part), span))
+    }
+
+    /// The parts that may have rows of a span.
+    pub(super) fn parts_of(&self, span: Span<'_>) -> &[Part] {
         let last = match span.to {
             [] => usize::MAX,
             to => part_of(&self.parts, to),
         };
         let end = last.saturating_add(1).min(self.parts.len());
-        let mut parts = part_of(&self.parts, span.from)..end;
-        std::iter::from_fn(move || span.next(&mut parts))
-            .flat_map(move |number| self.parts[number].read(0, span))
+        let first = part_of(&self.parts, span.from);
+        self.parts.get(first..end).unwrap_or_default()
     }
 
     /// The rows from a key on.
@@ -172,7 +180,7 @@ impl Base {
         &'a self,
         from: &'a [u8],
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), StoreError>> + 'a {
-        let rows = self.read(Span::new(from, &[]));
+        let rows = self.read(Span::new(from, &[]), &|_| 0);
         rows.filter_map(|row| row.map(|(key, value)| Some((key, value?))).transpose())
     }
 }

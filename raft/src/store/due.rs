@@ -1,6 +1,7 @@
 //! How full the store is, and when a flush or a merge starts.
 
 use super::engine::Store;
+use super::frozen;
 use super::plan::{self, Policy, Shape};
 use crate::space::policy::Shortage;
 
@@ -22,7 +23,8 @@ impl Store {
         if self.failed || self.running.is_some() {
             return false;
         }
-        let due = force || self.rows.overlay_bytes() >= self.flush_at();
+        let due =
+            force || self.rows.overlay_bytes() >= self.flush_at() || self.rows.frozen.are_many();
         let flushes = due && self.is_behind();
         if self.may_merge {
             let (shapes, policy) = (self.shapes(), self.policy());
@@ -63,9 +65,9 @@ impl Store {
         self.memory() >= self.options.overlay_limit
     }
 
-    /// Bytes of both overlays.
+    /// Bytes of all overlays.
     pub fn memory(&self) -> usize {
-        self.rows.overlay_bytes() + self.rows.frozen.as_ref().map_or(0, |frozen| frozen.bytes())
+        self.rows.overlay_bytes() + frozen::bytes(self.rows.frozen.flushing())
     }
 
     /// The most bytes of disk that a flush of the current changes may take: the rows, and a file

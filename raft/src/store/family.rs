@@ -106,6 +106,11 @@ impl Holes {
         hole.map_or(0, |hole| hole.sources)
     }
 
+    /// Whether any may hide keys of a span.
+    pub(super) fn reach(&self, span: Span<'_>) -> bool {
+        within(&self.0, span).next().is_some()
+    }
+
     /// The pieces of a span that are not hidden in the source of this number, in its direction.
     pub(super) fn around<'a>(&'a self, span: Span<'a>, source: usize) -> SmallVec<[Span<'a>; 1]> {
         let (mut pieces, mut from) = (SmallVec::new(), span.from);

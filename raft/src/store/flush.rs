@@ -1,21 +1,22 @@
-//! A flush: takes out the families that the frozen overlay has dropped, and adds a run to each part
-//! that it changes.
+//! A flush: takes out the families that the frozen overlays have dropped, and adds a run to each
+//! part that they change.
 
 use super::base::{Base, Part, part_of};
 use super::filling::Filling;
+use super::frozen;
 use super::layer::Layer;
 use super::runs::{Directory, Room, RunWriter, Span, row_bytes};
 use super::{Family, StoreError};
 use std::sync::Arc;
 
-/// The parts of `base` with the changes of `layer`, in synced runs. Blocks.
+/// The parts of `base` with the changes of `layers`, the newest first, in synced runs. Blocks.
 pub(super) fn flush(
     directory: &Directory,
     base: &Base,
-    layer: &Layer,
+    layers: &[Arc<Layer>],
     part_bytes: u64,
 ) -> Result<Vec<Part>, StoreError> {
-    let mut changes = layer.iter().peekable();
+    let mut changes = frozen::changes(layers).peekable();
     if base.parts.is_empty() {
         let mut filling = Filling::new(directory, Room::All, part_bytes);
         for (key, value) in changes.filter_map(|((key, value), _)| Some((key, value?))) {
@@ -24,7 +25,7 @@ pub(super) fn flush(
         return filling.finish();
     }
     let mut parts = base.parts.clone();
-    for (family, _) in layer.dropped.iter() {
+    for (family, _) in layers.iter().flat_map(|layer| layer.dropped.iter()) {
         take_out(&mut parts, family)?;
     }
     while let Some(((first, _), _)) = changes.peek() {

@@ -151,11 +151,6 @@ impl HotRows {
         }
     }
 
-    /// All rows, in no particular order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &HotRow> {
-        self.table.keys()
-    }
-
     /// Removes all rows.
     pub(super) fn take(&mut self) -> impl Iterator<Item = HotRow> + use<> {
         std::mem::take(self).table.into_keys()

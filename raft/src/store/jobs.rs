@@ -6,6 +6,7 @@ use super::condemned::acquit;
 use super::engine::{Done, Sizes, Store};
 use super::files::remove;
 use super::flush::flush;
+use super::frozen;
 use super::merge::Merger;
 use super::plan::{Policy, Shape, plan};
 use super::rows::Rows;
@@ -39,11 +40,13 @@ impl Store {
         let (due, cost) = (self.flush_at(), self.flush_cost() as u64);
         self.in_turn = (due..=due + due / 4).contains(&self.rows.overlay_bytes());
         let (stamp, sums) = (self.stamp(), self.rows.sums.clone());
-        let frozen = self.rows.freeze();
-        self.loaded = frozen.bytes() >= due;
+        let rows = self.rows.overlay_rows();
+        self.rows.freeze();
+        let frozen = self.rows.frozen.begin_flush();
+        self.loaded = frozen::bytes(&frozen) >= due;
         // Under load the next overlay gets as large, and a table that grows is copied.
         if self.loaded {
-            self.rows.overlay.reserve(frozen.rows());
+            self.rows.overlay.reserve(rows);
         }
         let (old, readers) = (self.rows.base.clone(), self.rows.pins.readers());
         let (directory, options) = (self.directory.clone(), self.options.clone());
@@ -151,8 +154,8 @@ impl Store {
                     world::mark!("store: a flush ends during an install");
                 }
                 self.part_bytes = part_bytes;
-                let (frozen, limit) = (self.rows.frozen.take(), self.options.cache_bytes);
-                let evicted = frozen.map(|layer| self.rows.cache.add(layer, limit));
+                let (frozen, limit) = (self.rows.frozen.end_flush(), self.options.cache_bytes);
+                let evicted = Vec::from_iter(frozen.map(|layer| self.rows.cache.add(layer, limit)));
                 let old = (self.replace(base), evicted);
                 match self.lost.is_none() {
                     // Freeing a hundred thousand rows takes milliseconds, so another thread does.

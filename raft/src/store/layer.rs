@@ -1,4 +1,4 @@
-//! A set of changes in memory: the overlay, or the frozen overlay that is being flushed.
+//! A set of changes in memory: the overlay, or a frozen one.
 //!
 //! A layer is a hash table, because the write of a client needs no order. Keys are sorted when
 //! somebody asks for them in order: by the flush, on its own thread, and by a read of a range.
@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::hint::black_box;
-use std::sync::{LazyLock, Mutex, MutexGuard};
+use std::sync::{Arc, LazyLock, Mutex};
 use world::sync::lock;
 
 /// Bytes of memory that a row takes besides its key and value: its place in the table, and an
@@ -40,7 +40,6 @@ pub(super) type Change<'a> = (&'a [u8], Option<&'a Value>);
 pub(super) type Hides = Option<u32>;
 
 /// A change of one row.
-#[derive(Clone)]
 struct Slot {
     /// `None`: the row is removed, and this hides one in a layer below.
     value: Option<Value>,
@@ -56,8 +55,9 @@ pub(super) struct Layer {
     /// Has no hasher of its own: see [`Sought`].
     map: IndexMap<Key, Slot, ()>,
     arena: Arena,
-    /// The keys at the first `sorted.len()` positions of `map`. A flush does not lock it.
-    sorted: Mutex<BTreeSet<Key>>,
+    /// The keys at the first `sorted.len()` positions of `map`. Readers share it once it has all,
+    /// so it is never copied.
+    sorted: Mutex<Arc<BTreeSet<Key>>>,
     bytes: usize,
     /// The families that are hidden in the layers below.
     pub(super) dropped: Holes,
@@ -147,16 +147,6 @@ impl Layer {
         }
     }
 
-    /// A layer with the same changes. It shares long values with this one.
-    pub(super) fn copy(&self) -> Layer {
-        Layer {
-            map: self.map.clone(),
-            bytes: self.bytes,
-            dropped: self.dropped.clone(),
-            ..Layer::default()
-        }
-    }
-
     /// Removes the changes of a family, and hides it in the layers below.
     pub(super) fn drop_family(&mut self, family: Family) {
         let (ordered, end) = (self.ordered(), family.end());
@@ -177,7 +167,7 @@ impl Layer {
                 }
                 stays
             });
-            lock(&self.sorted).clear();
+            self.sorted = Mutex::default();
         }
         self.dropped.insert(family, 1);
         self.bytes += ROW_OVERHEAD;
@@ -207,16 +197,19 @@ impl Layer {
     /// A view for reading ranges. Sorts the keys that were added since the last call.
     pub(super) fn ordered(&self) -> Ordered<'_> {
         let mut sorted = lock(&self.sorted);
-        let added = self.sort_from(sorted.len());
-        let added = added.map(|(key, _)| Key::from_slice(key));
-        match sorted.is_empty() {
-            // Builds the tree without a search per key.
-            true => *sorted = added.collect(),
-            false => sorted.extend(added),
+        if sorted.len() < self.map.len() {
+            let sorted = Arc::make_mut(&mut sorted);
+            let added = self.sort_from(sorted.len());
+            let added = added.map(|(key, _)| Key::from_slice(key));
+            match sorted.is_empty() {
+                // Builds the tree without a search per key.
+                true => *sorted = added.collect(),
+                false => sorted.extend(added),
+            }
         }
         Ordered {
             layer: self,
-            sorted,
+            sorted: sorted.clone(),
         }
     }
 
@@ -243,6 +236,7 @@ impl Layer {
         self.bytes -= key.len() + ROW_OVERHEAD;
         let mut sorted = lock(&self.sorted);
         if position < sorted.len() {
+            let sorted = Arc::make_mut(&mut sorted);
             sorted.remove(&key);
             sorted.extend(self.map.get_index(position).map(|(moved, _)| moved.clone()));
         }
@@ -260,8 +254,8 @@ fn start(key: &[u8]) -> [u64; 4] {
 
 /// A layer with all its keys sorted.
 pub(super) struct Ordered<'a> {
-    layer: &'a Layer,
-    sorted: MutexGuard<'a, BTreeSet<Key>>,
+    pub(super) layer: &'a Layer,
+    sorted: Arc<BTreeSet<Key>>,
 }
 
 impl Ordered<'_> {

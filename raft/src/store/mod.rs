@@ -5,8 +5,8 @@
 //! CONDEMNED        a run in which damage was found while it was in use
 //! state-<id>.run   a run: an immutable file of rows in key order
 //!
-//!   reads   | overlay         changes since the last flush started, in memory |
-//!     |     | frozen overlay  changes being flushed, in memory                |
+//!   reads   | overlay         changes since the last flush or pin, in memory  |
+//!     |     | frozen overlays earlier ones that are not on disk, in memory    |
 //!     |     | cache           the last flushed overlays, for lookups          |
 //!     v     | base            parts of the key space, each a stack of runs    |
 //! ```
@@ -45,11 +45,12 @@
 //!
 //! `engine.rs` is the interface, `due.rs` decides when a flush or a merge starts, `plan.rs` what is
 //! merged, and `jobs.rs` runs them. `rows.rs` reads through all layers. `layer.rs`, `arena.rs`,
-//! `hot.rs` and `cache.rs` hold rows in memory. `base.rs`, `runs/`, `current.rs` and `condemned.rs`
-//! are the files on disk. `open.rs` finds them at a start, and `files.rs` removes them. `pin.rs`
-//! keeps the rows of one moment for a reader, and `pins.rs` takes their space back. `family.rs`
-//! drops rows unread, `peek.rs` looks many up together, and `cold.rs` reads without waiting.
-//! `former/` converts from and to the state files of earlier releases.
+//! `hot.rs`, `frozen.rs` and `cache.rs` hold rows in memory. `base.rs`, `runs/`, `current.rs` and
+//! `condemned.rs` are the files on disk. `open.rs` finds them at a start, and `files.rs` removes
+//! them. `pin.rs` keeps the rows of one moment for a reader, `difference.rs` compares two, and
+//! `pins.rs` takes their space back. `family.rs` drops rows unread, `peek.rs` looks many up
+//! together, and `cold.rs` reads without waiting. `former/` converts from and to the state files of
+//! earlier releases.
 
 mod arena;
 mod base;
@@ -59,6 +60,7 @@ mod chunk;
 mod cold;
 mod condemned;
 mod current;
+mod difference;
 mod due;
 mod engine;
 mod error;
@@ -67,6 +69,7 @@ mod files;
 mod filling;
 mod flush;
 mod former;
+mod frozen;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod hot;
@@ -94,6 +97,7 @@ mod totals;
 pub use crate::space::policy::Shortage;
 pub(crate) use cold::Cold;
 pub use current::listed_files;
+pub use difference::Difference;
 pub use due::Pressure;
 pub use engine::{Done, Opened, Store};
 pub use error::StoreError;

@@ -25,7 +25,7 @@ impl Rows {
                 open.push((place, Sought::new(key)));
             }
         }
-        let below = self.frozen.iter().chain(self.cache.layers());
+        let below = self.frozen.layers().iter().chain(self.cache.layers());
         for layer in [&self.overlay].into_iter().chain(below.map(AsRef::as_ref)) {
             layer.find_each(&mut open, |place, value| {
                 found[place] = Some(&value[..]).filter(|value| value.len() <= MAX_SHORT);

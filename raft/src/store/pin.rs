@@ -1,8 +1,8 @@
 //! Pins: the rows of exactly one moment, readable while the store goes on.
 //!
-//! A pin shares the runs and the frozen overlay with the store, and has a copy of the overlay. It
-//! is not durable. It keeps the runs on the disk that merges replace: at most one more copy of the
-//! state. The store closes a pin when it needs that space.
+//! A pin freezes the overlay, and shares it and the runs with the store. It is not durable. It
+//! keeps the runs on the disk that merges replace: at most one more copy of the state. The store
+//! closes a pin when it needs that space.
 
 use super::Rows;
 use super::base::Base;
@@ -22,10 +22,11 @@ struct Pinned {
 }
 
 impl Rows {
-    /// Keeps the rows as they are now, whatever is changed later. Takes the time and the memory of
-    /// a copy of the overlay; the caller limits the number of pins.
+    /// Keeps the rows as they are now, whatever is changed later. Copies nothing, but keeps the
+    /// memory of the overlays after their flush; the caller limits the number of pins.
     pub fn pin(&mut self) -> Pin {
-        self.keep(self.copy())
+        let same = self.share();
+        self.keep(same)
     }
 
     /// Pins `rows`, which nothing else changes, among the pins of these.

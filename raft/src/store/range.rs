@@ -1,10 +1,12 @@
 //! Reads ranges of rows through all layers.
 
 use super::arena::Value;
-use super::layer::{Change, Layer};
+use super::base::Part;
+use super::layer::{Change, Ordered};
 use super::runs::{Merged, Row, Source, Span};
 use super::{Rows, StoreError};
 use bytes::Bytes;
+use smallvec::{SmallVec, smallvec};
 
 impl Rows {
     /// Rows with `from <= key < to` in key order; an empty `to` means to the end. Stops at
@@ -57,34 +59,8 @@ impl Rows {
         if max_rows == 0 || !span.is_before_end(span.from) {
             return Ok(rows);
         }
-        let none = Layer::default();
-        let frozen = self.frozen.as_deref().unwrap_or(&none);
-        // What the overlay leaves of the span in the frozen one, and both in the base.
-        let in_frozen = self.overlay.dropped.around(span, 0);
-        let in_base = (in_frozen.iter()).flat_map(|piece| frozen.dropped.around(*piece, 0));
-        let (overlay, frozen) = (self.overlay.ordered(), frozen.ordered());
-        let hot = self.hot.range(span.from, span.to);
-        let owned =
-            |(key, value): Change<'_>| (Bytes::copy_from_slice(key), value.map(Value::to_bytes));
-        // A row that is kept must not keep its whole block in memory.
-        let copied = |(key, value): Row| {
-            let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
-            match value {
-                Some(value) => (copy(key), Some(copy(value))),
-                None => (key, None),
-            }
-        };
-        let of_frozen = in_frozen
-            .iter()
-            .flat_map(|p| source(span, frozen.range(p.from, p.to).map(owned)));
-        let of_base = in_base.flat_map(|piece| self.base.read(piece));
-        let layers = [
-            source(span, hot.map(|(key, value)| (key, Some(value)))),
-            source(span, overlay.range(span.from, span.to).map(owned)),
-            Box::new(of_frozen),
-            Box::new(of_base.map(|row| row.map(copied))),
-        ];
-        for row in Merged::new(layers, span) {
+        let overlays = self.ordered();
+        for row in self.merged(&overlays, span, &|_| 0) {
             let (key, Some(value)) = row? else { continue };
             bytes += key.len() + value.len();
             if bytes > max_bytes && !rows.is_empty() {
@@ -96,6 +72,49 @@ impl Rows {
             }
         }
         Ok(rows)
+    }
+
+    /// The overlay, and the frozen ones.
+    pub(super) fn ordered(&self) -> SmallVec<[Ordered<'_>; 2]> {
+        let frozen = self.frozen.layers().iter().map(|layer| layer.ordered());
+        [self.overlay.ordered()].into_iter().chain(frozen).collect()
+    }
+
+    /// The rows and deletion markers of a span, without those of the `skipped` oldest runs of each
+    /// part.
+    pub(super) fn merged<'a>(
+        &'a self,
+        overlays: &'a [Ordered<'a>],
+        span: Span<'a>,
+        skipped: &'a dyn Fn(&Part) -> usize,
+    ) -> Merged<'a> {
+        let owned =
+            |(key, value): Change<'_>| (Bytes::copy_from_slice(key), value.map(Value::to_bytes));
+        // A row that is kept must not keep its whole block in memory.
+        let copied = |(key, value): Row| {
+            let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
+            match value {
+                Some(value) => (copy(key), Some(copy(value))),
+                None => (key, None),
+            }
+        };
+        let hot = self.hot.range(span.from, span.to);
+        let mut sources: SmallVec<[Source<'a>; 4]> =
+            smallvec![source(span, hot.map(|(key, value)| (key, Some(value))))];
+        // What the layers so far leave of the span.
+        let mut left: SmallVec<[Span<'a>; 1]> = smallvec![span];
+        for overlay in overlays {
+            let read = move |p: Span<'a>| source(span, overlay.range(p.from, p.to).map(owned));
+            sources.push(match left[..] {
+                [whole] => read(whole),
+                _ => Box::new(left.clone().into_iter().flat_map(read)),
+            });
+            let around = |piece| overlay.layer.dropped.around(piece, 0);
+            left = left.into_iter().flat_map(around).collect();
+        }
+        let stored = (left.into_iter()).flat_map(move |piece| self.base.read(piece, skipped));
+        sources.push(Box::new(stored.map(move |row| row.map(copied))));
+        Merged::new(sources, span)
     }
 }
 

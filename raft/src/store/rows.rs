@@ -7,6 +7,7 @@ use super::cache::Cache;
 use super::cold::Reach;
 use super::current::CURRENT;
 use super::family::Family;
+use super::frozen::{self, Frozen};
 use super::hot::{self, HotRow, HotRows, ShortValue};
 use super::key::Key;
 use super::layer::{Hides, Layer, LayerEntry, Sought};
@@ -21,14 +22,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use world::disk::Disk;
 
-/// The rows of a state: overlay, frozen overlay and base as one ordered map. Keys and values are
+/// The rows of a state: overlay, frozen overlays and base as one ordered map. Keys and values are
 /// opaque bytes; keys are ordered bytewise.
 pub struct Rows {
     pub(super) overlay: Layer,
     /// The rest of the overlay. `overlay` has no value under their keys.
     pub(super) hot: HotRows,
-    /// Changes that are being flushed. Never modified.
-    pub(super) frozen: Option<Arc<Layer>>,
+    pub(super) frozen: Frozen,
     pub(super) cache: Cache,
     /// The rows on disk, as of the last flush.
     pub(super) base: Arc<Base>,
@@ -160,7 +160,7 @@ impl Rows {
         Rows {
             overlay: Layer::default(),
             hot: HotRows::default(),
-            frozen: None,
+            frozen: Frozen::default(),
             cache: Cache::default(),
             sums: base.sums.clone(),
             reach: Reach::Disk,
@@ -184,14 +184,13 @@ impl Rows {
         Rows::new(Arc::default())
     }
 
-    /// The same rows, which share the layers below the overlay with these.
-    pub(super) fn copy(&self) -> Rows {
-        let mut copy = Rows::new(self.base.clone());
-        (copy.sums, copy.path) = (self.sums.clone(), self.path());
-        copy.frozen.clone_from(&self.frozen);
-        copy.overlay = self.overlay.copy();
-        self.hot.iter().for_each(|row| copy.write_back(row));
-        copy
+    /// The same rows, which share all their memory and files with these.
+    pub(super) fn share(&mut self) -> Rows {
+        self.freeze();
+        let mut same = Rows::new(self.base.clone());
+        (same.sums, same.path) = (self.sums.clone(), self.path());
+        same.frozen.clone_from(&self.frozen);
+        same
     }
 
     /// Runs `change`, and returns the keys of the rows that it changed or looked up for a change.
@@ -389,21 +388,23 @@ impl Rows {
             .set(&row.value[..], row.hash, row.hides);
     }
 
-    /// Makes the overlay the frozen one, for a flush.
-    pub(super) fn freeze(&mut self) -> Arc<Layer> {
+    /// Makes the overlay a frozen one, and begins another.
+    pub(super) fn freeze(&mut self) {
         self.write_back_all();
-        let frozen = Arc::new(std::mem::take(&mut self.overlay));
-        self.frozen.insert(frozen).clone()
+        if self.overlay.bytes() > 0 {
+            self.frozen.add(std::mem::take(&mut self.overlay));
+        }
     }
 
-    /// [`Layer::rows`] of the overlay, with the hot rows.
+    /// [`Layer::rows`] of all changes that wait for a flush.
     pub(super) fn overlay_rows(&self) -> usize {
-        self.overlay.rows() + self.hot.len()
+        let frozen = self.frozen.waiting().iter().map(|layer| layer.rows());
+        self.overlay.rows() + self.hot.len() + frozen.sum::<usize>()
     }
 
-    /// [`Layer::bytes`] of the overlay, with the hot rows.
+    /// Their [`Layer::bytes`].
     pub(super) fn overlay_bytes(&self) -> usize {
-        self.overlay.bytes() + self.hot.bytes()
+        self.overlay.bytes() + self.hot.bytes() + frozen::bytes(self.frozen.waiting())
     }
 
     /// Whether a lookup has waited for the disk since the last call.
@@ -453,13 +454,13 @@ impl Rows {
 
 /// The value of a key in the layers below the overlay.
 fn below<'a>(
-    frozen: &'a Option<Arc<Layer>>,
+    frozen: &'a Frozen,
     cache: &'a Cache,
     base: &Base,
     (key, sought): (HashedKey<'_>, Sought<'_>),
     (reach, waited): (Reach, &AtomicBool),
 ) -> Result<Option<Below<'a>>, StoreError> {
-    for layer in frozen.iter().chain(cache.layers()) {
+    for layer in frozen.layers().iter().chain(cache.layers()) {
         match layer.find(sought) {
             Some((change, hash)) => return Ok(change.map(|value| Below::InMemory(value, hash))),
             None if layer.dropped.hidden(key.bytes) > 0 => return Ok(None),

@@ -80,9 +80,9 @@ fn nothing_shows_whether_a_row_is_hot() {
             );
             assert!(agrees(&rows, &model), "{steps:?} {below}");
         }
-        let frozen = rows.freeze();
-        let flushed = frozen.get(&key).map(|change| change.map(Value::to_bytes));
-        let stored = flushed.unwrap_or(below.then(|| vec![0].into()));
+        rows.freeze();
+        let flushed = frozen::changes(rows.frozen.layers()).next();
+        let stored = flushed.and_then(|((_, value), _)| value.map(Value::to_bytes));
         assert_eq!(stored.as_ref(), model.get(&key), "{steps:?} {below}");
     }
 }
