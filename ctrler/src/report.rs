@@ -50,6 +50,8 @@ pub enum Request {
     Families,
     /// Asks for its [`Health`].
     Health,
+    /// Asks a member what it knows of the [`Archive`].
+    Archive,
 }
 
 /// The answer to a [`Request`].
@@ -74,6 +76,8 @@ pub enum Response {
     Families(Vec<Family>),
     /// To Health.
     Health(Box<Health>),
+    /// To Archive. `None`: the cluster has never had one.
+    Archive(Option<Archive>),
 }
 
 /// Keys without a hash tag whose names begin alike, and that transactions across groups keep
@@ -148,6 +152,9 @@ pub struct Report {
     /// Where it runs, and the load of its shards. Likewise.
     #[serde(skip)]
     pub sight: Option<Box<Sight>>,
+    /// What it knows of the continuous backup. Likewise.
+    #[serde(skip)]
+    pub archive: Option<Archive>,
 }
 
 /// A server's use of TLS. Times are milliseconds since 1970.
@@ -168,6 +175,17 @@ pub struct Backups {
     pub last: Option<u64>,
     /// Whether a restore was begun, and has not finished.
     pub restoring: bool,
+}
+
+/// What a member knows of the continuous backup of its cluster. Of two, the greater is the newer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Archive {
+    /// Rises with each step of an archiver.
+    pub stamp: (u128, u64),
+    /// Nobody has said that archiving is over.
+    pub is_on: bool,
+    /// The newest moment that can be restored, in milliseconds since 1970.
+    pub newest: Option<u64>,
 }
 
 impl Request {
@@ -195,11 +213,20 @@ impl Response {
 }
 
 impl Report {
-    /// Asks a server for a report, with its quota and its sight.
+    /// Asks a server for a report, with its quota, its sight and the archive.
     pub async fn ask(link: &Link, request: &Request, deadline: Duration) -> Option<Report> {
         let call = async |request: &Request| link.call(CHANNEL, request.to_bytes(), deadline).await;
         let sight = Sight::ask(link, deadline);
-        let (report, quota, sight) = tokio::join!(call(request), call(&Request::Quota), sight);
+        let (report, quota, sight, archive) = tokio::join!(
+            call(request),
+            call(&Request::Quota),
+            sight,
+            call(&Request::Archive)
+        );
+        let archive = match archive.ok().and_then(|reply| Response::from_bytes(&reply)) {
+            Some(Response::Archive(archive)) => archive,
+            _ => None,
+        };
         let quota = match quota.ok().and_then(|reply| Response::from_bytes(&reply)) {
             Some(Response::Quota(quota)) => quota,
             _ => None,
@@ -208,6 +235,7 @@ impl Report {
         Some(Report {
             quota,
             sight: sight.map(Box::new),
+            archive,
             ..report
         })
     }

@@ -77,6 +77,7 @@ impl<M: Machine> Reporter<M> {
                 }))
             }
             Some(Request::Quota) => Response::Quota(None),
+            Some(Request::Archive) => Response::Archive(None),
             Some(Request::Sight) => Response::Sight(Box::new(Sight::of(&self.replica))),
             Some(Request::Health) => Response::Health(Box::new(self.replica.health())),
             Some(Request::Hottest | Request::Largest(..) | Request::Families) | None => {

@@ -3,7 +3,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | [`backup`] | backups and restores |
+//! | [`backup`] | backups and restores, and the continuous [`archive`] |
 //! | [`follow`] | a replica of a running Redis, and the cut-over |
 //! | [`foreign`] | what a Redis writes for its replicas and into its files |
 //! | [`upgrade`] | raises the feature level |
@@ -23,4 +23,5 @@ pub mod survey;
 pub mod table;
 pub mod upgrade;
 
+pub use backup::archive;
 pub use member::{advise, ask, unexpected};

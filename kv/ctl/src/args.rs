@@ -1,5 +1,6 @@
 //! The commands of kvctl, their arguments and their help texts.
 
+pub mod archive;
 pub mod autopilot;
 pub mod backup;
 mod bench;
@@ -71,6 +72,16 @@ pub struct With<A: Args> {
     pub own: A,
     #[command(flatten)]
     common: Override,
+}
+
+impl Override {
+    fn over(&self, before: &Common) -> Common {
+        Common {
+            ctrlers: (self.ctrlers.clone()).unwrap_or_else(|| before.ctrlers.clone()),
+            timeout: self.timeout.unwrap_or(before.timeout),
+            json: before.json,
+        }
+    }
 }
 
 impl Common {
@@ -332,14 +343,7 @@ impl Command {
             Command::Doctor(with) => &with.common,
             Command::Bench(with) => &with.common,
         };
-        Common {
-            ctrlers: own
-                .ctrlers
-                .clone()
-                .unwrap_or_else(|| before.ctrlers.clone()),
-            timeout: own.timeout.unwrap_or(before.timeout),
-            json: before.json,
-        }
+        own.over(before)
     }
 
     /// The addresses that this command gives to members, for others to reach them.

@@ -1,6 +1,6 @@
 //! `backup`, `backup verify` and `restore`.
 
-mod destination;
+pub(crate) mod destination;
 mod rotation;
 pub(crate) mod utc;
 
@@ -9,7 +9,7 @@ pub use super::args::backup as args;
 use super::data::bytes;
 use super::table::{count, size};
 use super::{Failure, Io, exit};
-use args::{Backup, Restore, Verify};
+use args::{Backup, Restoring, Verify};
 use bytes::Bytes;
 use destination::Destination;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -121,10 +121,10 @@ pub(super) async fn verify(args: &Verify, io: &mut Io<'_>) -> Result<(), Failure
 pub(super) async fn restore(
     client: &Client,
     deadline: Duration,
-    args: &Restore,
+    (dir, args): (&Path, &Restoring),
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
-    let disk = existing_directory(&args.dir)?;
+    let disk = existing_directory(dir)?;
     let options = RestoreOptions {
         deadline,
         prefix: args
@@ -187,7 +187,7 @@ pub(crate) fn existing_directory(dir: &Path) -> Result<Disk, BackupError> {
     }
 }
 
-fn contents(manifest: &Manifest) -> String {
+pub(crate) fn contents(manifest: &Manifest) -> String {
     let totals = manifest.totals();
     format!(
         "{}, {} ({} on disk), as of {}",
@@ -198,7 +198,7 @@ fn contents(manifest: &Manifest) -> String {
     )
 }
 
-fn summary(dir: &Path, manifest: &Manifest) -> Value {
+pub(crate) fn summary(dir: &Path, manifest: &Manifest) -> Value {
     let totals = manifest.totals();
     json!({
         "dir": dir.to_string_lossy(),

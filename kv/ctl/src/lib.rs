@@ -1,6 +1,7 @@
 //! The commands of kvctl that talk to a cluster, their output and exit codes. `up`, which starts
 //! processes, is in the program itself; only its plan of servers is here.
 
+pub mod archive;
 pub mod args;
 mod autopilot;
 pub mod backup;
@@ -194,6 +195,11 @@ pub fn run<'a>(
     Box::pin(dispatch(before, command, ops, io))
 }
 
+fn client(common: &Common) -> Result<Client, BuildError> {
+    let builder = Client::builder(common.ctrlers.0.clone()).hello(Hello::operator);
+    builder.timeout(common.deadline()).build()
+}
+
 async fn dispatch(
     before: &Common,
     command: &Command,
@@ -206,10 +212,7 @@ async fn dispatch(
         return backup::verify(args, io).await;
     }
     let common = command.common(before);
-    let client = Client::builder(common.ctrlers.0.clone())
-        .timeout(common.deadline())
-        .hello(Hello::operator)
-        .build()?;
+    let client = client(&common)?;
     if let Command::Cas(with) = command {
         data::old_and_new(&with.own)?;
     }
@@ -271,7 +274,10 @@ async fn dispatch(
         }
         Command::Upgrade(command) => upgrade::run(&client, common.deadline(), command, io).await,
         Command::Backup(with) => backup::back_up(&client, common.deadline(), &with.own, io).await,
-        Command::Restore(with) => backup::restore(&client, common.deadline(), &with.own, io).await,
+        Command::Restore(with) => {
+            let what = (&*with.own.dir, &with.own.how);
+            backup::restore(&client, common.deadline(), what, io).await
+        }
         Command::Query(with) => query::query(&client, common.deadline(), &with.own, io).await,
         Command::Status(with) => status::status(&client, &common, &with.own, io).await,
         Command::Doctor(with) => doctor::doctor(&client, &common, &with.own, io).await,

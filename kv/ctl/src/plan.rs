@@ -57,6 +57,10 @@ pub struct Up {
     /// Turn TLS on, and add the user admin with a random password; DIR keeps both
     #[arg(long, env = "KV_UP_SECURE", value_parser = clap::builder::FalseyValueParser::new())]
     pub secure: bool,
+    /// Store what has changed in this directory every ten seconds, for a week: see `kvctl archive`.
+    /// The key is in KV_ARCHIVE_KEY_FILE, or else is made as archive.key among the data
+    #[arg(long, env = "KV_UP_ARCHIVE", value_name = "DIR")]
+    pub archive: Option<PathBuf>,
     /// Flags for the servers.
     #[command(flatten)]
     pub settings: Settings,

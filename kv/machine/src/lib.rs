@@ -23,7 +23,8 @@ pub use dispatch::inspect;
 pub use dispatch::machine::KvMachine;
 pub use features::moves::plan;
 pub use formats::{
-    absence, backup, chunk, command, keys, query, quota, record, reply, rounds, value, wire,
+    absence, archive, backup, chunk, command, keys, query, quota, record, reply, rounds, value,
+    wire,
 };
 pub use shared::{awaited, brake, door, heat, kept, limits, line, wakeup};
 

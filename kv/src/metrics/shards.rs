@@ -1,9 +1,10 @@
 //! The metrics of a group's shards and their moves, as this member has applied them.
 
 use super::sheet::Sheet;
-use futures_util::future::join5;
+use futures_util::future::{join, join5};
 use kv_client::api::ShardState;
 use kv_machine::KvMachine;
+use kv_machine::archive::Archiving;
 use kv_machine::backup::History;
 use kv_machine::feed::Summary;
 use kv_machine::inspect::inspect;
@@ -29,6 +30,7 @@ const STATES: [(&str, ShardState); 4] = [
 pub(super) struct Applied {
     page: Page,
     backups: History,
+    archive: Archiving,
     backlog: Backlog,
     feeds: Summary,
     pub(super) usage: Usage,
@@ -37,7 +39,10 @@ pub(super) struct Applied {
 /// Asks the state machine. `None`: it has not answered in time.
 pub(super) async fn applied(replica: &Replica<KvMachine>) -> Option<Applied> {
     let page = inspect(replica, Query::Page);
-    let backups = inspect(replica, Query::Backups);
+    let backups = join(
+        inspect(replica, Query::Backups),
+        inspect(replica, Query::Archive),
+    );
     let usage = inspect(replica, Query::Usage);
     let backlog = inspect(replica, Query::Backlog(replica.log_time()));
     let all = join5(
@@ -47,10 +52,11 @@ pub(super) async fn applied(replica: &Replica<KvMachine>) -> Option<Applied> {
         backlog,
         inspect(replica, Query::Feeds(0)),
     );
-    let (page, backups, usage, backlog, feeds) = timeout(PATIENCE, all).await.ok()?;
+    let (page, (backups, archive), usage, backlog, feeds) = timeout(PATIENCE, all).await.ok()?;
     Some(Applied {
         page: page?,
         backups: backups?,
+        archive: archive?,
         usage: usage?,
         backlog: backlog?,
         feeds: feeds?,
@@ -71,6 +77,7 @@ pub(super) fn add(sheet: &mut Sheet, replica: &Replica<KvMachine>, applied: Opti
     let Some(Applied {
         page,
         backups,
+        archive,
         usage,
         backlog,
         feeds,
@@ -98,6 +105,12 @@ pub(super) fn add(sheet: &mut Sheet, replica: &Replica<KvMachine>, applied: Opti
     sheet
         .gauge("holdfast_last_backup_timestamp_seconds", help)
         .seconds(&[], last);
+    let help =
+        "The newest moment that the archive can restore, since 1970, if there is an archive.";
+    let newest = sheet.gauge("holdfast_archive_timestamp_seconds", help);
+    if archive.is_on {
+        newest.seconds(&[], Duration::from_millis(archive.newest_ms.unwrap_or(0)));
+    }
     sheet
         .gauge("holdfast_config_number", "The configuration of its group.")
         .whole(&[], page.config);

@@ -22,7 +22,7 @@ function showVerdict(kind, text) {
 }
 
 function showSummary() {
-  const { groups, findings, owners, not_served, moves, plots, level, backup, at } = state.data;
+  const { groups, findings, owners, not_served, moves, plots, level, backup, archive, at } = state.data;
   const critical = findings.filter((finding) => finding.severity === "critical").length;
   const warnings = findings.length - critical;
   const counts = [critical > 0 && `${critical} critical`, warnings > 0 && plural(warnings, "warning")];
@@ -39,7 +39,9 @@ function showSummary() {
   const [reads, writes] = [plots.reads.at(-1), plots.writes.at(-1)];
   const moving = new Set(moves.map((move) => move.shard));
   const onlyMoving = not_served.every((shard) => moving.has(shard));
-  const isDated = typeof backup === "number";
+  const [saved, savedAt] = archive === null ? ["Last backup", backup] : ["Archived until", archive];
+  const isDated = typeof savedAt === "number";
+  const isLate = findings.some((finding) => finding.check === "archive");
   show(
     byId("summary"),
     share("Servers up", servers.filter((server) => server.error === null).length, servers.length, "warn"),
@@ -47,7 +49,7 @@ function showSummary() {
     share("Shards served", shards - not_served.length, shards, onlyMoving ? "warn" : "bad"),
     figure("Keys", amount(sum(stores.map((group) => group.keys))), bytes(sum(stores.map((group) => group.bytes)))),
     figure("Requests", amount(reads === null ? null : reads + writes), "per second"),
-    figure("Last backup", isDated ? duration(at - backup) : backup ?? NOTHING, isDated && "ago"),
+    figure(saved, isDated ? duration(at - savedAt) : savedAt ?? NOTHING, isDated && "ago", isLate && "warn"),
   );
   show(byId("updated"), level !== null && `feature level ${level} · `, `as of ${clock(at)}`);
 }

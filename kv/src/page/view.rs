@@ -26,6 +26,7 @@ pub(super) fn view(
         "config": config.map(|config| config.num),
         "level": survey.level,
         "backup": survey.backups().map(|known| known.last.map_or(json!("never"), Value::from)),
+        "archive": survey.archive().map(|known| known.newest.map_or(json!("not yet"), Value::from)),
         "owners": config.map(|config| runs(&config.shards)),
         "pins": config.map(|config| &config.pins),
         "not_served": survey.not_served().into_values().flatten().collect::<Vec<_>>(),

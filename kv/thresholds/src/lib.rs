@@ -151,6 +151,15 @@ table! {
     /// Keys and pages in one answer to a backup.
     BackupRecords = 1024, least 1;
 
+    // The archive.
+
+    /// Bytes of edits at which an object ends, before compression.
+    ObjectBytes = 4 << 20, least 64;
+    /// Bytes of the cuts since a base that are not worth another base.
+    ChainBytes = 16 << 20, least 1;
+    /// Cuts that are merged at a time. Each has one object in memory.
+    MergedCuts = 64, least 2;
+
     // Scripts.
 
     /// Bytes of the scripts that the cluster keeps. Beyond, some make room. A leader keeps as many

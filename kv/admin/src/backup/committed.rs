@@ -12,7 +12,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::RangeBounds;
 
 /// Records of a shard in their order. `None`: it is deleted.
-type Keys = BTreeMap<(Place, Mark), Option<Record>>;
+pub(super) type Keys = BTreeMap<(Place, Mark), Option<Record>>;
 
 fn order(mark: &Mark) -> (Place, Mark) {
     (Place::of(&mark.0), mark.clone())
@@ -21,10 +21,10 @@ fn order(mark: &Mark) -> (Place, Mark) {
 /// Changes that are committed at a cut, and that their shards do not have yet.
 #[derive(Default)]
 pub(super) struct Committed {
-    shards: BTreeMap<ShardId, Keys>,
+    pub(super) shards: BTreeMap<ShardId, Keys>,
     /// The keys that keep nothing of what they have.
-    replaced: BTreeSet<Bytes>,
-    overwritten: BTreeMap<Bytes, (ShardId, Overwritten)>,
+    pub(super) replaced: BTreeSet<Bytes>,
+    pub(super) overwritten: BTreeMap<Bytes, (ShardId, Overwritten)>,
 }
 
 impl Committed {

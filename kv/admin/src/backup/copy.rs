@@ -1,7 +1,8 @@
 //! Copies the keys of a cut from the members that keep it into the files of a backup.
 
 use super::committed::Committed;
-use super::groups::{ATTEMPT, Groups, LOOK, PAUSE};
+use super::groups::{Groups, LOOK};
+use super::kept::CopyError;
 use super::manifest::{Manifest, Part, Totals};
 use super::part::{PartFile, with_file};
 use super::throttle::Throttle;
@@ -12,26 +13,34 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::slot;
 use kv_machine::kept::LEASE;
 use kv_machine::record::Record;
-use kv_machine::txn::Unfinished;
-use std::collections::BTreeSet;
-use world::clock::{Retry, now, sleep};
+use std::time::Duration;
+use world::Boxed;
+use world::clock::sleep;
 use world::disk::Disk;
 
 /// Most groups that are read at a time. Each has one batch in memory.
 const STREAMS: usize = 4;
 
-/// Why the keys of a cut were not copied.
-pub(super) enum CopyError {
-    /// No member of a group that answers has its state. Another cut may work.
-    Lost(String),
-    /// The files cannot be written.
-    Failed(BackupError),
-}
-
-impl From<BackupError> for CopyError {
-    fn from(error: BackupError) -> CopyError {
-        CopyError::Failed(error)
-    }
+/// Writes the files of keys of a cut that members still keep, such as the last one of an archive,
+/// and leaves the cut as it is. Returns the manifest with what they hold.
+pub fn copy_cut<'a>(
+    ctrlers: &'a ctrler_client::Client,
+    disk: &'a Disk,
+    mut manifest: Manifest,
+    deadline: Duration,
+) -> Boxed<'a, Result<Manifest, BackupError>> {
+    Box::pin(async move {
+        let copying = Copying {
+            groups: &Groups::find(ctrlers, deadline).await?,
+            disk,
+            manifest: &manifest,
+            throttle: Throttle::new(None),
+            report: &drop,
+        };
+        let totals = copying.copy_all().await?;
+        (manifest.parts.iter_mut().zip(totals)).for_each(|(part, totals)| part.totals = totals);
+        Ok(manifest)
+    })
 }
 
 /// The copying of one cut.
@@ -47,7 +56,7 @@ impl Copying<'_> {
     /// Completes all files, and syncs them. Returns what each holds.
     pub(super) async fn copy_all(&self) -> Result<Vec<Totals>, CopyError> {
         (self.report)(Progress::Stage("copying", self.manifest.totals().bytes));
-        let committed = &self.committed().await?;
+        let committed = &self.groups.committed(self.manifest).await?;
         let parts = self.manifest.parts.iter().enumerate();
         let parts: Vec<_> = parts
             .map(|(n, part)| self.copy_part(n, part, committed))
@@ -83,33 +92,6 @@ impl Copying<'_> {
         }
     }
 
-    /// Reads the transactions of the copies that the cut takes.
-    async fn committed(&self) -> Result<Committed, CopyError> {
-        let mut all = Vec::new();
-        for part in &self.manifest.parts {
-            let (id, index, mut from, mut source) = (self.manifest.id, part.index, 0, 0);
-            let items = |response| match response {
-                Response::Unfinished(items) => Some(items),
-                _ => None,
-            };
-            loop {
-                let read = Request::Unfinished { id, index, from };
-                let items = self.fetch(part, &read, &mut source, items).await?;
-                if items.is_empty() {
-                    break;
-                }
-                from += items.len();
-                all.extend(items.into_iter().filter(|item| match item {
-                    Unfinished::Locks { of, .. } | Unfinished::Staged { of, .. } => {
-                        part.shards.contains(&of.1)
-                    }
-                    Unfinished::Committed(of, _) => part.shards.contains(&of.0.home),
-                }));
-            }
-        }
-        Ok(Committed::new(&all))
-    }
-
     async fn copy_part(
         &self,
         number: usize,
@@ -138,7 +120,7 @@ impl Copying<'_> {
                     Response::Batch(batch) => Some(batch),
                     _ => None,
                 };
-                let batch = self.fetch(part, &read, &mut source, batch).await?;
+                let batch = self.groups.fetch(part, &read, &mut source, batch).await?;
                 let bytes = batch.records.iter().map(Record::bytes).sum::<usize>() as u64;
                 let next = batch.next.clone();
                 let mut lists = committed.complete(shard, after.as_ref(), batch);
@@ -157,45 +139,5 @@ impl Copying<'_> {
         }
         let (file, ()) = with_file(self.disk, file, PartFile::sync).await?;
         Ok((number, file.totals()))
-    }
-
-    /// Reads from the member whose turn it is, or else from the next ones.
-    async fn fetch<T>(
-        &self,
-        part: &Part,
-        read: &Request,
-        source: &mut usize,
-        content: fn(Response) -> Option<T>,
-    ) -> Result<T, CopyError> {
-        let (group, retry) = (part.group, Retry::every(PAUSE).within(self.groups.deadline));
-        let (mut gone, mut limit) = (BTreeSet::new(), ATTEMPT);
-        loop {
-            let members = self.groups.members(group);
-            let mut reason = "none of its members keeps the state of the cut".to_owned();
-            for _ in 0..members.len() {
-                let server = &members[*source % members.len()];
-                let begun = now();
-                match self.groups.ask_member((group, server), read, limit).await {
-                    Ok(Response::Gone) => {
-                        gone.insert(server.clone());
-                    }
-                    Ok(Response::Failed(why)) | Err(why) => reason = why,
-                    Ok(other) => match content(other) {
-                        Some(content) => return Ok(content),
-                        None => reason = format!("{server} has not reached the cut"),
-                    },
-                }
-                world::mark!("backup: another member is asked for the keys");
-                if begun.elapsed() >= limit {
-                    limit = (limit * 2).min(self.groups.deadline.max(ATTEMPT));
-                }
-                *source += 1;
-            }
-            let all_gone = members.iter().all(|server| gone.contains(server));
-            if all_gone || !retry.again().await {
-                return Err(CopyError::Lost(format!("group {group}: {reason}")));
-            }
-            let _ = self.groups.refresh(LOOK).await;
-        }
     }
 }

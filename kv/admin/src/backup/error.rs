@@ -27,6 +27,9 @@ pub enum BackupError {
     /// A restore has failed after it may have stored keys.
     #[error("the restore is not complete; repeat the command to complete it: {0}")]
     Incomplete(Box<BackupError>),
+    /// The groups have heard from the archiver with this number.
+    #[error("another archiver has taken over, or archiving was stopped")]
+    Superseded(u128),
 }
 
 impl From<ClientError> for BackupError {

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use kv_machine::backup::{History, Step, Stepped};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use world::Boxed;
 use world::clock::{Retry, now};
@@ -35,6 +35,8 @@ pub(super) struct Groups<'a> {
     pub(super) shards: u32,
     /// Time limit of one step with its retries.
     pub(super) deadline: Duration,
+    /// A client of all shards, once one is needed.
+    pub(super) client: OnceLock<kv_client::Client>,
     known: Mutex<Known>,
 }
 
@@ -55,6 +57,7 @@ impl<'a> Groups<'a> {
             cluster,
             shards,
             deadline,
+            client: OnceLock::new(),
             known: Mutex::default(),
         };
         groups.refresh(deadline).await?;
@@ -180,6 +183,9 @@ impl<'a> Groups<'a> {
         let reason = match self.ask_member((group, &leader), &request, limit).await {
             Ok(Response::Stepped(Stepped::Invalid(reason)) | Response::Failed(reason)) => {
                 return Err(BackupError::Refused(format!("group {group}: {reason}")));
+            }
+            Ok(Response::Stepped(Stepped::Superseded(by))) => {
+                return Err(BackupError::Superseded(by.archiver));
             }
             Ok(Response::Stepped(Stepped::Busy)) => "it is busy".to_owned(),
             Ok(Response::Stepped(stepped)) => return Ok(stepped),

@@ -21,9 +21,14 @@ pub(super) async fn make_cut(
     let since = now();
     loop {
         let id = world::random::random_u128();
-        let reason = match attempt_cut(groups, id, limit, report).await {
+        let hold = Step::Hold {
+            id,
+            unix_ms: 1,
+            limit_ms: limit.as_millis() as u64,
+        };
+        let reason = match attempt_cut(groups, (id, &hold), limit, report).await {
             Err(BackupError::Unavailable(reason)) => reason,
-            result => return result,
+            result => return result.map(|cut| cut.manifest),
         };
         world::mark!("backup: a cut does not count");
         if since.elapsed() >= groups.deadline {
@@ -37,12 +42,21 @@ pub(super) async fn make_cut(
     }
 }
 
-async fn attempt_cut(
+/// A cut that counts.
+pub(super) struct Cut {
+    /// That of its backup.
+    pub(super) manifest: Manifest,
+    /// Its parts with the shards that have no keys.
+    pub(super) all_parts: Vec<Part>,
+}
+
+/// Makes one attempt. `hold` is the step that lets a group hold for the cut `id`.
+pub(super) async fn attempt_cut(
     groups: &Groups<'_>,
-    id: u128,
+    (id, hold): (u128, &Step),
     limit: Duration,
     report: Report<'_>,
-) -> Result<Manifest, BackupError> {
+) -> Result<Cut, BackupError> {
     let before = groups.refresh(groups.deadline).await?;
     let all = participants(&before);
     // No group is made to wait while another has no leader, or a connection is not open yet.
@@ -51,15 +65,15 @@ async fn attempt_cut(
     }
     let cut = async {
         let since = now();
-        let holds = hold_all(groups, &all, id, limit).await?;
+        let holds = hold_all(groups, &all, hold, limit).await?;
         report(Progress::AllHold(id));
         resume_all(groups, &holds, id).await?;
         let held = since.elapsed();
         let after = groups.refresh(groups.deadline).await?;
         check_nobody_joined(&holds, &before, &after).map_err(BackupError::Unavailable)?;
-        let manifest = describe(groups, id, &holds, held).await?;
+        let cut = describe(groups, id, &holds, held).await?;
         report(Progress::Cut(held));
-        Ok(manifest)
+        Ok(cut)
     };
     let cut = cut.await;
     if cut.is_err() {
@@ -71,14 +85,9 @@ async fn attempt_cut(
 async fn hold_all(
     groups: &Groups<'_>,
     all: &[GroupId],
-    id: u128,
+    step: &Step,
     limit: Duration,
 ) -> Result<BTreeMap<GroupId, Held>, BackupError> {
-    let step = &Step::Hold {
-        id,
-        unix_ms: 1,
-        limit_ms: limit.as_millis() as u64,
-    };
     // The writes before it may take the limit, and so may the hold itself.
     let hold = |group: GroupId| async move {
         match groups
@@ -131,20 +140,23 @@ async fn describe(
     id: u128,
     holds: &BTreeMap<GroupId, Held>,
     held: Duration,
-) -> Result<Manifest, BackupError> {
+) -> Result<Cut, BackupError> {
     let copies = newest_copies(holds).map_err(BackupError::Unavailable)?;
-    let mut parts: BTreeMap<GroupId, Part> = BTreeMap::new();
-    for (group, copy) in copies.values().filter(|(_, copy)| copy.keys > 0) {
-        let part = parts.entry(*group).or_insert_with(|| Part {
-            group: *group,
-            index: holds[group].index,
-            shards: Vec::new(),
-            totals: Totals::default(),
-        });
-        part.shards.push(copy.shard);
-        part.totals.keys += copy.keys;
-        part.totals.bytes += copy.bytes;
-    }
+    let parts = |least_keys: u64| {
+        let mut parts: BTreeMap<GroupId, Part> = BTreeMap::new();
+        for (group, copy) in copies.values().filter(|(_, copy)| copy.keys >= least_keys) {
+            let part = parts.entry(*group).or_insert_with(|| Part {
+                group: *group,
+                index: holds[group].index,
+                shards: Vec::new(),
+                totals: Totals::default(),
+            });
+            part.shards.push(copy.shard);
+            part.totals.keys += copy.keys;
+            part.totals.bytes += copy.bytes;
+        }
+        parts.into_values().collect()
+    };
     let config = groups.ctrlers.query(None, groups.deadline).await?;
     let owner = |shard: &u32| Some((*shard, (*config.shards.get(*shard as usize)?)?));
     let settings = Settings {
@@ -155,7 +167,7 @@ async fn describe(
     };
     let time_ms = holds.values().map(|held| held.unix_ms).max();
     let versions = copies.values().map(|(_, copy)| copy.version);
-    Ok(Manifest {
+    let manifest = Manifest {
         format: FORMAT,
         id,
         cluster: groups.cluster,
@@ -164,6 +176,10 @@ async fn describe(
         version: versions.max().unwrap_or(0),
         settings,
         users: users::saved(&groups.ctrlers.users(groups.deadline).await?),
-        parts: parts.into_values().collect(),
+        parts: parts(1),
+    };
+    Ok(Cut {
+        manifest,
+        all_parts: parts(0),
     })
 }

@@ -17,13 +17,17 @@
 //! | [`manifest`], [`part`], [`users`] | the files |
 //! | [`wire`] | the messages |
 //! | `hold`, `copy`, `take` | the two halves of a backup, and its directory |
+//! | `kept` | reads from whichever member has the state of a cut |
+//! | [`archive`] | a cut every few seconds, stored as its difference from the last |
 
+pub mod archive;
 mod committed;
 mod copy;
 pub mod cut;
 mod error;
 mod groups;
 mod hold;
+mod kept;
 mod load;
 pub mod manifest;
 mod overwritten;
@@ -36,6 +40,7 @@ mod throttle;
 pub mod users;
 mod verify;
 
+pub use copy::copy_cut;
 pub use error::BackupError;
 pub use groups::history;
 pub use kv_machine::backup::History;

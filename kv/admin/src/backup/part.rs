@@ -36,7 +36,7 @@ const LONG: u8 = u8::MAX;
 const EXPIRES: u8 = 1;
 const DATED: u8 = 2;
 /// The level of zstd. Higher ones cost more time than the servers take to send the keys.
-const COMPRESSION: i32 = 1;
+pub(super) const COMPRESSION: i32 = 1;
 /// Bytes that are written between two syncs, so that the last sync is short.
 const SYNC_STEP: u64 = 16 << 20;
 
@@ -44,36 +44,40 @@ const SYNC_STEP: u64 = 16 << 20;
 pub fn encode_records(records: &[Record]) -> Vec<u8> {
     let bytes = records.iter().map(|record| record.bytes() + RECORD_HEADER);
     let mut plain = Vec::with_capacity(bytes.sum());
-    for record in records {
-        let value = record.value.bytes();
-        plain.put_u8(match record.value {
-            Value::String(_) => Kind::String as u8,
-            Value::Head(kind, _) => kind as u8,
-            Value::Page(..) => PAGE,
-            Value::Long(_) => LONG,
-        });
-        plain.put_u8(match record.expiry {
-            None => 0,
-            Some(Expiry { dated: false, .. }) => EXPIRES,
-            Some(Expiry { dated: true, .. }) => EXPIRES | DATED,
-        });
-        plain.put_u64(record.version);
-        if let Value::Page(number, _) = record.value {
-            plain.put_u64(number);
-        }
-        if let Some(expiry) = record.expiry {
-            plain.put_u64(expiry.unix_ms);
-        }
-        plain.put_u32(record.key.len() as u32);
-        plain.put_u32(value.len() as u32);
-        plain.put_slice(&record.key);
-        plain.put_slice(value);
-    }
+    records
+        .iter()
+        .for_each(|record| encode_record(&mut plain, record));
     plain
 }
 
+pub(super) fn encode_record(plain: &mut Vec<u8>, record: &Record) {
+    let value = record.value.bytes();
+    plain.put_u8(match record.value {
+        Value::String(_) => Kind::String as u8,
+        Value::Head(kind, _) => kind as u8,
+        Value::Page(..) => PAGE,
+        Value::Long(_) => LONG,
+    });
+    plain.put_u8(match record.expiry {
+        None => 0,
+        Some(Expiry { dated: false, .. }) => EXPIRES,
+        Some(Expiry { dated: true, .. }) => EXPIRES | DATED,
+    });
+    plain.put_u64(record.version);
+    if let Value::Page(number, _) = record.value {
+        plain.put_u64(number);
+    }
+    if let Some(expiry) = record.expiry {
+        plain.put_u64(expiry.unix_ms);
+    }
+    plain.put_u32(record.key.len() as u32);
+    plain.put_u32(value.len() as u32);
+    plain.put_slice(&record.key);
+    plain.put_slice(value);
+}
+
 /// Decodes the next record. `None`: it is cut off, exceeds a limit, or is of an unknown kind.
-fn decode_record(plain: &mut Bytes) -> Option<Record> {
+pub(super) fn decode_record(plain: &mut Bytes) -> Option<Record> {
     let (kind, flags) = (plain.try_get_u8().ok()?, plain.try_get_u8().ok()?);
     let version = plain.try_get_u64().ok()?;
     let is_long = kind == LONG;

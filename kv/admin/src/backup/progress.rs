@@ -1,5 +1,6 @@
 //! What a backup, its verification or a restore reports while it runs.
 
+use super::archive::Index;
 use std::time::Duration;
 
 /// A step forward.
@@ -17,6 +18,10 @@ pub enum Progress {
     Bytes(u64),
     /// Something that an operator should know.
     Note(String),
+    /// An archiver has stored this cut.
+    Archived(Box<Index>),
+    /// It has stored a base.
+    Based(Box<Index>),
 }
 
 /// Takes the [`Progress`].

@@ -11,15 +11,17 @@ use kv_redis::eviction::{Limit, Policy};
 use std::collections::BTreeMap;
 use world::net::Hello;
 
-struct Shards(Client);
+struct Shards<'a>(&'a Client);
 
-impl Shards {
-    fn of(groups: &Groups<'_>) -> Result<Shards, BackupError> {
+impl<'a> Shards<'a> {
+    fn of(groups: &'a Groups<'_>) -> Result<Shards<'a>, BackupError> {
+        if let Some(client) = groups.client.get() {
+            return Ok(Shards(client));
+        }
         let builder = Client::builder(groups.ctrlers.seeds()).hello(Hello::operator);
         let client = builder.timeout(groups.deadline).build();
-        client
-            .map(Shards)
-            .map_err(|error| BackupError::Refused(error.to_string()))
+        let client = client.map_err(|error| BackupError::Refused(error.to_string()))?;
+        Ok(Shards(groups.client.get_or_init(|| client)))
     }
 
     /// Sends a call to the first `shards`.

@@ -3,9 +3,10 @@
 //! The directory first gets the unfinished manifest, then the files of keys, and when these are
 //! synced the manifest. So one that has a manifest is complete, after any crash.
 
-use super::copy::{CopyError, Copying};
+use super::copy::Copying;
 use super::groups::Groups;
 use super::hold::{abandon, make_cut};
+use super::kept::CopyError;
 use super::manifest::{FINISHED, Manifest, Part, UNFINISHED};
 use super::throttle::Throttle;
 use super::{BackupError, Progress, Report};
@@ -130,7 +131,7 @@ async fn begin_or_continue(
 }
 
 /// Locks a directory that is fit for a backup. Returns the manifest of its unfinished one.
-fn claim(disk: &Disk) -> Result<(DirLock, Option<Manifest>), BackupError> {
+pub(super) fn claim(disk: &Disk) -> Result<(DirLock, Option<Manifest>), BackupError> {
     let refused = |what: &str| {
         let path = disk.path("");
         BackupError::Refused(format!("{} {what}", path.display()))
@@ -188,7 +189,7 @@ async fn begin_anew(
 }
 
 /// Makes a backup whose files are synced a finished one.
-fn seal(disk: &Disk, manifest: &[u8]) -> std::io::Result<()> {
+pub(super) fn seal(disk: &Disk, manifest: &[u8]) -> std::io::Result<()> {
     // The names of the files must not be lost while that of the manifest survives.
     disk.sync_dir("")?;
     disk.write_atomic(FINISHED, manifest)?;

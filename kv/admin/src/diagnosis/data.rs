@@ -14,6 +14,8 @@ pub const STUCK: Duration = Duration::from_secs(10);
 const OLD_LOCK: Duration = Duration::from_secs(5);
 /// A daily backup may fail once.
 const MAX_BACKUP_AGE: Duration = Duration::from_secs(2 * 86_400);
+/// An archiver makes a cut every ten seconds.
+const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(300);
 
 pub(super) fn check(survey: &Survey, expected: Expectations) -> Vec<Finding> {
     let mut findings = stuck_moves(survey);
@@ -26,6 +28,7 @@ pub(super) fn check(survey: &Survey, expected: Expectations) -> Vec<Finding> {
             .filter_map(|group| old_lock(survey, group)),
     );
     findings.extend(backup(survey, expected));
+    findings.extend(archive(survey));
     findings
 }
 
@@ -172,14 +175,31 @@ fn backup(survey: &Survey, expected: Expectations) -> Option<Finding> {
     }
     let usual = (!survey.is_local()).then_some(MAX_BACKUP_AGE);
     let limit = expected.max_backup_age.or(usual)?;
-    let problem = match known.last {
+    let archived = survey.archive().and_then(|archive| archive.newest);
+    let problem = match known.last.max(archived) {
         None => "the cluster was never backed up.".to_owned(),
         Some(last) => {
-            let age = Duration::from_millis((survey.unix_ms as u64).saturating_sub(last));
+            let age = survey.age(last);
             (age > limit).then(|| format!("the last backup is {} old.", time(age)))?
         }
     };
     let problem = format!("{problem} Replication does not undo a deletion by mistake.");
     let mend = ("Make one now, and then every day:", "kvctl backup DIR");
     Some(Finding::new(Check::Backup, &problem, mend))
+}
+
+fn archive(survey: &Survey) -> Option<Finding> {
+    let problem = match survey.archive()?.newest.map(|newest| survey.age(newest)) {
+        Some(age) if age <= MAX_ARCHIVE_AGE => return None,
+        Some(age) => format!(
+            "the newest moment that the archive can restore is {} old.",
+            time(age)
+        ),
+        None => "the archive can restore nothing yet: its first cut is not complete.".to_owned(),
+    };
+    let mend = (
+        "If an archiver runs, its output says why. If none is wanted, run `kvctl archive stop`. Else:",
+        "kvctl archive run ARCHIVE --key-file FILE",
+    );
+    Some(Finding::new(Check::Archive, &problem, mend))
 }

@@ -78,6 +78,8 @@ pub enum Check {
     Zone,
     /// Keys that keep paying for transactions across groups
     Tag,
+    /// The age of the newest moment that the archive can restore
+    Archive,
 }
 
 /// How urgent a finding is.

@@ -456,3 +456,28 @@ fn a_majority_in_one_zone_is_reported_where_there_are_three_zones() {
     );
     assert_eq!(finding.servers, ["10.0.2.1:7000", "10.0.2.3:7000"]);
 }
+
+#[test]
+fn an_archive_is_expected_every_five_minutes_and_counts_as_a_backup() {
+    let archived = |seconds: Option<i64>, is_on| {
+        move |survey: &mut Survey| {
+            let newest = seconds.map(|seconds| (NOW_MS - 1000 * seconds) as u64);
+            let days = if newest.is_some() { 3 } else { 0 };
+            survey.set_backups(Some(NOW_MS - days * DAY_MS), false);
+            let stamp = (1, 1);
+            survey.report_mut(1, 1).archive = Some(ctrler::report::Archive {
+                stamp,
+                is_on,
+                newest,
+            });
+        }
+    };
+    silent(archived(Some(300), true));
+    only(
+        (Archive, Warning),
+        "5 minutes old",
+        archived(Some(301), true),
+    );
+    only((Archive, Warning), "nothing yet", archived(None, true));
+    silent(archived(None, false));
+}

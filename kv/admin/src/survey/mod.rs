@@ -15,7 +15,7 @@ pub use moves::{Move, Phase};
 pub use surveyor::Surveyor;
 
 use ctrler::autopilot::Overview;
-use ctrler::report::{Ailment, Backups, Health, Report, Sight};
+use ctrler::report::{Ailment, Archive, Backups, Health, Report, Sight};
 use ctrler_client::config::{Config, ConfigNum, GroupId, Record, ShardId};
 use ctrler_client::level::Build;
 use kv_client::api::ShardStatus;
@@ -121,6 +121,22 @@ impl Survey {
             last: one.last.max(other.last),
             restoring: one.restoring || other.restoring,
         })
+    }
+
+    /// What the groups know of the archive. `None`: the cluster is not archived.
+    pub fn archive(&self) -> Option<Archive> {
+        let speakers = self.groups.iter().filter_map(Group::speaker);
+        let known = speakers.filter_map(|said| said.report.as_ref()?.archive);
+        // A group that has just joined does not know the newest cut yet.
+        let latest = known.clone().max().filter(|archive| archive.is_on)?;
+        let own = known.filter(|archive| archive.stamp.0 == latest.stamp.0);
+        let newest = own.filter_map(|archive| archive.newest).max();
+        Some(Archive { newest, ..latest })
+    }
+
+    /// The time since a moment, which is in milliseconds since 1970.
+    pub fn age(&self, unix_ms: u64) -> Duration {
+        Duration::from_millis((self.unix_ms as u64).saturating_sub(unix_ms))
     }
 
     /// The shards that no group serves, by reason.

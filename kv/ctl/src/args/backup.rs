@@ -57,6 +57,14 @@ pub struct Verify {
 pub struct Restore {
     /// The directory of the backup
     pub dir: PathBuf,
+    /// Which keys, and how fast.
+    #[command(flatten)]
+    pub how: Restoring,
+}
+
+/// The flags of a restore.
+#[derive(Args, Clone, Debug)]
+pub struct Restoring {
     /// Restore only the keys that begin with this, any bytes, into a cluster that may be in use
     #[arg(long)]
     pub prefix: Option<OsString>,

@@ -9,16 +9,16 @@ use std::time::Duration;
 use world::clock::{sleep, unix_ms};
 use world::disk::Disk;
 
-pub(super) struct Destination {
-    pub(super) dir: PathBuf,
-    pub(super) disk: Disk,
+pub(crate) struct Destination {
+    pub(crate) dir: PathBuf,
+    pub(crate) disk: Disk,
     /// The directories that were made for it, the innermost first.
     made: Vec<PathBuf>,
 }
 
 impl Destination {
     /// Opens `dir`, and creates it if it is absent.
-    pub(super) fn open(dir: &Path) -> io::Result<Destination> {
+    pub(crate) fn open(dir: &Path) -> io::Result<Destination> {
         let (disk, made) = match Destination::create(dir)? {
             Some(new) => return Ok(new),
             None => (Disk::real(dir)?, Vec::new()),
@@ -29,7 +29,7 @@ impl Destination {
 
     /// A new directory in `parent`, named by the time. If another backup has the name of this
     /// second, it waits for the next.
-    pub(super) async fn dated(parent: &Path) -> io::Result<Destination> {
+    pub(crate) async fn dated(parent: &Path) -> io::Result<Destination> {
         loop {
             let now = unix_ms().max(0) as u64;
             if let Some(new) = Destination::create(&parent.join(utc::compact(now)))? {
@@ -61,7 +61,7 @@ impl Destination {
     }
 
     /// After a failure: removes what was made, unless it has a part of a backup.
-    pub(super) fn remove_if_unused(&self) {
+    pub(crate) fn remove_if_unused(&self) {
         // With the lock, because another backup may have begun here.
         if self.disk.list("").is_ok_and(|names| names == ["LOCK"])
             && let Ok(_lock) = self.disk.lock()

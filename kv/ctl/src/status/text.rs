@@ -5,6 +5,7 @@ use crate::served::headline;
 use crate::table::{Table, count, folded, ranges, shards, shown_bytes, size};
 use crate::{Io, autopilot, query};
 use ctrler::autopilot::{Mode, Overview};
+use kv_admin::archive::moment;
 use kv_admin::survey::{Answer, Group, Server};
 use kv_client::api::{ShardState, ShardStatus};
 use raft::replica::ReplicaStatus;
@@ -25,6 +26,14 @@ pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
             count(config.groups.len(), "group")
         )?;
         writeln!(io.out, "{}", folded("", &picture.builds.headline()))?;
+        match survey.archive().map(|archive| archive.newest) {
+            Some(Some(newest)) => {
+                let (at, age) = (moment::format(newest), survey.age(newest).as_secs());
+                writeln!(io.out, "archived until {at}, {age} s ago")?;
+            }
+            Some(None) => writeln!(io.out, "archived: the first cut is not complete")?,
+            None => {}
+        }
         let nobody: Vec<u32> = query::owned(config, None).collect();
         if !nobody.is_empty() {
             print_note(&format!("shards without an owner: {}", ranges(nobody)), io)?;

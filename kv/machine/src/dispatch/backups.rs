@@ -4,6 +4,7 @@ use super::machine::KvMachine;
 use crate::features::backups::restore;
 use crate::formats::backup::{Load, Step, Stepped};
 use crate::formats::record::Record;
+use crate::shared::kept::Purpose;
 use raft::LogPosition;
 use raft::session::{Refusal, Verdict};
 use raft::store::{Rows, StoreError};
@@ -38,9 +39,40 @@ impl KvMachine {
                 unix_ms,
                 limit_ms,
             } => {
-                let hold = (id, unix_ms, limit_ms);
+                let hold = (id, unix_ms, limit_ms, Purpose::Backup);
                 self.backups
                     .begin_hold(&self.shards, &self.keys, &self.txns, rows, at, hold)
+            }
+            Step::Cut {
+                id,
+                unix_ms,
+                limit_ms,
+                stamp,
+                keep,
+            } => {
+                let newest_ms = self.backups.archiving().newest_ms;
+                match self
+                    .backups
+                    .archive(rows, stamp, (true, newest_ms), &keep)?
+                {
+                    Stepped::Done => {}
+                    refusal => return Ok(refusal),
+                }
+                let hold = (id, unix_ms, limit_ms, Purpose::Archive);
+                self.backups
+                    .begin_hold(&self.shards, &self.keys, &self.txns, rows, at, hold)
+            }
+            Step::Archived {
+                stamp,
+                newest_ms,
+                keep,
+            } => {
+                return (self.backups).archive(
+                    rows,
+                    stamp,
+                    (newest_ms.is_some(), newest_ms),
+                    &keep,
+                );
             }
             Step::Resume { id, index } => self.backups.resume(id, index),
             Step::End { id, finished_ms } => self.backups.end_backup(id, finished_ms),

@@ -106,6 +106,7 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Leaving { .. }
         | Query::Size { .. }
         | Query::Backups
+        | Query::Archive
         | Query::Unlisted
         | Query::RowBytes
         | Query::Weigh

@@ -93,6 +93,7 @@ impl KvMachine {
             Query::PendingWork => {
                 Answer::PendingWork(self.moves.pending_work(&self.shards, &self.tombstones))
             }
+            Query::Archive => Answer::Archive(self.backups.archiving()),
             Query::Backups => Answer::Backups(self.backups.history()),
             Query::Page => Answer::Page(self.page()),
             Query::Pull {

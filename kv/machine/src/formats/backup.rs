@@ -1,5 +1,6 @@
 //! The steps of backups and restores, their replies, and the row of a group about them.
 
+use super::archive::Stamp;
 use super::record::Record;
 use super::row::row;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
@@ -50,6 +51,40 @@ pub enum Step {
     },
     /// Stores keys of a shard, exactly once.
     Load(Load),
+    /// The hold of an archiver. Level 5.
+    Cut {
+        /// As in [`Step::Hold`].
+        id: u128,
+        /// The time of day. The leader sets it.
+        unix_ms: u64,
+        /// As in [`Step::Hold`].
+        limit_ms: u64,
+        /// Who sends it.
+        stamp: Stamp,
+        /// The earlier cuts whose states members go on keeping: the last stored one, and a base.
+        keep: Vec<u128>,
+    },
+    /// Notes that a cut can be restored. Level 5.
+    Archived {
+        /// Who sends it.
+        stamp: Stamp,
+        /// The time of day of the cut. `None`: archiving is over.
+        newest_ms: Option<u64>,
+        /// As in [`Step::Cut`].
+        keep: Vec<u128>,
+    },
+}
+
+impl Step {
+    /// The lowest feature level of a group in which it may be proposed.
+    pub fn level(&self) -> u32 {
+        match self {
+            Step::Cut { .. } | Step::Archived { .. } => 5,
+            Step::Load(load) if load.records.iter().any(Record::is_of_level_4) => 4,
+            Step::Hold { .. } | Step::Resume { .. } | Step::End { .. } => 3,
+            Step::Restoring(_) | Step::Prepare { .. } | Step::Load(_) => 3,
+        }
+    }
 }
 
 /// Keys from a backup.
@@ -89,6 +124,8 @@ pub enum Stepped {
     Busy,
     /// Nothing happened, for this reason. It will not work later.
     Invalid(String),
+    /// To Cut and Archived: nothing happened, since the group has had this higher stamp.
+    Superseded(Stamp),
 }
 
 /// A group that holds.

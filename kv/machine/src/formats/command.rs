@@ -9,7 +9,6 @@
 use super::backup::Step;
 use super::chunk::Chunk;
 use super::query::Victim;
-use super::record::Record;
 use super::rounds::{Delta, Turn};
 use super::state::{Cursor, Run, to_runs};
 use bytes::Bytes;
@@ -311,11 +310,8 @@ impl Command {
             Command::Feed(request) => request.level(),
             Command::Notice { notice, .. } => notice.level(),
             Command::Dated { command, .. } => command.level().max(3),
-            Command::Backup(Step::Load(load)) if load.records.iter().any(Record::is_of_level_4) => {
-                4
-            }
-            Command::Backup(_)
-            | Command::Turn(_)
+            Command::Backup(step) => step.level(),
+            Command::Turn(_)
             | Command::Update { .. }
             | Command::Salvage { .. }
             | Command::Quota { .. }
@@ -341,6 +337,7 @@ impl Command {
             Command::Backup(
                 Step::Hold { .. } | Step::Resume { .. } | Step::End { .. } | Step::Restoring(_),
             )
+            | Command::Backup(Step::Cut { .. } | Step::Archived { .. })
             | Command::Bootstrap { .. }
             | Command::Level { .. }
             | Command::Enter(_)

@@ -31,6 +31,9 @@
 //!  ┌────┬───────────┐
 //!  │ 09 │ shard u32 │                    bytes reserved for an arriving shard (level 3)
 //!  └────┴───────────┘
+//!  ┌────┐
+//!  │ 0a │                                Archiving: the archiver, and its newest cut (level 5)
+//!  └────┘
 //!  ┌────┬───────────┬─────────────────┐
 //!  │ 10 │ shard u32 │ incarnation u64 │  prefix of all rows of one copy of a shard
 //!  └────┴───────────┴─────────────────┘
@@ -122,6 +125,8 @@ pub(crate) const CONVERSION: &[u8] = &[0x06];
 pub const BACKUPS: &[u8] = &[0x07];
 /// Key of the row of the quota.
 pub const QUOTA: &[u8] = &[0x08];
+/// Key of the row about the archive.
+pub const ARCHIVE: &[u8] = &[0x0a];
 const SHARD: u8 = 0x02;
 const COUNTERS: u8 = 0x03;
 const DEAD: u8 = 0x04;

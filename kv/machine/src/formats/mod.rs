@@ -2,9 +2,11 @@
 //! functions that only read and write rows. Nothing here keeps state between two commands.
 
 pub mod absence;
+pub mod archive;
 pub mod backup;
 pub mod chunk;
 pub mod command;
+pub(crate) mod difference;
 pub(crate) mod feed;
 pub mod keys;
 pub(crate) mod ledger;

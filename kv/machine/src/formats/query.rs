@@ -1,5 +1,6 @@
 //! Queries to the state machine, and their answers. A query changes nothing.
 
+use super::archive::Archiving;
 use super::backup::History;
 use super::chunk::Chunk;
 use super::feed::Summary;
@@ -171,6 +172,8 @@ pub enum Query {
     RowBytes,
     /// The largest among some keys of a shard, from a cursor on. Answered with an `Option<Sizes>`.
     Largest(ShardId, u64),
+    /// Who archives, and the newest cut. Answered with an [`Archiving`].
+    Archive,
     /// Questions of a leader. Answered with [`Answer::Each`].
     #[serde(skip)]
     Each(Arc<Asked>),
@@ -277,6 +280,8 @@ pub enum Answer {
     RowBytes(BTreeMap<ShardId, u64>),
     /// To `Largest`.
     Largest(Option<Sizes>),
+    /// To `Archive`.
+    Archive(Archiving),
 }
 
 fn answers<S: Serializer>(
@@ -322,6 +327,7 @@ contents!(
     Shards(Vec<ShardId>),
     Size(u64),
     Backups(History),
+    Archive(Archiving),
     Arrivals(Vec<Arriving>),
     Usage(Usage),
     Chores(Vec<Chore>),

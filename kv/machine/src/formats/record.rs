@@ -6,7 +6,7 @@ use super::value::{self, Stored};
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::ShardId;
 use kv_redis::collection::Lifetimes;
-use kv_redis::{Kind, Now};
+use kv_redis::{Deadline, Kind, Now};
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize};
@@ -126,6 +126,17 @@ pub(crate) struct Moment {
     pub(crate) unix_ms: u64,
 }
 
+impl Moment {
+    /// A deadline as a time of day.
+    pub(crate) fn expiry(self, at: Deadline) -> Expiry {
+        let counted = || self.unix_ms.saturating_add(at.remaining(self.now));
+        Expiry {
+            unix_ms: at.unix_ms.unwrap_or_else(counted),
+            dated: at.unix_ms.is_some(),
+        }
+    }
+}
+
 /// Reads the keys of a generation of a shard that follow `after`. A key that `is_kept`, given
 /// whether it has pages, counts even if it has expired: its transaction may give it more time.
 pub(crate) fn batch(
@@ -151,13 +162,7 @@ pub(crate) fn batch(
         if !(head.lives(moment.now) || is_kept(&key, head.value.paged().is_some())) {
             continue;
         }
-        let expiry = head.expires().map(|at| Expiry {
-            unix_ms: at.unix_ms.unwrap_or_else(|| {
-                let left = at.remaining(moment.now);
-                moment.unix_ms.saturating_add(left)
-            }),
-            dated: at.unix_ms.is_some(),
-        });
+        let expiry = head.expires().map(|at| moment.expiry(at));
         // Returns whether the batch is full.
         let mut push = |value| {
             let (key, version) = (key.clone(), head.change);

@@ -1,11 +1,13 @@
-//! The states that this member keeps for backups. They are not replicated and not durable: every
-//! member pins its own rows when it applies a hold.
+//! The states that this member keeps for backups and for the archive. They are not replicated and
+//! not durable: every member pins its own rows when it applies a hold.
 
+use crate::formats::archive::{Compared, StateName, Wanted};
+use crate::formats::difference;
 use crate::formats::record::{self, Batch, Mark, Moment};
 use crate::formats::state::ShardRow;
 use crate::formats::txn::{Fate, Stage, Staging, Unfinished};
 use ctrler_client::config::ShardId;
-use raft::store::{Pin, StoreError};
+use raft::store::{Pin, Rows, StoreError};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,14 +16,23 @@ use world::clock::{Instant, now, timeout};
 use world::disk::Disk;
 use world::sync::lock;
 
-/// Most states that a member keeps. Another one replaces the oldest.
+/// Most states that a member keeps for backups. Another one replaces the oldest.
 pub const MAX_KEPT: usize = 2;
-/// A state is given up when no backup has asked for it for this long.
+/// Likewise for the archive: the last stored cut, the new one, and that of a base.
+pub const MAX_CUTS: usize = 3;
+/// A state of a backup is given up when nobody has asked for it for this long.
 pub const LEASE: Duration = Duration::from_secs(300);
 /// No state is kept for longer, whoever asks for it.
 pub const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 /// How often both are checked while a state is kept.
 const CHECK: Duration = Duration::from_secs(10);
+
+/// What a state is kept for. Neither kind displaces the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Backup,
+    Archive,
+}
 
 /// The state of a group at a hold.
 pub struct KeptState {
@@ -80,12 +91,7 @@ impl KeptState {
     /// it has no complete copy of the shard. Blocks.
     pub fn batch(&self, shard: ShardId, after: Option<&Mark>) -> Option<Result<Batch, StoreError>> {
         let row = self.shards.get(&shard)?;
-        let (copy, mut moment) = ((shard, row.generation()), self.moment);
-        // The next owner continues the time of a frozen copy, so its keys do not age here.
-        moment.now.log_ms = match row.frozen {
-            true => row.frozen_ms,
-            false => row.time(moment.now.log_ms),
-        };
+        let (copy, moment) = ((shard, row.generation()), self.moment_of(row));
         // Its transaction may change a part of it, and keep the rest.
         let is_kept = |key: &_, has_pages: bool| {
             let is_staged = |(id, shard)| {
@@ -100,11 +106,46 @@ impl KeptState {
         self.pin
             .read(|rows| record::batch(rows, copy, moment, after, is_kept))
     }
+
+    /// What has changed in a shard since `older`, which must be an earlier state. `None` as with
+    /// [`KeptState::batch`]. Blocks.
+    pub fn compare(
+        &self,
+        older: Option<&KeptState>,
+        wanted: &Wanted,
+    ) -> Option<Result<Compared, StoreError>> {
+        let row = self.shards.get(&wanted.shard)?;
+        let (generation, moment) = (row.generation(), self.moment_of(row));
+        let read = |older: Option<&Rows>| {
+            let edits = |rows: &Rows| difference::edits((rows, older), generation, moment, wanted);
+            Some(self.pin.read(edits)?.map(Compared::Edits))
+        };
+        let Some(older) = older else {
+            return read(None);
+        };
+        let same = |was: &&ShardRow| was.incarnation == row.incarnation;
+        match older.shards.get(&wanted.shard).filter(same) {
+            None => Some(Ok(Compared::Moved)),
+            Some(was) if was.generation() != generation => Some(Ok(Compared::Flushed)),
+            Some(_) => older.pin.read(|older| read(Some(older)))?,
+        }
+    }
+
+    /// The clocks of a copy.
+    fn moment_of(&self, row: &ShardRow) -> Moment {
+        let mut moment = self.moment;
+        // The next owner continues the time of a frozen copy, so its keys do not age here.
+        moment.now.log_ms = match row.frozen {
+            true => row.frozen_ms,
+            false => row.time(moment.now.log_ms),
+        };
+        moment
+    }
 }
 
 struct Lease {
-    /// The id of the backup, and the log index of its hold.
-    name: (u128, u64),
+    name: StateName,
+    purpose: Purpose,
     state: Arc<KeptState>,
     /// When the lease began, and when it was renewed. `apply` reads no clock, so the next check
     /// sets them.
@@ -117,7 +158,8 @@ impl Lease {
     fn is_over(&mut self, now: Instant) -> bool {
         let age = now.saturating_duration_since(*self.since.get_or_insert(now));
         let idle = now.saturating_duration_since(*self.renewed.get_or_insert(now));
-        self.ended || idle >= LEASE || age >= MAX_AGE || self.state.pin.is_closed()
+        let is_forgotten = self.purpose == Purpose::Backup && idle >= LEASE;
+        self.ended || is_forgotten || age >= MAX_AGE || self.state.pin.is_closed()
     }
 }
 
@@ -135,14 +177,21 @@ impl std::fmt::Debug for Kept {
 }
 
 impl Kept {
-    pub(crate) fn add(&self, id: u128, index: u64, state: KeptState) {
+    pub(crate) fn add(&self, name: StateName, purpose: Purpose, state: KeptState) {
         let mut leases = lock(&self.leases);
-        if leases.len() >= MAX_KEPT {
-            let first = leases.iter().position(|lease| lease.ended);
-            leases.remove(first.unwrap_or(0));
+        let most = match purpose {
+            Purpose::Backup => MAX_KEPT,
+            Purpose::Archive => MAX_CUTS,
+        };
+        let own = (0..leases.len()).filter(|at| leases[*at].purpose == purpose);
+        if own.clone().count() >= most
+            && let Some(first) = own.min_by_key(|at| !leases[*at].ended)
+        {
+            leases.remove(first);
         }
         leases.push(Lease {
-            name: (id, index),
+            name,
+            purpose,
             state: Arc::new(state),
             since: None,
             renewed: None,
@@ -155,6 +204,14 @@ impl Kept {
     pub(crate) fn end(&self, id: u128) {
         for lease in lock(&self.leases).iter_mut() {
             lease.ended |= lease.name.0 == id;
+        }
+        self.changed.notify_one();
+    }
+
+    /// Gives up the states of the archive, but for those of these cuts.
+    pub(crate) fn end_cuts(&self, keep: &[u128]) {
+        for lease in lock(&self.leases).iter_mut() {
+            lease.ended |= lease.purpose == Purpose::Archive && !keep.contains(&lease.name.0);
         }
         self.changed.notify_one();
     }

@@ -4,6 +4,7 @@ use super::harness::{One, put};
 use super::redis::op;
 use bytes::Bytes;
 use kv_machine::KvMachine;
+use kv_machine::archive::Stamp;
 use kv_machine::backup::{Held, History, Load, Loaded, Step, Stepped};
 use kv_machine::command::{Ack, Command, Enter};
 use kv_machine::kept::{LEASE, MAX_AGE, MAX_KEPT};
@@ -278,6 +279,65 @@ fn kept_states_are_bounded_in_number_and_time() {
     assert_eq!(history.last_backup_ms, finished_ms);
 }
 
+fn cut(id: u128, (archiver, step): (u128, u64), keep: &[u128]) -> Step {
+    Step::Cut {
+        id,
+        unix_ms: NOON,
+        limit_ms: 200,
+        stamp: Stamp { archiver, step },
+        keep: keep.to_vec(),
+    }
+}
+
+#[test]
+fn an_archiver_has_three_states_of_its_own_for_a_day() {
+    let mut member = Member(One::at_level(5), Arc::default());
+    member.reload();
+    let steps = [
+        cut(1, (7, 1), &[]),
+        cut(2, (7, 2), &[1]),
+        cut(3, (7, 3), &[1, 2]),
+        hold(4),
+        hold(5),
+        cut(6, (7, 4), &[1, 3]),
+    ];
+    let names = Vec::from_iter((1..).zip(steps).map(|(id, step)| {
+        let Stepped::Held(Held { index, .. }) = member.step(step) else {
+            panic!("no hold {id}");
+        };
+        member.step(Step::Resume { id, index });
+        (id, index)
+    }));
+    member.0.machine = KvMachine::new(1, member.1.clone());
+    member
+        .0
+        .machine
+        .load(&member.0.rows)
+        .expect("rows in memory");
+    let stamp = Stamp {
+        archiver: 7,
+        step: 4,
+    };
+    for late in [cut(7, (7, 3), &[]), cut(7, (6, 9), &[])] {
+        assert_eq!(member.step(late), Stepped::Superseded(stamp));
+    }
+    let kept = member.1.kept();
+    let ids = || {
+        Vec::from_iter(
+            names
+                .iter()
+                .filter_map(|(id, at)| kept.get(*id, *at).map(|_| *id)),
+        )
+    };
+    assert_eq!(ids(), [1, 3, 4, 5, 6]);
+    let start = world::testing::block_on_test(async { world::clock::now() });
+    kept.take_expired(start);
+    kept.take_expired(start + MAX_AGE - LEASE);
+    assert_eq!(ids(), [1, 3, 6]);
+    kept.take_expired(start + MAX_AGE);
+    assert_eq!(ids(), [0; 0]);
+}
+
 #[test]
 fn restored_keys_keep_their_deadlines_and_get_higher_versions() {
     let mut member = Member::new();
@@ -363,6 +423,15 @@ fn golden_steps() {
         (
             load(3, 2, true, records),
             "0e050003020180a0f1c2b1340101016b05010701000176",
+        ),
+        (cut(9, (7, 1), &[8]), "0e060980a0f1c2b134c80107010108"),
+        (
+            Step::Archived {
+                stamp: Stamp::default(),
+                newest_ms: finished_ms,
+                keep: vec![id],
+            },
+            "0e07000001050109",
         ),
     ];
     for (step, bytes) in steps {

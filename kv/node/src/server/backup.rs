@@ -1,7 +1,8 @@
-//! Answers the requests of backups and restores.
+//! Answers the requests of backups, restores and the archiver.
 
 use bytes::Bytes;
 use kv_machine::KvMachine;
+use kv_machine::archive::Wanted;
 use kv_machine::backup::{Load, MAX_HOLD_MS, Step, Stepped};
 use kv_machine::command::Command;
 use kv_machine::inspect::inspect;
@@ -70,8 +71,26 @@ impl BackupService {
                 let read = move |state: &KeptState| state.batch(shard, after.as_ref());
                 self.read_kept((id, index), read, Response::Batch).await
             }
+            Some(Request::Edits(wanted)) => self.compare(wanted).await,
         };
         response.to_bytes()
+    }
+
+    async fn compare(&self, wanted: Box<Wanted>) -> Response {
+        let older = match wanted.since {
+            None => None,
+            // Two readers must lock two states in the same order.
+            Some((_, index)) if index >= wanted.state.1 => {
+                return Response::Failed("expected an earlier state to compare with".to_owned());
+            }
+            Some((id, index)) => match self.wakeup.kept().get(id, index) {
+                None => return self.not_kept(id, index),
+                older => older,
+            },
+        };
+        let name = wanted.state;
+        let read = move |state: &KeptState| state.compare(older.as_deref(), &wanted);
+        self.read_kept(name, read, Response::Compared).await
     }
 
     async fn look(&self) -> Option<Response> {
@@ -89,22 +108,21 @@ impl BackupService {
         if !self.replica.is_leader() || self.replica.is_catching_up() {
             return Response::NotNow;
         }
-        let is_newer =
-            matches!(&step, Step::Load(load) if load.records.iter().any(|one| one.is_of_level_4()));
-        if self.wakeup.level()
-            < Command::Backup(Step::Restoring(None)).level() + u32::from(is_newer)
-        {
+        if self.wakeup.level() < step.level() {
             return Response::Level(self.wakeup.level());
         }
         let is_older = matches!(step, Step::Hold { unix_ms: 0, .. });
-        if let Step::Hold { unix_ms, .. } | Step::Load(Load { unix_ms, .. }) = &mut step {
+        if let Step::Hold { unix_ms, .. }
+        | Step::Cut { unix_ms, .. }
+        | Step::Load(Load { unix_ms, .. }) = &mut step
+        {
             let Some(majority) = self.replica.time_of_day() else {
                 return Response::NotNow;
             };
             *unix_ms = majority;
         }
         match step {
-            Step::Hold { id, limit_ms, .. } => {
+            Step::Hold { id, limit_ms, .. } | Step::Cut { id, limit_ms, .. } => {
                 let limit = Duration::from_millis(limit_ms.min(MAX_HOLD_MS)) + MARGIN;
                 if !door.close(id, limit).await || !door.keep_closed(id, limit) {
                     return Response::Stepped(Stepped::Busy);
@@ -137,7 +155,9 @@ impl BackupService {
                 }
                 response
             }
-            Step::Restoring(_) => self.commit(step, Class::Own, deadline).await,
+            Step::Restoring(_) | Step::Archived { .. } => {
+                self.commit(step, Class::Own, deadline).await
+            }
             Step::Prepare { .. } | Step::Load(_) => {
                 let Some((_inside, left)) = door.enter(deadline).await else {
                     return Response::Stepped(Stepped::Busy);

@@ -1,5 +1,6 @@
 //! The command line: data, groups, status and benchmark of a cluster, and `up`, which runs one.
 
+mod archive;
 mod child;
 mod extra_ports;
 mod manuals;
@@ -10,6 +11,7 @@ mod upgrade;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
+use kv::ctl::args::archive::ArchiveCommand;
 use kv::ctl::args::{Command, Common};
 use kv::ctl::batch::read_batch;
 use kv::ctl::certs::CertsCommand;
@@ -57,6 +59,9 @@ struct Cli {
 enum Task {
     #[command(flatten)]
     Ctl(Command),
+    /// Back the cluster up continuously, and restore it to any ten seconds of the last week
+    #[command(subcommand)]
+    Archive(ArchiveCommand),
     /// Run a whole cluster on this machine until Ctrl-C
     Up(Up),
     /// Make and renew certificates for TLS, with a private authority
@@ -235,6 +240,13 @@ async fn work(cli: Cli) -> Result<(), Failure> {
                 _ => Vec::new(),
             };
             kv::ctl::run(&cli.common, &command, batch, &mut io).await
+        }
+        Task::Archive(command) if command.place().is_some_and(|place| place.is_remote()) => {
+            Err(archive::hand_over())
+        }
+        Task::Archive(command) => {
+            cli.login.install()?;
+            kv::ctl::archive::run(&cli.common, &command, None, &mut io).await
         }
         Task::Up(up) => up::up(&up).await,
         Task::Certs(command) => kv::ctl::certs::run(&command, &mut io),

@@ -118,7 +118,7 @@ impl Secure {
 }
 
 /// A path as one word of a shell.
-fn quoted(path: &Path) -> String {
+pub fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     match text
         .chars()

@@ -1,5 +1,6 @@
 //! `up`: a whole cluster on this machine, one child process per server.
 
+use crate::archive::Archiving;
 use crate::child::{News, watch};
 use crate::output::say;
 use crate::secure::{self, Secure};
@@ -7,6 +8,7 @@ use crate::upgrade;
 use ctrler::autopilot::{self, Mode, Order, Tuning};
 use ctrler_client::config::{Group, GroupId};
 use ctrler_client::{Client, ClientError};
+use futures_util::future::{Fuse, FutureExt};
 use kv::ctl::Failure;
 use kv::ctl::groups::{find, join_surely, leader_status};
 use kv::ctl::plan::{Plan, Server, Up};
@@ -64,6 +66,7 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
         dir.write_atomic(PLAN, &text).map_err(at(&dir.path(PLAN)))?;
     }
     let secure = secure::prepare(&up.data, up.secure, &mut servers).map_err(Failure::no)?;
+    let archiving = Archiving::prepare(up)?;
 
     let (sender, mut news) = mpsc::channel(64);
     let mut stops = Vec::new();
@@ -84,7 +87,7 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
     let result = tokio::select! {
         biased;
         () = shutdown => Ok(()),
-        failed = live(&plan, &servers, page, secure, &dir, &mut news) => Err(failed),
+        failed = live(&plan, &servers, page, (secure, archiving), &dir, &mut news) => Err(failed),
     };
     say("stopping");
     drop(stops);
@@ -179,7 +182,7 @@ async fn live(
     plan: &Plan,
     servers: &[Server],
     page: Option<String>,
-    secure: Option<Secure>,
+    (secure, mut archiving): (Option<Secure>, Option<Archiving>),
     dir: &Disk,
     news: &mut mpsc::Receiver<News>,
 ) -> Failure {
@@ -189,54 +192,59 @@ async fn live(
     let mut ready = Box::pin(join(plan.clone(), secure.clone()));
     let mut is_ready = false;
     let mut shown = false;
+    let mut archiver = Box::pin(Fuse::terminated());
     loop {
         tokio::select! {
-                   biased;
-                   event = news.recv() => match event {
-                       None => return Failure::no("no server can be started"),
-                       Some(News::Failed(why)) => return Failure::no(why),
-                       Some(News::Said(text)) => say(text),
-                       Some(News::Ended(number, text)) => {
-                           running.remove(&number);
-        ended.insert(number);
-                           say(text);
-                       }
-                       Some(News::Started(number, pid)) => {
-                           running.insert(number);
-                           let again = pids.insert(number, pid).is_some();
-                           if again {
-                               say(format_args!("{} runs again (pid {pid})", servers[number].name));
-                           }
-                           if !shown && pids.len() == servers.len() {
-                               shown = true;
-                               show(servers, &pids, dir);
-                           }
-                       }
-                   },
-                   joined = &mut ready, if !is_ready => {
-                       if let Err(failure) = joined {
-                           return failure;
-                       }
-                       is_ready = true;
-                       let mut down = Vec::new();
-                       for (number, server) in servers.iter().enumerate() {
-                           // One that has failed before runs for a moment at each new start.
-                           let is_doubtful = ended.contains(&number);
-                           if !running.contains(&number) || is_doubtful && !answers(server).await {
-                               down.push(server.name.as_str());
-                           }
-                       }
-                       say("\nready");
-                       if !down.is_empty() {
-                           say(format_args!("not running (see above): {}", down.join(", ")));
-                       }
-                       if let Some(page) = &page {
-                           let scheme = if secure.is_some() { "https" } else { "http" };
-                           say(format_args!("In a browser: {scheme}://{page}/"));
-                       }
-                       say_how(plan, secure.as_ref());
-                   }
-               }
+            biased;
+            event = news.recv() => match event {
+                None => return Failure::no("no server can be started"),
+                Some(News::Failed(why)) => return Failure::no(why),
+                Some(News::Said(text)) => say(text),
+                Some(News::Ended(number, text)) => {
+                    running.remove(&number);
+                    ended.insert(number);
+                    say(text);
+                }
+                Some(News::Started(number, pid)) => {
+                    running.insert(number);
+                    let again = pids.insert(number, pid).is_some();
+                    if again {
+                        say(format_args!("{} runs again (pid {pid})", servers[number].name));
+                    }
+                    if !shown && pids.len() == servers.len() {
+                        shown = true;
+                        show(servers, &pids, dir);
+                    }
+                }
+            },
+            joined = &mut ready, if !is_ready => {
+                if let Err(failure) = joined {
+                    return failure;
+                }
+                is_ready = true;
+                let mut down = Vec::new();
+                for (number, server) in servers.iter().enumerate() {
+                    // One that has failed before runs for a moment at each new start.
+                    let is_doubtful = ended.contains(&number);
+                    if !running.contains(&number) || is_doubtful && !answers(server).await {
+                        down.push(server.name.as_str());
+                    }
+                }
+                say("\nready");
+                if !down.is_empty() {
+                    say(format_args!("not running (see above): {}", down.join(", ")));
+                }
+                if let Some(page) = &page {
+                    let scheme = if secure.is_some() { "https" } else { "http" };
+                    say(format_args!("In a browser: {scheme}://{page}/"));
+                }
+                say_how(plan, secure.as_ref());
+                if let Some(archiving) = archiving.take() {
+                    archiver.set(archiving.run(plan.ctrlers()).fuse());
+                }
+            }
+            () = &mut archiver => {}
+        }
     }
 }
 

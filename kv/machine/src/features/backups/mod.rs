@@ -15,6 +15,7 @@ pub(crate) mod restore;
 use crate::features::keys::Keys;
 use crate::features::shards::Shards;
 use crate::features::transactions::Transactions;
+use crate::formats::archive::{Archiving, Stamp};
 use crate::formats::backup::{
     BackupsRow, Held, History, Hold, HoldState, MAX_HOLD_MS, ShardCopy, Step, Stepped,
 };
@@ -23,7 +24,7 @@ use crate::formats::keys;
 use crate::formats::record::Moment;
 use crate::formats::reply::Reply;
 use crate::formats::row::Row;
-use crate::shared::kept::KeptState;
+use crate::shared::kept::{KeptState, Purpose};
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::ShardId;
 use kv_redis::Now;
@@ -35,6 +36,7 @@ use std::sync::Arc;
 /// The last hold, backup and restore of a group. The caller of a step stores them.
 pub(crate) struct Backups {
     row: BackupsRow,
+    archiving: Archiving,
     wakeup: Arc<Wakeup>,
 }
 
@@ -42,6 +44,7 @@ impl Backups {
     pub(crate) fn new(wakeup: Arc<Wakeup>) -> Backups {
         Backups {
             row: BackupsRow::default(),
+            archiving: Archiving::default(),
             wakeup,
         }
     }
@@ -51,6 +54,10 @@ impl Backups {
             Some(row) => BackupsRow::from_row(&row)?,
             None => BackupsRow::default(),
         };
+        let archiving = rows
+            .get(keys::ARCHIVE)?
+            .map(|row| Archiving::from_row(&row));
+        self.archiving = archiving.transpose()?.unwrap_or_default();
         Ok(())
     }
 
@@ -60,6 +67,32 @@ impl Backups {
 
     pub(crate) fn history(&self) -> History {
         self.row.history
+    }
+
+    pub(crate) fn archiving(&self) -> Archiving {
+        self.archiving
+    }
+
+    /// Takes in a step of an archiver, unless a later one has come. Gives up the states of its
+    /// cuts, but for those in `keep`.
+    pub(crate) fn archive(
+        &mut self,
+        rows: &mut Rows,
+        stamp: Stamp,
+        (is_on, newest_ms): (bool, Option<u64>),
+        keep: &[u128],
+    ) -> Result<Stepped, StoreError> {
+        if stamp < self.archiving.stamp {
+            return Ok(Stepped::Superseded(self.archiving.stamp));
+        }
+        self.archiving = Archiving {
+            stamp,
+            is_on,
+            newest_ms,
+        };
+        rows.put(keys::ARCHIVE, &self.archiving.to_row())?;
+        self.wakeup.kept().end_cuts(keep);
+        Ok(Stepped::Done)
     }
 
     /// Notes the backup that the cluster is being filled from.
@@ -80,7 +113,9 @@ impl Backups {
             return Ok(None);
         };
         let refusal = match command {
-            Command::Backup(Step::Resume { .. } | Step::End { .. } | Step::Restoring(_)) => {
+            Command::Backup(
+                Step::Resume { .. } | Step::End { .. } | Step::Restoring(_) | Step::Archived { .. },
+            ) => {
                 return Ok(None);
             }
             Command::Backup(_) => Reply::Backup(Stepped::Busy),
@@ -112,7 +147,7 @@ impl Backups {
         txns: &Transactions,
         rows: &mut Rows,
         at: LogPosition,
-        (id, unix_ms, limit_ms): (u128, u64, u64),
+        (id, unix_ms, limit_ms, purpose): (u128, u64, u64, Purpose),
     ) -> Stepped {
         if self.row.hold.is_some_and(|last| last.id == id) {
             return Stepped::Invalid("this backup has had its hold".to_owned());
@@ -148,7 +183,7 @@ impl Backups {
             moment: Moment { now, unix_ms },
             shards: complete.map(|copy| row(copy.shard)).collect(),
         };
-        self.wakeup.kept().add(id, at.index, state);
+        self.wakeup.kept().add((id, at.index), purpose, state);
         Stepped::Held(Held {
             index: at.index,
             unix_ms,

@@ -2,6 +2,7 @@
 //!
 //! They are encoded with postcard: the order of variants and fields is the wire format.
 
+use crate::formats::archive::{Compared, Wanted};
 use crate::formats::backup::{History, Step, Stepped};
 use crate::formats::record::{Batch, Mark};
 use crate::formats::txn::Unfinished;
@@ -47,6 +48,8 @@ pub enum Request {
         /// How many items the caller has.
         from: usize,
     },
+    /// Asks any member what has changed between the states of two holds.
+    Edits(Box<Wanted>),
 }
 
 /// The answer to a [`Request`].
@@ -61,7 +64,7 @@ pub enum Response {
     Kept,
     /// To Read.
     Batch(Batch),
-    /// To Keep and Read: this member does not have that state, and never will again.
+    /// To Keep, Read and Edits: this member does not have that state, and never will again.
     Gone,
     /// This member does not lead, lags, or does not know what became of the step.
     NotNow,
@@ -71,6 +74,8 @@ pub enum Response {
     Failed(String),
     /// To Unfinished. Empty: there are no more.
     Unfinished(Vec<Unfinished>),
+    /// To Edits.
+    Compared(Compared),
 }
 
 /// What a member says about itself. It may lag.

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use ctrler::report;
 use ctrler_client::config::ShardId;
 use ctrler_client::level::{self, Build};
+use kv_machine::archive::Archiving;
 use kv_machine::inspect::inspect;
 use kv_machine::query::{PendingWork, Query};
 use kv_machine::quota::Usage;
@@ -56,6 +57,7 @@ impl KvService {
         use report::{Request, Response};
         let response = match Request::from_bytes(body) {
             Some(Request::Quota) => Response::Quota(self.quota().await),
+            Some(Request::Archive) => Response::Archive(self.archive().await),
             Some(Request::Sight) => Response::Sight(Box::new(self.sight().await)),
             Some(Request::Hottest) => Response::Hottest(self.wakeup.heat.rates().keys),
             Some(Request::Families) => Response::Families(self.families.at(world::clock::now())),
@@ -72,6 +74,15 @@ impl KvService {
         let Usage { quota, used } = inspect(&self.replica, Query::Usage).await?;
         let (node, limit) = quota.limit()?;
         Some(report::Quota { used, limit, node })
+    }
+
+    async fn archive(&self) -> Option<report::Archive> {
+        let known: Archiving = inspect(&self.replica, Query::Archive).await?;
+        (known != Archiving::default()).then_some(report::Archive {
+            stamp: (known.stamp.archiver, known.stamp.step),
+            is_on: known.is_on,
+            newest: known.newest_ms,
+        })
     }
 
     async fn sight(&self) -> report::Sight {

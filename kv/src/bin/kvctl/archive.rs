@@ -1,0 +1,108 @@
+//! `up --archive`, and the way of `archive` to the program that knows the clouds.
+
+use crate::output::say;
+use crate::secure::quoted;
+use ctrler_client::Client;
+use kv::backup::archive::{self, ArchiveOptions, Key};
+use kv::backup::{BackupError, BackupOptions};
+use kv::ctl::archive::{Directory, Journal, key_in};
+use kv::ctl::plan::Up;
+use kv::ctl::{Failure, exit};
+use std::io::ErrorKind;
+use std::num::NonZeroU64;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use world::net::Hello;
+
+/// It is not in the usual build, which would take much longer with its libraries.
+const CLOUD: &str = "kvctl-cloud";
+/// The defaults of `archive run`.
+const OPTIONS: ArchiveOptions = ArchiveOptions {
+    backup: BackupOptions {
+        deadline: Duration::from_secs(10),
+        max_hold: Duration::from_millis(200),
+        rate: NonZeroU64::new(64 << 20),
+    },
+    every: Duration::from_secs(10),
+    keep: Duration::from_secs(7 * 86_400),
+};
+
+/// Becomes [`CLOUD`], with the same arguments. Returns only if that fails.
+pub fn hand_over() -> Failure {
+    let beside = std::env::current_exe().map(|own| own.with_file_name(CLOUD));
+    let program = beside.ok().filter(|path| path.exists());
+    let mut command = std::process::Command::new(program.unwrap_or(CLOUD.into()));
+    let error = command.args(std::env::args_os().skip(1)).exec();
+    Failure::no(match error.kind() {
+        ErrorKind::NotFound => format!(
+            "an archive that is no directory needs the program {CLOUD}, beside kvctl or in PATH. \
+             The image and the packages have it, and `cargo build --release -p kv-cloud` builds it"
+        ),
+        _ => format!("cannot start {CLOUD}: {error}"),
+    })
+}
+
+/// The archive of `up`.
+pub struct Archiving {
+    dir: PathBuf,
+    key_file: PathBuf,
+    key: Key,
+}
+
+impl Archiving {
+    /// Reads the key, or makes one.
+    pub fn prepare(up: &Up) -> Result<Option<Archiving>, Failure> {
+        let Some(dir) = &up.archive else {
+            return Ok(None);
+        };
+        if dir.to_string_lossy().contains("://") {
+            let message =
+                "--archive takes a directory; `kvctl archive run` takes the others".into();
+            let code = exit::USAGE;
+            return Err(Failure { message, code });
+        }
+        let given = std::env::var_os("KV_ARCHIVE_KEY_FILE").filter(|path| !path.is_empty());
+        let key_file = given
+            .clone()
+            .map_or(up.data.join("archive.key"), PathBuf::from);
+        if given.is_none() {
+            kv::ctl::users::generated(&key_file).map_err(Failure::no)?;
+        }
+        Ok(Some(Archiving {
+            dir: dir.clone(),
+            key: key_in(&key_file).map_err(Failure::no)?,
+            key_file: std::path::absolute(&key_file).unwrap_or(key_file),
+        }))
+    }
+
+    /// Archives the cluster, which is ready, until that is refused for good.
+    pub async fn run(self, ctrlers: Vec<String>) {
+        say(format_args!(
+            "The archive is encrypted, so keep a copy of its key elsewhere. To read it:\n  \
+             export KV_ARCHIVE_KEY_FILE={}\n  kvctl archive list {}",
+            quoted(&self.key_file),
+            quoted(&self.dir)
+        ));
+        let (client, journal) = (
+            Client::new(ctrlers, Arc::new(Hello::operator)),
+            Journal::default(),
+        );
+        let store = Directory::new(&self.dir);
+        let report = |progress| {
+            if let Some(line) = journal.line(progress) {
+                say(format_args!("archive: {line}"));
+            }
+        };
+        loop {
+            let Err(error) =
+                archive::run(&client, (&store, Some(self.key.clone())), OPTIONS, &report).await;
+            say(format_args!("warning: nothing is archived: {error}"));
+            if !matches!(error, BackupError::Unavailable(_)) {
+                return;
+            }
+            world::clock::sleep(OPTIONS.every).await;
+        }
+    }
+}
