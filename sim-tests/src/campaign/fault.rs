@@ -245,6 +245,15 @@ pub enum Fault {
         rate: u64,
         patience_ms: u64,
     },
+    /// An archiver makes a cut every `every_ms`, and keeps them for `keep_ms`. So many `percent` of
+    /// its calls to the store fail. It is killed after `patience_ms`, and another goes on.
+    Archive {
+        every_ms: u64,
+        hold_ms: u64,
+        keep_ms: u64,
+        percent: u64,
+        patience_ms: u64,
+    },
 
     // Configurations.
     /// A shard is pinned to a group.
@@ -336,7 +345,7 @@ impl Fault {
             Replace(_) | Readdress(_) | Remove(_) | HandOver { .. } => "members",
             RemoveLearner { .. } | Order(_) | NextSpareFails { .. } | Succeed { .. } => "members",
             Upgrade { .. } | Downgrade { .. } | Finish => "upgrade",
-            Backups { .. } => "backup",
+            Backups { .. } | Archive { .. } => "backup",
             Move { .. }
             | Join(_)
             | Leave { .. }
@@ -401,6 +410,7 @@ impl Fault {
             | Latency { .. }
             | Finish
             | Backups { .. }
+            | Archive { .. }
             | AtMark { .. }
             | Barrage(_) => Aim::Nobody,
             RemoveLearner { .. } | Order(_) | NextSpareFails { .. } | Succeed { .. } => Aim::Nobody,

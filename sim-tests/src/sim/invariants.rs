@@ -113,6 +113,8 @@
 //!   Checked likewise.
 //! - I60: commands about connections, users, settings and servers answer as the manual says.
 //!   Checked by the crowd's dialogues.
+//! - I61: each cut of an archive equals a full read of its state, no two have one number, and the
+//!   chain goes on once faults end. Checked by [`super::archives`], at each cut and at the end.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

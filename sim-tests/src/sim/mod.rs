@@ -4,9 +4,11 @@
 //! Scenarios in `tests/` build a [`KvCluster`] or a [`RaftCluster`] and break it step by step;
 //! [`campaign`] runs a drawn plan of faults against a whole cluster.
 
+pub mod archives;
 pub mod autopilot;
 pub mod backups;
 mod bounds;
+pub mod bucket;
 pub mod campaign;
 pub mod channels;
 pub mod collections;

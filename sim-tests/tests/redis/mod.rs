@@ -1,6 +1,7 @@
 //! The Redis ports in the simulation, and what their tests share.
 
 mod acl;
+mod archive;
 mod blocking;
 mod bursts;
 mod collections;

@@ -1,4 +1,4 @@
-//! Backups among the other faults of a plan.
+//! Backups and archivers among the other faults of a plan.
 
 use super::Drawing;
 use crate::campaign::fault::Fault;
@@ -13,7 +13,7 @@ const FOCUSES: &[&str] = &[
 ];
 
 impl Drawing {
-    /// Adds an operator who takes them throughout, to half of the plans that may have one.
+    /// Adds an operator who is at it throughout, to half of the plans that may have one.
     pub(super) fn backups(&mut self) {
         let options = &self.options;
         let fits = options.focus.is_empty() || FOCUSES.contains(&options.focus.as_str());
@@ -29,7 +29,19 @@ impl Drawing {
                 rate: self.draw.pick(&[0, 0, 1, 20]) * (300 + self.options.padding as u64),
                 patience_ms: self.draw.pick(&[700, 3000, 20_000]),
             };
-            self.add(0, self.busy_ms(), backups);
+            let archive = Fault::Archive {
+                every_ms: self.draw.between(300, 1500),
+                hold_ms: self.draw.pick(&[20, 200, 200, 600]),
+                keep_ms: self.draw.pick(&[2000, 5000, 1_000_000]),
+                percent: self.draw.pick(&[0, 0, 3, 20]),
+                patience_ms: self.draw.pick(&[2000, 5000, 20_000, 60_000]),
+            };
+            let fault = if self.draw.percent(60) {
+                archive
+            } else {
+                backups
+            };
+            self.add(0, self.busy_ms(), fault);
         }
     }
 }

@@ -33,6 +33,7 @@ mod upgrade;
 pub mod view;
 pub mod work;
 
+use super::archives::Vault;
 use super::conditions::{self, AFTER_SILENCE, Trouble};
 use super::kv_cluster::KvCluster;
 use super::trace;
@@ -112,7 +113,7 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
 
     // The liveness phase: the cluster converges and serves.
     if !options.spares.is_empty() {
-        let ends = piloted::end(witness, observed.recorder.clone(), orders, stopped);
+        let ends = piloted::end(witness, observed.recorder.clone(), orders.0, stopped);
         desk.launch(ends)
             .await
             .expect("the liveness phase panicked");
@@ -238,7 +239,7 @@ async fn faults(
     plan: &Arc<Plan>,
     observed: &Observed,
     traffic: &Traffic,
-) -> Orders {
+) -> (Orders, Vault) {
     let nemesis = Nemesis::new(
         machines.clone(),
         plan.clone(),
@@ -256,7 +257,7 @@ async fn faults(
         false => sleep(load).await,
     }
     events.iter().for_each(|event| event.abort());
-    nemesis.orders
+    (nemesis.orders, nemesis.vault)
 }
 
 /// Waits until the healed cluster has converged, and checks that it serves every client.
@@ -264,7 +265,7 @@ async fn converge(
     machines: Machines,
     plan: Arc<Plan>,
     recorder: super::Recorder,
-    orders: Orders,
+    (orders, vault): (Orders, Vault),
     (stopped, refusing): (Stopped, Option<Trouble>),
 ) {
     // An order whose sender was aborted may still reach the controllers.
@@ -336,6 +337,7 @@ async fn converge(
     // It replaces all keys, so it comes last. It needs room, and every leader's time of day.
     let options = &plan.options;
     if !options.core_only && !options.old_member && options.disk_kib == 0 {
+        restore::archive_goes_on(&machines.cluster, &vault).await;
         restore::is_exact(&machines.cluster, &recorder).await;
     }
 }

@@ -19,6 +19,7 @@ use super::view;
 use crate::campaign::fault::{Down, Fault, Target};
 use crate::campaign::plan::Plan;
 use crate::campaign::record::Band;
+use crate::sim::archives::Vault;
 use crate::sim::conditions::{AFTER_A_CRASH, AFTER_SILENCE, Trouble};
 use crate::sim::nodes::Key;
 use crate::sim::recorder::Recorder;
@@ -49,6 +50,8 @@ pub struct Nemesis {
     finishing: Arc<AtomicU32>,
     /// Judges the backups.
     recorder: Recorder,
+    /// The archive that all archivers write.
+    pub(super) vault: Vault,
 }
 
 /// A fault while it is carried out.
@@ -81,6 +84,7 @@ impl Nemesis {
     ) -> Nemesis {
         Nemesis {
             recorder,
+            vault: Vault::default(),
             newest,
             orders: Orders::default(),
             spared: Arc::new(spared),
@@ -116,6 +120,9 @@ impl Nemesis {
             "clock" => self.clock(&running).await,
             "members" => self.membership(&running).await,
             "upgrade" => self.upgrade(&running).await,
+            "backup" if matches!(event.fault, Fault::Archive { .. }) => {
+                self.archive(&running).await
+            }
             "backup" => self.backups(&running).await,
             _ => self.configuration(&running).await,
         }
@@ -130,7 +137,7 @@ impl Nemesis {
         let hit = &running.hit;
         Some(match running.fault {
             Fault::AtMark { .. } | Fault::Barrage(_) | Fault::Backups { .. } => return None,
-            Fault::Lag { .. } | Fault::Order(_) => return None,
+            Fault::Lag { .. } | Fault::Order(_) | Fault::Archive { .. } => return None,
             Fault::Messages { .. } | Fault::Latency { .. } => {
                 Trouble::new(&self.machines.all(), AFTER_SILENCE)
             }

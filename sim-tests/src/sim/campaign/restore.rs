@@ -1,10 +1,12 @@
 //! I33 for restores, on the healed cluster: a backup from the time of the faults replaces all keys,
 //! and the next backup has the same.
 
+use crate::sim::archives::Vault;
 use crate::sim::backups::Shelf;
 use crate::sim::crowd::ASIDE;
 use crate::sim::{KvCluster, Recorder};
 use bytes::Bytes;
+use kv_admin::archive::ArchiveOptions;
 use kv_admin::backup::{BackupOptions, RestoreOptions, restore};
 use kv_machine::record::Record;
 use kv_redis::database;
@@ -46,6 +48,27 @@ pub(super) async fn is_exact(cluster: &KvCluster, recorder: &Recorder) {
         panic!("I33: a restore has made {difference:.900}");
     }
     world::mark!("campaign: a backup is restored");
+}
+
+/// I61 on the healed cluster: an archive that was begun goes on, and is intact.
+pub(super) async fn archive_goes_on(cluster: &KvCluster, vault: &Vault) {
+    if vault.holds() == 0 {
+        return;
+    }
+    let options = ArchiveOptions {
+        backup: BACKUP,
+        // A cut is checked only if that ends before the next one.
+        every: Duration::from_secs(20),
+        keep: Duration::from_secs(86_400),
+    };
+    let unjudged = Recorder::default();
+    tokio::select! {
+        biased;
+        error = cluster.archive(vault, options, &unjudged) => panic!("I61: an archiver has ended: {error}"),
+        _ = vault.next_cut() => {}
+    }
+    let verified = vault.verify().await;
+    verified.unwrap_or_else(|error| panic!("I61: the archive is not intact: {error}"));
 }
 
 /// The first key that is not as it was. What has a deadline may be gone, and so may the fields in

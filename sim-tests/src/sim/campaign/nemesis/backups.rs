@@ -1,8 +1,9 @@
-//! The operator who takes backups.
+//! The operator who takes backups, or runs an archiver.
 
 use super::{Nemesis, Running, ms};
 use crate::campaign::fault::Fault;
 use crate::sim::backups::Shelf;
+use kv_admin::archive::ArchiveOptions;
 use kv_admin::backup::{BackupError, BackupOptions};
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -12,6 +13,45 @@ use tokio::time::{sleep, timeout};
 const DEADLINE: Duration = Duration::from_secs(3);
 
 impl Nemesis {
+    pub(super) async fn archive(&self, running: &Running<'_>) {
+        self.machines.note_backups();
+        let &Fault::Archive {
+            every_ms,
+            hold_ms,
+            keep_ms,
+            percent,
+            patience_ms,
+        } = running.fault
+        else {
+            unreachable!("no archiver: {:?}", running.fault);
+        };
+        let options = ArchiveOptions {
+            backup: BackupOptions {
+                deadline: DEADLINE,
+                max_hold: ms(hold_ms),
+                rate: None,
+            },
+            every: ms(every_ms),
+            keep: ms(keep_ms),
+        };
+        let (since, vault) = (world::clock::now(), self.vault.apart());
+        world::sync::lock(&vault.bucket.faults).percent = percent;
+        while let Some(left) = running.long.checked_sub(since.elapsed()) {
+            let archiver = self
+                .machines
+                .cluster
+                .archive(&vault, options, &self.recorder);
+            match timeout(ms(patience_ms).min(left), archiver).await {
+                // The cluster is not upgraded yet, or the other operator has taken over.
+                Ok(BackupError::Refused(why)) if why.contains("feature level") => {}
+                Err(_) | Ok(BackupError::Unavailable(_) | BackupError::Superseded(_)) => {}
+                Ok(error) => panic!("I61: an archiver has ended: {error}"),
+            }
+            self.works(running, vault.holds() > 0);
+            sleep(ms(every_ms)).await;
+        }
+    }
+
     pub(super) async fn backups(&self, running: &Running<'_>) {
         self.machines.note_backups();
         let &Fault::Backups {

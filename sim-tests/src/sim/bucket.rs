@@ -1,0 +1,119 @@
+//! A store of objects in memory, which is slow and fails as a real one may.
+
+use super::faults::between;
+use bytes::Bytes;
+use kv_admin::archive::Store;
+use kv_admin::backup::BackupError;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use tokio::time::sleep;
+use world::Boxed;
+use world::random::random_u64;
+use world::sync::lock;
+
+/// One way to some objects. A clone leads to the same ones.
+#[derive(Clone, Default)]
+pub struct Bucket {
+    /// By their names.
+    pub objects: Arc<Mutex<BTreeMap<String, Bytes>>>,
+    /// How this way behaves, and its clones.
+    pub faults: Arc<Mutex<Faults>>,
+}
+
+/// What goes wrong.
+#[derive(Default)]
+pub struct Faults {
+    /// Calls that fail. Of those that add an object, a third takes effect at once, and a third
+    /// later. At 100 the store is down, and none does.
+    pub percent: u64,
+    /// Calls that add an object whose name begins with this do not return, while it is set.
+    pub stalls: Option<&'static str>,
+    /// It ignores that an object is only to be created.
+    pub overwrites: bool,
+    late: Vec<(String, Bytes)>,
+}
+
+impl Bucket {
+    /// Another way to the same objects, without faults.
+    pub fn sound(&self) -> Bucket {
+        Bucket {
+            objects: self.objects.clone(),
+            faults: Arc::default(),
+        }
+    }
+
+    /// The names in a folder.
+    pub fn names(&self, folder: &str) -> Vec<String> {
+        let mut names = Vec::from_iter(lock(&self.objects).keys().cloned());
+        names.retain(|name| name.starts_with(folder));
+        names
+    }
+
+    /// Takes the time of a call, and may fail it.
+    async fn call(&self) -> Result<(), BackupError> {
+        sleep(between(1, 8)).await;
+        let mut faults = lock(&self.faults);
+        if let Some((name, bytes)) = faults.late.pop_if(|_| random_u64().is_multiple_of(8)) {
+            lock(&self.objects).entry(name).or_insert(bytes);
+        }
+        match random_u64() % 100 < faults.percent {
+            true => Err(BackupError::Unavailable("the store has failed".to_owned())),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Store for Bucket {
+    fn url(&self) -> String {
+        "bucket".to_owned()
+    }
+
+    fn create<'a>(&'a self, name: &'a str, bytes: Bytes) -> Boxed<'a, Result<bool, BackupError>> {
+        Box::pin(async move {
+            while lock(&self.faults)
+                .stalls
+                .is_some_and(|stalls| name.starts_with(stalls))
+            {
+                sleep(between(50, 100)).await;
+            }
+            let called = self.call().await;
+            let (mut faults, mut objects) = (lock(&self.faults), lock(&self.objects));
+            let is_new = faults.overwrites || !objects.contains_key(name);
+            match (&called, random_u64() % 3) {
+                (Err(_), _) if faults.percent == 100 => {}
+                (Ok(()), _) | (_, 0) if is_new => drop(objects.insert(name.to_owned(), bytes)),
+                (Err(_), 1) => faults.late.push((name.to_owned(), bytes)),
+                _ => {}
+            }
+            called.map(|()| is_new)
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> Boxed<'a, Result<Option<Bytes>, BackupError>> {
+        Box::pin(async move {
+            self.call().await?;
+            Ok(lock(&self.objects).get(name).cloned())
+        })
+    }
+
+    fn list<'a>(
+        &'a self,
+        folder: &'a str,
+        after: &'a str,
+    ) -> Boxed<'a, Result<Vec<String>, BackupError>> {
+        Box::pin(async move {
+            self.call().await?;
+            let names = self.names(&format!("{folder}/")).into_iter().rev();
+            let names = names.map(|name| name[folder.len() + 1..].to_owned());
+            Ok(names.filter(|name| **name > *after).collect())
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Boxed<'a, Result<(), BackupError>> {
+        Box::pin(async move {
+            self.call().await?;
+            lock(&self.objects).remove(name);
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,166 @@
+//! The chain of an archive, while archivers compete and its store fails, forgets or is damaged.
+
+use super::*;
+use kv_admin::archive::{self, Archive};
+use sim_tests::sim::archives::key;
+use world::sync::lock;
+
+fn is_refused<T>(result: Result<T, BackupError>, words: &str) -> bool {
+    result.is_err_and(|error| error.to_string().contains(words))
+}
+
+#[simulated::test]
+async fn an_archiver_that_wakes_up_forks_nothing_and_ends() {
+    let mut archived = Archived::with(OPTIONS).await;
+    let Archived { cluster, vault, .. } = &archived;
+    lock(&vault.bucket.faults).stalls = Some("cuts/");
+    sleep(2 * OPTIONS.every).await;
+    let second = start(cluster, &vault.apart(), OPTIONS);
+    // Members still have the state of the last stored cut.
+    assert_eq!(vault.next_cut().await.emptied, [0; 0]);
+    archived.after("set k v").await;
+    lock(&vault.bucket.faults).stalls = None;
+    let first = std::mem::replace(&mut archived.archiver, second).await;
+    assert!(matches!(first, Ok(BackupError::Superseded(_))), "{first:?}");
+    archived.after("set k w").await;
+    assert_eq!(archived.vault.bucket.names("bases/").len(), 1);
+
+    let ctrlers = archived.cluster.controller();
+    let stop = async move { archive::stop(&ctrlers, Duration::from_secs(9)).await };
+    archived
+        .cluster
+        .nodes
+        .run(stop)
+        .await
+        .expect("it is stopped");
+    assert!(matches!(
+        archived.archiver.await,
+        Ok(BackupError::Superseded(_))
+    ));
+    archived.cluster.nodes.finish().await;
+}
+
+#[simulated::test]
+async fn a_store_that_is_down_stops_no_write_and_the_chain_goes_on() {
+    let archived = Archived::with(OPTIONS).await;
+    let Archived { cluster, vault, .. } = &archived;
+    let (_, before) = archived.after("set k v").await;
+    lock(&vault.bucket.faults).percent = 100;
+    sleep(2 * OPTIONS.every).await;
+    let holds = vault.holds();
+    // Longer than a backup's state is kept.
+    for n in 0..8 {
+        assert_eq!(
+            say(cluster, RedisPort::Proxy, &format!("set k {n}")).await,
+            Reply::ok()
+        );
+        sleep(Duration::from_secs(45)).await;
+    }
+    assert_eq!(vault.holds(), holds);
+    lock(&vault.bucket.faults).percent = 20;
+    let after = vault.next_cut().await;
+    assert!(
+        after.emptied.is_empty() && after.gaps.len() == 1,
+        "{after:?}"
+    );
+    assert_eq!(vault.bucket.names("bases/").len(), 1);
+    let within = vault.extract(Some(before.time_ms() + 330_000)).await;
+    assert!(is_refused(within, "no cut between"));
+    archived.finish().await;
+}
+
+#[simulated::test]
+async fn retention_keeps_every_moment_of_its_time_and_little_more() {
+    let keep = Duration::from_secs(10);
+    let archived = Archived::with(ArchiveOptions { keep, ..OPTIONS }).await;
+    let (vault, mut times) = (&archived.vault, Vec::new());
+    for n in 0..12 {
+        times.push(archived.after(&format!("set k {n}")).await.1.time_ms());
+        let oldest = (times[n] - keep.as_millis() as u64).max(times[0]);
+        vault.extract(Some(oldest)).await.expect("it is kept");
+    }
+    assert!(is_refused(
+        vault.extract(Some(times[1])).await,
+        "its oldest moment is"
+    ));
+    assert!(is_refused(
+        vault.extract(Some(times[11] + 9000)).await,
+        "its newest moment is"
+    ));
+    let left = ["bases/", "cuts/", "data/"].map(|folder| vault.bucket.names(folder).len());
+    assert!(left[0] <= 3 && left[1] <= 16 && left[2] <= 12, "{left:?}");
+    assert!(trace::marks().contains_key("archive: a base is made beside further cuts"));
+    archived.finish().await;
+}
+
+#[simulated::test]
+async fn an_object_that_is_missing_damaged_swapped_or_foreign_is_named() {
+    let archived = Archived::with(OPTIONS).await;
+    let Archived { cluster, vault, .. } = &archived;
+    archived.after("set a 1").await;
+    archived.after("set b 1").await;
+    archived.archiver.abort();
+    // Another archive of this cluster, with the same key.
+    let other = Vault::default();
+    let archiver = start(cluster, &other, OPTIONS);
+    while other.next_cut().await.number < 3 {}
+    archiver.abort();
+    let intact = lock(&vault.bucket.objects).clone();
+    let [data, cuts] = ["data/", "cuts/"].map(|folder| vault.bucket.names(folder));
+    let mut flipped = intact[&data[1]].to_vec();
+    flipped[70] ^= 1;
+    let foreign = lock(&other.bucket.objects)[&cuts[2]].clone();
+    for (name, object, why) in [
+        (&data[0], None, "it is missing"),
+        (&cuts[1], None, "it is missing"),
+        (&data[1], Some(flipped.into()), "it was changed"),
+        (&data[1], Some(intact[&data[0]].clone()), "it was changed"),
+        (&cuts[2], Some(intact[&cuts[1]].clone()), "it was changed"),
+        (&cuts[2], Some(foreign), "it does not follow"),
+    ] {
+        let mut changed = intact.clone();
+        changed.remove(name);
+        changed.extend(object.map(|object: Bytes| (name.clone(), object)));
+        *lock(&vault.bucket.objects) = changed;
+        let words = format!("{name} is damaged: {why}");
+        assert!(is_refused(vault.extract(None).await, &words), "{words}");
+        assert!(is_refused(vault.verify().await, &words), "{words}");
+    }
+    let wrong = archive::Key::new(&[b'w'; 32]).ok();
+    for (key, words) in [(wrong, "another key"), (None, "is encrypted")] {
+        assert!(is_refused(
+            Archive::open(&vault.bucket, key, Duration::ZERO).await,
+            words
+        ));
+    }
+    assert!(
+        Archive::open(&vault.bucket, key(), Duration::ZERO)
+            .await
+            .is_ok()
+    );
+    cluster.nodes.finish().await;
+}
+
+#[simulated::test]
+async fn an_archiver_notices_that_cuts_are_gone_and_begins_a_new_chain() {
+    let archived = Archived::with(OPTIONS).await;
+    let Archived { cluster, vault, .. } = &archived;
+    let (_, last) = archived.after("set a 1").await;
+    archived.archiver.abort();
+    lock(&vault.bucket.objects).remove("cuts/000000000002");
+    let archiver = start(cluster, vault, OPTIONS);
+    let next = vault.next_cut().await;
+    assert!(next.is_whole() && next.number > last.number, "{next:?}");
+    archiver.abort();
+    cluster.nodes.finish().await;
+}
+
+#[simulated::test]
+async fn a_store_that_overwrites_is_refused() {
+    let (cluster, vault) = (groups(1).await, Vault::default());
+    lock(&vault.bucket.faults).overwrites = true;
+    let ended = start(&cluster, &vault, OPTIONS).await.expect("no panic");
+    assert!(ended.to_string().contains("overwrites"), "{ended}");
+    assert_eq!((vault.holds(), vault.bucket.names("").len()), (0, 0));
+    cluster.nodes.finish().await;
+}
