@@ -1,4 +1,4 @@
-//! `kvctl archive` for an archive in a cloud. `kvctl` becomes this program, with the same arguments.
+//! `kvctl archive` for a cloud. `kvctl` becomes this program, with the same arguments.
 
 mod bucket;
 

@@ -1,4 +1,4 @@
-//! `archive` and its commands. They know directories; another program adds the stores of the clouds.
+//! `archive` and its commands. They know directories; another program adds the clouds.
 
 mod directory;
 mod journal;

@@ -67,13 +67,19 @@ pub fn value(key: &[u8], length: usize) -> Bytes {
     Bytes::from(period.repeat(length / 251 + 2)).slice(first..first + length)
 }
 
-/// The files of the archive of a level, and what they hold.
-pub fn unpack(level: u16) -> (TempDir, Contents) {
+/// A directory with the contents of `golden/NAME.tar.gz`.
+pub fn untar(name: &str) -> TempDir {
     let dir = TempDir::new();
-    let name = format!("golden/level-{level}.tar.gz");
+    let name = format!("golden/{name}.tar.gz");
     let file = fs::File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join(name));
     let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(file.expect("it exists")));
     archive.unpack(dir.path()).expect("an intact archive");
+    dir
+}
+
+/// The files of the archive of a level, and what they hold.
+pub fn unpack(level: u16) -> (TempDir, Contents) {
+    let dir = untar(&format!("level-{level}"));
     let contents = fs::read(dir.path().join("contents.json")).expect("it lists its contents");
     let contents = serde_json::from_slice(&contents).expect("a list of contents");
     (dir, contents)

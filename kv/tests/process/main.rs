@@ -19,6 +19,7 @@ mod secured;
 mod addresses;
 mod allocations;
 mod alone;
+mod archives;
 mod autopilot;
 mod backups;
 mod bad_input;

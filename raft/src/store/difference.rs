@@ -1,8 +1,8 @@
 //! The rows that differ between two moments of one store.
 //!
 //! Both sides are read through their overlays, and through all runs that they do not share. The new
-//! runs alone would not do: a merge drops deletion markers. So the cost follows what was written and
-//! merged in between, not what is stored.
+//! runs alone would not do: a merge drops deletion markers. So the cost follows what was written
+//! and merged in between, not what is stored.
 
 use super::base::{Base, Part, part_of};
 use super::runs::{Row, Span};

@@ -133,11 +133,7 @@ impl Vault {
         if extracted.is_ok() {
             assert_eq!(aside.names(""), [""; 0], "I61: temporary objects stay");
         } else {
-            assert_eq!(
-                disk.list("")?,
-                [""; 0],
-                "I61: a failed extract has written"
-            );
+            assert_eq!(disk.list("")?, [""; 0], "I61: a failed extract has written");
         }
         Ok((disk, extracted?))
     }
@@ -175,7 +171,10 @@ impl Vault {
             panic!("I61: cut {} has {difference}", cut.number);
         }
         let at_us = lock(&self.seen).moments[&full.id];
-        recorder.add_backup(read_cut(&disk, &full, at_us).expect("it was read before"));
+        let mut read = read_cut(&disk, &full, at_us).expect("it was read before");
+        // If it is restored, then from the archive.
+        read.disk = directory;
+        recorder.add_backup(read);
         world::mark!("campaign: a cut of an archive equals a full read");
         lock(&self.seen).checked = Some(cut);
     }

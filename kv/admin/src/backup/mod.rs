@@ -27,6 +27,7 @@ pub mod cut;
 mod error;
 mod groups;
 mod hold;
+mod index;
 mod kept;
 mod load;
 pub mod manifest;

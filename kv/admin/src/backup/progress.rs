@@ -1,6 +1,6 @@
 //! What a backup, its verification or a restore reports while it runs.
 
-use super::archive::Index;
+use super::index::Index;
 use std::time::Duration;
 
 /// A step forward.

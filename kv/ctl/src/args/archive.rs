@@ -149,7 +149,7 @@ pub struct Verify {
 /// The moment to restore.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct At {
-    /// The last cut up to this time: 2027-01-05T09:14:00Z, with Z or an offset; '10m ago'; or latest
+    /// The last cut up to then: 2027-01-05T09:14:00Z, with Z or an offset; '10m ago'; or latest
     #[arg(long, value_name = "TIME", value_parser = parse_at)]
     at: u64,
 }

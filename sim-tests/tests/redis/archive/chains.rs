@@ -142,6 +142,51 @@ async fn an_object_that_is_missing_damaged_swapped_or_foreign_is_named() {
 }
 
 #[simulated::test]
+async fn cuts_that_do_not_lead_to_the_next_base_fail_verification() {
+    let archived = Archived::with(OPTIONS).await;
+    let Archived { cluster, vault, .. } = &archived;
+    archived.after("set forgotten 1").await;
+    archived.after("set b 1").await;
+    archived.archiver.abort();
+    // A later base of the same cluster is as if a cut had missed a deletion.
+    say(cluster, RedisPort::Proxy, "del forgotten").await;
+    let (other, keep) = (Vault::default(), Duration::from_secs(5));
+    let archiver = start(cluster, &other, ArchiveOptions { keep, ..OPTIONS });
+    while other.next_cut().await.number < 5 {}
+    archiver.abort();
+    let mut based = lock(&other.bucket.objects).clone();
+    based.retain(|name, _| name.starts_with("data/") || name == "bases/000000000004");
+    lock(&vault.bucket.objects).extend(based);
+    let verified = vault.verify().await;
+    assert!(is_refused(verified, "something else under the key"));
+    cluster.nodes.finish().await;
+}
+
+#[simulated::test]
+async fn a_silent_group_pauses_the_others_once_in_each_interval() {
+    let archived = Archived::with(OPTIONS).await;
+    let (cluster, at) = (&archived.cluster, archived.cluster.clone());
+    let first = cluster.config().await.shards[0].expect("an owner");
+    let silent = cluster.group(3 - first);
+    silent.iter().for_each(|key| cluster.nodes.pause(*key));
+    let waits = cluster.nodes.run(async move {
+        let (mut redis, [key, _]) = (proxy(first).await, two_keys(&at).await);
+        let (start, mut waits) = (trace::now_us(), 0);
+        while trace::now_us() < start + 20_000_000 {
+            let since = trace::now_us();
+            assert_eq!(ask(&mut redis, &format!("set {key} v")).await, Reply::ok());
+            waits += u32::from(trace::now_us() > since + 150_000);
+        }
+        waits
+    });
+    let waits = waits.await;
+    assert!((2..=11).contains(&waits), "{waits}");
+    silent.iter().for_each(|key| cluster.nodes.resume(*key));
+    archived.after("set k v").await;
+    archived.finish().await;
+}
+
+#[simulated::test]
 async fn an_archiver_notices_that_cuts_are_gone_and_begins_a_new_chain() {
     let archived = Archived::with(OPTIONS).await;
     let Archived { cluster, vault, .. } = &archived;

@@ -1,8 +1,8 @@
 //! Which moments an archive has. It reads indexes, and no edits.
 
-use super::index::BLOCK;
 use super::objects::{BASES, CUTS};
 use super::{Archive, Index, Point, Stride};
+use crate::backup::index::BLOCK;
 use crate::backup::{BackupError, Progress, Report};
 use futures_util::StreamExt;
 use std::collections::BTreeSet;
@@ -34,7 +34,7 @@ fn spans(bases: &[u64], cuts: &[u64]) -> Vec<(u64, u64)> {
     spans
 }
 
-/// Reads an index. One that is damaged is reported, and left out: the others are needed all the more.
+/// Reads an index. A damaged one is reported, and left out: the others are needed all the more.
 fn readable(
     read: Result<Index, BackupError>,
     report: Report<'_>,

@@ -16,16 +16,15 @@
 //! | module | job |
 //! |---|---|
 //! | `store`, `seal`, `objects` | the four operations, encryption, and the names of objects |
-//! | `index`, `stream` | what a cut says of itself, and its edits |
+//! | [`Index`], `stream` | what a cut says of itself, and its edits |
 //! | `pending`, `shard`, `difference` | the edits between two cuts of a cluster |
-//! | `archiver`, `chain`, `retention` | the program that writes, where it goes on, what it removes |
+//! | `archiver`, `chain`, `retention` | the writer, where it goes on, what it removes |
 //! | `merge`, `list`, `extract`, `verify` | reading, which needs no cluster |
 
 mod archiver;
 mod chain;
 mod difference;
 mod extract;
-mod index;
 mod list;
 mod merge;
 pub mod moment;
@@ -38,9 +37,9 @@ mod store;
 mod stream;
 mod verify;
 
+pub use crate::backup::index::{Data, Index, Point, Stride};
 pub use archiver::{ArchiveOptions, run, stop};
 pub use extract::extract;
-pub use index::{Data, Index, Point, Stride};
 pub use list::{Listing, list, list_cuts};
 pub use objects::Archive;
 pub use seal::Key;

@@ -1,5 +1,5 @@
-//! Removes what is too old: a base with its cuts, once the next base is older than the time to keep.
-//! So every moment within that time can be restored.
+//! Removes what is too old: a base with its cuts, once the next base is older than the time to
+//! keep. So every moment within that time can be restored.
 
 use super::Archive;
 use super::objects::{BASES, CUTS, DATA};

@@ -5,8 +5,8 @@
 //! ```
 //!
 //! The tag covers all of that and the object's name, so an object fits nowhere else. Each has a key
-//! of its own, which is derived from the salt; so the nonce may be zero. Without a key the key id is
-//! 0, the content is plain, and the tag is a checksum.
+//! of its own, which is derived from the salt; so the nonce may be zero. Without a key the key id
+//! is 0, the content is plain, and the tag is a checksum.
 
 use bytes::{Buf, BufMut};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};

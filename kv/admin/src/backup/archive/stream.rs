@@ -80,8 +80,8 @@ impl Writer {
     }
 }
 
-/// Stores the edits that `fill` writes for the cut of this number. After a failure, they are removed
-/// if the store allows it.
+/// Stores the edits that `fill` writes for the cut of this number. After a failure, they are
+/// removed if the store allows it.
 pub(super) async fn write<'a, T>(
     archive: &'a Archive<'a>,
     number: u64,

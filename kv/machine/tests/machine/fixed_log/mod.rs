@@ -11,6 +11,7 @@ mod source;
 mod variants;
 
 use groups::{Entry, Groups};
+use kv_machine::backup;
 use kv_machine::command::Command;
 use kv_redis::table::{self, Action};
 use kv_wire::step::{Ending, Step};
@@ -57,7 +58,24 @@ fn later_commands() -> Vec<Command> {
         seq: None,
         step: Step::Round(Vec::new(), ending).into(),
     };
-    vec![round(commit), round(Ending::Effects(Box::default()))]
+    let cut = backup::Step::Cut {
+        id: 1,
+        unix_ms: 2,
+        limit_ms: 3,
+        stamp: Default::default(),
+        keep: Vec::new(),
+    };
+    let archived = backup::Step::Archived {
+        stamp: Default::default(),
+        newest_ms: None,
+        keep: Vec::new(),
+    };
+    vec![
+        round(commit),
+        round(Ending::Effects(Box::default())),
+        Command::Backup(cut),
+        Command::Backup(archived),
+    ]
 }
 
 impl Log {

@@ -1,4 +1,4 @@
-//! The index of a cut or of a base: the object that makes it count. It is JSON. Pure.
+//! The index of a cut or a base in an archive: the object that makes it count. It is JSON. Pure.
 
 use crate::backup::manifest::{Manifest, hexadecimal};
 use ctrler_client::config::ShardId;
