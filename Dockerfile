@@ -1,11 +1,11 @@
-# One image with ctrler, kv and kvctl. Only plain Dockerfile syntax, so that every builder accepts it.
+# One image with ctrler, kv, kvctl and kvctl-cloud. Only plain Dockerfile syntax, so that every builder accepts it.
 
 FROM rust:1-slim-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --profile dist --locked -p kv --bins \
+RUN cargo build --profile dist --locked -p kv -p kv-cloud --bins \
  && mkdir /out \
- && cp target/dist/ctrler target/dist/kv target/dist/kvctl /out/
+ && cp target/dist/ctrler target/dist/kv target/dist/kvctl target/dist/kvctl-cloud /out/
 
 FROM debian:bookworm-slim
 # The servers run without privileges and can write only to /data.

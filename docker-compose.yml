@@ -18,6 +18,8 @@
 # Spare N has the ports 70N0, 80N0, 90N0, 95N0 and 100N0. With COMPOSE_PROFILES=3 or 4, there are so many spares that the
 # autopilot forms a third and a fourth group. Put that into .env, and never lower it: those groups have data.
 #
+# With the profile `archive` among those, and a key in KV_ARCHIVE_KEY, the cluster is backed up continuously.
+#
 # kv/deploy/compose.secure.yml adds TLS and a password.
 
 x-node: &node
@@ -322,6 +324,26 @@ services:
         kvctl --timeout=120 autopilot on --if-unset --keep-spares 1
     environment: *ctrlers
 
+  # The continuous backup, into its own volume unless KV_ARCHIVE names a bucket: docker compose run --rm archive list
+  archive:
+    <<: *after-image
+    profiles: ["archive"]
+    entrypoint: ["kvctl", "archive"]
+    command: ["run"]
+    environment:
+      <<: *ctrlers
+      KV_ARCHIVE: ${KV_ARCHIVE:-/data/archive}
+      KV_ARCHIVE_KEY:
+      KV_ARCHIVE_KEEP:
+      AWS_ACCESS_KEY_ID:
+      AWS_SECRET_ACCESS_KEY:
+      AWS_REGION:
+      AWS_ENDPOINT_URL:
+      GOOGLE_SERVICE_ACCOUNT_KEY:
+      AZURE_STORAGE_ACCOUNT_NAME:
+      AZURE_STORAGE_ACCOUNT_KEY:
+    volumes: ["archive:/data"]
+
   # For single commands: docker compose run --rm kvctl get KEY
   kvctl:
     <<: *node
@@ -331,6 +353,7 @@ services:
     environment: *ctrlers
 
 volumes:
+  archive:
   ctrler1:
   ctrler2:
   ctrler3:

@@ -126,6 +126,7 @@ services:
     depends_on:
       admin: { condition: service_completed_successfully }
 
+  archive: *client
   kvctl: *client
 
 volumes:

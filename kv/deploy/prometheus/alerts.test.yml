@@ -226,6 +226,16 @@ tests:
       - { expr: *firing, eval_time: 29h, exp_samples: [{ labels: '{alertname="HoldfastBackupOld"}', value: 1 }] }
       - { expr: *firing, eval_time: 29h30m, exp_samples: [] }
 
+  - name: ArchiveOld
+    interval: 1m
+    input_series:
+      - series: 'holdfast_archive_timestamp_seconds{job="holdfast",instance="a",group="1",node="1"}'
+        values: 0+60x10 600x9 1260+60x9
+    promql_expr_test:
+      - { expr: *firing, eval_time: 15m, exp_samples: [] }
+      - { expr: *firing, eval_time: 18m, exp_samples: [{ labels: '{alertname="HoldfastArchiveOld"}', value: 1 }] }
+      - { expr: *firing, eval_time: 22m, exp_samples: [] }
+
   - name: UpgradeUnfinished
     interval: 1m
     input_series:

@@ -156,14 +156,24 @@ groups:
           summary: "The certificate of {{ $labels.instance }} ends within two weeks"
           runbook: "Run `kvctl certs renew`, or ask its authority, and put the file in place."
 
-      # It is also true before the first backup.
+      # It is also true before the first backup. An archive has an alert of its own.
       - alert: HoldfastBackupOld
-        expr: time() - max by (job) (holdfast_last_backup_timestamp_seconds or 0 * holdfast_config_number) > 26 * 3600
+        expr: |
+          time() - max by (job) (holdfast_last_backup_timestamp_seconds or 0 * holdfast_config_number) > 26 * 3600
+          unless max by (job) (holdfast_archive_timestamp_seconds)
         for: 2h
         labels: { severity: warning }
         annotations:
           summary: "The last backup is older than a day, or there is none"
           runbook: "Run `kvctl backup DIR`, and find out why the scheduled one did not."
+
+      - alert: HoldfastArchiveOld
+        expr: time() - max by (job) (holdfast_archive_timestamp_seconds) > 300
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The newest moment that the archive can restore is older than five minutes"
+          runbook: "Read the output of `kvctl archive run`, or start it. `kvctl archive stop` ends archiving for good."
 
       - alert: HoldfastAutopilotWaits
         expr: max by (job, cause) (holdfast_autopilot_waits{cause!="maintenance"}) > 0

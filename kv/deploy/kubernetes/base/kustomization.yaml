@@ -11,6 +11,8 @@ resources:
   - spare.yaml
   - join.yaml
   - backup.yaml
+# The continuous backup:
+# components: [../archive]
 labels:
   - pairs: { app.kubernetes.io/name: holdfast }
     includeSelectors: true

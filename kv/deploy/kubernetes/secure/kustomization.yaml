@@ -13,3 +13,5 @@ patches:
   - path: spare.yaml
   - path: join.yaml
   - path: backup.yaml
+# With the continuous backup:
+# components: [../archive-secure]
