@@ -157,18 +157,28 @@ async fn cuts_that_do_not_lead_to_the_next_base_fail_verification() {
     let mut based = lock(&other.bucket.objects).clone();
     based.retain(|name, _| name.starts_with("data/") || name == "bases/000000000004");
     lock(&vault.bucket.objects).extend(based);
+    lock(&vault.bucket.objects).remove("cuts/000000000005");
     let verified = vault.verify().await;
     assert!(is_refused(verified, "something else under the key"));
     cluster.nodes.finish().await;
 }
 
 #[simulated::test]
-async fn a_silent_group_pauses_the_others_once_in_each_interval() {
+async fn a_slow_group_pauses_the_others_once_in_each_interval() {
     let archived = Archived::with(OPTIONS).await;
     let (cluster, at) = (&archived.cluster, archived.cluster.clone());
     let first = cluster.config().await.shards[0].expect("an owner");
-    let silent = cluster.group(3 - first);
-    silent.iter().for_each(|key| cluster.nodes.pause(*key));
+    let slow = Vec::from_iter(
+        cluster
+            .group(3 - first)
+            .into_iter()
+            .map(|key| cluster.nodes.disk(key)),
+    );
+    let usual = slow[0].options();
+    let mut options = usual.clone();
+    options.latency = (Duration::from_millis(250), Duration::from_millis(300));
+    slow.iter()
+        .for_each(|disk| disk.set_options(options.clone()));
     let waits = cluster.nodes.run(async move {
         let (mut redis, [key, _]) = (proxy(first).await, two_keys(&at).await);
         let (start, mut waits) = (trace::now_us(), 0);
@@ -181,7 +191,7 @@ async fn a_silent_group_pauses_the_others_once_in_each_interval() {
     });
     let waits = waits.await;
     assert!((2..=11).contains(&waits), "{waits}");
-    silent.iter().for_each(|key| cluster.nodes.resume(*key));
+    slow.iter().for_each(|disk| disk.set_options(usual.clone()));
     archived.after("set k v").await;
     archived.finish().await;
 }
