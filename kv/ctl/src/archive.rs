@@ -74,6 +74,13 @@ async fn dispatch(
                      a copy elsewhere, and give --key-file FILE. --plain does without",
                 ));
             }
+            if remote.is_none() && !Path::new(&with.own.place.url).exists() {
+                let path = std::path::absolute(&with.own.place.url)?;
+                io.note(format_args!(
+                    "beginning an archive in the new directory {}",
+                    path.display()
+                ));
+            }
             keep_archiving(&connect().await?, (store, key), deadline, &with.own, io).await
         }
         ArchiveCommand::List(with) => list::list(&open().await?, &with.own, io).await,
@@ -86,7 +93,8 @@ async fn dispatch(
             match args.json.json {
                 true => io.done(summary(&args.dir, &manifest)),
                 false => io.done(format_args!(
-                    "wrote a backup into {}: {}",
+                    "wrote a backup of the cut at {} into {}: {}",
+                    moment::format(manifest.time_ms),
                     args.dir.display(),
                     contents(&manifest)
                 )),
@@ -123,10 +131,14 @@ fn key(place: &Place) -> Result<Option<Key>, Failure> {
     let key = match (&place.key_file, variable) {
         (None, None) => return Ok(None),
         _ if place.plain => Err("--plain does not go with a key".to_owned()),
-        (Some(path), _) => key_in(path),
+        (Some(path), None) => key_in(path),
         (None, Some(text)) => {
             Key::new(text.as_bytes()).map_err(|why| format!("KV_ARCHIVE_KEY: {why}"))
         }
+        (Some(path), Some(_)) => Err(format!(
+            "expected one key, not both KV_ARCHIVE_KEY and the file {}",
+            path.display()
+        )),
     };
     key.map(Some).map_err(usage)
 }
@@ -160,6 +172,7 @@ async fn keep_archiving(
         },
         every: args.every,
         keep: args.keep,
+        begins_whole: args.full,
     };
     let (journal, io) = (Journal::default(), std::sync::Mutex::new(io));
     let report = |progress: Progress| {
@@ -225,6 +238,10 @@ async fn restore(
     client.ctrlers().users(deadline).await?;
     let backup = scratch()?;
     let disk = Disk::real(&backup.0).map_err(BackupError::from)?;
-    extract(archive, args.at, &disk, io).await?;
+    let at = moment::format(extract(archive, args.at, &disk, io).await?.time_ms);
+    // `latest` or `10m ago` would be another cut by then.
+    io.note(format_args!(
+        "restoring the cut at {at}; if this is interrupted, repeat it with --at {at}"
+    ));
     super::backup::restore(client, deadline, (&backup.0, &args.how), io).await
 }

@@ -58,7 +58,8 @@ pub struct Up {
     #[arg(long, env = "KV_UP_SECURE", value_parser = clap::builder::FalseyValueParser::new())]
     pub secure: bool,
     /// Store what has changed in this directory every ten seconds, for a week: see `kvctl archive`.
-    /// The key is in KV_ARCHIVE_KEY_FILE, or else is made as archive.key among the data
+    /// The key is in KV_ARCHIVE_KEY_FILE, or else is made as archive.key among the data. Later
+    /// starts go on with it, until `kvctl archive stop`
     #[arg(long, env = "KV_UP_ARCHIVE", value_name = "DIR")]
     pub archive: Option<PathBuf>,
     /// Flags for the servers.

@@ -105,7 +105,10 @@ fn up_archives_and_shows_it_until_another_archiver_takes_over_and_is_stopped() {
     let _turn = turn();
     let dir = TempDir::new();
     let flag = format!("--archive={}", dir.path().join("archive").display());
-    let up = Up::start_with(2, 1, 1, &[&flag]);
+    let mut up = Up::start_with(2, 1, 1, &[&flag]);
+    up.kill_all();
+    up.unset("--archive");
+    up.again();
     let newest = || up.status()["archive"]["newest_ms"].as_u64();
     let first = until("a cut can be restored", PATIENCE, newest);
     assert!(up.kvctl(&["status"]).ok().contains("\narchived until 20"));

@@ -20,6 +20,7 @@ const OPTIONS: ArchiveOptions = ArchiveOptions {
     },
     every: Duration::from_secs(2),
     keep: Duration::from_secs(3600),
+    begins_whole: false,
 };
 
 /// Two groups that flush and merge often, with an archiver.

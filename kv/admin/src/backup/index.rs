@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 /// tells what is notable in it, so a list of a week reads hundreds of indexes and not all.
 pub(super) const BLOCK: u64 = 256;
 /// Most falls, and most gaps, that an index has.
-const NOTABLE: usize = 4;
+const NOTABLE: usize = 10;
 /// Two cuts that are further apart have a gap between them, unless their interval is nearly that.
 const GAP_MS: u64 = 300_000;
 

@@ -168,7 +168,7 @@ fn backup(survey: &Survey, expected: Expectations) -> Option<Finding> {
     if known.restoring {
         let problem = "a restore was begun and has not finished, so keys are missing.";
         let mend = (
-            "Unless it is still running, repeat it:",
+            "Unless it is still running, repeat it; from an archive, with the --at that it printed:",
             "kvctl restore DIR",
         );
         return Some(Finding::new(Check::Backup, problem, mend).critical_if(true));

@@ -3,7 +3,7 @@
 use super::args::List;
 use crate::backup::Screen;
 use crate::table::{Table, count, size};
-use crate::{Failure, Io};
+use crate::{Failure, Io, exit};
 use kv_admin::archive::{self, Archive, Index, Listing, Point, Stride, moment};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -16,7 +16,10 @@ pub(super) async fn list(
     args: &List,
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
-    if args.from.is_some() || args.to.is_some() {
+    if args.from.zip(args.to).is_some_and(|(from, to)| from > to) {
+        let (message, code) = ("--from is later than --to".to_owned(), exit::USAGE);
+        return Err(Failure { message, code });
+    } else if args.from.is_some() || args.to.is_some() {
         return list_cuts(archive, args, io).await;
     }
     let screen = Screen::new(io);

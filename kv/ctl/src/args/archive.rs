@@ -110,6 +110,9 @@ pub struct Run {
     /// Let writes go on after this time, up to 2s; then there is no cut in this interval
     #[arg(long, env = "KV_ARCHIVE_MAX_HOLD", default_value = "200ms", value_name = "TIME", value_parser = parse_hold)]
     pub max_hold: Duration,
+    /// Begin with a full copy, as after `verify` has found damage
+    #[arg(long)]
+    pub full: bool,
     /// The limit for full copies.
     #[command(flatten)]
     pub rate: Rate,

@@ -8,8 +8,10 @@ use kv::backup::{BackupError, BackupOptions};
 use kv::ctl::archive::{Directory, Journal, key_in};
 use kv::ctl::plan::Up;
 use kv::ctl::{Failure, exit};
+use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::num::NonZeroU64;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,6 +20,8 @@ use world::net::Hello;
 
 /// It is not in the usual build, which would take much longer with its libraries.
 const CLOUD: &str = "kvctl-cloud";
+/// Among the data of `up`: the paths of its archive and of the key, with a zero byte between them.
+const RECORD: &str = "archive.paths";
 /// The defaults of `archive run`.
 const OPTIONS: ArchiveOptions = ArchiveOptions {
     backup: BackupOptions {
@@ -27,6 +31,7 @@ const OPTIONS: ArchiveOptions = ArchiveOptions {
     },
     every: Duration::from_secs(10),
     keep: Duration::from_secs(7 * 86_400),
+    begins_whole: false,
 };
 
 /// Becomes [`CLOUD`], with the same arguments. Returns only if that fails.
@@ -49,12 +54,23 @@ pub struct Archiving {
     dir: PathBuf,
     key_file: PathBuf,
     key: Key,
+    record: PathBuf,
 }
 
 impl Archiving {
-    /// Reads the key, or makes one.
+    /// Reads the key, or makes one. What is not given is as it was at the last start.
     pub fn prepare(up: &Up) -> Result<Option<Archiving>, Failure> {
-        let Some(dir) = &up.archive else {
+        let record = up.data.join(RECORD);
+        let at = |error| Failure::no(format!("{}: {error}", record.display()));
+        let recorded = match std::fs::read(&record) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            read => read.map_err(at)?,
+        };
+        let mut recorded = (recorded.split(|byte| *byte == 0))
+            .filter(|path| !path.is_empty())
+            .map(|path| PathBuf::from(OsStr::from_bytes(path)));
+        let (last_dir, last_key) = (recorded.next(), recorded.next());
+        let Some(dir) = up.archive.clone().or(last_dir) else {
             return Ok(None);
         };
         if dir.to_string_lossy().contains("://") {
@@ -64,16 +80,24 @@ impl Archiving {
             return Err(Failure { message, code });
         }
         let given = std::env::var_os("KV_ARCHIVE_KEY_FILE").filter(|path| !path.is_empty());
-        let key_file = given
-            .clone()
-            .map_or(up.data.join("archive.key"), PathBuf::from);
-        if given.is_none() {
-            kv::ctl::users::generated(&key_file).map_err(Failure::no)?;
-        }
+        let key_file = match given.map(PathBuf::from).or(last_key) {
+            Some(path) => path,
+            None => {
+                let own = up.data.join("archive.key");
+                kv::ctl::users::generated(&own).map_err(Failure::no)?;
+                own
+            }
+        };
+        let key = key_in(&key_file).map_err(Failure::no)?;
+        let [dir, key_file] =
+            [dir, key_file].map(|path| std::path::absolute(&path).unwrap_or(path));
+        let paths = [&dir, &key_file].map(|path| path.as_os_str().as_bytes());
+        std::fs::write(&record, paths.join(&0)).map_err(at)?;
         Ok(Some(Archiving {
-            dir: dir.clone(),
-            key: key_in(&key_file).map_err(Failure::no)?,
-            key_file: std::path::absolute(&key_file).unwrap_or(key_file),
+            dir,
+            key_file,
+            key,
+            record,
         }))
     }
 
@@ -99,8 +123,11 @@ impl Archiving {
             let Err(error) =
                 archive::run(&client, (&store, Some(self.key.clone())), OPTIONS, &report).await;
             say(format_args!("warning: nothing is archived: {error}"));
-            if !matches!(error, BackupError::Unavailable(_)) {
-                return;
+            match error {
+                BackupError::Unavailable(_) => {}
+                // The next start must not take over again.
+                BackupError::Superseded(_) => return drop(std::fs::remove_file(&self.record)),
+                _ => return,
             }
             world::clock::sleep(OPTIONS.every).await;
         }

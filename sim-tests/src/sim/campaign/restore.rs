@@ -60,6 +60,7 @@ pub(super) async fn archive_goes_on(cluster: &KvCluster, vault: &Vault) {
         // A cut is checked only if that ends before the next one.
         every: Duration::from_secs(20),
         keep: Duration::from_secs(86_400),
+        begins_whole: false,
     };
     let unjudged = Recorder::default();
     tokio::select! {

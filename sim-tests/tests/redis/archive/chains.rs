@@ -211,6 +211,41 @@ async fn an_archiver_notices_that_cuts_are_gone_and_begins_a_new_chain() {
 }
 
 #[simulated::test]
+async fn a_running_archiver_notices_lost_edits_and_a_full_copy_passes_changed_ones() {
+    let archived = Archived::with(OPTIONS).await;
+    let Archived { cluster, vault, .. } = &archived;
+    archived.after("set a 1").await;
+    let newest = || vault.bucket.names("data/").pop().expect("edits");
+    let (lost, bases) = (newest(), || vault.bucket.names("bases/").len());
+    // The check of each cut would fail meanwhile.
+    archived.archiver.abort();
+    let (ctrlers, bucket) = (cluster.controller(), vault.bucket.clone());
+    let unchecked = async move { archive::run(&ctrlers, (&bucket, key()), OPTIONS, &drop).await };
+    let unchecked = cluster.nodes.client_node().launch(unchecked);
+    sleep(3 * OPTIONS.every).await;
+    lock(&vault.bucket.objects).remove(&lost);
+    assert!(is_refused(vault.extract(None).await, "it is missing") && bases() == 1);
+    sleep(30 * OPTIONS.every).await;
+    assert!(vault.extract(None).await.is_ok() && bases() == 2);
+    unchecked.abort();
+
+    let changed = newest();
+    lock(&vault.bucket.objects).insert(changed, "other bytes".into());
+    assert!(vault.extract(None).await.is_err());
+    let archiver = start(
+        cluster,
+        vault,
+        ArchiveOptions {
+            begins_whole: true,
+            ..OPTIONS
+        },
+    );
+    assert!(vault.next_cut().await.is_whole() && !vault.next_cut().await.is_whole());
+    archiver.abort();
+    cluster.nodes.finish().await;
+}
+
+#[simulated::test]
 async fn a_store_that_overwrites_is_refused() {
     let (cluster, vault) = (groups(1).await, Vault::default());
     lock(&vault.bucket.faults).overwrites = true;

@@ -1,6 +1,6 @@
 //! The archiver: one loop makes the cuts, and another the bases and the retention.
 
-use super::chain::Chain;
+use super::chain::{Chain, Known};
 use super::objects::{BASES, CUTS};
 use super::shard::{Kept, Source};
 use super::{Archive, Index, Key, Store, difference, retention, stream};
@@ -41,6 +41,8 @@ pub struct ArchiveOptions {
     pub every: Duration,
     /// For how long each moment can be restored.
     pub keep: Duration,
+    /// The first cut is a full copy, so it needs nothing that is stored.
+    pub begins_whole: bool,
 }
 
 /// Archives a cluster until the future is dropped. It ends by itself only if it cannot begin, or
@@ -143,6 +145,9 @@ struct Progression {
     has_begun: bool,
     /// `None`: it is to be read from the store.
     chain: Option<Chain>,
+    known: Known,
+    /// No cut may follow a stored one yet.
+    needs_whole: bool,
     /// The last cut that was made.
     kept: Option<Arc<Kept>>,
 }
@@ -154,6 +159,8 @@ impl Archiver<'_> {
             has_taken_over: false,
             has_begun: false,
             chain: None,
+            known: Known::new(),
+            needs_whole: self.options.begins_whole,
             kept: None,
         };
         let mut round = 0;
@@ -181,8 +188,9 @@ impl Archiver<'_> {
         // While the store is down this fails, and so no writer waits for a hold.
         let mut chain = match own.chain.take() {
             Some(chain) => chain,
-            None => Chain::load(&self.archive, self.report).await?,
+            None => Chain::load(&self.archive, &mut own.known, self.report).await?,
         };
+        chain.base.take_if(|_| own.needs_whole);
         own.has_begun = true;
         let new = match self.hold(own, &chain).await {
             Ok(new) => Arc::new(new),
@@ -196,6 +204,7 @@ impl Archiver<'_> {
             None => None,
         };
         let index = self.store_cut(&chain, own.kept.as_deref(), &new).await?;
+        own.needs_whole = false;
         (self.report)(Progress::Archived(index.clone().into()));
         let keep = self.plan_base(&mut chain, &index, &new);
         let newest_ms = Some(index.time_ms());

@@ -1,8 +1,13 @@
 //! Finds the place at which an archiver goes on.
 
-use super::objects::{BASES, CUTS};
-use super::{Archive, Index};
+use super::objects::{BASES, CUTS, DATA};
+use super::{Archive, Data, Index};
 use crate::backup::{BackupError, Progress, Report};
+use futures_util::StreamExt;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The edits of the cuts whose indexes were read before, by their numbers.
+pub(super) type Known = BTreeMap<u64, Data>;
 
 /// The end of an archive.
 #[derive(Default)]
@@ -18,6 +23,7 @@ pub(super) struct Chain {
 impl Chain {
     pub(super) async fn load(
         archive: &Archive<'_>,
+        known: &mut Known,
         report: Report<'_>,
     ) -> Result<Chain, BackupError> {
         archive.claim().await?;
@@ -25,14 +31,11 @@ impl Chain {
         let cuts = archive.numbers(CUTS, first + 1).await?;
         let number = cuts.last().copied().unwrap_or(first);
         if number == 0 {
+            known.clear();
             return Ok(Chain::default());
         }
-        let readable = |read: Result<Index, BackupError>| match read {
-            Err(BackupError::Damaged { .. }) => Ok(None),
-            read => read.map(Some),
-        };
         let last = readable(archive.index(CUTS, number).await)?;
-        let base = match &last {
+        let mut base = match &last {
             // Its archiver has ended between the two indexes.
             Some(last) if last.is_whole() && number > first => {
                 archive.add_index(BASES, last).await?;
@@ -43,7 +46,13 @@ impl Chain {
             }
             _ => None,
         };
+        if let Some(found) = &base
+            && !has_all_edits(archive, (found, number), known).await?
+        {
+            base = None;
+        }
         if base.is_none() {
+            known.clear();
             let note = "objects of the newest cuts are missing or damaged, so the next cut is \
                         stored whole; `kvctl archive verify` names them";
             report(Progress::Note(note.to_owned()));
@@ -55,4 +64,34 @@ impl Chain {
     pub(super) fn parent(&self) -> Option<&Index> {
         self.last.as_ref().filter(|_| self.base.is_some())
     }
+}
+
+fn readable(read: Result<Index, BackupError>) -> Result<Option<Index>, BackupError> {
+    match read {
+        Err(BackupError::Damaged { .. }) => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// Whether the store lists every object of a base, and of the cuts from there to `last`. Without
+/// one of them, no later cut could be restored.
+async fn has_all_edits(
+    archive: &Archive<'_>,
+    (base, last): (&Index, u64),
+    known: &mut Known,
+) -> Result<bool, BackupError> {
+    let numbers = base.number + 1..=last;
+    known.retain(|number, _| numbers.contains(number));
+    let unread = numbers.filter(|number| !known.contains_key(number));
+    let mut indexes = archive.indexes(CUTS, unread.collect());
+    while let Some(read) = indexes.next().await {
+        let Some(index) = readable(read)? else {
+            return Ok(false);
+        };
+        known.insert(index.number, index.data);
+    }
+    let listed = archive.names(DATA, base.number).await?.into_iter();
+    let listed = BTreeSet::from_iter(listed.map(|(_, name)| name));
+    let is_listed = |data: &Data| (0..data.objects).all(|piece| listed.contains(&data.name(piece)));
+    Ok(is_listed(&base.data) && known.values().all(is_listed))
 }

@@ -26,6 +26,7 @@ impl Nemesis {
             unreachable!("no archiver: {:?}", running.fault);
         };
         let options = ArchiveOptions {
+            begins_whole: false,
             backup: BackupOptions {
                 deadline: DEADLINE,
                 max_hold: ms(hold_ms),
