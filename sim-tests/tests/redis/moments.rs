@@ -35,6 +35,60 @@ async fn hold(cluster: &KvCluster, key: &str) -> JoinHandle<()> {
     })
 }
 
+/// Lets the group without the first shard answer after [`WAIT`], and returns a connection to the
+/// other. A transaction keeps its first lock meanwhile, which it would give up for a locked key.
+async fn slow_second_group(cluster: &KvCluster) -> Connection {
+    let first = cluster.config().await.shards[0].expect("an owner");
+    let (mut redis, [low, high]) = (proxy(first).await, two_keys(cluster).await);
+    // So its server knows the leaders, and has its sessions.
+    ask(
+        &mut redis,
+        &format!("multi;incr {{{low}}}n;incr {{{high}}}n;exec"),
+    )
+    .await;
+    let (nodes, slow) = (cluster.nodes.clone(), cluster.group(3 - first));
+    slow.iter().for_each(|key| nodes.pause(*key));
+    world::sync::spawn(async move {
+        sleep(Duration::from_millis(WAIT as u64)).await;
+        slow.iter().for_each(|key| nodes.resume(*key));
+    });
+    redis
+}
+
+#[simulated::test]
+async fn a_key_does_not_expire_early_by_a_slow_group() {
+    let cluster = groups(2).await;
+    let ([low, high], at) = (two_keys(&cluster).await, cluster.clone());
+    let test = async move {
+        let lines = format!("multi;set {low} v px 5000;incr {high};exec;pttl {low}");
+        let left = number(&ask(&mut slow_second_group(&at).await, &lines).await);
+        assert!((4800..=5100).contains(&left), "{left} ms");
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+#[simulated::test]
+async fn keys_with_one_time_of_day_vanish_together_beside_a_slow_group() {
+    let cluster = groups(2).await;
+    let ([low, high], at) = (two_keys(&cluster).await, cluster.clone());
+    let test = async move {
+        let due = unix_ms() + 2000;
+        let lines = format!("set {low} v pxat {due};set {high} v pxat {due}");
+        ask(&mut proxy(1).await, &lines).await;
+        sleep(Duration::from_millis(
+            (due - unix_ms() - WAIT * 3 / 4) as u64,
+        ))
+        .await;
+        let script = "eval redis.call('incr',KEYS[3])return{redis.call('exists',KEYS[1]),redis.call('exists',KEYS[2])} 3";
+        let line = format!("{script} {low} {high} {{{high}}}n");
+        let seen = ask(&mut slow_second_group(&at).await, &line).await;
+        assert_eq!(seen, Reply::Array(vec![Reply::Integer(0); 2]));
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
 #[simulated::test]
 async fn a_key_does_not_expire_early_by_the_wait_for_a_lock() {
     let cluster = groups(2).await;
