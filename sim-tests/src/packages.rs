@@ -20,6 +20,7 @@ const ALL: &[(&str, &str, &[&str])] = &[
     ("ctrler-planner", "ctrler/planner", &[TESTS]),
     ("ctrler", "ctrler", &[SIM, REAL, LIB]),
     ("kv-thresholds", "kv/thresholds", &[]),
+    ("kv-json", "kv/json", &[LIB]),
     ("kv-redis", "kv/redis", &[TESTS, LIB]),
     ("kv-script", "kv/script", &[LIB]),
     ("kv-wire", "kv/wire", &[LIB]),

@@ -1,0 +1,286 @@
+//! Paths, parsed. One that begins with `$` matches any number of values. Any other is of the older
+//! dialect, whose commands want one; its syntax is the same.
+//!
+//! ```text
+//!  path      $ segment…
+//!  segment   .name  .*  [selector]  .[selector]  ..name  ..*  ..[selector]
+//!  selector  *   'name',…   index,…   start:end:step   ?filter
+//!  filter    term   term op term   (filter)   filter && filter   filter || filter
+//!  term      @ segment…   $ segment…   a number, a string, true, false, null
+//!  op        ==  !=  <  <=  >  >=  =~
+//! ```
+
+use crate::{Error, Value};
+use std::borrow::Cow;
+
+/// Most bytes of a path.
+const MAX_PATH: usize = 64 << 10;
+/// Most filters and brackets of filters within each other.
+const MAX_NESTING: usize = 32;
+
+/// A path.
+#[derive(Debug)]
+pub struct Path<'a> {
+    text: &'a str,
+    is_legacy: bool,
+    pub(crate) segments: Vec<Segment<'a>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Segment<'a> {
+    /// It applies to a value and to all within it.
+    pub(crate) descends: bool,
+    pub(crate) selector: Selector<'a>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Selector<'a> {
+    All,
+    Names(Vec<Cow<'a, str>>),
+    Indexes(Vec<i64>),
+    Slice(Option<i64>, Option<i64>, usize),
+    Filter(Filter<'a>),
+}
+
+#[derive(Debug)]
+pub(crate) enum Filter<'a> {
+    Any(Vec<Filter<'a>>),
+    All(Vec<Filter<'a>>),
+    Exists(Term<'a>),
+    Compare(Box<[Term<'a>; 2]>, Operator),
+}
+
+#[derive(Debug)]
+pub(crate) enum Term<'a> {
+    Current(Vec<Segment<'a>>),
+    Root(Vec<Segment<'a>>),
+    Literal(Value<'a>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operator {
+    Equal,
+    Unequal,
+    AtMost,
+    AtLeast,
+    Less,
+    Greater,
+    Matches,
+}
+
+/// The last step of a path that can match one value only.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Last<'a> {
+    /// A member.
+    Name(Cow<'a, str>),
+    /// An element.
+    Index,
+}
+
+impl<'a> Path<'a> {
+    /// Parses a path of either dialect.
+    ///
+    /// # Errors
+    /// The error names the place at which it is none.
+    pub fn parse(text: &'a [u8]) -> Result<Path<'a>, Error> {
+        if text.len() > MAX_PATH {
+            return Err(format!("a path has at most {MAX_PATH} bytes").into());
+        }
+        let text = str::from_utf8(text).map_err(|_| "a path must be UTF-8")?;
+        let is_legacy = !matches!(text.as_bytes(), [b'$'] | [b'$', b'.' | b'[', ..]);
+        let rest = match text {
+            "." => "",
+            _ => &text[usize::from(!is_legacy)..],
+        };
+        let mut parser = Parser { rest, depth: 0 };
+        let segments = parser.segments(is_legacy);
+        match segments.filter(|_| parser.rest.is_empty() && !text.is_empty()) {
+            Some(segments) => Ok(Path {
+                text,
+                is_legacy,
+                segments,
+            }),
+            None if parser.depth > MAX_NESTING => {
+                Err(format!("a path has at most {MAX_NESTING} filters within each other").into())
+            }
+            None => {
+                let at = text.len() - parser.rest.len();
+                let rest = String::from_iter(parser.rest.chars().take(20));
+                Err(format!("JSONPath syntax error at offset {at}, before '{rest}'").into())
+            }
+        }
+    }
+
+    /// As it was written.
+    pub fn text(&self) -> &'a str {
+        self.text
+    }
+
+    /// Whether it is of the older dialect.
+    pub fn is_legacy(&self) -> bool {
+        self.is_legacy
+    }
+
+    /// Whether it names the whole document.
+    pub fn is_root(&self) -> bool {
+        self.segments.is_empty()
+    }
+
+    /// The path of the parent, and the step from there. `None`: it may match several values.
+    pub fn split_last(mut self) -> Option<(Path<'a>, Last<'a>)> {
+        let step = |segment: &Segment<'a>| match &segment.selector {
+            _ if segment.descends => None,
+            Selector::Names(names) if names.len() == 1 => Some(Last::Name(names[0].clone())),
+            Selector::Indexes(indexes) if indexes.len() == 1 => Some(Last::Index),
+            _ => None,
+        };
+        let last = step(&self.segments.pop()?)?;
+        let is_single = self.segments.iter().all(|segment| step(segment).is_some());
+        is_single.then_some((self, last))
+    }
+}
+
+/// After a failure, `rest` begins where that was.
+struct Parser<'a> {
+    rest: &'a str,
+    depth: usize,
+}
+
+impl<'a> Parser<'a> {
+    /// Passes spaces, and then this text if it is there.
+    fn take(&mut self, text: &str) -> bool {
+        self.rest = self.rest.trim_start_matches(' ');
+        let behind = self.rest.strip_prefix(text);
+        behind.map(|behind| self.rest = behind).is_some()
+    }
+
+    fn take_while(&mut self, belongs: impl Fn(char) -> bool) -> Option<&'a str> {
+        self.take("");
+        let len = self.rest.find(|c| !belongs(c)).unwrap_or(self.rest.len());
+        let taken;
+        (taken, self.rest) = self.rest.split_at(len);
+        (len > 0).then_some(taken)
+    }
+
+    /// `is_bare`: the first name needs no dot.
+    fn segments(&mut self, is_bare: bool) -> Option<Vec<Segment<'a>>> {
+        let mut all = Vec::new();
+        loop {
+            let descends = self.take("..");
+            let has_dot = descends || self.take(".");
+            let selector = if self.take("[") {
+                self.selector().filter(|_| self.take("]"))?
+            } else if !(has_dot || is_bare && all.is_empty() && !self.rest.is_empty()) {
+                return Some(all);
+            } else if self.take("*") {
+                Selector::All
+            } else {
+                let name = self.take_while(|c| !" .[]()*,=!<>&|'\"~?".contains(c))?;
+                Selector::Names(vec![name.into()])
+            };
+            all.push(Segment { descends, selector });
+        }
+    }
+
+    /// Items with a separator between them.
+    fn list<T>(&mut self, separator: &str, item: fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        let mut all = vec![item(self)?];
+        while self.take(separator) {
+            all.push(item(self)?);
+        }
+        Some(all)
+    }
+
+    fn selector(&mut self) -> Option<Selector<'a>> {
+        if self.take("*") {
+            return Some(Selector::All);
+        } else if self.take("?") {
+            return self.filter().map(Selector::Filter);
+        } else if self.rest.starts_with(['"', '\'']) {
+            return self.list(",", Self::string).map(Selector::Names);
+        }
+        let start = self.integer();
+        if !self.take(":") {
+            let others = match self.take(",") {
+                true => self.list(",", Self::integer)?,
+                false => Vec::new(),
+            };
+            return Some(Selector::Indexes([vec![start?], others].concat()));
+        }
+        let end = self.integer();
+        let step = self
+            .take(":")
+            .then(|| self.integer())
+            .flatten()
+            .unwrap_or(1);
+        let step = usize::try_from(step).ok().filter(|step| *step > 0)?;
+        Some(Selector::Slice(start, end, step))
+    }
+
+    /// One that is too large is the largest. Without one, nothing but spaces is passed.
+    fn integer(&mut self) -> Option<i64> {
+        self.take("");
+        let before = self.rest;
+        let sign = if self.take("-") { -1 } else { 1 };
+        let Some(digits) = self.take_while(|c| c.is_ascii_digit()) else {
+            self.rest = before;
+            return None;
+        };
+        Some(sign * digits.parse().unwrap_or(i64::MAX))
+    }
+
+    /// A backslash escapes the quote and itself. Before anything else it stays, for patterns.
+    fn string(&mut self) -> Option<Cow<'a, str>> {
+        let quote = ['"', '\'']
+            .into_iter()
+            .find(|quote| self.take(quote.encode_utf8(&mut [0])))?;
+        let (mut text, mut chars) = (String::new(), self.rest.chars());
+        loop {
+            match chars.next()? {
+                end if end == quote => break,
+                '\\' if chars.as_str().starts_with([quote, '\\']) => text.extend(chars.next()),
+                other => text.push(other),
+            }
+        }
+        self.rest = chars.as_str();
+        Some(text.into())
+    }
+
+    fn filter(&mut self) -> Option<Filter<'a>> {
+        self.depth += 1;
+        (self.depth <= MAX_NESTING).then_some(())?;
+        let all = |parser: &mut Self| parser.list("&&", Self::condition).map(Filter::All);
+        let any = self.list("||", all)?;
+        self.depth -= 1;
+        Some(Filter::Any(any))
+    }
+
+    fn condition(&mut self) -> Option<Filter<'a>> {
+        use Operator::*;
+        if self.take("(") {
+            return self.filter().filter(|_| self.take(")"));
+        }
+        let left = self.term()?;
+        let operators = ["==", "!=", "<=", ">=", "<", ">", "=~"].into_iter();
+        let mut operators =
+            operators.zip([Equal, Unequal, AtMost, AtLeast, Less, Greater, Matches]);
+        Some(match operators.find(|(text, _)| self.take(text)) {
+            Some((_, operator)) => Filter::Compare([left, self.term()?].into(), operator),
+            None => Filter::Exists(left),
+        })
+    }
+
+    fn term(&mut self) -> Option<Term<'a>> {
+        if self.take("@") {
+            return self.segments(false).map(Term::Current);
+        } else if self.take("$") {
+            return self.segments(false).map(Term::Root);
+        } else if self.rest.starts_with(['"', '\'']) {
+            return Some(Term::Literal(Value::String(self.string()?)));
+        }
+        let before = self.rest;
+        let word = self.take_while(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))?;
+        let value = Value::parse(word.as_bytes()).inspect_err(|_| self.rest = before);
+        value.ok().map(Term::Literal)
+    }
+}
