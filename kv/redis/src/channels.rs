@@ -175,6 +175,7 @@ impl Classes {
                 crate::Kind::Hash => 4,
                 crate::Kind::SortedSet => 5,
                 crate::Kind::Stream => 8,
+                crate::Kind::Json => 9,
             },
         )
     }

@@ -274,9 +274,9 @@ impl Write {
             Write::Words(words) => words.properties(),
             Write::Family(family) => match family.held() {
                 Held::Move(_) => of_level(3, true, 0),
-                Held::Restore(write, is_newer) => Properties {
-                    names_time_of_day: is_newer || write.lifetime.names_time_of_day(),
-                    ..of_level(3 + u32::from(is_newer), true, write.payload.len())
+                Held::Restore(write, level) => Properties {
+                    names_time_of_day: level == 4 || write.lifetime.names_time_of_day(),
+                    ..of_level(level, true, write.payload.len())
                 },
                 Held::Message(message) => of_level(3, true, message.payload.len()),
             },
@@ -332,7 +332,7 @@ impl Write {
             Write::Flush | Write::FlushDatabase(_) => all_keys::run_flush(db),
             Write::Family(family) => match family.held() {
                 Held::Move(write) => write.execute(db),
-                Held::Restore(write, is_newer) => write.execute(db, is_newer),
+                Held::Restore(write, level) => write.execute(db, level),
                 Held::Message(message) => Ok(Reply::Integer(db.publish(message) as i64)),
             },
         }

@@ -18,17 +18,20 @@ pub enum Kind {
     SortedSet = 5,
     /// Entries in the order of their ids, and the groups that read them.
     Stream = 6,
+    /// A JSON document. Level 5.
+    Json = 7,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Kind; 6] = [
+    pub const ALL: [Kind; 7] = [
         Kind::String,
         Kind::Hash,
         Kind::List,
         Kind::Set,
         Kind::SortedSet,
         Kind::Stream,
+        Kind::Json,
     ];
 
     /// The kind with this number.
@@ -52,6 +55,7 @@ impl Kind {
             Kind::Set => "set",
             Kind::SortedSet => "zset",
             Kind::Stream => "stream",
+            Kind::Json => "ReJSON-RL",
         }
     }
 

@@ -4,11 +4,12 @@
 //!
 //! | in a pattern | is |
 //! |---|---|
-//! | `T` `H` `L` `S` `Z` `X` | a key for a string, hash, list, set, sorted set or stream |
+//! | `T` `H` `L` `S` `Z` `X` `J` | a string, hash, list, set, sorted set, stream or JSON key |
 //! | `K` | one of those |
 //! | `N` `G` `O` `P` `U` | one for equal scores, places, a list, a HyperLogLog, a short string |
 //! | `C` | a channel |
 //! | `m` `i` `f` `d` `p` `b` | a member, integer, score, stream id, place, or payload of `DUMP` |
+//! | `o` `v` `q` | a JSON document, any JSON value, a path |
 //! | `r` `n` | an end of a range of scores, of names |
 //! | `e` `j` | a TTL in seconds, in milliseconds. It is long, and far from all others |
 //! | `t` `w` | a Unix time in seconds, in milliseconds. It is long past, or later than any TTL |
@@ -139,8 +140,8 @@ impl Author {
                 let kind = rng.pick(self.kinds.as_bytes());
                 format!("{prefix}{}{}", char::from(kind), number % 2)
             }
-            "H" | "L" | "S" | "Z" | "X" if rng.one_in(40) => format!("{prefix}mixed"),
-            "H" | "L" | "S" | "Z" | "X" | "N" | "G" | "T" | "P" | "U" | "C" => {
+            "H" | "L" | "S" | "Z" | "X" | "J" if rng.one_in(40) => format!("{prefix}mixed"),
+            "H" | "L" | "S" | "Z" | "X" | "J" | "N" | "G" | "T" | "P" | "U" | "C" => {
                 format!("{prefix}{token}{}", number % 2)
             }
             // No command replaces it by a set, whose order in Redis is random.
@@ -159,6 +160,13 @@ impl Author {
             "r" => any(rng, "|(").to_owned() + &self.word(rng, "f"),
             "n" if rng.one_in(4) => any(rng, "-|+|x").into(),
             "n" => any(rng, "[|(").to_owned() + &self.word(rng, "m"),
+            "o" => {
+                let [a, b] = [(); 2].map(|()| self.word(rng, "v"));
+                format!(r#"{{"a":{a},"b":[1,{b},[]],"c":{{"a":"s","b":true,"n":{number}}}}}"#)
+            }
+            "v" if rng.one_in(3) => format!("\"{}\"", self.word(rng, "m")),
+            "v" => any(rng, r#"1|2.5|true|null|[]|[1,[2]]|{}|{"a":null,"n":[1]}|{"#).into(),
+            "q" => any(rng, "$|.|a|.b|c.a|c.b|c.n|$.a|$.b|$.c|$.d|$..a|$..*|$.*|$.b[-1]|$.b[1:]|$.c.*|$..[?@>1]").into(),
             "d" => format!("5-{}", number % 60),
             // A thousand in a row differ.
             "e" => {
@@ -198,7 +206,7 @@ mod tests {
         let (all, mut rng) = (Vec::from_iter(all()), Rng::new(1));
         let mut author = Author {
             prefix: String::new(),
-            kinds: "THLSZX".into(),
+            kinds: "THLSZXJ".into(),
             most: 12,
             lifetimes: 0,
         };

@@ -107,6 +107,7 @@ fn backups_and_exports_have_every_kind_and_database() {
     let writes = [
         LIBRARY, "hset h f v", "expireat h 4102444800", "select 5", "sadd s a", "zadd z 0.1 a", "set k v",
         "xadd x 1 f v", "xgroup create x g 0", "xreadgroup group g c streams x >",
+        "json.set j $ [1.0,{},null]", &format!("json.set l $ [{}1]", "1,".repeat(20_000)),
     ];
     assert!(
         !old.pipeline(&writes)
@@ -123,6 +124,7 @@ fn backups_and_exports_have_every_kind_and_database() {
         "zscore z a",
         "get k",
         "xinfo stream x full",
+        "json.mget j l $",
         "dbsize",
     ];
     let file = |name| from.dir.path().join(name).display().to_string();

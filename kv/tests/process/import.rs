@@ -188,7 +188,7 @@ fn scripted_redis() -> u16 {
                 "*2\r\n$1\r\n0\r\n*3\r\n$1\r\ns\r\n$1\r\nh\r\n$1\r\nl".into()
             }
             "TYPE s" | "TYPE l" => "+string".into(),
-            "TYPE h" => "+ReJSON-RL".into(),
+            "TYPE h" => "+MBbloom--".into(),
             "STRLEN s" => ":1".into(),
             "STRLEN h" => "-WRONGTYPE Operation against a key".into(),
             "STRLEN l" => format!(":{}", 129 << 20),
@@ -245,7 +245,7 @@ fn what_a_redis_keeps_is_reported_and_its_password_is_not() {
     let report = String::from_utf8_lossy(&said.out);
     for part in [
         "imported 1 key",
-        "(ReJSON-RL), such as h",
+        "(MBbloom--), such as h",
         "(long value), such as l",
         "12 keys",
     ] {

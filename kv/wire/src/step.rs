@@ -225,18 +225,19 @@ impl Share {
 impl Step {
     /// The lowest feature level that has it, whatever its operations need.
     pub fn level(&self) -> u32 {
-        match self {
+        let own = match self {
             Step::Nothing
             | Step::Run(_)
             | Step::Begin(..)
             | Step::Lock(..)
             | Step::Yield
-            | Step::Widen(..) => 3,
-            Step::Commit(..) => self.parts().map(Part::level).fold(3, u32::max),
+            | Step::Widen(..)
+            | Step::Commit(..) => 3,
             Step::Shared(_) | Step::LockAll(..) | Step::CommitAll { .. } | Step::YieldIn(_) => 4,
             Step::LockMore(..) | Step::Stage { .. } | Step::Flush(..) => 4,
-            Step::Round(..) => 5,
-        }
+            Step::Round(..) => return 5,
+        };
+        self.parts().map(Part::level).fold(own, u32::max)
     }
 
     /// Those of a [`Step::Shared`].

@@ -15,6 +15,7 @@ mod feeds;
 mod fields;
 mod flush;
 mod growth;
+mod json;
 mod keyless;
 mod large;
 mod leader_runs;

@@ -127,6 +127,7 @@ mod tests {
     fn only_what_a_client_could_tell_apart_differs() {
         let string = |value: &[u8], deadline| Some((dump::write(value), deadline));
         let of = |content| Some((dump::write_collection(&content), None));
+        let json = |text: &'static str| of(Content::Json(text.into()));
         let [a, b] = ["a", "b"].map(Bytes::from);
         let (pair, other) = ((a.clone(), a.clone()), (b.clone(), b.clone()));
         let timed = |at| {
@@ -140,6 +141,8 @@ mod tests {
         for (source, cluster, expected) in [
             (string(b"1", None), string(b"1", None), None),
             (string(b"1", None), string(b"2", None), Some(Value)),
+            (json(r#"[{"a":1,"b":2}]"#), json(r#"[{"b":2,"a":1}]"#), None),
+            (json("[1,2]"), json("[2,1]"), Some(Value)),
             (
                 string(b"1", Some(11)),
                 string(b"1", Some(12)),

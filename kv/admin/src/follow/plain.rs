@@ -16,6 +16,7 @@ pub(super) fn question(name: &Bytes, kind: &str) -> Vec<Bytes> {
         "set" => ("SMEMBERS", &[]),
         "zset" => ("ZRANGE", &["0", "-1", "WITHSCORES"]),
         "stream" => ("XRANGE", &["-", "+"]),
+        "ReJSON-RL" => ("JSON.GET", &[]),
         _ => ("EXISTS", &[]),
     };
     let options = options.iter().copied().map(Bytes::from);
@@ -68,6 +69,10 @@ pub(super) fn agrees(content: &Content, reply: &Reply, unix_ms: u64) -> bool {
                 own,
                 pairs.map(|(member, score)| (member, double::parse(score).map(bits))),
             )
+        }
+        Content::Json(_) => {
+            let answered = Content::Json(Bytes::copy_from_slice(bulk(reply)));
+            answered.replicated(unix_ms) == content.clone().replicated(unix_ms)
         }
         Content::Stream(history) => {
             let is_entry = |((id, words), entry): ((Bytes, &[Bytes]), &Reply)| matches!(elements(entry), [own, fields] if id == bulk(own) && words.iter().map(|word| &word[..]).eq(elements(fields).iter().map(bulk)));

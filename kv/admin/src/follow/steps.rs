@@ -423,7 +423,7 @@ fn elements(content: &Content) -> usize {
         Content::TimedHash(pairs, deadlines) => pairs.len() + deadlines.len(),
         Content::List(all) | Content::Set(all) => all.len(),
         Content::SortedSet(all) => all.len(),
-        Content::Stream(_) => 0,
+        Content::Stream(_) | Content::Json(_) => 0,
     }
 }
 

@@ -46,7 +46,7 @@ pub fn known_database(number: u64) -> Option<u8> {
 /// skip any other would leave wrong values.
 pub fn is_of_other_type(name: &[u8]) -> bool {
     let name = name.to_ascii_lowercase();
-    name.contains(&b'.')
+    name.contains(&b'.') && table::find(&name).is_none()
         || name.starts_with(b"ar")
         || matches!(&name[..], b"vadd" | b"vrem" | b"vsetattr")
 }

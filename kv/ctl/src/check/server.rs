@@ -105,7 +105,7 @@ impl Survey {
                 *self.calls.entry(name.to_ascii_lowercase()).or_default() += calls.unwrap_or(0u64);
             }
         }
-        // module:name=ReJSON,ver=… Two are built into the servers.
+        // module:name=ReJSON,ver=… Two are built into the servers, and JSON is built in here.
         let modules = self.text_of(node, "INFO modules")?;
         let name = |line: &str| {
             Some(
@@ -119,7 +119,7 @@ impl Survey {
             modules
                 .lines()
                 .filter_map(name)
-                .filter(|name| !matches!(&name[..], "lua" | "vectorset")),
+                .filter(|name| !matches!(&name[..], "lua" | "vectorset" | "ReJSON" | "json")),
         );
         // Services that forbid CONFIG still show these.
         for line in self.text_of(node, "INFO memory")?.lines() {
@@ -242,7 +242,7 @@ impl Survey {
             all.push(Weight::Note.of(
                 "modules",
                 format!(
-                    "Holdfast has no modules; the source has loaded {}",
+                    "Holdfast has no modules but JSON; the source has loaded {}",
                     listed(&self.modules)
                 ),
             ));
@@ -369,6 +369,7 @@ mod tests {
             ("client|list", 1),
             ("client|pause", 2),
             ("json.set", 1),
+            ("bf.add", 1),
             ("ft.search", 0),
             ("psync", 1),
         ];
@@ -378,11 +379,11 @@ mod tests {
             [
                 (
                     Weight::Problem,
-                    "Holdfast has no CLIENT PAUSE, which has had 2 calls"
+                    "Holdfast has no BF.ADD, which has had 1 call"
                 ),
                 (
                     Weight::Problem,
-                    "Holdfast has no JSON.SET, which has had 1 call"
+                    "Holdfast has no CLIENT PAUSE, which has had 2 calls"
                 ),
                 (Weight::Note, "`kvctl` runs a cluster, in place of PSYNC"),
             ]

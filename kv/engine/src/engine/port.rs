@@ -101,15 +101,15 @@ impl<'a> Context<'a> {
     }
 
     /// The failure of a command with these keys. Redis clients know the rule that holds below level
-    /// 3: the keys must be in one slot.
+    /// 3: the keys must be in one slot. Beside a group of level 4, the command is too new.
     pub(super) fn failure_of<'k>(
         self,
         failure: Failure,
         keys: impl IntoIterator<Item = &'k Bytes>,
     ) -> Failure {
-        let is_of_redis = self.caller.port != Port::Library;
+        let knows_slots = self.caller.port != Port::Library && self.level() < 4;
         match failure {
-            Failure::TooNew(_) if is_of_redis && keys.into_iter().nth(1).is_some() => {
+            Failure::TooNew(_) if knows_slots && keys.into_iter().nth(1).is_some() => {
                 Failure::CrossSlot
             }
             other => other,

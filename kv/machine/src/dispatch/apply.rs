@@ -106,8 +106,14 @@ impl KvMachine {
             Command::Freeze { shard, num } => self.freeze(rows, at, shard, num)?,
             Command::FreezePlain { shard, num } => self.freeze_plain(rows, at, shard, num)?,
             Command::FreezeOlder { shard, num, turn } => {
-                self.freeze_older(rows, at, (shard, num), turn)?
+                self.freeze_older(rows, at, (shard, num), turn, 3)?
             }
+            Command::FreezeFor {
+                shard,
+                num,
+                turn,
+                level,
+            } => self.freeze_older(rows, at, (shard, num), turn, level)?,
             Command::Cancel { shard, num, keeper } => {
                 self.cancel(rows, at, (shard, num), keeper)?
             }

@@ -60,17 +60,18 @@ impl KvMachine {
         }
     }
 
-    /// The same for a new owner of level 3.
+    /// The same for a new owner of a level from 3 on.
     pub(super) fn freeze_older(
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
         (shard, num): (ShardId, ConfigNum),
         turn: Option<Turn>,
+        level: u32,
     ) -> Result<Ack, StoreError> {
         match (self.shards.get(shard), turn) {
-            (Some(row), _) if chunk::is_beyond(rows, shard, row, 3)? => {
-                refused("it has rows of level 4")
+            (Some(row), _) if chunk::is_beyond(rows, shard, row, (self.shards.level(), level))? => {
+                refused(format!("it has rows of level {}", level + 1))
             }
             (_, Some(turn)) => self.turn(rows, at, turn),
             (_, None) => self.freeze(rows, at, shard, num),

@@ -80,6 +80,7 @@ impl Step {
     pub fn level(&self) -> u32 {
         match self {
             Step::Cut { .. } | Step::Archived { .. } => 5,
+            Step::Load(load) if load.records.iter().any(Record::is_json) => 5,
             Step::Load(load) if load.records.iter().any(Record::is_of_level_4) => 4,
             Step::Hold { .. } | Step::Resume { .. } | Step::End { .. } => 3,
             Step::Restoring(_) | Step::Prepare { .. } | Step::Load(_) => 3,

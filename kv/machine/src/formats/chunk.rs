@@ -111,19 +111,28 @@ pub(crate) fn sent_rows(
     Ok(found)
 }
 
-/// Whether a copy has keys or transactions that a group of this level cannot read.
+/// Whether a copy has keys or transactions that a group of this level cannot read. `own` is the
+/// level of the group that has it.
 pub(crate) fn is_beyond(
     rows: &Rows,
     shard: ShardId,
     here: &ShardRow,
-    level: u32,
+    (own, level): (u32, u32),
 ) -> Result<bool, StoreError> {
+    let ledger = ledger::Ledger(shard, here.incarnation);
+    let copy = keys::copy(shard, here.incarnation);
+    // The changes of any transaction may have JSON. Those of a frozen copy have passed this check.
+    if (level < 5 && own >= 5)
+        && (ledger.has_documents(rows)? || !here.frozen && txn::has_changes(rows, &copy)?)
+    {
+        return Ok(true);
+    }
     Ok(level < 4
-        && (ledger::Ledger(shard, here.incarnation).has_newer(rows)?
+        && (ledger.has_newer(rows)?
             || !Pages(shard, here.generation())
                 .cut_keys(rows, 1)?
                 .is_empty()
-            || txn::has_staging(rows, &keys::copy(shard, here.incarnation))?))
+            || txn::has_staging(rows, &copy)?))
 }
 
 /// Reads a chunk of a frozen copy for a group of this level: one row, and more up to `max_bytes`.
@@ -191,6 +200,9 @@ pub(crate) fn check_row(
             }
             if head.value.is_of_level_4() && level < 4 {
                 return Err("a value of level 4 below that level".to_owned());
+            }
+            if head.value.kind() == kv_redis::Kind::Json && level < 5 {
+                return Err("JSON below level 5".to_owned());
             }
             if head.change > changes {
                 return Err("a change that the shard has not seen".to_owned());

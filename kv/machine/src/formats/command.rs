@@ -233,6 +233,17 @@ pub enum Command {
         /// The group that has kept it.
         from: GroupId,
     },
+    /// Like FreezeOlder, for a new owner of any level below the group's. Level 5.
+    FreezeFor {
+        /// The shard.
+        shard: ShardId,
+        /// The configuration in which it leaves.
+        num: ConfigNum,
+        /// The round that ends, if it moves in rounds.
+        turn: Option<Turn>,
+        /// The level of the new owner.
+        level: u32,
+    },
 }
 
 /// The configurations after `from` up to `to`. In all of them, this group owns and holds the same
@@ -307,6 +318,7 @@ impl Command {
             Command::FreezePlain { .. } | Command::Notices(_) => 4,
             Command::FreezeOlder { .. } | Command::List { .. } | Command::Evict(_) => 4,
             Command::Cancel { .. } | Command::Redirect { .. } => 4,
+            Command::FreezeFor { .. } => 5,
             Command::Feed(request) => request.level(),
             Command::Notice { notice, .. } => notice.level(),
             Command::Dated { command, .. } => command.level().max(3),
@@ -345,6 +357,7 @@ impl Command {
             | Command::Freeze { .. }
             | Command::FreezePlain { .. }
             | Command::FreezeOlder { .. }
+            | Command::FreezeFor { .. }
             | Command::Cancel { .. }
             | Command::Redirect { .. }
             | Command::List { .. }

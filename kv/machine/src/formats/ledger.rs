@@ -5,34 +5,41 @@
 //! | 0 | the last number that a collection was given |
 //! | a database from 1 on | its keys |
 //! | 128 + a database | its hashes whose fields have deadlines |
-//! | 255 | the values that only level 4 has |
+//! | 254 | the JSON documents, which only level 5 has |
+//! | 255 | the values that level 3 lacks |
 //!
 //! A shard that has any line cannot move to a group of level 2.
 
 use super::keys::{self, LEDGER};
 use super::row::{Row, number};
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_redis::database;
+use kv_redis::{Kind, database};
 use raft::store::{Rows, StoreError};
 
 /// Keys, and those of them that have a deadline.
 pub(crate) type Count = (u64, u64);
 
-/// The line of the values of level 4: strings with pages, and hashes whose fields have deadlines.
+/// The line of the values that are [`Newer`].
 const NEWER: u8 = u8::MAX;
+/// The line of the JSON documents.
+const DOCUMENTS: u8 = NEWER - 1;
 /// The first and the last line of the hashes whose fields have deadlines.
 const TIMED: (u8, u8) = (128, 128 + database::STAGED);
 
-/// A value that only level 4 has.
+/// A value that level 3 lacks.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Newer {
     PagedString,
     TimedHash,
+    Document,
 }
 
 impl Newer {
-    pub(crate) fn of(is_paged: bool, is_timed: bool) -> Option<Newer> {
-        (is_paged.then_some(Newer::PagedString)).or(is_timed.then_some(Newer::TimedHash))
+    pub(crate) fn of(kind: Kind, is_paged: bool, is_timed: bool) -> Option<Newer> {
+        match kind {
+            Kind::Json => Some(Newer::Document),
+            _ => (is_paged.then_some(Newer::PagedString)).or(is_timed.then_some(Newer::TimedHash)),
+        }
     }
 }
 
@@ -98,6 +105,8 @@ impl Ledger {
         values: [Option<Newer>; 2],
     ) -> Result<(), StoreError> {
         self.count_in(rows, NEWER, values.map(|value| value.is_some()))?;
+        let are_documents = values.map(|value| value == Some(Newer::Document));
+        self.count_in(rows, DOCUMENTS, are_documents)?;
         let are_timed = values.map(|value| value == Some(Newer::TimedHash));
         self.count_in(rows, TIMED.0 + database::of(key), are_timed)
     }
@@ -116,6 +125,10 @@ impl Ledger {
 
     pub(crate) fn has_newer(self, rows: &Rows) -> Result<bool, StoreError> {
         Ok(rows.get(&self.line(NEWER))?.is_some())
+    }
+
+    pub(crate) fn has_documents(self, rows: &Rows) -> Result<bool, StoreError> {
+        Ok(rows.get(&self.line(DOCUMENTS))?.is_some())
     }
 
     /// The databases that have hashes whose fields have deadlines, with the number of those.
@@ -156,8 +169,10 @@ impl Ledger {
         for (database, _) in self.timed(rows)? {
             rows.delete(&self.line(TIMED.0 + database))?;
         }
-        if self.has_newer(rows)? {
-            rows.delete(&self.line(NEWER))?;
+        for line in [DOCUMENTS, NEWER].map(|line| self.line(line)) {
+            if rows.get(&line)?.is_some() {
+                rows.delete(&line)?;
+            }
         }
         let mut databases = self.databases(rows)?.into_iter();
         databases.try_for_each(|(database, _)| rows.delete(&self.line(database)).map(drop))
@@ -168,6 +183,7 @@ impl Ledger {
 pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
     match key {
         [_, 0] => u64::from_row(value).is_ok(),
+        [_, DOCUMENTS] => level >= 5 && u64::from_row(value).is_ok(),
         [_, line] if *line == NEWER || (TIMED.0..=TIMED.1).contains(line) => {
             level >= 4 && u64::from_row(value).is_ok()
         }

@@ -99,6 +99,11 @@ impl Record {
         self.is_long() || self.is_timed()
     }
 
+    /// Whether it ends a JSON document, which needs level 5.
+    pub fn is_json(&self) -> bool {
+        matches!(self.value, Value::Head(Kind::Json, _))
+    }
+
     /// Its place.
     pub fn mark(&self) -> Mark {
         match self.value {

@@ -210,6 +210,12 @@ pub(crate) fn has_staging(rows: &Rows, copy: &[u8]) -> Result<bool, StoreError> 
     Ok(!rows.range(&from, &to, 1, 1)?.is_empty())
 }
 
+/// The same for a [`Record`] too.
+pub(crate) fn has_changes(rows: &Rows, copy: &[u8]) -> Result<bool, StoreError> {
+    let [from, to] = [RECORD, SLICE].map(|kind| [copy, &[TRANSACTIONS, kind]].concat());
+    Ok(!rows.range(&from, &to, 1, 1)?.is_empty())
+}
+
 row!(Lock, "a lock");
 row!(Staging, "a large transaction");
 row!(KeyList, "locked keys");

@@ -117,7 +117,11 @@ impl Stored {
 
     /// Why that is so.
     pub(crate) fn newer(&self) -> Option<Newer> {
-        Newer::of(self.is_paged_string(), self.lifetimes().is_some())
+        Newer::of(
+            self.kind(),
+            self.is_paged_string(),
+            self.lifetimes().is_some(),
+        )
     }
 
     /// Whether it is a string with pages.

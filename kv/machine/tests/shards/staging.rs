@@ -251,6 +251,35 @@ fn a_group_of_level_3_gets_no_shard_with_slices_or_a_long_string() {
 }
 
 #[test]
+fn a_group_of_level_4_gets_no_shard_with_json_or_with_changes_that_may_have_it() {
+    let mut cluster = Cluster::new(&[5, 4], usize::MAX);
+    cluster.enter(1);
+    let stays = |cluster: &mut Cluster| {
+        assert!(cluster.fetch(1).is_none());
+        let (shard, num, turn, level) = (0, 2, None, 4);
+        let freeze = Command::FreezeFor {
+            shard,
+            num,
+            turn,
+            level,
+        };
+        cluster.owner().commit(&freeze, 1);
+        assert!(!cluster.owner().row(shard).frozen);
+    };
+    let id = staged(cluster.owner());
+    stays(&mut cluster);
+    commit(cluster.owner(), id);
+    proceed(cluster.owner(), id);
+    tell(cluster.owner(), id, Notice::Forget);
+    cluster.redis(None, "json.set j $ 1");
+    cluster.redis(None, "rename j k");
+    stays(&mut cluster);
+    cluster.redis(None, "set k v");
+    cluster.hand_over(1);
+    assert_eq!(cluster.redis(None, "get b"), Reply::bulk("2"));
+}
+
+#[test]
 fn a_long_string_costs_the_pages_that_are_written() {
     let mut cluster = Cluster::new(&[4, 4], usize::MAX);
     cluster.redis(None, "setrange k 20000 start");

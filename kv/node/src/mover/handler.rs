@@ -163,14 +163,25 @@ impl MoveHandler<'_> {
 
     /// The command that freezes a shard only if the group that asks can read all its rows.
     fn guarded(&self, command: Command, asked: &MoveRequest) -> Command {
-        let is_older = !matches!(asked, MoveRequest::CopyAt { level: 4.., .. });
+        let level = match asked {
+            MoveRequest::CopyAt { level, .. } => (*level).max(3),
+            _ => 3,
+        };
         let (shard, num, turn) = match command {
-            _ if !is_older || self.wakeup.level() < 4 => return command,
+            _ if level >= self.wakeup.level() => return command,
             Command::Freeze { shard, num } => (shard, num, None),
             Command::Turn(turn) if turn.last => (turn.shard, turn.num, Some(turn)),
             _ => return command,
         };
-        Command::FreezeOlder { shard, num, turn }
+        match level {
+            3 => Command::FreezeOlder { shard, num, turn },
+            _ => Command::FreezeFor {
+                shard,
+                num,
+                turn,
+                level,
+            },
+        }
     }
 
     /// Freezes a shard for a new owner that cannot copy in rounds, unless it has got what only

@@ -28,7 +28,7 @@ pub(super) fn answer(query: Query, args: &[Bytes]) -> Reply {
             match &kind.to_ascii_lowercase()[..] {
                 b"pattern" => names(|c| glob::matches(value, c.name.as_bytes(), true)),
                 b"aclcat" => names(|c| c.categories.split(' ').any(named)),
-                b"module" => Reply::Array(Vec::new()),
+                b"module" => names(|c| c.group == "json" && named("ReJSON")),
                 _ => Reply::error("syntax error"),
             }
         }

@@ -177,7 +177,14 @@ pub(super) async fn info(
         ]
     });
     section("CPU", &cpu);
-    section("Modules", &Vec::new);
+    section("Modules", &|| {
+        let line = |(name, version)| {
+            format!(
+                "module:name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]"
+            )
+        };
+        kv_redis::commands::server::MODULES.map(line).into()
+    });
     section("Commandstats", &|| stats.command_lines());
     section("Errorstats", &|| stats.error_lines());
     section("Latencystats", &|| stats.latency_lines());

@@ -30,6 +30,8 @@ pub enum Content {
     Stream(History),
     /// The same as a hash, and the deadlines of some fields, milliseconds since 1970. Level 4.
     TimedHash(Vec<Pair>, Vec<(Bytes, u64)>),
+    /// The compact text of a document. Level 5.
+    Json(Bytes),
 }
 
 /// The content of a stream.
@@ -70,6 +72,7 @@ impl Content {
             Kind::List => Content::List(found.main.items(0..found.len(), false)?),
             Kind::Set => Content::Set(found.main.names()?),
             Kind::SortedSet => Content::SortedSet(found.ranked(0..found.len(), false)?),
+            Kind::Json => Content::Json(found.document()?.unwrap_or_default()),
             Kind::Stream | Kind::String => Content::Stream(History::read(&Stream::open(db, key)?)?),
         })
     }
@@ -89,6 +92,7 @@ impl Content {
             Content::Set(_) => Kind::Set,
             Content::SortedSet(_) => Kind::SortedSet,
             Content::Stream(_) => Kind::Stream,
+            Content::Json(_) => Kind::Json,
         }
     }
 
@@ -100,6 +104,14 @@ impl Content {
         match &mut self {
             Content::Hash(pairs) => pairs.sort_unstable(),
             Content::List(_) => {}
+            // In Redis, the last member of an object takes the place of one that is removed.
+            Content::Json(text) => {
+                let sorted = kv_json::Value::parse(text).and_then(|mut root| {
+                    root.sort();
+                    root.to_document(text.len())
+                });
+                *text = sorted.map_or(text.clone(), Bytes::from);
+            }
             Content::Set(members) => members.sort_unstable(),
             Content::SortedSet(all) => all.sort_unstable_by(|one, other| one.0.cmp(&other.0)),
             Content::Stream(History { groups, .. }) => {
@@ -143,6 +155,7 @@ impl Content {
                 are_distinct(pairs.iter().map(|pair| &pair.0))
             }
             Content::List(elements) => !elements.is_empty(),
+            Content::Json(text) => !text.is_empty(),
             Content::Set(members) => are_distinct(members.iter()),
             Content::SortedSet(all) => {
                 are_distinct(all.iter().map(|one| &one.0)) && !all.iter().any(|one| one.1.is_nan())
@@ -171,6 +184,7 @@ impl Content {
                 .set_all(members.iter().map(|member| (member, "")))?,
             Content::SortedSet(all) => new.set_scores(all)?,
             Content::Stream(history) => return history.store(new),
+            Content::Json(text) => return new.save_document(text.clone()),
         }
         new.save()
     }
@@ -188,6 +202,9 @@ impl Content {
             Content::Set(members) => ("SADD", 1, members),
             Content::SortedSet(all) => ("ZADD", 2, all.into_iter().flat_map(scored).collect()),
             Content::Stream(history) => return history.commands(key),
+            Content::Json(text) => {
+                return vec![vec!["JSON.SET".into(), key.clone(), "$".into(), text]];
+            }
             Content::TimedHash(pairs, deadlines) => {
                 let expire = |(field, at): (Bytes, u64)| {
                     let at = at.to_string().into();

@@ -1,5 +1,5 @@
-//! Hashes, lists, sets, sorted sets and streams, as the store keeps them: a *head*, which is the
-//! value of the key, and numbered *pages*. The store does not look into either.
+//! Hashes, lists, sets, sorted sets, streams and JSON, as the store keeps them: a *head*, which is
+//! the value of the key, and numbered *pages*. The store does not look into either.
 //!
 //! ```text
 //!  head   bytes of all pages │ next page number │ tree │ tree │ rest
@@ -15,6 +15,7 @@ mod codec;
 mod content;
 mod cuts;
 pub(crate) mod db;
+mod document;
 mod fields;
 mod node;
 mod pages;
@@ -82,7 +83,7 @@ impl<'a> Collection<'a> {
     pub(crate) fn new(db: &'a dyn Db, key: &Bytes, kind: Kind) -> Collection<'a> {
         let pages = Rc::new(Pages::new(db, key.clone()));
         let prefix = match kind {
-            Kind::String | Kind::List => 0,
+            Kind::String | Kind::List | Kind::Json => 0,
             Kind::Hash | Kind::Set | Kind::SortedSet => table::HASH,
             Kind::Stream => size_of::<stream::Id>(),
         };
@@ -122,7 +123,7 @@ impl<'a> Collection<'a> {
     }
 
     /// The same without elements. Its pages are not read: the store deletes them later.
-    pub(crate) fn emptied(self) -> Collection<'a> {
+    pub(crate) fn emptied(&self) -> Collection<'a> {
         Collection {
             before: self.before,
             ..Collection::new(self.pages.db, &self.pages.key, self.kind)
@@ -161,9 +162,9 @@ impl<'a> Collection<'a> {
         self.save().map(|()| Reply::Integer(len as i64))
     }
 
-    /// Stores it. Only a stream exists without elements.
+    /// Stores it. Only a stream and a document exist without elements.
     pub(crate) fn save(mut self) -> Run<()> {
-        if self.living_len()? == 0 && self.kind != Kind::Stream {
+        if self.living_len()? == 0 && !matches!(self.kind, Kind::Stream | Kind::Json) {
             return self.delete();
         } else if self.kind == Kind::Hash {
             self.rest = self.lifetimes()?;
@@ -210,6 +211,7 @@ impl<'a> Collection<'a> {
         match (self.kind, self.main.is_small()) {
             (Kind::List, _) => "quicklist",
             (Kind::Stream, _) => "stream",
+            (Kind::Json, _) => "raw",
             (Kind::Hash, true) if self.timed_len() > 0 => "listpackex",
             (Kind::Hash | Kind::SortedSet, true) => "listpack",
             (Kind::SortedSet, false) => "skiplist",

@@ -50,11 +50,11 @@ pub(super) const COMMANDS: &[Command] = &[
     command("restore", -4, "write denyoom", (1, 1, 1), "keyspace write slow dangerous", "2.6.0", "generic", "Create a key using the provided serialized value, previously obtained using DUMP")
         .like("K 0|j b replace?")
         .using(&["OW update"])
-        .parsed(Level(4), restore),
+        .parsed(Level(5), restore),
     command("restore-asking", -4, "write denyoom asking", (1, 1, 1), "keyspace write slow dangerous", "3.0.0", "server", "RESTORE, as a node of Redis Cluster sends it for MIGRATE")
         .like("K 0|j b replace?")
         .using(&["OW update"])
-        .parsed(Level(4), restore),
+        .parsed(Level(5), restore),
     command("touch", -2, "readonly fast", (1, -1, 1), "keyspace read fast", "3.2.1", "generic", "Alters the last access time of a key(s). Returns the number of existing keys specified")
         .like("K K K?")
         .using(&["RO"]).tips("request_policy:multi_shard response_policy:agg_sum")
@@ -78,6 +78,8 @@ pub enum Writes {
     RestoreCollection(RestoreCollection),
     /// The same for an encoding that is [newer](crate::dump::is_newer). Level 4.
     RestoreNewer(RestoreCollection),
+    /// The same for a JSON document. Level 5.
+    RestoreJson(RestoreCollection),
 }
 
 impl From<Move> for Op {
@@ -89,9 +91,10 @@ impl From<Move> for Op {
 impl From<RestoreCollection> for Op {
     fn from(mut write: RestoreCollection) -> Op {
         write.payload = crate::dump::for_log(write.payload);
-        let write = match crate::dump::is_newer(&write.payload) {
-            true => Writes::RestoreNewer(write),
-            false => Writes::RestoreCollection(write),
+        let write = match crate::dump::level(&write.payload) {
+            ..=3 => Writes::RestoreCollection(write),
+            4 => Writes::RestoreNewer(write),
+            _ => Writes::RestoreJson(write),
         };
         Op::Write(Write::Family(FamilyWrite::Keys(write)))
     }

@@ -26,6 +26,7 @@ mod conditional;
 mod geo;
 mod hash_lifetimes;
 mod hashes;
+mod json;
 mod lists;
 mod members;
 mod scripts;
@@ -57,6 +58,7 @@ pub(crate) const FAMILIES: &[&[base::row::Command]] = &[
     hash_lifetimes::COMMANDS,
     hashes::COMMANDS,
     hyperloglog::COMMANDS,
+    json::COMMANDS,
     keys::COMMANDS,
     lists::COMMANDS,
     objects::COMMANDS,
@@ -111,8 +113,8 @@ pub enum FamilyWrite {
 /// What a [`FamilyWrite`] holds.
 pub(crate) enum Held<'a> {
     Move(&'a keys::Move),
-    /// True: its fields may have deadlines.
-    Restore(&'a keys::RestoreCollection, bool),
+    /// With the level whose encodings it takes.
+    Restore(&'a keys::RestoreCollection, u32),
     Message(&'a crate::channels::Message),
 }
 
@@ -121,8 +123,9 @@ impl FamilyWrite {
         use FamilyWrite as Of;
         match self {
             Of::Keys(keys::Writes::Move(write)) => Held::Move(write),
-            Of::Keys(keys::Writes::RestoreCollection(write)) => Held::Restore(write, false),
-            Of::Keys(keys::Writes::RestoreNewer(write)) => Held::Restore(write, true),
+            Of::Keys(keys::Writes::RestoreCollection(write)) => Held::Restore(write, 3),
+            Of::Keys(keys::Writes::RestoreNewer(write)) => Held::Restore(write, 4),
+            Of::Keys(keys::Writes::RestoreJson(write)) => Held::Restore(write, 5),
             Of::Pubsub(pubsub::Writes::Message(message)) => Held::Message(message),
             Of::Strings(vacant)
             | Of::Substrings(vacant)

@@ -122,10 +122,31 @@ const LATENCY: &[Command] = &[
 const MODULE: &[Command] = &[
     command("module|help", 2, "loading stale", (0, 0, 0), "slow", "5.0.0", "server", "List the subcommands")
         .local(Local::Help),
-    command("module|list", 2, "admin noscript", (0, 0, 0), "admin slow dangerous", "4.0.0", "server", "Always empty: there are no modules")
+    command("module|list", 2, "admin noscript", (0, 0, 0), "admin slow dangerous", "4.0.0", "server", "List the modules of Redis whose commands are built in")
         .tips("nondeterministic_output_order")
-        .answered(|_| Reply::Array(Vec::new())),
+        .answered(|_| modules()),
 ];
+
+/// The modules of Redis whose commands are built in, with their versions. Libraries ask for them.
+pub const MODULES: [(&str, i64); 1] = [("ReJSON", 20803)];
+
+/// What `MODULE LIST` and `HELLO` say of those.
+pub fn modules() -> Reply {
+    let module = |(name, version)| {
+        let fields = [
+            ("name", Reply::bulk(name)),
+            ("ver", Reply::Integer(version)),
+            ("path", Reply::bulk("")),
+            ("args", Reply::Array(Vec::new())),
+        ];
+        Reply::Map(
+            fields
+                .map(|(name, value)| (Reply::bulk(name), value))
+                .into(),
+        )
+    };
+    Reply::Array(MODULES.map(module).into())
+}
 
 #[rustfmt::skip]
 const SLOWLOG: &[Command] = &[

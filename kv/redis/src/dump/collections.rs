@@ -1,6 +1,7 @@
 //! Collections in payloads. The plain types are written. Those of Redis 4.0 to 8.8, and Valkey's
 //! hashes with deadlines, are read.
 
+use super::modules;
 use super::packed::BackLength;
 use super::rdb::{Input, Reading, put_length, put_string};
 use super::streams;
@@ -131,6 +132,7 @@ pub(super) fn write(content: &Content, form: BackLength) -> Vec<u8> {
         }),
         Content::Stream(history) => streams::write(vec![STREAM_2], history, form),
         Content::TimedHash(pairs, deadlines) => write_timed(pairs, deadlines),
+        Content::Json(text) => modules::write_json(text),
     }
 }
 
@@ -214,6 +216,7 @@ pub(super) fn read(kind: u8, input: &mut Input<'_>) -> Option<Content> {
         STREAM_3 => Content::Stream(streams::read(input, 3)?),
         STREAM_4 => Content::Stream(streams::read(input, 4)?),
         STREAM_5 => Content::Stream(streams::read(input, 5)?),
+        modules::MODULE => modules::read(input)?.1?,
         _ if is_timed(kind) => read_timed(kind, input)?,
         _ => return None,
     })

@@ -2,6 +2,7 @@
 //! Pure: the caller moves the bytes.
 
 use super::collections::{self, EARLY_TIMED_HASH_LISTPACK};
+use super::modules::{self, MODULE};
 use super::packed::BackLength;
 use super::rdb::{Input, put_length, put_string};
 use super::{LIBRARY, PayloadError, STRING, has_deadlines, is_disputed, read_collection};
@@ -11,7 +12,6 @@ use bytes::Bytes;
 /// Bytes of the header.
 pub const HEADER: usize = 9;
 
-const MODULE: u8 = 7;
 const SLOT_SIZES: u8 = 244;
 const MODULE_DATA: u8 = 247;
 const IDLE_TIME: u8 = 248;
@@ -93,7 +93,7 @@ pub enum Value {
     Collection(Content),
     /// One without elements, which Redis skips too.
     Empty,
-    /// A type of a module, by its name.
+    /// A type of a module, by its name. Also a JSON document that is too large or too deep.
     Module(String),
 }
 
@@ -166,7 +166,7 @@ impl Parser<'_> {
             SELECT => Entry::Select(input.length()?),
             PROPERTY => Entry::Property(input.string()?, input.string()?),
             LIBRARY => Entry::Library(input.string()?),
-            MODULE_DATA => Entry::Module(module(input)?),
+            MODULE_DATA => Entry::Module(modules::read(input)?.0),
             END if matches!(self.dialect, Dialect::Redis(..5)) => Entry::End(None),
             END => Entry::End(Some(u64::from_le_bytes(input.array()?))),
             128.. => {
@@ -191,7 +191,10 @@ impl Parser<'_> {
             && (kind != EARLY_TIMED_HASH_LISTPACK || self.dialect != Dialect::Valkey);
         match kind {
             STRING => self.input.string().map(Value::String),
-            MODULE => module(&mut self.input).map(Value::Module),
+            MODULE => Some(match modules::read(&mut self.input)? {
+                (_, Some(document)) => Value::Collection(document),
+                (name, None) => Value::Module(name),
+            }),
             _ if is_known => match collections::read_in_file(kind, &mut self.input)? {
                 content if content.is_sound() => Some(Value::Collection(content)),
                 Content::Hash(all) if all.is_empty() => Some(Value::Empty),
@@ -205,24 +208,6 @@ impl Parser<'_> {
             }
         }
     }
-}
-
-/// Passes the data of a module, and returns the name of their type.
-fn module(input: &mut Input<'_>) -> Option<String> {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let id = input.length()?;
-    loop {
-        match input.length()? {
-            0 => break,
-            1 | 2 => _ = input.length()?,
-            3 => _ = input.take(4)?,
-            4 => _ = input.take(8)?,
-            5 => _ = input.string()?,
-            _ => return None,
-        }
-    }
-    let letter = |at: u64| char::from(LETTERS[(id >> (58 - 6 * at)) as usize & 63]);
-    Some((0..9).map(letter).collect())
 }
 
 /// Appends the entry that selects a database.
@@ -370,7 +355,26 @@ mod tests {
             Err(Flaw::Damaged)
         );
         assert_eq!(value(b"\x02\x01k\x00", REDIS), Ok(Value::Empty));
-        let json = b"\x07\x01k\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\x00";
-        assert_eq!(value(json, REDIS), Ok(Value::Module("ReJSON-RL".into())));
+    }
+
+    #[test]
+    fn json_is_read_as_text_and_as_cbor() {
+        let key = |rest: &[u8]| [b"\x07\x01k\x81\x45\xe2\x52\x38\xdf\x91\x2c", rest].concat();
+        let document = Content::Json("[1]".into());
+        let mut out = Vec::new();
+        put_key(&mut out, REDIS, (b"k", None), &write_collection(&document)).unwrap();
+        assert_eq!(out, key(b"\x03\x05\x03[1]\x00"));
+        for bytes in [
+            out,
+            key(b"\x03\x05\x04[ 1]\x00"),
+            key(b"\x04\x05\x02\x81\x01\x00"),
+        ] {
+            assert_eq!(
+                value(&bytes, REDIS),
+                Ok(Value::Collection(document.clone()))
+            );
+        }
+        let unknown = value(&key(b"\x09\x05\x03[1]\x00"), REDIS);
+        assert_eq!(unknown, Ok(Value::Module("ReJSON-RL".into())));
     }
 }

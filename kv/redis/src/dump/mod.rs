@@ -9,6 +9,7 @@
 
 mod collections;
 pub mod file;
+mod modules;
 mod packed;
 mod rdb;
 mod streams;
@@ -113,6 +114,14 @@ pub fn is_newer(payload: &[u8]) -> bool {
             payload.first(),
             Some(&(collections::STREAM_4 | collections::STREAM_5))
         )
+}
+
+/// The feature level that the encoding needs which a payload claims. At least 3.
+pub(crate) fn level(payload: &[u8]) -> u32 {
+    match modules::is_json(payload) {
+        true => 5,
+        false => 3 + u32::from(is_newer(payload)),
+    }
 }
 
 /// Whether a payload claims to have a hash whose fields have deadlines.

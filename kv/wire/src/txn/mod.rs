@@ -218,6 +218,11 @@ impl Part {
 
     /// The lowest feature level that has all its changes.
     pub fn level(&self) -> u32 {
+        let is_json =
+            |change: &Change| matches!(change, Change::Patch(patch, _) if patch.kind == Kind::Json);
+        if self.each().any(is_json) {
+            return 5;
+        }
         3 + u32::from(
             self.each()
                 .any(|change| change.is_partial() || change.is_timed()),

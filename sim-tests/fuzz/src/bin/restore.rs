@@ -19,6 +19,7 @@ fn uses(kind: Kind) -> &'static [&'static str] {
         Kind::List => &["LRANGE k 0 -1", "RPOP k"],
         Kind::Set => &["SMEMBERS k", "SPOP k"],
         Kind::SortedSet => &["ZRANGE k 0 -1 WITHSCORES", "ZPOPMIN k"],
+        Kind::Json => &["JSON.GET k $..*", "JSON.DEL k $.*"],
         Kind::Stream => &[
             "XINFO STREAM k FULL",
             "XINFO CONSUMERS k g",
@@ -60,16 +61,18 @@ const MADE: &[&str] = &[
     "RPUSH k a 2 c",
     "SADD k a 2",
     "ZADD k 1.5 a -inf b",
+    "JSON.SET k $ [1,2.5,{},null]",
     "XADD k 1-1 f v\nXADD k 2-0 f 300 g w\nXADD k 3-0 f v\nXGROUP CREATE k g 0\n\
      XREADGROUP GROUP g c COUNT 2 STREAMS k >\nXDEL k 1-1",
 ];
 
-/// Forms that only Redis writes: LZF, an intset, a ziplist, and listpacks.
+/// Forms that only Redis writes: LZF, an intset, a ziplist, listpacks, and JSON as CBOR.
 const PACKED: &[&[u8]] = &[
     b"\x00\xc3\x05\x14\x00a\xe0\x0a\x00",
     b"\x0b\x0c\x02\0\0\0\x02\0\0\0\x01\0\x02\0",
     b"\x0d\x10\x10\0\0\0\x0d\0\0\0\x02\0\0\x01f\x03\xf2\xff",
     b"\x11\x0c\x0c\0\0\0\x02\0\x81a\x02\x07\x01\xff",
+    b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x04\x05\x08\xa1\x61a\xd8\x40\x42\x01\xff\0",
     b"\x12\x01\x02\x0c\x0c\0\0\0\x02\0\x81a\x02\x07\x01\xff",
 ];
 

@@ -171,7 +171,7 @@ fn a_torn_end_is_dropped_with_its_transaction_and_named() {
 #[test]
 fn a_command_that_cannot_be_replayed_stops_the_import_before_any_write() {
     for line in [
-        "json.set j $ 1",
+        "bf.add b 1",
         "eval x 0",
         "lpush a 1",
         "sort l by w* store d",
@@ -183,7 +183,7 @@ fn a_command_that_cannot_be_replayed_stops_the_import_before_any_write() {
             "{line}"
         );
         let (all, result) = items(&input, true);
-        match line.starts_with("json") {
+        match line.starts_with("bf.") {
             true => assert!(matches!(
                 &all[..],
                 [Item::Left(Left::Key { .. }), Item::Record(_)]

@@ -104,7 +104,9 @@ impl Changes<'_> {
         let was_newer = before.and_then(|before| before.value.newer());
         let is_paged = touched.now.as_ref().is_some_and(|now| now.is_paged);
         let is_timed = touched.now.as_ref().and_then(Value::lifetimes).is_some();
-        ledger.count_newer(self.rows, key, [was_newer, Newer::of(is_paged, is_timed)])?;
+        let is_newer =
+            (touched.now.as_ref()).and_then(|now| Newer::of(now.kind, is_paged, is_timed));
+        ledger.count_newer(self.rows, key, [was_newer, is_newer])?;
         let was_one = before.is_some_and(|before| before.value.kind() != Kind::String);
         if was_one || (touched.now.as_ref()).is_some_and(|now| now.kind != Kind::String) {
             report.collections.push(Bytes::copy_from_slice(key));

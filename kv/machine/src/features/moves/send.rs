@@ -47,7 +47,8 @@ impl Moves {
             attempt, mut round, ..
         } = row.rounds;
         let is_beyond = feed::is_beyond(rows, (shard, row.incarnation), level)?;
-        if is_beyond && !row.frozen || chunk::is_beyond(rows, shard, row, level)? {
+        if is_beyond && !row.frozen || chunk::is_beyond(rows, shard, row, (shards.level(), level))?
+        {
             return Ok(PullReply::NotYet);
         }
         if row.frozen && (is_beyond || asked.attempt == FROZEN_FIRST) {

@@ -13,9 +13,13 @@ mod variants;
 use groups::{Entry, Groups};
 use kv_machine::backup;
 use kv_machine::command::Command;
+use kv_machine::record::{Record, Value};
+use kv_redis::collection::Content;
+use kv_redis::commands::keys::RestoreCollection;
 use kv_redis::table::{self, Action};
 use kv_wire::step::{Ending, Step};
 use kv_wire::txn::TxnId;
+use raft::session::Seq;
 use variants::Variants;
 
 /// The level of the last release.
@@ -70,7 +74,41 @@ fn later_commands() -> Vec<Command> {
         newest_ms: None,
         keep: Vec::new(),
     };
+    let restore = RestoreCollection {
+        key: "k".into(),
+        payload: kv_redis::dump::write_collection(&Content::Json("1".into())),
+        lifetime: kv_redis::op::Lifetime::Unlimited,
+        replace: false,
+    };
+    let document = Record {
+        key: "k".into(),
+        version,
+        expiry: None,
+        value: Value::Head(kv_redis::Kind::Json, "head".into()),
+    };
+    let (shard, num) = (home, 2);
     vec![
+        Command::Execute {
+            shard,
+            ops: vec![kv_wire::api::Op::Redis(restore.into())],
+        },
+        Command::FreezeFor {
+            shard,
+            num,
+            turn: None,
+            level: 4,
+        },
+        Command::Backup(backup::Step::Load(backup::Load {
+            shard,
+            seq: Seq {
+                session: 1,
+                seq: 1,
+                acked: 0,
+            },
+            unix_ms: 0,
+            keep_existing: false,
+            records: vec![document],
+        })),
         round(commit),
         round(Ending::Effects(Box::default())),
         Command::Backup(cut),

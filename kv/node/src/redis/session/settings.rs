@@ -248,7 +248,7 @@ impl Session {
             ("id", Reply::Integer(self.client.id as i64)),
             ("mode", Reply::bulk(self.port.mode())),
             ("role", Reply::bulk(role)),
-            ("modules", Reply::Array(Vec::new())),
+            ("modules", kv_redis::commands::server::modules()),
         ];
         Reply::Map(
             pairs

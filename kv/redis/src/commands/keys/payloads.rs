@@ -95,11 +95,11 @@ pub struct RestoreCollection {
 }
 
 impl RestoreCollection {
-    /// `is_newer`: it has come as [`Writes::RestoreNewer`](super::Writes::RestoreNewer).
+    /// `level`: that of the variant of [`Writes`](super::Writes) as which it has come.
     pub(crate) fn execute<K: KeyspaceMut>(
         &self,
         db: &mut K,
-        is_newer: bool,
+        level: u32,
     ) -> Result<Reply, K::Error> {
         let room = (8 * MAX_VALUE).max(3 * db.capacity());
         let key = &self.key;
@@ -109,7 +109,7 @@ impl RestoreCollection {
         db.spend(256 * self.payload.len() as u64)?;
         let read = |room| match dump::read_logged(&self.payload, room) {
             // As in the release, which does not know these types.
-            Ok(_) if dump::is_newer(&self.payload) && !is_newer => Err(dump::PayloadError::Value),
+            Ok(_) if dump::level(&self.payload) > level => Err(dump::PayloadError::Value),
             content => content,
         };
         let mut content = read((64 * self.payload.len()).min(room));

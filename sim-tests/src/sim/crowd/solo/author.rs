@@ -24,7 +24,7 @@ impl Style {
     /// A round has keys of one or two kinds. `most`: see [`Author::most`].
     pub(super) fn draw(prefix: &str, most: u64) -> Style {
         let mut rng = Rng::new(random_u64());
-        let kinds = [(); 2].map(|()| char::from(rng.pick(b"TTTHHLLSSZZXXXNGOPU")));
+        let kinds = [(); 2].map(|()| char::from(rng.pick(b"TTTHHLLSSZZXXXJJNGOPU")));
         let with = |is_wanted: &dyn Fn(&Pattern) -> bool| {
             Vec::from_iter(patterns::all().filter(is_wanted))
         };
@@ -32,7 +32,7 @@ impl Style {
         let fills = Vec::from_iter(own.iter().copied().filter(|it| it.row.has("denyoom")));
         let mut lists = vec![fills, own.clone(), own, with(&|it| it.names('K'))];
         lists.extend(vec![with(&|it| it.names('C')); rng.pick(&[0, 0, 1, 4])]);
-        let mut any = String::from_iter(kinds.iter().filter(|kind| "THLSZX".contains(**kind)));
+        let mut any = String::from_iter(kinds.iter().filter(|kind| "THLSZXJ".contains(**kind)));
         any.extend(any.is_empty().then_some('T'));
         let names = any
             .chars()
@@ -114,6 +114,7 @@ impl Style {
                 Kind::Set => "smembers #",
                 Kind::SortedSet => "zrange # 0 -1 withscores",
                 Kind::Stream => "xrange # - +",
+                Kind::Json => "json.get #",
             };
             let key = key.escape_ascii().to_string();
             [read, "pttl #"].map(|line| Command::of(&line.replace('#', &key)))
