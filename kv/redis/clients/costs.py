@@ -1,9 +1,10 @@
-"""What collections, scripts and blocking commands cost on the proxy port of a leader.
+"""What collections, JSON, scripts and blocking commands cost on the proxy port of a leader.
 
 Starts a cluster of two groups, and prints figures. Needs redis-py and redis-benchmark.
 """
 
 import argparse
+import json
 import random
 import socket
 import subprocess
@@ -42,6 +43,28 @@ def rates(redis: Redis, port: int) -> None:
         seen.setdefault(line.split()[0], []).append(float(row.split('"')[3]))
     for name, each in seen.items():
         print(f"{name}: {median(each):.0f} a second, {median(each) / median(seen['set']):.2f} of SET")
+
+
+def documents(redis: Redis, port: int) -> None:
+    """A document of 1 KiB as JSON and as a string, with 64 connections; the median of three rounds."""
+    items = [{"id": 1000 + n, "name": f"item-{n:012}", "price": n + 0.25, "sold": True} for n in range(14)]
+    text = json.dumps({"count": 0, "items": items, "note": ""}, separators=(",", ":"))
+    text = text[:-2].ljust(1022, "x") + text[-2:]
+    string, document = "{b}s__rand_int__", "{b}j__rand_int__"
+    lines = [f"set {string} {text}", f"json.set {document} $ {text}", f"json.numincrby {document} $.count 1",
+             f"get {string}", f"json.get {document}", f"json.get {document} $.items[3].name"]
+    with redis.pipeline(transaction=False) as each:
+        for n in range(10_000):
+            each.execute_command("json.set", f"{{b}}j{n:012}", "$", text)
+        each.execute()
+    seen: dict[str, list[float]] = {}
+    for line in 3 * lines:
+        command = f"redis-benchmark -p {port} -c 64 -n 50000 -r 10000 --csv {line}".split()
+        row = subprocess.check_output(command, text=True).splitlines()[-1]
+        seen.setdefault(line, []).append(float(row.split('","')[-7]))
+    for at, line in enumerate(lines):
+        rate, plain = median(seen[line]), median(seen[lines[at - at % 3]])
+        print(f"{line.replace(text, '…')}: {rate:.0f} a second, {rate / plain:.2f} of the string's")
 
 
 def waking(redis: Redis, port: int) -> None:
@@ -91,7 +114,7 @@ def sizes(redis: Redis, port: int) -> None:
 
 
 def main() -> None:
-    parts = {part.__name__: part for part in (rates, waking, sizes)}
+    parts = {part.__name__: part for part in (rates, documents, waking, sizes)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--kvctl", default="target/release/kvctl", type=Path)
     parser.add_argument("--port", default=17000, type=int, help="as of `kvctl up`")
