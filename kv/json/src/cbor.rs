@@ -1,14 +1,14 @@
 //! A document as Redis 8.8 writes it into its files: CBOR (RFC 8949) with definite lengths, in
 //! which an array of numbers of one type is a typed array (RFC 8746).
 
-use crate::{MAX_DEPTH, Number, Value};
+use crate::{MAX_DEPTH, MAX_VALUES, Number, Value};
 
 /// The tag that Redis gives an array of bfloat16.
 const BRAIN_FLOATS: u64 = 0x10000;
 
 /// Reads a document. `None`: it is none.
 pub fn read(mut bytes: &[u8]) -> Option<Value<'_>> {
-    value(&mut bytes, 0).filter(|_| bytes.is_empty())
+    value(&mut bytes, 0, &mut { MAX_VALUES }).filter(|_| bytes.is_empty())
 }
 
 /// The major type of an item, the five bits behind that, and its number.
@@ -27,7 +27,9 @@ fn head(rest: &mut &[u8]) -> Option<(u8, u8, u64)> {
     Some((first >> 5, first & 31, number))
 }
 
-fn value<'a>(rest: &mut &'a [u8], depth: usize) -> Option<Value<'a>> {
+/// `left` counts down the values that may still come.
+fn value<'a>(rest: &mut &'a [u8], depth: usize, left: &mut usize) -> Option<Value<'a>> {
+    *left = left.checked_sub(1)?;
     let (major, minor, number) = head(rest)?;
     Some(match (major, minor) {
         (0, _) => Value::Number(Number::unsigned(number)),
@@ -40,18 +42,18 @@ fn value<'a>(rest: &mut &'a [u8], depth: usize) -> Option<Value<'a>> {
         (4..=6, _) if depth >= MAX_DEPTH => return None,
         (4, _) => Value::Array(
             (0..number)
-                .map(|_| value(rest, depth + 1))
+                .map(|_| value(rest, depth + 1, left))
                 .collect::<Option<_>>()?,
         ),
         (5, _) => {
-            let member = |_| match value(rest, depth + 1)? {
-                Value::String(name) => Some((name, value(rest, depth + 1)?)),
+            let member = |_| match value(rest, depth + 1, &mut 1)? {
+                Value::String(name) => Some((name, value(rest, depth + 1, left)?)),
                 _ => None,
             };
             Value::object((0..number).map(member).collect::<Option<_>>()?)
         }
         (6, _) => match head(rest)? {
-            (2, _, len) => typed(number, rest.split_off(..len as usize)?)?,
+            (2, _, len) => typed(number, rest.split_off(..len as usize)?, left)?,
             _ => return None,
         },
         (7, 20 | 21) => Value::Bool(minor == 21),
@@ -80,7 +82,7 @@ fn float(bits: u64, width: usize) -> Value<'static> {
 }
 
 /// An array of little-endian numbers.
-fn typed(tag: u64, bytes: &[u8]) -> Option<Value<'static>> {
+fn typed(tag: u64, bytes: &[u8], left: &mut usize) -> Option<Value<'static>> {
     let width = match tag {
         64 | 72 => 1,
         69..=71 | 77..=79 => 1 << (tag & 3),
@@ -100,6 +102,7 @@ fn typed(tag: u64, bytes: &[u8]) -> Option<Value<'static>> {
             _ => float(bits, width),
         }
     };
+    *left = left.checked_sub(bytes.len() / width)?;
     let is_whole = bytes.len().is_multiple_of(width);
     is_whole.then(|| Value::Array(bytes.chunks(width).map(number).collect()))
 }

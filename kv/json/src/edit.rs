@@ -38,18 +38,6 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Sorts the members of all its objects by their names.
-    pub fn sort(&mut self) {
-        match self {
-            Value::Array(elements) => elements.iter_mut().for_each(Value::sort),
-            Value::Object(members) => {
-                members.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-                members.iter_mut().for_each(|(_, value)| value.sort());
-            }
-            _ => {}
-        }
-    }
-
     /// Applies a merge patch of RFC 7396.
     pub fn merge(&mut self, patch: &Value<'a>) {
         let Value::Object(changes) = patch else {

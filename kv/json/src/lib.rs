@@ -26,6 +26,8 @@ pub use value::{Members, Number, Value};
 
 /// Most bytes of a document, as compact text.
 pub const MAX_BYTES: usize = 8 << 20;
+/// Most values in it. Each takes up to 56 bytes in memory, and two as text.
+pub const MAX_VALUES: usize = 1 << 20;
 /// Most arrays and objects within each other. It is the limit of the parser.
 pub const MAX_DEPTH: usize = 127;
 
@@ -37,6 +39,10 @@ impl<T: std::fmt::Display> From<T> for Error {
     fn from(text: T) -> Error {
         Error(text.to_string())
     }
+}
+
+fn too_many_values() -> Error {
+    format!("a document has at most {MAX_VALUES} values").into()
 }
 
 /// Is told of work before it is done, and may forbid it. A unit is about the copying of a byte.

@@ -140,6 +140,15 @@ impl<'a> Path<'a> {
     }
 }
 
+/// The character that stands behind a backslash as `u00fc`, or as a pair of those, and its bytes.
+fn unicode(rest: &str) -> Option<(usize, char)> {
+    [5, 11].into_iter().find_map(|len| {
+        let escape = rest.get(..len).filter(|it| it.starts_with('u'))?;
+        let meant = serde_json::from_str(&format!("\"\\{escape}\"")).ok()?;
+        Some((len, meant))
+    })
+}
+
 /// After a failure, `rest` begins where that was.
 struct Parser<'a> {
     rest: &'a str,
@@ -229,7 +238,7 @@ impl<'a> Parser<'a> {
         Some(sign * digits.parse().unwrap_or(i64::MAX))
     }
 
-    /// A backslash escapes the quote and itself. Before anything else it stays, for patterns.
+    /// A backslash escapes the quote, itself and [`unicode`]. Otherwise it stays, for patterns.
     fn string(&mut self) -> Option<Cow<'a, str>> {
         let quote = ['"', '\'']
             .into_iter()
@@ -239,6 +248,11 @@ impl<'a> Parser<'a> {
             match chars.next()? {
                 end if end == quote => break,
                 '\\' if chars.as_str().starts_with([quote, '\\']) => text.extend(chars.next()),
+                '\\' => {
+                    let (len, meant) = unicode(chars.as_str()).unwrap_or((0, '\\'));
+                    text.push(meant);
+                    chars = chars.as_str()[len..].chars();
+                }
                 other => text.push(other),
             }
         }

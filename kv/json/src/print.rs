@@ -1,6 +1,6 @@
 //! Values as text.
 
-use crate::{Error, MAX_BYTES, MAX_DEPTH, Number, Value};
+use crate::{Error, MAX_BYTES, MAX_DEPTH, MAX_VALUES, Number, Value, too_many_values};
 use std::io::Write;
 
 /// What `JSON.GET` puts between the parts of a text. By default nothing.
@@ -18,11 +18,11 @@ impl Value<'_> {
     /// The compact text of a document. `expected` is about its length.
     ///
     /// # Errors
-    /// It is too long or too deep.
+    /// It is too long or too deep, or has too many values.
     pub fn to_document(&self, expected: usize) -> Result<Vec<u8>, Error> {
         let mut printer = Printer::new(Style::default(), MAX_BYTES);
         printer.out.reserve(expected);
-        printer.deepest = MAX_DEPTH;
+        (printer.deepest, printer.values) = (MAX_DEPTH, MAX_VALUES);
         printer.value(self, 0).map(|()| printer.out)
     }
 }
@@ -70,6 +70,8 @@ struct Printer<'a> {
     out: Vec<u8>,
     limit: usize,
     deepest: usize,
+    /// So many may still come.
+    values: usize,
 }
 
 impl<'a> Printer<'a> {
@@ -79,6 +81,7 @@ impl<'a> Printer<'a> {
             out: Vec::new(),
             limit,
             deepest: usize::MAX,
+            values: usize::MAX,
         }
     }
 
@@ -90,6 +93,7 @@ impl<'a> Printer<'a> {
     }
 
     fn value(&mut self, value: &Value<'_>, depth: usize) -> Result<(), Error> {
+        self.values = self.values.checked_sub(1).ok_or_else(too_many_values)?;
         match value {
             Value::Null => self.out.extend_from_slice(b"null"),
             Value::Bool(true) => self.out.extend_from_slice(b"true"),
@@ -264,6 +268,21 @@ mod tests {
             deeper.to_document(0),
             Err("recursion limit exceeded".into())
         );
+    }
+
+    #[test]
+    fn a_document_with_too_many_values_is_neither_parsed_nor_printed() {
+        let most = format!("[{}0]", "0,".repeat(MAX_VALUES - 2));
+        let root = Value::parse(most.as_bytes()).unwrap();
+        assert!(root.to_document(0).is_ok());
+        assert_eq!(
+            Value::Array(vec![root]).to_document(0),
+            Err(too_many_values())
+        );
+        let error = Value::parse(format!("[{most}]").as_bytes())
+            .map(drop)
+            .unwrap_err();
+        assert!(error.0.starts_with(&too_many_values().0));
     }
 
     #[test]

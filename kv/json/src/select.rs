@@ -280,7 +280,7 @@ mod tests {
                 r#"$.ship-to['Zoë',"it's"]; $.ship-to["Zoë",'it\'s']"#,
                 "[z,0]",
             ),
-            ("$.ship-to.Zoë", "[z]"),
+            ("$.ship-to.Zoë; $.ship-to['Zo\\u00eb']", "[z]"),
             ("$.items[*].t.*; $..t[0]", "[x,y]"),
             ("$.none; $.a.b; $.a[0]; $.items.n; $.a[?@==1]; $a", "[]"),
             (

@@ -1,8 +1,10 @@
 //! A document in memory. Its strings are borrowed from its text where they have no escapes.
 
-use crate::Error;
-use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use crate::{Error, MAX_VALUES, too_many_values};
+use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use smallvec::SmallVec;
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
@@ -96,10 +98,15 @@ impl<'a> Value<'a> {
     /// Parses a text. Of members with one name, the last has the place of the first.
     ///
     /// # Errors
-    /// It is no JSON, or nested too deeply. The error names the place.
+    /// It is no JSON, or has too many values or levels. The error names the place.
     pub fn parse(text: &'a [u8]) -> Result<Value<'a>, Error> {
         let text = str::from_utf8(text).map_err(|_| "JSON must be UTF-8")?;
-        Ok(serde_json::from_str(text)?)
+        let (mut parser, left) = (
+            serde_json::Deserializer::from_str(text),
+            Cell::new(MAX_VALUES),
+        );
+        let value = Builder(&left).deserialize(&mut parser)?;
+        Ok(parser.end().map(|()| value)?)
     }
 
     /// What `JSON.TYPE` calls it.
@@ -150,24 +157,38 @@ impl<'a> Value<'a> {
     /// Whether two are the same, whatever the order of their members. With `by_value`, 1 equals
     /// 1.0. It costs no more than the lighter of them.
     pub fn equals(&self, other: &Value<'_>, by_value: bool) -> bool {
+        self.equals_by(other, &|own, other| {
+            (by_value || own.exact().is_some() == other.exact().is_some())
+                && own.compare(other) == Some(Ordering::Equal)
+        })
+    }
+
+    /// The same, where two floats may differ by this share of the larger.
+    pub fn resembles(&self, other: &Value<'_>, share: f64) -> bool {
+        self.equals_by(other, &|own, other| match (own, other) {
+            (Number::Float(own), Number::Float(other)) => {
+                (own - other).abs() <= share * own.abs().max(other.abs())
+            }
+            _ => own.exact().is_some() && own.exact() == other.exact(),
+        })
+    }
+
+    fn equals_by(&self, other: &Value<'_>, same: &dyn Fn(Number, Number) -> bool) -> bool {
         match (self, other) {
             (Value::Null, Value::Null) => true,
             (Value::Bool(own), Value::Bool(other)) => own == other,
-            (Value::Number(own), Value::Number(other)) => {
-                (by_value || own.exact().is_some() == other.exact().is_some())
-                    && own.compare(*other) == Some(Ordering::Equal)
-            }
+            (Value::Number(own), Value::Number(other)) => same(*own, *other),
             (Value::String(own), Value::String(other)) => own == other,
             (Value::Array(own), Value::Array(other)) if own.len() == other.len() => own
                 .iter()
                 .zip(other)
-                .all(|(own, other)| own.equals(other, by_value)),
+                .all(|(own, other)| own.equals_by(other, same)),
             (Value::Object(own), Value::Object(other)) if own.len() == other.len() => {
                 let other = BTreeMap::from_iter(other.iter().map(|(name, value)| (&**name, value)));
                 let is_there = |(name, value): &(Cow<'_, str>, Value<'_>)| {
                     other
                         .get(&**name)
-                        .is_some_and(|other| value.equals(other, by_value))
+                        .is_some_and(|other| value.equals_by(other, same))
                 };
                 own.iter().all(is_there)
             }
@@ -196,15 +217,22 @@ impl<'a> Value<'a> {
     }
 }
 
-impl<'de> Deserialize<'de> for Value<'de> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Value<'de>, D::Error> {
-        from.deserialize_any(Builder)
+/// Counts down the values that may still come.
+#[derive(Clone, Copy)]
+struct Builder<'c>(&'c Cell<usize>);
+
+impl<'de> DeserializeSeed<'de> for Builder<'_> {
+    type Value = Value<'de>;
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Value<'de>, D::Error> {
+        let left = self.0.get().checked_sub(1);
+        self.0
+            .set(left.ok_or_else(|| de::Error::custom(too_many_values().0))?);
+        from.deserialize_any(self)
     }
 }
 
-struct Builder;
-
-impl<'de> Visitor<'de> for Builder {
+impl<'de> Visitor<'de> for Builder<'_> {
     type Value = Value<'de>;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -240,21 +268,31 @@ impl<'de> Visitor<'de> for Builder {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<Value<'de>, A::Error> {
-        let mut elements = Vec::new();
-        while let Some(element) = from.next_element()? {
+        let mut elements = SmallVec::new();
+        while let Some(element) = from.next_element_seed(self)? {
             elements.push(element);
         }
-        Ok(Value::Array(elements))
+        Ok(Value::Array(exact(elements)))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<Value<'de>, A::Error> {
-        let mut members = Vec::new();
-        while let Some(name) = from.next_key()? {
+        let mut members = SmallVec::new();
+        while let Some(name) = from.next_key_seed(Builder(&Cell::new(1)))? {
             let Value::String(name) = name else {
                 return Err(de::Error::custom("key must be a string"));
             };
-            members.push((name, from.next_value()?));
+            members.push((name, from.next_value_seed(self)?));
         }
-        Ok(Value::object(members))
+        Ok(Value::object(exact(members)))
     }
+}
+
+/// Without spare room, which would be most of a document of small arrays and objects.
+fn exact<T>(all: SmallVec<[T; 4]>) -> Vec<T> {
+    if !all.spilled() {
+        let mut few = Vec::with_capacity(all.len());
+        few.extend(all);
+        return few;
+    }
+    all.into_boxed_slice().into_vec()
 }

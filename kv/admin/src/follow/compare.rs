@@ -87,7 +87,8 @@ pub(super) fn compare(
     };
     let is_same = match (theirs, ours) {
         (Value::String(one), Value::String(other)) => one == other || are_one_set([one, other]),
-        (Value::Collection(one), Value::Collection(other)) => one == other,
+        // Redis parses a float of JSON inexactly, by its last bits.
+        (Value::Collection(one), Value::Collection(other)) => one.resembles(&other, 1e-15),
         _ => false,
     };
     match is_same {
@@ -124,6 +125,16 @@ mod tests {
     }
 
     #[test]
+    fn a_document_may_be_shown_with_fewer_digits() {
+        let key = (
+            dump::write_collection(&Content::Json("[300.75]".into())),
+            None,
+        );
+        let with = |text| compare((Some(&key), Some(&Reply::bulk(text))), Some(&key), 10);
+        assert_eq!([with("[300.8]"), with("[310.8]")], [None, Some(Value)]);
+    }
+
+    #[test]
     fn only_what_a_client_could_tell_apart_differs() {
         let string = |value: &[u8], deadline| Some((dump::write(value), deadline));
         let of = |content| Some((dump::write_collection(&content), None));
@@ -142,6 +153,13 @@ mod tests {
             (string(b"1", None), string(b"1", None), None),
             (string(b"1", None), string(b"2", None), Some(Value)),
             (json(r#"[{"a":1,"b":2}]"#), json(r#"[{"b":2,"a":1}]"#), None),
+            (
+                json("0.043483368260993124"),
+                json("0.04348336826099312"),
+                None,
+            ),
+            (json("0.6"), json("0.60009765625"), Some(Value)),
+            (json("1"), json("1.0"), Some(Value)),
             (json("[1,2]"), json("[2,1]"), Some(Value)),
             (
                 string(b"1", Some(11)),

@@ -70,9 +70,11 @@ pub(super) fn agrees(content: &Content, reply: &Reply, unix_ms: u64) -> bool {
                 pairs.map(|(member, score)| (member, double::parse(score).map(bits))),
             )
         }
+        // Redis 8.8 keeps an array of floats in as few as 8 bits of precision if none is lost, and
+        // then prints only the digits that those need.
         Content::Json(_) => {
-            let answered = Content::Json(Bytes::copy_from_slice(bulk(reply)));
-            answered.replicated(unix_ms) == content.clone().replicated(unix_ms)
+            let shown = Content::Json(Bytes::copy_from_slice(bulk(reply)));
+            content.resembles(&shown, 1.0 / 128.0)
         }
         Content::Stream(history) => {
             let is_entry = |((id, words), entry): ((Bytes, &[Bytes]), &Reply)| matches!(elements(entry), [own, fields] if id == bulk(own) && words.iter().map(|word| &word[..]).eq(elements(fields).iter().map(bulk)));

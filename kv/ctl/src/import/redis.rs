@@ -310,6 +310,9 @@ fn values(
         }
         let (change, flaw) = match is_string {
             true => (Ok(Change::Set(value, lifetime)), "long value"),
+            false if kv_redis::dump::is_json(&value) => {
+                (Change::of_payload(value, lifetime), file::BEYOND_JSON)
+            }
             false => (Change::of_payload(value, lifetime), "unknown encoding"),
         };
         match change.and_then(|change| Record::new(0, key.clone(), change)) {

@@ -103,15 +103,7 @@ impl Content {
     pub fn replicated(mut self, unix_ms: u64) -> Option<Content> {
         match &mut self {
             Content::Hash(pairs) => pairs.sort_unstable(),
-            Content::List(_) => {}
-            // In Redis, the last member of an object takes the place of one that is removed.
-            Content::Json(text) => {
-                let sorted = kv_json::Value::parse(text).and_then(|mut root| {
-                    root.sort();
-                    root.to_document(text.len())
-                });
-                *text = sorted.map_or(text.clone(), Bytes::from);
-            }
+            Content::List(_) | Content::Json(_) => {}
             Content::Set(members) => members.sort_unstable(),
             Content::SortedSet(all) => all.sort_unstable_by(|one, other| one.0.cmp(&other.0)),
             Content::Stream(History { groups, .. }) => {
@@ -138,6 +130,18 @@ impl Content {
             }
         }
         Some(self)
+    }
+
+    /// Whether two are equal, but for the order of members in JSON, which Redis changes when it
+    /// removes one, and for this share of each float there.
+    pub fn resembles(&self, other: &Content, share: f64) -> bool {
+        let (Content::Json(one), Content::Json(other)) = (self, other) else {
+            return self == other;
+        };
+        let parsed = kv_json::Value::parse(one)
+            .ok()
+            .zip(kv_json::Value::parse(other).ok());
+        parsed.is_some_and(|(one, other)| one.resembles(&other, share))
     }
 
     /// The same as a group of this feature level stores it.

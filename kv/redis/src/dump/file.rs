@@ -6,11 +6,15 @@ use super::modules::{self, MODULE};
 use super::packed::BackLength;
 use super::rdb::{Input, put_length, put_string};
 use super::{LIBRARY, PayloadError, STRING, has_deadlines, is_disputed, read_collection};
+use crate::Kind;
 use crate::collection::Content;
 use bytes::Bytes;
 
 /// Bytes of the header.
 pub const HEADER: usize = 9;
+
+/// What a document is called that no key can hold here.
+pub const BEYOND_JSON: &str = "JSON beyond its limits";
 
 const SLOT_SIZES: u8 = 244;
 const MODULE_DATA: u8 = 247;
@@ -93,7 +97,7 @@ pub enum Value {
     Collection(Content),
     /// One without elements, which Redis skips too.
     Empty,
-    /// A type of a module, by its name. Also a JSON document that is too large or too deep.
+    /// A type of a module, by its name. Or else [`BEYOND_JSON`].
     Module(String),
 }
 
@@ -193,6 +197,7 @@ impl Parser<'_> {
             STRING => self.input.string().map(Value::String),
             MODULE => Some(match modules::read(&mut self.input)? {
                 (_, Some(document)) => Value::Collection(document),
+                (name, None) if name == Kind::Json.name() => Value::Module(BEYOND_JSON.into()),
                 (name, None) => Value::Module(name),
             }),
             _ if is_known => match collections::read_in_file(kind, &mut self.input)? {
@@ -375,6 +380,6 @@ mod tests {
             );
         }
         let unknown = value(&key(b"\x09\x05\x03[1]\x00"), REDIS);
-        assert_eq!(unknown, Ok(Value::Module("ReJSON-RL".into())));
+        assert_eq!(unknown, Ok(Value::Module(BEYOND_JSON.into())));
     }
 }

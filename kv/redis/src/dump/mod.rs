@@ -14,6 +14,8 @@ mod packed;
 mod rdb;
 mod streams;
 
+pub use modules::is_json;
+
 use crate::collection::Content;
 use bytes::Bytes;
 use packed::BackLength;

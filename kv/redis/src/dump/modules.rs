@@ -21,7 +21,7 @@ const TEXT: u64 = 3;
 const STRING: u8 = 5;
 
 /// Whether a payload claims to have a JSON document.
-pub(super) fn is_json(payload: &[u8]) -> bool {
+pub fn is_json(payload: &[u8]) -> bool {
     let mut input = Input::new(payload, 0);
     input.byte() == Some(MODULE) && input.length().is_some_and(|id| id >> 10 == JSON >> 10)
 }

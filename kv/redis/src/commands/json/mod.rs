@@ -14,6 +14,7 @@ use crate::Reply;
 
 const LEVEL: Level = Level(5);
 const READS: &[&str] = &["RO access"];
+const SETS: &[&str] = &["RW update"];
 const CHANGES: &[&str] = &["RW access update"];
 
 /// The rows of this family.
@@ -21,13 +22,13 @@ const CHANGES: &[&str] = &["RW access update"];
 pub(super) const COMMANDS: &[Command] = &[
     command("json.set", -4, "write denyoom", (1, 1, 1), "write json slow", "8.0.0", "json", "Set the JSON value at a path")
         .like("J $|. o; J q v nx|xx?")
-        .using(CHANGES).executed(LEVEL, writes::set),
+        .using(SETS).executed(LEVEL, writes::set),
     command("json.mset", -4, "write denyoom", (1, -1, 3), "write json slow", "8.0.0", "json", "Set JSON values in several keys at once")
         .like("J,$,o|J,q,v J,$,o|J,q,v?")
-        .using(CHANGES).executed(LEVEL, writes::set_several),
+        .using(SETS).executed(LEVEL, writes::set_several),
     command("json.merge", -4, "write denyoom", (1, 1, 1), "write json slow", "8.0.0", "json", "Merge a patch into the JSON values at a path")
         .like("J q v")
-        .using(CHANGES).executed(LEVEL, writes::merge),
+        .using(SETS).executed(LEVEL, writes::merge),
     command("json.del", -2, "write", (1, 1, 1), "write json slow", "8.0.0", "json", "Delete the JSON values at a path")
         .like("J q")
         .using(&["RW delete"]).executed(LEVEL, writes::delete),

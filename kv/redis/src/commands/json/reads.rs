@@ -117,7 +117,8 @@ fn nested(cx: &Cx, value: &Value<'_>) -> Run<Reply> {
         let first = std::iter::once(Ok(Reply::Simple(first.into())));
         first.chain(rest).collect::<Run<_>>().map(Reply::Array)
     };
-    cx.copies(0)?;
+    // It limits the memory of a reply, which has an allocation or two for each value.
+    cx.copies(128)?;
     match value {
         Value::Null => Ok(Reply::Null),
         Value::Bool(value) => Ok(Reply::Simple(value.to_string())),
