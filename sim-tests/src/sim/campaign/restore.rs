@@ -4,12 +4,13 @@
 use crate::sim::archives::Vault;
 use crate::sim::backups::Shelf;
 use crate::sim::crowd::ASIDE;
+use crate::sim::cuts::Cut;
 use crate::sim::{KvCluster, Recorder};
 use bytes::Bytes;
 use kv_admin::archive::ArchiveOptions;
 use kv_admin::backup::{BackupOptions, RestoreOptions, restore};
-use kv_machine::record::Record;
-use kv_redis::database;
+use kv_machine::record::{Record, Value};
+use kv_redis::{Protocol, Reply, database};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use world::random::random_u64;
@@ -23,7 +24,7 @@ const BACKUP: BackupOptions = BackupOptions {
 /// # Panics
 /// When the restore fails, or a key differs afterwards.
 pub(super) async fn is_exact(cluster: &KvCluster, recorder: &Recorder) {
-    let Some((disk, kept)) = recorder.largest_backup(|cut| (cut.disk.clone(), cut.keys.clone()))
+    let Some((disk, kept)) = recorder.largest_backup(|cut| (cut.disk.clone(), contents(cut)))
     else {
         return;
     };
@@ -43,7 +44,7 @@ pub(super) async fn is_exact(cluster: &KvCluster, recorder: &Recorder) {
     let (shelf, again) = (Shelf::default(), Recorder::default());
     let taken = cluster.back_up(&shelf, BACKUP, &again, &drop).await;
     taken.unwrap_or_else(|error| panic!("I33: a backup of the healed cluster has failed: {error}"));
-    let differing = again.largest_backup(|cut| difference(&kept, &cut.keys));
+    let differing = again.largest_backup(|cut| difference(&kept, &contents(cut)));
     if let Some(difference) = differing.flatten() {
         panic!("I33: a restore has made {difference:.900}");
     }
@@ -72,6 +73,23 @@ pub(super) async fn archive_goes_on(cluster: &KvCluster, vault: &Vault) {
     verified.unwrap_or_else(|error| panic!("I61: the archive is not intact: {error}"));
 }
 
+/// The keys of a backup, with what `DUMP` makes of a collection in place of its head. A head has
+/// few elements, and also counts pages that are cut off and yet to be freed.
+fn contents(cut: &Cut) -> BTreeMap<Bytes, Record> {
+    let (mut keys, mut collections) = (cut.keys.clone(), cut.collections.clone());
+    for (key, record) in &mut keys {
+        if let Value::Head(_, head) = &mut record.value
+            && database::of(key) != ASIDE[3]
+        {
+            match collections.run(&["dump".into(), key.clone()], Protocol::V2) {
+                Reply::Bulk(payload) => *head = payload,
+                other => panic!("I33: a backup has {other:?} for {key:?}"),
+            }
+        }
+    }
+    keys
+}
+
 /// The first key that is not as it was. What has a deadline may be gone, and so may the fields in
 /// the database that the crowd has for them.
 fn difference(kept: &BTreeMap<Bytes, Record>, found: &BTreeMap<Bytes, Record>) -> Option<String> {
@@ -97,7 +115,7 @@ fn a_key_that_is_lost_changed_or_new_is_noticed() {
             key: (*key).into(),
             version: 1,
             expiry: None,
-            value: kv_machine::record::Value::String((*value).into()),
+            value: Value::String((*value).into()),
         };
         BTreeMap::from_iter(all.iter().map(record).map(|one| (one.key.clone(), one)))
     };

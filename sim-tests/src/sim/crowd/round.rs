@@ -271,7 +271,8 @@ impl Round {
         // Servers round to milliseconds.
         let (doubts, slack) = (self.doubts, 2000 + 1000 * self.doubts.skew_ms);
         let shown = op.steps.iter().find_map(|step| match step {
-            (Step::Time(_), Seen::Number(us)) => Some(*us as u64),
+            // A clock that is behind can show a time before the run began.
+            (Step::Time(_), Seen::Number(us)) => u64::try_from(*us).ok(),
             _ => None,
         });
         let (called, calm) = (op.called, CALM.as_micros() as u64);
