@@ -111,6 +111,8 @@ async fn a_cut_has_what_changed_and_little_else() {
         // The pages stay where they are, and belong to another key.
         ("rename {a}l {a}m", 70_000),
         ("rpush {a}l a;rename {a}m {a}l;rename {a}l {a}n", 140_000),
+        ("copy {a}n {a}o;lset {a}o 200 other", 70_000),
+        ("rename {a}o {a}n", 70_000),
         ("getrange p 0 1;set p short;set {a}n text;del s", 1000),
     ] {
         let (bytes, cut) = archived.after(change).await;

@@ -80,10 +80,12 @@ async fn keys_with_one_time_of_day_vanish_together_beside_a_slow_group() {
             (due - unix_ms() - WAIT * 3 / 4) as u64,
         ))
         .await;
-        let script = "eval redis.call('incr',KEYS[3])return{redis.call('exists',KEYS[1]),redis.call('exists',KEYS[2])} 3";
-        let line = format!("{script} {low} {high} {{{high}}}n");
-        let seen = ask(&mut slow_second_group(&at).await, &line).await;
-        assert_eq!(seen, Reply::Array(vec![Reply::Integer(0); 2]));
+        let lines = format!("multi;set {{{low}}}n 1;set {{{high}}}n 1;exists {low} {high};exec");
+        let seen = ask(&mut slow_second_group(&at).await, &lines).await;
+        assert_eq!(
+            seen,
+            Reply::Array(vec![Reply::ok(), Reply::ok(), Reply::Integer(0)])
+        );
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;

@@ -4,7 +4,7 @@ use super::harness::{One, put};
 use super::redis::op;
 use bytes::Bytes;
 use kv_machine::KvMachine;
-use kv_machine::archive::Stamp;
+use kv_machine::archive::{Compared, Edit, Stamp, Wanted};
 use kv_machine::backup::{Held, History, Load, Loaded, Step, Stepped};
 use kv_machine::command::{Ack, Command, Enter};
 use kv_machine::kept::{LEASE, MAX_AGE, MAX_KEPT};
@@ -336,6 +336,37 @@ fn an_archiver_has_three_states_of_its_own_for_a_day() {
     assert_eq!(ids(), [1, 3, 6]);
     kept.take_expired(start + MAX_AGE);
     assert_eq!(ids(), [0; 0]);
+}
+
+#[test]
+fn a_key_that_is_overwritten_and_has_expired_is_in_the_difference() {
+    let mut member = Member(One::at_level(5), Arc::default());
+    member.reload();
+    let mut state = |id: u128, line: &str| {
+        member.say(line);
+        // Each entry takes a millisecond.
+        member.say("set other v");
+        member.say("del other");
+        let Stepped::Held(Held { index, .. }) = member.step(cut(id, (7, id as u64), &[1])) else {
+            panic!("no hold {id}");
+        };
+        member.step(Step::Resume { id, index });
+        member.1.kept().get(id, index).expect("it is kept")
+    };
+    let (old, new) = (state(1, "set k old"), state(2, "set k new px 1"));
+    assert_eq!(member.get("k"), None);
+    let wanted = Wanted {
+        state: (2, 0),
+        since: Some((1, 0)),
+        shard: 0,
+        after: None,
+        again: Vec::new(),
+    };
+    let Some(Ok(Compared::Edits(found))) = new.compare(Some(&old), &wanted) else {
+        panic!("no difference");
+    };
+    let is_new = |edit: &Edit| matches!(edit, Edit::Put(record) if record.key == "k" && record.expiry.is_some());
+    assert!(found.edits.iter().any(is_new), "{found:?}");
 }
 
 #[test]

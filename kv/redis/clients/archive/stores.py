@@ -35,8 +35,9 @@ class Archive:
         )
         if s3_port:
             self.start_server()
-            shell = [os.environ["WEED"], "shell", f"-master=127.0.0.1:{s3_port + 1}"]
-            subprocess.run(shell, input=b"s3.bucket.create -name holdfast\n", capture_output=True, check=True)
+            shell = [os.environ["WEED"], "shell", f"-master=127.0.0.1:{s3_port + 1}.{s3_port + 5}"]
+            create = b"s3.bucket.create -name holdfast\n"
+            subprocess.run(shell, input=create, capture_output=True, check=True, timeout=60)
 
     def start_server(self) -> None:
         assert self.port

@@ -165,7 +165,8 @@ async fn cuts_that_do_not_lead_to_the_next_base_fail_verification() {
 
 #[simulated::test]
 async fn a_slow_group_pauses_the_others_once_in_each_interval() {
-    let archived = Archived::with(OPTIONS).await;
+    let every = Duration::from_secs(8);
+    let archived = Archived::with(ArchiveOptions { every, ..OPTIONS }).await;
     let (cluster, at) = (&archived.cluster, archived.cluster.clone());
     let first = cluster.config().await.shards[0].expect("an owner");
     let slow = Vec::from_iter(
@@ -182,7 +183,7 @@ async fn a_slow_group_pauses_the_others_once_in_each_interval() {
     let waits = cluster.nodes.run(async move {
         let (mut redis, [key, _]) = (proxy(first).await, two_keys(&at).await);
         let (start, mut waits) = (trace::now_us(), 0);
-        while trace::now_us() < start + 20_000_000 {
+        while trace::now_us() < start + 3 * every.as_micros() as u64 {
             let since = trace::now_us();
             assert_eq!(ask(&mut redis, &format!("set {key} v")).await, Reply::ok());
             waits += u32::from(trace::now_us() > since + 150_000);
@@ -190,7 +191,7 @@ async fn a_slow_group_pauses_the_others_once_in_each_interval() {
         waits
     });
     let waits = waits.await;
-    assert!((2..=11).contains(&waits), "{waits}");
+    assert!((2..=4).contains(&waits), "{waits}");
     slow.iter().for_each(|disk| disk.set_options(usual.clone()));
     archived.after("set k v").await;
     archived.finish().await;
