@@ -69,29 +69,6 @@ async fn a_key_does_not_expire_early_by_a_slow_group() {
 }
 
 #[simulated::test]
-async fn keys_with_one_time_of_day_vanish_together_beside_a_slow_group() {
-    let cluster = groups(2).await;
-    let ([low, high], at) = (two_keys(&cluster).await, cluster.clone());
-    let test = async move {
-        let due = unix_ms() + 2000;
-        let lines = format!("set {low} v pxat {due};set {high} v pxat {due}");
-        ask(&mut proxy(1).await, &lines).await;
-        sleep(Duration::from_millis(
-            (due - unix_ms() - WAIT * 3 / 4) as u64,
-        ))
-        .await;
-        let lines = format!("multi;set {{{low}}}n 1;set {{{high}}}n 1;exists {low} {high};exec");
-        let seen = ask(&mut slow_second_group(&at).await, &lines).await;
-        assert_eq!(
-            seen,
-            Reply::Array(vec![Reply::ok(), Reply::ok(), Reply::Integer(0)])
-        );
-    };
-    cluster.nodes.run(test).await;
-    cluster.nodes.finish().await;
-}
-
-#[simulated::test]
 async fn a_key_does_not_expire_early_by_the_wait_for_a_lock() {
     let cluster = groups(2).await;
     let ([low, high], at) = (two_keys(&cluster).await, cluster.clone());

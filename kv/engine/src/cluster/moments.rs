@@ -54,3 +54,41 @@ impl Moments {
         longest.unwrap_or_default().min(MAX_SKEW)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kv_wire::txn::{Found, Look, Remaining};
+
+    #[test]
+    fn a_date_between_two_locks_restarts_a_transaction_twice_at_most() {
+        let looks = |later_ms| {
+            let expires = Some(Remaining {
+                ms: 10,
+                unix_ms: Some(1010),
+            });
+            let found = vec![Found {
+                expires,
+                ..Found::default()
+            }];
+            let first = Look {
+                unix_ms: 1000,
+                found,
+                ..Look::default()
+            };
+            Looks::from([
+                (0, first),
+                (
+                    1,
+                    Look {
+                        unix_ms: later_ms,
+                        ..Look::default()
+                    },
+                ),
+            ])
+        };
+        let mut moments = Moments::default();
+        let begins = [1009, 1010, 1010, 1010].map(|ms| moments.begins_anew(&looks(ms)));
+        assert_eq!(begins, [false, true, true, false]);
+    }
+}

@@ -31,7 +31,11 @@ fn read(input: &[u8]) -> bool {
     let mut is_accepted = false;
     for (name, rest) in COMMANDS {
         keys.run(&[request("JSON.SET k $"), document.clone()].concat());
-        let words = [request(&format!("JSON.{name} k")), path.clone(), request(rest)];
+        let words = [
+            request(&format!("JSON.{name} k")),
+            path.clone(),
+            request(rest),
+        ];
         is_accepted |= matches!(keys.run(&words.concat()), Some(Reply::Bulk(_)));
         // Whatever is stored can be parsed, and is printed as it was.
         let stored = keys.run(&request("JSON.GET k"));
@@ -53,5 +57,7 @@ fn seeds() -> Vec<Vec<u8>> {
         "$['a',\"b\"]..*",
         "$..[?(@.n=~'^\\w+' || @>=1 && $.b.t==true)]",
     ];
-    paths.map(|path| [path.as_bytes(), SEPARATOR, document].concat()).into()
+    paths
+        .map(|path| [path.as_bytes(), SEPARATOR, document].concat())
+        .into()
 }

@@ -177,7 +177,7 @@ async fn a_slow_group_pauses_the_others_once_in_each_interval() {
     );
     let usual = slow[0].options();
     let mut options = usual.clone();
-    options.latency = (Duration::from_millis(250), Duration::from_millis(300));
+    options.latency = (Duration::from_millis(500), Duration::from_millis(550));
     slow.iter()
         .for_each(|disk| disk.set_options(options.clone()));
     let waits = cluster.nodes.run(async move {
@@ -190,7 +190,9 @@ async fn a_slow_group_pauses_the_others_once_in_each_interval() {
         }
         waits
     });
-    let waits = waits.await;
+    let cuts = || archived.vault.bucket.names("cuts/");
+    let (before, waits) = (cuts(), waits.await);
+    assert_eq!(cuts(), before);
     assert!((2..=4).contains(&waits), "{waits}");
     slow.iter().for_each(|disk| disk.set_options(usual.clone()));
     archived.after("set k v").await;
