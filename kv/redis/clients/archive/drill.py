@@ -110,6 +110,8 @@ def drill(cluster: Cluster, spare: Cluster, archive: Archive, args: argparse.Nam
     lost = accident - restore(spare, archive, accident)
     print(f"the restore balances, and lacks {lost:.1f} s; `status` had shown an age of {age:.1f} s")
     assert -1 <= lost <= args.every + 5 and age <= args.every + 5
+    # Retention would take the oldest of these meanwhile.
+    archive.kill_archiver()
     cuts = json.loads(done(cluster, "archive", "list", archive.url, "--json", "--from=1d ago"))["cuts"]
     times = [cut["time_ms"] / 1000 for cut in cuts if cut["time_ms"] < accident * 1000][-args.extracts :]
     for at in times:

@@ -2,6 +2,7 @@
 
 import argparse
 import contextlib
+import itertools
 import json
 import os
 import random
@@ -36,7 +37,7 @@ def write(cluster: Cluster, keys: list[int], stop: threading.Event, acknowledged
 
 def show(what: str, cuts: list[dict[str, Any]], acknowledged: list[tuple[float, int]]) -> None:
     """Prints the figures of all cuts but the first."""
-    pairs = list(zip(cuts, cuts[1:], strict=False))
+    pairs = list(itertools.pairwise(cuts))
     changed = [{n for at, n in acknowledged if old["time_ms"] < at <= new["time_ms"]} for old, new in pairs]
     stored = [new["stored_bytes"] for _, new in pairs]
     share = sum(stored) / sum(len(keys) * (KEY + VALUE) for keys in changed)
