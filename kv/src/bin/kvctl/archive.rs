@@ -16,6 +16,7 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use world::disk::Disk;
 use world::net::Hello;
 
 /// It is not in the usual build, which would take much longer with its libraries.
@@ -59,7 +60,7 @@ pub struct Archiving {
 
 impl Archiving {
     /// Reads the key, or makes one. What is not given is as it was at the last start.
-    pub fn prepare(up: &Up) -> Result<Option<Archiving>, Failure> {
+    pub fn prepare(up: &Up, data: &Disk) -> Result<Option<Archiving>, Failure> {
         let record = up.data.join(RECORD);
         let at = |error| Failure::no(format!("{}: {error}", record.display()));
         let recorded = match std::fs::read(&record) {
@@ -92,7 +93,7 @@ impl Archiving {
         let [dir, key_file] =
             [dir, key_file].map(|path| std::path::absolute(&path).unwrap_or(path));
         let paths = [&dir, &key_file].map(|path| path.as_os_str().as_bytes());
-        std::fs::write(&record, paths.join(&0)).map_err(at)?;
+        data.write_atomic(RECORD, &paths.join(&0)).map_err(at)?;
         Ok(Some(Archiving {
             dir,
             key_file,

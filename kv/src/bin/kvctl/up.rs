@@ -66,7 +66,7 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
         dir.write_atomic(PLAN, &text).map_err(at(&dir.path(PLAN)))?;
     }
     let secure = secure::prepare(&up.data, up.secure, &mut servers).map_err(Failure::no)?;
-    let archiving = Archiving::prepare(up)?;
+    let archiving = Archiving::prepare(up, &dir)?;
 
     let (sender, mut news) = mpsc::channel(64);
     let mut stops = Vec::new();
