@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   dispatch   KvMachine: hands commands and queries to the features, and orders their steps
-//!   features   shards, sessions, tombstones, quota, feeds, keys, transactions, moves, backups
+//!   features   shards, sessions, tombstones, quota, feeds, keys, transactions, indexes, moves, backups
 //!   formats    rows and their keys, commands, queries, replies, messages
 //! ```
 //!
@@ -23,10 +23,10 @@ pub use dispatch::inspect;
 pub use dispatch::machine::KvMachine;
 pub use features::moves::plan;
 pub use formats::{
-    absence, archive, backup, chunk, command, keys, query, quota, record, reply, rounds, value,
-    wire,
+    absence, archive, backup, chunk, command, index, inquiry, keys, query, quota, record, reply,
+    rounds, value, wire,
 };
-pub use shared::{awaited, brake, door, heat, kept, limits, line, wakeup};
+pub use shared::{awaited, brake, door, heat, kept, limits, line, searches, wakeup};
 
 /// Feeds: what a shard keeps for watchers and subscribers.
 pub mod feed {

@@ -75,7 +75,7 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
             // Servers send the others, and the next calls, for their connections.
             _ => check_all(rights),
         }),
-        Call::Jobs(_) => check_all(rights),
+        Call::Jobs(_) | Call::Search(_) => check_all(rights),
         Call::Interest(_) | Call::Poll(_) => rights.check(Right::Write, b""),
     }
 }

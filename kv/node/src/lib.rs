@@ -9,6 +9,7 @@
 //! The package `kv` re-exports these modules, and has the program that runs them.
 
 mod access;
+mod catalogue;
 pub mod mover;
 pub mod redis;
 pub mod server;

@@ -15,6 +15,8 @@ pub const CODE: u8 = COUNT;
 pub const STAGED: u8 = COUNT + 1;
 /// The hashes with the loaded scripts and functions. No flush deletes them.
 pub const LIBRARIES: [&str; 2] = ["scripts", "functions"];
+/// The catalogue: the hash beside those that has the definitions of indexes, by their names.
+pub const INDEXES: &str = "indexes";
 
 /// The key that has this name in a database.
 pub fn key(database: u8, name: &Bytes) -> Bytes {

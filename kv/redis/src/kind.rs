@@ -23,6 +23,11 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// Whether an index can have such keys.
+    pub fn is_document(self) -> bool {
+        matches!(self, Kind::Hash | Kind::Json)
+    }
+
     /// All kinds.
     pub const ALL: [Kind; 7] = [
         Kind::String,

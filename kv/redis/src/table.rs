@@ -4,7 +4,7 @@ use crate::Reply;
 use crate::commands::FAMILIES;
 pub use crate::commands::base::action::{
     Acl, Action, AllKeys, Client, Cluster, Control, InTransaction, Instrument, Killed, Library,
-    Local, Parser, Pubsub, Query, Remote, Script, Sentinel,
+    Local, Parser, Pubsub, Query, Remote, Script, Search, Sentinel,
 };
 use crate::commands::base::arguments::wrong_number;
 pub use crate::commands::base::movable::Movable;

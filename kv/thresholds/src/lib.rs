@@ -139,6 +139,21 @@ table! {
     /// Rows of feeds that one log entry trims, besides two for each that it has appended.
     TrimmedRows = 2048, least 8;
 
+    // Indexes.
+
+    /// Bytes of an entry in one row.
+    EntryPiece = 32 << 10, least 16;
+    /// Bytes of entries and documents that one query reads for a search or for the indexer.
+    SearchBytes = 1 << 20, least 64;
+    /// Postings that one log entry changes, unless they are of one document.
+    UpdatedPostings = 4096, least 1;
+    /// Due keys of a group from which the writers of its indexes are slowed.
+    DueKeys = 4096, least 4;
+    /// Bytes of the changes that a search has not looked at. Beyond, it begins anew in that group.
+    WatchedBytes = 8 << 20, least 16 << 10;
+    /// Bytes of a document that come with its change. A search fetches a longer one.
+    WatchedDocument = 256 << 10, least 16;
+
     // Moves and backups.
 
     /// Rows in one chunk of a moving shard.

@@ -189,6 +189,8 @@ pub enum Stepped {
     Report(Box<Report>),
     /// To a poll of the line.
     Standing(Box<Standing>),
+    /// To a question about an index.
+    Searched(bytes::Bytes),
 }
 
 /// The results of the first writes of a share, and what has stopped the next. If nothing has, the
@@ -271,6 +273,17 @@ impl Step {
     /// The operations of its writes.
     pub fn ops(&self) -> impl Iterator<Item = &Op> {
         self.writes().flat_map(|write| &write.0)
+    }
+
+    /// Whether it asks for further locks of a transaction that has some.
+    pub fn has_locks(&self) -> bool {
+        matches!(
+            self,
+            Step::Lock(..)
+                | Step::Widen(..)
+                | Step::LockMore(..)
+                | Step::LockAll(Locker::Lock(_), _)
+        )
     }
 
     /// What it asks to lock.

@@ -142,14 +142,23 @@ impl<'a> Line<'a> {
 
     /// Whether it lets read all keys that begin like this.
     pub fn has_prefix(self, prefix: &[u8]) -> bool {
+        self.opens_prefix(prefix, |[reads, _]| reads)
+    }
+
+    /// The same for reading and writing.
+    pub fn writes_prefix(self, prefix: &[u8]) -> bool {
+        self.opens_prefix(prefix, |[reads, writes]| reads && writes)
+    }
+
+    fn opens_prefix(self, prefix: &[u8], allows: fn([bool; 2]) -> bool) -> bool {
         // Behind a bracket or a backslash, a star may be no wildcard.
         let is_open = |pattern: &[u8]| match pattern {
             [.., b'\\', b'*'] => false,
             [before @ .., b'*'] => !before.contains(&b'['),
             _ => false,
         };
-        self.keys().any(|(pattern, [reads, _])| {
-            reads && is_open(pattern) && glob::matches(pattern, prefix, false)
+        self.keys().any(|(pattern, uses)| {
+            allows(uses) && is_open(pattern) && glob::matches(pattern, prefix, false)
         })
     }
 

@@ -9,6 +9,8 @@ use ctrler_client::config::ShardId;
 use kv_redis::{Read, Reply};
 use kv_wire::api::{self, Request, ScanFilter};
 use kv_wire::slot;
+use kv_wire::step::Stepped;
+use kv_wire::txn::Call;
 
 impl Cluster {
     /// The string at a key.
@@ -85,6 +87,18 @@ impl Cluster {
         };
         match self.ask(|_| shard, request).await? {
             Answer::Keys { keys, next } => Ok((keys, next)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Asks the group of a shard about an index.
+    pub async fn search(&self, shard: ShardId, ask: Bytes) -> Result<Bytes, Failure> {
+        let request = |shard| Request::Txn {
+            shard,
+            call: Call::Search(ask.clone()).into(),
+        };
+        match self.ask(|_| shard, request).await? {
+            Answer::Stepped(Stepped::Searched(answer)) => Ok(answer),
             other => Err(unexpected(&other)),
         }
     }

@@ -38,6 +38,14 @@ impl Context<'_> {
         self.call_at(place, call).await
     }
 
+    /// A read that may need any groups.
+    pub async fn call_everywhere<T, F: Future<Output = Result<T, Failure>>>(
+        self,
+        call: impl FnOnce(Cluster) -> F,
+    ) -> Result<T, Failure> {
+        self.call_at(Place::AllGroups, call).await
+    }
+
     async fn call_at<T, F: Future<Output = Result<T, Failure>>>(
         self,
         place: Place,

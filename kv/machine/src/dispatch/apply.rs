@@ -124,6 +124,10 @@ impl KvMachine {
             Command::Evict(victims) => {
                 self.journaling(rows, |machine, rows| machine.evict(rows, at, &victims))?
             }
+            Command::Index(step) => self.journaling(rows, |machine, rows| {
+                let others = (&machine.shards, &machine.space);
+                machine.indexes.step(others, rows, &step)
+            })?,
             Command::List { shard } => self.keys.list(&self.shards, rows, shard)?,
             Command::Install {
                 shard,

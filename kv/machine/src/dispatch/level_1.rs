@@ -93,6 +93,7 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Presence(..)
         | Query::Sizes { .. }
         | Query::Each(_)
+        | Query::Index(_)
         | Query::Stocks(_)
         | Query::Look { .. }
         | Query::Record(_)

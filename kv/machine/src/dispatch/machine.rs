@@ -3,6 +3,7 @@
 use crate::features::apply::Apply;
 use crate::features::backups::Backups;
 use crate::features::feeds::Feeds;
+use crate::features::indexes::Indexes;
 use crate::features::keys::Keys;
 use crate::features::moves::Moves;
 use crate::features::quota::Space;
@@ -26,6 +27,7 @@ pub struct KvMachine {
     pub(super) feeds: Feeds,
     pub(super) keys: Keys,
     pub(super) txns: Transactions,
+    pub(super) indexes: Indexes,
     pub(super) moves: Moves,
     pub(super) backups: Backups,
 }
@@ -41,6 +43,7 @@ impl KvMachine {
             feeds: Feeds::new(wakeup.clone()),
             keys: Keys::new(wakeup.clone()),
             txns: Transactions::new(wakeup.clone()),
+            indexes: Indexes::new(wakeup.clone()),
             moves: Moves::new(wakeup.clone()),
             backups: Backups::new(wakeup),
         }
@@ -80,6 +83,7 @@ impl KvMachine {
         self.txns.clear();
         self.feeds.clear();
         self.keys.clear();
+        self.indexes.clear();
         self.shards.load_copies(rows)?;
         for shard in Vec::from_iter(self.shards.iter().map(|(shard, _)| *shard)) {
             self.keys.load(rows, shard)?;
@@ -88,6 +92,7 @@ impl KvMachine {
                 self.txns.load(&self.shards, rows, shard)?;
             }
             self.feeds.follow_shard(&mut self.shards, rows, shard)?;
+            self.indexes.follow_shard(&self.shards, rows, shard)?;
         }
         self.tombstones.load(rows)?;
         self.moves.load(&self.shards);

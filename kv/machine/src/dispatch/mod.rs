@@ -3,6 +3,7 @@
 
 mod apply;
 mod backups;
+mod indexes;
 pub mod inspect;
 mod level_1;
 pub(crate) mod machine;

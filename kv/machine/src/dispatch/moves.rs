@@ -190,7 +190,7 @@ impl KvMachine {
         Ok(ack)
     }
 
-    /// Stores the row of a shard, lets its feed follow, and notifies the mover.
+    /// Stores the row of a shard, lets its feed and its indexes follow, and notifies the mover.
     fn put_shard(
         &mut self,
         rows: &mut Rows,
@@ -199,6 +199,7 @@ impl KvMachine {
     ) -> Result<(), StoreError> {
         self.shards.put(rows, shard)?;
         self.feeds.follow_shard(&mut self.shards, rows, shard)?;
+        self.indexes.follow_shard(&self.shards, rows, shard)?;
         self.moves
             .shard_changed(&self.shards, &self.keys, at, shard);
         Ok(())

@@ -56,6 +56,7 @@ impl KvMachine {
                 within(replies, limit)
             })?,
             Query::Each(ref asked) => self.answer_each(rows, now_ms, asked)?,
+            Query::Index(ref inquiry) => self.inquire(rows, now_ms, inquiry)?,
             Query::Stocks(ref keys) => {
                 let stock = |key: &Bytes| reading::stock(&self.shards, rows, key);
                 Answer::Stocks(keys.iter().map(stock).collect::<Result<_, _>>()?)

@@ -105,7 +105,11 @@ impl TypedMachine for KvMachine {
         if let Some(refusal) = self.backups.held_back(rows, at, &command)? {
             return Ok(refusal);
         }
+        self.keys.is_indexed = self.indexes.exist();
         let reply = self.carry_out_on_copy(rows, at, command, &sets)?;
+        if !self.keys.rewritten.is_empty() {
+            self.mark_rewritten(rows, at.time_ms)?;
+        }
         if self.feeds.has_grown() {
             self.journaling(rows, |machine, rows| {
                 machine.feeds.shed(&machine.space, rows)

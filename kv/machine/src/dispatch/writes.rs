@@ -100,14 +100,16 @@ impl KvMachine {
             world::mark!("shard: written while it leaves, before the freeze");
         }
         if write::is_flush(ops) {
-            return Ok(vec![Outcome::Reply(self.keys.flush_for(
+            let reply = self.keys.flush_for(
                 &mut self.shards,
                 &mut self.tombstones,
                 &mut self.feeds,
                 rows,
                 (at, shard),
                 &ops[0],
-            )?)]);
+            )?;
+            self.indexes.follow_shard(&self.shards, rows, shard)?;
+            return Ok(vec![Outcome::Reply(reply)]);
         }
         let target = self
             .shards

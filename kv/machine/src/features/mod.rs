@@ -11,6 +11,7 @@
 //! | [`feeds`] | subscriptions and their queues | shards, quota |
 //! | [`keys`] | the size of each shard, and whether keys may expire | shards, tombstones, feeds |
 //! | [`transactions`] | locks and records | shards, quota, feeds, keys |
+//! | [`indexes`] | definitions, their sizes, and the due keys | shards, quota, keys, transactions |
 //! | [`moves`] | the shards on the move | shards, sessions, tombstones, keys, transactions |
 //! | [`backups`] | the last hold and restore | shards, sessions, feeds, keys, transactions |
 //! | [`level_1`] | a row with the progress of the conversion | shards, keys |
@@ -19,6 +20,7 @@ pub(crate) mod apply;
 pub(crate) mod backups;
 mod by_shard;
 pub(crate) mod feeds;
+pub(crate) mod indexes;
 pub(crate) mod keys;
 pub(crate) mod level_1;
 pub(crate) mod moves;

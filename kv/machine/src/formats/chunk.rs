@@ -16,7 +16,7 @@ use super::pages::Pages;
 use super::row::{Row, number};
 use super::state::{Counters, Cursor, ShardRow};
 use super::value::{self, Head, PIECE_BYTES, Stored};
-use super::{feed, ledger, txn};
+use super::{feed, index, ledger, txn};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_redis::Now;
@@ -123,7 +123,9 @@ pub(crate) fn is_beyond(
     let copy = keys::copy(shard, here.incarnation);
     // The changes of any transaction may have JSON. Those of a frozen copy have passed this check.
     if (level < 5 && own >= 5)
-        && (ledger.has_documents(rows)? || !here.frozen && txn::has_changes(rows, &copy)?)
+        && (ledger.has_documents(rows)?
+            || index::has_rows(rows, shard, here.generation())
+            || !here.frozen && txn::has_changes(rows, &copy)?)
     {
         return Ok(true);
     }
@@ -236,6 +238,8 @@ pub(crate) fn check_row(
         Some(&keys::GRAVES)
             if level >= 3 && row.key.len() == 9 && u64::from_row(&row.value).is_ok() => {}
         Some(&keys::GRAVES) if level >= 4 && row.key[1..].starts_with(&[0; 8]) => {}
+        Some(keys::INDEXES..=keys::POSTINGS)
+            if level >= 5 && index::is_sound(&row.key, &row.value) => {}
         Some(&keys::LEDGER) if level >= 3 && ledger::is_sound(&row.key, &row.value, level) => {}
         Some(&keys::TRANSACTIONS) if level >= 3 && txn::is_sound(&row.key, &row.value, level) => {}
         Some(&keys::FEED) if level >= 3 && feed::is_sound(&row.key, &row.value, level) => {}

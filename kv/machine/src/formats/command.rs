@@ -244,6 +244,8 @@ pub enum Command {
         /// The level of the new owner.
         level: u32,
     },
+    /// A step of the indexes of the served shards. Level 5.
+    Index(super::index::Step),
 }
 
 /// The configurations after `from` up to `to`. In all of them, this group owns and holds the same
@@ -318,7 +320,7 @@ impl Command {
             Command::FreezePlain { .. } | Command::Notices(_) => 4,
             Command::FreezeOlder { .. } | Command::List { .. } | Command::Evict(_) => 4,
             Command::Cancel { .. } | Command::Redirect { .. } => 4,
-            Command::FreezeFor { .. } => 5,
+            Command::FreezeFor { .. } | Command::Index(_) => 5,
             Command::Feed(request) => request.level(),
             Command::Notice { notice, .. } => notice.level(),
             Command::Dated { command, .. } => command.level().max(3),
@@ -373,6 +375,7 @@ impl Command {
             | Command::Step { .. }
             | Command::Notices(_)
             | Command::Evict(_)
+            | Command::Index(_)
             | Command::Feed(_)
             | Command::Trim
             | Command::EndFeeds => None,
@@ -408,6 +411,15 @@ impl Command {
             _ => {}
         }
         keys
+    }
+
+    /// The keys with which a client's write or transaction begins. None: it goes on with one that
+    /// has locks, or is no client's.
+    pub fn first_keys(&self) -> Vec<&Bytes> {
+        match self {
+            Command::Step { step, .. } if step.has_locks() => Vec::new(),
+            _ => self.keys(),
+        }
     }
 
     /// Whether one of its operations names a time of day.

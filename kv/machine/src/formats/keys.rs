@@ -53,6 +53,9 @@
 //!  ┌──────┬────┬──────────┬──────────┬─────┐
 //!  │ copy │ 6b │ slot u16 │ hash u32 │ key │                   a key: header and value (`value`)
 //!  └──────┴────┴──────────┴──────────┴─────┘
+//!  ┌──────┬──────────┬───┐
+//!  │ copy │ 6c to 6f │ … │                                     indexes (`index`; level 5)
+//!  └──────┴──────────┴───┘
 //!  ┌──────┬────┬─────┬────────────┐
 //!  │ copy │ 70 │ key │ number u32 │                            a piece of a long value
 //!  └──────┴────┴─────┴────────────┘
@@ -143,6 +146,14 @@ pub const DATES: u8 = b'd';
 pub const DEADLINES: u8 = b'e';
 /// First byte after the prefix of a copy: keys.
 pub const DATA: u8 = b'k';
+/// First byte after the prefix of a copy: the definitions and states of indexes.
+pub const INDEXES: u8 = b'l';
+/// First byte after the prefix of a copy: the keys whose entries in those may be out of date.
+pub const DUE: u8 = b'm';
+/// First byte after the prefix of a copy: their entries.
+pub const ENTRIES: u8 = b'n';
+/// First byte after the prefix of a copy: their postings.
+pub const POSTINGS: u8 = b'o';
 /// First byte after the prefix of a copy: pieces of long values.
 pub const PIECES: u8 = b'p';
 /// First byte after the prefix of a copy: pages of collections.

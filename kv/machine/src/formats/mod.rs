@@ -8,6 +8,8 @@ pub mod chunk;
 pub mod command;
 pub(crate) mod difference;
 pub(crate) mod feed;
+pub mod index;
+pub mod inquiry;
 pub mod keys;
 pub(crate) mod ledger;
 pub(crate) mod level_1;

@@ -4,6 +4,7 @@ use super::archive::Archiving;
 use super::backup::History;
 use super::chunk::Chunk;
 use super::feed::Summary;
+use super::inquiry::{self, Batch, Inquiry, Overview};
 use super::quota::Usage;
 use super::rounds::{Delta, Position, Turn};
 use super::state::Cursor;
@@ -177,6 +178,9 @@ pub enum Query {
     /// Questions of a leader. Answered with [`Answer::Each`].
     #[serde(skip)]
     Each(Arc<Asked>),
+    /// About indexes.
+    #[serde(skip)]
+    Index(Arc<Inquiry>),
 }
 
 /// A key to evict, with its version.
@@ -282,6 +286,12 @@ pub enum Answer {
     Largest(Option<Sizes>),
     /// To `Archive`.
     Archive(Archiving),
+    /// To `Index`.
+    Overview(Box<Overview>),
+    /// To `Index`.
+    Batch(Box<Batch>),
+    /// To `Index`.
+    IndexChores(Box<inquiry::Chores>),
 }
 
 fn answers<S: Serializer>(
@@ -338,7 +348,10 @@ contents!(
     Stocks(Vec<Stock>),
     Chosen(Box<Chosen>),
     RowBytes(BTreeMap<ShardId, u64>),
-    Largest(Option<Sizes>)
+    Largest(Option<Sizes>),
+    Overview(Box<Overview>),
+    Batch(Box<Batch>),
+    IndexChores(Box<inquiry::Chores>)
 );
 
 /// A shard, and the earliest deadline of its keys, milliseconds.

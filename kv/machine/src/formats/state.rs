@@ -226,7 +226,7 @@ impl ShardRow {
     /// made by each copy itself.
     pub(crate) fn prefix_of(&self, shard: ShardId, row: &[u8]) -> Option<[u8; COPY_LEN]> {
         match *row.first()? {
-            DATA | PIECES | keys::PAGES | keys::GRAVES => {
+            DATA | keys::INDEXES..=keys::POSTINGS | PIECES | keys::PAGES | keys::GRAVES => {
                 Some(keys::copy(shard, self.generation()))
             }
             SESSIONS | DELETIONS | TRANSACTIONS | keys::FEED | keys::LEDGER => {

@@ -9,4 +9,5 @@ pub mod heat;
 pub mod kept;
 pub mod limits;
 pub mod line;
+pub mod searches;
 pub mod wakeup;

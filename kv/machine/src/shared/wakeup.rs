@@ -10,6 +10,7 @@ use super::heat::Heat;
 use super::kept::Kept;
 use super::limits::Limits;
 use super::line::Line;
+use super::searches::Searches;
 use bytes::Bytes;
 use kv_wire::feed::Topic;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -42,6 +43,7 @@ pub struct Wakeup {
     waits: Bells,
     awaited: Awaited,
     chores: Notify,
+    searches: Searches,
 }
 
 impl Wakeup {
@@ -63,6 +65,11 @@ impl Wakeup {
     /// Where requests wait for locked keys.
     pub fn lock_queue(&self) -> &Line {
         &self.line
+    }
+
+    /// Where searches hear of changes, and the indexer of its work.
+    pub fn searches(&self) -> &Searches {
+        &self.searches
     }
 
     /// The limits of databases.

@@ -4,6 +4,7 @@
 
 use super::errors::not_an_integer;
 use super::store::{Kind, Store};
+use crate::server::search::LEVEL;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
@@ -360,6 +361,10 @@ async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
     };
     // A shard that is empty now is left out, so no earlier write may be on its way there.
     store.told(store.context().settle().await)?;
+    let catalogue = slot::shard(&crate::catalogue::key(), store.shards().await?);
+    if store.level() >= LEVEL && database.unwrap_or(0) == 0 && shards.contains(&catalogue) {
+        super::search::drop_all(&store.as_proxy()).await?;
+    }
     let mut sizes = store.sizes(shards).await?;
     sizes.retain(|size| size.keys > 0 && database.is_none_or(|only| only == size.database));
     sizes.dedup_by_key(|size| size.shard);

@@ -28,7 +28,10 @@ pub(super) fn answer(query: Query, args: &[Bytes]) -> Reply {
             match &kind.to_ascii_lowercase()[..] {
                 b"pattern" => names(|c| glob::matches(value, c.name.as_bytes(), true)),
                 b"aclcat" => names(|c| c.categories.split(' ').any(named)),
-                b"module" => names(|c| c.group == "json" && named("ReJSON")),
+                b"module" => names(|c| match c.group {
+                    "json" => named("ReJSON"),
+                    group => group == "search" && named(group),
+                }),
                 _ => Reply::error("syntax error"),
             }
         }

@@ -33,6 +33,7 @@ mod port;
 mod pubsub;
 mod remote;
 mod scripts;
+mod search;
 mod sentinel;
 mod session;
 mod stalls;

@@ -150,9 +150,26 @@ impl Store {
         self.within(&time, Arc::default(), self.rights.clone())
     }
 
+    /// The same for a command that carries its writes to any group, as the proxy port does.
+    pub(super) fn as_proxy(&self) -> Store {
+        let mut store = self.apart();
+        store.caller.port = Port::Proxy;
+        store
+    }
+
     /// The engine, at work for this command.
     pub(super) fn context(&self) -> Context<'_> {
         self.port.engine.context(&self.caller)
+    }
+
+    /// The groups, as the engine reaches them.
+    pub(super) fn cluster(&self) -> &kv_engine::Cluster {
+        self.port.engine.cluster()
+    }
+
+    /// What the searches of this server have together.
+    pub(super) fn search_memory(&self) -> &Arc<crate::server::search::Memory> {
+        &self.port.service.searcher.memory
     }
 
     /// The server's users.

@@ -21,6 +21,7 @@ pub(super) fn begin<'a>(
                 (Kind::Read, Some(*shard))
             }
             Call::Questions(_) => (Kind::Read, None),
+            Call::Search(_) => (Kind::Scan, None),
             Call::Tell(..) | Call::TellAll(_) => (Kind::Write, Some(*shard)),
             Call::Queue(_) | Call::Jobs(_) => (Kind::Other, None),
             Call::Wait { .. } | Call::Await(..) | Call::Interest(_) | Call::Poll(_) => {

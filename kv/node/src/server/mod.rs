@@ -14,6 +14,7 @@ pub(crate) mod local;
 mod measuring;
 pub(crate) mod peers;
 mod proposer;
+pub(crate) mod search;
 mod served;
 pub(crate) mod service;
 
@@ -281,6 +282,7 @@ impl Member {
             service.runner.clone(),
         );
         (service.home).get_or_init(|| HomeQueue::new(&cluster, move |program| runner.job(program)));
+        let mut indexing = Box::pin(search::indexer::run(service.clone(), cluster.clone()));
         let mut tidying = Box::pin(janitor::run(service.clone(), cluster));
         let mut trimming = Box::pin(service.clone().trim_feeds());
         let mut evicting = Box::pin(eviction::run(service.clone(), controllers.clone()));
@@ -315,6 +317,7 @@ impl Member {
                 () = &mut listing => return "the listing of databases ended".to_owned(),
                 () = &mut evicting => return "the eviction of keys ended".to_owned(),
                 () = &mut keeping => return "the keeping of states for backups ended".to_owned(),
+                never = &mut indexing => match never {},
                 never = &mut sampling => match never {},
             }
         }
@@ -339,11 +342,13 @@ impl Member {
         let forwarder = Forwarder::new(self.group, self.limits.clone(), as_client);
         let (replica, wakeup) = (self.replica.clone(), self.wakeup.clone());
         let backups = BackupService::new(replica, wakeup, self.disk.clone());
+        let capacity = kv_wire::capacity::Capacity::of(self.limits.longest_backlog());
         KvService {
             group: self.group,
             replica: self.replica.clone(),
             wakeup: self.wakeup.clone(),
             proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
+            searcher: Arc::new(search::Searcher::new(capacity.read)),
             arrivals: Arc::default(),
             families: Arc::default(),
             headroom: Arc::default(),
@@ -357,7 +362,7 @@ impl Member {
             runner: Arc::new(LightRuns::default()),
             home: Arc::default(),
             reads: self.reads,
-            capacity: kv_wire::capacity::Capacity::of(self.limits.longest_backlog()),
+            capacity,
         }
     }
 

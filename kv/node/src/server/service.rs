@@ -72,6 +72,7 @@ pub(crate) struct KvService {
     pub(crate) finder: Finder,
     pub(crate) wakeup: Arc<Wakeup>,
     pub(super) proposer: Arc<Proposer>,
+    pub(crate) searcher: Arc<super::search::Searcher>,
     pub(super) arrivals: Arc<Arrivals>,
     pub(super) families: Arc<super::families::Families>,
     pub(super) forwarder: Arc<Forwarder>,

@@ -2,7 +2,8 @@
 //! item of its tree, so it is moved, renamed, saved and deleted in pages, as any collection is.
 
 use super::Collection;
-use super::db::Run;
+use super::db::{Run, reading};
+use crate::{Keyspace, Kind, Reply};
 use bytes::Bytes;
 use kv_thresholds::Threshold;
 
@@ -24,4 +25,32 @@ impl Collection<'_> {
         }
         new.save()
     }
+}
+
+/// What an index reads of a key: the text of a JSON document, or fields of a hash with their values.
+/// Without `names` those are all.
+///
+/// # Errors
+/// That of the keyspace.
+pub fn read_document<K: Keyspace>(
+    keys: &mut K,
+    key: &Bytes,
+    kind: Kind,
+    names: Option<&[&Bytes]>,
+) -> Result<Reply, K::Error> {
+    reading(keys, |db| {
+        let own = Collection::open(db, key, kind)?;
+        let pairs = match names {
+            _ if kind == Kind::Json => return own.document().map(Reply::value),
+            None => own.fields()?,
+            Some(names) => {
+                let pair =
+                    |name: &&Bytes| Ok(own.field(name)?.map(|value| ((*name).clone(), value)));
+                let each = names.iter().map(pair).filter_map(Run::transpose);
+                each.collect::<Run<_>>()?
+            }
+        };
+        let pair = |(field, value)| (Reply::Bulk(field), Reply::Bulk(value));
+        Ok(Reply::Map(pairs.into_iter().map(pair).collect()))
+    })
 }

@@ -29,6 +29,7 @@ pub(crate) mod tree;
 pub(crate) use content::Readers;
 pub use content::{Content, History, LATEST};
 pub use cuts::{CUT_PAGE, free_cut};
+pub use document::read_document;
 pub use fields::{Lifetimes, expire_fields};
 pub use pages::ROW_WORK;
 

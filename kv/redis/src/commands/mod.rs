@@ -30,6 +30,7 @@ mod json;
 mod lists;
 mod members;
 mod scripts;
+mod search;
 mod sentinel;
 mod set_algebra;
 mod sets;
@@ -64,6 +65,7 @@ pub(crate) const FAMILIES: &[&[base::row::Command]] = &[
     objects::COMMANDS,
     pubsub::COMMANDS,
     scripts::COMMANDS,
+    search::COMMANDS,
     sentinel::COMMANDS,
     server::COMMANDS,
     set_algebra::COMMANDS,

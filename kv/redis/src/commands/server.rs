@@ -128,7 +128,7 @@ const MODULE: &[Command] = &[
 ];
 
 /// The modules of Redis whose commands are built in, with their versions. Libraries ask for them.
-pub const MODULES: [(&str, i64); 1] = [("ReJSON", 20803)];
+pub const MODULES: [(&str, i64); 2] = [("ReJSON", 20803), ("search", 21005)];
 
 /// What `MODULE LIST` and `HELLO` say of those.
 pub fn modules() -> Reply {

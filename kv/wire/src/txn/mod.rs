@@ -311,6 +311,9 @@ pub enum Call {
     Queue(Queue),
     /// Lets the leader carry out jobs. Unlike the others it has a number. Level 5.
     Jobs(Arc<Jobs>),
+    /// Asks the leader about an index, in all shards of its group. The encoding is the servers'
+    /// own. Level 5.
+    Search(Bytes),
 }
 
 /// A notice about a transaction, with the shard that it is for.

@@ -25,8 +25,9 @@ pub struct Report<'a> {
     pub(crate) heat: Option<&'a Heat>,
     pub(crate) transaction: Option<TransactionId>,
     pub(crate) entries: Vec<Addressed>,
-    /// The collections that have changed, for commands that block.
-    pub(crate) collections: Vec<Bytes>,
+    /// The collections that have changed, for commands that block. Each with whether an index may
+    /// have it, before or now.
+    pub(crate) collections: Vec<(Bytes, bool)>,
     /// For expiry: the earliest new deadline, in log time and as a time of day.
     pub(crate) earliest: [Option<u64>; 2],
     /// The changed keys of databases that evict, each with its size before and now. 0: it has no

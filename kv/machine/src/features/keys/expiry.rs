@@ -87,12 +87,15 @@ impl Keys {
             let most = (EXPIRE_PIECES - dropped) * PIECE_FIELDS;
             if let Some(fields) = trim(rows, target, (key, most), &mut counters, &mut report)? {
                 world::mark!("expiry: fields that have expired are removed");
+                self.note_rewritten(true, shard, key, false);
                 dropped += fields.div_ceil(PIECE_FIELDS);
                 self.wakeup.expired_fields.add(fields.into());
                 continue;
             }
             world::mark!("expiry: rows of keys that have expired are deleted");
             let head = delete(rows, &target, key, &mut counters, &mut report)?;
+            let is_document = head.value.kind().is_document();
+            self.note_rewritten(is_document, shard, key, head.has_expired(target.now));
             dropped += head.value.pieces();
             match &head.value {
                 Stored::Collection(.., own) if !head.has_expired(target.now) => {

@@ -70,7 +70,7 @@ impl Keys {
         counters.more.created = before.more.created;
         let ledger = Ledger(shard, here.incarnation);
         ledger.clear(rows)?;
-        keep_libraries(rows, ledger, [old, here.generation()], counters)?;
+        keep_libraries(rows, level, ledger, [old, here.generation()], counters)?;
         self.wakeup.collections_changed();
         shards.put_again(rows, shard)?;
         self.put_counters(rows, shard)?;
@@ -89,14 +89,17 @@ impl Keys {
     }
 }
 
-/// Copies the loaded scripts and functions, whose size has a limit, into a new generation.
+/// Copies the loaded scripts and functions, and from level 5 on the catalogue of indexes, into a new
+/// generation. Their sizes have limits.
 fn keep_libraries(
     rows: &mut Rows,
+    level: u32,
     ledger @ Ledger(shard, _): Ledger,
     [old, new]: [u64; 2],
     counters: &mut Counters,
 ) -> Result<(), StoreError> {
-    for name in database::LIBRARIES {
+    let catalogue = (level >= 5).then_some(database::INDEXES);
+    for name in database::LIBRARIES.into_iter().chain(catalogue) {
         let key = database::key(database::CODE, &name.into());
         let Some(row) = rows.get(&keys::data(shard, old, &key))? else {
             continue;

@@ -29,7 +29,7 @@ type Step = (Vec<(Bytes, Bytes)>, Option<Place>);
 
 /// About `count` of the rows that have a prefix, and behind it a place from `from` on. All rows
 /// that share a place are in the same step, so the next place is a complete cursor.
-pub(super) fn step(
+pub(crate) fn step(
     rows: &Rows,
     prefix: &[u8],
     from: Place,

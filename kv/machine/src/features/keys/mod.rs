@@ -30,6 +30,7 @@ use crate::formats::row::Row;
 use crate::formats::state::Counters;
 use crate::formats::target::Target;
 use crate::shared::wakeup::Wakeup;
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use eviction::Weight;
 use front::Front;
@@ -46,9 +47,21 @@ pub(crate) struct Keys {
     unstored: BTreeSet<ShardId>,
     /// Where the row of a plain `SET` is put together.
     pub(crate) row: Vec<u8>,
+    /// Whether any shard has an index.
+    pub(crate) is_indexed: bool,
+    /// If so, the hashes and JSON documents that the present entry has changed.
+    pub(crate) rewritten: Vec<Rewritten>,
     /// No result depends on it, so members may differ.
     usage: RefCell<Usage>,
     wakeup: Arc<Wakeup>,
+}
+
+/// A key that has held a hash or a JSON document before its change, or does so now.
+pub(crate) struct Rewritten {
+    pub(crate) shard: ShardId,
+    pub(crate) key: Bytes,
+    /// Only its rows are deleted, after its own deadline.
+    pub(crate) has_expired: bool,
 }
 
 /// What is known of the keys of one copy without reading them.
@@ -84,6 +97,8 @@ impl Keys {
             copies: ByShard::default(),
             unstored: BTreeSet::new(),
             row: Vec::new(),
+            is_indexed: false,
+            rewritten: Vec::new(),
             usage: RefCell::default(),
             wakeup,
         }
@@ -148,6 +163,17 @@ impl Keys {
         self.copies.get_mut(&shard).expect("ownership was judged")
     }
 
+    fn note_rewritten(&mut self, is_document: bool, shard: ShardId, key: &[u8], has_expired: bool) {
+        if is_document && self.is_indexed {
+            let key = Bytes::copy_from_slice(key);
+            self.rewritten.push(Rewritten {
+                shard,
+                key,
+                has_expired,
+            });
+        }
+    }
+
     /// Changes keys of a served shard, stores its new size, and feeds its subscriptions. `change`
     /// also returns whether a key expires earlier than before.
     pub(crate) fn changing<T>(
@@ -173,7 +199,8 @@ impl Keys {
         if expires && is_news {
             self.wakeup.expires();
         }
-        for key in report.collections {
+        for (key, is_document) in report.collections {
+            self.note_rewritten(is_document, shard, &key, false);
             self.wakeup.collection_changed(key);
         }
         feeds.announce(rows, (shard, now.log_ms), report.entries)?;

@@ -109,7 +109,9 @@ impl Changes<'_> {
         ledger.count_newer(self.rows, key, [was_newer, is_newer])?;
         let was_one = before.is_some_and(|before| before.value.kind() != Kind::String);
         if was_one || (touched.now.as_ref()).is_some_and(|now| now.kind != Kind::String) {
-            report.collections.push(Bytes::copy_from_slice(key));
+            let kinds = before.map(|head| head.value.kind()).into_iter();
+            let mut kinds = kinds.chain(touched.now.as_ref().map(|now| now.kind));
+            (report.collections).push((Bytes::copy_from_slice(key), kinds.any(Kind::is_document)));
         }
         let has_pages = |now: &&mut Value| now.kind != Kind::String || is_paged;
         let Some(now) = touched.now.as_mut().filter(has_pages) else {

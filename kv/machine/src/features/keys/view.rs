@@ -91,6 +91,12 @@ impl<'a> View<'a> {
         }
     }
 
+    /// For a read that bounds its own work.
+    pub(crate) fn without_limit_of_work(mut self) -> View<'a> {
+        self.budget.is_boundless = true;
+        self
+    }
+
     /// The earliest log time, and the earliest time of day, at which a key read so far expires:
     /// until then the replies are valid.
     pub fn deadline(&self) -> Option<Deadline> {

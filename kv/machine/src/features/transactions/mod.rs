@@ -24,7 +24,7 @@ use crate::features::shards::Shards;
 use crate::formats::locked::Locked;
 use crate::formats::query::Query;
 use crate::formats::target::Target;
-use crate::formats::txn::Lock;
+use crate::formats::txn::{Fate, Lock};
 use crate::shared::wakeup::Wakeup;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -175,6 +175,37 @@ impl Transactions {
             _ => (0..=ShardId::MAX, None),
         };
         self.last_keys(shards, range, database)
+    }
+
+    /// Keys that are free only when all present locks under these prefixes are gone.
+    pub(crate) fn last_keys_under(&self, shards: &Shards, prefixes: &[Bytes]) -> Vec<Bytes> {
+        let small = self
+            .grants
+            .iter()
+            .filter(|grant| shards.serves(grant.shard));
+        let is_under = |key: &&Bytes| prefixes.iter().any(|prefix| key.starts_with(prefix));
+        let mut all = Vec::from_iter(small.flat_map(|grant| &grant.keys).filter(is_under));
+        let served = self
+            .tables
+            .iter()
+            .filter(|(shard, _)| shards.serves(**shard));
+        for list in served.flat_map(|(_, table)| table.keys.lists().values()) {
+            // It frees them in their order.
+            all.extend(prefixes.iter().filter_map(|prefix| {
+                let end = list.partition_point(|key| key < prefix || key.starts_with(prefix));
+                list.get(end.checked_sub(1)?).filter(is_under)
+            }));
+        }
+        all.into_iter().cloned().collect()
+    }
+
+    /// Whether a large transaction may have applied only some slices of a key.
+    pub(crate) fn is_half_changed(&self, shard: ShardId, key: &[u8]) -> bool {
+        let holder = self
+            .tables
+            .get(&shard)
+            .and_then(|table| table.keys.get(key));
+        holder.is_some_and(|id| self.fate(shard, id) == Some(Fate::Committed))
     }
 
     /// Keys that are free only when all present locks of these shards are gone, or those in one

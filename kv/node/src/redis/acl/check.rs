@@ -153,6 +153,22 @@ fn lacking(
     }
 }
 
+/// Whether a user has a right on all keys that begin like this, for a command that it may run.
+pub(crate) fn has_prefix(rights: &Rights, command: &Command, right: Right, prefix: &[u8]) -> bool {
+    let Some((user, rules)) = (rights.user()).and_then(|(_, user)| Some((user, user.rules()?)))
+    else {
+        return rights.may(right, prefix);
+    };
+    rules.selectors().enumerate().any(|(at, line)| {
+        let has = match right {
+            Right::Read => line.has_prefix(prefix),
+            _ => line.writes_prefix(prefix),
+        };
+        line.allows(command.name, command.categories)
+            && (has || at == 0 && user.is_granted(right, prefix))
+    })
+}
+
 /// Whether it may read any key, like `SORT … GET *`.
 fn roams(command: &Command, request: &[Bytes]) -> bool {
     let Action::Parse(parser) = command.action else {
@@ -231,8 +247,10 @@ pub(crate) fn check_native(rights: &Rights, category: &str, dangerous: bool) -> 
         return Ok(());
     };
     let is_in = |row: &Command, name| row.categories.split(' ').any(|own| own == name);
-    let mut needed =
-        table::rows().filter(|row| is_in(row, category) && (dangerous || !is_in(row, "dangerous")));
+    // Only the Redis ports have indexes.
+    let mut needed = table::rows()
+        .filter(|row| !is_in(row, "search"))
+        .filter(|row| is_in(row, category) && (dangerous || !is_in(row, "dangerous")));
     match needed.find(|row| !own.allows(row.name, row.categories)) {
         Some(row) => Err(format!(
             "{DENIED}outside of the Redis ports a user needs all commands of @{category}, and its ACL denies '{}'",

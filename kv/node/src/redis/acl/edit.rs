@@ -22,11 +22,11 @@ cluster|syncslots clusterscan commandlog commandlog|get commandlog|help commandl
 commandlog|reset failover hotkeys hotkeys|get hotkeys|help hotkeys|reset hotkeys|start hotkeys|stop \
 migrate module|load module|loadex module|unload pfdebug pfselftest psync replconf script|debug \
 script|show sync trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange \
-vrem vsetattr vsim xcfgset xidmprecord @array @search @timeseries @bloom @cuckoo @cms @topk \
+vrem vsetattr vsim xcfgset xidmprecord @array @timeseries @bloom @cuckoo @cms @topk \
 @tdigest";
 const SYNTAX: &str = "Syntax error";
 pub(super) const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub \
-admin fast slow blocking dangerous connection transaction scripting json";
+admin fast slow blocking dangerous connection transaction scripting json search";
 
 /// The rules about keys and channels that come closest to a user's grants, and allow no more.
 pub(super) fn as_patterns(user: &User) -> impl Iterator<Item = Vec<u8>> {
@@ -429,7 +429,7 @@ mod tests {
         assert!(
             set(
                 None,
-                "alldbs -migrate -@search -ft.search -commandlog|get (alldbs +vadd)"
+                "alldbs -migrate -@bloom -ft.alter -commandlog|get (alldbs +vadd)"
             )
             .is_ok()
         );

@@ -7,7 +7,7 @@ mod log;
 mod show;
 
 pub(super) use check::{Denial, INVALIDATE};
-pub(crate) use check::{check, check_native, may_hear, may_listen, needs};
+pub(crate) use check::{check, check_native, has_prefix, may_hear, may_listen, needs};
 pub(super) use show::{categories, describe, genpass, list, with_default};
 
 use super::store::Store;

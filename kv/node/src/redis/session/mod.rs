@@ -36,6 +36,7 @@ use super::port::Port;
 use super::pubsub::Announced;
 use super::remote;
 use super::scripts::{Inquiry, Task};
+use super::search;
 use super::store::{Kind, Store, Tried, is_slotless, only_reply};
 use crate::access;
 use burst::Burst;
@@ -369,6 +370,16 @@ impl Session {
             },
             Action::Remote(remote) => {
                 return self.ask_others(remote, command.args(arguments).to_vec());
+            }
+            Action::Search(asked) => {
+                let call = search::Call {
+                    store: self.relay(),
+                    command,
+                    asked,
+                    database: self.database,
+                    protocol: self.protocol,
+                };
+                return self.later(Phase::Alone, call.answer(command.args(arguments).to_vec()));
             }
             Action::Control(control) => return self.control(control, command.args(arguments)),
             Action::Container => wrong_number(command.name),

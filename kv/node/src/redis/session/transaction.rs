@@ -146,7 +146,7 @@ impl Session {
                 })))
             }
             (InTransaction::Refused | InTransaction::AtOnce, _)
-            | (_, Action::Control(_) | Action::Container) => {
+            | (_, Action::Control(_) | Action::Container | Action::Search(_)) => {
                 Err(Reply::error("Command not allowed inside a transaction"))
             }
             // Redis queues a command with wrong arguments, and fails it in EXEC.

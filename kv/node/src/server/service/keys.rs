@@ -67,12 +67,12 @@ impl KvService {
     }
 
     /// Whether a deadline has passed for a leader whose log time is `log_ms`.
-    pub(super) fn has_come(&self, deadline: Deadline, log_ms: u64) -> bool {
+    pub(in crate::server) fn has_come(&self, deadline: Deadline, log_ms: u64) -> bool {
         let has_come = |date| self.replica.time_of_day().is_some_and(|now| date <= now);
         deadline.log_ms <= log_ms || deadline.unix_ms.is_some_and(has_come)
     }
 
-    pub(super) async fn read(
+    pub(in crate::server) async fn read(
         &self,
         query: Query,
         deadline: Duration,
@@ -115,6 +115,11 @@ impl KvService {
             let began = now();
             _admitted = Some(Box::pin(self.headroom.admit(bytes as u64, deadline / 2)).await);
             deadline = deadline.saturating_sub(began.elapsed());
+        }
+        let (gate, searches) = (&self.searcher.gate, self.wakeup.searches());
+        if gate.concerns(searches, &command) {
+            let waited = Box::pin(gate.pass(searches, &command, deadline / 2)).await;
+            deadline = deadline.saturating_sub(waited);
         }
         let (brake, shards) = (self.wakeup.move_throttle(), self.wakeup.shards());
         let passed = match &*command {

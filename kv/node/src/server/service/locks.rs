@@ -230,7 +230,7 @@ impl KvService {
                 Response::Malformed("a request that this version does not know".into()).into()
             }
             // Likewise as release 0.4.0.
-            Call::Queue(_) | Call::Jobs(_) if self.reads < 5 => {
+            Call::Queue(_) | Call::Jobs(_) | Call::Search(_) if self.reads < 5 => {
                 Response::Malformed("a request that this version does not know".into()).into()
             }
             Call::Queue(queue) => self.poll_line(queue, deadline).await,
@@ -240,12 +240,13 @@ impl KvService {
                     .await,
             ),
             // A follower hears of changes later, and knows less of the time.
-            Call::Questions(_) | Call::Interest(_) | Call::Poll(_)
+            Call::Questions(_) | Call::Interest(_) | Call::Poll(_) | Call::Search(_)
                 if !self.replica.is_elected() =>
             {
                 self.not_the_leader().into()
             }
             Call::Questions(questions) => self.answer_each(questions, deadline, watch).await,
+            Call::Search(ask) => Box::pin(self.take_search(shard, &ask, deadline, watch)).await,
             Call::Interest(interest) => self.take_interest(&interest).into(),
             Call::Poll(poll) => self.poll_awaited(poll, deadline).await.into(),
         }

@@ -27,6 +27,25 @@ pub enum Action {
     Script(Script, bool),
     /// Only its subcommands do something.
     Container,
+    /// It is about an index, and so about all groups.
+    Search(Search),
+}
+
+/// Commands on indexes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Search {
+    /// `FT.AGGREGATE`.
+    Aggregate,
+    /// `FT.CREATE`.
+    Create,
+    /// `FT.DROPINDEX`.
+    Drop,
+    /// `FT.INFO`.
+    Info,
+    /// `FT._LIST`.
+    List,
+    /// `FT.SEARCH`.
+    Search,
 }
 
 /// What the first argument of a command that runs Lua is.
@@ -411,6 +430,7 @@ impl Action {
             | Action::Script(..)
             | Action::Answer(_)
             | Action::Remote(_)
+            | Action::Search(_)
             | Action::Container => false,
         }
     }

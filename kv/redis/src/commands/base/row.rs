@@ -1,6 +1,8 @@
 //! A row of the table of commands, and how a family writes one.
 
-use super::action::{Action, Control, Form, InTransaction, Local, Parser, Pubsub, Remote, Script};
+use super::action::{
+    Action, Control, Form, InTransaction, Local, Parser, Pubsub, Remote, Script, Search,
+};
 use super::arguments::{Call, Parsed};
 use super::executor::{Executor, Function, Revision};
 use super::movable::Movable;
@@ -312,6 +314,11 @@ impl Row {
             _ => InTransaction::Queued,
         };
         self.finish(Action::Remote(remote), in_transaction)
+    }
+
+    /// The server asks all groups about an index. That is no part of a transaction.
+    pub(crate) const fn search(self, search: Search) -> Command {
+        self.finish(Action::Search(search), InTransaction::Refused)
     }
 
     /// The server acts at once, also in a transaction.

@@ -1,0 +1,233 @@
+//! Indexes on hashes and JSON. `kv/docs/internals.md` has the rules and their reasons.
+//!
+//! ```text
+//!            Install              Proceed …            Drop            Proceed …
+//!   index:  ────────▶ backfill ────────────▶ complete ──────▶ dropped ──────────▶ none
+//!
+//!                 a write, or a backfill          Update
+//!   key:  current ──────────────────────▶ due ────────────▶ current
+//! ```
+//!
+//! Nothing here splits text or parses JSON: builds could disagree, and it would stop the group.
+
+mod chores;
+mod counting;
+mod reading;
+mod scanning;
+mod steps;
+mod updates;
+
+pub(crate) use reading::State;
+
+use crate::features::by_shard::ByShard;
+use crate::features::keys::Rewritten;
+use crate::features::shards::Shards;
+use crate::formats::index::{self, IndexRows, Phase, Tally};
+use crate::formats::keys::{self, COPY_LEN, DUE, INDEXES};
+use crate::formats::row::{Row, scan};
+use crate::shared::searches::Change;
+use crate::shared::wakeup::Wakeup;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_search::{Definition, IndexId};
+use kv_thresholds::Threshold;
+use raft::store::{Rows, StoreError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The indexes of the served shards.
+pub(crate) struct Indexes {
+    copies: ByShard<Shelf>,
+    /// Each with its encoding, and the number of the shards that have it.
+    definitions: BTreeMap<IndexId, (Arc<Definition>, Bytes, usize)>,
+    /// Number of all due keys.
+    due: usize,
+    /// That of the last change which a search was told.
+    changes: u64,
+    wakeup: Arc<Wakeup>,
+}
+
+/// What one shard has.
+#[derive(Default)]
+struct Shelf {
+    generation: u64,
+    indexes: BTreeMap<IndexId, Index>,
+    /// Their rows are never read as a range, which would walk all that were deleted lately.
+    due: BTreeSet<Bytes>,
+}
+
+struct Index {
+    definition: Arc<Definition>,
+    tally: Tally,
+}
+
+impl Index {
+    fn is_dropped(&self) -> bool {
+        matches!(self.tally.phase, Phase::Dropped(_))
+    }
+}
+
+impl Shelf {
+    /// The indexes that are kept up, and cover a key.
+    fn covering(&self, key: &[u8]) -> impl DoubleEndedIterator<Item = (IndexId, &Index)> {
+        let all = self.indexes.iter().map(|(id, index)| (*id, index));
+        all.filter(|(_, index)| !index.is_dropped() && index.definition.covers(key))
+    }
+}
+
+impl Indexes {
+    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Indexes {
+        wakeup.searches().lose(None);
+        wakeup.searches().set_definitions(Vec::new());
+        wakeup.searches().set_due(0);
+        Indexes {
+            copies: ByShard::default(),
+            definitions: BTreeMap::new(),
+            due: 0,
+            changes: 0,
+            wakeup,
+        }
+    }
+
+    /// Forgets all, before they are read anew.
+    pub(crate) fn clear(&mut self) {
+        *self = Indexes::new(self.wakeup.clone());
+    }
+
+    /// Takes in that a shard may have begun or ceased to be served, or was emptied.
+    pub(crate) fn follow_shard(
+        &mut self,
+        shards: &Shards,
+        rows: &Rows,
+        shard: ShardId,
+    ) -> Result<(), StoreError> {
+        let served = shards.get(shard).filter(|here| here.accepts());
+        let generation = served.map(|here| here.generation());
+        if generation == self.copies.get(&shard).map(|shelf| shelf.generation) {
+            return Ok(());
+        }
+        self.wakeup.searches().lose(None);
+        if let Some(old) = self.copies.remove(&shard) {
+            self.due -= old.due.len();
+            old.indexes.keys().for_each(|id| self.release(*id));
+        }
+        if let Some(generation) = generation {
+            let shelf = self.load(rows, shard, generation)?;
+            self.due += shelf.due.len();
+            self.copies.insert(shard, shelf);
+        }
+        self.wakeup.searches().set_due(self.due);
+        Ok(())
+    }
+
+    fn load(&mut self, rows: &Rows, shard: ShardId, generation: u64) -> Result<Shelf, StoreError> {
+        let mut shelf = Shelf {
+            generation,
+            ..Shelf::default()
+        };
+        if !index::has_rows(rows, shard, generation) {
+            return Ok(shelf);
+        }
+        world::mark!("index: it is read from its rows");
+        let start = |kind| keys::numbered(shard, generation, kind, &[]);
+        for pair in scan(rows, &start(INDEXES), &start(DUE))?.chunks(2) {
+            let damaged = || rows.damaged("an index: unreadable, or of a newer version");
+            let [(_, encoded), (_, tally)] = pair else {
+                return Err(damaged());
+            };
+            let (id, definition) = self.acquire(encoded).ok_or_else(damaged)?;
+            let tally = Tally::from_row(tally)?;
+            shelf.indexes.insert(id, Index { definition, tally });
+        }
+        let marks = scan(rows, &start(DUE), &start(DUE + 1))?;
+        let key = |(row, _): &(Bytes, _)| Bytes::copy_from_slice(&row[COPY_LEN + 1..]);
+        shelf.due = marks.iter().map(key).collect();
+        Ok(shelf)
+    }
+
+    /// Counts a further shard for a definition. `None`: it is none.
+    fn acquire(&mut self, encoded: &[u8]) -> Option<(IndexId, Arc<Definition>)> {
+        let id = Definition::id(encoded);
+        if !self.definitions.contains_key(&id) {
+            let encoded = Bytes::copy_from_slice(encoded);
+            let definition = Definition::from_bytes(&encoded)?.into();
+            self.definitions.insert(id, (definition, encoded, 0));
+            self.publish_definitions();
+        }
+        let (definition, known, shards) = self.definitions.get_mut(&id)?;
+        (*known == encoded).then(|| {
+            *shards += 1;
+            (id, definition.clone())
+        })
+    }
+
+    fn release(&mut self, id: IndexId) {
+        let shards = &mut self.definitions.get_mut(&id).expect("it was acquired").2;
+        *shards -= 1;
+        if *shards == 0 {
+            self.definitions.remove(&id);
+            self.publish_definitions();
+        }
+    }
+
+    fn publish_definitions(&self) {
+        let all = self.definitions.values().map(|(own, ..)| own.clone());
+        self.wakeup.searches().set_definitions(all.collect());
+    }
+
+    /// Whether any served shard has one.
+    pub(crate) fn exist(&self) -> bool {
+        !self.definitions.is_empty()
+    }
+
+    fn rows_of(&self, shard: ShardId, id: IndexId) -> IndexRows {
+        IndexRows(shard, self.copies[&shard].generation, id)
+    }
+
+    /// Marks a key of a served shard.
+    fn mark(&mut self, rows: &mut Rows, shard: ShardId, key: Bytes) {
+        let shelf = self.copies.get_mut(&shard).expect("it is served");
+        let row = index::mark(shard, shelf.generation, &key);
+        if shelf.due.insert(key) {
+            rows.known(&row, None).set(Bytes::new());
+            self.due += 1;
+        }
+    }
+
+    /// Marks those that an index covers, among the documents that a log entry has changed.
+    pub(crate) fn mark_all(&mut self, rows: &mut Rows, all: &mut Vec<Rewritten>) {
+        all.retain(|own| {
+            let shelf = self.copies.get(&own.shard);
+            shelf.is_some_and(|shelf| shelf.covering(&own.key).next().is_some())
+        });
+        for own in &*all {
+            self.mark(rows, own.shard, own.key.clone());
+        }
+        if !all.is_empty() {
+            self.wakeup.searches().set_due(self.due);
+        }
+    }
+
+    /// Tells the searches under way what these keys are now. Those know the deadlines of their
+    /// matches themselves.
+    pub(crate) fn tell(&mut self, state: State<'_>, all: Vec<Rewritten>) -> Result<(), StoreError> {
+        let mut watched = BTreeMap::new();
+        for Rewritten { shard, key, .. } in all.into_iter().filter(|own| !own.has_expired) {
+            for (id, _) in self.copies[&shard].covering(&key) {
+                let watches =
+                    (watched.entry(id)).or_insert_with(|| self.wakeup.searches().watches(id));
+                if watches.is_empty() {
+                    continue;
+                }
+                let most = Threshold::WatchedDocument.get();
+                let reader = self.reader(state, shard, id).expect("it is kept up");
+                let found = reader.fetch(&key, None, most)?;
+                self.changes += 1;
+                let (number, key) = (self.changes, key.clone());
+                let change = Arc::new(Change { number, key, found });
+                watches.iter().for_each(|watch| watch.push(&change));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,283 @@
+//! Reads what keys are for an index: by their entries if those are current, and else by themselves.
+
+use super::{Index, Indexes, Shelf};
+use crate::features::keys::view::View;
+use crate::features::quota::Space;
+use crate::features::shards::Shards;
+use crate::features::transactions::Transactions;
+use crate::formats::index::{IndexRows, Label, Phase};
+use crate::formats::inquiry::{Batch, Found, Inquiry, Overview, Stock};
+use crate::formats::keys::Place;
+use crate::formats::query::Answer;
+use crate::formats::target::Target;
+use crate::formats::value::{self, Head};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_redis::{Deadline, Kind, Now, Reply, collection};
+use kv_search::messages::{MAX_ANSWER, Status};
+use kv_search::{Definition, Document, IndexId, Wanted};
+use kv_wire::slot;
+use raft::store::{Rows, StoreError};
+
+/// What a query sees of the other features.
+#[derive(Clone, Copy)]
+pub(crate) struct State<'a> {
+    pub(crate) shards: &'a Shards,
+    pub(crate) space: &'a Space,
+    pub(crate) txns: &'a Transactions,
+    pub(crate) rows: &'a Rows,
+    /// The log time of the group.
+    pub(crate) now_ms: u64,
+}
+
+/// One index of a served shard.
+pub(super) struct Reader<'a> {
+    pub(super) state: State<'a>,
+    pub(super) shelf: &'a Shelf,
+    pub(super) index: &'a Index,
+    pub(super) own: IndexRows,
+    target: Target,
+}
+
+impl State<'_> {
+    pub(super) fn target(self, shard: ShardId) -> Target {
+        let here = &self.shards[shard];
+        self.shards.target(shard, here, here.time(self.now_ms), 0)
+    }
+
+    pub(super) fn head(self, target: &Target, key: &[u8]) -> Result<Option<Head>, StoreError> {
+        let row = self.rows.get(&target.data(key))?;
+        row.map(|row| value::head(self.rows, &row)).transpose()
+    }
+
+    /// What a key holds that is of the kind of an index.
+    pub(super) fn document(
+        self,
+        target: Target,
+        (definition, wanted): (&Definition, &Wanted),
+        key: &Bytes,
+    ) -> Result<Document, StoreError> {
+        let named = match wanted {
+            Wanted::Indexed(further) => Some(Vec::from_iter(definition.paths().chain(further))),
+            Wanted::All => None,
+        };
+        let mut view = View::of(self.rows, target).without_limit_of_work();
+        let read = collection::read_document(&mut view, key, definition.kind, named.as_deref());
+        let pair = |pair| match pair {
+            (Reply::Bulk(field), Reply::Bulk(value)) => Some((field, value)),
+            _ => None,
+        };
+        // Pages that make no sense hold nothing.
+        Ok(
+            match read.or_else(|failure| failure.limit().map(|_| Reply::Null))? {
+                Reply::Bulk(text) => Document::Json(text),
+                Reply::Map(pairs) => Document::Hash(pairs.into_iter().filter_map(pair).collect()),
+                _ => Document::Hash(Vec::new()),
+            },
+        )
+    }
+}
+
+impl Reader<'_> {
+    /// What a candidate is. `row` is that of its entry, if that has been read.
+    pub(super) fn find(&self, key: &Bytes, row: Option<&Bytes>) -> Result<Found, StoreError> {
+        if self.shelf.due.contains(key) {
+            world::mark!("search: it meets a due key");
+            return self.fetch(key, None, usize::MAX);
+        }
+        let label = match row {
+            Some(row) => Some(Label::from_row(row)?),
+            None => self.own.label(self.state.rows, key)?,
+        };
+        let now = self.target.now;
+        Ok(match label {
+            None => Found::Nothing,
+            Some((label, _)) if label.expires().is_some_and(|at| at.remaining(now) == 0) => {
+                world::mark!("search: a candidate has expired");
+                Found::Nothing
+            }
+            Some((label, _)) if self.says_too_much(label) => self.fetch(key, None, usize::MAX)?,
+            Some(stored @ (label, _)) => Found::Document(Stock {
+                version: label.version,
+                deadline: self.in_group(label.expires()),
+                until: label.until.filter(|_| !now.is_paused()),
+                entry: Some(self.own.entry(self.state.rows, key, stored)?),
+                content: None,
+            }),
+        })
+    }
+
+    fn says_too_much(&self, label: Label) -> bool {
+        label.until.is_some_and(|at| at <= self.target.now.unix_ms)
+    }
+
+    fn in_group(&self, deadline: Option<Deadline>) -> Option<Deadline> {
+        let at = self.state.shards[self.target.shard].log_deadline(deadline?);
+        let unix_ms = at.unix_ms.filter(|_| !self.target.now.is_paused());
+        Some(Deadline { unix_ms, ..at })
+    }
+
+    /// Begins with the key's own row. Without `wanted`, a current entry is enough. A document of
+    /// more than `most` bytes is not read.
+    pub(super) fn fetch(
+        &self,
+        key: &Bytes,
+        wanted: Option<&Wanted>,
+        most: usize,
+    ) -> Result<Found, StoreError> {
+        let (state, target, definition) = (self.state, self.target, &*self.index.definition);
+        if state.txns.is_half_changed(target.shard, key) {
+            world::mark!("search: a document is half written");
+            return Ok(Found::Unread(None));
+        }
+        let is_document =
+            |head: &Head| head.value.kind() == definition.kind && head.lives(target.now);
+        let Some(head) = state.head(&target, key)?.filter(is_document) else {
+            return Ok(Found::Nothing);
+        };
+        let size = head.size(key) as usize;
+        if size > most {
+            return Ok(Found::Unread(Some(head.change)));
+        } else if size > MAX_ANSWER && definition.kind == Kind::Hash && wanted == Some(&Wanted::All)
+        {
+            return Ok(Found::TooLarge);
+        }
+        let is_current =
+            |(label, _): &(Label, _)| label.version == head.change && !self.says_too_much(*label);
+        let label = self.own.label(state.rows, key)?.filter(is_current);
+        let entry = label
+            .map(|label| self.own.entry(state.rows, key, label))
+            .transpose()?;
+        let indexed = Wanted::Indexed(Vec::new());
+        let wanted = wanted.or(entry.is_none().then_some(&indexed));
+        let content = wanted.map(|wanted| state.document(target, (definition, wanted), key));
+        let until = head.value.lifetimes().map(|of| of.first);
+        Ok(Found::Document(Stock {
+            version: head.change,
+            deadline: self.in_group(head.expires()),
+            until: until.filter(|_| !target.now.is_paused()),
+            entry,
+            content: content.transpose()?,
+        }))
+    }
+}
+
+impl Indexes {
+    /// `None`: the shard is not served, or does not keep the index up.
+    pub(super) fn reader<'a>(
+        &'a self,
+        state: State<'a>,
+        shard: ShardId,
+        id: IndexId,
+    ) -> Option<Reader<'a>> {
+        let shelf = self.copies.get(&shard)?;
+        Some(Reader {
+            state,
+            shelf,
+            index: shelf.indexes.get(&id).filter(|index| !index.is_dropped())?,
+            own: self.rows_of(shard, id),
+            target: state.target(shard),
+        })
+    }
+
+    pub(crate) fn answer(&self, state: State<'_>, inquiry: &Inquiry) -> Result<Answer, StoreError> {
+        Ok(match inquiry {
+            Inquiry::Overview(id, encoded) => {
+                Answer::Overview(self.overview(state, *id, encoded).into())
+            }
+            Inquiry::Scan(id, plan, from) => Answer::Batch(
+                self.scan(state, (*id, plan.as_deref()), from.clone())?
+                    .into(),
+            ),
+            Inquiry::Fetch(id, keys, wanted, bytes) => {
+                Answer::Batch(self.fetch_all(state, *id, keys, (wanted, *bytes))?.into())
+            }
+            Inquiry::Count(id, words) => Answer::Batch(self.count(state, *id, words)?.into()),
+            Inquiry::Chores(behind) => {
+                Answer::IndexChores(self.chores(state, behind.as_ref())?.into())
+            }
+        })
+    }
+
+    fn fetch_all(
+        &self,
+        state: State<'_>,
+        id: IndexId,
+        keys: &[Bytes],
+        (wanted, mut room): (&Wanted, usize),
+    ) -> Result<Batch, StoreError> {
+        let mut batch = Batch::default();
+        for key in keys {
+            let reader = self.reader(state, slot::shard(key, state.shards.total().max(1)), id);
+            let reader = reader.filter(|reader| reader.index.definition.covers(key));
+            let found = reader.map(|reader| reader.fetch(key, Some(wanted), usize::MAX));
+            let found = match found.unwrap_or(Ok(Found::Nothing)) {
+                Err(error) if error.is_cold() && !batch.found.is_empty() => break,
+                found => found?,
+            };
+            room = room.saturating_sub(found.size());
+            batch.found.push((key.clone(), found));
+            if room == 0 {
+                break;
+            }
+        }
+        Ok(batch)
+    }
+
+    fn overview(&self, state: State<'_>, id: IndexId, encoded: &Bytes) -> Overview {
+        let known = self.definitions.get(&id);
+        let mut all = Overview {
+            is_taken: known.is_some_and(|(_, own, _)| own != encoded),
+            changes: self.changes,
+            now: Now {
+                log_ms: state.now_ms,
+                unix_ms: state.shards.unix_ms(),
+            },
+            ..Overview::default()
+        };
+        for (shard, shelf) in self.copies.iter() {
+            all.shards.push(*shard);
+            let index = shelf.indexes.get(&id);
+            all.is_lacking |= index.is_none();
+            all.status.add(status(state, *shard, index));
+        }
+        all.status.due = self.due as u64;
+        if !all.status.is_complete() {
+            all.status.obstacle = state.space.lacks_space(state.rows, 0);
+        }
+        if let Some((definition, ..)) = known {
+            all.locked = state
+                .txns
+                .last_keys_under(state.shards, &definition.prefixes);
+        }
+        all
+    }
+}
+
+fn status(state: State<'_>, shard: ShardId, index: Option<&Index>) -> Status {
+    let none = Status {
+        shards: 1,
+        ..Status::default()
+    };
+    let Some(tally) = index.filter(|own| !own.is_dropped()).map(|own| &own.tally) else {
+        return none;
+    };
+    let (first, last) = slot::slots(shard, state.shards.total());
+    let progress = match tally.phase {
+        Phase::Backfill(cursor) => {
+            let slot = Place::from_cursor(cursor).map_or(0, |place| place.slot.into());
+            f64::from(slot.max(first) - first) / f64::from(last + 1 - first)
+        }
+        _ => 1.0,
+    };
+    Status {
+        complete: (tally.phase == Phase::Complete).into(),
+        progress,
+        documents: tally.sums.documents,
+        failures: tally.sums.failures,
+        last_failure: tally.last_failure.clone(),
+        postings: tally.sums.postings,
+        bytes: tally.sums.bytes,
+        ..none
+    }
+}

@@ -1,0 +1,190 @@
+//! Begins indexes, fills them with the keys that were there before, and deletes them.
+
+use super::{Index, Indexes};
+use crate::features::keys::listing;
+use crate::features::quota::Space;
+use crate::features::shards::Shards;
+use crate::formats::command::{Ack, refused};
+use crate::formats::index::{Phase, Step, Tally};
+use crate::formats::keys::{self, COPY_LEN, DATA, ENTRIES, POSTINGS, Place};
+use crate::formats::ledger::Ledger;
+use crate::formats::row::Row;
+use crate::formats::value;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_redis::Kind;
+use kv_search::{Definition, IndexId};
+use kv_thresholds::Threshold;
+use raft::store::{Rows, StoreError};
+
+/// Most shards that one step works on.
+const SHARDS: usize = 256;
+/// Most bytes of the rows that one step deletes.
+const SWEPT_BYTES: usize = 1 << 20;
+
+impl Indexes {
+    /// Carries out a step.
+    pub(crate) fn step(
+        &mut self,
+        (shards, space): (&Shards, &Space),
+        rows: &mut Rows,
+        step: &Step,
+    ) -> Result<Ack, StoreError> {
+        let ack = match step {
+            Step::Install(encoded) => self.install(shards, rows, encoded)?,
+            Step::Proceed => self.proceed(space, rows)?,
+            Step::Drop(id) => self.give_up(rows, *id)?,
+            Step::Update(all) => self.update_all(shards, rows, all)?,
+        };
+        self.wakeup.searches().set_due(self.due);
+        self.wakeup.searches().progressed();
+        Ok(ack)
+    }
+
+    fn install(
+        &mut self,
+        shards: &Shards,
+        rows: &mut Rows,
+        encoded: &[u8],
+    ) -> Result<Ack, StoreError> {
+        let id = Definition::id(encoded);
+        let lacking = (self.copies.iter()).filter(|(_, shelf)| !shelf.indexes.contains_key(&id));
+        for shard in Vec::from_iter(lacking.map(|(shard, _)| *shard).take(SHARDS)) {
+            let Some((_, definition)) = self.acquire(encoded) else {
+                return refused("no definition of this version, or its id is taken");
+            };
+            let ledger = Ledger(shard, shards[shard].incarnation);
+            let may_have_any = match definition.kind {
+                Kind::Json => ledger.has_documents(rows)?,
+                _ => ledger.is_open(rows)?,
+            };
+            let mut tally = Tally::default();
+            if may_have_any {
+                tally.phase = Phase::Backfill(0);
+            }
+            let own = self.rows_of(shard, id);
+            rows.put(&own.definition(), encoded)?;
+            rows.put(&own.tally(), &tally.to_row())?;
+            let shelf = self.copies.get_mut(&shard).expect("it is served");
+            shelf.indexes.insert(id, Index { definition, tally });
+        }
+        Ok(Ack::Done)
+    }
+
+    fn give_up(&mut self, rows: &mut Rows, id: IndexId) -> Result<Ack, StoreError> {
+        world::mark!("index: it is dropped");
+        self.wakeup.searches().lose(Some(id));
+        let has_it = |index: Option<&Index>| index.is_some_and(|index| !index.is_dropped());
+        let having = (self.copies.iter()).filter(|(_, shelf)| has_it(shelf.indexes.get(&id)));
+        for shard in Vec::from_iter(having.map(|(shard, _)| *shard).take(SHARDS)) {
+            self.set_phase(rows, (shard, id), Phase::Dropped(Bytes::new()))?;
+        }
+        Ok(Ack::Done)
+    }
+
+    pub(super) fn index_mut(&mut self, shard: ShardId, id: IndexId) -> &mut Index {
+        let shelf = self.copies.get_mut(&shard).expect("it is served");
+        shelf.indexes.get_mut(&id).expect("the shard has it")
+    }
+
+    fn set_phase(
+        &mut self,
+        rows: &mut Rows,
+        (shard, id): (ShardId, IndexId),
+        phase: Phase,
+    ) -> Result<(), StoreError> {
+        let (row, tally) = (
+            self.rows_of(shard, id).tally(),
+            &mut self.index_mut(shard, id).tally,
+        );
+        tally.phase = phase;
+        rows.put(&row, &tally.to_row())
+    }
+
+    /// The indexes that [`Step::Proceed`] works on. A backfill waits for the indexer, and for room.
+    pub(super) fn unfinished(
+        &self,
+        has_space: bool,
+    ) -> impl Iterator<Item = (ShardId, IndexId, Phase)> {
+        let fills = has_space && self.due <= Threshold::ScanKeys.get();
+        self.copies.iter().flat_map(move |(shard, shelf)| {
+            let own = shelf.indexes.iter().filter(move |(_, index)| {
+                index.is_dropped() || fills && index.tally.phase != Phase::Complete
+            });
+            own.map(|(id, index)| (*shard, *id, index.tally.phase.clone()))
+        })
+    }
+
+    fn proceed(&mut self, space: &Space, rows: &mut Rows) -> Result<Ack, StoreError> {
+        let unfinished = Vec::from_iter(self.unfinished(space.has_space(rows, 0)).take(SHARDS));
+        let (mut left, due) = (4 * Threshold::ScanKeys.get(), self.due);
+        for (shard, id, phase) in unfinished {
+            let mut phase = Some(phase);
+            while left > 0 && self.due < due + Threshold::ScanKeys.get() {
+                let (count, next) = match phase {
+                    Some(Phase::Backfill(cursor)) => self.fill(rows, (shard, id), cursor)?,
+                    Some(Phase::Dropped(swept)) => self.sweep(rows, (shard, id), &swept)?,
+                    Some(Phase::Complete) | None => break,
+                };
+                (left, phase) = (left.saturating_sub(count), next.clone());
+                next.map_or(Ok(()), |next| self.set_phase(rows, (shard, id), next))?;
+            }
+        }
+        Ok(Ack::Done)
+    }
+
+    /// Marks the documents among some keys. Returns the number of those keys, and the next phase.
+    fn fill(
+        &mut self,
+        rows: &mut Rows,
+        (shard, id): (ShardId, IndexId),
+        cursor: u64,
+    ) -> Result<(usize, Option<Phase>), StoreError> {
+        let definition = self.index_mut(shard, id).definition.clone();
+        let prefix = keys::numbered(shard, self.copies[&shard].generation, DATA, &[]);
+        let from = Place::from_cursor(cursor).unwrap_or_default();
+        let (found, next) = listing::step(rows, &prefix, from, Threshold::ScanKeys.get())?;
+        let bytes: usize = found.iter().map(|(_, value)| value.len()).sum();
+        for (row, value) in &found {
+            if let Some(key) = keys::key_in(&row[COPY_LEN..]).filter(|key| definition.covers(key))
+                && value::head(rows, value)?.value.kind() == definition.kind
+            {
+                world::mark!("index: a backfill marks a key");
+                self.mark(rows, shard, Bytes::copy_from_slice(key));
+            }
+        }
+        let next = next.map_or(Phase::Complete, |next| Phase::Backfill(next.cursor()));
+        Ok((found.len().max(bytes >> 10), Some(next)))
+    }
+
+    /// Deletes some rows. Returns their number, and the next phase unless the index is gone.
+    fn sweep(
+        &mut self,
+        rows: &mut Rows,
+        (shard, id): (ShardId, IndexId),
+        swept: &[u8],
+    ) -> Result<(usize, Option<Phase>), StoreError> {
+        let own = self.rows_of(shard, id);
+        let swept = [&keys::copy(shard, own.1)[..], swept].concat();
+        for kind in [ENTRIES, POSTINGS] {
+            let (start, count) = (own.row(kind, &[]), Threshold::ScanKeys.get());
+            let found = rows.range((&start[..]).max(&swept), &own.end(kind), count, SWEPT_BYTES)?;
+            let Some((last, _)) = found.last() else {
+                continue;
+            };
+            let next = Phase::Dropped(Bytes::copy_from_slice(&last[COPY_LEN..]));
+            let bytes: usize = found.iter().map(|(_, value)| value.len()).sum();
+            for (row, value) in &found {
+                rows.known(row, Some(value.clone())).remove();
+            }
+            return Ok((found.len().max(bytes >> 10), Some(next)));
+        }
+        world::mark!("index: the last rows of a dropped one are deleted");
+        rows.delete(&own.definition())?;
+        rows.delete(&own.tally())?;
+        let shelf = self.copies.get_mut(&shard).expect("it is served");
+        shelf.indexes.remove(&id);
+        self.release(id);
+        Ok((1, None))
+    }
+}

@@ -1,0 +1,152 @@
+//! Stores the entries that the leader has made, and their postings.
+
+use super::Indexes;
+use crate::features::shards::Shards;
+use crate::formats::command::Ack;
+use crate::formats::index::{self, IndexRows, Label, Sums, Update};
+use crate::formats::keys::{self, ENTRIES, POSTINGS};
+use crate::formats::row::Row;
+use crate::formats::value::{self, Head};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_search::{Entry, IndexId};
+use kv_thresholds::Threshold;
+use kv_wire::slot;
+use raft::store::{Rows, StoreError};
+use std::collections::BTreeSet;
+
+/// Most bytes of the key of a failure that are kept.
+const FAILED_KEY: usize = 256;
+
+impl Indexes {
+    pub(super) fn update_all(
+        &mut self,
+        shards: &Shards,
+        rows: &mut Rows,
+        all: &[Update],
+    ) -> Result<Ack, StoreError> {
+        let mut changed = BTreeSet::new();
+        for update in all {
+            let shard = slot::shard(&update.key, shards.total().max(1));
+            if (self.copies.get(&shard)).is_some_and(|shelf| shelf.due.contains(&update.key)) {
+                self.update(rows, shard, update, &mut changed)?;
+            }
+        }
+        for (shard, id) in changed {
+            let tally = self.index_mut(shard, id).tally.to_row();
+            rows.put(&self.rows_of(shard, id).tally(), &tally)?;
+        }
+        Ok(Ack::Done)
+    }
+
+    fn update(
+        &mut self,
+        rows: &mut Rows,
+        shard: ShardId,
+        Update {
+            key,
+            version,
+            entry,
+        }: &Update,
+        changed: &mut BTreeSet<(ShardId, IndexId)>,
+    ) -> Result<(), StoreError> {
+        let generation = self.copies[&shard].generation;
+        let row = rows.get(&keys::data(shard, generation, key))?;
+        let head = row.map(|row| value::head(rows, &row)).transpose()?;
+        if head.as_ref().map(|head| head.change) != *version {
+            world::mark!("index: an entry comes too late");
+            return Ok(());
+        }
+        let covering = self.copies[&shard].covering(key);
+        let covering = Vec::from_iter(covering.map(|(id, index)| (id, index.definition.kind)));
+        let mut is_current = true;
+        for (id, kind) in covering.into_iter().rev() {
+            let own = self.rows_of(shard, id);
+            let head = head.as_ref().filter(|head| head.value.kind() == kind);
+            let new = match (head, entry) {
+                (None, _) => None,
+                (Some(head), Some((of, new))) if *of == id => Some((head, new)),
+                (Some(head), _) => {
+                    let is_of_head = |(label, _): (Label, _)| label.version == head.change;
+                    is_current = is_current && own.label(rows, key)?.is_some_and(is_of_head);
+                    continue;
+                }
+            };
+            let tally = &mut self.index_mut(shard, id).tally;
+            if let Some((_, Err(reason))) = new {
+                let key = Bytes::copy_from_slice(&key[..key.len().min(FAILED_KEY)]);
+                tally.last_failure = Some((key, reason.clone()));
+            }
+            let new = new.map(|(head, new)| (head, new.as_deref().unwrap_or_default()));
+            let (old, new) = replace(rows, own, key, new)?;
+            tally.sums.replace(old, new);
+            changed.insert((shard, id));
+        }
+        if is_current {
+            rows.known(&index::mark(shard, generation, key), Some(Bytes::new()))
+                .remove();
+            self.copies
+                .get_mut(&shard)
+                .expect("it is served")
+                .due
+                .remove(key);
+            self.due -= 1;
+        }
+        Ok(())
+    }
+}
+
+/// Replaces or deletes the entry of a key. Returns what it has counted, and what it counts now.
+fn replace(
+    rows: &mut Rows,
+    own: IndexRows,
+    key: &[u8],
+    new: Option<(&Head, &[u8])>,
+) -> Result<(Sums, Sums), StoreError> {
+    let row = own.row(ENTRIES, key);
+    let stored = rows.get(&row)?;
+    let label = stored.as_ref().map(Label::from_row).transpose()?;
+    let pieces = label.as_ref().map_or(0, |(label, _)| label.pieces);
+    let old = label.map(|label| own.entry(rows, key, label)).transpose()?;
+    let entries = [old.as_deref(), new.map(|(_, entry)| entry)];
+    let [before, after] = entries.map(|entry| Entry(entry.unwrap_or_default()).postings(key));
+    for posting in before
+        .iter()
+        .filter(|old| after.binary_search(old).is_err())
+    {
+        rows.known(&own.row(POSTINGS, posting), Some(Bytes::new()))
+            .remove();
+    }
+    for posting in after
+        .iter()
+        .filter(|new| before.binary_search(new).is_err())
+    {
+        rows.known(&own.row(POSTINGS, posting), None)
+            .set(Bytes::new());
+    }
+    let mut further = 0;
+    if let Some((head, entry)) = new {
+        let mut chunks = entry.chunks(Threshold::EntryPiece.get());
+        let first = chunks.next().unwrap_or_default();
+        for piece in chunks {
+            rows.put(&own.piece(key, further), piece)?;
+            further += 1;
+        }
+        let label = Label {
+            version: head.change,
+            deadline: head.expires().map(|at| (at.log_ms, at.unix_ms)),
+            until: head.value.lifetimes().map(|of| of.first),
+            pieces: further,
+            postings: after.len() as u32,
+        };
+        rows.known(&row, stored).set(label.to_row(first).into());
+    } else {
+        rows.known(&row, stored).remove();
+    }
+    for number in further..pieces {
+        rows.delete(&own.piece(key, number))?;
+    }
+    let sums =
+        |entry: Option<_>, postings| entry.map_or(Sums::default(), |own| Sums::of(own, postings));
+    Ok((sums(entries[0], &before), sums(entries[1], &after)))
+}

@@ -1,0 +1,140 @@
+//! What the machine tells the searches of its server, and its indexer. No stored state depends on it.
+
+use crate::formats::inquiry::Found;
+use bytes::Bytes;
+use kv_search::{Definition, IndexId};
+use kv_thresholds::Threshold;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, Weak};
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
+use world::sync::lock;
+
+/// A key of an index, as a log entry has left it.
+#[derive(Debug)]
+pub struct Change {
+    /// They rise with the log.
+    pub number: u64,
+    /// The key.
+    pub key: Bytes,
+    /// What it holds. A search must see each state: a key may match only between two of its looks.
+    pub found: Found,
+}
+
+/// The changes of an index that one search has not taken yet. The watches of an index share them.
+#[derive(Debug)]
+pub struct Watch(Mutex<Option<Unseen>>);
+
+#[derive(Debug, Default)]
+struct Unseen {
+    changes: VecDeque<Arc<Change>>,
+    bytes: usize,
+}
+
+impl Change {
+    fn size(&self) -> usize {
+        self.key.len() + self.found.size()
+    }
+}
+
+impl Watch {
+    /// Takes those up to a number. `None`: it is *lost*, because they were too many, or because
+    /// a shard has come, gone or been emptied.
+    pub fn take(&self, last: u64) -> Option<Vec<Arc<Change>>> {
+        let mut own = lock(&self.0);
+        let unseen = own.as_mut()?;
+        let count = (unseen.changes).partition_point(|change| change.number <= last);
+        let taken = Vec::from_iter(unseen.changes.drain(..count));
+        unseen.bytes -= taken.iter().map(|change| change.size()).sum::<usize>();
+        Some(taken)
+    }
+
+    pub(crate) fn push(&self, change: &Arc<Change>) {
+        let mut own = lock(&self.0);
+        own.take_if(|unseen| unseen.bytes > Threshold::WatchedBytes.get());
+        if let Some(unseen) = &mut *own {
+            unseen.bytes += change.size();
+            unseen.changes.push_back(change.clone());
+        }
+    }
+}
+
+/// That of one member.
+#[derive(Debug, Default)]
+pub struct Searches {
+    watches: Mutex<BTreeMap<IndexId, Vec<Weak<Watch>>>>,
+    definitions: Mutex<Vec<Arc<Definition>>>,
+    due: AtomicUsize,
+    work: Notify,
+    progress: Notify,
+}
+
+impl Searches {
+    /// Begins to note the changes of an index, until the watch is dropped.
+    pub fn watch(&self, index: IndexId) -> Arc<Watch> {
+        let watch = Arc::new(Watch(Mutex::new(Some(Unseen::default()))));
+        let mut all = lock(&self.watches);
+        all.retain(|_, own| {
+            own.retain(|watch| watch.strong_count() > 0);
+            !own.is_empty()
+        });
+        all.entry(index).or_default().push(Arc::downgrade(&watch));
+        watch
+    }
+
+    pub(crate) fn watches(&self, index: IndexId) -> Vec<Arc<Watch>> {
+        let all = lock(&self.watches);
+        let own = all.get(&index).into_iter().flatten();
+        own.filter_map(Weak::upgrade).collect()
+    }
+
+    /// Loses the watches of an index, or all.
+    pub(crate) fn lose(&self, only: Option<IndexId>) {
+        lock(&self.watches).retain(|index, own| {
+            let stays = only.is_some_and(|only| only != *index);
+            let lost = own.iter().filter(|_| !stays).filter_map(Weak::upgrade);
+            lost.for_each(|watch| *lock(&watch.0) = None);
+            stays
+        });
+    }
+
+    pub(crate) fn set_definitions(&self, all: Vec<Arc<Definition>>) {
+        *lock(&self.definitions) = all;
+    }
+
+    /// Whether any index of a served shard covers a key.
+    pub fn covers(&self, key: &[u8]) -> bool {
+        lock(&self.definitions).iter().any(|own| own.covers(key))
+    }
+
+    /// Whether a served shard has an index, or a key that is due.
+    pub fn has_work(&self) -> bool {
+        self.due() > 0 || !lock(&self.definitions).is_empty()
+    }
+
+    /// Takes in that there may be work for the indexer.
+    pub(crate) fn set_due(&self, keys: usize) {
+        self.due.store(keys, Relaxed);
+        self.work.notify_one();
+    }
+
+    /// Number of the due keys in served shards.
+    pub fn due(&self) -> usize {
+        self.due.load(Relaxed)
+    }
+
+    /// Waits for that. Returns at once if it has happened since the last wait.
+    pub async fn until_work(&self) {
+        self.work.notified().await;
+    }
+
+    pub(crate) fn progressed(&self) {
+        self.progress.notify_waiters();
+    }
+
+    /// Resolves when the next step of an index is applied, even if it is polled only later.
+    pub fn next_progress(&self) -> Notified<'_> {
+        self.progress.notified()
+    }
+}

@@ -1,0 +1,46 @@
+//! The catalogue of indexes: a hash of the hidden database, from names to encoded definitions.
+
+use bytes::Bytes;
+use kv_engine::{Cluster, Failure};
+use kv_redis::parse::{self, Clock};
+use kv_redis::{Op, Reply, database};
+use std::collections::BTreeMap;
+
+/// Most bytes of all names and definitions. A flush copies them.
+pub(crate) const MAX_BYTES: usize = 4 << 20;
+
+pub(crate) fn key() -> Bytes {
+    database::key(database::CODE, &database::INDEXES.into())
+}
+
+/// A command on it.
+pub(crate) fn op(name: &'static str, args: &[&Bytes]) -> Op {
+    let request = [name.into(), key()]
+        .into_iter()
+        .chain(args.iter().copied().cloned());
+    let op = parse::op(name, &Vec::from_iter(request), Clock { unix_ms: 0 });
+    op.and_then(Result::ok).expect("a valid command on keys")
+}
+
+/// The reply to a command that reads it.
+pub(crate) async fn read(cluster: &Cluster, op: Op) -> Result<Reply, Failure> {
+    let Op::Read(read) = op else {
+        unreachable!("it is given reads");
+    };
+    let mut replies = cluster.read(vec![read], u64::MAX).await?;
+    Ok(replies.pop().unwrap_or(Reply::Null))
+}
+
+/// All that it has.
+pub(crate) async fn all(cluster: &Cluster) -> Result<BTreeMap<Bytes, Bytes>, Failure> {
+    let Reply::Map(pairs) = read(cluster, op("hgetall", &[])).await? else {
+        return Err(Failure::Invalid(
+            "the catalogue of indexes is no hash".into(),
+        ));
+    };
+    let pair = |pair| match pair {
+        (Reply::Bulk(name), Reply::Bulk(encoded)) => Some((name, encoded)),
+        _ => None,
+    };
+    Ok(pairs.into_iter().filter_map(pair).collect())
+}

@@ -1,0 +1,282 @@
+//! Indexes at the leader of a group: its part of each search, and the indexer that keeps their
+//! entries up. [`kv_search::messages`] has what it is asked.
+
+mod entries;
+mod gate;
+pub(super) mod indexer;
+mod memory;
+mod part;
+mod scan;
+
+pub(crate) use memory::Memory;
+
+use super::served::Served;
+use super::service::KvService;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use entries::Entries;
+use gate::Gate;
+use kv_machine::command::Command;
+use kv_machine::index::Step;
+use kv_machine::inquiry::{Batch, Found, Inquiry, Overview};
+use kv_machine::inspect::inspect;
+use kv_machine::query::{self, Query};
+use kv_redis::Reply;
+use kv_search::messages::{Answer, Ask, Counts, Look, Status, Task, Told};
+use kv_search::{Definition, Entry, IndexId};
+use kv_wire::api::Response;
+use kv_wire::step::Stepped;
+use part::Part;
+use raft::measure::Stopwatch;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use tokio::sync::Semaphore;
+use world::clock::{Duration, Instant, now, timeout};
+use world::codec::{decode, encode};
+use world::sync::lock;
+
+/// The feature level that has indexes.
+pub(crate) const LEVEL: u32 = 5;
+/// A request is answered after about so long, with what has been done.
+const SLICE: Duration = Duration::from_millis(250);
+/// A search is forgotten when it has not been asked about for so long.
+const LAPSE: Duration = Duration::from_secs(3);
+/// A backfill is looked at so often, if nothing is heard of it.
+const POLL: Duration = Duration::from_millis(50);
+/// Words of a query that are counted. Further ones are taken for rare ones.
+const MAX_COUNTED: usize = 512;
+/// Long scans that take a step at a time. Writes wait for no more than those steps.
+const LONG_SCANS: usize = 2;
+
+/// When a part was last used, and the part once it has begun.
+type Known = (Instant, Arc<tokio::sync::Mutex<Option<Part>>>);
+
+/// What the searches of a server share.
+pub(crate) struct Searcher {
+    parts: Mutex<BTreeMap<u64, Known>>,
+    entries: Entries,
+    pub(super) gate: Gate,
+    pub(crate) memory: Arc<Memory>,
+    long_scans: Semaphore,
+    installing: tokio::sync::Mutex<()>,
+}
+
+/// Why a request ends early.
+enum Stop {
+    /// The caller tries again, here or elsewhere.
+    Retry(Response),
+    Told(Told),
+}
+
+impl From<Reply> for Stop {
+    fn from(reply: Reply) -> Stop {
+        Stop::Told(Told::Refused(match reply {
+            Reply::Error(text) => text,
+            other => format!("ERR {other:?}"),
+        }))
+    }
+}
+
+/// One request about an index.
+struct Asked<'a> {
+    service: &'a KvService,
+    /// The shard by which it has found this group.
+    anchor: ShardId,
+    id: IndexId,
+    encoded: Bytes,
+    /// The end of its slice.
+    until: Instant,
+    deadline: Instant,
+    watch: &'a Stopwatch,
+    /// Those that were served when it last looked.
+    shards: Vec<ShardId>,
+}
+
+impl Searcher {
+    /// Its searches have so many bytes of memory together.
+    pub(super) fn new(memory: usize) -> Searcher {
+        Searcher {
+            parts: Mutex::default(),
+            entries: Entries::new(memory / 8),
+            gate: Gate::default(),
+            memory: Memory::new(memory),
+            long_scans: Semaphore::new(LONG_SCANS),
+            installing: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Forgets the searches whose servers have gone silent.
+    fn lapse(&self) {
+        lock(&self.parts)
+            .retain(|_, (used, part)| used.elapsed() < LAPSE || Arc::strong_count(part) > 1);
+    }
+}
+
+impl KvService {
+    /// See [`Call::Search`](kv_wire::txn::Call::Search).
+    pub(super) async fn take_search(
+        &self,
+        anchor: ShardId,
+        ask: &[u8],
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
+        let Some(Ask { definition, task }) = decode(ask) else {
+            return Response::Malformed("a search that this version does not know".into()).into();
+        };
+        let mut asked = Asked {
+            service: self,
+            anchor,
+            id: Definition::id(&definition),
+            encoded: definition,
+            until: now() + SLICE.min(deadline / 2),
+            deadline: now() + deadline,
+            watch,
+            shards: Vec::new(),
+        };
+        let told = match task {
+            Task::Status => asked.status().await.map(Told::Status),
+            Task::Count(words) => asked.count(words).await.map(Told::Counts),
+            Task::Look(look) => asked.look(&look).await,
+            Task::End(id) => {
+                lock(&self.searcher.parts).remove(&id);
+                Ok(Told::Ended)
+            }
+        };
+        let (told, shards) = match told {
+            Ok(told) | Err(Stop::Told(told)) => (told, asked.shards),
+            Err(Stop::Retry(response)) => return response.into(),
+        };
+        Response::Stepped(Stepped::Searched(encode(&Answer { shards, told }))).into()
+    }
+}
+
+impl Asked<'_> {
+    fn left(&self) -> Duration {
+        self.deadline.saturating_duration_since(now())
+    }
+
+    fn is_over(&self) -> bool {
+        now() >= self.until
+    }
+
+    fn definition(&self) -> Result<Arc<Definition>, Stop> {
+        let unknown = || Response::Malformed("an index that this version does not know".into());
+        let definition = Definition::from_bytes(&self.encoded).ok_or_else(unknown);
+        definition.map(Arc::new).map_err(Stop::Retry)
+    }
+
+    async fn inspect<T: TryFrom<query::Answer>>(&self, inquiry: Inquiry) -> Result<T, Stop> {
+        let answer = inspect(&self.service.replica, Query::Index(inquiry.into())).await;
+        answer.ok_or(Stop::Retry(Response::Busy))
+    }
+
+    /// The index in the present state of this member.
+    async fn glance(&self) -> Result<Box<Overview>, Stop> {
+        self.inspect(Inquiry::Overview(self.id, self.encoded.clone()))
+            .await
+    }
+
+    /// The same with all that was committed before now.
+    async fn overview(&mut self) -> Result<Box<Overview>, Stop> {
+        let service = self.service;
+        let query = Query::Index(Inquiry::Overview(self.id, self.encoded.clone()).into());
+        let answer = service.read(query, self.left(), self.watch).await;
+        let query::Answer::Overview(overview) = answer.map_err(Stop::Retry)?.0 else {
+            return Err(Stop::Retry(Response::Busy));
+        };
+        if overview.shards.binary_search(&self.anchor).is_err() {
+            let here = Query::Presence(self.anchor, Bytes::new());
+            let here = Served::of_read(service.read(here, self.left(), self.watch).await);
+            return Err(Stop::Retry(match here.into_response() {
+                Response::Stepped(_) => Response::Busy,
+                refusal => refusal,
+            }));
+        } else if let (level @ ..LEVEL, group) = (service.wakeup.level(), service.group) {
+            let reason = format!("it needs feature level {LEVEL}, and group {group} has {level}");
+            return Err(Stop::Retry(Response::Malformed(reason)));
+        } else if overview.is_taken {
+            let reason = "another index has the hash of this one: change its definition";
+            return Err(Reply::error(reason).into());
+        }
+        self.shards.clone_from(&overview.shards);
+        Ok(overview)
+    }
+
+    /// Begins the index where it is lacking, and waits for a step of its backfill.
+    async fn await_backfill(&self, overview: Box<Overview>) -> Result<(), Stop> {
+        let (service, progress) = (self.service, self.service.wakeup.searches().next_progress());
+        if self.is_over() {
+            world::mark!("search: it waits for a backfill");
+            return Err(Stop::Told(Told::Status(overview.status)));
+        } else if overview.is_lacking
+            && let Ok(_turn) = service.searcher.installing.try_lock()
+        {
+            self.definition()?;
+            let install = Command::Index(Step::Install(self.encoded.clone())).to_bytes();
+            // If it fails, the next look tells why.
+            let _ = service.replica.propose_own(install, self.left()).await;
+        }
+        let _ = timeout(POLL, progress).await;
+        Ok(())
+    }
+
+    /// That of the index when it is complete.
+    async fn complete(&mut self) -> Result<Box<Overview>, Stop> {
+        loop {
+            match self.overview().await? {
+                overview if overview.status.is_complete() => return Ok(overview),
+                overview => self.await_backfill(overview).await?,
+            }
+        }
+    }
+
+    /// It counts what was written just now, unless writes keep coming.
+    async fn status(&mut self) -> Result<Status, Stop> {
+        let mut overview = self.complete().await?;
+        let until = self.until.min(now() + POLL);
+        while overview.status.due > 0 && now() < until {
+            let _ = timeout(POLL, self.service.wakeup.searches().next_progress()).await;
+            overview = self.glance().await?;
+            self.shards.clone_from(&overview.shards);
+        }
+        Ok(overview.status)
+    }
+
+    async fn count(&mut self, mut words: Vec<Bytes>) -> Result<Counts, Stop> {
+        self.complete().await?;
+        words.truncate(MAX_COUNTED);
+        let batch: Box<Batch> = self.inspect(Inquiry::Count(self.id, words.clone())).await?;
+        let (mut counts, index) = (batch.counts, (self.id, self.definition()?));
+        let entries = &self.service.searcher.entries;
+        for (_, found) in entries.complete(index, batch.found).await {
+            if let Found::Document(stock) = found
+                && let Some(entry) = stock.entry.filter(|entry| !entry.is_empty())
+            {
+                let has = |word: &Bytes| Entry(&entry).has_word(word).into();
+                counts.add(&Counts {
+                    documents: 1,
+                    words: Entry(&entry).words(),
+                    with_word: words.iter().map(has).collect(),
+                });
+            }
+        }
+        Ok(counts)
+    }
+
+    async fn look(&mut self, look: &Look) -> Result<Told, Stop> {
+        let parts = &self.service.searcher.parts;
+        let known = (lock(parts).entry(look.id))
+            .or_insert_with(|| (now(), Arc::default()))
+            .1
+            .clone();
+        let mut part = known.lock().await;
+        let part = match &mut *part {
+            Some(part) => part,
+            none => none.insert(Part::new(self.definition()?, look)?),
+        };
+        let seen = part.look(self, look).await;
+        lock(parts).entry(look.id).and_modify(|own| own.0 = now());
+        seen.map(Told::Seen)
+    }
+}

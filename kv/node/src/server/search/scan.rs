@@ -1,0 +1,182 @@
+//! Finds the matches of a search in one group, and follows their changes.
+
+use super::entries::LIGHT;
+use super::memory::Share;
+use super::{Asked, Stop};
+use bytes::Bytes;
+use kv_machine::inquiry::{Batch, Cursor, Found, Inquiry};
+use kv_machine::searches::Watch;
+use kv_redis::{Deadline, Now};
+use kv_search::messages::{Counts, Hit, Told};
+use kv_search::{Entry, Matches, Plan, Request, Run, Verdict};
+use kv_thresholds::Threshold;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Terms times documents that are judged on the server's own thread.
+const LIGHT_TERMS: usize = 16 << 10;
+
+/// What a key is for a search.
+enum Judged {
+    Known(Option<(Hit, Option<Deadline>)>),
+    /// Its document has to be fetched.
+    Unread(Option<u64>),
+}
+
+/// It lasts until its watch is lost.
+pub(super) struct Scan {
+    request: Arc<Request>,
+    counts: Arc<Counts>,
+    plan: Option<Arc<Plan>>,
+    watch: Arc<Watch>,
+    /// `None`: all candidates have been read.
+    cursor: Option<Cursor>,
+    pub(super) matches: Matches,
+    /// Keys that are not judged yet, each with the version that is to be.
+    unread: BTreeMap<Bytes, Option<u64>>,
+    /// The time of day at which a field of a candidate expires first.
+    pub(super) until: Option<u64>,
+    /// A change has mattered, or may have.
+    pub(super) is_written: bool,
+    /// It has seen something of a later state than the changes that it has taken.
+    pub(super) is_ahead: bool,
+    memory: Share,
+}
+
+impl Scan {
+    /// `watch` has begun before the index was found complete, at `now`.
+    pub(super) fn new(
+        asked: &Asked<'_>,
+        (request, counts): (Arc<Request>, Arc<Counts>),
+        (watch, now): (Arc<Watch>, Now),
+    ) -> Scan {
+        Scan {
+            plan: request.plan().map(Arc::new),
+            matches: Matches::new(request.clone(), now, world::random::random_u64()),
+            request,
+            counts,
+            watch,
+            cursor: Some(Cursor::default()),
+            unread: BTreeMap::new(),
+            until: None,
+            is_written: true,
+            is_ahead: false,
+            memory: asked.service.searcher.memory.share(),
+        }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.cursor.is_none()
+    }
+
+    /// Reads the candidates that are left. False: its watch is lost.
+    pub(super) async fn complete(&mut self, asked: &Asked<'_>) -> Result<bool, Stop> {
+        while let Some(cursor) = self.cursor.clone() {
+            let is_long = cursor != Cursor::default();
+            let turns = &asked.service.searcher.long_scans;
+            let _turn = if is_long {
+                Some(turns.acquire().await)
+            } else {
+                None
+            };
+            let inquiry = Inquiry::Scan(asked.id, self.plan.clone(), cursor);
+            let batch: Box<Batch> = asked.inspect(inquiry).await?;
+            self.cursor = batch.next;
+            self.absorb(asked, batch.found, false).await?;
+            if !self.follow(asked, u64::MAX).await? {
+                return Ok(false);
+            } else if asked.is_over() && !self.is_complete() {
+                return Err(Stop::Told(Told::Working));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Takes in the changes up to a number. False: its watch is lost.
+    pub(super) async fn follow(&mut self, asked: &Asked<'_>, last: u64) -> Result<bool, Stop> {
+        let Some(changes) = self.watch.take(last) else {
+            return Ok(false);
+        };
+        let found = changes
+            .iter()
+            .map(|own| (own.key.clone(), own.found.clone()));
+        self.absorb(asked, found.collect(), false).await?;
+        let mut keys = Vec::from_iter(self.unread.keys().cloned());
+        while !keys.is_empty() {
+            let (wanted, bytes) = (self.request.wanted_to_judge(), Threshold::SearchBytes.get());
+            let fetch = Inquiry::Fetch(asked.id, keys.clone(), wanted, bytes);
+            let batch: Box<Batch> = asked.inspect(fetch).await?;
+            keys.drain(..batch.found.len());
+            self.absorb(asked, batch.found, true).await?;
+        }
+        Ok(true)
+    }
+
+    /// Judges keys, in their order. `are_fetched`: they have what the request wants of them.
+    async fn absorb(
+        &mut self,
+        asked: &Asked<'_>,
+        found: Vec<(Bytes, Found)>,
+        are_fetched: bool,
+    ) -> Result<(), Stop> {
+        if found.is_empty() {
+            return Ok(());
+        }
+        let (request, counts) = (self.request.clone(), self.counts.clone());
+        let entries = &asked.service.searcher.entries;
+        let found = entries
+            .complete((asked.id, request.definition.clone()), found)
+            .await;
+        let bytes: usize = found.iter().map(|(_, found)| found.size()).sum();
+        let is_heavy = are_fetched && bytes > LIGHT
+            || request.terms() * (found.len() + bytes / 4096) > LIGHT_TERMS;
+        let work = move || {
+            let each = found.into_iter().map(|(key, found)| {
+                let judged = judge((&request, &counts), (&key, &found), are_fetched)?;
+                Ok((key, found, judged))
+            });
+            each.collect::<Run<Vec<_>>>()
+        };
+        for (key, found, judged) in entries.compute(is_heavy, work).await? {
+            let version = match found {
+                Found::Document(stock) => {
+                    self.until = self.until.into_iter().chain(stock.until).min();
+                    Some(stock.version)
+                }
+                Found::Unread(version) => version,
+                Found::Nothing | Found::TooLarge => None,
+            };
+            // A state that is gone unread may have matched.
+            if (self.unread.remove(&key)).is_some_and(|own| own.is_none() || own != version) {
+                world::mark!("search: a document has changed before it was read");
+                (self.is_written, self.is_ahead) = (true, self.is_ahead || are_fetched);
+            }
+            match judged {
+                Judged::Known(hit) => self.is_written |= self.matches.put(&key, hit),
+                Judged::Unread(version) => _ = self.unread.insert(key, version),
+            }
+        }
+        Ok(self.memory.resize(self.matches.size())?)
+    }
+}
+
+fn judge(
+    (request, counts): (&Request, &Counts),
+    (key, found): (&Bytes, &Found),
+    is_fetched: bool,
+) -> Run<Judged> {
+    let (stock, entry) = match found {
+        Found::Document(stock) => (stock, stock.entry.as_deref().unwrap_or_default()),
+        Found::Unread(version) => return Ok(Judged::Unread(*version)),
+        Found::TooLarge => return Err(kv_search::too_large(key)),
+        Found::Nothing => return Ok(Judged::Known(None)),
+    };
+    let document = stock.content.as_ref().filter(|_| is_fetched);
+    Ok(
+        match request.judge((key, stock.version), Entry(entry), document, counts)? {
+            Verdict::Miss => Judged::Known(None),
+            Verdict::Hit(hit) => Judged::Known(Some((hit, stock.deadline))),
+            Verdict::NeedsDocument => Judged::Unread(Some(stock.version)),
+        },
+    )
+}

@@ -1,0 +1,323 @@
+//! The steps of `FT.AGGREGATE`. Each group carries out the first filters, and as much of the next
+//! step as it can by itself.
+
+use crate::arguments::Arguments;
+use crate::document::{Row, Value};
+use crate::filter::Filter;
+use crate::matches::Rank;
+use crate::messages::Hit;
+use crate::request::{Column, MAX_COLUMNS, Names, PAGE, Source, bare, limit, paths};
+use crate::{MAX_RESULTS, Run, fail, shown, unsupported};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// Most steps, and most names in one.
+const MAX_STEPS: usize = 64;
+
+#[derive(Debug, Default)]
+pub(crate) struct Pipeline {
+    loaded: Vec<Column>,
+    steps: Vec<Step>,
+}
+
+#[derive(Debug)]
+enum Step {
+    Filter(Filter),
+    Group(Vec<Bytes>, Vec<Reducer>),
+    Arrange(Arrange),
+}
+
+/// `SORTBY` and `LIMIT`. As in Redis they are one step, in either order, up to the next `GROUPBY`.
+#[derive(Debug)]
+struct Arrange {
+    /// Names, each with whether it descends.
+    by: Vec<(Bytes, bool)>,
+    offset: usize,
+    count: usize,
+}
+
+#[derive(Debug)]
+struct Reducer {
+    function: Function,
+    /// Empty for `COUNT`.
+    of: Bytes,
+    name: Bytes,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Function {
+    Count,
+    Sum,
+    Min,
+    Max,
+    Avg,
+}
+
+impl Pipeline {
+    /// False: the option is not one of its own.
+    pub(crate) fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> Run<bool> {
+        match option {
+            "LOAD" if self.is_grouped() => return fail("LOAD must come before GROUPBY"),
+            "LOAD" if args.takes("*") => self.loaded.push(Column {
+                name: Bytes::new(),
+                source: Source::Document,
+            }),
+            "LOAD" => self.loaded.append(&mut paths(args, option)?),
+            "FILTER" => (self.steps).push(Step::Filter(Filter::parse(args.value(option)?)?)),
+            "GROUPBY" => {
+                let (by, mut reducers) = (names(args, option)?.iter().map(bare), Vec::new());
+                while args.takes("REDUCE") && reducers.len() < MAX_STEPS {
+                    reducers.push(Reducer::parse(args)?);
+                }
+                self.steps.push(Step::Group(by.collect(), reducers));
+            }
+            "SORTBY" => {
+                let (mut list, mut by) = (Arguments(names(args, option)?), Vec::new());
+                while let Some(name) = list.0.split_off_first() {
+                    by.push((bare(name), !list.takes("ASC") && list.takes("DESC")));
+                }
+                let most = args.takes("MAX").then(|| args.count("MAX")).transpose()?;
+                let arrange = self.arrange();
+                arrange.by = by;
+                arrange.count = most.map_or(arrange.count, |most| most.min(MAX_RESULTS));
+            }
+            "LIMIT" => {
+                let (limit, arrange) = (limit(args)?, self.arrange());
+                (arrange.offset, arrange.count) = limit;
+            }
+            _ => return Ok(false),
+        }
+        match self.steps.len() <= MAX_STEPS && self.loaded.len() <= MAX_COLUMNS {
+            true => Ok(true),
+            false => fail(format_args!(
+                "a pipeline has at most {MAX_STEPS} steps, and loads at most {MAX_COLUMNS} values"
+            )),
+        }
+    }
+
+    fn is_grouped(&self) -> bool {
+        self.steps
+            .iter()
+            .any(|step| matches!(step, Step::Group(..)))
+    }
+
+    fn arrange(&mut self) -> &mut Arrange {
+        let last = self
+            .steps
+            .iter()
+            .rposition(|step| !matches!(step, Step::Filter(_)));
+        let last = last.filter(|last| matches!(self.steps[*last], Step::Arrange(_)));
+        let at = last.unwrap_or_else(|| {
+            let (by, offset, count) = (Vec::new(), 0, PAGE);
+            self.steps
+                .push(Step::Arrange(Arrange { by, offset, count }));
+            self.steps.len() - 1
+        });
+        match &mut self.steps[at] {
+            Step::Arrange(arrange) => arrange,
+            _ => unreachable!("it was found or made"),
+        }
+    }
+
+    /// Adds the columns that its steps need, and checks their other names.
+    pub(crate) fn resolve(&mut self, names: &mut Names<'_>) -> Run<()> {
+        for mut column in std::mem::take(&mut self.loaded) {
+            names.resolve(&mut column);
+            names.1.push(column);
+        }
+        let mut grouped: Option<Vec<&Bytes>> = None;
+        for step in &self.steps {
+            let used = match step {
+                Step::Filter(filter) => filter.names(),
+                Step::Arrange(arrange) => arrange.by.iter().map(|(name, _)| name).collect(),
+                Step::Group(by, reducers) => {
+                    let inputs = reducers.iter().map(|reducer| &reducer.of);
+                    by.iter()
+                        .chain(inputs.filter(|of| !of.is_empty()))
+                        .collect()
+                }
+            };
+            for name in used {
+                match &grouped {
+                    None => names.need(name)?,
+                    Some(known) if known.contains(&name) => {}
+                    Some(_) => return fail(format_args!("No such property `{}`", shown(name))),
+                }
+            }
+            if let Step::Group(by, reducers) = step {
+                grouped = Some(
+                    by.iter()
+                        .chain(reducers.iter().map(|own| &own.name))
+                        .collect(),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Its first filters, and the steps behind them.
+    fn split(&self) -> (impl Iterator<Item = &Filter> + Clone, &[Step]) {
+        let filters = self.steps.iter().map_while(|step| match step {
+            Step::Filter(filter) => Some(filter),
+            _ => None,
+        });
+        (filters.clone(), &self.steps[filters.count()..])
+    }
+
+    /// What a group makes of its matches.
+    pub(crate) fn begin<'a>(&self, hits: impl Iterator<Item = &'a Hit>) -> Vec<Hit> {
+        let (filters, rest) = self.split();
+        let hits = hits.filter(|hit| filters.clone().all(|filter| filter.passes(&hit.row)));
+        match rest.first() {
+            Some(Step::Group(by, reducers)) => {
+                let sums = hits.map(|hit| summand(&hit.row, by, reducers));
+                let each = merge(sums, reducers).map(|(group, sums)| {
+                    let sums = sums.into_iter().flatten().map(Value::Number);
+                    let values = group.into_iter().chain(sums);
+                    let row = Row(values.map(|value| (Bytes::new(), value)).collect());
+                    Hit {
+                        row,
+                        ..Hit::default()
+                    }
+                });
+                each.collect()
+            }
+            Some(Step::Arrange(arrange)) => {
+                let mut hits = Vec::from_iter(hits);
+                hits.sort_by_cached_key(|hit| arrange.ranks(&hit.row));
+                (hits
+                    .into_iter()
+                    .take(arrange.offset + arrange.count)
+                    .cloned())
+                .collect()
+            }
+            _ => hits.cloned().collect(),
+        }
+    }
+
+    /// The result, from what all groups have made. `total` becomes the number of the last groups.
+    pub(crate) fn finish(&self, hits: Vec<Hit>, total: &mut u64) -> Vec<Row> {
+        let mut rows = Vec::from_iter(hits.into_iter().map(|hit| hit.row));
+        for (number, step) in self.split().1.iter().enumerate() {
+            match step {
+                Step::Filter(filter) => rows.retain(|row| filter.passes(row)),
+                Step::Arrange(arrange) => {
+                    rows.sort_by_cached_key(|row| arrange.ranks(row));
+                    rows = (rows.into_iter().skip(arrange.offset).take(arrange.count)).collect();
+                }
+                Step::Group(by, reducers) => {
+                    let sums = rows.iter().map(|row| match number {
+                        0 => told_summand(row, by.len()),
+                        _ => summand(row, by, reducers),
+                    });
+                    let each = merge(sums, reducers).map(|(group, sums)| {
+                        let results = reducers.iter().zip(sums).map(|(of, sum)| of.result(sum));
+                        Row(by.iter().cloned().zip(group).chain(results).collect())
+                    });
+                    rows = each.collect();
+                    *total = rows.len() as u64;
+                }
+            }
+        }
+        rows
+    }
+}
+
+fn names<'a>(args: &mut Arguments<'a>, of: &str) -> Run<&'a [Bytes]> {
+    match args.list(of)? {
+        all if all.len() <= MAX_STEPS => Ok(all),
+        _ => fail(format_args!("{of} has at most {MAX_STEPS} arguments")),
+    }
+}
+
+impl Arrange {
+    fn ranks(&self, row: &Row) -> Vec<Rank> {
+        let each = self.by.iter();
+        each.map(|(by, down)| Rank::of(row.get(by), *down))
+            .collect()
+    }
+}
+
+/// The values of a group, and for each reducer how many numbers it has had, and what it has made
+/// of them.
+type Summand = (Vec<Value>, Vec<[f64; 2]>);
+
+fn summand(row: &Row, by: &[Bytes], reducers: &[Reducer]) -> Summand {
+    let group = by.iter().map(|name| row.get(name).cloned());
+    let sums = reducers.iter().map(|reducer| {
+        match (
+            reducer.function,
+            row.get(&reducer.of).and_then(Value::number),
+        ) {
+            (Function::Count, _) => [1.0, 0.0],
+            (_, Some(number)) => [1.0, number],
+            (_, None) => [0.0, 0.0],
+        }
+    });
+    let group = group.map(|value| value.unwrap_or(Value::Null));
+    (group.collect(), sums.collect())
+}
+
+/// One that [`Pipeline::begin`] has made a row of.
+fn told_summand(row: &Row, values: usize) -> Summand {
+    let all = row.0.iter().map(|(_, value)| value);
+    let sums = Vec::from_iter(all.clone().skip(values).filter_map(Value::number));
+    (
+        all.take(values).cloned().collect(),
+        sums.as_chunks().0.to_vec(),
+    )
+}
+
+fn merge(all: impl Iterator<Item = Summand>, of: &[Reducer]) -> impl Iterator<Item = Summand> {
+    let mut groups = BTreeMap::new();
+    for (group, summands) in all {
+        let sums = groups.entry(group).or_insert(vec![[0.0; 2]; of.len()]);
+        for ((reducer, [count, sum]), [more, other]) in of.iter().zip(sums).zip(summands) {
+            *sum = match reducer.function {
+                _ if more == 0.0 => *sum,
+                _ if *count == 0.0 => other,
+                Function::Min => other.min(*sum),
+                Function::Max => other.max(*sum),
+                Function::Count | Function::Sum | Function::Avg => *sum + other,
+            };
+            *count += more;
+        }
+    }
+    groups.into_iter()
+}
+
+impl Reducer {
+    fn parse(args: &mut Arguments<'_>) -> Run<Reducer> {
+        let word = args.keyword().unwrap_or_default();
+        let function = match &word[..] {
+            "COUNT" => Function::Count,
+            "SUM" => Function::Sum,
+            "MIN" => Function::Min,
+            "MAX" => Function::Max,
+            "AVG" => Function::Avg,
+            _ => return unsupported(format_args!("the reducer `{word}`")),
+        };
+        let of = match (args.list(&word)?, function == Function::Count) {
+            ([], true) => Bytes::new(),
+            ([of], false) => bare(of),
+            _ => return fail(format_args!("{word} has a wrong number of arguments")),
+        };
+        let name = match args.takes("AS") {
+            true => args.value("AS")?.clone(),
+            false => {
+                let made = [b"__generated_alias", word.as_bytes(), &of].concat();
+                made.to_ascii_lowercase().into()
+            }
+        };
+        Ok(Reducer { function, of, name })
+    }
+
+    fn result(&self, [count, sum]: [f64; 2]) -> (Bytes, Value) {
+        let number = match self.function {
+            Function::Count => count,
+            Function::Avg => sum / count.max(1.0),
+            Function::Sum | Function::Min | Function::Max => sum,
+        };
+        (self.name.clone(), Value::Number(number))
+    }
+}

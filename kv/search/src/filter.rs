@@ -1,0 +1,205 @@
+//! The expressions of `FILTER`: comparisons, `exists`, `!`, `&&`, `||` and brackets.
+
+use crate::document::{Row, Value};
+use crate::{MAX_DEPTH, MAX_TERMS, Run, fail, shown, unsupported};
+use bytes::Bytes;
+use kv_redis::double;
+use std::cmp::Ordering;
+
+#[derive(Debug)]
+pub(crate) enum Filter {
+    Constant(Value),
+    Name(Bytes),
+    Exists(Bytes),
+    Not(Box<Filter>),
+    All(Vec<Filter>),
+    Any(Vec<Filter>),
+    Compare(Box<[Filter; 2]>, fn(Ordering) -> bool),
+}
+
+type Sign = (&'static str, fn(Ordering) -> bool);
+
+const SIGNS: [Sign; 6] = [
+    ("==", Ordering::is_eq),
+    ("!=", Ordering::is_ne),
+    ("<=", Ordering::is_le),
+    (">=", Ordering::is_ge),
+    ("<", Ordering::is_lt),
+    (">", Ordering::is_gt),
+];
+
+struct Parser<'a> {
+    rest: &'a [u8],
+    depth: usize,
+    terms: usize,
+}
+
+impl Filter {
+    pub(crate) fn parse(rest: &[u8]) -> Run<Filter> {
+        let (depth, terms) = (0, 0);
+        let mut parser = Parser { rest, depth, terms };
+        let filter = parser.any()?;
+        match parser.rest.trim_ascii() {
+            [] => Ok(filter),
+            _ => parser.error(),
+        }
+    }
+
+    /// Those that it reads.
+    pub(crate) fn names(&self) -> Vec<&Bytes> {
+        match self {
+            Filter::Constant(_) => Vec::new(),
+            Filter::Name(name) | Filter::Exists(name) => vec![name],
+            Filter::Not(inner) => inner.names(),
+            Filter::All(all) | Filter::Any(all) => all.iter().flat_map(Filter::names).collect(),
+            Filter::Compare(both, _) => both.iter().flat_map(Filter::names).collect(),
+        }
+    }
+
+    pub(crate) fn passes(&self, row: &Row) -> bool {
+        match self {
+            Filter::Constant(_) | Filter::Name(_) => match self.value(row) {
+                None | Some(Value::Null) => false,
+                Some(Value::Number(number)) => number != 0.0,
+                Some(Value::Text(text)) => !text.is_empty(),
+            },
+            Filter::Exists(name) => row.get(name).is_some(),
+            Filter::Not(inner) => !inner.passes(row),
+            Filter::All(all) => all.iter().all(|own| own.passes(row)),
+            Filter::Any(all) => all.iter().any(|own| own.passes(row)),
+            Filter::Compare(both, holds) => match both.each_ref().map(|own| own.value(row)) {
+                [Some(Value::Text(one)), Some(Value::Text(other))] => holds(one.cmp(&other)),
+                [Some(one), Some(other)] => match one.number().zip(other.number()) {
+                    Some((one, other)) => one.partial_cmp(&other).is_some_and(holds),
+                    None => holds(one.cmp(&other)),
+                },
+                _ => false,
+            },
+        }
+    }
+
+    fn value(&self, row: &Row) -> Option<Value> {
+        match self {
+            Filter::Constant(value) => Some(value.clone()),
+            Filter::Name(name) => row.get(name).cloned(),
+            _ => Some(Value::Number(u8::from(self.passes(row)).into())),
+        }
+    }
+}
+
+impl<'a> Parser<'a> {
+    fn error<T>(&self) -> Run<T> {
+        match self.rest.trim_ascii() {
+            [b'+' | b'-' | b'*' | b'/' | b'%' | b'^', ..] => unsupported("arithmetic in FILTER"),
+            rest => fail(format_args!(
+                "Syntax error in FILTER near `{}`",
+                shown(rest)
+            )),
+        }
+    }
+
+    fn takes(&mut self, text: &str) -> bool {
+        let behind = self.rest.trim_ascii_start().strip_prefix(text.as_bytes());
+        behind.map(|behind| self.rest = behind).is_some()
+    }
+
+    fn take_while(&mut self, is: impl Fn(u8) -> bool) -> &'a [u8] {
+        let len = self.rest.iter().take_while(|byte| is(**byte)).count();
+        self.rest.split_off(..len).unwrap_or_default()
+    }
+
+    fn any(&mut self) -> Run<Filter> {
+        let all = |own: &mut Self| own.joined("&&", Parser::comparison, Filter::All);
+        self.joined("||", all, Filter::Any)
+    }
+
+    fn joined(
+        &mut self,
+        sign: &str,
+        each: fn(&mut Self) -> Run<Filter>,
+        join: fn(Vec<Filter>) -> Filter,
+    ) -> Run<Filter> {
+        let mut all = vec![each(self)?];
+        while self.takes(sign) {
+            all.push(each(self)?);
+        }
+        Ok(if all.len() > 1 {
+            join(all)
+        } else {
+            all.remove(0)
+        })
+    }
+
+    fn comparison(&mut self) -> Run<Filter> {
+        let left = self.operand()?;
+        Ok(match SIGNS.into_iter().find(|(sign, _)| self.takes(sign)) {
+            Some((_, holds)) => Filter::Compare([left, self.operand()?].into(), holds),
+            None => left,
+        })
+    }
+
+    fn operand(&mut self) -> Run<Filter> {
+        (self.depth, self.terms) = (self.depth + 1, self.terms + 1);
+        if self.depth > MAX_DEPTH || self.terms > MAX_TERMS {
+            return fail(format_args!(
+                "a FILTER has at most {MAX_TERMS} terms, and nests at most {MAX_DEPTH} deep"
+            ));
+        }
+        let operand = if self.takes("!") {
+            Filter::Not(self.operand()?.into())
+        } else if self.takes("(") {
+            let inner = self.any()?;
+            self.closed(inner)?
+        } else if self.takes("@") {
+            Filter::Name(self.name())
+        } else if self.takes("exists") && self.takes("(") && self.takes("@") {
+            let name = self.name();
+            self.closed(Filter::Exists(name))?
+        } else {
+            Filter::Constant(self.constant()?)
+        };
+        self.depth -= 1;
+        Ok(operand)
+    }
+
+    fn closed(&mut self, inner: Filter) -> Run<Filter> {
+        match self.takes(")") {
+            true => Ok(inner),
+            false => self.error(),
+        }
+    }
+
+    fn name(&mut self) -> Bytes {
+        let is_in_name = |byte: u8| byte == b'_' || byte.is_ascii_alphanumeric() || byte > 127;
+        Bytes::copy_from_slice(self.take_while(is_in_name))
+    }
+
+    fn constant(&mut self) -> Run<Value> {
+        self.rest = self.rest.trim_ascii_start();
+        if let [quote @ (b'"' | b'\''), ..] = *self.rest {
+            let (mut text, mut rest) = (Vec::new(), &self.rest[1..]);
+            while let Some(byte) = rest.split_off_first() {
+                if *byte == quote {
+                    self.rest = rest;
+                    return Ok(Value::Text(text.into()));
+                }
+                let escaped = (*byte == b'\\').then(|| rest.split_off_first());
+                text.push(*escaped.flatten().unwrap_or(byte));
+            }
+            return self.error();
+        }
+        let before = self.rest;
+        let word = self.take_while(|byte| byte.is_ascii_alphanumeric() || b"+-._".contains(&byte));
+        match double::parse(word) {
+            Some(number) => Ok(Value::Number(number)),
+            None if word.eq_ignore_ascii_case(b"null") => Ok(Value::Null),
+            None if !word.is_empty() && self.takes("(") => {
+                unsupported(format_args!("the function `{}`", shown(word)))
+            }
+            None => {
+                self.rest = before;
+                self.error()
+            }
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! What a query asks of tags, numbers and vectors.
+
+use super::lexer::{Token, find, unescaped};
+use super::parser::Parser;
+use super::{Affix, Node, Probe};
+use crate::definition::{Flag, Type};
+use crate::document::ordered;
+use crate::{MAX_RESULTS, Run, arguments, fail, shown, unsupported};
+use kv_redis::double;
+use std::ops::RangeInclusive;
+
+/// Most vectors of a query.
+const MAX_PROBES: usize = 64;
+/// They say how Redis goes through its graph.
+const HINTS: [&str; 5] = [
+    "ef_runtime",
+    "epsilon",
+    "hybrid_policy",
+    "batch_size",
+    "shard_k_ratio",
+];
+
+impl Type {
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Type::Tag(_) => "TAG",
+            Type::Numeric => "NUMERIC",
+            Type::Text(_) => "TEXT",
+            Type::Vector(_) => "VECTOR",
+        }
+    }
+}
+
+/// The numbers from one to another. Each comes with whether it is left out.
+fn between((low, above): (f64, bool), (high, below): (f64, bool)) -> RangeInclusive<u64> {
+    ordered(low) + u64::from(above)..=ordered(high) - u64::from(below)
+}
+
+impl Parser<'_> {
+    /// The number of a field with this type. In dialect 1, any other matches nothing.
+    pub(super) fn field(&self, name: &[u8], holds: &str) -> Run<Option<usize>> {
+        let (definition, name) = (self.of.definition, unescaped(name));
+        match definition.named(&name) {
+            Some(number) if definition.fields[number].holds.name() == holds => Ok(Some(number)),
+            _ if self.of.dialect == 1 => Ok(None),
+            Some(_) => fail(format_args!("`{}` is no {holds} field", shown(&name))),
+            None => fail(format_args!("Unknown field `{}`", shown(&name))),
+        }
+    }
+
+    /// Behind `ismissing(`.
+    pub(super) fn missing(&mut self) -> Run<Node> {
+        let Token::Field(name) = self.lexer.next() else {
+            return self.syntax_error();
+        };
+        self.expect(&Token::Mark(b')'))?;
+        let (definition, name) = (self.of.definition, unescaped(name));
+        match definition.named(&name) {
+            Some(number) if definition.fields[number].has(Flag::IndexMissing) => {
+                Ok(Node::Missing(number))
+            }
+            _ => fail(format_args!(
+                "'ismissing' requires field '{}' to be defined with 'INDEXMISSING'",
+                shown(&name)
+            )),
+        }
+    }
+
+    /// Behind `{`. Punctuation in a tag needs no backslash here, though it does in Redis.
+    pub(super) fn tags(&mut self, name: &[u8]) -> Run<Node> {
+        let number = self.field(name, "TAG")?;
+        let field = number.map(|number| &self.of.definition.fields[number]);
+        let (mut exact, mut affixes) = (Vec::new(), Vec::new());
+        loop {
+            self.count_term()?;
+            let (text, open) = self.tag()?;
+            let text = field.map_or(Vec::new(), |field| field.tag(&text));
+            if text.is_empty() && field.is_some_and(|field| !field.has(Flag::IndexEmpty)) {
+                return fail("Use `INDEXEMPTY` in field creation to query for empty strings");
+            }
+            match open == [false; 2] || text.is_empty() {
+                true => exact.push(text),
+                false => affixes.push(Affix { text, open }),
+            }
+            if !self.lexer.takes(&Token::Mark(b'|')) {
+                break;
+            }
+        }
+        self.expect(&Token::Mark(b'}'))?;
+        exact.sort_unstable();
+        exact.dedup();
+        Ok(number.map_or(Node::NOTHING, |number| Node::Tags(number, exact, affixes)))
+    }
+
+    /// One tag, and whether it has a star before it and behind it.
+    fn tag(&mut self) -> Run<(Vec<u8>, [bool; 2])> {
+        self.lexer.skip_space();
+        let rest = self.lexer.rest();
+        match rest.strip_prefix(b"*").unwrap_or(rest) {
+            [b'w', b'\'', ..] => return unsupported("a wildcard pattern (w'…')"),
+            [b'"' | b'$', ..] | [b'\'', b'\'', ..] => {
+                return match self.lexer.next() {
+                    Token::Starred(token, open) => Ok((self.text_of(&token)?, open)),
+                    token => Ok((self.text_of(&token)?, [false; 2])),
+                };
+            }
+            _ => {}
+        }
+        let (before, mut words) = (self.lexer.takes_text(b"*"), Vec::new());
+        while let Some(len @ 1..) = find(self.lexer.rest(), b"|}* \t\r\n") {
+            words.push(unescaped(&self.lexer.rest()[..len]));
+            self.lexer.at += len;
+            self.lexer.skip_space();
+        }
+        match words.is_empty() {
+            true => self.syntax_error(),
+            false => Ok((words.join(&b' '), [before, self.lexer.takes_text(b"*")])),
+        }
+    }
+
+    fn number(&mut self) -> Run<f64> {
+        let is_negated = self.lexer.takes(&Token::Mark(b'-'));
+        let token = self.lexer.next();
+        let text = self.text_of(&token)?;
+        match double::parse(&text) {
+            Some(number) => Ok(if is_negated { -number } else { number }),
+            None => fail(format_args!(
+                "Syntax error: `{}` is no number",
+                shown(&text)
+            )),
+        }
+    }
+
+    /// A number, and whether it is left out.
+    fn bound(&mut self) -> Run<(f64, bool)> {
+        if let Token::Parameter(name) = self.lexer.peek()
+            && let [b'(', text @ ..] = &self.parameter(name)?[..]
+            && let Some(number) = double::parse(text)
+        {
+            self.lexer.next();
+            return Ok((number, true));
+        }
+        let is_left_out = self.lexer.takes(&Token::Mark(b'('));
+        Ok((self.number()?, is_left_out))
+    }
+
+    /// Behind `[`.
+    pub(super) fn range(&mut self, name: &[u8]) -> Run<Node> {
+        if self.takes_word("VECTOR_RANGE") {
+            let radius = self.number()?;
+            let probe = self.probe(name)?;
+            self.expect(&Token::Mark(b']'))?;
+            return match radius {
+                0.0.. => Ok(Node::Within(probe, radius)),
+                _ => fail("VECTOR_RANGE needs a radius from 0 on"),
+            };
+        }
+        let (field, low) = (self.field(name, "NUMERIC")?, self.bound()?);
+        let is_alone = self.lexer.peek() == Token::Mark(b']') && !low.1 && self.of.dialect > 1;
+        let high = if is_alone { low } else { self.bound()? };
+        self.expect(&Token::Mark(b']'))?;
+        Ok(field.map_or(Node::NOTHING, |field| {
+            Node::Range(field, between(low, high))
+        }))
+    }
+
+    /// What follows a field as in `@price <= 5`, if that does.
+    pub(super) fn comparison(&mut self, name: &[u8]) -> Run<Option<Node>> {
+        self.lexer.skip_space();
+        let mut signs = ["==", "!=", ">=", "<=", ">", "<"].into_iter();
+        let Some(sign) = signs.find(|sign| self.lexer.takes_text(sign.as_bytes())) else {
+            return Ok(None);
+        };
+        let (field, own) = (
+            self.field(name, "NUMERIC")?,
+            (self.number()?, sign.len() == 1),
+        );
+        let range = match sign {
+            ">" | ">=" => between(own, (f64::INFINITY, false)),
+            "<" | "<=" => between((f64::NEG_INFINITY, false), own),
+            _ => between(own, own),
+        };
+        let node = field.map_or(Node::NOTHING, |field| Node::Range(field, range));
+        Ok(Some(match sign {
+            "!=" => Node::Not(node.into()),
+            _ => node,
+        }))
+    }
+
+    fn takes_word(&mut self, word: &str) -> bool {
+        let next = self.lexer.peek();
+        matches!(next, Token::Word(own) if own.eq_ignore_ascii_case(word.as_bytes()))
+            && self.lexer.takes(&next)
+    }
+
+    /// Reads the parameter with a vector, and returns the number of its probe.
+    fn probe(&mut self, name: &[u8]) -> Run<usize> {
+        let Token::Parameter(parameter) = self.lexer.next() else {
+            return self.syntax_error();
+        };
+        let (vector, field) = (self.parameter(parameter)?, self.field(name, "VECTOR")?);
+        let holds = field.map(|field| &self.of.definition.fields[field].holds);
+        let (Some(field), Some(Type::Vector(space))) = (field, holds) else {
+            return self.syntax_error();
+        };
+        if self.probes.len() == MAX_PROBES {
+            return fail(format_args!("a query has at most {MAX_PROBES} vectors"));
+        }
+        let (vector, name) = (space.prepare(vector).or_else(fail)?, None);
+        self.probes.push(Probe {
+            field,
+            vector,
+            name,
+        });
+        Ok(self.probes.len() - 1)
+    }
+
+    /// Behind the last `=>`. Returns how many are asked for.
+    pub(super) fn nearest(&mut self) -> Run<usize> {
+        if !self.lexer.takes(&Token::Mark(b'[')) || !self.takes_word("KNN") {
+            return self.syntax_error();
+        }
+        let count = self.lexer.next();
+        let count = arguments::count(&self.text_of(&count)?, "KNN")?;
+        let Token::Field(field) = self.lexer.next() else {
+            return self.syntax_error();
+        };
+        let (probe, mut options) = (self.probe(field)?, Vec::new());
+        while let Token::Word(option) = self.lexer.peek() {
+            let (_, value) = (self.lexer.next(), self.lexer.next());
+            options.push((shown(option).to_ascii_lowercase(), self.text_of(&value)?));
+        }
+        self.expect(&Token::Mark(b']'))?;
+        let mut name = [b"__", &unescaped(field)[..], b"_score"].concat();
+        for (option, value) in options.into_iter().chain(self.attributes()?) {
+            match &option[..] {
+                "as" | "yield_distance_as" => name = value,
+                _ if HINTS.contains(&&option[..]) => {}
+                _ => return unsupported(format_args!("`{option}` in KNN")),
+            }
+        }
+        self.probes[probe].name = Some(name.into());
+        match count {
+            ..=MAX_RESULTS => Ok(count),
+            _ => fail(format_args!("KNN finds at most {MAX_RESULTS} documents")),
+        }
+    }
+}

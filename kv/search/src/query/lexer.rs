@@ -1,0 +1,160 @@
+//! Cuts a query into tokens. Punctuation without a meaning separates them, as white space does.
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Token<'a> {
+    /// With its backslashes, as are the next ones.
+    Word(&'a [u8]),
+    /// A word that is a number.
+    Number(&'a [u8]),
+    /// What is between two quotation marks.
+    Quoted(&'a [u8]),
+    /// Behind `@`.
+    Field(&'a [u8]),
+    /// Behind `$`.
+    Parameter(&'a [u8]),
+    /// One of the former with a star before it, or behind it.
+    Starred(Box<Token<'a>>, [bool; 2]),
+    Arrow,
+    Mark(u8),
+    End,
+}
+
+#[derive(Clone)]
+pub(super) struct Lexer<'a> {
+    pub(super) text: &'a [u8],
+    pub(super) at: usize,
+}
+
+fn is_in_word(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii()
+}
+
+fn word_len(text: &[u8]) -> usize {
+    let mut len = 0;
+    loop {
+        len += match text[len..] {
+            [b'\\', next, ..] if next.is_ascii() && !next.is_ascii_alphanumeric() => 2,
+            [byte, ..] if is_in_word(byte) => 1,
+            _ => return len,
+        };
+    }
+}
+
+fn number_len(text: &[u8]) -> usize {
+    let digits = |from: usize| {
+        let rest = text.iter().skip(from);
+        Some(from + rest.take_while(|byte| byte.is_ascii_digit()).count()).filter(|to| *to > from)
+    };
+    let is = |at: usize, any: &[u8]| text.get(at).is_some_and(|byte| any.contains(byte));
+    let sign = usize::from(is(0, b"+-"));
+    if (text.get(sign..sign + 3)).is_some_and(|word| word.eq_ignore_ascii_case(b"inf")) {
+        return sign + 3;
+    }
+    let Some(mut len) = digits(sign) else {
+        return 0;
+    };
+    if is(len, b".") {
+        len = digits(len + 1).unwrap_or(len);
+    }
+    if is(len, b"eE") {
+        len = digits(len + 1 + usize::from(is(len + 1, b"+-"))).unwrap_or(len);
+    }
+    len
+}
+
+/// The place of the first of these bytes that has no backslash before it.
+pub(super) fn find(text: &[u8], any: &[u8]) -> Option<usize> {
+    let mut at = 0;
+    while !any.contains(text.get(at)?) {
+        at += 1 + usize::from(text[at] == b'\\');
+    }
+    Some(at)
+}
+
+pub(super) fn unescaped(text: &[u8]) -> Vec<u8> {
+    let (mut plain, mut bytes) = (Vec::with_capacity(text.len()), text.iter().peekable());
+    while let Some(byte) = bytes.next() {
+        let is_escaped =
+            |next: &&u8| *byte == b'\\' && next.is_ascii() && !next.is_ascii_alphanumeric();
+        plain.push(*bytes.next_if(is_escaped).unwrap_or(byte));
+    }
+    plain
+}
+
+impl<'a> Lexer<'a> {
+    pub(super) fn rest(&self) -> &'a [u8] {
+        &self.text[self.at..]
+    }
+
+    pub(super) fn skip_space(&mut self) {
+        self.at = self.text.len() - self.rest().trim_ascii_start().len();
+    }
+
+    /// Takes these bytes if they come next.
+    pub(super) fn takes_text(&mut self, text: &[u8]) -> bool {
+        let is_next = self.rest().starts_with(text);
+        self.at += if is_next { text.len() } else { 0 };
+        is_next
+    }
+
+    pub(super) fn peek(&self) -> Token<'a> {
+        self.clone().next()
+    }
+
+    /// Takes this token if it comes next.
+    pub(super) fn takes(&mut self, token: &Token<'_>) -> bool {
+        let mut ahead = self.clone();
+        let is_next = ahead.next() == *token;
+        self.at = if is_next { ahead.at } else { self.at };
+        is_next
+    }
+
+    pub(super) fn next(&mut self) -> Token<'a> {
+        loop {
+            let before = self.takes_text(b"*");
+            if let Some(token) = self.text_token() {
+                return match [before, self.takes_text(b"*")] {
+                    [false, false] => token,
+                    open => Token::Starred(token.into(), open),
+                };
+            } else if before {
+                return Token::Mark(b'*');
+            } else if self.takes_text(b"=>") {
+                return Token::Arrow;
+            }
+            let Some((first, rest)) = self.rest().split_first() else {
+                return Token::End;
+            };
+            self.at += 1;
+            if let (b'@', len @ 1..) = (first, word_len(rest)) {
+                self.at += len;
+                return Token::Field(&rest[..len]);
+            } else if b"\"|(){}[]:;-~%".contains(first) {
+                return Token::Mark(*first);
+            }
+        }
+    }
+
+    /// A token that may have stars around it, if one begins here.
+    fn text_token(&mut self) -> Option<Token<'a>> {
+        let rest = self.rest();
+        let (len, token) = match rest {
+            [b'"', behind @ ..] => {
+                let len = find(behind, b"\"")?;
+                (len + 2, Token::Quoted(&behind[..len]))
+            }
+            [b'\'', b'\'', ..] => (2, Token::Quoted(&[])),
+            [b'$', behind @ ..] => {
+                let len = Some(word_len(behind)).filter(|len| *len > 0)?;
+                (len + 1, Token::Parameter(&behind[..len]))
+            }
+            _ => match (word_len(rest), number_len(rest)) {
+                (0, 0) => return None,
+                (word, number) if word > number => (word, Token::Word(&rest[..word])),
+                (_, number) => (number, Token::Number(&rest[..number])),
+            },
+        };
+        self.at += len;
+        Some(token)
+    }
+}

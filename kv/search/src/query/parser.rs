@@ -1,0 +1,343 @@
+//! Operators and text. What binds more tightly differs between the dialects:
+//!
+//! | | dialect 1 | from 2 on |
+//! |---|---|---|
+//! | `x y \| z` | `x (y \| z)`, unless `x y` are words | `(x y) \| z` |
+//! | `-x y` | `-(x y)` | `(-x) y` |
+//! | `@f:a b \| c` | `@f:(a b \| c)` | `(@f:a b) \| c`, with only `a` in the field |
+
+use super::lexer::{Lexer, Token, unescaped};
+use super::{Affix, Node, Probe, Query, Texts};
+use crate::definition::{Definition, Flag, Type};
+use crate::{MAX_DEPTH, MAX_TERMS, Run, fail, shown, text, unsupported};
+use bytes::Bytes;
+use kv_redis::double;
+use std::collections::BTreeMap;
+
+/// What a request says about its query.
+pub(crate) struct Setting<'a> {
+    pub(crate) definition: &'a Definition,
+    pub(crate) parameters: &'a BTreeMap<Bytes, Bytes>,
+    pub(crate) dialect: usize,
+    /// Words have no stems.
+    pub(crate) is_verbatim: bool,
+}
+
+pub(super) struct Parser<'a> {
+    pub(super) of: Setting<'a>,
+    pub(super) lexer: Lexer<'a>,
+    pub(super) probes: Vec<Probe>,
+    /// All text fields.
+    texts: Texts,
+    words: Vec<Bytes>,
+    terms: usize,
+    depth: usize,
+}
+
+/// What waits for an operand.
+#[derive(Clone, Copy, PartialEq)]
+enum Open {
+    Bracket,
+    And,
+    Or,
+    Not,
+    Optional,
+    Field,
+}
+
+/// `None`: it has only stop words, and does not count.
+pub(super) type Parsed = Run<Option<Node>>;
+
+pub(crate) fn parse(
+    text: &[u8],
+    definition: &Definition,
+    parameters: &BTreeMap<Bytes, Bytes>,
+    (dialect, is_verbatim): (usize, bool),
+) -> Run<Query> {
+    let fields = definition.fields.iter().enumerate();
+    let texts = fields.filter(|(_, field)| matches!(field.holds, Type::Text(_)));
+    let texts: Texts = texts.map(|(number, _)| number).collect();
+    let mut parser = Parser {
+        texts: texts.clone(),
+        of: Setting {
+            definition,
+            parameters,
+            dialect,
+            is_verbatim,
+        },
+        lexer: Lexer { text, at: 0 },
+        probes: Vec::new(),
+        words: Vec::new(),
+        terms: 0,
+        depth: 0,
+    };
+    let filter = match parser.lexer.peek() {
+        Token::End => None,
+        _ => parser.expression(Open::Bracket, &texts)?,
+    };
+    let nearest = match parser.lexer.takes(&Token::Arrow) {
+        true => Some(parser.nearest()?),
+        false => None,
+    };
+    parser.expect(&Token::End)?;
+    // A filter of stop words leaves the nearest of all, as in Redis.
+    let otherwise = nearest.map_or(Node::NOTHING, |_| Node::ALL);
+    Ok(Query {
+        filter: filter.unwrap_or(otherwise),
+        nearest,
+        probes: parser.probes,
+        words: parser.words,
+        terms: parser.terms,
+    })
+}
+
+fn joined(left: Option<Node>, right: Option<Node>, is_or: bool) -> Option<Node> {
+    let (left, right) = match (left, right) {
+        (Some(left), Some(right)) => (left, right),
+        (left, right) => return left.or(right),
+    };
+    let mut all = match (left, is_or) {
+        (Node::Or(all), true) | (Node::And(all), false) => all,
+        (left, _) => vec![left],
+    };
+    all.push(right);
+    Some(if is_or { Node::Or(all) } else { Node::And(all) })
+}
+
+impl<'a> Parser<'a> {
+    pub(super) fn syntax_error<T>(&self) -> Run<T> {
+        let (at, near) = (self.lexer.at, self.lexer.rest().trim_ascii());
+        let near = shown(&near[..near.len().min(32)]);
+        fail(format_args!("Syntax error at offset {at} near {near}"))
+    }
+
+    pub(super) fn expect(&mut self, token: &Token<'_>) -> Run<()> {
+        match self.lexer.takes(token) {
+            true => Ok(()),
+            false => self.syntax_error(),
+        }
+    }
+
+    pub(super) fn count_term(&mut self) -> Run<()> {
+        self.terms += 1;
+        match self.terms {
+            ..=MAX_TERMS => Ok(()),
+            _ => fail(format_args!("a query has at most {MAX_TERMS} terms")),
+        }
+    }
+
+    pub(super) fn parameter(&self, name: &[u8]) -> Run<&'a Bytes> {
+        match self.of.parameters.get(name) {
+            _ if self.of.dialect < 2 => fail("parameters need DIALECT 2"),
+            Some(value) => Ok(value),
+            None => fail(format_args!("No such parameter `{}`", shown(name))),
+        }
+    }
+
+    /// Whether a token belongs to the operand of what is open.
+    fn continues(&self, open: Open, next: &Token<'_>) -> bool {
+        let is_or = *next == Token::Mark(b'|');
+        let is_word = matches!(next, Token::Word(_) | Token::Starred(..));
+        let is_clinging = matches!(
+            next,
+            Token::Number(_) | Token::Starred(..) | Token::Parameter(_)
+        );
+        match (open, self.of.dialect) {
+            _ if matches!(next, Token::End | Token::Arrow | Token::Mark(b')')) => false,
+            (Open::Bracket, _) | (Open::Optional, 1) => true,
+            (Open::Not, 1) => !matches!(next, Token::Mark(b'-' | b'~') | Token::Quoted(_)),
+            (Open::And | Open::Field, 1) => is_or || open == Open::Field && is_word,
+            (Open::Or, 1) | (Open::And, _) => false,
+            (Open::Or, _) => !is_or,
+            (Open::Not | Open::Optional | Open::Field, _) => is_clinging,
+        }
+    }
+
+    fn expression(&mut self, open: Open, texts: &Texts) -> Parsed {
+        self.depth += 1;
+        if self.depth > MAX_DEPTH {
+            return fail(format_args!("a query nests at most {MAX_DEPTH} deep"));
+        }
+        let mut left = self.operand(texts)?;
+        if open != Open::Field || self.of.dialect == 1 {
+            left = self.with_attributes(left)?;
+        }
+        while self.continues(open, &self.lexer.peek()) {
+            let is_or = self.lexer.takes(&Token::Mark(b'|'));
+            let right = self.expression(if is_or { Open::Or } else { Open::And }, texts)?;
+            left = joined(left, right, is_or);
+        }
+        self.depth -= 1;
+        Ok(left)
+    }
+
+    fn operand(&mut self, texts: &Texts) -> Parsed {
+        self.count_term()?;
+        let before = self.lexer.at;
+        Ok(match self.lexer.next() {
+            Token::Mark(b'*') => Some(Node::ALL),
+            Token::Mark(b'(') => {
+                let inner = self.expression(Open::Bracket, texts)?;
+                self.expect(&Token::Mark(b')')).map(|()| inner)?
+            }
+            Token::Mark(b'-') => {
+                (self.expression(Open::Not, texts)?).map(|of| Node::Not(of.into()))
+            }
+            Token::Mark(b'~') => {
+                (self.expression(Open::Optional, texts)?).map(|of| Node::Optional(of.into()))
+            }
+            Token::Mark(b'%') => return unsupported("a fuzzy match (%)"),
+            Token::Field(name) => self.in_field(name, texts)?,
+            Token::Word(b"w") if self.of.dialect > 1 && self.lexer.rest().starts_with(b"'") => {
+                return unsupported("a wildcard pattern (w'…')");
+            }
+            Token::Word(word) if self.is_missing(word) => Some(self.missing()?),
+            Token::Word(word) | Token::Number(word) => self.words(word, texts)?,
+            Token::Parameter(name) => Some(self.word(text::folded(self.parameter(name)?), texts)),
+            Token::Quoted(phrase) => Some(self.phrase(phrase, texts)?),
+            Token::Starred(token, open) => {
+                let text = text::folded(&self.text_of(&token)?);
+                Some(match text.is_empty() {
+                    true => Node::NOTHING,
+                    false => Node::Affix(texts.clone(), Affix { text, open }),
+                })
+            }
+            _ => {
+                self.lexer.at = before;
+                return self.syntax_error();
+            }
+        })
+    }
+
+    fn is_missing(&mut self, word: &[u8]) -> bool {
+        self.of.dialect > 1
+            && word.eq_ignore_ascii_case(b"ismissing")
+            && self.lexer.takes(&Token::Mark(b'('))
+    }
+
+    /// What a token stands for.
+    pub(super) fn text_of(&self, token: &Token<'_>) -> Run<Vec<u8>> {
+        match token {
+            Token::Word(text) | Token::Number(text) | Token::Quoted(text) => Ok(unescaped(text)),
+            Token::Parameter(name) => Ok(self.parameter(name)?.to_vec()),
+            _ => self.syntax_error(),
+        }
+    }
+
+    /// A word. In dialect 1, those behind it belong to it.
+    fn words(&mut self, first: &'a [u8], texts: &Texts) -> Parsed {
+        let (mut all, mut text) = (None, first);
+        loop {
+            let word = text::folded(&unescaped(text));
+            if !self.of.definition.is_stopword(&word) {
+                all = joined(all, Some(self.word(word, texts)), false);
+            }
+            match self.lexer.peek() {
+                Token::Word(next) | Token::Number(next) if self.of.dialect == 1 => text = next,
+                _ => return Ok(all),
+            }
+            self.lexer.next();
+            self.count_term()?;
+        }
+    }
+
+    fn word(&mut self, word: Vec<u8>, texts: &Texts) -> Node {
+        let (first, stem) = (self.words.len(), text::stem(&word));
+        let bare = Some(stem[1..].to_vec()).filter(|bare| *bare != word);
+        self.words.push(word.into());
+        if !self.of.is_verbatim {
+            (self.words).extend([stem].into_iter().chain(bare).map(Bytes::from));
+        }
+        let is_anywhere = Texts::ptr_eq(texts, &self.texts);
+        Node::Word(
+            texts.clone(),
+            (first..self.words.len()).collect(),
+            is_anywhere,
+        )
+    }
+
+    fn phrase(&mut self, phrase: &[u8], texts: &Texts) -> Run<Node> {
+        let mut words = Vec::new();
+        for word in text::words(phrase).filter(|word| !self.of.definition.is_stopword(word)) {
+            self.count_term().map(|()| words.push(word))?;
+        }
+        if phrase.is_empty() {
+            let has_empty = |n: &usize| self.of.definition.fields[*n].has(Flag::IndexEmpty);
+            if !texts.iter().any(has_empty) {
+                return fail("Use `INDEXEMPTY` in field creation to query for empty strings");
+            }
+            words.push(Vec::new());
+        } else if words.is_empty() {
+            return Ok(Node::NOTHING);
+        }
+        let first = self.words.len();
+        self.words.extend(words.iter().cloned().map(Bytes::from));
+        Ok(Node::Phrase(texts.clone(), words, first))
+    }
+
+    /// What follows the name of a field.
+    fn in_field(&mut self, name: &[u8], outer: &Texts) -> Parsed {
+        let mut names = vec![name];
+        if let Some(comparison) = self.comparison(name)? {
+            return Ok(Some(comparison));
+        }
+        while self.lexer.takes(&Token::Mark(b'|')) {
+            match self.lexer.next() {
+                Token::Word(name) | Token::Field(name) => names.push(name),
+                _ => return self.syntax_error(),
+            }
+            self.count_term()?;
+        }
+        self.expect(&Token::Mark(b':'))?;
+        if names.len() == 1 && self.lexer.takes(&Token::Mark(b'{')) {
+            return self.tags(name).map(Some);
+        } else if names.len() == 1 && self.lexer.takes(&Token::Mark(b'[')) {
+            return self.range(name).map(Some);
+        }
+        let mut named = Vec::new();
+        for name in names {
+            named.extend(self.field(name, "TEXT")?);
+        }
+        let texts = outer.iter().copied().filter(|text| named.contains(text));
+        self.expression(Open::Field, &texts.collect())
+    }
+
+    /// Takes in `=> { $name: value; … }`, if that follows.
+    fn with_attributes(&mut self, node: Option<Node>) -> Parsed {
+        let mut all = self.attributes()?;
+        let weight = all.remove("weight");
+        for (name, value) in all {
+            match (&name[..], &node) {
+                ("yield_distance_as", Some(Node::Within(probe, _))) => {
+                    self.probes[*probe].name = Some(value.into());
+                }
+                ("epsilon", Some(Node::Within(..))) => {}
+                _ => return unsupported(format_args!("the attribute ${name}")),
+            }
+        }
+        match weight.map(|weight| double::parse(&weight)) {
+            None => Ok(node),
+            Some(Some(weight @ 0.0..)) => Ok(node.map(|own| Node::Weighted(weight, own.into()))),
+            Some(_) => fail("$weight needs a number from 0 on"),
+        }
+    }
+
+    /// Their names, in lower case, and their values.
+    pub(super) fn attributes(&mut self) -> Run<BTreeMap<String, Vec<u8>>> {
+        let (mut ahead, mut all) = (self.lexer.clone(), BTreeMap::new());
+        if !ahead.takes(&Token::Arrow) || !ahead.takes(&Token::Mark(b'{')) {
+            return Ok(all);
+        }
+        self.lexer = ahead;
+        while !self.lexer.takes(&Token::Mark(b'}')) {
+            let Token::Parameter(name) = self.lexer.next() else {
+                return self.syntax_error();
+            };
+            self.expect(&Token::Mark(b':'))?;
+            let value = self.lexer.next();
+            all.insert(shown(name).to_ascii_lowercase(), self.text_of(&value)?);
+            self.lexer.takes(&Token::Mark(b';'));
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,91 @@
+//! The replies to searches, whose shapes differ between RESP2 and RESP3.
+
+use crate::document::{Row, Value, print};
+use crate::messages::Hit;
+use crate::request::{Output, Page, Request, Source};
+use crate::rounds::Rounds;
+use bytes::Bytes;
+use kv_redis::{Protocol, Reply};
+
+pub(crate) fn word(text: &str) -> Reply {
+    Reply::Simple(text.to_owned())
+}
+
+pub(crate) fn map<'a>(pairs: impl IntoIterator<Item = (&'a str, Reply)>) -> Reply {
+    let pairs = pairs.into_iter();
+    Reply::Map(pairs.map(|(name, value)| (word(name), value)).collect())
+}
+
+pub(crate) fn reply(request: &Request, mut rounds: Rounds, protocol: Protocol) -> Reply {
+    let (mut total, mut results) = (rounds.total, Vec::new());
+    match &request.output {
+        Output::Page(page) => {
+            for hit in rounds.hits {
+                let loaded = rounds.loaded.remove(&hit.key).unwrap_or_default().1;
+                let mut parts = vec![("id", Reply::Bulk(hit.key.clone()))];
+                parts.extend((page.has_scores).then(|| ("score", Reply::Double(print(hit.score)))));
+                if !page.has_no_content() {
+                    parts.push((
+                        "extra_attributes",
+                        shown(request, page, hit, loaded).reply(),
+                    ));
+                }
+                results.push(parts);
+            }
+        }
+        Output::Rows(pipeline) => {
+            let hits = match request.query.nearest {
+                Some(_) => pipeline.begin(rounds.hits.iter()),
+                None => rounds.hits,
+            };
+            let rows = pipeline.finish(hits, &mut total).into_iter();
+            results.extend(rows.map(|row| vec![("extra_attributes", row.reply())]));
+        }
+    }
+    let (total, none) = (Reply::Integer(total as i64), || Reply::Array(Vec::new()));
+    if protocol == Protocol::V2 {
+        let parts = results.into_iter().flatten().map(|(_, part)| part);
+        return Reply::Array([total].into_iter().chain(parts).collect());
+    }
+    let result = |parts: Vec<_>| map(parts.into_iter().chain([("values", none())]));
+    map([
+        ("attributes", none()),
+        ("format", word("STRING")),
+        (
+            "results",
+            Reply::Array(results.into_iter().map(result).collect()),
+        ),
+        ("total_results", total),
+        ("warning", none()),
+    ])
+}
+
+/// The values of a result. As in Redis, those that it was found and sorted by come first.
+fn shown(request: &Request, page: &Page, hit: Hit, loaded: Row) -> Row {
+    let mut row = Row::default();
+    let Some(named) = &page.shown else {
+        let first = hit.row.0.into_iter();
+        let own = |(name, value): (Bytes, Value)| {
+            let value = loaded.get(&name).cloned().unwrap_or(value);
+            (name, value)
+        };
+        let first = Row(first.map(own).collect());
+        let rest = (loaded.0.into_iter()).filter(|(name, _)| first.get(name).is_none());
+        return Row([first.0.clone(), rest.collect()].concat());
+    };
+    let is_first = |name: &Bytes| request.columns.iter().any(|own| own.name == name);
+    let (first, rest): (Vec<_>, _) = named.iter().partition(|column| is_first(&column.name));
+    for column in first.into_iter().chain(rest) {
+        let computed = request
+            .columns
+            .iter()
+            .find(|own| own.source == column.source);
+        let value = match (&column.source, computed) {
+            (Source::Key, _) => Some(Value::Text(hit.key.clone())),
+            (_, Some(computed)) => hit.row.get(&computed.name).cloned(),
+            _ => loaded.get(&column.name).cloned(),
+        };
+        row.add(&column.name, value);
+    }
+    row
+}
