@@ -22,6 +22,7 @@ const ALL: &[(&str, &str, &[&str])] = &[
     ("kv-thresholds", "kv/thresholds", &[]),
     ("kv-json", "kv/json", &[LIB]),
     ("kv-redis", "kv/redis", &[TESTS, LIB]),
+    ("kv-search", "kv/search", &[LIB]),
     ("kv-script", "kv/script", &[LIB]),
     ("kv-wire", "kv/wire", &[LIB]),
     ("kv-engine", "kv/engine", &[SIM, LIB]),

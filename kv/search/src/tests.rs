@@ -1,1 +1,301 @@
-//! Tests.
+//! Searches over documents in memory, through all parts but the rows.
+
+mod moments;
+
+use crate::messages::{Counts, Edition, Hit, Seen};
+use crate::*;
+use bytes::Bytes;
+use kv_redis::{Now, Protocol};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+/// Words between spaces. Within one, `·` is a space.
+fn args(line: &str) -> Vec<Bytes> {
+    (line.split(' ').map(|word| word.replace('·', " ").into())).collect()
+}
+
+fn index(line: &str) -> Arc<Definition> {
+    Definition::parse(&args(line)).expect("valid").into()
+}
+
+fn said(reply: &Reply) -> String {
+    let list =
+        |all: Vec<&Reply>| format!("({})", Vec::from_iter(all.into_iter().map(said)).join(" "));
+    match reply {
+        Reply::Array(all) => list(all.iter().collect()),
+        Reply::Map(all) => list(all.iter().flat_map(|(name, value)| [name, value]).collect()),
+        Reply::Bulk(text) => String::from_utf8_lossy(text).into(),
+        Reply::Simple(text) | Reply::Error(text) | Reply::Double(text) => text.clone(),
+        Reply::Integer(number) => number.to_string(),
+        _ => "nil".into(),
+    }
+}
+
+const SCHEMA: &str = "ON JSON SCHEMA $.w AS w TEXT WEIGHT 2 $.u AS u TEXT NOSTEM INDEXEMPTY \
+    $.t AS t TAG INDEXMISSING $.n AS n NUMERIC $.v AS v VECTOR HNSW 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2";
+const DOCUMENTS: [(&str, &str); 5] = [
+    (
+        "a",
+        r#"{"w":"She runs\nthe Über-dogs","t":["Red","x y"],"n":-0.0,"v":[12]}"#,
+    ),
+    (
+        "b",
+        r#"{"w":"dog, dog and cat","u":"running","t":"red-ish","n":[2.5,9],"v":[[99],[13]]}"#,
+    ),
+    ("c", r#"{"w":["a\\.b cat","dog"],"u":"","n":7,"v":[48]}"#),
+    ("d", r#"{"w":"run","t":true,"n":null}"#),
+    ("e", r#"{"w":"dog","n":"no number"}"#),
+];
+
+/// The reply of two groups. It also checks that postings propose every match.
+fn search(command: Command, line: &str) -> String {
+    let (definition, args) = (index(SCHEMA), args(line));
+    let request = match Request::parse(definition.clone(), command, &args) {
+        Ok(request) => Arc::new(request),
+        Err(error) => return said(&error),
+    };
+    let documents = DOCUMENTS.map(|(key, text)| (key.as_bytes(), Document::Json(text.into())));
+    let entry = |document| definition.entry(document).unwrap_or_default();
+    let mut counts = Counts::default();
+    for entry in documents.iter().map(|(_, document)| entry(document)) {
+        let has = |word: &Bytes| Entry(&entry).has_word(word).into();
+        let (words, with_word) = (
+            Entry(&entry).words(),
+            request.scored_words().iter().map(has).collect(),
+        );
+        counts.add(&Counts {
+            documents: 1,
+            words,
+            with_word,
+        });
+    }
+    let seen = |(written, own): (u64, &[(&[u8], Document)])| {
+        let (mut matches, mut loaded) =
+            (Matches::new(request.clone(), Now::default(), 1), Vec::new());
+        for (key, document) in own {
+            let entry = definition.entry(document).unwrap_or_default();
+            if let Ok(Verdict::Hit(hit)) =
+                request.judge((key, 1), Entry(&entry), Some(document), &counts)
+            {
+                assert!(
+                    is_proposed(&request, &Entry(&entry).postings(key)),
+                    "{line}"
+                );
+                loaded.push((hit.key.clone(), 1, request.load(document).expect("short")));
+                matches.put(key, Some((hit, None)));
+            }
+        }
+        let (edition, summary) = (Edition { written, aged: 0 }, Some(matches.summary()));
+        Seen {
+            edition,
+            summary,
+            is_settled: true,
+            loaded,
+        }
+    };
+    let mut rounds = Rounds::new(request.clone(), (command, &args), counts.clone(), 0);
+    let answers = Vec::from_iter((0..).zip(documents.chunks(3)).map(seen));
+    assert!(!rounds.take(answers.clone(), true) && rounds.take(answers, true));
+    said(&rounds.reply(Protocol::V2))
+}
+
+fn is_proposed(request: &Request, postings: &[Vec<u8>]) -> bool {
+    let within = |range: &posting::Range| {
+        let own = postings
+            .iter()
+            .filter(|own| (&range.0..&range.1).contains(own));
+        own.count()
+    };
+    request.plan().is_none_or(|plan| {
+        let Ok(ranges) = plan.choose(true, &mut |range, _| Ok::<_, Infallible>(within(range)));
+        ranges.iter().any(|range| within(range) > 0)
+    })
+}
+
+#[test]
+fn queries_match_as_in_redis() {
+    for (query, keys) in [
+        ("*", "a b c d"),
+        ("", ""),
+        ("the", ""),
+        ("running", "a b d"),
+        ("@u:run", ""),
+        ("@w|u:runs", "a d"),
+        ("ÜBER·dog", "a"),
+        ("\"runs·über\"", "a"),
+        ("\"cat·dog\"", ""),
+        ("@w:(\"a\\.b\")", "c"),
+        ("@u:\"\"", "c"),
+        ("do*·-cat", "a"),
+        ("*un*", "a b d"),
+        ("cat·~run", "b c"),
+        ("@t:{RED}", "a"),
+        ("@t:{red\\-ish|x·y}", "a b"),
+        ("@t:{\"red-ish\"·|·true}", "b d"),
+        ("@t:{red*}", "a b"),
+        ("@t:{$tag}", "a"),
+        ("ismissing(@t)", "c"),
+        ("@n:[0·0]", "a"),
+        ("@n:[(7·+inf]", "b"),
+        ("@n:[-inf·(2.5]", "a"),
+        ("@n>=7·@n!=9", "c"),
+        ("@t:{red}·@n:[9]|cat", "b c"),
+        ("@v:[VECTOR_RANGE·1·$v]", "a b"),
+        ("-@n:[0]=>[KNN·1·@v·$v]", "b"),
+    ] {
+        let line = format!("{query} NOCONTENT DIALECT 2 PARAMS 4 tag X·Y v AAAA");
+        let found = search(Command::Search, &line);
+        let mut found = Vec::from_iter(found.trim_matches(['(', ')']).split(' ').skip(1));
+        found.sort_unstable();
+        assert_eq!(found.join(" "), keys, "{query}");
+    }
+}
+
+#[test]
+fn the_first_dialect_binds_otherwise() {
+    for (query, first, second) in [
+        ("@n:[7·7]·@w:cat|@t:{red}", "(1 c)", "(2 c a)"),
+        ("-cat·dog", "(2 a d)", "(1 a)"),
+        ("@u:running·cat", "(0)", "(1 b)"),
+    ] {
+        let found = |dialect| {
+            search(
+                Command::Search,
+                &format!("{query} NOCONTENT DIALECT {dialect}"),
+            )
+        };
+        assert_eq!([found(1), found(2)], [first, second], "{query}");
+    }
+}
+
+#[test]
+fn pages_are_sorted_and_show_what_is_asked() {
+    for (line, reply) in [
+        ("dog NOCONTENT VERBATIM", "(2 b c)"),
+        (
+            "(dog)=>{$weight:0}|(run)=>{$weight:9} NOCONTENT LIMIT 0 2",
+            "(4 d a)",
+        ),
+        (
+            "* SORTBY n DESC LIMIT 1 9 RETURN 4 $.t AS tag n",
+            "(4 b (n [2.5,9] tag red-ish) a (n -0 tag [\"Red\",\"x y\"]) d (n nil tag 1))",
+        ),
+        (
+            "@n:[7·7] RETURN 1 $.w[*] DIALECT 3",
+            "(1 c ($.w[*] [\"a\\\\.b cat\",\"dog\"]))",
+        ),
+        ("@t:{true}", r#"(1 d ($ {"w":"run","t":true,"n":null}))"#),
+        (
+            "*=>[KNN·2·@v·$v·AS·d] SORTBY d DESC NOCONTENT PARAMS 2 v AAAA DIALECT 2",
+            "(2 b a)",
+        ),
+        ("* LIMIT 0 0", "(4)"),
+    ] {
+        assert_eq!(search(Command::Search, line), reply, "{line}");
+    }
+}
+
+#[test]
+fn pipelines_join_what_the_groups_have_begun() {
+    for (line, reply) in [
+        (
+            "* GROUPBY 0 REDUCE COUNT 0 REDUCE AVG 1 @n AS a REDUCE MAX 1 n AS m",
+            "(1 (__generated_aliascount 4 a 3.1666666666666665 m 7))",
+        ),
+        (
+            "* FILTER @n>0&&!(@t=='red-ish'&&exists(@t)) LOAD 1 @__key",
+            "(4 (__key c n 7))",
+        ),
+        ("* SORTBY 2 @n DESC MAX 2", "(4 (n 7) (n 2.5))"),
+        (
+            "* GROUPBY 1 @u REDUCE COUNT 0 AS k FILTER @k>1",
+            "(3 (u nil k 2))",
+        ),
+    ] {
+        assert_eq!(search(Command::Aggregate, line), reply, "{line}");
+    }
+}
+
+#[test]
+fn what_is_lacking_is_refused_by_name_and_so_are_excesses() {
+    let (deep, long) = ("(".repeat(MAX_DEPTH + 1), "a|".repeat(MAX_TERMS + 1));
+    for (line, words) in [
+        ("%dog%", "fuzzy"),
+        ("dog HIGHLIGHT", "HIGHLIGHT is not supported"),
+        ("dog LANGUAGE german", "german"),
+        ("dog=>{$slop:1}", "$slop"),
+        ("@z:{a} DIALECT 2", "Unknown field `z`"),
+        ("@t:{a", "Syntax error"),
+        (
+            "*=>[KNN·1·@v·$v] PARAMS 2 v AA DIALECT 2",
+            "2 bytes, and needs 4",
+        ),
+        ("* LIMIT 1 1000000", "maximum"),
+        (&deep, "nests"),
+        (&long, "terms"),
+    ] {
+        let error = search(Command::Search, line);
+        assert!(
+            error.starts_with("ERR") && error.contains(words),
+            "{line:.20}: {error}"
+        );
+    }
+    for (line, words) in [
+        ("* APPLY 1 AS a", "APPLY"),
+        ("* FILTER upper(@t)", "upper"),
+        ("* GROUPBY 0 REDUCE TOLIST 1 @t", "TOLIST"),
+    ] {
+        assert!(search(Command::Aggregate, line).contains(words), "{line}");
+    }
+    for (line, words) in [
+        ("SCHEMA p GEO", "GEO"),
+        ("TEMPORARY 1 SCHEMA t TAG", "TEMPORARY"),
+        ("SCHEMA t TAG t TEXT", "Duplicate"),
+    ] {
+        assert!(Definition::parse(&args(line)).is_err_and(|error| said(&error).contains(words)));
+    }
+}
+
+/// Rows and logs contain all of this. A change needs a new version of definitions.
+#[test]
+fn definitions_entries_and_postings_keep_their_bytes() {
+    let (definition, mut all) = (index(SCHEMA), Vec::new());
+    let language = r#"{"w":"Straße İSTANBUL ǅ generously skies e\\-mail snake_case 3.14 中文"}"#;
+    for (key, text) in DOCUMENTS[..4].iter().chain(&[("l", language)]) {
+        let entry = definition
+            .entry(&Document::Json((*text).into()))
+            .expect("sound");
+        all.extend(
+            [
+                entry.to_vec(),
+                Entry(&entry).postings(key.as_bytes()).concat(),
+            ]
+            .concat(),
+        );
+    }
+    let letters = String::from_iter((char::MIN..=char::MAX).filter(|own| !own.is_ascii()));
+    let folded = text::folded(letters.as_bytes());
+    let hashes = [&definition.to_bytes()[..], &all, &folded].map(Definition::id);
+    assert_eq!(
+        hashes,
+        [
+            9127244638132384822,
+            15916001512499895204,
+            11791604658378689067
+        ]
+    );
+}
+
+#[test]
+fn a_document_with_too_many_words_has_few_postings_and_is_still_proposed() {
+    let definition = index("SCHEMA w TEXT t TAG");
+    let words = Vec::from_iter((0..50_000).map(|n| format!("w{n}"))).join(" ");
+    let document = Document::Hash(vec![("w".into(), words.into()), ("t".into(), "a".into())]);
+    let postings = Entry(&definition.entry(&document).expect("sound")).postings(b"k");
+    assert_eq!(
+        Vec::from_iter(postings.iter().map(|own| posting::is_wide(own))),
+        [false, true]
+    );
+    let request = Request::parse(definition, Command::Search, &args("w777")).expect("valid");
+    assert!(is_proposed(&request, &postings));
+}

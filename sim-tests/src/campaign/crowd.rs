@@ -16,6 +16,8 @@ pub struct Crowd {
     pub soloists: u64,
     /// Keyspace notifications are on, and the soloists listen to them.
     pub notifies: bool,
+    /// Beside the soloists, further clients create indexes and search them.
+    pub searches: bool,
     /// Keys of a round.
     pub keys: u64,
     /// The kinds from which those are drawn.

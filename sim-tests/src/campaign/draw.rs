@@ -171,7 +171,9 @@ impl Drawing {
             return;
         }
         let (busy_ms, notifies) = (self.busy_ms(), !options.feeds && self.draw.percent(30));
+        let searches = self.draw.percent(50);
         let crowd = &mut self.options.crowd;
+        crowd.searches = searches;
         (crowd.soloists, crowd.notifies) = (1 + u64::from(is_crowded), notifies);
         if crowd.teams == 0 {
             (crowd.busy_ms, crowd.pause_ms, crowd.ops) = (busy_ms, 1000, u64::MAX);

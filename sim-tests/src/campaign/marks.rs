@@ -46,6 +46,8 @@ pub const EXPECTED: &[&str] = &[
     "campaign: a dialogue is held to its end",
     "campaign: a group carries on beside a sick disk",
     "campaign: a hash ends with its last field",
+    "campaign: a search finds the token",
+    "campaign: a search finds what the scribe has written",
     "campaign: a soloist is in doubt",
     "campaign: a soloist's subscriber has heard all",
     "campaign: a soloist's watch has shown all",
@@ -100,6 +102,12 @@ pub const EXPECTED: &[&str] = &[
     "identity: a start that was met is not in the disk's past",
     "identity: an emptied directory is refused",
     "identity: the same boot number with another nonce is refused",
+    "index: a backfill marks a key",
+    "index: a write waits for the indexer",
+    "index: an entry comes too late",
+    "index: it is dropped",
+    "index: it is read from its rows",
+    "index: the last rows of a dropped one are deleted",
     "install: a suffix of the log is kept",
     "jobs: a full round begins beside the last",
     "jobs: a receipt is stored",
@@ -176,6 +184,16 @@ pub const EXPECTED: &[&str] = &[
     "script: its group's leader has run it",
     "script: several share a transaction",
     "script: the library is asked",
+    "search: a candidate has expired",
+    "search: a document has changed before it was read",
+    "search: a document is half written",
+    "search: a group begins its part anew",
+    "search: a match has expired since the last command",
+    "search: a write waits for it",
+    "search: it holds writers back",
+    "search: it meets a due key",
+    "search: it waits for a backfill",
+    "search: it waits for a lock",
     "session: a gap",
     "session: a stale number",
     "session: a write waits for one that it has overtaken",
@@ -262,8 +280,8 @@ pub const EXPECTED: &[&str] = &[
 /// Whether a mark lies on the way of a command. Crowded plans aim mostly at those.
 pub fn is_step(mark: &str) -> bool {
     const STEPS: &[&str] = &[
-        "blocked", "client", "expiry", "feed", "flush", "jobs", "move", "proxy", "pubsub", "read",
-        "round", "script", "staged", "txn", "write",
+        "blocked", "client", "expiry", "feed", "flush", "index", "jobs", "move", "proxy", "pubsub",
+        "read", "round", "script", "search", "staged", "txn", "write",
     ];
     mark.split_once(':')
         .is_some_and(|(who, _)| STEPS.contains(&who))

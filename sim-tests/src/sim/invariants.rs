@@ -115,6 +115,10 @@
 //!   Checked by the crowd's dialogues.
 //! - I61: each cut of an archive equals a full read of its state, no two have one number, and the
 //!   chain goes on once faults end. Checked by [`super::archives`], at each cut and at the end.
+//! - I62: a search sees one moment of all shards, with every acknowledged write. Checked by the
+//!   crowd's searchers, at every reply.
+//! - I63: the rows of an index are those that its documents give anew, but for keys that are marked
+//!   as due. Checked by `campaign::indexes`, at the end.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

@@ -27,6 +27,7 @@ mod redirects;
 mod rounds;
 mod runs;
 mod scripts;
+mod search;
 mod sentinel;
 mod sharing;
 mod time_of_day;

@@ -251,7 +251,7 @@ fn a_group_of_level_3_gets_no_shard_with_slices_or_a_long_string() {
 }
 
 #[test]
-fn a_group_of_level_4_gets_no_shard_with_json_or_with_changes_that_may_have_it() {
+fn a_group_of_level_4_gets_no_shard_with_json_changes_that_may_have_it_or_an_index() {
     let mut cluster = Cluster::new(&[5, 4], usize::MAX);
     cluster.enter(1);
     let stays = |cluster: &mut Cluster| {
@@ -275,6 +275,17 @@ fn a_group_of_level_4_gets_no_shard_with_json_or_with_changes_that_may_have_it()
     cluster.redis(None, "rename j k");
     stays(&mut cluster);
     cluster.redis(None, "set k v");
+    let schema = ["SCHEMA", "t", "TAG"].map(bytes::Bytes::from);
+    let index = kv_search::Definition::parse(&schema)
+        .expect("valid")
+        .to_bytes();
+    let id = kv_search::Definition::id(&index);
+    use kv_machine::index::Step::{Drop, Install, Proceed};
+    for step in [Install(index), Drop(id)] {
+        cluster.owner().commit(&Command::Index(step), 1);
+        stays(&mut cluster);
+    }
+    cluster.owner().commit(&Command::Index(Proceed), 1);
     cluster.hand_over(1);
     assert_eq!(cluster.redis(None, "get b"), Reply::bulk("2"));
 }

@@ -356,6 +356,7 @@ impl Drawing {
             clients: self.draw.between(3, 5),
             soloists: 0,
             notifies: false,
+            searches: false,
             keys: self.draw.between(2, 6),
             kinds,
             habits,

@@ -285,6 +285,8 @@ struct Counted {
     rows: (u64, u64),
     /// Whether all rows that belong to others have an owner.
     belonging: Result<(), String>,
+    /// Whether those of its indexes follow from their documents.
+    indexes: Result<(), String>,
 }
 
 /// Visits the rows of a range. An empty `to` is the end of all.
@@ -318,6 +320,10 @@ fn count(group: GroupId, store: &Store) -> Result<Counted, StoreError> {
     Ok(Counted {
         stamp: store.stamp(),
         rows: (sum, rows),
+        indexes: match group > 0 && !belonging.is_level_1 {
+            true => super::indexes::check(store.rows()),
+            false => Ok(()),
+        },
         belonging: wrong.and_then(|()| belonging.end()),
     })
 }
@@ -349,6 +355,8 @@ pub(super) async fn are_those_of_their_stamps(machines: &Machines) {
                 }
                 if let Err(what) = counted.belonging {
                     panic!("I14: {name}: its state keeps {what}");
+                } else if let Err(what) = counted.indexes {
+                    panic!("I63: {name}: its state keeps {what}");
                 }
             }
             Ok(None) if spoiled.contains(&key) || ledger::awaits_snapshot(group, node) => {}

@@ -6,8 +6,8 @@
 //! still waits for a job, an event or a message is sent one, and must get it (I41).
 //!
 //! Beside the teams, further clients check by themselves what that model lacks: `library`,
-//! `consumers`, `listeners`, `census`, `caches`, `fields`, `evictions` and `dialogues`. The
-//! soloists of `solo` send every command, on keys of their own.
+//! `consumers`, `listeners`, `census`, `caches`, `fields`, `evictions`, `dialogues` and
+//! `searchers`. The soloists of `solo` send every command, on keys of their own.
 //!
 //! ```text
 //!   requests ──▶ words ──▶ line ──▶ server        followers ◀── watch, subscription
@@ -32,6 +32,7 @@ mod present;
 mod requests;
 mod round;
 mod scene;
+mod searchers;
 mod solo;
 mod words;
 
@@ -104,7 +105,13 @@ pub async fn start(
     let aside = aside.into_iter().filter(|(habit, _)| crowd.has(*habit));
     let soloist = |number| Box::pin(solo::run(scene.clone(), number)) as BoxFuture<()>;
     let soloists = (0..crowd.soloists).map(soloist);
-    for clients in aside.map(|(_, clients)| clients).chain(soloists) {
+    let searchers =
+        (crowd.searches).then(|| Box::pin(searchers::run(scene.clone())) as BoxFuture<()>);
+    for clients in aside
+        .map(|(_, clients)| clients)
+        .chain(soloists)
+        .chain(searchers)
+    {
         let alive = alive.clone();
         cluster.nodes.client_node().launch(async move {
             clients.await;

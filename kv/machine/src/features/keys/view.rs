@@ -92,7 +92,7 @@ impl<'a> View<'a> {
     }
 
     /// For a read that bounds its own work.
-    pub(crate) fn without_limit_of_work(mut self) -> View<'a> {
+    pub fn without_limit_of_work(mut self) -> View<'a> {
         self.budget.is_boundless = true;
         self
     }

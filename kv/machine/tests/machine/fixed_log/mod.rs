@@ -13,6 +13,7 @@ mod variants;
 use groups::{Entry, Groups};
 use kv_machine::backup;
 use kv_machine::command::Command;
+use kv_machine::index;
 use kv_machine::record::{Record, Value};
 use kv_redis::collection::Content;
 use kv_redis::commands::keys::RestoreCollection;
@@ -87,7 +88,17 @@ fn later_commands() -> Vec<Command> {
         value: Value::Head(kv_redis::Kind::Json, "head".into()),
     };
     let (shard, num) = (home, 2);
+    let update = |entry| index::Update {
+        key: "k".into(),
+        version: Some(version),
+        entry: Some((1, entry)),
+    };
+    let updates = [Ok("entry".into()), Err("why".into())].map(update);
     vec![
+        Command::Index(index::Step::Install("definition".into())),
+        Command::Index(index::Step::Proceed),
+        Command::Index(index::Step::Drop(1)),
+        Command::Index(index::Step::Update(updates.into())),
         Command::Execute {
             shard,
             ops: vec![kv_wire::api::Op::Redis(restore.into())],

@@ -1,0 +1,129 @@
+//! [`Matches`] and [`Rounds`] in random schedules: each reply is that of some moment of its search.
+
+use super::*;
+use kv_redis::Deadline;
+use std::collections::BTreeMap;
+
+const GROUPS: usize = 2;
+
+/// The number in each document, by its key. The key's first byte is its group.
+type Documents = BTreeMap<[u8; 2], u64>;
+
+struct Model {
+    request: Arc<Request>,
+    chance: u64,
+}
+
+/// A leader's part, with the changes that it has not taken in.
+type Part = (Matches, Edition, Vec<([u8; 2], Option<u64>)>);
+
+impl Model {
+    fn below(&mut self, end: u64) -> u64 {
+        self.chance = Definition::id(&self.chance.to_le_bytes());
+        self.chance % end
+    }
+
+    fn hit(&self, key: [u8; 2], number: Option<u64>) -> Option<(Hit, Option<Deadline>)> {
+        let document = Document::Hash(vec![("n".into(), number?.to_string().into())]);
+        let entry = self.request.definition.entry(&document).expect("sound");
+        match self
+            .request
+            .judge((&key, 0), Entry(&entry), None, &Counts::default())
+        {
+            Ok(Verdict::Hit(hit)) => Some((hit, None)),
+            _ => None,
+        }
+    }
+
+    fn scan(&mut self, all: &Documents, group: usize) -> Part {
+        let mut matches = Matches::new(self.request.clone(), Now::default(), 0);
+        for (key, number) in all.iter().filter(|(key, _)| usize::from(key[0]) == group) {
+            matches.put(key, self.hit(*key, Some(*number)));
+        }
+        let (written, aged) = (self.below(u64::MAX), 0);
+        (matches, Edition { written, aged }, Vec::new())
+    }
+
+    fn look(&mut self, all: &Documents, group: usize, part: &mut Option<Part>) -> Seen {
+        if let Some((matches, edition, changes)) = part {
+            for (key, number) in changes.drain(..) {
+                edition.written += u64::from(matches.put(&key, self.hit(key, number)));
+            }
+        }
+        part.take_if(|part| part.0.is_spent(Now::default()));
+        let (matches, edition, _) = part.get_or_insert_with(|| self.scan(all, group));
+        Seen {
+            edition: *edition,
+            summary: Some(matches.summary()),
+            is_settled: true,
+            loaded: Vec::new(),
+        }
+    }
+}
+
+/// The right reply to the search of the test.
+fn truth(all: &Documents) -> (Vec<Bytes>, u64) {
+    let mut matches = Vec::from_iter(all.iter().filter(|(_, number)| **number < 50));
+    matches.sort_by_key(|(key, number)| (**number, **key));
+    let first = matches
+        .iter()
+        .take(2)
+        .map(|(key, _)| Bytes::copy_from_slice(*key));
+    (first.collect(), matches.len() as u64)
+}
+
+#[test]
+fn a_reply_was_true_at_some_moment_of_its_search() {
+    let sent = args("@n:[0·(50] SORTBY n LIMIT 0 2 NOCONTENT");
+    let request = Request::parse(index("SCHEMA n NUMERIC"), Command::Search, &sent);
+    let (request, mut longest) = (Arc::new(request.expect("valid")), 0);
+    for chance in 0..2000 {
+        let request = request.clone();
+        let mut rounds = Rounds::new(
+            request.clone(),
+            (Command::Search, &sent),
+            Counts::default(),
+            0,
+        );
+        let (mut model, mut all) = (Model { request, chance }, Documents::new());
+        // With many keys, most matches are not among the best.
+        let (keys, mut parts) = (
+            [2, 2, 60][chance as usize % 3],
+            [const { None::<Part> }; GROUPS],
+        );
+        for key in (0..keys).flat_map(|key| [[0, key], [1, key]]) {
+            all.insert(key, model.below(70));
+        }
+        let (mut truths, mut is_over, mut count) = (vec![truth(&all)], false, 0);
+        while !is_over {
+            let (first, mut answers) = (model.below(2) as usize, Vec::new());
+            for group in [first, 1 - first] {
+                while model.below(2) == 0 {
+                    let key = [model.below(2) as u8, model.below(keys.into()) as u8];
+                    let number = Some(model.below(100)).filter(|number| *number < 80);
+                    all.remove(&key);
+                    all.extend(number.map(|number| (key, number)));
+                    (parts[usize::from(key[0])].iter_mut())
+                        .for_each(|own| own.2.push((key, number)));
+                    truths.push(truth(&all));
+                }
+                answers.push(model.look(&all, group, &mut parts[group]));
+            }
+            (is_over, count) = (rounds.take(answers, true), count + 1);
+        }
+        assert!(truths.contains(&rounds.keys()), "schedule {chance}");
+        longest = longest.max(count);
+    }
+    assert!(longest > 5, "writes have disturbed it");
+}
+
+#[test]
+fn it_begins_anew_when_too_few_of_the_best_are_left() {
+    let sent = args("* SORTBY n LIMIT 0 2");
+    let request = Request::parse(index("SCHEMA n NUMERIC"), Command::Search, &sent);
+    let (request, chance) = (Arc::new(request.expect("valid")), 0);
+    let all = Documents::from_iter((0..40).map(|n| ([0, n], n.into())));
+    let (mut matches, ..) = Model { request, chance }.scan(&all, 0);
+    let is_spent = |n: &u8| matches.put(&[0, *n], None) && matches.is_spent(Now::default());
+    assert_eq!((0..40).find(is_spent), Some(16));
+}
