@@ -112,7 +112,14 @@ impl Indexes {
             old.indexes.keys().for_each(|id| self.release(*id));
         }
         if let Some(generation) = generation {
-            let shelf = self.load(rows, shard, generation)?;
+            let mut shelf = Shelf {
+                generation,
+                ..Shelf::default()
+            };
+            // The conversion of level 1 stages keys where later levels have indexes.
+            if !shards.is_at_level_1() && index::has_rows(rows, shard, generation) {
+                self.load(rows, shard, &mut shelf)?;
+            }
             self.due += shelf.due.len();
             self.copies.insert(shard, shelf);
         }
@@ -120,16 +127,9 @@ impl Indexes {
         Ok(())
     }
 
-    fn load(&mut self, rows: &Rows, shard: ShardId, generation: u64) -> Result<Shelf, StoreError> {
-        let mut shelf = Shelf {
-            generation,
-            ..Shelf::default()
-        };
-        if !index::has_rows(rows, shard, generation) {
-            return Ok(shelf);
-        }
+    fn load(&mut self, rows: &Rows, shard: ShardId, shelf: &mut Shelf) -> Result<(), StoreError> {
         world::mark!("index: it is read from its rows");
-        let start = |kind| keys::numbered(shard, generation, kind, &[]);
+        let start = |kind| keys::numbered(shard, shelf.generation, kind, &[]);
         for pair in scan(rows, &start(INDEXES), &start(DUE))?.chunks(2) {
             let damaged = || rows.damaged("an index: unreadable, or of a newer version");
             let [(_, encoded), (_, tally)] = pair else {
@@ -142,7 +142,7 @@ impl Indexes {
         let marks = scan(rows, &start(DUE), &start(DUE + 1))?;
         let key = |(row, _): &(Bytes, _)| Bytes::copy_from_slice(&row[COPY_LEN + 1..]);
         shelf.due = marks.iter().map(key).collect();
-        Ok(shelf)
+        Ok(())
     }
 
     /// Counts a further shard for a definition. `None`: it is none.
