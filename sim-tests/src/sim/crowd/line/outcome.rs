@@ -73,8 +73,13 @@ impl Line {
             return Ok(vec![Seen::Anything; steps.len()]);
         }
         let reply = self.outcome(scene, called, reply).inspect_err(|end| {
-            let is_told =
-                *end == End::Unknown && told.is_some() && !was_touched(self.machine, called);
+            // Nothing is promised for an answer that was lost an hour ago, by the servers' clocks.
+            let is_forgotten = scene.doubts.clock_faults
+                && matches!(&told, Some(Reply::Error(text)) if text.contains("session expired"));
+            let is_told = *end == End::Unknown
+                && told.is_some()
+                && !is_forgotten
+                && !was_touched(self.machine, called);
             assert!(
                 !is_told || !matches!(request.way, Way::Blocking(_)),
                 "I38: the worker of {called} µs may have lost a job, and is told {told:?}"
