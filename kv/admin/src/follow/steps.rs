@@ -10,9 +10,9 @@ use super::spool::{History, failed};
 use super::state::{Position, Stage};
 use super::tape::Cursor;
 use crate::foreign::commands::{self, Effect, is_of_other_type, known_database};
-use crate::foreign::forgets_producers;
 use crate::foreign::libraries::Edit;
 use crate::foreign::rdb::{Entries, Next};
+use crate::foreign::{forgets_producers, leaves_indexes};
 use crate::table::shown_start;
 use bytes::{Bytes, BytesMut};
 use kv_client::api::{MAX_STRING, check_key};
@@ -225,7 +225,10 @@ impl<'a> Steps<'a> {
                     *first = number as u64;
                 }
             }
-            Entry::Key(_) | Entry::Property(..) | Entry::Hint => {}
+            Entry::Indexes(names) if !names.is_empty() => {
+                self.push_of_copy(|_| Work::Warn(leaves_indexes(&names)))
+            }
+            Entry::Key(_) | Entry::Property(..) | Entry::Indexes(_) | Entry::Hint => {}
             Entry::End(_) => {
                 self.database = self.copy.take().map_or(0, |(_, first)| first);
                 self.cursor = Cursor::at(self.history.start());
@@ -303,6 +306,7 @@ impl<'a> Steps<'a> {
         let key = words.get(1).cloned().unwrap_or_default();
         let op = match commands::effect(&words, self.database, world::clock::unix_ms() as u64) {
             Ok(Effect::Nothing) => return Work::Nothing,
+            Ok(Effect::Index(name)) => return Work::Warn(leaves_indexes(&[name])),
             Ok(Effect::Select(number)) => {
                 self.database = number;
                 return Work::Nothing;
@@ -352,10 +356,6 @@ impl<'a> Steps<'a> {
             b"flushdb" => Work::Nothing,
             b"swapdb" if !words.iter().any(is_here) => Work::Nothing,
             b"swapdb" if skips_bad => swapped_with_left(),
-            // Its first argument is no key.
-            [b'f', b't', b'.', ..] if skips_bad => {
-                Work::Warn(format!("the index {} is left out", shown_start(&key)))
-            }
             _ if is_of_other_type(&name) => {
                 let why = format!("{} writes it", shown_start(&words[0]));
                 self.leave_out(&[Used::changed(self.database, &key)], &why)

@@ -25,6 +25,8 @@ pub enum Effect {
     Run(Op),
     /// The same, if anything is left of it without [its producer](super::forgets_producers).
     Produce(Option<Op>),
+    /// Warn that this index is [left out](super::leaves_indexes).
+    Index(Bytes),
 }
 
 /// The error about a database that Holdfast lacks.
@@ -73,6 +75,9 @@ pub fn effect(words: &[Bytes], selected: u64, unix_ms: u64) -> Result<Effect, St
             | b"pfdebug",
             _,
         ) => Effect::Nothing,
+        (b"ft.create" | b"ft._createifnx", [name, ..]) => Effect::Index(name.clone()),
+        // Of the others, only suggestions are keys. Documents are written by commands of their own.
+        ([b'f', b't', b'.', rest @ ..], _) if !rest.starts_with(b"sug") => Effect::Nothing,
         (b"xcfgset" | b"xidmprecord", [_, ..]) => Effect::Produce(None),
         (b"xadd" | b"xtrim", _) => match plain(words) {
             (words, None) => Effect::Run(op(&words, own()?, unix_ms)?),

@@ -18,6 +18,15 @@ pub fn forgets_producers(key: &[u8]) -> String {
     format!("streams such as {key} forget what they know for XADD … IDMP")
 }
 
+/// The warning about indexes for searches, which are never copied.
+pub fn leaves_indexes(names: &[impl AsRef<[u8]>]) -> String {
+    let shown = Vec::from_iter(names.iter().map(|name| shown_start(name.as_ref()))).join(", ");
+    match names.len() {
+        1 => format!("the index {shown} is left out: create it again with FT.CREATE"),
+        _ => format!("the indexes {shown} are left out: create them again with FT.CREATE"),
+    }
+}
+
 /// The words of an error reply, as text for people.
 pub fn reason(reply: Reply) -> String {
     match reply {

@@ -49,6 +49,7 @@ struct Survey {
     /// By the name of the command.
     calls: BTreeMap<String, u64>,
     modules: BTreeSet<String>,
+    indexes: BTreeSet<String>,
     renamed: BTreeSet<String>,
     libraries: BTreeSet<Bytes>,
     keys: u64,
@@ -105,7 +106,7 @@ impl Survey {
                 *self.calls.entry(name.to_ascii_lowercase()).or_default() += calls.unwrap_or(0u64);
             }
         }
-        // module:name=ReJSON,ver=… Two are built into the servers, and JSON is built in here.
+        // module:name=ReJSON,ver=… Two are built into the servers, and two are built in here.
         let modules = self.text_of(node, "INFO modules")?;
         let name = |line: &str| {
             Some(
@@ -115,12 +116,22 @@ impl Survey {
                     .to_owned(),
             )
         };
-        self.modules.extend(
-            modules
-                .lines()
-                .filter_map(name)
-                .filter(|name| !matches!(&name[..], "lua" | "vectorset" | "ReJSON" | "json")),
-        );
+        self.modules
+            .extend(modules.lines().filter_map(name).filter(|name| {
+                !matches!(
+                    &name[..],
+                    "lua" | "vectorset" | "ReJSON" | "json" | "search"
+                )
+            }));
+        if modules
+            .lines()
+            .filter_map(name)
+            .any(|name| name == "search")
+        {
+            let names = node.ask_if_allowed("FT._LIST", [])?;
+            self.indexes
+                .extend(names.iter().flat_map(elements).map(text));
+        }
         // Services that forbid CONFIG still show these.
         for line in self.text_of(node, "INFO memory")?.lines() {
             match line.split_once(':') {
@@ -238,11 +249,15 @@ impl Survey {
                 )
             }));
         }
+        if !self.indexes.is_empty() {
+            let left = kv_admin::foreign::leaves_indexes(&Vec::from_iter(&self.indexes));
+            all.push(Weight::Note.of("indexes", left));
+        }
         if !self.modules.is_empty() {
             all.push(Weight::Note.of(
                 "modules",
                 format!(
-                    "Holdfast has no modules but JSON; the source has loaded {}",
+                    "Holdfast has no modules but JSON and search; the source has loaded {}",
                     listed(&self.modules)
                 ),
             ));

@@ -76,6 +76,10 @@ pub(super) async fn export(
             counted(totals.changed, "key")
         ));
     }
+    if !totals.indexes.is_empty() {
+        let left = kv_admin::foreign::leaves_indexes(&totals.indexes);
+        io.note(format_args!("warning: {left}"));
+    }
     totals
         .disputed
         .warn(args.loader.unwrap_or(Loader::Redis7), io);
@@ -148,6 +152,8 @@ struct Totals {
     time_ms: u64,
     keys: u64,
     libraries: u64,
+    /// The names of those for searches, which no file has.
+    indexes: Vec<Bytes>,
     /// The keys whose fields have lost their deadlines, and the first of them.
     changed: u64,
     first_changed: Option<String>,
@@ -226,7 +232,9 @@ impl<'a> Writer<'a> {
             ..database::COUNT => name.starts_with(prefix),
             _ => {
                 number == database::CODE
-                    && name == database::LIBRARIES[1].as_bytes()
+                    && [database::LIBRARIES[1], database::INDEXES]
+                        .map(str::as_bytes)
+                        .contains(&name)
                     && prefix.is_empty()
             }
         };
@@ -243,7 +251,14 @@ impl<'a> Writer<'a> {
             return Ok(());
         };
         if number == database::CODE {
-            return self.add_libraries(&payload).ok_or_else(damaged);
+            let Ok(Content::Hash(fields)) = dump::read_collection(&payload, usize::MAX) else {
+                return Err(damaged());
+            };
+            match name == database::INDEXES.as_bytes() {
+                true => self.totals.indexes = fields.into_iter().map(|(name, _)| name).collect(),
+                false => self.add_libraries(&fields),
+            }
+            return Ok(());
         }
         if self.selected.replace(number) != Some(number) {
             file::put_select(&mut self.pending, number);
@@ -319,10 +334,7 @@ impl<'a> Writer<'a> {
         })
     }
 
-    fn add_libraries(&mut self, payload: &[u8]) -> Option<()> {
-        let Content::Hash(fields) = dump::read_collection(payload, usize::MAX).ok()? else {
-            return None;
-        };
+    fn add_libraries(&mut self, fields: &[(Bytes, Bytes)]) {
         for (_, source) in fields
             .iter()
             .filter(|(field, _)| kv_script::stored::is_library(field))
@@ -330,7 +342,6 @@ impl<'a> Writer<'a> {
             file::put_library(&mut self.pending, source);
             self.totals.libraries += 1;
         }
-        Some(())
     }
 
     fn finish(mut self, out: &mut (dyn Write + Send)) -> Result<Totals, Failure> {

@@ -2,8 +2,8 @@
 
 use super::queue::{Item, Left, Sink, Stop};
 use super::record::{Change, Record};
-use kv_admin::foreign::forgets_producers;
 use kv_admin::foreign::rdb::{Entries, Next};
+use kv_admin::foreign::{forgets_producers, leaves_indexes};
 use kv_redis::dump;
 use kv_redis::dump::file::{Entry, Key, Value};
 use kv_redis::op::Lifetime;
@@ -59,7 +59,10 @@ impl<R: Read> Reader<R> {
                 Entry::Module(name) => send(Item::Left(Left::Doubt(format!(
                     "what the module of {name} keeps outside of keys, such as an index, is left out"
                 )))),
-                Entry::Property(..) | Entry::Hint => {}
+                Entry::Indexes(names) if !names.is_empty() => {
+                    send(Item::Left(Left::Doubt(leaves_indexes(&names))))
+                }
+                Entry::Property(..) | Entry::Indexes(_) | Entry::Hint => {}
                 Entry::End(_) => {
                     let (rest, offset) = self.entries.rest();
                     return Ok((Cursor::new(rest).chain(self.source), offset));

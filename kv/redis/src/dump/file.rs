@@ -69,6 +69,8 @@ pub enum Entry {
     Property(Bytes, Bytes),
     /// What this module keeps outside of keys.
     Module(String),
+    /// The names of the indexes for searches.
+    Indexes(Vec<Bytes>),
     /// Something that only helps Redis to load the file.
     Hint,
     /// The last one. Its last 8 bytes may be the checksum of all before them; 0 stands for any.
@@ -170,7 +172,10 @@ impl Parser<'_> {
             SELECT => Entry::Select(input.length()?),
             PROPERTY => Entry::Property(input.string()?, input.string()?),
             LIBRARY => Entry::Library(input.string()?),
-            MODULE_DATA => Entry::Module(modules::read(input)?.0),
+            MODULE_DATA => match modules::read_beside(input)? {
+                (_, Some(names)) => Entry::Indexes(names),
+                (name, None) => Entry::Module(name),
+            },
             END if matches!(self.dialect, Dialect::Redis(..5)) => Entry::End(None),
             END => Entry::End(Some(u64::from_le_bytes(input.array()?))),
             128.. => {
@@ -360,6 +365,24 @@ mod tests {
             Err(Flaw::Damaged)
         );
         assert_eq!(value(b"\x02\x01k\x00", REDIS), Ok(Value::Empty));
+    }
+
+    #[test]
+    fn indexes_are_named_if_all_are_found() {
+        // As Redis 8.8 writes it, up to the first field of each.
+        let beside = |count: u8| {
+            let head = b"\x81\x7e\xdf\xe2\x9d\xd7\xb1\xd0\x17\x02\x01\x02";
+            let alpha =
+                b"\x05\x06alpha\0\x02\x80\0\x08\0\x53\x02\x02\x05\x02t\0\x02\0\x02\x01\x02\0";
+            let beta =
+                b"\x05\x05beta\0\x02\x80\0\x08\x40\x53\x02\x01\x05\x02x\0\x02\x01\x05\x04$.x\0\0";
+            let bytes = [&head[..], &[count], alpha, beta].concat();
+            modules::read_beside(&mut Input::new(&bytes, 1 << 20))
+                .unwrap()
+                .1
+        };
+        assert_eq!(beside(2), Some(vec!["alpha".into(), "beta".into()]));
+        assert_eq!(beside(3), None);
     }
 
     #[test]

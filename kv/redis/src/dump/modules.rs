@@ -19,6 +19,16 @@ const JSON: u64 = 0x45e2_5238_df91_2c00;
 const TEXT: u64 = 3;
 /// The kind of an item that is a string.
 const STRING: u8 = 5;
+/// The type that has the definitions of Redis's indexes.
+const INDEXES: &str = "ft_index0";
+/// Most of those whose names are kept.
+const MAX_NAMED: usize = 1024;
+
+enum Item {
+    Number(u64),
+    Float,
+    String(Bytes),
+}
 
 /// Whether a payload claims to have a JSON document.
 pub fn is_json(payload: &[u8]) -> bool {
@@ -36,25 +46,66 @@ pub(super) fn write_json(text: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Passes the data of a module. Returns the name of their type, and the document if they are one
-/// that a key can hold here.
-pub(super) fn read(input: &mut Input<'_>) -> Option<(String, Option<Content>)> {
+/// Passes the data of a module, and shows each item to `see`. Returns the name of their type and
+/// its version.
+fn pass(input: &mut Input<'_>, mut see: impl FnMut(Item)) -> Option<(String, u64)> {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let (id, mut first) = (input.length()?, None);
+    let id = input.length()?;
     loop {
-        match input.length()? {
+        see(match input.length()? {
             0 => break,
-            1 | 2 => _ = input.length()?,
-            3 => _ = input.take(4)?,
-            4 => _ = input.take(8)?,
-            5 => _ = first.get_or_insert(input.string()?),
+            1 | 2 => Item::Number(input.length()?),
+            3 => input.take(4).map(|_| Item::Float)?,
+            4 => input.take(8).map(|_| Item::Float)?,
+            5 => Item::String(input.string()?),
             _ => return None,
-        }
+        });
     }
     let letter = |at: u64| char::from(LETTERS[(id >> (58 - 6 * at)) as usize & 63]);
-    let name = String::from_iter((0..9).map(letter));
+    Some((String::from_iter((0..9).map(letter)), id & 1023))
+}
+
+/// Passes the value of a key. Returns the name of its type, and the document if it is one that a
+/// key can hold here.
+pub(super) fn read(input: &mut Input<'_>) -> Option<(String, Option<Content>)> {
+    let mut first = None;
+    let (name, version) = pass(input, |item| {
+        if let Item::String(bytes) = item {
+            first.get_or_insert(bytes);
+        }
+    })?;
     let stored = first.filter(|_| name == Kind::Json.name());
-    Some((name, stored.and_then(|bytes| document(id & 1023, &bytes))))
+    Some((name, stored.and_then(|bytes| document(version, &bytes))))
+}
+
+/// Passes what a module keeps outside of keys. Returns the name of its type, and those of the
+/// indexes if it has those of Redis.
+///
+/// Their layout changes with each version, but each begins with its name, its flags, the number of
+/// its fields and the name of the first. The count before them tells whether all were found.
+pub(super) fn read_beside(input: &mut Input<'_>) -> Option<(String, Option<Vec<Bytes>>)> {
+    let (mut last, mut seen) = ([const { Item::Float }; 4], 0);
+    let (mut count, mut names) = (None, Vec::new());
+    let (name, _) = pass(input, |item| {
+        last.rotate_left(1);
+        (last[3], seen) = (item, seen + 1);
+        match &last {
+            // The first item says when the data are loaded.
+            [.., Item::Number(all)] if seen == 2 => count = Some(*all),
+            [
+                Item::String(name),
+                Item::Number(_),
+                Item::Number(1..),
+                Item::String(_),
+            ] => {
+                let name = name.strip_suffix(b"\0").filter(|_| names.len() < MAX_NAMED);
+                names.extend(name.map(Bytes::copy_from_slice));
+            }
+            _ => {}
+        }
+    })?;
+    let are_known = name == INDEXES && count == Some(names.len() as u64);
+    Some((name, are_known.then_some(names)))
 }
 
 fn document(version: u64, bytes: &Bytes) -> Option<Content> {

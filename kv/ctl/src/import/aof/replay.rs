@@ -11,7 +11,7 @@ use super::shelf::Shelf;
 use bytes::Bytes;
 use kv_admin::foreign::commands::{Effect, effect, known_database};
 use kv_admin::foreign::libraries::{self, Edit};
-use kv_admin::foreign::{forgets_producers, reason};
+use kv_admin::foreign::{forgets_producers, leaves_indexes, reason};
 use kv_admin::table::{shown_bytes, shown_start};
 use kv_redis::commands::keys::RestoreCollection;
 use kv_redis::memory::Memory;
@@ -112,6 +112,7 @@ impl<'a> Replay<'a> {
     pub fn apply(&mut self, words: &[Bytes], send: Sink<'_>) -> Result<(), Refusal> {
         match effect(words, self.database.into(), self.began_ms).map_err(Refusal::Command)? {
             Effect::Nothing => {}
+            Effect::Index(name) => send(Item::Left(Left::Doubt(leaves_indexes(&[name])))),
             Effect::Select(number) => {
                 // To go on would mix the keys of two databases.
                 let last = database::COUNT - 1;
