@@ -52,6 +52,8 @@ pub enum Request {
     Health,
     /// Asks a member what it knows of the [`Archive`].
     Archive,
+    /// Asks a member what it has of the [`Indexes`].
+    Indexes,
 }
 
 /// The answer to a [`Request`].
@@ -78,6 +80,32 @@ pub enum Response {
     Health(Box<Health>),
     /// To Archive. `None`: the cluster has never had one.
     Archive(Option<Archive>),
+    /// To Indexes: with the names of those whose keys the caller may read.
+    Indexes(Indexes),
+}
+
+/// What a group has of the indexes for searches. Several names may have one id.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Indexes {
+    /// Each name with its id and the prefixes of its keys. One group has all names.
+    pub names: Vec<(Bytes, u64, Vec<Bytes>)>,
+    /// For each id: the sums of its shards.
+    pub sums: Vec<(u64, IndexSums)>,
+}
+
+/// What some shards have of an index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexSums {
+    /// The keys that are in it.
+    pub documents: u64,
+    /// Those that it leaves out, because a field does not fit its type.
+    pub failures: u64,
+    /// Those of its rows.
+    pub bytes: u64,
+    /// The shards whose backfill is done.
+    pub complete: u64,
+    /// The percentages that the backfills have reached, added up.
+    pub percents: u64,
 }
 
 /// Keys without a hash tag whose names begin alike, and that transactions across groups keep

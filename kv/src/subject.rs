@@ -74,8 +74,8 @@ impl Subject {
     }
 
     /// The data of the page.
-    pub(crate) async fn page_data(&self) -> Option<Bytes> {
-        self.page.data(self.start()?).await
+    pub(crate) async fn page_data(&self, rights: &Rights) -> Option<Bytes> {
+        self.page.data(self.start()?, rights).await
     }
 
     /// The hottest and the largest keys that a viewer may see.

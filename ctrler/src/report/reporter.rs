@@ -80,9 +80,10 @@ impl<M: Machine> Reporter<M> {
             Some(Request::Archive) => Response::Archive(None),
             Some(Request::Sight) => Response::Sight(Box::new(Sight::of(&self.replica))),
             Some(Request::Health) => Response::Health(Box::new(self.replica.health())),
-            Some(Request::Hottest | Request::Largest(..) | Request::Families) | None => {
-                Response::Unknown
-            }
+            Some(
+                Request::Hottest | Request::Largest(..) | Request::Families | Request::Indexes,
+            )
+            | None => Response::Unknown,
         };
         response.to_bytes()
     }

@@ -1,6 +1,6 @@
-//! The autopilot and the hottest and largest keys as JSON, for `kvctl` and the page.
+//! The autopilot, the indexes, and the hottest and largest keys as JSON, for `kvctl` and the page.
 
-use crate::survey::Keys;
+use crate::survey::{Index, Keys};
 use crate::table::shown_bytes;
 use ctrler::autopilot::{Entry, Overview};
 use ctrler::report::Rate;
@@ -8,6 +8,18 @@ use serde_json::{Value, json};
 
 /// Keys of each kind that are shown.
 pub const SHOWN: usize = 10;
+
+/// An index. Its name and its prefixes are shown as keys are.
+pub fn index_json(index: &Index) -> Value {
+    json!({
+        "name": shown_bytes(&index.name),
+        "prefixes": Vec::from_iter(index.prefixes.iter().map(|own| shown_bytes(own))),
+        "documents": index.documents,
+        "failures": index.failures,
+        "bytes": index.bytes,
+        "backfill_percent": index.backfill,
+    })
+}
 
 /// A rate in events per second.
 pub fn per_second(per_minute: u64) -> f64 {

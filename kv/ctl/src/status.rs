@@ -13,7 +13,7 @@ use super::{Failure, Io};
 use builds::Builds;
 use ctrler::report::Report;
 use ctrler_client::config::GroupId;
-use kv_admin::survey::{Group, Server, Survey, Surveyor};
+use kv_admin::survey::{Group, Index, Server, Survey, Surveyor};
 use kv_client::Client;
 use raft::replica::ReplicaStatus;
 use raft_api::Member;
@@ -29,6 +29,7 @@ struct Picture {
     /// The members that have no vote yet, of the groups whose leader answers.
     learners: BTreeMap<GroupId, Vec<Member>>,
     builds: Builds,
+    indexes: Vec<Index>,
 }
 
 pub(super) async fn status(
@@ -74,7 +75,10 @@ async fn once(
     }
     let (given, decisions) = (&common.ctrlers.0, super::autopilot::RECENT);
     let survey = Surveyor::glance(client.ctrlers(), given, decisions, common.deadline()).await;
-    let picture = Picture::of(survey, given);
+    let picture = Picture {
+        indexes: survey.indexes(world::net::Hello::operator).await,
+        ..Picture::of(survey, given)
+    };
     let printed = match args.json.json {
         true => io.json(&json::to_json(&picture)),
         false => text::print(&picture, io),
@@ -117,6 +121,7 @@ impl Picture {
             survey,
             outdated,
             learners,
+            indexes: Vec::new(),
         }
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kv_engine::{Cluster, Failure};
 use kv_redis::parse::{self, Clock};
-use kv_redis::{Op, Reply, database};
+use kv_redis::{Op, Read, Reply, database};
 use std::collections::BTreeMap;
 
 /// Most bytes of all names and definitions. A flush copies them.
@@ -22,25 +22,34 @@ pub(crate) fn op(name: &'static str, args: &[&Bytes]) -> Op {
     op.and_then(Result::ok).expect("a valid command on keys")
 }
 
-/// The reply to a command that reads it.
-pub(crate) async fn read(cluster: &Cluster, op: Op) -> Result<Reply, Failure> {
+/// One that reads it, as a group takes it.
+pub(crate) fn reading(op: Op) -> Read {
     let Op::Read(read) = op else {
         unreachable!("it is given reads");
     };
-    let mut replies = cluster.read(vec![read], u64::MAX).await?;
+    read
+}
+
+/// The reply to a command that reads it.
+pub(crate) async fn read(cluster: &Cluster, op: Op) -> Result<Reply, Failure> {
+    let mut replies = cluster.read(vec![reading(op)], u64::MAX).await?;
     Ok(replies.pop().unwrap_or(Reply::Null))
 }
 
 /// All that it has.
 pub(crate) async fn all(cluster: &Cluster) -> Result<BTreeMap<Bytes, Bytes>, Failure> {
-    let Reply::Map(pairs) = read(cluster, op("hgetall", &[])).await? else {
-        return Err(Failure::Invalid(
-            "the catalogue of indexes is no hash".into(),
-        ));
+    pairs(read(cluster, op("hgetall", &[])).await?)
+        .ok_or_else(|| Failure::Invalid("the catalogue of indexes is no hash".into()))
+}
+
+/// The same in the reply to `HGETALL`.
+pub(crate) fn pairs(reply: Reply) -> Option<BTreeMap<Bytes, Bytes>> {
+    let Reply::Map(pairs) = reply else {
+        return None;
     };
     let pair = |pair| match pair {
         (Reply::Bulk(name), Reply::Bulk(encoded)) => Some((name, encoded)),
         _ => None,
     };
-    Ok(pairs.into_iter().filter_map(pair).collect())
+    Some(pairs.into_iter().filter_map(pair).collect())
 }

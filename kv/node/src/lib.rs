@@ -21,3 +21,14 @@ pub fn may_see(rights: &ctrler::access::Rights, key: &[u8]) -> bool {
         && redis::acl::check_native(rights, "read", false).is_ok()
         && rights.may(ctrler_client::users::Right::Read, name)
 }
+
+/// Whether a user may be shown an index with these prefixes, as by `FT._LIST`.
+pub fn may_see_index(rights: &ctrler::access::Rights, prefixes: &[bytes::Bytes]) -> bool {
+    let (list, read) = (
+        kv_redis::table::find(b"ft._list"),
+        ctrler_client::users::Right::Read,
+    );
+    list.is_some_and(|list| {
+        (prefixes.iter()).all(|prefix| redis::acl::has_prefix(rights, list, read, prefix))
+    })
+}

@@ -30,7 +30,7 @@ pub(super) async fn route(subject: &Subject, request: &Parts, rights: &Rights) -
             (document.headers_mut()).insert(header::CONTENT_SECURITY_POLICY, policy);
             document
         }
-        page::DATA => match subject.page_data().await {
+        page::DATA => match subject.page_data(rights).await {
             Some(data) => respond(StatusCode::OK, "application/json", data),
             None => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, "stopping\n"),
         },

@@ -12,7 +12,8 @@ use base64::Engine;
 use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::config::GroupId;
-use kv_admin::survey::{Keys, Surveyor};
+use kv_admin::survey::{Index, Keys, Surveyor};
+use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -43,6 +44,7 @@ const SCRIPT: &str = concat!(
     include_str!("groups.js"),
     include_str!("autopilot.js"),
     include_str!("load.js"),
+    include_str!("indexes.js"),
     include_str!("page.js"),
 );
 
@@ -83,7 +85,9 @@ struct State {
     /// it knew may have been replaced while nobody looked.
     surveyor: Option<(Start, Surveyor)>,
     /// The last data, and until when they are served.
-    cached: Option<(Bytes, Instant)>,
+    cached: Option<(Value, Instant)>,
+    /// Those of these data. Each viewer sees the ones whose keys it may read.
+    indexes: Vec<Index>,
 }
 
 /// Where a survey begins.
@@ -98,14 +102,22 @@ pub(crate) struct Start {
 
 impl Page {
     /// The JSON at [`DATA`]. `None`: the process is shutting down.
-    pub(crate) async fn data(&self, start: Start) -> Option<Bytes> {
+    pub(crate) async fn data(&self, start: Start, rights: &Rights) -> Option<Bytes> {
         let mut state = self.0.clone().lock_owned().await;
-        if let Some((data, _)) = state.cached.as_ref().filter(|(_, until)| now() < *until) {
-            return Some(data.clone());
+        if (state.cached.as_ref()).is_none_or(|(_, until)| now() >= *until) {
+            // In a task of its own: viewers that go away must not begin one survey after the other.
+            let refresh = async move {
+                state.refresh(start).await;
+                state
+            };
+            state = world::sync::spawn(refresh).await.ok()?;
         }
-        // In a task of its own: viewers that go away must not begin one survey after the other.
-        let refresh = world::sync::spawn(async move { state.refresh(start).await });
-        refresh.await.ok()
+        let seen =
+            (state.indexes.iter()).filter(|own| kv_node::may_see_index(rights, &own.prefixes));
+        let indexes = Value::from_iter(seen.map(kv_admin::overview::index_json));
+        let (view, _) = state.cached.as_mut()?;
+        view["indexes"] = indexes;
+        Some(view.to_string().into())
     }
 
     /// The JSON at [`KEYS`]. All viewers share one search, and each sees the keys that it may read.
@@ -130,7 +142,7 @@ impl Page {
 }
 
 impl State {
-    async fn refresh(&mut self, start: Start) -> Bytes {
+    async fn refresh(&mut self, start: Start) {
         self.surveyor.take_if(|(before, _)| *before != start);
         let (_, surveyor) = self.surveyor.get_or_insert_with(|| {
             let Start { ctrlers, own } = start.clone();
@@ -141,8 +153,7 @@ impl State {
         let findings = diagnose(&survey, Expectations::default());
         let pause = LEAST_PAUSE.max(PAUSE_PER_SERVER * survey.servers().count() as u32);
         let view = view::view(&survey, &findings, surveyor.timeline(), pause);
-        let data = Bytes::from(view.to_string());
-        self.cached = Some((data.clone(), now() + pause));
-        data
+        self.indexes = survey.indexes(Hello::server).await;
+        self.cached = Some((view, now() + pause));
     }
 }

@@ -12,6 +12,7 @@ function showAll() {
   showFindings();
   showPlots();
   showShards();
+  showIndexes();
   showAutopilot();
   showGroups();
 }

@@ -84,8 +84,8 @@ fn addresses_that_the_server_learns_after_the_first_viewer_are_asked() {
         };
         let mut state = State::default();
         state.refresh(start(Vec::new())).await;
-        let data = state.refresh(start(vec![address.clone()])).await;
-        let view: Value = serde_json::from_slice(&data).unwrap();
+        state.refresh(start(vec![address.clone()])).await;
+        let (view, _) = state.cached.unwrap();
         assert_eq!(view["groups"][1]["servers"][0]["address"], address);
     });
 }

@@ -34,6 +34,7 @@ mod feeds;
 mod first_page;
 mod groups;
 mod import;
+mod indexes;
 mod keys;
 mod kvctl;
 mod logs;

@@ -17,7 +17,7 @@ use world::net::Hello;
 use world::testing::block_on_test;
 
 /// Runs kvctl as a user whose password is its name and "-word".
-fn as_user(up: &Up, name: &str, args: &[&str], stdin: &str) -> Said {
+pub fn as_user(up: &Up, name: &str, args: &[&str], stdin: &str) -> Said {
     let file = up.dir.path().join(format!("{name}.password"));
     // As Notepad saves it.
     std::fs::write(&file, format!("\u{feff}{name}-word\r\n")).expect("a file");
@@ -27,7 +27,7 @@ fn as_user(up: &Up, name: &str, args: &[&str], stdin: &str) -> Said {
 }
 
 /// Adds the admin root, and ann, who writes `a:` and reads `r:`. Waits until group 1 knows them.
-fn add_users(up: &Up) {
+pub fn add_users(up: &Up) {
     let root = ["user", "add", "root", "--grant=admin"];
     kvctl(&up.ctrlers, &root, b"root-word").ok();
     let ann = ["user", "add", "ann", "--grant=write=a:", "--grant=read=r:"];

@@ -42,12 +42,12 @@ pub struct Keys {
     pub searched: usize,
 }
 
-fn link(server: &Server, hello: fn() -> Hello) -> Link {
+pub(super) fn link(server: &Server, hello: fn() -> Hello) -> Link {
     let any = Arc::new(|_: &Hello| Ok(()));
     Link::new(&server.address, Limits::default(), Arc::new(hello), any)
 }
 
-async fn ask(link: &Link, request: Request) -> Option<Response> {
+pub(super) async fn ask(link: &Link, request: Request) -> Option<Response> {
     let reply = link.call(report::CHANNEL, request.to_bytes(), DEADLINE);
     Response::from_bytes(&reply.await.ok()?)
 }

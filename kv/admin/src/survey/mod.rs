@@ -3,6 +3,7 @@
 
 mod activity;
 mod ask;
+mod indexes;
 mod keys;
 #[doc(hidden)]
 pub mod made_up;
@@ -10,6 +11,7 @@ mod moves;
 mod surveyor;
 
 pub use activity::Timeline;
+pub use indexes::Index;
 pub use keys::{Keys, Load};
 pub use moves::{Move, Phase};
 pub use surveyor::Surveyor;

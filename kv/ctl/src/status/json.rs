@@ -56,6 +56,7 @@ pub(super) fn to_json(picture: &Picture) -> Value {
         "upgrade_finish_due": picture.builds.is_finish_due(),
         "ctrlers": ctrlers.collect::<Vec<_>>(),
         "groups": groups,
+        "indexes": picture.indexes.iter().map(kv_admin::overview::index_json).collect::<Vec<_>>(),
         "autopilot": survey.autopilot.as_ref().map(kv_admin::overview::autopilot_json),
     })
 }

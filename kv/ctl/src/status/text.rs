@@ -2,11 +2,11 @@
 
 use super::{Picture, exposure, report, role};
 use crate::served::headline;
-use crate::table::{Table, count, folded, ranges, shards, shown_bytes, size};
+use crate::table::{Table, count, folded, ranges, shards, shown_bytes, shown_start, size};
 use crate::{Io, autopilot, query};
 use ctrler::autopilot::{Mode, Overview};
 use kv_admin::archive::moment;
-use kv_admin::survey::{Answer, Group, Server};
+use kv_admin::survey::{Answer, Group, Index, Server};
 use kv_client::api::{ShardState, ShardStatus};
 use raft::replica::ReplicaStatus;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,12 +49,31 @@ pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
     for group in picture.groups() {
         print_group(group, picture, io)?;
     }
+    print_indexes(&picture.indexes, io)?;
     let is_used = |of: &&Overview| of.settings.mode != Mode::Off || !of.spares.is_empty();
     if let Some(overview) = survey.autopilot.as_ref().filter(is_used) {
         writeln!(io.out)?;
         autopilot::text::print(overview, io)?;
     }
     Ok(())
+}
+
+fn print_indexes(indexes: &[Index], io: &mut Io<'_>) -> Result<()> {
+    if indexes.is_empty() {
+        return Ok(());
+    }
+    writeln!(io.out, "\nindexes")?;
+    let mut table = Table::new(&["NAME", "DOCUMENTS", "FAILED", "SIZE", "BACKFILL"]);
+    for index in indexes {
+        table.row(vec![
+            shown_start(&index.name),
+            index.documents.to_string(),
+            index.failures.to_string(),
+            size(index.bytes),
+            (index.backfill).map_or("done".into(), |percent| format!("{percent} %")),
+        ]);
+    }
+    table.print(io.out, "  ")
 }
 
 fn print_group(group: &Group, picture: &Picture, io: &mut Io<'_>) -> Result<()> {

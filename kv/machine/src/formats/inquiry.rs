@@ -7,6 +7,7 @@ use kv_search::messages::{Counts, Status};
 use kv_search::posting::Range;
 use kv_search::{Definition, Document, IndexId, Plan, Wanted};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A query about indexes.
@@ -23,6 +24,17 @@ pub enum Inquiry {
     Count(IndexId, Vec<Bytes>),
     /// What the indexer has to do, from behind a key on. Answered with [`Chores`].
     Chores(Option<(ShardId, Bytes)>),
+    /// The sums of all indexes. Answered with a [`Census`].
+    Census,
+}
+
+/// All indexes of the served shards.
+#[derive(Debug, Default, Serialize)]
+pub struct Census {
+    /// Number of the cluster's shards.
+    pub total: u32,
+    /// For each: the sums of the shards that have begun it.
+    pub sums: BTreeMap<IndexId, Status>,
 }
 
 /// An index in all served shards, at one moment.

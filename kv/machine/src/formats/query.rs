@@ -292,6 +292,8 @@ pub enum Answer {
     Batch(Box<Batch>),
     /// To `Index`.
     IndexChores(Box<inquiry::Chores>),
+    /// To `Index`.
+    Census(inquiry::Census),
 }
 
 fn answers<S: Serializer>(
@@ -351,7 +353,8 @@ contents!(
     Largest(Option<Sizes>),
     Overview(Box<Overview>),
     Batch(Box<Batch>),
-    IndexChores(Box<inquiry::Chores>)
+    IndexChores(Box<inquiry::Chores>),
+    Census(inquiry::Census)
 );
 
 /// A shard, and the earliest deadline of its keys, milliseconds.

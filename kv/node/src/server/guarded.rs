@@ -122,7 +122,7 @@ impl Guarded {
         pass: impl Fn(Bytes) -> BoxFuture<Bytes>,
     ) -> Result<BoxFuture<Bytes>, Refusal> {
         use report::{Request, Response};
-        let Some(Request::Hottest | Request::Largest(..) | Request::Families) =
+        let Some(Request::Hottest | Request::Largest(..) | Request::Families | Request::Indexes) =
             Request::from_bytes(&body)
         else {
             return self.guard.check_user(peer).map(|()| pass(body));
@@ -134,6 +134,7 @@ impl Guarded {
                 Response::Hottest(keys) => keys.retain(|(key, _)| crate::may_see(&rights, key)),
                 Response::Families(all) => all.retain(|of| crate::may_see(&rights, &of.example)),
                 Response::Largest(Some(of)) => of.keys.retain(|of| crate::may_see(&rights, &of.0)),
+                Response::Indexes(of) => of.names.retain(|of| crate::may_see_index(&rights, &of.2)),
                 _ => {}
             }
             response.to_bytes()

@@ -6,7 +6,7 @@ use crate::features::quota::Space;
 use crate::features::shards::Shards;
 use crate::features::transactions::Transactions;
 use crate::formats::index::{IndexRows, Label, Phase};
-use crate::formats::inquiry::{Batch, Found, Inquiry, Overview, Stock};
+use crate::formats::inquiry::{Batch, Census, Found, Inquiry, Overview, Stock};
 use crate::formats::keys::Place;
 use crate::formats::query::Answer;
 use crate::formats::target::Target;
@@ -196,6 +196,7 @@ impl Indexes {
             Inquiry::Chores(behind) => {
                 Answer::IndexChores(self.chores(state, behind.as_ref())?.into())
             }
+            Inquiry::Census => Answer::Census(self.census(state)),
         })
     }
 
@@ -222,6 +223,20 @@ impl Indexes {
             }
         }
         Ok(batch)
+    }
+
+    fn census(&self, state: State<'_>) -> Census {
+        let mut all = Census {
+            total: state.shards.total(),
+            ..Census::default()
+        };
+        for (shard, shelf) in self.copies.iter() {
+            for (id, index) in &shelf.indexes {
+                let sums = all.sums.entry(*id).or_default();
+                sums.add(status(state, *shard, Some(index)));
+            }
+        }
+        all
     }
 
     fn overview(&self, state: State<'_>, id: IndexId, encoded: &Bytes) -> Overview {

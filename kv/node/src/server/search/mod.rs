@@ -1,6 +1,7 @@
 //! Indexes at the leader of a group: its part of each search, and the indexer that keeps their
 //! entries up. [`kv_search::messages`] has what it is asked.
 
+mod census;
 mod entries;
 mod gate;
 pub(super) mod indexer;

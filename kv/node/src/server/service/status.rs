@@ -58,6 +58,7 @@ impl KvService {
         let response = match Request::from_bytes(body) {
             Some(Request::Quota) => Response::Quota(self.quota().await),
             Some(Request::Archive) => Response::Archive(self.archive().await),
+            Some(Request::Indexes) => Response::Indexes(self.indexes().await.unwrap_or_default()),
             Some(Request::Sight) => Response::Sight(Box::new(self.sight().await)),
             Some(Request::Hottest) => Response::Hottest(self.wakeup.heat.rates().keys),
             Some(Request::Families) => Response::Families(self.families.at(world::clock::now())),
