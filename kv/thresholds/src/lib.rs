@@ -144,7 +144,7 @@ table! {
     /// Bytes of an entry in one row.
     EntryPiece = 32 << 10, least 16;
     /// Bytes of entries and documents that one query reads for a search or for the indexer.
-    SearchBytes = 1 << 20, least 64;
+    SearchBytes = 256 << 10, least 64;
     /// Postings that one log entry changes, unless they are of one document.
     UpdatedPostings = 4096, least 1;
     /// Due keys of a group from which the writers of its indexes are slowed.

@@ -8,6 +8,9 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::ops::Range;
 
+/// A range is *long* when it has taken so many reads. It then reads ahead.
+const LONG: usize = 8;
+
 /// A key and its value. `None`: a deletion marker.
 pub(in crate::store) type Row = (Bytes, Option<Bytes>);
 
@@ -62,6 +65,7 @@ impl Run {
             span,
             blocks: first.saturating_sub(1)..end,
             rows: VecDeque::new(),
+            reads: 0,
         })
     }
 }
@@ -73,10 +77,12 @@ struct Cursor<'a> {
     blocks: Range<usize>,
     /// What is left of the last read.
     rows: VecDeque<Row>,
+    /// Number of its reads so far.
+    reads: usize,
 }
 
 impl Cursor<'_> {
-    /// Reads the next block. Of a whole run, as a merge reads it, it reads several.
+    /// Reads the next block. Of a long range, or a whole run as a merge reads it, it reads several.
     fn refill(&mut self) -> Result<(), StoreError> {
         let Span {
             from,
@@ -84,10 +90,18 @@ impl Cursor<'_> {
             backwards,
             reach,
         } = self.span;
-        if from.is_empty() && to.is_empty() && !backwards && matches!(reach, Reach::Disk) {
-            let blocks = self.run.first_blocks(self.blocks.clone(), reach)?;
-            self.blocks.start += blocks.len();
-            return blocks.iter().try_for_each(|block| self.take_rows(block));
+        let is_whole = from.is_empty() && to.is_empty() && matches!(reach, Reach::Disk);
+        self.reads += 1;
+        if !backwards && (is_whole || self.reads > LONG) {
+            match self.run.first_blocks(self.blocks.clone(), reach) {
+                // The cold block may be a later one.
+                Err(error) if error.is_cold() => {}
+                blocks => {
+                    let blocks = blocks?;
+                    self.blocks.start += blocks.len();
+                    return blocks.iter().try_for_each(|block| self.take_rows(block));
+                }
+            }
         }
         match self.span.next(&mut self.blocks) {
             Some(number) => self.take_rows(&self.run.recent_block(number, reach)?),

@@ -172,6 +172,15 @@ impl Asked<'_> {
         answer.ok_or(Stop::Retry(Response::Busy))
     }
 
+    /// The same for a further step of long work. The runtime first looks at its sockets and timers:
+    /// tasks that wake each other would keep it from that for dozens of steps.
+    async fn step(&self, inquiry: Inquiry, is_further: bool) -> Result<Box<Batch>, Stop> {
+        if is_further {
+            tokio::task::yield_now().await;
+        }
+        self.inspect(inquiry).await
+    }
+
     /// The index in the present state of this member.
     async fn glance(&self) -> Result<Box<Overview>, Stop> {
         self.inspect(Inquiry::Overview(self.id, self.encoded.clone()))

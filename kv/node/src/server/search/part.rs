@@ -7,7 +7,7 @@ use super::{Asked, Stop};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use kv_machine::inquiry::{Batch, Found, Inquiry, Overview};
+use kv_machine::inquiry::{Found, Inquiry, Overview};
 use kv_machine::line::Intent;
 use kv_redis::{Deadline, Reply};
 use kv_search::messages::{Counts, Edition, Look, MAX_ANSWER, Seen, Told};
@@ -194,7 +194,7 @@ async fn load(
     while !keys.is_empty() && bytes <= enough {
         let step = Threshold::SearchBytes.get().min(enough);
         let fetch = Inquiry::Fetch(asked.id, keys.clone(), request.wanted(), step);
-        let batch: Box<Batch> = asked.inspect(fetch).await?;
+        let batch = asked.step(fetch, bytes > 0).await?;
         keys.drain(..batch.found.len());
         let read: usize = batch.found.iter().map(|(_, found)| found.size()).sum();
         let request = request.clone();

@@ -4,7 +4,7 @@ use super::entries::LIGHT;
 use super::memory::Share;
 use super::{Asked, Stop};
 use bytes::Bytes;
-use kv_machine::inquiry::{Batch, Cursor, Found, Inquiry};
+use kv_machine::inquiry::{Cursor, Found, Inquiry};
 use kv_machine::searches::Watch;
 use kv_redis::{Deadline, Now};
 use kv_search::messages::{Counts, Hit, Told};
@@ -80,7 +80,7 @@ impl Scan {
                 None
             };
             let inquiry = Inquiry::Scan(asked.id, self.plan.clone(), cursor);
-            let batch: Box<Batch> = asked.inspect(inquiry).await?;
+            let batch = asked.step(inquiry, is_long).await?;
             self.cursor = batch.next;
             self.absorb(asked, batch.found, false).await?;
             if !self.follow(asked, u64::MAX).await? {
@@ -102,10 +102,11 @@ impl Scan {
             .map(|own| (own.key.clone(), own.found.clone()));
         self.absorb(asked, found.collect(), false).await?;
         let mut keys = Vec::from_iter(self.unread.keys().cloned());
+        let all = keys.len();
         while !keys.is_empty() {
             let (wanted, bytes) = (self.request.wanted_to_judge(), Threshold::SearchBytes.get());
             let fetch = Inquiry::Fetch(asked.id, keys.clone(), wanted, bytes);
-            let batch: Box<Batch> = asked.inspect(fetch).await?;
+            let batch = asked.step(fetch, keys.len() < all).await?;
             keys.drain(..batch.found.len());
             self.absorb(asked, batch.found, true).await?;
         }
