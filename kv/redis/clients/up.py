@@ -7,19 +7,22 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 
 class Cluster:
     """A cluster of `kvctl up`."""
 
-    def __init__(self, kvctl: Path, port: int, directory: str, groups: int = 3, shards: int | None = None) -> None:
+    def __init__(
+        self, kvctl: Path, port: int, directory: str, groups: int = 3, shards: int | None = None, flags: Sequence[str] = ()
+    ) -> None:
         self.kvctl, self.port = str(kvctl), port
         self.pids: dict[str, int] = {}
         self.ready, self.restarts = threading.Event(), 0
         command = [self.kvctl, "up", "--data", f"{directory}/data", "--port", str(port), "--groups", str(groups)]
         command += ["--shards", str(shards)] if shards else []
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+        self.process = subprocess.Popen([*command, *flags], stdout=subprocess.PIPE, text=True)
         threading.Thread(target=self.follow, daemon=True).start()
         if not self.ready.wait(60):
             self.process.terminate()
