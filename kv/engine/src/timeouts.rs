@@ -116,6 +116,7 @@ impl Timeouts {
 }
 
 /// The time that one command has.
+#[derive(Clone)]
 pub enum CommandTime {
     /// That of its connection. It was begun at this moment.
     Begun(Arc<Timeouts>, Instant),

@@ -2,11 +2,10 @@
 //! step as it can by itself.
 
 use crate::arguments::Arguments;
-use crate::document::{Row, Value};
+use crate::columns::{Column, MAX_COLUMNS, Names, PAGE, Source, bare, limit, paths};
+use crate::document::{Rank, Row, Value};
 use crate::filter::Filter;
-use crate::matches::Rank;
 use crate::messages::Hit;
-use crate::request::{Column, MAX_COLUMNS, Names, PAGE, Source, bare, limit, paths};
 use crate::{MAX_RESULTS, Run, fail, shown, unsupported};
 use bytes::Bytes;
 use std::collections::BTreeMap;

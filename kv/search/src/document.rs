@@ -5,7 +5,7 @@ use bytes::Bytes;
 use kv_json::{FREE, MAX_BYTES, Path, Style};
 use kv_redis::{Reply, double};
 use serde::{Deserialize, Serialize};
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
 
 /// What a key holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -146,6 +146,25 @@ impl Value {
             Value::Null => Reply::Null,
             Value::Number(number) => Reply::bulk(print(number)),
             Value::Text(text) => Reply::Bulk(text),
+        }
+    }
+}
+
+/// The place of a hit among others, but for its key.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rank {
+    Up(Value),
+    Down(Reverse<Value>),
+    /// It has no value to be sorted by.
+    Last,
+}
+
+impl Rank {
+    pub(crate) fn of(value: Option<&Value>, descends: bool) -> Rank {
+        match value {
+            None => Rank::Last,
+            Some(value) if descends => Rank::Down(Reverse(value.clone())),
+            Some(value) => Rank::Up(value.clone()),
         }
     }
 }

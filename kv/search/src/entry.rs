@@ -242,6 +242,9 @@ impl Definition {
                     draft.add_text(self, field, text.as_bytes());
                 }
                 (Json::Bool(truth), Type::Tag(_)) => {
+                    if draft.value.is_empty() && !field.has(Flag::Sortable) {
+                        draft.value = [&[1][..], &f64::from(*truth).to_le_bytes()].concat();
+                    }
                     draft.add_text(self, field, truth.to_string().as_bytes());
                 }
                 (Json::Number(number), Type::Numeric) => draft.add_number(number.to_f64()),

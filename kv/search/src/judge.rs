@@ -1,11 +1,12 @@
 //! Whether a document matches, and with which score and values.
 
+use crate::columns::{Column, Source};
 use crate::definition::{Flag, Type};
 use crate::document::{Document, Opened, Row, Value};
 use crate::entry::{Entry, Section};
 use crate::messages::{Counts, Hit, MAX_ANSWER};
 use crate::query::Node;
-use crate::request::{Column, Output, Page, Request, Source};
+use crate::request::{Output, Page, Request};
 use crate::{Run, fail, text};
 use bytes::Bytes;
 use kv_redis::double;

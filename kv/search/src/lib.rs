@@ -14,6 +14,7 @@
 
 mod aggregate;
 mod arguments;
+mod columns;
 mod definition;
 mod document;
 mod entry;
@@ -38,8 +39,9 @@ pub use document::{Document, Row, Value, Wanted};
 pub use entry::Entry;
 pub use judge::Verdict;
 pub use matches::Matches;
+pub use messages::Command;
 pub use plan::Plan;
-pub use request::{Command, Request};
+pub use request::Request;
 pub use rounds::Rounds;
 
 use kv_redis::Reply;

@@ -1,6 +1,6 @@
 //! The matches of one search in one group, while keys change.
 
-use crate::document::Value;
+use crate::document::{Rank, Value};
 use crate::messages::{Hit, Summary};
 use crate::request::{Output, Request};
 use bytes::Bytes;
@@ -14,25 +14,6 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 const HORIZON_MS: u64 = 300_000;
 /// Hits that are kept beyond those that are told, besides a quarter of these.
 const SPARE: usize = 16;
-
-/// The place of a hit among others, but for its key.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Rank {
-    Up(Value),
-    Down(Reverse<Value>),
-    /// It has no value to be sorted by.
-    Last,
-}
-
-impl Rank {
-    pub(crate) fn of(value: Option<&Value>, descends: bool) -> Rank {
-        match value {
-            None => Rank::Last,
-            Some(value) if descends => Rank::Down(Reverse(value.clone())),
-            Some(value) => Rank::Up(value.clone()),
-        }
-    }
-}
 
 impl Request {
     /// That by which the best are chosen.

@@ -1,12 +1,20 @@
 //! What the server of a connection asks each group's leader about an index. Level 5.
 
 use crate::document::Row;
-use crate::request::Command;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Most bytes of the hits and the documents in one answer, unless it has only one document.
 pub const MAX_ANSWER: usize = 8 << 20;
+
+/// A command that searches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// `FT.SEARCH`.
+    Search,
+    /// `FT.AGGREGATE`.
+    Aggregate,
+}
 
 /// A request. It may be repeated, lost or late.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -1,8 +1,9 @@
 //! The replies to searches, whose shapes differ between RESP2 and RESP3.
 
+use crate::columns::Source;
 use crate::document::{Row, Value, print};
 use crate::messages::Hit;
-use crate::request::{Output, Page, Request, Source};
+use crate::request::{Output, Page, Request};
 use crate::rounds::Rounds;
 use bytes::Bytes;
 use kv_redis::{Protocol, Reply};
@@ -16,7 +17,14 @@ pub(crate) fn map<'a>(pairs: impl IntoIterator<Item = (&'a str, Reply)>) -> Repl
     Reply::Map(pairs.map(|(name, value)| (word(name), value)).collect())
 }
 
-pub(crate) fn reply(request: &Request, mut rounds: Rounds, protocol: Protocol) -> Reply {
+impl Rounds {
+    /// The reply to a search that is over.
+    pub fn reply(self, protocol: Protocol) -> Reply {
+        reply(&self.request.clone(), self, protocol)
+    }
+}
+
+fn reply(request: &Request, mut rounds: Rounds, protocol: Protocol) -> Reply {
     let (mut total, mut results) = (rounds.total, Vec::new());
     match &request.output {
         Output::Page(page) => {

@@ -2,36 +2,23 @@
 
 use crate::aggregate::Pipeline;
 use crate::arguments::Arguments;
-use crate::definition::{Definition, Type};
+use crate::columns::{Column, Names, PAGE, Source, bare, limit, paths};
+use crate::definition::Definition;
 use crate::document::Wanted;
+use crate::messages::Command;
 use crate::query::{self, Query};
-use crate::{MAX_REQUEST, MAX_RESULTS, Run, fail, shown, text, unsupported};
+use crate::{MAX_REQUEST, Run, fail, shown, text, unsupported};
 use bytes::Bytes;
 use kv_redis::Kind;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Results of a page whose length is not given.
-pub(crate) const PAGE: usize = 10;
-/// Most values that a request names for each result.
-pub(crate) const MAX_COLUMNS: usize = 1024;
 
 /// Options of Redis that are refused by name.
 const ABSENT: &str = "ADDSCORES APPLY EXPANDER EXPLAINSCORE FILTER GEOFILTER HIGHLIGHT INFIELDS \
     INKEYS INORDER NOSTOPWORDS PAYLOAD SLOP SUMMARIZE WITHCURSOR WITHPAYLOADS WITHSCHEMA WITHSORTKEYS";
 
-/// A command that searches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Command {
-    /// `FT.SEARCH`.
-    Search,
-    /// `FT.AGGREGATE`.
-    Aggregate,
-}
-
-/// One of these, with its arguments.
+/// A search, with its arguments.
 #[derive(Debug)]
 pub struct Request {
     /// Its index.
@@ -61,25 +48,6 @@ pub(crate) struct Page {
     pub(crate) has_scores: bool,
     /// What is shown of each result. `None`: its columns, and its whole document.
     pub(crate) shown: Option<Vec<Column>>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Column {
-    pub(crate) name: Bytes,
-    pub(crate) source: Source,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Source {
-    Key,
-    /// From a probe.
-    Distance(usize),
-    /// The first value of a field, as it is sorted.
-    Field(usize),
-    /// What the document has there.
-    Path(Bytes),
-    /// All that it has, under its own names.
-    Document,
 }
 
 /// The options that both commands have.
@@ -121,42 +89,6 @@ impl Common {
         }
         Ok(())
     }
-}
-
-/// Reads `offset count`.
-pub(crate) fn limit(args: &mut Arguments<'_>) -> Run<(usize, usize)> {
-    let (offset, count) = (args.count("LIMIT")?, args.count("LIMIT")?);
-    match offset.saturating_add(count) {
-        ..=MAX_RESULTS => Ok((offset, count)),
-        _ => fail(format_args!("LIMIT exceeds maximum of {MAX_RESULTS}")),
-    }
-}
-
-/// A name without the `@` that it may have.
-pub(crate) fn bare(name: &Bytes) -> Bytes {
-    name.slice_ref(name.strip_prefix(b"@").unwrap_or(name))
-}
-
-/// Reads `count path [AS name] …`. What the paths stand for is not known yet.
-pub(crate) fn paths(args: &mut Arguments<'_>, of: &str) -> Run<Vec<Column>> {
-    let (mut args, mut all) = (Arguments(args.list(of)?), Vec::new());
-    while let Some(path) = args.0.split_off_first() {
-        let path = if of == "LOAD" {
-            bare(path)
-        } else {
-            path.clone()
-        };
-        let name = match args.takes("AS") {
-            true => args.value("AS")?.clone(),
-            false => path.clone(),
-        };
-        let source = Source::Path(path);
-        all.push(Column { name, source });
-        if all.len() > MAX_COLUMNS {
-            return fail(format_args!("{of} names at most {MAX_COLUMNS} values"));
-        }
-    }
-    Ok(all)
 }
 
 impl Page {
@@ -303,46 +235,5 @@ impl Request {
         paths.map_or(Wanted::All, |all| {
             Wanted::Indexed(all.into_iter().flatten().collect())
         })
-    }
-}
-
-/// What names mean: the fields of an index, and the columns so far.
-pub(crate) struct Names<'a>(&'a Definition, pub(crate) &'a mut Vec<Column>);
-
-impl Names<'_> {
-    /// Finds out what a path of `RETURN` or `LOAD` stands for.
-    pub(crate) fn resolve(&self, column: &mut Column) {
-        let Source::Path(path) = &column.source else {
-            return;
-        };
-        let is_distance = |own: &&Column| matches!(own.source, Source::Distance(_));
-        let mut distances = self.1.iter().filter(is_distance);
-        if let Some(distance) = distances.find(|own| own.name == path) {
-            column.source = distance.source.clone();
-        } else if let Some(number) = self.0.named(path) {
-            column.source = Source::Path(self.0.fields[number].path.clone());
-        } else if path == "__key" {
-            column.source = Source::Key;
-        }
-    }
-
-    /// Sees to it that each match has a value of this name.
-    pub(crate) fn need(&mut self, name: &Bytes) -> Run<()> {
-        let has = |is: &dyn Fn(&Column) -> bool| self.1.iter().any(is);
-        let source = match self.0.named(name) {
-            _ if has(&|column| column.name == name) => return Ok(()),
-            Some(number) if !matches!(self.0.fields[number].holds, Type::Vector(_)) => {
-                Source::Field(number)
-            }
-            _ if name == "__key" => Source::Key,
-            _ if has(&|column| column.source == Source::Document) => return Ok(()),
-            _ => {
-                let name = shown(name);
-                return fail(format_args!("Property `{name}` not loaded nor in schema"));
-            }
-        };
-        let name = name.clone();
-        self.1.push(Column { name, source });
-        Ok(())
     }
 }

@@ -5,10 +5,9 @@
 //! the moment at which the last round began.
 
 use crate::document::Row;
-use crate::messages::{Counts, Edition, Hit, Look, Seen, Summary};
-use crate::request::{Command, Output, Request};
+use crate::messages::{Command, Counts, Edition, Hit, Look, Seen, Summary};
+use crate::request::{Output, Request};
 use bytes::Bytes;
-use kv_redis::{Protocol, Reply};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -20,7 +19,7 @@ const LOAD_BYTES: usize = 1 << 20;
 
 /// The state of a search between two rounds.
 pub struct Rounds {
-    request: Arc<Request>,
+    pub(crate) request: Arc<Request>,
     next: Look,
     summaries: Vec<(Edition, Summary)>,
     /// The matches of all groups, and those on the page in their order.
@@ -139,10 +138,5 @@ impl Rounds {
             self.hits.into_iter().map(|hit| hit.key).collect(),
             self.total,
         )
-    }
-
-    /// The reply to a search that is over.
-    pub fn reply(self, protocol: Protocol) -> Reply {
-        crate::reply::reply(&self.request.clone(), self, protocol)
     }
 }

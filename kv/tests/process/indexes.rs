@@ -48,10 +48,10 @@ fn an_index_is_shown_and_restored_and_an_export_names_it() {
     let patient = ["--timeout=60", "--max-hold=2s"];
     old.kvctl(&[&["backup", &path("backup")], &patient[..]].concat())
         .ok();
-    let new = Up::start(1, 1, 1);
+    let new = Up::start(2, 1, 1);
     new.kvctl(&["restore", &path("backup"), patient[0]]).ok();
-    assert_eq!(Redis::connect(proxy(&new, 1, 1)).ask(RED), "[100]");
     until("it is built anew", PATIENCE, || complete(new.status()));
+    assert_eq!(Redis::connect(proxy(&new, 1, 1)).ask(RED), "[100]");
 
     let export = new.kvctl(&["export", &path("dump.rdb"), patient[0]]);
     export.fails(0, "the index shop is left out");

@@ -15,7 +15,7 @@ use kv_wire::txn::{Claim, TxnId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use world::clock::{Instant, now, timeout};
 use world::sync::lock;
 
@@ -27,6 +27,8 @@ const MOMENT: Duration = Duration::from_millis(50);
 struct State {
     places: Places,
     bells: BTreeMap<Number, Arc<Notify>>,
+    /// Locked keys that somebody awaits without a place. Each is closed when its lock is gone.
+    awaited: BTreeMap<Bytes, Arc<Semaphore>>,
 }
 
 /// The line of one member. The limits of its ports bound those who wait.
@@ -46,7 +48,7 @@ pub struct Place<'a> {
 
 impl Line {
     fn with<T>(&self, change: impl FnOnce(&mut Places) -> T) -> T {
-        let State { places, bells } = &mut *lock(&self.state);
+        let State { places, bells, .. } = &mut *lock(&self.state);
         let changed = change(places);
         let woken = places.woken.drain(..);
         woken
@@ -74,10 +76,44 @@ impl Line {
 
     pub(crate) fn unlist(&self, of: (ShardId, TxnId), count: usize) {
         self.with(|places| places.unlist(of, count));
+        let awaited = Vec::from_iter(lock(&self.state).awaited.keys().cloned());
+        self.announce(awaited.iter());
     }
 
-    pub(crate) fn unlock<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
-        self.with(|places| places.unlock(keys));
+    pub(crate) fn unlock<'a>(&self, keys: impl Iterator<Item = &'a Bytes> + Clone) {
+        self.with(|places| places.unlock(keys.clone()));
+        self.announce(keys);
+    }
+
+    /// Tells those who await any of these keys, if it is free.
+    fn announce<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
+        let State {
+            places, awaited, ..
+        } = &mut *lock(&self.state);
+        if !awaited.is_empty() {
+            let freed = keys.filter(|key| !places.is_locked(key));
+            freed
+                .filter_map(|key| awaited.remove(key))
+                .for_each(|own| own.close());
+        }
+    }
+
+    /// Resolves when the locks that these keys have now are gone. It takes no place, so it holds
+    /// nobody up, and hundreds can await the same keys. They may be locked again by then.
+    pub fn freed(&self, keys: Vec<Bytes>) -> impl Future<Output = ()> + use<> {
+        let State {
+            places, awaited, ..
+        } = &mut *lock(&self.state);
+        let locked = keys.into_iter().filter(|key| places.is_locked(key));
+        let all = Vec::from_iter(locked.map(|key| {
+            let own = awaited.entry(key);
+            own.or_insert_with(|| Semaphore::new(0).into()).clone()
+        }));
+        async move {
+            for own in all {
+                let _closed = own.acquire().await;
+            }
+        }
     }
 
     /// Number of the keys that are locked.

@@ -1,4 +1,4 @@
-//! What the machine tells the searches of its server, and its indexer. No stored state depends on it.
+//! What the machine tells its server's searches and indexer. No stored state depends on it.
 
 use crate::formats::inquiry::Found;
 use bytes::Bytes;

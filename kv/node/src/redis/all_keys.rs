@@ -4,7 +4,7 @@
 
 use super::errors::not_an_integer;
 use super::store::{Kind, Store};
-use crate::server::search::LEVEL;
+use crate::server::service::search::LEVEL;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
@@ -363,7 +363,7 @@ async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
     store.told(store.context().settle().await)?;
     let catalogue = slot::shard(&crate::catalogue::key(), store.shards().await?);
     if store.level() >= LEVEL && database.unwrap_or(0) == 0 && shards.contains(&catalogue) {
-        super::search::drop_all(&store.as_proxy()).await?;
+        super::search::drop_all(&store.everywhere()).await?;
     }
     let mut sizes = store.sizes(shards).await?;
     sizes.retain(|size| size.keys > 0 && database.is_none_or(|only| only == size.database));

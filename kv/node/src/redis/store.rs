@@ -157,6 +157,13 @@ impl Store {
         store
     }
 
+    /// The same for a part of this command, within its time.
+    pub(super) fn everywhere(&self) -> Store {
+        let mut store = self.as_proxy();
+        store.caller.time = self.caller.time.clone();
+        store
+    }
+
     /// The engine, at work for this command.
     pub(super) fn context(&self) -> Context<'_> {
         self.port.engine.context(&self.caller)
@@ -168,7 +175,7 @@ impl Store {
     }
 
     /// What the searches of this server have together.
-    pub(super) fn search_memory(&self) -> &Arc<crate::server::search::Memory> {
+    pub(super) fn search_memory(&self) -> &Arc<crate::server::service::search::Memory> {
         &self.port.service.searcher.memory
     }
 

@@ -14,7 +14,6 @@ pub(crate) mod local;
 mod measuring;
 pub(crate) mod peers;
 mod proposer;
-pub(crate) mod search;
 mod served;
 pub(crate) mod service;
 
@@ -282,7 +281,10 @@ impl Member {
             service.runner.clone(),
         );
         (service.home).get_or_init(|| HomeQueue::new(&cluster, move |program| runner.job(program)));
-        let mut indexing = Box::pin(search::indexer::run(service.clone(), cluster.clone()));
+        let mut indexing = Box::pin(service::search::indexer::run(
+            service.clone(),
+            cluster.clone(),
+        ));
         let mut tidying = Box::pin(janitor::run(service.clone(), cluster));
         let mut trimming = Box::pin(service.clone().trim_feeds());
         let mut evicting = Box::pin(eviction::run(service.clone(), controllers.clone()));
@@ -348,7 +350,7 @@ impl Member {
             replica: self.replica.clone(),
             wakeup: self.wakeup.clone(),
             proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
-            searcher: Arc::new(search::Searcher::new(capacity.read)),
+            searcher: Arc::new(service::search::Searcher::new(capacity.read)),
             arrivals: Arc::default(),
             families: Arc::default(),
             headroom: Arc::default(),

@@ -10,6 +10,7 @@ mod keys;
 mod locks;
 mod peers;
 mod questions;
+pub(crate) mod search;
 mod status;
 mod waits;
 
@@ -72,7 +73,7 @@ pub(crate) struct KvService {
     pub(crate) finder: Finder,
     pub(crate) wakeup: Arc<Wakeup>,
     pub(super) proposer: Arc<Proposer>,
-    pub(crate) searcher: Arc<super::search::Searcher>,
+    pub(crate) searcher: Arc<search::Searcher>,
     pub(super) arrivals: Arc<Arrivals>,
     pub(super) families: Arc<super::families::Families>,
     pub(super) forwarder: Arc<Forwarder>,

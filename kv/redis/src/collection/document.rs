@@ -27,7 +27,7 @@ impl Collection<'_> {
     }
 }
 
-/// What an index reads of a key: the text of a JSON document, or fields of a hash with their values.
+/// What an index reads of a key: the text of JSON, or fields of a hash with their values.
 /// Without `names` those are all.
 ///
 /// # Errors

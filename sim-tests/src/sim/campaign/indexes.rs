@@ -1,6 +1,6 @@
 //! Compares the rows of indexes with those that their documents give anew (I63).
 
-use super::rows::each_row;
+use super::walk::each_row;
 use bytes::Bytes;
 use kv_client::api::ShardState;
 use kv_machine::index::{self, IndexRows, PIECE, PREFIX_LEN, Phase, Sums, Tally};

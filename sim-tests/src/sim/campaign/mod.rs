@@ -32,6 +32,7 @@ mod synced;
 mod traffic;
 mod upgrade;
 pub mod view;
+pub(crate) mod walk;
 pub mod work;
 
 use super::archives::Vault;

@@ -8,6 +8,7 @@
 //! counters of a shard must agree with its keys.
 
 use super::machines::Machines;
+use super::walk::each_row;
 use crate::campaign::plan::SPARES;
 use crate::sim::ledger;
 use crate::sim::nodes::Key;
@@ -29,8 +30,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The seed of the digest's hash, which is part of its definition.
 const SEED: u64 = 0x686f_6c64_6661_7374;
-/// Rows read at a time.
-const AT_ONCE: usize = 256;
 
 /// A shard and a key.
 type Owner = (ShardId, Vec<u8>);
@@ -287,23 +286,6 @@ struct Counted {
     belonging: Result<(), String>,
     /// Whether those of its indexes follow from their documents.
     indexes: Result<(), String>,
-}
-
-/// Visits the rows of a range. An empty `to` is the end of all.
-pub(crate) fn each_row(
-    rows: &Rows,
-    mut from: Vec<u8>,
-    to: &[u8],
-    mut visit: impl FnMut(&[u8], &bytes::Bytes),
-) -> Result<(), StoreError> {
-    loop {
-        let some = rows.range(&from, to, AT_ONCE, usize::MAX)?;
-        let Some((last, _)) = some.last() else {
-            return Ok(());
-        };
-        from = [last, b"\0".as_slice()].concat();
-        some.iter().for_each(|(key, value)| visit(key, value));
-    }
 }
 
 /// Reads all rows. Those of the controllers do not belong to each other.

@@ -1,6 +1,6 @@
 //! Reads the rows of a member between two entries. A read that the disk fails ends the look.
 
-use crate::sim::campaign::rows::{Belonging, each_row};
+use crate::sim::campaign::{rows::Belonging, walk::each_row};
 use bytes::Bytes;
 use kv_client::api::ShardState;
 use kv_machine::keys::{self, COPY_LEN, DATA, DELETIONS, FROZEN_AT, LISTED, LISTS, SESSIONS};

@@ -89,8 +89,8 @@ impl Keys {
     }
 }
 
-/// Copies the loaded scripts and functions, and from level 5 on the catalogue of indexes, into a new
-/// generation. Their sizes have limits.
+/// Copies the loaded scripts and functions, and from level 5 on the catalogue of indexes, into a
+/// new generation. Their sizes have limits.
 fn keep_libraries(
     rows: &mut Rows,
     level: u32,

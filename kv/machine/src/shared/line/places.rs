@@ -114,6 +114,10 @@ impl Places {
         }
     }
 
+    pub(super) fn is_locked(&self, key: &Bytes) -> bool {
+        self.locked.contains_key(key) || self.listed.get(key).is_some()
+    }
+
     pub(super) fn count_locked(&self) -> usize {
         self.locked.len() + self.listed.len()
     }

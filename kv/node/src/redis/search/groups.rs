@@ -6,7 +6,7 @@ use crate::redis::store::Store;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
-use kv_engine::Cluster;
+use kv_engine::{Cluster, Failure};
 use kv_redis::Reply;
 use kv_search::messages::{Answer, Ask, Counts, Status, Task, Told};
 use kv_search::{Command, Request, Rounds, Run, shown};
@@ -19,6 +19,9 @@ use world::codec::{decode, encode};
 const LONGEST: Duration = Duration::from_secs(120);
 /// The time in which the groups are told that a search is over. Later they forget it themselves.
 const FAREWELL: Duration = Duration::from_secs(1);
+
+/// It begins with the words of Redis.
+const LATE: &str = "Timeout limit was reached, which a search can raise with TIMEOUT";
 
 pub(super) struct Groups<'a> {
     store: &'a Store,
@@ -76,7 +79,10 @@ impl<'a> Groups<'a> {
         let call = |cluster: Cluster| async move {
             try_join_all(anchors.iter().map(|own| cluster.search(*own, ask.clone()))).await
         };
-        let answers = store.told(store.context().call_everywhere(call).await)?;
+        let answers = match store.context().call_everywhere(call).await {
+            Err(Failure::Unavailable(why)) => Err(store.unavailable(&format!("{LATE}; {why}"))),
+            answers => store.told(answers),
+        }?;
         let (mut all, mut is_covered) = (Vec::new(), vec![false; total as usize]);
         for (anchor, answer) in std::mem::take(&mut self.anchors).into_iter().zip(answers) {
             let unreadable = || store.unavailable("the answer of a group is unreadable");
@@ -194,6 +200,6 @@ pub(super) async fn search(
                 .map_or(String::new(), |why| format!("; {why}"))
         ))),
         (Ok(Err(error)), None) => Err(error),
-        (Err(_), None) => Err(store.unavailable("Timeout limit was reached")),
+        (Err(_), None) => Err(store.unavailable(LATE)),
     }
 }

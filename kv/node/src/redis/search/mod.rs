@@ -4,7 +4,7 @@ mod groups;
 
 use super::store::Store;
 use crate::catalogue;
-use crate::server::search::LEVEL;
+use crate::server::service::search::LEVEL;
 use bytes::Bytes;
 use ctrler_client::users::Right;
 use groups::Groups;

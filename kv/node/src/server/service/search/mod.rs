@@ -4,15 +4,15 @@
 mod census;
 mod entries;
 mod gate;
-pub(super) mod indexer;
+pub(in crate::server) mod indexer;
 mod memory;
 mod part;
 mod scan;
 
 pub(crate) use memory::Memory;
 
-use super::served::Served;
-use super::service::KvService;
+use super::KvService;
+use crate::server::served::Served;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use entries::Entries;
@@ -95,7 +95,7 @@ struct Asked<'a> {
 
 impl Searcher {
     /// Its searches have so many bytes of memory together.
-    pub(super) fn new(memory: usize) -> Searcher {
+    pub(in crate::server) fn new(memory: usize) -> Searcher {
         Searcher {
             parts: Mutex::default(),
             entries: Entries::new(memory / 8),

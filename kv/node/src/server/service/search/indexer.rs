@@ -1,5 +1,5 @@
 //! The leader's tasks for indexes. One makes the entries of due keys and drives backfills. The
-//! other drops the indexes that the catalogue no longer has.
+//! other begins and drops indexes as the catalogue says.
 
 use super::entries::Source;
 use crate::catalogue;
@@ -8,14 +8,16 @@ use futures_util::future::join;
 use kv_engine::Cluster;
 use kv_machine::command::{Ack, Command};
 use kv_machine::index::{Step, Update};
-use kv_machine::inquiry::{Chores, Inquiry, Job};
+use kv_machine::inquiry::{Census, Chores, Inquiry, Job};
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
+use kv_search::messages::{Answer, Ask, Task};
 use kv_search::{Definition, Entry, IndexId};
 use kv_thresholds::Threshold;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use world::clock::{Duration, Instant, now, sleep, timeout};
+use world::codec::{decode, encode};
 
 /// Time between two looks for work that nobody has announced.
 const TICK: Duration = Duration::from_millis(500);
@@ -121,6 +123,7 @@ async fn review(service: &KvService, cluster: &Cluster) -> Infallible {
     let mut missed = BTreeMap::<IndexId, Instant>::new();
     loop {
         sleep(REVIEW).await;
+        begin_lacking(service, cluster).await;
         let mut own = chores(service, None)
             .await
             .map_or(Vec::new(), |all| all.indexes);
@@ -142,4 +145,24 @@ async fn review(service: &KvService, cluster: &Cluster) -> Infallible {
             }
         }
     }
+}
+
+/// If this group has the catalogue, it has all groups begin the indexes that it lacks itself, as
+/// after a restore. Otherwise their first searches would.
+async fn begin_lacking(service: &KvService, cluster: &Cluster) -> Option<()> {
+    let query = (service.replica.is_leader()).then(|| Query::Index(Inquiry::Census.into()))?;
+    let Census { total, sums } = inspect(&service.replica, query).await?;
+    let named = service.catalogue(total).await?.into_values();
+    for definition in named.filter(|own| !sums.contains_key(&Definition::id(own))) {
+        let task = Task::Status;
+        let (ask, mut left) = (
+            encode(&Ask { definition, task }),
+            BTreeSet::from_iter(0..total),
+        );
+        while let Some(anchor) = left.pop_first() {
+            let answer: Answer = decode(&cluster.search(anchor, ask.clone()).await.ok()?)?;
+            answer.shards.iter().for_each(|own| _ = left.remove(own));
+        }
+    }
+    Some(())
 }

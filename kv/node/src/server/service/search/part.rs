@@ -5,16 +5,14 @@ use super::gate::Use;
 use super::scan::Scan;
 use super::{Asked, Stop};
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use kv_machine::inquiry::{Found, Inquiry, Overview};
-use kv_machine::line::Intent;
 use kv_redis::{Deadline, Reply};
 use kv_search::messages::{Counts, Edition, Look, MAX_ANSWER, Seen, Told};
 use kv_search::{Definition, Request, Row, Run};
 use kv_thresholds::Threshold;
 use kv_wire::slot;
 use std::sync::Arc;
+use world::clock::timeout;
 use world::codec::with_encoded;
 
 /// Bytes of the documents that a summary brings unasked.
@@ -165,21 +163,15 @@ impl Part {
 
 /// Waits until the present locks of these keys are gone.
 async fn pass_locks(asked: &Asked<'_>, keys: Vec<Bytes>) -> Result<(), Stop> {
-    // In all lines at once: one after the other, it would wait for newer locks too.
-    let passes = |key| async move {
+    if !keys.is_empty() {
         world::mark!("search: it waits for a lock");
-        let place = asked
-            .service
-            .wakeup
-            .lock_queue()
-            .join(0, vec![key], Intent::Use);
-        place.turn(asked.until).await
-    };
-    let all: FuturesUnordered<_> = keys.into_iter().map(passes).collect();
-    match all.all(std::future::ready).await {
-        true => Ok(()),
-        false => Err(Stop::Told(Told::Working)),
     }
+    // For longer than a slice: the next round would have newer locks to wait for.
+    let freed = timeout(
+        asked.left() / 2,
+        asked.service.wakeup.lock_queue().freed(keys),
+    );
+    freed.await.map_err(|_| Stop::Told(Told::Working))
 }
 
 /// What the page shows of the first of these keys, until that is `enough` bytes. Beside a summary

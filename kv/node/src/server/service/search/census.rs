@@ -14,7 +14,7 @@ use kv_wire::slot;
 use std::collections::BTreeMap;
 
 impl KvService {
-    pub(in crate::server) async fn indexes(&self) -> Option<Indexes> {
+    pub(in crate::server::service) async fn indexes(&self) -> Option<Indexes> {
         let census: Census = inspect(&self.replica, Query::Index(Inquiry::Census.into())).await?;
         let named = |(name, encoded): (Bytes, Bytes)| {
             let prefixes = Definition::from_bytes(&encoded)?.prefixes;
@@ -38,7 +38,7 @@ impl KvService {
     }
 
     /// `None`: another group has it.
-    async fn catalogue(&self, shards: u32) -> Option<BTreeMap<Bytes, Bytes>> {
+    pub(super) async fn catalogue(&self, shards: u32) -> Option<BTreeMap<Bytes, Bytes>> {
         let query = Query::Read {
             shard: slot::shard(&catalogue::key(), shards.max(1)),
             reads: vec![catalogue::reading(catalogue::op("hgetall", &[]))],
