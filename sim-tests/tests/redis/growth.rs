@@ -142,8 +142,9 @@ async fn a_small_change_of_a_large_key_stays_small() {
             "multi;xreadgroup group g c count 1 streams <# 0;xadd <# * f v;incr >#;exec",
         ),
     ];
-    // Both sizes have full pages, which a change rewrites.
-    grow((2, 2, 500), loads, none).await;
+    // Both sizes have full pages and inner ones, which a change rewrites. The first inner level
+    // doubles those by itself.
+    grow((2, 2, 2000), loads, none).await;
 }
 
 #[simulated::test]

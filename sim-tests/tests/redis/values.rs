@@ -48,7 +48,7 @@ async fn transactions_that_read_and_write_two_groups_share_their_locks() {
     .await;
 }
 
-/// Sixty transactions over two groups return so many bytes each. Returns the waits for memory.
+/// A hundred transactions over two groups return so many bytes each. Returns the waits for memory.
 async fn waits_of_long_replies(cluster: &KvCluster, bytes: usize) -> u64 {
     let ([near, far], long) = (two_keys(cluster).await, "x".repeat(bytes));
     let mut redis = proxy(1).await;
@@ -61,10 +61,10 @@ async fn waits_of_long_replies(cluster: &KvCluster, bytes: usize) -> u64 {
         Reply::Array(both) if both[1] == Reply::bulk(long.clone()) => number(&both[0]),
         _ => panic!("not the value"),
     };
-    let replies = crowd(60, first_proxy, client).await;
+    let replies = crowd(100, first_proxy, client).await;
     let mut counts = Vec::from_iter(replies.into_iter().map(count));
     counts.sort_unstable();
-    assert_eq!(counts, Vec::from_iter(1..=60));
+    assert_eq!(counts, Vec::from_iter(1..=100));
     value_waits(&mut redis).await
 }
 
