@@ -1,12 +1,12 @@
 //! What the machine tells its server's searches and indexer. No stored state depends on it.
 
-use crate::formats::inquiry::Found;
+use crate::formats::inquiry::{Found, Stock};
 use bytes::Bytes;
 use kv_search::{Definition, IndexId};
 use kv_thresholds::Threshold;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use world::sync::lock;
@@ -19,7 +19,11 @@ pub struct Change {
     /// The key.
     pub key: Bytes,
     /// What it holds. A search must see each state: a key may match only between two of its looks.
-    pub found: Found,
+    found: Found,
+    /// Its bytes in memory, about.
+    size: usize,
+    /// Its entry, once a search has made that.
+    entry: OnceLock<Bytes>,
 }
 
 /// The changes of an index that one search has not taken yet. The watches of an index share them.
@@ -33,8 +37,38 @@ struct Unseen {
 }
 
 impl Change {
-    fn size(&self) -> usize {
-        self.key.len() + self.found.size()
+    pub(crate) fn new(number: u64, key: Bytes, found: Found) -> Change {
+        Change {
+            number,
+            size: key.len() + found.size(),
+            key,
+            found,
+            entry: OnceLock::new(),
+        }
+    }
+
+    /// The bytes that [`Change::indexed`] still has to work on.
+    pub fn work(&self) -> usize {
+        match (&self.found, self.entry.get()) {
+            (Found::Document(Stock { entry: None, .. }), None) => self.size,
+            _ => 0,
+        }
+    }
+
+    /// What the key holds, as an entry. Only the first search that asks computes it.
+    pub fn indexed(&self, definition: &Definition) -> Found {
+        let Found::Document(stock) = &self.found else {
+            return self.found.clone();
+        };
+        let made = |document| {
+            let make = || definition.entry(document).unwrap_or_default();
+            self.entry.get_or_init(make).clone()
+        };
+        Found::Document(Stock {
+            entry: (stock.entry.clone()).or_else(|| stock.content.as_ref().map(made)),
+            content: None,
+            ..*stock
+        })
     }
 }
 
@@ -46,7 +80,7 @@ impl Watch {
         let unseen = own.as_mut()?;
         let count = (unseen.changes).partition_point(|change| change.number <= last);
         let taken = Vec::from_iter(unseen.changes.drain(..count));
-        unseen.bytes -= taken.iter().map(|change| change.size()).sum::<usize>();
+        unseen.bytes -= taken.iter().map(|change| change.size).sum::<usize>();
         Some(taken)
     }
 
@@ -54,7 +88,7 @@ impl Watch {
         let mut own = lock(&self.0);
         own.take_if(|unseen| unseen.bytes > Threshold::WatchedBytes.get());
         if let Some(unseen) = &mut *own {
-            unseen.bytes += change.size();
+            unseen.bytes += change.size;
             unseen.changes.push_back(change.clone());
         }
     }
@@ -136,5 +170,32 @@ impl Searches {
     /// Resolves when the next step of an index is applied, even if it is polled only later.
     pub fn next_progress(&self) -> Notified<'_> {
         self.progress.notified()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kv_search::Document;
+
+    #[test]
+    fn all_searches_share_one_entry_of_a_change() {
+        let schema = ["schema", "t", "text"].map(Bytes::from);
+        let definition = Definition::parse(&schema).expect("a definition");
+        let stock = Stock {
+            version: 1,
+            deadline: None,
+            until: None,
+            entry: None,
+            content: Some(Document::Hash(vec![("t".into(), "some words".into())])),
+        };
+        let change = Change::new(1, "k".into(), Found::Document(stock));
+        assert!(change.work() > 0);
+        let [one, other] = [(); 2].map(|()| match change.indexed(&definition) {
+            Found::Document(stock) => stock.entry.expect("it is made"),
+            other => panic!("{other:?}"),
+        });
+        assert!(!one.is_empty() && one.as_ptr() == other.as_ptr());
+        assert_eq!(change.work(), 0);
     }
 }

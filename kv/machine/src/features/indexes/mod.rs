@@ -223,8 +223,7 @@ impl Indexes {
                 let reader = self.reader(state, shard, id).expect("it is kept up");
                 let found = reader.fetch(&key, None, most)?;
                 self.changes += 1;
-                let (number, key) = (self.changes, key.clone());
-                let change = Arc::new(Change { number, key, found });
+                let change = Arc::new(Change::new(self.changes, key.clone(), found));
                 watches.iter().for_each(|watch| watch.push(&change));
             }
         }

@@ -97,10 +97,16 @@ impl Scan {
         let Some(changes) = self.watch.take(last) else {
             return Ok(false);
         };
-        let found = changes
-            .iter()
-            .map(|own| (own.key.clone(), own.found.clone()));
-        self.absorb(asked, found.collect(), false).await?;
+        let (work, request) = (
+            changes.iter().map(|own| own.work()).sum::<usize>(),
+            self.request.clone(),
+        );
+        let index = move || {
+            let each = changes.iter();
+            Vec::from_iter(each.map(|own| (own.key.clone(), own.indexed(&request.definition))))
+        };
+        let found = asked.service.searcher.entries.compute(work > LIGHT, index);
+        self.absorb(asked, found.await, false).await?;
         let mut keys = Vec::from_iter(self.unread.keys().cloned());
         let all = keys.len();
         while !keys.is_empty() {
