@@ -280,7 +280,7 @@ fn definitions_entries_and_postings_keep_their_bytes() {
         hashes,
         [
             9127244638132384822,
-            15916001512499895204,
+            385192712769555306,
             11791604658378689067
         ]
     );

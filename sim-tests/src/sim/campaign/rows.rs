@@ -23,7 +23,7 @@ use kv_machine::state::{Counters, Listed, Meta, Row, ShardRow};
 use kv_machine::txn::freed_while_applied;
 use kv_machine::value::{Head, Stored};
 use kv_redis::{collection, database};
-use raft::store::{Opened, Rows, Stamp, Store, StoreError, StoreOptions};
+use raft::store::{Opened, Stamp, Store, StoreError, StoreOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use world::disk::SimDiskOptions;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -32,6 +32,7 @@ use ctrler_client::config::ShardId;
 use kv_search::{Definition, IndexId};
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -148,10 +149,10 @@ impl Indexes {
     /// Counts a further shard for a definition. `None`: it is none.
     fn acquire(&mut self, encoded: &[u8]) -> Option<(IndexId, Arc<Definition>)> {
         let id = Definition::id(encoded);
-        if !self.definitions.contains_key(&id) {
+        if let Entry::Vacant(place) = self.definitions.entry(id) {
             let encoded = Bytes::copy_from_slice(encoded);
             let definition = Definition::from_bytes(&encoded)?.into();
-            self.definitions.insert(id, (definition, encoded, 0));
+            place.insert((definition, encoded, 0));
             self.publish_definitions();
         }
         let (definition, known, shards) = self.definitions.get_mut(&id)?;

@@ -19,10 +19,12 @@ const BRAKE: Duration = Duration::from_millis(50);
 /// The most that this adds up to.
 const LONGEST_BRAKE: Duration = Duration::from_millis(500);
 
+/// An index whose new writers wait, and until when.
+type Hold = (Arc<Definition>, Instant);
+
 #[derive(Default)]
 struct Shared {
-    /// Each with its end.
-    holds: Mutex<Vec<Arc<(Arc<Definition>, Instant)>>>,
+    holds: Mutex<Vec<Arc<Hold>>>,
     /// Number of the holds, and of the writes that wait. Every write looks.
     users: AtomicUsize,
     released: Notify,
@@ -34,7 +36,7 @@ struct Shared {
 pub(in crate::server) struct Gate(Arc<Shared>);
 
 /// A hold, or a write in the line.
-pub(super) struct Use(Arc<Shared>, Option<Arc<(Arc<Definition>, Instant)>>);
+pub(super) struct Use(Arc<Shared>, Option<Arc<Hold>>);
 
 impl Drop for Use {
     fn drop(&mut self) {
@@ -47,7 +49,7 @@ impl Drop for Use {
 }
 
 impl Gate {
-    fn enter(&self, hold: Option<Arc<(Arc<Definition>, Instant)>>) -> Use {
+    fn enter(&self, hold: Option<Arc<Hold>>) -> Use {
         self.0.users.fetch_add(1, SeqCst);
         lock(&self.0.holds).extend(hold.clone());
         Use(self.0.clone(), hold)

@@ -161,10 +161,10 @@ impl Asked<'_> {
         now() >= self.until
     }
 
-    fn definition(&self) -> Result<Arc<Definition>, Stop> {
-        let unknown = || Response::Malformed("an index that this version does not know".into());
-        let definition = Definition::from_bytes(&self.encoded).ok_or_else(unknown);
-        definition.map(Arc::new).map_err(Stop::Retry)
+    fn definition(&self) -> Result<Arc<Definition>, Reply> {
+        let unknown = || Reply::error("the index was made by a newer version");
+        let definition = Definition::from_bytes(&self.encoded);
+        definition.map(Arc::new).ok_or_else(unknown)
     }
 
     async fn inspect<T: TryFrom<query::Answer>>(&self, inquiry: Inquiry) -> Result<T, Stop> {
