@@ -362,7 +362,8 @@ async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
     // A shard that is empty now is left out, so no earlier write may be on its way there.
     store.told(store.context().settle().await)?;
     let catalogue = slot::shard(&crate::catalogue::key(), store.shards().await?);
-    if store.level() >= LEVEL && database.unwrap_or(0) == 0 && shards.contains(&catalogue) {
+    if store.levels().cluster >= LEVEL && database.unwrap_or(0) == 0 && shards.contains(&catalogue)
+    {
         super::search::drop_all(&store.everywhere()).await?;
     }
     let mut sizes = store.sizes(shards).await?;

@@ -10,8 +10,8 @@ use world::clock::sleep;
 /// The pause between two questions to the controllers.
 const POLL: Duration = Duration::from_millis(500);
 
-/// The last level that has changed the way of a message.
-const LAST_FOR_MESSAGES: u32 = 4;
+/// The last level that the ports must know of even while their own member is behind.
+const LAST_TO_KNOW: u32 = 5;
 
 /// What a server knows at one moment.
 #[derive(Clone, Copy)]
@@ -21,6 +21,11 @@ pub(super) struct Levels {
 }
 
 impl Levels {
+    /// Whether both are known to be below a level. A member without a state has none.
+    pub(super) fn are_below(self, level: u32) -> bool {
+        self.group > 0 && self.cluster < level
+    }
+
     /// All servers must send the messages of a channel through the same shard, or those have no
     /// order. So a message goes by the level of the cluster.
     pub(super) fn correct(self, op: Op) -> Op {
@@ -52,7 +57,7 @@ impl ClusterLevel {
         own: &KvService,
         ctrlers: ctrler_client::Client,
     ) -> Infallible {
-        while self.beside(own.wakeup.level()).cluster < LAST_FOR_MESSAGES {
+        while self.beside(own.wakeup.level()).cluster < LAST_TO_KNOW {
             if let Ok(level) = ctrlers.level(4 * POLL).await {
                 self.0.fetch_max(level.unwrap_or(1), Relaxed);
             }

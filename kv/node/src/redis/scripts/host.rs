@@ -143,7 +143,7 @@ impl Host<'_, '_> {
         }
         if !self.writes && matches!(op, Op::Write(_)) {
             return Err(only_reads());
-        } else if row.group == "json" && row.has("write") && self.levels.group < op.level() {
+        } else if row.group == "json" && row.has("write") && self.levels.are_below(op.level()) {
             // Its changes would be refused only at the end, under locks.
             return Err(Reply::error(kv_wire::older::refusal("JSON needs level 5")));
         } else if self.is_full && row.has("denyoom") {
