@@ -227,7 +227,10 @@ fn tools_find_the_fields_that_they_need_and_may_set_what_holds() {
         ("config set maxmemory 0 slowlog-max-len 7", "OK"),
         ("config get slowlog-max-len", "[slowlog-max-len 7]"),
         ("waitaof 1 1 0", "[1 1]"),
-        ("module list", "[[name ReJSON ver 20803 path  args []]]"),
+        (
+            "module list",
+            "[[name ReJSON ver 20803 path  args []] [name search ver 21005 path  args []]]",
+        ),
     ] {
         assert_eq!(redis.ask(line), reply, "{line}");
     }
