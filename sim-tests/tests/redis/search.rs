@@ -30,6 +30,13 @@ async fn fill(redis: &mut Connection, documents: usize) {
     pipe(redis, &String::from_iter(each)).await;
 }
 
+/// The group that has the catalogue.
+async fn keeper(cluster: &KvCluster) -> u64 {
+    let owners = cluster.config().await.shards;
+    let catalogue = kv_client::slot::shard(b"indexes", owners.len() as u32);
+    owners[catalogue as usize].expect("it is served")
+}
+
 #[simulated::test]
 async fn a_token_that_never_rests_is_found_once_and_its_movers_go_on() {
     let cluster = groups(2).await;
@@ -145,9 +152,7 @@ async fn it_never_answers_in_part() {
         while is_error(&try_to(&mut redis, "ft.search i *").await, "is being built") {}
         assert_eq!(count(&mut redis, "@t:{t7}").await, 200);
 
-        let owners = cluster.config().await.shards;
-        let catalogue = kv_client::slot::shard(b"indexes", owners.len() as u32);
-        let keeper = owners[catalogue as usize].expect("it is served");
+        let keeper = keeper(&cluster).await;
         cluster.kill_group(3 - keeper);
         let halved = try_to(&mut proxy(keeper).await, "ft.search i *").await;
         assert!(is_error(&halved, "UNAVAILABLE"), "{halved:?}");
@@ -280,6 +285,35 @@ async fn a_flush_of_database_0_drops_all_indexes() {
             let list = ask(&mut redis, "ft._list").await;
             assert_eq!(list, Reply::Array(vec![Reply::bulk("i"); left]), "{flush}");
         }
+    })
+    .await;
+}
+
+#[simulated::test]
+async fn a_flush_or_a_drop_that_fails_says_whether_it_has_changed_anything() {
+    on(2, |cluster| async move {
+        let keeper = keeper(&cluster).await;
+        let mut redis = proxy(keeper).await;
+        ask(&mut redis, CREATE).await;
+        fill(&mut redis, 500).await;
+        kv_thresholds::Threshold::SliceKeys.lower(1);
+        let outage = async {
+            sleep(Duration::from_millis(300)).await;
+            cluster.kill_group(3 - keeper);
+        };
+        let (dropped, ()) = join(try_to(&mut redis, "ft.dropindex i dd"), outage).await;
+        assert!(
+            is_error(&dropped, "UNKNOWN the command may have changed some"),
+            "{dropped:?}"
+        );
+        for line in ["flushall", "ft.dropindex i dd"] {
+            let mut redis = proxy(keeper).await;
+            let refused = try_to(&mut redis, line).await;
+            assert!(is_error(&refused, "was not carried out"), "{refused:?}");
+            let list = ask(&mut proxy(keeper).await, "ft._list").await;
+            assert_eq!(list, Reply::Array(vec![Reply::bulk("i")]));
+        }
+        cluster.start_group(3 - keeper);
     })
     .await;
 }

@@ -362,14 +362,15 @@ async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
     // A shard that is empty now is left out, so no earlier write may be on its way there.
     store.told(store.context().settle().await)?;
     let catalogue = slot::shard(&crate::catalogue::key(), store.shards().await?);
-    if store.levels().cluster >= LEVEL && database.unwrap_or(0) == 0 && shards.contains(&catalogue)
-    {
-        super::search::drop_all(&store.everywhere()).await?;
-    }
+    let has_indexes = !store.levels().is_below(LEVEL)
+        && database.unwrap_or(0) == 0
+        && shards.contains(&catalogue);
+    // A group that is down fails the command here, before it has changed anything.
     let mut sizes = store.sizes(shards).await?;
+    let has_dropped = has_indexes && super::search::drop_all(&store.everywhere()).await?;
     sizes.retain(|size| size.keys > 0 && database.is_none_or(|only| only == size.database));
     sizes.dedup_by_key(|size| size.shard);
-    let several = sizes.len() > 1;
+    let several = has_dropped || sizes.len() > 1;
     let shards = Vec::from_iter(sizes.into_iter().map(|size| size.shard));
     let flushed = store.context().flush(shards, database, WIDTH).await;
     store.told(flushed.map_err(|failure| if several { failure.in_part() } else { failure }))?;

@@ -21,9 +21,9 @@ pub(super) struct Levels {
 }
 
 impl Levels {
-    /// Whether both are known to be below a level. A member without a state has none.
-    pub(super) fn are_below(self, level: u32) -> bool {
-        self.group > 0 && self.cluster < level
+    /// Whether the cluster is known to be below a level.
+    pub(super) fn is_below(self, level: u32) -> bool {
+        (1..level).contains(&self.cluster)
     }
 
     /// All servers must send the messages of a channel through the same shard, or those have no

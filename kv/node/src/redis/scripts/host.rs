@@ -141,9 +141,11 @@ impl Host<'_, '_> {
         if let Err(why) = access::check_redis(self.rights, &op) {
             return Err(self.deny(Denial::Grant(why)).unwrap_or_else(Reply::error));
         }
+        // A leader has the level of the keys themselves, and the sender of a script may be behind.
+        let is_too_new = || self.levels.is_below(op.level()) && self.keys.level() < op.level();
         if !self.writes && matches!(op, Op::Write(_)) {
             return Err(only_reads());
-        } else if row.group == "json" && row.has("write") && self.levels.are_below(op.level()) {
+        } else if row.group == "json" && row.has("write") && is_too_new() {
             // Its changes would be refused only at the end, under locks.
             return Err(Reply::error(kv_wire::older::refusal("JSON needs level 5")));
         } else if self.is_full && row.has("denyoom") {

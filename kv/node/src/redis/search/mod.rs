@@ -169,9 +169,24 @@ impl Call {
     }
 
     /// The documents go first, so one that fails halfway can be repeated.
-    async fn drop(&self, name: &Bytes, mut has_documents: bool) -> Run<Reply> {
-        let (index, mut count) = (self.index(name).await?, DELETED);
+    async fn drop(&self, name: &Bytes, with_documents: bool) -> Run<Reply> {
+        let (index, mut deleted) = (self.index(name).await?, 0);
         self.check(Right::Write, &index.definition)?;
+        let dropping = async {
+            if with_documents {
+                self.delete_documents(&index, &mut deleted).await?;
+            }
+            write(&self.store.apart(), catalogue::op("hdel", &[name])).await
+        };
+        match dropping.await {
+            Ok(_) => Ok(Reply::ok()),
+            Err(Reply::Error(why)) if deleted > 0 => Err(super::store::in_part(&why)),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn delete_documents(&self, index: &Index, deleted: &mut i64) -> Run<()> {
+        let (mut count, mut has_documents) = (DELETED, true);
         while has_documents {
             let (store, page) = (self.store.apart(), count.to_string().into());
             let args = [
@@ -181,7 +196,7 @@ impl Call {
                 "0".into(),
                 page,
             ];
-            let (keys, total) = match groups::search(&store, &index, Command::Search, &args).await {
+            let (keys, total) = match groups::search(&store, index, Command::Search, &args).await {
                 // Keys may be so long that the page exceeds a limit.
                 Err(Reply::Error(why)) if why.contains("MiB") && count > 1 => {
                     count = count.div_ceil(16);
@@ -194,11 +209,10 @@ impl Call {
                 let request = [&["del".into()], part].concat();
                 let op =
                     kv_redis::parse::op("del", &request, kv_redis::parse::Clock { unix_ms: 0 });
-                write(&self.store.apart(), op.expect("a command on keys")?).await?;
+                *deleted += write(&self.store.apart(), op.expect("a command on keys")?).await?;
             }
         }
-        write(&self.store.apart(), catalogue::op("hdel", &[name])).await?;
-        Ok(Reply::ok())
+        Ok(())
     }
 }
 
@@ -210,12 +224,10 @@ async fn write(store: &Store, op: Op) -> Run<i64> {
     }
 }
 
-/// Drops all indexes, as a flush of database 0 does in Redis.
-pub(super) async fn drop_all(store: &Store) -> Run<()> {
+/// Drops all indexes, as a flush of database 0 does in Redis. Returns whether there were any.
+pub(super) async fn drop_all(store: &Store) -> Run<bool> {
     let read =
         |cluster| async move { catalogue::read(&cluster, catalogue::op("exists", &[])).await };
-    if store.told(store.context().call_everywhere(read).await)? != Reply::Integer(0) {
-        write(store, catalogue::op("del", &[])).await?;
-    }
-    Ok(())
+    let has_any = store.told(store.context().call_everywhere(read).await)? != Reply::Integer(0);
+    Ok(has_any && write(store, catalogue::op("del", &[])).await? > 0)
 }

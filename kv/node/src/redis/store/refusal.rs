@@ -7,6 +7,8 @@ use super::kind::Kind;
 use kv_engine::Failure;
 use kv_redis::Reply;
 
+const NOT_CARRIED_OUT: &str = "UNAVAILABLE the command was not carried out: ";
+
 /// The error that a client of a port gets.
 pub(super) fn reply(failure: Failure, kind: Kind) -> Reply {
     Reply::Error(match failure {
@@ -23,7 +25,7 @@ pub(super) fn reply(failure: Failure, kind: Kind) -> Reply {
             Kind::Cluster => format!("CLUSTERDOWN {reason}"),
             // After a word of Redis Cluster, clients send a whole pipeline again, with the commands
             // that were carried out.
-            Kind::Proxy => format!("UNAVAILABLE the command was not carried out: {reason}"),
+            Kind::Proxy => format!("{NOT_CARRIED_OUT}{reason}"),
         },
         Failure::Overdue => return reply(Failure::unavailable(failure), kind),
         Failure::Unknown(reason, _) => {
@@ -39,6 +41,12 @@ pub(super) fn reply(failure: Failure, kind: Kind) -> Reply {
         | Failure::ReplyTooLong(_)
         | Failure::Compacted => return Reply::error(failure),
     })
+}
+
+/// The error of a command that had changed keys before one of its steps got this one.
+pub(in crate::redis) fn in_part(error: &str) -> Reply {
+    let cause = error.strip_prefix(NOT_CARRIED_OUT).unwrap_or(error);
+    reply(Failure::Invalid(cause.into()).in_part(), Kind::Proxy)
 }
 
 /// The reply of the cluster port to keys of several slots.
