@@ -148,7 +148,8 @@ async fn review(service: &KvService, cluster: &Cluster) -> Infallible {
 }
 
 /// If this group has the catalogue, it has all groups begin the indexes that it lacks itself, as
-/// after a restore. Otherwise their first searches would.
+/// after a restore. Otherwise their first searches would. Its own turn is the last, so that it
+/// tries again if another group is down.
 async fn begin_lacking(service: &KvService, cluster: &Cluster) -> Option<()> {
     let query = (service.replica.is_leader()).then(|| Query::Index(Inquiry::Census.into()))?;
     let Census { total, sums } = inspect(&service.replica, query).await?;
@@ -159,7 +160,9 @@ async fn begin_lacking(service: &KvService, cluster: &Cluster) -> Option<()> {
             encode(&Ask { definition, task }),
             BTreeSet::from_iter(0..total),
         );
-        while let Some(anchor) = left.pop_first() {
+        let is_own = |shard: &u32| cluster.group_of(*shard) == Some(service.group);
+        while let Some(anchor) = left.iter().copied().min_by_key(is_own) {
+            left.remove(&anchor);
             let answer: Answer = decode(&cluster.search(anchor, ask.clone()).await.ok()?)?;
             answer.shards.iter().for_each(|own| _ = left.remove(own));
         }
