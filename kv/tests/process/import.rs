@@ -170,7 +170,8 @@ fn while_a_group_is_down_an_import_says_what_it_wrote_and_an_export_spares_its_f
     assert_eq!(exported(&up), set_of(&text));
 }
 
-/// A server with the password `s3cret`, a string, a hash, a value of 9 MiB and a second database.
+/// A server with the password `s3cret`, a string, a hash, a value of 9 MiB, an index and a second
+/// database.
 fn scripted_redis() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("its address").port();
@@ -183,6 +184,8 @@ fn scripted_redis() -> u16 {
             _ if !*is_known => "-NOAUTH Authentication required.".into(),
             "INFO server" => bulk("redis_mode:standalone\r\n"),
             "INFO keyspace" => bulk("db0:keys=3,expires=1\r\ndb4:keys=12,expires=0\r\n"),
+            "INFO modules" => bulk("module:name=search,ver=81000\r\n"),
+            "FT._LIST" => "*1\r\n+shop".into(),
             "SCAN 0 COUNT 1000 MATCH *" => "*2\r\n$1\r\n9\r\n*0".into(),
             "SCAN 9 COUNT 1000 MATCH *" => {
                 "*2\r\n$1\r\n0\r\n*3\r\n$1\r\ns\r\n$1\r\nh\r\n$1\r\nl".into()
@@ -242,6 +245,7 @@ fn what_a_redis_keeps_is_reported_and_its_password_is_not() {
 
     let said = import(&["--redis", &address], "s3cret");
     said.fails(1, "the copy lacks 2 keys");
+    said.fails(1, "the index shop is left out");
     let report = String::from_utf8_lossy(&said.out);
     for part in [
         "imported 1 key",

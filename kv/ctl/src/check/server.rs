@@ -5,7 +5,9 @@ use super::{Finding, Weight};
 use crate::Failure;
 use crate::args::Check;
 use crate::data::shown_bytes;
-use crate::import::redis::{Found, Login, Node, databases, each_master, fields, libraries, scan};
+use crate::import::redis::{
+    Found, Login, Node, databases, each_master, fields, indexes, libraries, modules, scan,
+};
 use crate::import::{MAX_CONTENT, Stop, counted};
 use crate::table::size;
 use bytes::Bytes;
@@ -107,31 +109,11 @@ impl Survey {
             }
         }
         // module:name=ReJSON,ver=… Two are built into the servers, and two are built in here.
-        let modules = self.text_of(node, "INFO modules")?;
-        let name = |line: &str| {
-            Some(
-                line.strip_prefix("module:name=")?
-                    .split(',')
-                    .next()?
-                    .to_owned(),
-            )
-        };
-        self.modules
-            .extend(modules.lines().filter_map(name).filter(|name| {
-                !matches!(
-                    &name[..],
-                    "lua" | "vectorset" | "ReJSON" | "json" | "search"
-                )
-            }));
-        if modules
-            .lines()
-            .filter_map(name)
-            .any(|name| name == "search")
-        {
-            let names = node.ask_if_allowed("FT._LIST", [])?;
-            self.indexes
-                .extend(names.iter().flat_map(elements).map(text));
-        }
+        let info = self.text_of(node, "INFO modules")?;
+        let known = ["lua", "vectorset", "ReJSON", "json", "search"];
+        let unknown = modules(&info).filter(|name| !known.contains(name));
+        self.modules.extend(unknown.map(str::to_owned));
+        self.indexes.extend(indexes(node, &info)?);
         // Services that forbid CONFIG still show these.
         for line in self.text_of(node, "INFO memory")?.lines() {
             match line.split_once(':') {

@@ -16,7 +16,7 @@ use crate::Failure;
 use crate::args::{Import, Url};
 use bytes::Bytes;
 use kv_admin::follow::{command, elements, text};
-use kv_admin::foreign::forgets_producers;
+use kv_admin::foreign::{forgets_producers, leaves_indexes};
 use kv_client::api::check_key;
 use kv_redis::dump::file::{self, Dialect, Entry};
 use kv_redis::op::Lifetime;
@@ -127,6 +127,21 @@ pub(crate) fn libraries(node: &mut Node<'_>) -> Result<Option<Vec<Bytes>>, Stop>
         .ok_or_else(|| node.refusal("its functions cannot be read"))
 }
 
+/// The names of the modules in a reply to `INFO modules`.
+pub(crate) fn modules(info: &str) -> impl Iterator<Item = &str> {
+    let lines = info.lines();
+    lines.filter_map(|line| line.strip_prefix("module:name=")?.split(',').next())
+}
+
+/// The names of the indexes of a server with that reply, as far as it tells them.
+pub(crate) fn indexes(node: &mut Node<'_>, info: &str) -> Result<Vec<String>, Stop> {
+    if !modules(info).any(|name| name == "search") {
+        return Ok(Vec::new());
+    }
+    let names = node.ask_if_allowed("FT._LIST", [])?;
+    Ok(names.iter().flat_map(elements).map(text).collect())
+}
+
 impl Source {
     pub fn new(url: &Url, args: &Import, timeout: Duration) -> Result<Source, Failure> {
         Ok(Source {
@@ -141,6 +156,11 @@ impl Source {
         each_master(&self.login, |node| {
             if std::mem::take(&mut is_first) {
                 self.copy_functions(node, queue)?;
+                let info = node.ask_if_allowed("INFO modules", [])?;
+                let names = indexes(node, &info.as_ref().map(text).unwrap_or_default())?;
+                if !names.is_empty() {
+                    queue.send(Item::Left(Left::Doubt(leaves_indexes(&names))));
+                }
             }
             self.copy(node, queue)
         })

@@ -383,6 +383,17 @@ mod tests {
         };
         assert_eq!(beside(2), Some(vec!["alpha".into(), "beta".into()]));
         assert_eq!(beside(3), None);
+        // The dictionaries of the same module.
+        let other = |count: u8| {
+            let bytes = [
+                b"\x81\xb1\xc7\x6d\xca\x97\xb4\xd0\x01\x02\x01\x02",
+                &[count, 0][..],
+            ]
+            .concat();
+            modules::read_beside(&mut Input::new(&bytes, 1 << 20))
+        };
+        assert_eq!(other(0), Some(("scdtype00".into(), Some(Vec::new()))));
+        assert_eq!(other(1), Some(("scdtype00".into(), None)));
     }
 
     #[test]

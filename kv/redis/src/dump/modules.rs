@@ -79,7 +79,7 @@ pub(super) fn read(input: &mut Input<'_>) -> Option<(String, Option<Content>)> {
 }
 
 /// Passes what a module keeps outside of keys. Returns the name of its type, and those of the
-/// indexes if it has those of Redis.
+/// indexes if it has those of Redis, or nothing at all.
 ///
 /// Their layout changes with each version, but each begins with its name, its flags, the number of
 /// its fields and the name of the first. The count before them tells whether all were found.
@@ -104,7 +104,8 @@ pub(super) fn read_beside(input: &mut Input<'_>) -> Option<(String, Option<Vec<B
             _ => {}
         }
     })?;
-    let are_known = name == INDEXES && count == Some(names.len() as u64);
+    let is_empty = seen == 2 && count == Some(0);
+    let are_known = is_empty || name == INDEXES && count == Some(names.len() as u64);
     Some((name, are_known.then_some(names)))
 }
 
