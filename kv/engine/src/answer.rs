@@ -66,8 +66,8 @@ pub enum RouteError {
     /// A disk is nearly full.
     #[error("{0}")]
     Full(String),
-    /// The server cannot say whether the write was executed.
-    #[error("the server could not learn whether the write was committed")]
+    /// The server cannot say whether the request was executed.
+    #[error("the server could not learn whether the request was carried out")]
     Unknown,
     /// The request was not sent.
     #[error("{0}")]

@@ -65,7 +65,10 @@ impl Pipeline {
             "FILTER" => (self.steps).push(Step::Filter(Filter::parse(args.value(option)?)?)),
             "GROUPBY" => {
                 let (by, mut reducers) = (names(args, option)?.iter().map(bare), Vec::new());
-                while args.takes("REDUCE") && reducers.len() < MAX_STEPS {
+                while args.takes("REDUCE") {
+                    if reducers.len() == MAX_STEPS {
+                        return fail(format_args!("GROUPBY has at most {MAX_STEPS} reducers"));
+                    }
                     reducers.push(Reducer::parse(args)?);
                 }
                 self.steps.push(Step::Group(by.collect(), reducers));
