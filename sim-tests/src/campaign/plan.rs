@@ -358,6 +358,15 @@ impl Plan {
         self.events.iter().any(|e| e.fault.family() == "clock")
     }
 
+    /// The sum of all jumps of clocks (ms).
+    pub fn jumps_ms(&self) -> u64 {
+        let each = self.events.iter().map(|event| match event.fault {
+            Fault::ClockJump { by_ms, .. } => by_ms,
+            _ => 0,
+        });
+        each.sum()
+    }
+
     /// The plan as JSON, to be kept in a file. Each option and each event has a line.
     pub fn to_json(&self) -> String {
         let lines = |all: Vec<String>| format!("\n  {}\n", all.join(",\n  "));

@@ -168,6 +168,7 @@ fn doubts(plan: &Plan) -> Doubts {
     let options = &plan.options;
     Doubts {
         clock_faults: plan.has_clock_faults(),
+        sessions_expire: plan.jumps_ms() >= raft::session::EXPIRY_MS,
         wrong_clocks: super::cluster::has_wrong_clocks(options),
         skew_ms: options.skew_ms,
         begins_below_4: options.begins_below(4),

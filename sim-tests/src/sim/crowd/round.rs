@@ -24,6 +24,8 @@ pub(super) const PREFIX: &str = "crowd";
 pub struct Doubts {
     /// A clock runs fast or slow, or jumps. Keys may then expire at any time.
     pub clock_faults: bool,
+    /// Clocks jump so far that a session in use may expire.
+    pub sessions_expire: bool,
     /// The time of day of one member in each group is wrong.
     pub wrong_clocks: bool,
     /// Those of the groups differ by this much (ms).

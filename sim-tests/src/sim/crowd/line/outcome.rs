@@ -74,7 +74,7 @@ impl Line {
         }
         let reply = self.outcome(scene, called, reply).inspect_err(|end| {
             // Nothing is promised for an answer that was lost an hour ago, by the servers' clocks.
-            let is_forgotten = scene.doubts.clock_faults
+            let is_forgotten = scene.doubts.sessions_expire
                 && matches!(&told, Some(Reply::Error(text)) if text.contains("session expired"));
             let is_told = *end == End::Unknown
                 && told.is_some()
