@@ -205,11 +205,12 @@ impl Drawing {
                 (least * usual).isqrt()
             };
             // Two transactions at a time, or one key for each step of a scan, do not serve six
-            // teams in time.
+            // teams in time. Nor does a log entry for each hundredth of a value.
             let teams = self.options.crowd.teams as usize;
             let least = match threshold {
                 Threshold::Records => least.max(2 * teams),
                 Threshold::ScanKeys => least.max(teams * teams),
+                Threshold::SliceBytes => least.max(self.options.crowd.width / 8),
                 _ => least,
             };
             let value = least << self.draw.pick(&[0, 0, 1, 2, 4]);
