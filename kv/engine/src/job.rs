@@ -110,7 +110,7 @@ impl Job for Plain {
         // A large one has the copy to itself, so its keys need no second one to be undone.
         let outcomes = match self.room.is_none() && self.is_large() {
             true => keys.run(&self.ops),
-            false => keys.run_write_within(&self.ops, fits),
+            false => keys.run_write_within(&self.ops, &fits),
         };
         (outcomes, Vec::new())
     }

@@ -10,7 +10,7 @@ use crate::foreign::reason;
 use bytes::Bytes;
 use kv_client::txn::claims;
 use kv_client::txn::scratch::Scratch;
-use kv_client::{Client, Op, Outcome, execute};
+use kv_client::{Client, Op, Outcome};
 use kv_redis::commands::keys::swap;
 use kv_redis::{Kind, Reply, Write, database};
 use std::collections::BTreeSet;
@@ -148,10 +148,9 @@ impl Batch {
                 continue;
             }
             keys.adds |= op.adds();
-            let Ok(mut outcomes) = execute::all(keys, std::slice::from_ref(op));
-            let why = match outcomes.pop() {
-                Some(Outcome::Reply(error @ Reply::Error(_))) => reason(error),
-                Some(Outcome::TooLarge(why)) => why,
+            let why = match keys.run_one(op) {
+                Outcome::Reply(error @ Reply::Error(_)) => reason(error),
+                Outcome::TooLarge(why) => why,
                 _ => continue,
             };
             failure.get_or_insert((place, why));

@@ -15,9 +15,11 @@ use kv_wire::slot;
 use kv_wire::step::Stepped;
 use kv_wire::txn::scratch::{Lack, Scratch, TOO_MUCH};
 use kv_wire::txn::{Call, Claim, Claims, Fetch, MAX_FETCH, MAX_SHARDS};
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
+use world::Boxed;
 use world::clock::{Duration, Instant, now, timeout};
 use world::sync::{apart, aside};
 
@@ -35,6 +37,18 @@ const SCOUTED: usize = 256;
 /// A function of keys. It runs any number of times, and only the last counts.
 pub type Computation<T> = Arc<dyn Fn(&mut Scratch<'static>) -> T + Send + Sync>;
 
+/// The result of one, without its type. So the long futures here are compiled only once.
+pub(super) type Erased = Box<dyn Any + Send>;
+
+pub(super) fn erased<T: Send + 'static>(job: &Computation<T>) -> Computation<Erased> {
+    let job = job.clone();
+    Arc::new(move |keys| Box::new(job(keys)))
+}
+
+pub(super) fn restored<T: 'static>(result: Erased) -> T {
+    *result.downcast().expect("the type of its computation")
+}
+
 /// How a transaction runs its computation.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -49,9 +63,9 @@ pub struct Options {
 }
 
 /// What has come of a job on one look at its keys.
-pub(super) enum Computed<T> {
+pub(super) enum Computed {
     /// Its result, the copy with its changes, and its turn if it is heavy.
-    Done(T, Box<Scratch<'static>>, Option<OwnedSemaphorePermit>),
+    Done(Erased, Box<Scratch<'static>>, Option<OwnedSemaphorePermit>),
     /// It needs these keys too.
     Lacks(BTreeSet<Bytes>),
     /// A key has changed since the look.
@@ -79,13 +93,24 @@ impl Cluster {
     }
 
     /// Runs a job until it has had all its pages. `blocks`: even a light run may take long.
-    pub(super) async fn run_job<T: Send + 'static>(
+    #[inline(never)]
+    pub(super) fn run_job<'a>(
+        &'a self,
+        clean: &'a mut Scratch<'static>,
+        job: &'a Computation<Erased>,
+        blocks: bool,
+        patience: &'a Patience,
+    ) -> Boxed<'a, Result<Computed, Failure>> {
+        Box::pin(self.run_and_fetch(clean, job, blocks, patience))
+    }
+
+    async fn run_and_fetch(
         &self,
         clean: &mut Scratch<'static>,
-        job: &Computation<T>,
+        job: &Computation<Erased>,
         blocks: bool,
         patience: &Patience,
-    ) -> Result<Computed<T>, Failure> {
+    ) -> Result<Computed, Failure> {
         let (mut fetched, mut heavy) = (0, None);
         // A heavy write of short strings lacks nothing, so it needs no second copy of its keys.
         let runs_once = !blocks && are_many(clean.found().count()) && !clean.has_pages();
@@ -165,6 +190,10 @@ impl Cluster {
         others: &Claim,
         job: &Computation<T>,
     ) {
+        self.scout_erased(claims, others, &erased(job)).await;
+    }
+
+    async fn scout_erased(&self, claims: &mut Claims, others: &Claim, job: &Computation<Erased>) {
         let cluster = self.with_timeout(SCOUTING.min(self.timeout / 4));
         let (patience, room) = (
             Patience::new(cluster.timeout),
@@ -220,15 +249,27 @@ impl Cluster {
         if options.is_large {
             patience.lengthen().await;
         }
-        let (cluster, own) = (self.clone(), patience.clone());
-        let computing = async move { cluster.coordinate(claims, job, options, own).await };
-        apart(Box::pin(computing), move || patience.is_long()).await
+        let computing = self.coordination(claims, erased(&job), options, patience.clone());
+        let result = apart(computing, move || patience.is_long()).await;
+        result.map(restored)
     }
 
-    async fn coordinate<T: Send + 'static>(
+    #[inline(never)]
+    fn coordination(
         &self,
         claims: Claims,
-        job: Computation<T>,
+        job: Computation<Erased>,
+        options: Options,
+        patience: Arc<Patience>,
+    ) -> Boxed<'static, Result<Erased, Failure>> {
+        let cluster = self.clone();
+        Box::pin(async move { cluster.coordinate(claims, job, options, patience).await })
+    }
+
+    async fn coordinate(
+        &self,
+        claims: Claims,
+        job: Computation<Erased>,
         Options {
             unnamed,
             blocks,
@@ -236,7 +277,7 @@ impl Cluster {
             ..
         }: Options,
         patience: Arc<Patience>,
-    ) -> Result<T, Failure> {
+    ) -> Result<Erased, Failure> {
         let mut coordinator = Coordinator::new(self, claims, patience.clone(), waits);
         let mut searches = 0;
         let attempts = async {

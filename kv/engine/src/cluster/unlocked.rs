@@ -1,7 +1,7 @@
 //! Reads of keys in any shards. They look twice, and take locks only if a key has changed.
 
 use super::Cluster;
-use super::compute::{Computation, Computed, Options};
+use super::compute::{Computation, Computed, Options, erased, restored};
 use super::looks::{Fetching, Looks, needed};
 use super::patience::Patience;
 use crate::failure::Failure;
@@ -127,8 +127,9 @@ impl Cluster {
         // The memory is free again before the second look, which may wait for locks.
         let computed = match self.load(None, (claims, first), fetching, patience).await? {
             Some((mut scratch, _memory)) => {
-                match self.run_job(&mut scratch, job, false, patience).await? {
-                    Computed::Done(result, ..) => Some(result),
+                let job = erased(job);
+                match self.run_job(&mut scratch, &job, false, patience).await? {
+                    Computed::Done(result, ..) => Some(restored(result)),
                     Computed::Lacks(_) | Computed::Stale => None,
                 }
             }
@@ -155,7 +156,7 @@ impl Cluster {
         (self.capacity().check_claims(&claims)).map_err(Failure::Invalid)?;
         let own = read.clone();
         let job: Computation<_> = Arc::new(move |scratch| {
-            let reply = own.execute(scratch).map_err(Failure::Invalid)?;
+            let reply = scratch.run_read(&own).map_err(Failure::Invalid)?;
             let size = reply.size();
             fits(size)
                 .then_some(reply)

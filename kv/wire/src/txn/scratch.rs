@@ -325,6 +325,23 @@ impl Scratch<'_> {
         outcomes
     }
 
+    /// Executes one operation of a job. If it fails, the caller discards the changes.
+    // This and the next are not generic, so that other crates do not compile all commands again.
+    #[inline(never)]
+    pub fn run_one(&mut self, op: &Op) -> Outcome {
+        let Ok(mut one) = execute::all(self, std::slice::from_ref(op));
+        one.remove(0)
+    }
+
+    /// Executes a read.
+    ///
+    /// # Errors
+    /// The limit that it exceeds.
+    #[inline(never)]
+    pub fn run_read(&mut self, read: &kv_redis::Read) -> Result<kv_redis::Reply, String> {
+        read.execute(self)
+    }
+
     /// After a run has lacked a page, finds those that the other operations will lack.
     fn scout<'a>(&mut self, ops: impl IntoIterator<Item = &'a Op>) {
         let ops = Vec::from_iter(ops);

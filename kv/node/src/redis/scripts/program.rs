@@ -264,8 +264,7 @@ impl Program {
         let reply = match *step {
             Step::Op(ref op) => {
                 keys.adds |= op.adds();
-                let Ok(mut one) = execute::all(keys, std::slice::from_ref(op));
-                match one.remove(0) {
+                match keys.run_one(op) {
                     // Those of strings are counted when they are read.
                     Outcome::Reply(reply) if op.words().is_some() && !keys.is_whole => reply,
                     outcome => return Ok(outcome),

@@ -31,11 +31,11 @@ impl Scratch<'_> {
 
     /// Executes one of several writes. If an outcome fails, it has changed nothing.
     pub fn run_write(&mut self, ops: &[Op]) -> Vec<Outcome> {
-        self.run_write_within(ops, |_| true)
+        self.run_write_within(ops, &|_| true)
     }
 
     /// The same. No outcomes: the bytes of its replies do not fit, and it has changed nothing.
-    pub fn run_write_within(&mut self, ops: &[Op], fits: impl Fn(usize) -> bool) -> Vec<Outcome> {
+    pub fn run_write_within(&mut self, ops: &[Op], fits: &dyn Fn(usize) -> bool) -> Vec<Outcome> {
         self.begin_write();
         self.adds |= ops.iter().any(Op::adds);
         let Ok(outcomes) = execute::all(self, ops);
