@@ -33,9 +33,10 @@ pub fn compare(redis: &str, other: &str, seed: u64) -> usize {
     different
 }
 
-/// Redis 8.8 takes this index for 1, and overwrites that element.
+/// Redis 8.8 cuts such an index to 32 bits, and overwrites that element.
 fn overflows(command: &[Bytes]) -> bool {
-    command[0] == "lset" && command[2] == "-9223372036854775807"
+    let is_long = |index: i64| i32::try_from(index).is_err();
+    command[0] == "lset" && kv_redis::number::integer(&command[2]).is_some_and(is_long)
 }
 
 fn watching(command: &[Bytes], tag: &str) -> [Vec<Bytes>; 4] {
