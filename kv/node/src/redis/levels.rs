@@ -5,6 +5,7 @@ use kv_redis::Op;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
+use tokio::sync::Notify;
 use world::clock::sleep;
 
 /// The pause between two questions to the controllers.
@@ -39,7 +40,7 @@ impl Levels {
 /// The level of the cluster, or 0 before the controllers have answered. A group that has not
 /// joined, or has an older member, stays below it.
 #[derive(Default)]
-pub(super) struct ClusterLevel(AtomicU32);
+pub(super) struct ClusterLevel(AtomicU32, Notify);
 
 impl ClusterLevel {
     pub(super) fn beside(&self, group: u32) -> Levels {
@@ -51,18 +52,32 @@ impl ClusterLevel {
         self.0.load(Relaxed) > 0
     }
 
+    /// Waits until the controllers have answered, or this member has the last level itself.
+    pub(super) async fn until_known(&self) {
+        while let told = self.1.notified()
+            && !self.is_known()
+        {
+            told.await;
+        }
+    }
+
     /// Asks the controllers until a further rise would change nothing.
     pub(super) async fn follow(
         &self,
         own: &KvService,
         ctrlers: ctrler_client::Client,
     ) -> Infallible {
+        let learn = |level| {
+            self.0.fetch_max(level, Relaxed);
+            self.1.notify_waiters();
+        };
         while self.beside(own.wakeup.level()).cluster < LAST_TO_KNOW {
             if let Ok(level) = ctrlers.level(4 * POLL).await {
-                self.0.fetch_max(level.unwrap_or(1), Relaxed);
+                learn(level.unwrap_or(1));
             }
             sleep(POLL).await;
         }
+        learn(LAST_TO_KNOW);
         std::future::pending().await
     }
 }

@@ -334,6 +334,14 @@ impl Store {
         self.port.level.is_known()
     }
 
+    /// The level of the cluster. Below `wanted`, it is not only that of this member.
+    pub(super) async fn cluster_level(&self, wanted: u32) -> Result<u32, Reply> {
+        if self.levels().cluster < wanted {
+            self.in_time(self.port.level.until_known()).await?;
+        }
+        Ok(self.levels().cluster)
+    }
+
     /// The limits of a transaction.
     pub(super) fn capacity(&self) -> Capacity {
         self.port.service.capacity

@@ -126,7 +126,7 @@ impl Call {
     async fn create(&self, name: &Bytes, args: &[Bytes]) -> Run<Reply> {
         if self.database != 0 {
             return exactly("Cannot create index on db != 0");
-        } else if let level @ ..LEVEL = self.store.levels().cluster {
+        } else if let level @ ..LEVEL = self.store.cluster_level(LEVEL).await? {
             let reason = format!("it needs feature level {LEVEL}, and the cluster has {level}");
             return Err(self.store.refusal(kv_engine::older::malformed(&reason)));
         }
