@@ -59,7 +59,10 @@ pub(crate) fn said(path: &Path, error: io::Error) -> String {
 fn mirror(from: &Path, to: &Path, changed: &[(PathBuf, &str)]) -> Result<(), String> {
     // What a walk of `directory` finds, and the same path below `other`.
     let pairs = |directory: &Path, other: &Path| -> Vec<(PathBuf, PathBuf)> {
-        let entries = WalkDir::new(directory).into_iter().flatten();
+        // The fuzzers are built inside the tree.
+        let entries = WalkDir::new(directory).into_iter();
+        let entries = entries.filter_entry(|entry| entry.file_name() != "target");
+        let entries = entries.flatten();
         let files = entries.filter(|entry| entry.file_type().is_file());
         let pair = |file: PathBuf| {
             let below = file.strip_prefix(directory).into_iter().flatten();
