@@ -61,6 +61,7 @@ fn is_harmless(command: &Command) -> bool {
         command.action,
         Action::Parse(_)
             | Action::Script(..)
+            | Action::Search(_)
             | Action::Remote(Remote::AllKeys(_) | Remote::Library(_) | Remote::Pubsub(_))
             | Action::Remote(Remote::Cluster(
                 Cluster::GetKeysInSlot | Cluster::CountKeysInSlot
