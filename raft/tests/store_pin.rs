@@ -92,6 +92,23 @@ fn the_log_gets_the_space_of_a_pin_if_that_keeps_any() {
     });
 }
 
+#[test]
+fn the_note_of_damage_that_a_pin_has_found_goes_with_its_run() {
+    block_on_test(async {
+        let sim = sim_disk("a", 1);
+        let (mut store, pin) = pinned(&sim).await;
+        let mut old = sim.files();
+        old.retain(|(name, _)| name.ends_with(".run"));
+        overwrite(&mut store, 1).await;
+        merge(&mut store).await.unwrap();
+        assert!(old.iter().all(|(name, _)| sim.flip_bit(name, 20, 0)));
+        let read = pin.read(|rows| rows.get(&[b'r', 0]));
+        assert!(matches!(read, Some(Err(_))) && sim.read("CONDEMNED").is_some());
+        store.make_room().await.unwrap();
+        assert!(pin.is_closed() && sim.read("CONDEMNED").is_none());
+    });
+}
+
 /// On a disk that is nearly full of data, a write during a transfer must not end it: the next
 /// transfer would fare no better.
 #[test]

@@ -29,8 +29,9 @@
 //!
 //! Every block of a run has a checksum, which each read verifies; a background scrub also reads
 //! blocks that nobody asks for. Damage found at run time is noted in `CONDEMNED` and stops the
-//! server. Errors of the operating system, and intact files of an unknown format, stop the server
-//! and condemn nothing.
+//! server. If a [`Pin`] finds it, only its reader fails, and the note goes with the run. Errors of
+//! the operating system, and intact files of an unknown format, stop the server and condemn
+//! nothing.
 //!
 //! A start checks `CURRENT`, the index of each run, and `CONDEMNED`. When the state is missing or
 //! damaged, [`Store::open`] returns [`Opened::Lost`] with an empty store, which must be filled from

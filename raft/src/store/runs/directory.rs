@@ -2,11 +2,12 @@
 
 use super::unpacked::Unpacked;
 use crate::space::Ledger;
+use crate::store::condemned::{acquit, condemn, verdict};
 use crate::store::{StoreError, StoreOptions};
 use lru::LruCache;
 use std::io;
 use std::num::NonZeroUsize;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use world::disk::{Disk, File, Open};
 use world::sync::lock;
@@ -38,6 +39,7 @@ pub(in crate::store) struct Directory {
     /// Bytes of the indexes and filters of all runs that exist, and their limit.
     pub(super) memory: Arc<AtomicUsize>,
     max_memory: usize,
+    has_condemned: Arc<AtomicBool>,
 }
 
 impl Directory {
@@ -51,6 +53,7 @@ impl Directory {
             unpacked: Arc::new(Mutex::new(Unpacked::new(options.cache_bytes))),
             memory: Arc::default(),
             max_memory: options.index_bytes,
+            has_condemned: Arc::default(),
         }
     }
 
@@ -86,11 +89,22 @@ impl Directory {
         Ok(file)
     }
 
+    /// Notes on the disk that a run is damaged, for as long as it exists.
+    pub(super) fn condemn(&self, id: u64, reason: &str) {
+        self.has_condemned.store(true, Ordering::Relaxed);
+        condemn(&self.disk, id, reason);
+    }
+
     /// Removes a run. That is not synced: the next start removes what comes back.
     pub(super) fn remove(&self, id: u64) {
         // The last descriptor frees the space, which takes too long for the lock.
         let file = lock(&self.open).pop(&id);
         drop(file);
         let _ = self.disk.remove(&name_of(id));
+        if self.has_condemned.load(Ordering::Relaxed)
+            && verdict(&self.disk).is_some_and(|(named, _)| named == id)
+        {
+            acquit(&self.disk);
+        }
     }
 }

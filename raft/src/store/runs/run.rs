@@ -5,7 +5,6 @@ use super::directory::{Directory, name_of};
 use super::index::Index;
 use crate::store::StoreError;
 use crate::store::cold::{Cold, Reach};
-use crate::store::condemned::condemn;
 use crate::store::totals::HashedKey;
 use bytes::Bytes;
 use sbbf_rs_safe::Filter;
@@ -322,7 +321,7 @@ fn damaged(directory: &Directory, id: u64, reason: &str) -> StoreError {
         path: path(directory, id),
         reason: reason.to_owned(),
     };
-    condemn(&directory.disk, id, &error.to_string());
+    directory.condemn(id, &error.to_string());
     error
 }
 
