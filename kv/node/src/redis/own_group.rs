@@ -150,8 +150,9 @@ impl Attempts<'_> {
         let started = now();
         loop {
             let response = if read_only || self.service.replica.is_leader() {
-                // A read that meets an expired key takes several steps.
-                let answer = self.service.answer(request.clone(), allowed.left());
+                // A read waits for locks for half of its time, and leaves the rest to a caller that
+                // repeats it. Nobody repeats this one.
+                let answer = self.service.answer(request.clone(), 2 * allowed.left());
                 let answer = timeout(allowed.left(), answer).await;
                 answer.unwrap_or(Response::Busy)
             } else {

@@ -266,7 +266,7 @@ impl KvService {
                 Ok(()) => {
                     let grows = ops.iter().any(Op::stores);
                     let command = Command::Write { shard, seq, ops };
-                    self.write_in_turn(Cow::Owned(command), grows, deadline, watch)
+                    self.write_in_turn(Cow::Owned(command), grows, (deadline, deadline / 2), watch)
                         .await
                 }
                 Err(reason) => self.too_large(reason),

@@ -221,7 +221,9 @@ impl KvService {
         let operation = Operation::begin(self.replica.measures(), None, Kind::Write, shard);
         let served = match waits {
             true => {
-                self.write_in_turn(command, grows, deadline, operation.watch())
+                // Nobody repeats it, so it keeps only the time for its commit.
+                let times = (deadline, deadline - deadline / 8);
+                self.write_in_turn(command, grows, times, operation.watch())
                     .await
             }
             false => {

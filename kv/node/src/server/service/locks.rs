@@ -36,12 +36,13 @@ fn lists_locks(step: &Step) -> bool {
 }
 
 impl KvService {
-    /// Like [`KvService::write`]. A write that meets a lock is proposed again in its turn.
+    /// Like [`KvService::write`]. A write that meets a lock is proposed again in its turn, if that
+    /// comes within its `patience`.
     pub(super) async fn write_in_turn(
         &self,
         mut command: Cow<'_, Command>,
         grows: bool,
-        deadline: Duration,
+        (deadline, patience): (Duration, Duration),
         watch: &Stopwatch,
     ) -> Served {
         let (start, mut left, mut _place) = (now(), deadline, None);
@@ -58,7 +59,7 @@ impl KvService {
             };
             let shard = again.changes().unwrap_or_default();
             let place = _place.insert(self.wakeup.lock_queue().join(shard, keys, intent));
-            if !Box::pin(place.turn(start + deadline / 2)).await {
+            if !Box::pin(place.turn(start + patience)).await {
                 return Response::Busy.into();
             }
             (command, left) = (Cow::Owned(*again), deadline.saturating_sub(start.elapsed()));
