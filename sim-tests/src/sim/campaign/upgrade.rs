@@ -30,6 +30,13 @@ pub(super) async fn from_the_first_release(cluster: &KvCluster) {
         }
     };
     cluster.nodes.run(delete).await;
+    let risen = async {
+        while cluster.level(1, 1).await != Some(LEVEL) {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let risen = tokio::time::timeout(LIMIT, risen).await;
+    risen.expect("I17: the converted group does not take the level of the cluster");
 }
 
 /// Starts all servers with this build. Those with a damaged disk get an empty one and are to be
