@@ -205,15 +205,11 @@ impl Drawing {
                 (least * usual).isqrt()
             };
             // Two transactions at a time, or one key for each step of a scan, do not serve six
-            // teams in time. Nor do hundreds of slow log entries for the values of one round.
-            let crowd = &self.options.crowd;
-            let teams = crowd.teams as usize;
+            // teams in time.
+            let teams = self.options.crowd.teams as usize;
             let least = match threshold {
                 Threshold::Records => least.max(2 * teams),
                 Threshold::ScanKeys => least.max(teams * teams),
-                Threshold::SliceBytes if self.holds_locks_long(crowd) => {
-                    least.max(crowd.width * crowd.round_ops as usize / 32)
-                }
                 _ => least,
             };
             let value = least << self.draw.pick(&[0, 0, 1, 2, 4]);

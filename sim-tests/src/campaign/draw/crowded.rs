@@ -375,8 +375,9 @@ impl Drawing {
                 |fault: &Fault| matches!(fault, Fault::Barrage(_) | Fault::Wander { .. });
             let is_storm = self.events.iter().any(|event| is_endless(&event.fault));
             crowd.width = self.draw.pick(&[8, 8, 8, 40, 40, 230, 230, 230, 300, 6000]);
-            // Fewer clients fit then.
-            let is_slow = self.holds_locks_long(&crowd);
+            // Slow links, slow disks and long values hold locks longer, so fewer clients fit.
+            let options = &self.options;
+            let is_slow = options.latency_ms.1 > 2 || options.disk_us.1 > 500 || crowd.width > 1000;
             (crowd.teams, crowd.ops) = match is_storm {
                 true => (self.draw.pick(&[1, 1, 2]), 2000),
                 false if is_slow => (self.draw.pick(&[1, 2, 3]), 2000),
@@ -397,10 +398,5 @@ impl Drawing {
             crowd.width = crowd.width.max(230);
         }
         self.options.crowd = crowd;
-    }
-
-    /// Slow links, slow disks and long values do that.
-    pub(super) fn holds_locks_long(&self, crowd: &Crowd) -> bool {
-        self.options.latency_ms.1 > 2 || self.options.disk_us.1 > 500 || crowd.width > 1000
     }
 }
