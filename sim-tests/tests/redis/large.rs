@@ -385,3 +385,40 @@ async fn a_scan_waits_for_the_locks_of_its_own_database_only() {
     })
     .await;
 }
+
+#[simulated::test]
+async fn the_cluster_port_waits_for_a_lock_for_more_than_half_of_its_time() {
+    let cluster = groups(2).await;
+    let [low, high] = two_keys(&cluster).await;
+    let group = cluster.config().await.shards[0].expect("it is served");
+    let address = redis_address(RedisPort::Cluster, group, cluster.leader(group).await);
+    let test = async move {
+        Threshold::SliceBytes.lower(64);
+        let behind = async |line: String| {
+            let mut own = Connection::open(&address).await.expect("it is open");
+            sleep(Duration::from_millis(200)).await;
+            let began = world::clock::now();
+            let reply = ask(&mut own, &line).await;
+            assert!(!matches!(reply, Reply::Error(_)), "{line}: {reply:?}");
+            began.elapsed()
+        };
+        // Each write holds its locks a little longer than the last.
+        let (mut writer, mut bytes) = (proxy(1).await, 4000);
+        loop {
+            let long = format!("mset {low} {0} {high} {0}", "v".repeat(bytes));
+            let (_, read, write) = futures_util::future::join3(
+                ask(&mut writer, &long),
+                behind(format!("strlen {low}")),
+                behind(format!("set {low} short")),
+            )
+            .await;
+            if read.min(write) > Duration::from_millis(2200) {
+                break;
+            }
+            bytes += bytes / 5;
+            assert!(bytes < 1 << 20, "nobody waits for the locks");
+        }
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
