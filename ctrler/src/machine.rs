@@ -46,7 +46,7 @@ use world::{Event, Site, observe};
 ///
 /// The level of the controllers is that of the cluster, so it also rises when only groups gain
 /// something.
-pub const LEVEL: u32 = 5;
+pub const LEVEL: u32 = 6;
 
 /// The query for the level. The reply is an `Option<u32>`, `None` before the bootstrap. No
 /// [`Request`] has these bytes.

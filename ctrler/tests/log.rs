@@ -160,7 +160,7 @@ fn two_replicas_agree_on_every_reply_and_row() {
 /// adds its digests here, and none is ever changed.
 #[test]
 fn a_log_has_the_same_effect_in_every_build() {
-    assert_eq!(LEVEL, 5, "a level that is released adds its digests here");
+    assert_eq!(LEVEL, 6, "a level that is released adds its digests here");
     let digests = |level| {
         let (mut state, mut answers) = (StateMachine::not_bootstrapped(), Rows::in_memory());
         for (place, command) in log(1, level).iter().enumerate() {

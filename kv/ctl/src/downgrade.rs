@@ -49,6 +49,7 @@ pub fn downgrade(flags: &Downgrade, io: &mut Io<'_>) -> Result<(), Failure> {
             let advice = match level {
                 3 => "0.3.0 starts on it without a conversion",
                 4 => "0.4.0 starts on it without a conversion",
+                5 => "0.5.0 starts on it without a conversion",
                 _ => "there is no way back after `kvctl upgrade finish`",
             };
             return Err(Failure::no(format!(

@@ -3,8 +3,8 @@
 //! Level 3 keeps times of day, gives absent keys a version, empties a shard in one write, and
 //! replaces a HyperLogLog as a whole. A group at level 2 gets each command in its older form.
 //!
-//! Levels up to 4 are released: what their entries do never changes. New commands, new options and
-//! corrected results take level 5.
+//! Levels up to 5 are released: what their entries do never changes. New commands, new options and
+//! corrected results take level 6.
 
 /// The highest level.
-pub const NEWEST: u32 = 5;
+pub const NEWEST: u32 = 6;

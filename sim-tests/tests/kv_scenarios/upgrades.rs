@@ -78,6 +78,11 @@ async fn a_cluster_of_level_4_can_go_back_until_the_upgrade_is_finished() {
     back_and_forth(cluster_of_level(4).await, 4).await;
 }
 
+#[simulated::test]
+async fn a_cluster_of_level_5_can_go_back_until_the_upgrade_is_finished() {
+    back_and_forth(cluster_of_level(5).await, 5).await;
+}
+
 async fn cluster_of_level(level: u32) -> KvCluster {
     let options = KvOptions {
         groups: 2,

@@ -264,7 +264,7 @@ fn redis_commands_do_at_level_2_what_they_always_did() {
 #[test]
 fn a_log_does_at_level_2_what_it_always_did() {
     assert_eq!(
-        LEVEL, 5,
+        LEVEL, 6,
         "a level that is released adds its own log to `fixed_log`"
     );
     let digests = [drawn(), limits(), sessions(), full_table()].map(|run| run.digests());

@@ -21,7 +21,7 @@ impl Drawing {
         }
         self.options.families.push("upgrade".to_owned());
         self.options.previous_release = true;
-        self.options.previous_level = self.draw.pick(&[2, 3, 4]);
+        self.options.previous_level = self.draw.pick(&[2, 3, 4, 5]);
         // Nobody checks the builds of a group that is outside the cluster when its level rises.
         self.options.joined = self.options.groups;
         self.events
