@@ -5,6 +5,18 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+/// How a command has ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum End {
+    /// It may take effect at any time after its call, or never.
+    #[default]
+    Unknown,
+    /// Its client was told that it has had no effect.
+    Refused,
+    /// It was answered at this time (µs).
+    Done(u64),
+}
+
 /// Characters shown of a key or value.
 const SHOWN: usize = 120;
 

@@ -18,8 +18,8 @@
 //! - [`campaign`]: plans of random faults as plain data: the kinds of faults, how a seed draws
 //!   them, the record of a run, and the coverage marks that runs must hit.
 //! - [`history`] and [`linear`]: the operations of the clients, and the linearizability checker
-//!   that judges them. [`digest`] keeps long values out of its states. [`serial`] judges
-//!   transactions, [`delivery`] subscribers, and [`keyspace`] all that a crowd of clients sees.
+//!   that judges them. [`digest`] keeps long values out of its states. [`keyspace`] judges all that
+//!   a crowd of clients sees.
 //! - [`report`]: everything about a failing run: the command that replays it, a minimised plan, the
 //!   timeline, and the first difference between two runs.
 //!
@@ -43,7 +43,6 @@
 pub mod campaign;
 #[cfg(madsim)]
 pub mod configs;
-pub mod delivery;
 pub mod digest;
 pub mod history;
 pub mod keyspace;
@@ -56,7 +55,6 @@ pub mod packages;
 pub mod report;
 #[cfg(not(madsim))]
 pub mod runner;
-pub mod serial;
 #[cfg(madsim)]
 pub mod sim;
 

@@ -11,7 +11,7 @@
 //! The other seeds draw a *focused* plan (`focus`): a small cluster, and one kind of trouble many
 //! times over.
 //!
-//! Then any plan may get backups, further clients, soloists, fault sites, lower thresholds, and
+//! Then any plan may get backups, a crowd, soloists, fault sites, lower thresholds, and
 //! faults at coverage marks (`aimed`). Each stage draws from a generator of its own, so that a
 //! change to it leaves the others as they are.
 
@@ -71,7 +71,7 @@ pub fn plan(seed: u64) -> Plan {
     let stages: [(u64, Stage); 10] = [
         (0x4241_434b, Drawing::backups),
         (0x5354_4f52, Drawing::stores),
-        (0x434c_4945, Drawing::further_clients),
+        (0x434c_4945, Drawing::long_pipelines),
         (0x4352_4f57, Drawing::crowd),
         (0x534f_4c4f, Drawing::soloists),
         (0x5349_5445, Drawing::sites),
@@ -145,20 +145,8 @@ impl Drawing {
         self.options.split_percent = self.draw.pick(&[0, 0, 0, 10, 40]);
     }
 
-    fn further_clients(&mut self) {
+    fn long_pipelines(&mut self) {
         self.options.long_pipelines = self.options.redis > 0 && self.draw.percent(30);
-        // Their keys only grow, and must be there in the end. A crowd has no such needs.
-        let options = &self.options;
-        if options.begins_below(4) || options.disk_kib > 0 || self.is_exact() {
-            return;
-        }
-        let share = if options.clients == 0 { 0 } else { 32 };
-        if self.draw.percent(share) {
-            self.options.transactions = self.draw.pick(&[2, 4]);
-        }
-        let is_crowded = self.options.focus == CROWDED;
-        self.options.feeds = self.draw.percent(if is_crowded { 15 } else { 20 });
-        self.options.collections = self.takes_collections() && self.draw.percent(share * 3 / 4);
     }
 
     /// Their model is of the newest level, and knows of no flush by others.
@@ -170,7 +158,7 @@ impl Drawing {
         if !is_new || stays_old || self.is_exact() || options.crowd.has(Habit::FlushAll) {
             return;
         }
-        let (busy_ms, notifies) = (self.busy_ms(), !options.feeds && self.draw.percent(30));
+        let (busy_ms, notifies) = (self.busy_ms(), self.draw.percent(30));
         let searches = self.draw.percent(50);
         let crowd = &mut self.options.crowd;
         crowd.searches = searches;

@@ -130,12 +130,6 @@ pub struct Options {
     pub deadline_ms: u64,
     /// One more client starts anew for each operation, and so opens session after session.
     pub visitor: bool,
-    /// Number of clients whose transactions span shards.
-    pub transactions: u64,
-    /// One client watches their keys, and others publish and subscribe.
-    pub feeds: bool,
-    /// Further clients use collections of every kind that only grow, with transactions and scripts.
-    pub collections: bool,
     /// Number of clients of the Redis ports. In old plans there are none.
     pub redis: u64,
     /// One more client of each Redis port sends pipelines that exceed its socket's buffers before
@@ -295,9 +289,6 @@ impl Default for Options {
             hasty: 0,
             deadline_ms: 20_000,
             visitor: false,
-            transactions: 0,
-            feeds: false,
-            collections: false,
             redis: 0,
             long_pipelines: false,
             uncommitted_kib: 0,

@@ -18,7 +18,7 @@ mod tests;
 
 pub use search::check;
 
-use crate::serial::End;
+use crate::history::End;
 use serde::{Deserialize, Serialize};
 
 /// The place of a key in its history.

@@ -1,7 +1,7 @@
 //! The keys at one moment, and what an operation does to them.
 
 use super::{Event, History, Key, Kind, Life, Op, Put, Seen, Step, Token};
-use crate::serial::End;
+use crate::history::End;
 
 /// One key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -6,7 +6,7 @@
 
 use super::model::{self, Keys};
 use super::{Event, History, Op, Seen, Token, Violation};
-use crate::serial::End;
+use crate::history::End;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::hash::{DefaultHasher, Hash, Hasher};

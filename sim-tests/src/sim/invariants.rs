@@ -69,14 +69,7 @@
 //!   `levels`, whenever a level rises.
 //! - I33: a backup that has succeeded equals one moment of the history, and a restore brings back
 //!   what it has. Checked by [`super::cuts`] and `campaign::restore`, at the end.
-//! - I34: transactions over several keys, and backups, are strictly serializable, and no lock stays
-//!   once faults end. Checked by [`super::transactions`], at the end.
-//! - I35: a watch yields the changes of its keys once and in their order, and ends only for a
-//!   reason. Checked by [`super::watchers`], at every event.
-//! - I36: so does a subscriber with the messages of a channel, while its connection lasts. Checked
-//!   by [`super::channels`], at the end.
-//! - I37: scripts and transactions over collections of every kind, and backups, are strictly
-//!   serializable. Checked by [`super::collections`], at the end.
+//! - I34 to I37 are not in use. I39 and I40 judge transactions, watches and subscribers.
 //! - I38: a blocked worker is never refused or left in doubt, and gets nothing only when its time
 //!   is over. Checked by [`super::crowd`], at every reply.
 //! - I39: all that clients see of keys, queues, deadlines and the time has one order, which keeps

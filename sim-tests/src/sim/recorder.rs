@@ -1,15 +1,12 @@
 //! Clients that record every operation in a shared history, and the judgement of that history: it
 //! is linearizable (I8), and every unique token is there exactly once (I9).
 
-use super::channels::Channels;
-use super::collections::Collections;
 use super::crowd::Rounds;
 use super::cuts::{self, Cut};
+use super::level_history::LevelHistory;
 use super::trace::now_us;
-use super::transactions::Lists;
 use crate::history::{Answer, Call, History, Operation, short};
 use crate::linear;
-use crate::serial::End;
 use bytes::Bytes;
 use kv_client::api::{Op, Outcome};
 use kv_client::{Client, CompareAndSet, WriteError};
@@ -24,13 +21,9 @@ pub struct Recorder {
     history: Arc<Mutex<History>>,
     errors: Arc<Mutex<Vec<String>>>,
     backups: Arc<Mutex<Vec<Cut>>>,
-    /// The history of transactions over several keys.
-    pub lists: Lists,
-    /// That of publishers and subscribers.
-    pub channels: Channels,
-    /// That of scripts and transactions over collections.
-    pub collections: Collections,
-    /// Those of a crowd.
+    /// When the groups were at which feature level.
+    pub levels: LevelHistory,
+    /// The histories of a crowd.
     pub rounds: Rounds,
 }
 
@@ -114,12 +107,6 @@ impl Recorder {
         all.filter(|o| o.returned.is_some()).count()
     }
 
-    /// How the operations have ended that are in other histories than [`Recorder::history`].
-    pub fn other_ends(&self) -> Vec<End> {
-        let (lists, collections) = (self.lists.ends(), self.collections.ends());
-        [lists, collections, self.channels.ends(), self.rounds.ends()].concat()
-    }
-
     /// The longest time from call to answer among the writes (or the reads), and a description of
     /// that operation.
     pub fn slowest(&self, writes: bool) -> (Duration, String) {
@@ -176,10 +163,7 @@ impl Recorder {
                 }
             }
         }
-        self.channels.judge();
-        self.collections.judge(&lock(&self.backups));
-        self.rounds.judge(&lock(&self.backups), &self.lists);
-        self.lists.judge(&lock(&self.backups));
+        self.rounds.judge(&lock(&self.backups), &self.levels);
         cuts::judge(&history, &lock(&self.backups));
         drop(history);
         self.judge_tokens();

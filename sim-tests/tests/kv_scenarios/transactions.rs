@@ -1,16 +1,19 @@
-//! Transactions over three groups, while shards move, leaders die and backups are taken (I34),
-//! with a watcher (I35) and subscribers (I36).
+//! Transactions over three groups, while shards move, leaders die and backups are taken (I39), with
+//! watchers and subscribers (I40).
 
 use bytes::Bytes;
 use kv_admin::backup::BackupOptions;
 use kv_client::step::{Step, Stepped};
 use kv_client::txn::{TxnId, claims};
 use kv_client::{Client, Op, WriteError};
+use sim_tests::campaign::crowd::{Crowd, Habit};
+use sim_tests::history::End;
+use sim_tests::keyspace::Kind;
 use sim_tests::sim::backups::Shelf;
+use sim_tests::sim::crowd::{self, Doubts};
 use sim_tests::sim::faults::between;
 use sim_tests::sim::kv_cluster::small;
 use sim_tests::sim::nodes::Launch;
-use sim_tests::sim::watchers::Watcher;
 use sim_tests::sim::{KvCluster, KvOptions, Recorder};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -33,47 +36,39 @@ async fn cluster() -> KvCluster {
     cluster
 }
 
-/// Runs `fault` again and again, until five clients have committed enough.
+/// Runs `fault` again and again, while a crowd sends transactions and scripts on keys of all kinds.
 async fn among(fault: impl AsyncFn(&KvCluster, &Recorder)) {
+    use {Habit::*, Kind::*};
     let (cluster, recorder) = (cluster().await, Recorder::default());
-    let stop = Arc::new(AtomicBool::new(false));
-    let client = || {
-        recorder
-            .lists
-            .clone()
-            .client(cluster.clone(), 20, stop.clone())
+    let crowd = Crowd {
+        teams: 1,
+        clients: 5,
+        keys: 6,
+        kinds: vec![String, String, List, SortedSet, Stream, Hash, Set],
+        habits: vec![Transactions, Scripts, Messages, Watchers, Native],
+        favourites: vec![Transactions],
+        width: 230,
+        pipeline: 1,
+        pause_ms: 60,
+        round_ops: 60,
+        ops: 600,
+        busy_ms: 300_000,
+        ..Crowd::default()
     };
-    let clients = [(); 5].map(|()| cluster.nodes.client_node().launch(client()));
-    let (listeners, node) = (
-        recorder.channels.start(&cluster, &stop),
-        cluster.nodes.client_node(),
-    );
-    let watcher = node.launch(Watcher::run(
-        cluster.clone(),
-        recorder.lists.clone(),
-        stop.clone(),
-    ));
+    let doubts = Doubts {
+        joined: 3,
+        ..Doubts::default()
+    };
+    let (rounds, levels) = (recorder.rounds.clone(), recorder.levels.clone());
+    let running = crowd::start(&cluster, &crowd, doubts, rounds, levels).await;
     let since = world::clock::now();
-    while recorder.lists.committed() < 120 {
-        assert!(
-            since.elapsed().as_secs() < 300,
-            "too few transactions commit"
-        );
+    while !running.has_ended() {
+        assert!(since.elapsed().as_secs() < 300, "the crowd does not end");
         fault(&cluster, &recorder).await;
     }
-    stop.store(true, Relaxed);
-    let watcher = watcher.await.expect("the watcher panicked");
-    for client in clients.into_iter().chain(listeners) {
-        client.await.expect("a client panicked");
-    }
-    cluster
-        .nodes
-        .run(recorder.lists.clone().last(cluster.clone()))
-        .await;
-    node.launch(watcher.finish())
-        .await
-        .expect("the watcher panicked");
-    assert!(recorder.channels.delivered() > 0);
+    let ends = recorder.rounds.ends();
+    let answered = ends.iter().filter(|end| matches!(end, End::Done(_)));
+    assert!(2 * answered.count() > ends.len(), "most commands fail");
     recorder.judge();
     cluster.nodes.finish().await;
 }

@@ -82,11 +82,9 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
         replica.log.recover_bytes = options.recover_kib << 10;
         // The client that fills disks fills half of each.
         let filler_share = if fills_disks { disk as usize / 256 } else { 0 };
-        // With feeds a shard also has each change once for each subscription, and a page has
-        // a kilobyte.
-        let has_more = options.feeds
-            || options.collections
-            || options.crowd.teams + options.crowd.soloists > 0;
+        // With a crowd, a shard also has each change once for each subscription, and a page has a
+        // kilobyte.
+        let has_more = options.crowd.teams + options.crowd.soloists > 0;
         let least = if has_more { 2048 } else { 512 };
         replica.store.chunk_bytes = match options.chunk_bytes {
             0 => (options.padding / 4).max(filler_share).max(least),

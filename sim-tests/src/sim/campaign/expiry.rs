@@ -6,7 +6,7 @@ use super::machines::Machines;
 use crate::campaign::plan::Options;
 use crate::history::Call;
 use crate::sim::redis::recording::RecordingRedis;
-use crate::sim::{RedisPort, channels, crowd};
+use crate::sim::{RedisPort, crowd};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::slot;
@@ -105,8 +105,8 @@ async fn living(machines: &Machines) -> Option<Vec<Bytes>> {
         machines.cluster.client(),
         Vec::from_iter(scanner.scan(1000).await.ok()?),
     );
-    let others = [channels::DATABASE, kv_redis::database::CODE];
-    for database in (1..crowd::DATABASES).chain(crowd::ASIDE).chain(others) {
+    let code = [kv_redis::database::CODE];
+    for database in (1..crowd::DATABASES).chain(crowd::ASIDE).chain(code) {
         let mut pages = client.keys(b"").in_database(database);
         while let Some(page) = pages.next().await.ok()? {
             all.extend(page);

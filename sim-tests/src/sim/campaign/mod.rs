@@ -170,7 +170,7 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
             );
         });
     }
-    observed.recorder.lists.follow_levels();
+    observed.recorder.levels.follow();
     super::inside::install(options.skew_ms > 0);
     view::install(cluster.nodes.clone());
     network::install();
@@ -291,7 +291,7 @@ async fn converge(
         task.abort();
     }
     liveness::quiet(&machines, &plan.options, &recorder).await;
-    if plan.options.old_member && (plan.options.collections || plan.options.crowd.teams > 0) {
+    if plan.options.old_member && plan.options.crowd.teams > 0 {
         upgrade::install_on_old_members(&machines).await;
         liveness::quiet(&machines, &plan.options, &recorder).await;
     }
@@ -305,17 +305,6 @@ async fn converge(
     // A leader whose disk hangs deletes nothing.
     if plan.options.crowd.teams > 0 && !plan.options.core_only {
         expiry::reaps(&machines, &plan.options).await;
-    }
-    if plan.options.collections {
-        recorder.collections.end(&machines.cluster).await;
-    }
-    if plan.options.transactions > 0 {
-        recorder.lists.clone().last(machines.cluster.clone()).await;
-        if let Some((node, watcher)) = stopped.watcher {
-            node.launch(watcher.finish())
-                .await
-                .expect("the watcher panicked");
-        }
     }
     if plan.options.previous_release && !plan.options.core_only {
         upgrade::install_everywhere(&machines).await;

@@ -4,8 +4,7 @@
 use super::view;
 use crate::campaign::plan::Plan;
 use crate::campaign::record::{Band, Operation, Point, Record, Server, Summary, Violation};
-use crate::history::{Call, History, clip_bytes, short};
-use crate::serial::End;
+use crate::history::{Call, End, History, clip_bytes, short};
 use crate::sim::recorder::Recorder;
 use crate::sim::trace;
 use std::any::Any;
@@ -78,7 +77,7 @@ impl Observed {
                 *effective.entry(event.fault.name()).or_default() += u64::from(band.effective);
             }
         }
-        let (marks, others) = (trace::marks().into_iter(), self.recorder.other_ends());
+        let (marks, others) = (trace::marks().into_iter(), self.recorder.rounds.ends());
         let answered = others.iter().filter(|end| matches!(end, End::Done(_)));
         Summary {
             simulated_seconds: end_us as f64 / 1e6,

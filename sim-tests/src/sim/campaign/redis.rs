@@ -8,12 +8,12 @@ use crate::campaign::plan::{Options, Plan, Work};
 use crate::history::{Answer, Call, short};
 use crate::sim::faults::between;
 use crate::sim::kv_cluster::KvCluster;
+use crate::sim::level_history::LevelHistory;
 use crate::sim::nodes::Launch;
 use crate::sim::recorder::{Recorder, token};
 use crate::sim::redis::recording::RecordingRedis;
 use crate::sim::redis::{RedisClient, RedisPort};
 use crate::sim::trace::now_us;
-use crate::sim::transactions::Lists;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub(super) fn start(
         let (options, stop) = (plan.options.clone(), stop.clone());
         cluster.nodes.client_node().launch(async move {
             let redis = recorder.redis(cluster.redis(port), NUMBER + n, fast_clocks);
-            run(redis, (options, recorder.lists), NUMBER + n, stop).await;
+            run(redis, (options, recorder.levels), NUMBER + n, stop).await;
         })
     };
     let mut clients: Vec<_> = (1..=plan.options.redis).map(start).collect();
@@ -99,7 +99,7 @@ pub(super) async fn reads_ahead(machines: &Machines, id: &str) {
 
 async fn run(
     mut redis: RecordingRedis,
-    (options, levels): (Options, Lists),
+    (options, levels): (Options, LevelHistory),
     number: u64,
     stop: Arc<AtomicBool>,
 ) {

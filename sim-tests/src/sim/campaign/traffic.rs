@@ -12,9 +12,7 @@ use crate::sim::crowd::{self, Doubts};
 use crate::sim::kv_cluster::KvCluster;
 use crate::sim::nodes::Launch;
 use crate::sim::recorder::Recorder;
-use crate::sim::watchers::Watcher;
 use ctrler_client::config::{GroupId, ShardId};
-use madsim::runtime::NodeHandle;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -44,8 +42,6 @@ pub(super) struct Traffic {
     asking: Vec<JoinHandle<()>>,
     untouched: JoinHandle<()>,
     redis: Vec<JoinHandle<()>>,
-    transactions: Vec<JoinHandle<()>>,
-    watcher: Option<(NodeHandle, JoinHandle<Watcher>)>,
 }
 
 /// Traffic that has stopped, and has something left to do in the healed cluster.
@@ -53,7 +49,6 @@ pub(super) struct Stopped {
     pub(super) resting: Resting,
     pub(super) crowd: crowd::Running,
     pub(super) disk_filler: DiskFiller,
-    pub(super) watcher: Option<(NodeHandle, Watcher)>,
 }
 
 impl Traffic {
@@ -61,14 +56,8 @@ impl Traffic {
     /// since finding a shard for the first time needs the controllers.
     pub(super) async fn start(cluster: &KvCluster, plan: &Plan, recorder: &Recorder) -> Traffic {
         let options = &plan.options;
-        if options.feeds && !doubts(plan).older_level {
-            cluster
-                .nodes
-                .run(recorder.channels.clone().notify(cluster.clone()))
-                .await;
-        }
-        let records = (recorder.rounds.clone(), recorder.lists.clone());
-        let crowd = crowd::start(cluster, &options.crowd, doubts(plan), records).await;
+        let (rounds, levels) = (recorder.rounds.clone(), recorder.levels.clone());
+        let crowd = crowd::start(cluster, &options.crowd, doubts(plan), rounds, levels).await;
         let clients = Clients::start(cluster, options, recorder.clone());
         let disk_filler = DiskFiller::new(cluster.clone(), options, recorder.clone());
         let filling = disk_filler.clone().run(clients.stop.clone());
@@ -92,33 +81,9 @@ impl Traffic {
         );
         let untouched = cluster.nodes.client_node().launch(untouched);
         let _ = reached.await;
-        let mut redis = redis::start(cluster, plan, recorder, &clients.stop);
-        if options.collections {
-            redis.extend(recorder.collections.start(cluster, 500, &clients.stop));
-        }
-        if options.feeds {
-            redis.extend(recorder.channels.start(cluster, &clients.stop));
-        }
-        let watcher = (options.feeds && options.transactions > 0).then(|| {
-            let node = cluster.nodes.client_node();
-            let task = node.launch(Watcher::run(
-                cluster.clone(),
-                recorder.lists.clone(),
-                clients.stop.clone(),
-            ));
-            (node, task)
-        });
-        let transact = |_| {
-            let client = recorder
-                .lists
-                .clone()
-                .client(cluster.clone(), 300, clients.stop.clone());
-            cluster.nodes.client_node().launch(client)
-        };
+        let redis = redis::start(cluster, plan, recorder, &clients.stop);
         Traffic {
             crowd,
-            transactions: (0..options.transactions).map(transact).collect(),
-            watcher,
             newest,
             spared,
             clients,
@@ -144,21 +109,13 @@ impl Traffic {
         for client in self.redis {
             client.await.expect("a Redis client panicked");
         }
-        for client in self.transactions {
-            client.await.expect("a client of transactions panicked");
-        }
         for asker in self.asking {
             asker.await.expect("a client of the controllers panicked");
         }
-        let watcher = match self.watcher {
-            Some((node, task)) => Some((node, task.await.expect("the watcher panicked"))),
-            None => None,
-        };
         Stopped {
             resting,
             crowd: self.crowd,
             disk_filler: self.disk_filler,
-            watcher,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::line::Line;
 use super::scene::{Scene, User};
-use crate::serial::End;
+use crate::history::End;
 use crate::sim::RedisPort;
 use kv_redis::Reply;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 use super::chance::pick;
 use super::scene::{ASIDE, Scene};
 use super::words::{strings, words};
-use crate::serial::End;
+use crate::history::End;
 use crate::sim::faults::between;
 use bytes::Bytes;
 use kv_redis::Reply;

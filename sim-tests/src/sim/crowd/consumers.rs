@@ -5,7 +5,7 @@ use super::chance::pick;
 use super::line::{Line, encoded};
 use super::scene::{ASIDE, Scene, User};
 use super::words::{strings, words};
-use crate::serial::End;
+use crate::history::End;
 use crate::sim::RedisPort;
 use crate::sim::conditions::{Wait, was_calm, was_touched};
 use crate::sim::faults::between;

@@ -5,7 +5,7 @@
 use super::chance::{one_in, pick};
 use super::scene::{ASIDE, Scene};
 use super::words::{strings, words};
-use crate::serial::End;
+use crate::history::End;
 use crate::sim::conditions::Wait;
 use crate::sim::faults::between;
 use bytes::Bytes;

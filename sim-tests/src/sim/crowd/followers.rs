@@ -100,6 +100,7 @@ impl Watcher {
                     sleep(between(0, 300)).await;
                     let cursor = watch.cursor().to_string().parse().expect("I40: a cursor");
                     let resumed = client.watch(watched.clone().after(cursor)).await;
+                    world::mark!("campaign: a watch continues at its cursor");
                     resumed.map(|resumed| watch = resumed)
                 }
                 false => match timeout(LOOK, watch.next()).await {
@@ -194,6 +195,7 @@ async fn listen(scene: Arc<Scene>, round: Arc<Round>, channel: Key, mut line: Li
         server: None,
     };
     while let Some(message) = line.reply(unbounded, |_| false).await {
+        world::mark!("campaign: a subscriber gets a message");
         let text = strings(&message).pop().expect("I40: a message");
         round.hear(channel, Event::Put(Some(round.names.tokens(text))));
     }

@@ -4,7 +4,7 @@
 use super::chance::one_in;
 use super::line::Line;
 use super::scene::{Scene, User};
-use crate::serial::End;
+use crate::history::End;
 use crate::sim::RedisPort;
 use crate::sim::conditions::was_calm;
 use crate::sim::faults::between;

@@ -5,7 +5,7 @@ use super::chance::{one_in, pick};
 use super::line::{Line, encoded};
 use super::scene::{Scene, User};
 use super::words::{strings, words};
-use crate::serial::End;
+use crate::history::End;
 use crate::sim::RedisPort;
 use crate::sim::conditions::{Wait, has_overflowed, was_calm};
 use crate::sim::faults::between;

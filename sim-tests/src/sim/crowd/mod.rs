@@ -41,8 +41,8 @@ pub use round::{Doubts, Rounds};
 pub use scene::{ASIDE, DATABASES};
 
 use super::faults::between;
+use super::level_history::LevelHistory;
 use super::trace::now_us;
-use super::transactions::Lists;
 use super::{KvCluster, RedisPort};
 use crate::campaign::crowd::{Crowd, Habit};
 use chance::{one_in, pick};
@@ -66,6 +66,11 @@ impl Running {
         let _ = self.0.clone().changed().await;
     }
 
+    /// Whether its last round is closed.
+    pub fn has_ended(&self) -> bool {
+        self.0.has_changed().is_err()
+    }
+
     /// If it holds dialogues, holds all of them once more.
     pub async fn hold_all_dialogues(&self) {
         if let Some(scene) = self.1.as_ref().filter(|it| it.has(Habit::Dialogues)) {
@@ -79,14 +84,15 @@ pub async fn start(
     cluster: &KvCluster,
     crowd: &Crowd,
     doubts: Doubts,
-    records: (Rounds, Lists),
+    rounds: Rounds,
+    levels: LevelHistory,
 ) -> Running {
     #[expect(clippy::disallowed_methods, reason = "one task waits")]
     let (alive, running) = watch::channel(());
     if crowd.teams + crowd.soloists == 0 {
         return Running(running, None);
     }
-    let scene = Arc::new(Scene::new(cluster, crowd, doubts, records).await);
+    let scene = Arc::new(Scene::new(cluster, crowd, doubts, rounds, levels).await);
     let alive = Arc::new(alive);
     for number in 0..crowd.teams {
         let team = team(scene.clone(), number, alive.clone());

@@ -3,14 +3,14 @@
 use super::chance::{one_in, pick};
 use super::words::Names;
 use crate::campaign::crowd::{Crowd, Habit, Style};
+use crate::history::End;
 use crate::keyspace::{
     self, Feed, History, Key, Kind, Life, Op, Put, Seen, Step, Token, Violation,
 };
-use crate::serial::End;
 use crate::sim::conditions::{CALM, Wait, was_calm};
 use crate::sim::cuts::Cut;
+use crate::sim::level_history::LevelHistory;
 use crate::sim::trace::now_us;
-use crate::sim::transactions::Lists;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use world::random::random_u64;
@@ -199,7 +199,7 @@ impl Round {
     }
 
     /// The history, with what the circumstances of each operation promise.
-    fn history(&self, rounds: &Rounds, cuts: &[Cut], levels: &Lists) -> History {
+    fn history(&self, rounds: &Rounds, cuts: &[Cut], levels: &LevelHistory) -> History {
         let state = self.state();
         let closed = state.closed.unwrap_or(u64::MAX);
         let has_level_3 = levels.is_level_3_since(self.opened);
@@ -505,7 +505,7 @@ impl Rounds {
     ///
     /// # Panics
     /// When no order explains the replies (I39), or not the events and messages too (I40).
-    pub fn judge(&self, cuts: &[Cut], levels: &Lists) {
+    pub fn judge(&self, cuts: &[Cut], levels: &LevelHistory) {
         for round in lock(&self.all).iter() {
             let names = &round.names;
             match keyspace::check(&round.history(self, cuts, levels)) {

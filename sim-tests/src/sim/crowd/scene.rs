@@ -4,9 +4,9 @@ use super::chance::{one_in, pick};
 use super::round::{Doubts, PREFIX, Rounds};
 use crate::campaign::crowd::{Crowd, Habit};
 use crate::sim::conditions::{self, Wait};
+use crate::sim::level_history::LevelHistory;
 use crate::sim::redis::command;
 use crate::sim::trace::now_us;
-use crate::sim::transactions::Lists;
 use crate::sim::{KvCluster, RedisPort};
 use ctrler_client::config::GroupId;
 use ctrler_client::users::{self, Users};
@@ -51,7 +51,7 @@ pub(super) struct Scene {
     pub(super) doubts: Doubts,
     pub(super) rounds: Rounds,
     /// Knows since when all groups have level 3.
-    pub(super) levels: Lists,
+    pub(super) levels: LevelHistory,
     servers: Vec<Server>,
     favourite: Server,
     /// When it stops to begin rounds (µs).
@@ -64,7 +64,8 @@ impl Scene {
         cluster: &KvCluster,
         crowd: &Crowd,
         doubts: Doubts,
-        (rounds, levels): (Rounds, Lists),
+        rounds: Rounds,
+        levels: LevelHistory,
     ) -> Scene {
         if crowd.has(Habit::Users) {
             cluster.nodes.run(add_users(cluster.clone())).await;

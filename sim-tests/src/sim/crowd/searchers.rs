@@ -5,7 +5,7 @@
 use super::chance::{one_in, pick};
 use super::scene::Scene;
 use super::words::{strings, words};
-use crate::serial::End;
+use crate::history::End;
 use crate::sim::faults::between;
 use futures_util::future::{join_all, join3};
 use kv_redis::Reply;

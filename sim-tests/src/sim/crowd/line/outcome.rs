@@ -1,8 +1,8 @@
 //! Reads from a reply what has become of a request.
 
 use super::{Line, Request, Way};
+use crate::history::End;
 use crate::keyspace::{Seen, Step};
-use crate::serial::End;
 use crate::sim::conditions::{was_calm, was_touched};
 use crate::sim::crowd::scene::{Scene, User};
 use crate::sim::crowd::words::{Names, strings};

@@ -15,7 +15,7 @@ use super::chance::{one_in, pick};
 use super::line::{LOOK, Line};
 use super::round::PREFIX;
 use super::scene::{NOTIFIED, Scene, User};
-use crate::serial::End;
+use crate::history::End;
 use crate::sim::RedisPort;
 use crate::sim::conditions::{Wait, has_overflowed, was_any_touched, was_calm};
 use crate::sim::faults::between;

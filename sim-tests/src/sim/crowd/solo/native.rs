@@ -3,7 +3,7 @@
 use super::super::chance::{one_in, pick};
 use super::Soloist;
 use super::unit::{Command, Unit, Wrapping};
-use crate::serial::End;
+use crate::history::End;
 use crate::sim::conditions::was_calm;
 use crate::sim::trace::now_us;
 use bytes::Bytes;
