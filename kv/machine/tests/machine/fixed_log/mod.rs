@@ -1,5 +1,5 @@
 //! A fixed log with every logged command of a release does what it did there: in 0.3.0 at feature
-//! level 3, and in 0.4.0 at level 4.
+//! level 3, in 0.4.0 at level 4, and in 0.5.0 at level 5.
 //!
 //! `level-N.bin` has the entries as that release encoded them. `level-N.txt` has a line for each:
 //! the digests of all rows and of the reply on that release, the entry's level, and the beginnings
@@ -11,20 +11,12 @@ mod source;
 mod variants;
 
 use groups::{Entry, Groups};
-use kv_machine::backup;
 use kv_machine::command::Command;
-use kv_machine::index;
-use kv_machine::record::{Record, Value};
-use kv_redis::collection::Content;
-use kv_redis::commands::keys::RestoreCollection;
 use kv_redis::table::{self, Action};
-use kv_wire::step::{Ending, Step};
-use kv_wire::txn::TxnId;
-use raft::session::Seq;
 use variants::Variants;
 
 /// The level of the last release.
-const RELEASED: u32 = 4;
+const RELEASED: u32 = 5;
 
 /// The log that a release has recorded.
 struct Log {
@@ -33,98 +25,27 @@ struct Log {
     lines: &'static str,
 }
 
-const LOGS: [Log; 2] = [
+const LOGS: [Log; 3] = [
     Log {
         level: 3,
         entries: include_bytes!("level-3.bin"),
         lines: include_str!("level-3.txt"),
     },
     Log {
-        level: RELEASED,
+        level: 4,
         entries: include_bytes!("level-4.bin"),
         lines: include_str!("level-4.txt"),
+    },
+    Log {
+        level: RELEASED,
+        entries: include_bytes!("level-5.bin"),
+        lines: include_str!("level-5.txt"),
     },
 ];
 
 /// A command for each variant that no release has.
 fn later_commands() -> Vec<Command> {
-    let (home, version, secret) = (0, 1, 2);
-    let commit = Ending::Commit {
-        id: TxnId {
-            home,
-            version,
-            secret,
-        },
-        parts: Default::default(),
-        adds: true,
-    };
-    let round = |ending| Command::Step {
-        shard: home,
-        seq: None,
-        step: Step::Round(Vec::new(), ending).into(),
-    };
-    let cut = backup::Step::Cut {
-        id: 1,
-        unix_ms: 2,
-        limit_ms: 3,
-        stamp: Default::default(),
-        keep: Vec::new(),
-    };
-    let archived = backup::Step::Archived {
-        stamp: Default::default(),
-        newest_ms: None,
-        keep: Vec::new(),
-    };
-    let restore = RestoreCollection {
-        key: "k".into(),
-        payload: kv_redis::dump::write_collection(&Content::Json("1".into())),
-        lifetime: kv_redis::op::Lifetime::Unlimited,
-        replace: false,
-    };
-    let document = Record {
-        key: "k".into(),
-        version,
-        expiry: None,
-        value: Value::Head(kv_redis::Kind::Json, "head".into()),
-    };
-    let (shard, num) = (home, 2);
-    let update = |entry| index::Update {
-        key: "k".into(),
-        version: Some(version),
-        entry: Some((1, entry)),
-    };
-    let updates = [Ok("entry".into()), Err("why".into())].map(update);
-    vec![
-        Command::Index(index::Step::Install("definition".into())),
-        Command::Index(index::Step::Proceed),
-        Command::Index(index::Step::Drop(1)),
-        Command::Index(index::Step::Update(updates.into())),
-        Command::Execute {
-            shard,
-            ops: vec![kv_wire::api::Op::Redis(restore.into())],
-        },
-        Command::FreezeFor {
-            shard,
-            num,
-            turn: None,
-            level: 4,
-        },
-        Command::Backup(backup::Step::Load(backup::Load {
-            shard,
-            seq: Seq {
-                session: 1,
-                seq: 1,
-                acked: 0,
-            },
-            unix_ms: 0,
-            keep_existing: false,
-            records: vec![document],
-        })),
-        round(commit),
-        round(Ending::Effects(Box::default())),
-        Command::Backup(cut),
-        Command::Backup(archived),
-    ]
+    Vec::new()
 }
 
 impl Log {

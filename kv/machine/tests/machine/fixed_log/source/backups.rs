@@ -1,6 +1,7 @@
-//! Logs a backup of one group, and its restore into another.
+//! Logs a backup and the cuts of one group, and its restore into another.
 
 use super::recorder::{Recorder, claim, seq};
+use kv_machine::archive::Stamp;
 use kv_machine::backup::{Load, Step, Stepped};
 use kv_machine::command::{Command, LEVEL};
 use kv_machine::record::{Record, Value};
@@ -15,6 +16,7 @@ pub fn record(log: &mut Recorder) {
     log.redis(0, "del {b}sparse");
     let records = [backup(log), long_string()].concat();
     broken_holds(log);
+    cuts(log);
     log.start(4, LEVEL, &[4, 4, 19]);
     log.subscribe();
     restore(log, &records);
@@ -92,6 +94,45 @@ fn broken_holds(log: &mut Recorder) {
         }
         log.redis(0, "incr {b}k1");
         step(log, Step::Resume { id, index });
+    }
+}
+
+/// An archiver makes cuts, another takes over, and archiving ends.
+fn cuts(log: &mut Recorder) {
+    for (id, archiver) in (10..).zip([1, 1, 2, 1, 2]) {
+        let stamp = Stamp {
+            archiver,
+            step: id as u64,
+        };
+        let (unix_ms, limit_ms, keep) = (log.unix_ms(), 5000, vec![id - 1]);
+        let cut = Step::Cut {
+            id,
+            unix_ms,
+            limit_ms,
+            stamp,
+            keep,
+        };
+        let held = step(log, cut.clone());
+        step(log, cut);
+        log.redis(0, "incr {b}k1");
+        if let Stepped::Held(held) = held {
+            step(
+                log,
+                Step::Resume {
+                    id,
+                    index: held.index,
+                },
+            );
+        }
+        let (newest_ms, keep) = ((id < 14).then_some(unix_ms), vec![id]);
+        step(
+            log,
+            Step::Archived {
+                stamp,
+                newest_ms,
+                keep,
+            },
+        );
     }
 }
 

@@ -51,7 +51,7 @@ fn evictions(log: &mut Recorder) {
         ]));
         log.propose(Command::Evict(victims));
     }
-    for (database, stamp) in [(0, 1), (3, 1), (0, 99)] {
+    for (database, stamp) in [(0, 1), (3, 1), (0, 99), (0, Limit::BINDING + 1)] {
         let limit = Limit {
             stamp,
             ..Limit::default()

@@ -26,12 +26,12 @@ pub fn record(log: &mut Recorder) {
     flushes(log);
 }
 
-fn run(writes: &[&str]) -> Share {
+pub fn run(writes: &[&str]) -> Share {
     Share::Run(writes.iter().map(|write| Batch(ops(write))).collect())
 }
 
 /// Locks the keys of these requests, and executes them. `None`: the locks are refused.
-fn prepare(
+pub fn prepare(
     log: &mut Recorder,
     locker: Locker,
     requests: &str,
@@ -49,14 +49,14 @@ fn prepare(
     Some((id, scratch))
 }
 
-fn changes(scratch: Scratch<'_>, requests: &str) -> Parts {
+pub fn changes(scratch: Scratch<'_>, requests: &str) -> Parts {
     let (outcomes, parts) = scratch.execute(&ops(requests));
     assert!(!outcomes.iter().any(Outcome::fails), "{outcomes:?}");
     parts
 }
 
 /// What a script with these requests has seen and changed.
-fn effects(log: &mut Recorder, requests: &str) -> Share {
+pub fn effects(log: &mut Recorder, requests: &str) -> Box<Effects> {
     let (id, scratch) = prepare(log, Locker::Begin(1), requests).expect("free keys");
     let released = [(0, id, Notice::Abort), (1, id, Notice::Release)];
     log.propose(Command::Notices(released.into()));
@@ -70,12 +70,13 @@ fn effects(log: &mut Recorder, requests: &str) -> Share {
     let mut seen = Vec::from_iter(scratch.found().map(see));
     seen.sort_by(|a, b| a.key.cmp(&b.key));
     let (parts, adds) = (changes(scratch, requests), true);
-    Share::Effects(Box::new(Effects { seen, parts, adds }))
+    Box::new(Effects { seen, parts, adds })
 }
 
 fn shared(log: &mut Recorder) {
     let session = log.open(0);
     let script = effects(log, "append {b}ttl w; set {c}new v px 900; hset {b}h g w");
+    let script = Share::Effects(script);
     let steps = [
         Step::YieldIn(1),
         Step::Shared(vec![script.clone(), run(&["set {b}a 1", "incr {c}n"])]),

@@ -3,11 +3,13 @@
 mod backups;
 mod caches;
 mod clients;
+mod indexes;
 mod large;
 mod moves;
 mod recorder;
 mod redis;
 mod requests;
+mod rounds;
 
 pub use redis::GROUP as REDIS_GROUP;
 
@@ -25,6 +27,8 @@ fn record() {
     moves::record(log);
     large::record(log);
     caches::record(log);
+    rounds::record(log);
+    indexes::record(log);
     log.check_replay();
     log.save(&format!("{}/level-{LEVEL}", env!("CARGO_TARGET_TMPDIR")));
 }

@@ -12,7 +12,7 @@ use kv_wire::txn::Notice;
 use raft::Machine;
 
 #[derive(Clone, Copy, PartialEq)]
-enum Way {
+pub enum Way {
     Chunks,
     Rounds,
     /// In rounds, and the shard is frozen during the first.
@@ -75,6 +75,7 @@ fn to_older(log: &mut Recorder) {
         (15, "set {b}k v"),
         (16, "sadd {b}k m"),
         (17, "hsetex {b}k ex 900 fields 1 f v"),
+        (26, "json.set {b}k $ 1"),
     ] {
         log.start(group, LEVEL, &[group, group, 19]);
         log.redis(shard, request);
@@ -82,6 +83,23 @@ fn to_older(log: &mut Recorder) {
         log.twice(Command::FreezePlain { shard, num });
         let turn = None;
         log.twice(Command::FreezeOlder { shard, num, turn });
+    }
+    for (group, request) in [
+        (27, "hsetex {b}k ex 900 fields 1 f v"),
+        (28, "json.set {b}k $ 1"),
+    ] {
+        log.start(group, LEVEL, &[group, group, 19]);
+        log.redis(shard, request);
+        log.enter(num, &[19, group, 19]);
+        for level in LEAST_LEVEL..=LEVEL {
+            log.log(Command::FreezeFor {
+                shard,
+                num,
+                turn: None,
+                level,
+            });
+            log.redis(shard, "incr {b}n");
+        }
     }
 }
 
@@ -132,7 +150,7 @@ fn in_chunks(log: &mut Recorder, [old, new]: [GroupId; 2], levels: [u32; 2]) {
 }
 
 /// Moves the shard from the present group to its new owner, and goes on there.
-fn hand_over(log: &mut Recorder, num: ConfigNum, owners: [GroupId; 3], way: Way) {
+pub fn hand_over(log: &mut Recorder, num: ConfigNum, owners: [GroupId; 3], way: Way) {
     let (shard, old, new) = (0, log.group, owners[0]);
     for group in [old, new] {
         log.group = group;

@@ -5,15 +5,15 @@ use super::requests::{NOON, ops};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_machine::command::{Command, Enter};
-use kv_machine::query::Query;
+use kv_machine::query::{Answer, Query};
 use kv_machine::state::Run;
 use kv_redis::channels::{Classes, Filter, Kind};
 use kv_wire::api::{Op, Response};
 use kv_wire::feed::{Call, FeedRequest, Setting, Topic};
 use kv_wire::step::{Step, Stepped};
 use kv_wire::txn::{Claim, Look, Notice, TxnId, claims};
-use raft::Machine;
 use raft::session::Seq;
+use raft::{Machine, TypedMachine};
 use serde::de::DeserializeOwned;
 use world::codec::{decode, encode};
 
@@ -66,6 +66,14 @@ impl Recorder {
             .machine
             .read(&member.rows, time_ms, &query.to_bytes());
         decode(&answer.expect("rows in memory")).expect("an answer to it")
+    }
+
+    /// Asks what has no encoding, as the tasks of a leader do.
+    pub fn ask_typed<T: TryFrom<Answer>>(&mut self, query: &Query) -> T {
+        let (time_ms, member) = (self.time_ms(), self.member());
+        let answer = member.machine.read_typed(&member.rows, time_ms, query);
+        let answer = answer.expect("rows in memory").try_into().ok();
+        answer.expect("an answer to it")
     }
 
     fn append(&mut self, text: &str, command: Bytes) -> Bytes {
@@ -125,7 +133,7 @@ impl Recorder {
     }
 
     pub fn enter(&mut self, num: ConfigNum, owners: &[GroupId]) {
-        let uids = (1..30).map(|group: GroupId| (group, group.into()));
+        let uids = (1..40).map(|group: GroupId| (group, group.into()));
         let uids = uids.filter(|(group, _)| owners.contains(group)).collect();
         let owners = runs(owners);
         self.twice(Command::Enter(Enter { num, owners, uids }));
@@ -211,6 +219,7 @@ impl Recorder {
         self.redis(0, "del {b}gone");
         self.redis(0, "hsetex {b}fields ex 900 fields 1 f v");
         self.redis(0, "setrange {b}sparse 9000000 x");
+        self.redis(0, r#"json.set {b}j $ {"n":1%"a":[]}"#);
     }
 
     /// Reads what [`Recorder::fill`] has stored.
@@ -221,6 +230,7 @@ impl Recorder {
         );
         self.redis(0, "lrange {b}l 0 -1; hgetall {b}h; xadd {b}x * f v");
         self.redis(0, "httl {b}fields fields 1 f; strlen {b}sparse");
+        self.redis(0, "json.get {b}j");
     }
 }
 

@@ -70,6 +70,7 @@ impl Script<'_> {
         let Some(op) = parse(&words, self.log.unix_ms()) else {
             return false;
         };
+        let op = op.corrected(LEVEL);
         let keys: Vec<&str> = request.split(' ').filter(|word| is_key(word)).collect();
         for key in &keys {
             if self.forms.insert(key.to_string(), form) != Some(form) {

@@ -33,12 +33,14 @@ pub fn words(request: &str) -> Vec<Bytes> {
     let number = |text: &str| text.parse::<usize>().expect("a number");
     let mut all = Vec::new();
     for word in request.split(' ') {
-        if let Some((times, part)) = word.split_once('@') {
+        if let Some((times, part)) = word.split_once('@')
+            && let Ok(times) = times.parse::<usize>()
+        {
             let part = part.replace(',', " ");
-            all.extend((1..=number(times)).flat_map(|n| words(&part.replace('#', &n.to_string()))));
+            all.extend((1..=times).flat_map(|n| words(&part.replace('#', &n.to_string()))));
         } else {
             let (text, times) = word.split_once('^').unwrap_or((word, "1"));
-            all.push(text.repeat(number(times)).into());
+            all.push(text.replace('%', ",").repeat(number(times)).into());
         }
     }
     all
