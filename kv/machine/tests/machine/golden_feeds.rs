@@ -23,7 +23,7 @@ fn message() -> Message {
 }
 
 #[track_caller]
-fn has(value: impl serde::Serialize, bytes: &str) {
+pub(super) fn has(value: impl serde::Serialize, bytes: &str) {
     assert_eq!(hex(&value), bytes.replace(' ', ""));
 }
 

@@ -5,6 +5,7 @@ mod collections;
 mod fixed_log;
 mod golden;
 mod golden_feeds;
+mod golden_level_5;
 mod golden_redis;
 mod harness;
 mod level;
