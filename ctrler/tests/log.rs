@@ -173,6 +173,7 @@ fn a_log_has_the_same_effect_in_every_build() {
     assert_eq!(digests(2), (0x89007007558a760b, 0xf526effe312b9f36));
     assert_eq!(digests(3), (0x6368246db4e3c6b7, 0xf526effe312b9f36));
     assert_eq!(digests(4), (0x6728a5c40e1d90ff, 0xf526effe312b9f36));
+    assert_eq!(digests(5), (0x6e9e9315c2575f92, 0xf526effe312b9f36));
 }
 
 /// Controllers of different builds apply the same entry. So a build that knows a command of a

@@ -1,10 +1,11 @@
-//! Users, the autopilot's updates and cancelled moves do what they did in release 0.4.0, at feature
-//! level 4. The digests were taken from that release, and never change.
+//! Users, the autopilot's updates and cancelled moves do what they did in release 0.4.0 at feature
+//! level 4, and in 0.5.0 at level 5. The digests were taken from those releases, and never change.
 
 use crate::common::{StateMachine, group, join, leave, settled};
 use ctrler::cancel::Step;
 use ctrler::machine::{Command, CommandV1, Placement, Update};
 use ctrler_client::api::Change;
+use ctrler_client::users::patch::Patch;
 use ctrler_client::users::{Grant, Right, User, Users};
 use raft::store::Rows;
 use world::rng::Rng;
@@ -57,6 +58,23 @@ impl Run {
         self.taken[0] += u64::from(self.apply(CommandV1::Autopilot(update.into())));
     }
 
+    /// Removes a user and replaces some others, mostly in the table of the change `table`. Returns
+    /// the change that the table has afterwards.
+    fn patch(&mut self, rng: &mut Rng, table: u128) -> u128 {
+        let (after, change) = (table + u128::from(rng.below(5) / 4), table + 1);
+        let mut patch = Patch::between(&users(after, rng.below(4)), &users(change, rng.below(4)));
+        patch.by_name.insert(format!("user{}", rng.below(5)), None);
+        self.apply(CommandV1::PatchUsers(patch));
+        if after == table { change } else { table }
+    }
+
+    /// Forgets the cancelled moves of a recent configuration. Returns whether there were any.
+    fn forget(&mut self, rng: &mut Rng) -> bool {
+        let num = self.state.config(None).num.saturating_sub(rng.below(4));
+        let moves = (0..SHARDS as u32).map(|shard| (shard, num));
+        self.apply(CommandV1::ForgetCancels(moves.collect()))
+    }
+
     /// Asks to cancel a recent move, and mostly reports that it is cancelled.
     fn cancel(&mut self, rng: &mut Rng) {
         let num = self.state.config(None).num - rng.below(2);
@@ -87,7 +105,8 @@ fn users(change: u128, count: u64) -> Users {
     users
 }
 
-fn digests(restarts: bool) -> (u64, u64) {
+/// The log begins at level 4, and rises to `level` after a sixth of it.
+fn digests(level: u32, restarts: bool) -> (u64, u64) {
     let mut run = Run {
         state: StateMachine::new(SHARDS as u32),
         effects: Rows::in_memory(),
@@ -96,8 +115,13 @@ fn digests(restarts: bool) -> (u64, u64) {
     run.apply(CommandV1::Level(4));
     run.change(join(&[1]));
     run.change(join(&[2]));
-    let (rng, mut table) = (&mut Rng::new(4), 0);
-    for _ in 0..600 {
+    let (rng, mut table, mut forgotten) = (&mut Rng::new(4), 0, 0);
+    for turn in 0..600 {
+        if level >= 5 && turn >= 100 && turn % 4 == 0 {
+            run.apply(CommandV1::Level(level));
+            table = run.patch(rng, table);
+            forgotten += u32::from(run.forget(rng));
+        }
         let (id, latest) = (1 + rng.below(6), run.state.config(None).num);
         match rng.below(8) {
             0 => run.change(join(&[id])),
@@ -119,12 +143,26 @@ fn digests(restarts: bool) -> (u64, u64) {
         }
     }
     assert!(run.taken.iter().all(|n| *n > 30), "{:?}", run.taken);
+    assert!(level < 5 || forgotten > 5, "{forgotten}");
     (run.state.rows.digest(), run.effects.digest())
 }
 
 #[test]
 fn the_commands_of_level_4_do_what_they_did_in_the_release() {
     for restarts in [false, true] {
-        assert_eq!(digests(restarts), (0xd9dc08e8f88d09c1, 0x3cb54a1520faa58b));
+        assert_eq!(
+            digests(4, restarts),
+            (0xd9dc08e8f88d09c1, 0x3cb54a1520faa58b)
+        );
+    }
+}
+
+#[test]
+fn the_commands_of_level_5_do_what_they_did_in_the_release() {
+    for restarts in [false, true] {
+        assert_eq!(
+            digests(5, restarts),
+            (0xa6f92eb1b17dde80, 0xb8641a9d46d32aa5)
+        );
     }
 }
