@@ -20,6 +20,7 @@ use commands::unexpected;
 use ctrler_client::config::Config;
 use kv_engine::timeouts::CommandTime;
 use kv_engine::{Caller, Cluster, Engine, Port, Settings, Write};
+use kv_wire::activity::Activity;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::capacity::Size;
 use kv_wire::limits;
@@ -317,7 +318,10 @@ impl Client {
             return Ok(Vec::new());
         }
         let count = ops.len();
-        let outcomes = self.write(ops).await?;
+        let span = world::span!(&Activity::Write(ops.clone()));
+        let outcomes = self.write(ops).await;
+        span.end(&outcomes);
+        let outcomes = outcomes?;
         if outcomes.len() != count {
             let reason = format!("{} outcomes for {count} operations", outcomes.len());
             return Err(WriteError::Unknown(reason));

@@ -143,7 +143,9 @@ pub use kv_wire::feed::{Event, TransactionId};
 #[doc(inline)]
 pub use kv_wire::{Op, Outcome, ShardSize, api, slot};
 #[doc(hidden)]
-pub use kv_wire::{capacity, execute, feed, per_shard, question, round, status_wire, step};
+pub use kv_wire::{
+    activity, capacity, execute, feed, per_shard, question, round, status_wire, step,
+};
 
 #[doc(hidden)]
 pub mod txn {

@@ -3,6 +3,7 @@
 //!
 //! The state machine and those who send to it share this crate. Programs use `kv-client`.
 
+pub mod activity;
 pub mod api;
 pub mod capacity;
 pub mod execute;

@@ -3,8 +3,10 @@
 //! In production all of it compiles to nothing.
 
 mod event;
+mod span;
 
 pub use event::{Event, Members, Ownership, Size, Start, VoteRequest};
+pub use span::{Outcome, Span};
 
 /// The node on which an event happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -61,11 +63,11 @@ macro_rules! check {
 }
 
 /// Shows a value to the harness, which knows its type: `world::show!(&value)`. It is evaluated only
-/// where the harness [looks inside](is_looking).
+/// where the harness [looks inside](is_looking) or [records](is_recording).
 #[macro_export]
 macro_rules! show {
     ($value:expr) => {
-        if $crate::observe::is_looking() {
+        if $crate::observe::is_looking() || $crate::observe::is_recording() {
             $crate::observe::shown($value);
         }
     };
@@ -85,6 +87,15 @@ macro_rules! perhaps {
 pub fn is_looking() -> bool {
     #[cfg(madsim)]
     return sink::is_looking();
+    #[cfg(not(madsim))]
+    false
+}
+
+/// Whether a harness records what is [shown](crate::show), and [spans](crate::span).
+#[inline(always)]
+pub fn is_recording() -> bool {
+    #[cfg(madsim)]
+    return sink::recorder().is_some();
     #[cfg(not(madsim))]
     false
 }
@@ -119,20 +130,34 @@ pub fn up_to(most: std::time::Duration) -> std::time::Duration {
 /// The harness's end: receives events and counts marks.
 #[cfg(madsim)]
 pub mod sink {
-    use super::{Event, Site};
-    use std::cell::RefCell;
+    use super::{Event, Outcome, Site};
+    use std::any::Any;
+    use std::cell::{Cell, RefCell};
     use std::collections::BTreeMap;
+
+    /// Keeps the trace of a run. It must not change the run.
+    pub trait Recorder {
+        /// Takes a value that is shown.
+        fn shown(&self, value: &dyn Any);
+        /// Takes the name of a fault site that fires.
+        fn fired(&self, site: &'static str);
+        /// Begins a span, and returns its number. `None`: it is not recorded.
+        fn begin(&self, value: &dyn Any) -> Option<u64>;
+        /// Ends a span. One that was dropped has no outcome.
+        fn end(&self, span: u64, outcome: Option<&dyn Outcome>);
+    }
 
     type Listener = Box<dyn FnMut(Site, Event)>;
 
     type Trigger = Box<dyn FnMut(&'static str)>;
 
-    type Looker = Box<dyn FnMut(&dyn std::any::Any)>;
+    type Looker = Box<dyn FnMut(&dyn Any)>;
 
     type Sites = Box<dyn FnMut(&'static str) -> bool>;
 
     thread_local! {
         static LOOKER: RefCell<Option<Looker>> = const { RefCell::new(None) };
+        static RECORDER: Cell<Option<&'static dyn Recorder>> = const { Cell::new(None) };
         static SITES: RefCell<Option<Sites>> = const { RefCell::new(None) };
         static TRIGGER: RefCell<Option<Trigger>> = const { RefCell::new(None) };
         static LISTENER: RefCell<Option<Listener>> = const { RefCell::new(None) };
@@ -154,6 +179,15 @@ pub mod sink {
         LOOKER.set(looker);
     }
 
+    /// Sets (or removes) the recorder. Checks do not run for its sake.
+    pub fn record(recorder: Option<&'static dyn Recorder>) {
+        RECORDER.set(recorder);
+    }
+
+    pub(super) fn recorder() -> Option<&'static dyn Recorder> {
+        RECORDER.get().filter(|_| !std::thread::panicking())
+    }
+
     /// Sets (or removes) what decides whether a fault site fires. One that does counts as a mark.
     pub fn at_sites(sites: Option<Sites>) {
         SITES.set(sites);
@@ -169,13 +203,15 @@ pub mod sink {
         LOOKER.try_with(has_one).unwrap_or(false) && !std::thread::panicking()
     }
 
-    pub(super) fn shown(value: &dyn std::any::Any) {
+    pub(super) fn shown(value: &dyn Any) {
+        recorder().inspect(|recorder| recorder.shown(value));
         LOOKER.with_borrow_mut(|looker| looker.as_mut().map(|look| look(value)));
     }
 
     pub(super) fn fires(name: &'static str) -> bool {
         let fires = SITES.with_borrow_mut(|sites| sites.as_mut().is_some_and(|fires| fires(name)));
         if fires {
+            recorder().inspect(|recorder| recorder.fired(name));
             marked(name);
         }
         fires

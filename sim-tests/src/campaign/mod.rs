@@ -11,4 +11,5 @@ pub mod marks;
 pub mod plan;
 pub mod record;
 pub mod sites;
+pub mod span;
 mod target;

@@ -4,6 +4,7 @@
 #[cfg(test)]
 pub(crate) mod demo;
 pub mod divergence;
+pub mod keys;
 pub mod minimise;
 mod options;
 mod replay;

@@ -4,6 +4,7 @@
 //! Scenarios in `tests/` build a [`KvCluster`] or a [`RaftCluster`] and break it step by step;
 //! [`campaign`] runs a drawn plan of faults against a whole cluster.
 
+pub mod activity;
 pub mod archives;
 pub mod autopilot;
 pub mod backups;

@@ -1,6 +1,7 @@
 //! The machines of a simulation. Each has an address, a disk that outlives its process, and a
 //! program; any of them can be killed, paused, or cut off from others.
 
+use super::activity;
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId as SimNode;
@@ -66,6 +67,7 @@ impl Nodes {
     pub fn add(&self, name: &str, ip: Ipv4Addr, options: SimDiskOptions, program: Program) -> Key {
         let handle = Handle::current();
         let node = handle.create_node().name(name).ip(IpAddr::V4(ip)).build();
+        activity::name(node.id(), name, ip);
         let mut machines = lock(&self.machines);
         let key = Key(machines.len());
         let seed = handle
@@ -90,11 +92,10 @@ impl Nodes {
         *clients += 1;
         let ip = Ipv4Addr::new(10, 99, (*clients >> 8) as u8, *clients as u8);
         let name = format!("client-{clients}");
-        Handle::current()
-            .create_node()
-            .name(name)
-            .ip(IpAddr::V4(ip))
-            .build()
+        let handle = Handle::current();
+        let node = handle.create_node().name(&name).ip(IpAddr::V4(ip)).build();
+        activity::name(node.id(), &name, ip);
+        node
     }
 
     /// Runs a task on the one machine that is kept for questions to servers.
@@ -131,6 +132,7 @@ impl Nodes {
         let handle = Handle::current();
         handle.kill(machine.sim);
         handle.restart(machine.sim);
+        activity::fault(machine.sim, "its process starts");
         let (shutdown, asked) = oneshot::channel();
         let program = (machine.program)(
             machine.disk.disk(),
@@ -157,6 +159,7 @@ impl Nodes {
         // The disk fails first, so that nothing the dying process still does reaches it.
         fail(&machine.disk);
         end(&Handle::current(), machine.sim);
+        activity::ended(machine.sim);
         machine.up = false;
         machine.shutdown = None;
         machine.running = None;
@@ -262,16 +265,19 @@ impl Nodes {
 
     /// Suspends the process until [`Nodes::resume`]; its connections stay open.
     pub fn pause(&self, key: Key) {
+        activity::fault(self.sim(key), "its process is paused");
         Handle::current().pause(self.sim(key));
     }
 
     /// Continues a process that [`Nodes::pause`] suspended.
     pub fn resume(&self, key: Key) {
+        activity::fault(self.sim(key), "its process continues");
         Handle::current().resume(self.sim(key));
     }
 
     /// Cuts the machine off from every other one, in both directions.
     pub fn isolate(&self, key: Key) {
+        activity::fault(self.sim(key), "it is cut off from all machines");
         NetSim::current().clog_node(self.sim(key));
     }
 

@@ -1,6 +1,8 @@
 //! The event trace of a run: every event that servers report through `world::observe`, stamped with
 //! simulated time, and the checks that judge each event as it happens.
 
+use super::activity;
+use crate::report::keys;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -57,6 +59,11 @@ fn show_on_panic() {
                 return;
             };
             if !std::mem::replace(&mut trace.shown, true) {
+                let message = info.payload_as_str().unwrap_or_default();
+                let now = now_us().max(trace.last_us);
+                if let Some(text) = keys::explain(&activity::spans(), message, now) {
+                    return eprintln!("{text}");
+                }
                 let from = trace.events.len().saturating_sub(SHOWN);
                 for (at, site, event) in &trace.events[from..] {
                     eprintln!("{}", line(*at, *site, event));
@@ -81,6 +88,7 @@ pub fn start() {
     sink::at_marks(None);
     sink::at_sites(None);
     sink::look(None);
+    activity::start();
     world::clock::inject::clear();
     sink::listen(Some(Box::new(move |site, event| {
         let at = now_us();

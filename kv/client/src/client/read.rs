@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_engine::Failure;
 use kv_redis::{Read, Reply};
+use kv_wire::activity::Activity;
 use kv_wire::api::ScanFilter;
 
 impl Client {
@@ -17,7 +18,10 @@ impl Client {
     /// [`ReadError::Invalid`] when the key is too long or holds no string,
     /// [`ReadError::Unavailable`] when the timeout passes.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        Ok(self.cluster.get(key).await?)
+        let span = world::span!(&Activity::Method("get", vec![Bytes::copy_from_slice(key)]));
+        let value = self.cluster.get(key).await;
+        span.end(&value);
+        Ok(value?)
     }
 
     /// Carries out Redis commands that change nothing. All see the same state, so their keys must
@@ -28,7 +32,11 @@ impl Client {
     /// [`ReadError::Invalid`] when the keys are on several shards or a limit is exceeded,
     /// [`ReadError::Unavailable`] when the timeout passes.
     pub async fn read(&self, reads: Vec<Read>) -> Result<Vec<Reply>, ReadError> {
-        Ok(self.cluster.read(reads, u64::MAX).await?)
+        let keys = || reads.iter().flat_map(Read::key_list);
+        let span = world::span!(&Activity::Method("read", keys().cloned().collect()));
+        let replies = self.cluster.read(reads, u64::MAX).await;
+        span.end(&replies);
+        Ok(replies?)
     }
 
     /// Like [`Client::read`], for callers that must reserve memory first: when the replies have

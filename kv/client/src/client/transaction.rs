@@ -5,6 +5,7 @@ use crate::error::{ReadError, WriteError};
 use bytes::Bytes;
 use kv_engine::Failure;
 use kv_thresholds::Threshold;
+use kv_wire::activity::Activity;
 use kv_wire::api::{MAX_VALUE, Op, Outcome, check_key};
 use kv_wire::capacity::Capacity;
 use kv_wire::execute::long_value;
@@ -226,6 +227,7 @@ impl Client {
         E: From<WriteError>,
         F: Future<Output = Result<T, E>>,
     {
+        let _span = world::span!(&Activity::Method("transaction", Vec::new()));
         let deadline = now() + self.timeout();
         let shards = self.config().await.map_err(WriteError::from)?.shards.len() as u32;
         let begin = |locked| Transaction {

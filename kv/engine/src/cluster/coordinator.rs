@@ -24,6 +24,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::{Either, join_all, select};
 use kv_thresholds::Threshold;
+use kv_wire::activity::Activity;
 use kv_wire::line::Ticket;
 use kv_wire::step::{Locker, Stepped};
 use kv_wire::txn::{Addressed, Claim, Claimed, Claims, Look, Notice, TxnId};
@@ -37,6 +38,7 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
 use world::clock::{Instant, now, sleep};
+use world::observe::Span;
 use world::sync::lock;
 
 /// Time between two signs of life. The home ends a transaction after four times that.
@@ -86,6 +88,13 @@ pub(super) struct Coordinator<'a> {
     looks: Looks,
     moments: Moments,
     renewed: Mutex<Instant>,
+    /// Its life under its present ticket, for the trace of a simulation.
+    _span: Span,
+}
+
+fn span(ticket: Ticket, claims: &Claims) -> Span {
+    let keys = claims.values().flat_map(|claim| claim.keys.keys());
+    world::span!(&Activity::Coordinator(ticket, keys.cloned().collect()))
 }
 
 impl<'a> Coordinator<'a> {
@@ -104,6 +113,7 @@ impl<'a> Coordinator<'a> {
             _ => cluster.ticket(),
         };
         Coordinator {
+            _span: span(ticket, &claims),
             cluster,
             began: now(),
             patience,

@@ -7,6 +7,7 @@ use crate::failure::Failure;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
+use kv_wire::activity::Activity;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::line::{Queue, Standing, Ticket};
 use kv_wire::step::Stepped;
@@ -107,6 +108,7 @@ impl Cluster {
         ops: Vec<Op>,
     ) -> Result<Vec<Outcome>, Failure> {
         let (ticket, patience) = (self.ticket(), Patience::new(self.timeout));
+        let _span = world::span!(&Activity::Coordinator(ticket, keys.clone()));
         let left = || self.until(patience.deadline());
         let turn = loop {
             let queue = Queue {

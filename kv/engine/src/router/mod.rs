@@ -18,6 +18,7 @@ use crate::local::LocalServer;
 use crate::older;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use group::Group;
+use kv_wire::activity::Activity;
 use kv_wire::api::{CHANNEL, FORWARD_CHANNEL, Request, Response};
 use kv_wire::limits;
 pub use novelties::Novelty;
@@ -260,20 +261,26 @@ impl Route {
     /// why there is no response.
     pub async fn call(&self, request: Request, failures: u32) -> Result<Response, Answer> {
         let silent = || Answer::RouteError(RouteError::Silent("sent, and no answer".into()));
+        let span = world::span!(&Activity::Call(self.link.target().into(), request.clone()));
         if world::perhaps!("call: it is lost") {
+            span.end(&"a fault site loses it");
             return Err(silent());
         } else if world::perhaps!("call: it is given up, and arrives later") {
             let (route, late) = (self.clone(), up_to(Duration::from_secs(3)));
             world::sync::spawn(async move {
                 sleep(late).await;
-                route.send(request, failures).await
+                let server = route.link.target();
+                let span = world::span!(&Activity::LateCall(server.into(), request.clone()));
+                span.end(&route.send(request, failures).await);
             });
+            span.end(&"a fault site delays it, and its caller gives it up");
             return Err(silent());
         }
         let response = self.send(request, failures).await;
         if world::perhaps!("call: its caller is slow to take the answer") {
             sleep(up_to(Duration::from_millis(40))).await;
         }
+        span.end(&response);
         response
     }
 

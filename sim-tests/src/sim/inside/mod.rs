@@ -55,7 +55,7 @@ pub fn install(has_skew: bool) {
             (Some(Fact::AwaitsClocks(time)), _) if has_skew => conditions::must_wait(*time),
             (Some(fact), _) => it.take(fact),
             (_, Some(rows)) => it.read(rows),
-            _ => unreachable!("nothing else is shown"),
+            _ => {}
         })
     })));
 }

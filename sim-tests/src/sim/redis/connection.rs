@@ -1,5 +1,6 @@
 //! A connection that speaks RESP2, or after `HELLO 3` RESP3.
 
+use crate::sim::activity::Commands;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kv_redis::Reply;
 use std::io;
@@ -55,6 +56,7 @@ pub struct Connection {
     stream: Socket,
     buffer: BytesMut,
     open: bool,
+    unanswered: Commands,
     /// What has come between the replies, in RESP3.
     pub pushes: Vec<Reply>,
 }
@@ -67,6 +69,7 @@ impl Connection {
             stream: prepare(TcpStream::connect(address).await?)?,
             buffer: BytesMut::new(),
             open: true,
+            unanswered: Commands::default(),
             pushes: Vec::new(),
         })
     }
@@ -83,6 +86,7 @@ impl Connection {
 
     /// Sends commands in one piece.
     pub async fn send(&mut self, commands: &[Bytes]) -> io::Result<()> {
+        self.unanswered.sent(&self.address, commands);
         self.stream.write_all(&commands.concat()).await?;
         self.stream.flush().await
     }
@@ -147,6 +151,7 @@ impl Connection {
             if let Some((reply, len)) = parse(&self.buffer) {
                 let is_push = self.buffer[0] == b'>';
                 self.buffer.advance(len);
+                self.unanswered.answered(&reply, is_push);
                 match is_push {
                     true => self.pushes.push(reply),
                     false => return Ok(reply),

@@ -64,6 +64,7 @@ impl Coordinator<'_> {
         self.leave_lines(None);
         // A late request to leave must not free its next place.
         self.ticket.name = random_u64();
+        self._span = super::span(self.ticket, &self.claims);
         self.locking.keep_order();
     }
 

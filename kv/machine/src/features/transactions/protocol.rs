@@ -349,6 +349,7 @@ impl Transactions {
         if let Some(refusal) = apply.shards.refusal(shard) {
             return Ok(refusal);
         }
+        world::show!(&kv_wire::activity::Noticed(shard, id, notice.clone()));
         let was_open = self.fate(shard, id) == Some(Fate::Open);
         match (notice, self.open_record(shard, id).cloned()) {
             (Notice::Renew, Some(mut record)) => {

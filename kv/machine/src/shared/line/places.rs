@@ -3,6 +3,7 @@
 use crate::formats::locked::Lists;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_wire::activity::Queued;
 use kv_wire::line::{Standing, Ticket};
 use kv_wire::txn::{Claim, TxnId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -142,6 +143,12 @@ impl Places {
             name: name.unwrap_or(0),
         };
         let place = (ticket, self.arrivals);
+        world::show!(&Queued::Joined {
+            place: place.1,
+            ticket,
+            intent: format!("{:?}", wish.intent),
+            keys: wish.keys.iter().cloned().collect(),
+        });
         for key in &wish.keys {
             let queue = self.queues.entry(key.clone()).or_default();
             queue.insert(place, wish.intent);
@@ -177,6 +184,7 @@ impl Places {
     /// Frees the places that have lapsed by now.
     pub fn lapse(&mut self, now: Duration) {
         while let Some(&(_, place)) = self.lapses.first().filter(|(end, _)| *end <= now) {
+            world::show!(&Queued::Lapsed(place.1));
             self.leave(place);
         }
     }
@@ -187,6 +195,7 @@ impl Places {
         let Some(waiter) = self.waiters.remove(&place) else {
             return;
         };
+        world::show!(&Queued::Left(place.1));
         self.ticketless -= usize::from(waiter.wish.intent == Intent::Lock);
         if self.flushes.remove(&place) {
             self.woken.extend(self.waiters.keys());
