@@ -1,5 +1,6 @@
 """Commands of Redis that fill, change and read a key of each kind."""
 
+import json
 from collections.abc import Iterator
 
 COLLECTIONS = ("hash", "list", "set", "zset", "stream")
@@ -21,6 +22,11 @@ def fill(kind: str, key: str, count: int) -> Iterator[str]:
         yield f"XREADGROUP GROUP workers ann COUNT 3 STREAMS {key} >"
         yield f"XREADGROUP GROUP workers bob COUNT {count // 3} STREAMS {key} >"
         return
+    if kind == "json":
+        elements = [{"n": n / 2, "text": element(n)} for n in range(count)]
+        document = {"text": "größe", "tags": ["new", "json"], "none": None, "all": elements}
+        yield f"JSON.SET {key} $ '{json.dumps(document)}'"
+        return
     name = {"hash": "HSET", "list": "RPUSH", "set": "SADD", "zset": "ZADD"}[kind]
     for first in range(0, count, 100):
         words = [name, key]
@@ -35,6 +41,7 @@ def change(kind: str, key: str) -> list[str]:
         "list": [f"LPOP {key}", f"LSET {key} 1 ''", f"LINSERT {key} AFTER {element(4)} between"],
         "set": [f"SPOP {key} 2", f"SADD {key} 7 ''"],
         "zset": [f"ZPOPMIN {key}", f"ZINCRBY {key} 0.1 {element(2)}", f"ZADD {key} -inf low"],
+        "json": [f"JSON.ARRPOP {key} $.all 1", f"""JSON.ARRAPPEND {key} $.tags '"changed"'"""],
         "stream": [
             f"XACK {key} workers 1-0",
             f"XCLAIM {key} workers bob 0 2-1",
@@ -54,6 +61,7 @@ def read(kind: str, key: str) -> list[str]:
         "list": [f"LLEN {key}", f"LRANGE {key} 0 -1", f"LINDEX {key} 30"],
         "set": [f"SCARD {key}", f"SMEMBERS {key}", f"SISMEMBER {key} {element(5)}"],
         "zset": [f"ZCARD {key}", f"ZRANGE {key} 0 -1 WITHSCORES", f"ZRANK {key} {element(5)}"],
+        "json": [f"JSON.GET {key}", f"JSON.ARRLEN {key} $.all", f"JSON.GET {key} $.all[-1].n"],
         "stream": [f"XINFO STREAM {key} FULL COUNT 0", f"XPENDING {key} workers"],
     }[kind]
 
@@ -66,5 +74,6 @@ def change_and_undo(kind: str, key: str) -> list[str]:
         "list": [f"LPUSH {key} {new}", f"LPOP {key}"],
         "set": [f"SADD {key} {new}", f"SREM {key} {new}"],
         "zset": [f"ZADD {key} 3 {new}", f"ZREM {key} {new}"],
+        "json": [f"""JSON.SET {key} $.new '"{new}"'""", f"JSON.DEL {key} $.new"],
         "stream": [f"XGROUP CREATE {key} new 0", f"XGROUP DESTROY {key} new"],
     }[kind]

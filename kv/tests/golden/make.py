@@ -4,7 +4,8 @@
 Usage: make.py OLD_BIN LEVEL
 
 OLD_BIN has the programs `kv`, `ctrler` and `kvctl` of the release: df87bec for level 1, bd3f6d6 for
-level 2, 970c62b for level 3, b43d3ea1 for level 4. An archive is made once, and never changes.
+level 2, 970c62b for level 3, b43d3ea1 for level 4, f1f7c3d4 for level 5. An archive is made once, and
+never changes.
 
 | server | its state file | only in its log |
 |---|---|---|
@@ -15,7 +16,8 @@ level 2, 970c62b for level 3, b43d3ea1 for level 4. An archive is made once, and
 
 From level 3 on the move of shard 3 is cut off while group 2 still serves it. The state files of kv-2-1
 have three rounds and a journal of that move. They, those of kv-1-2 and the logs have locks and
-records of transactions. `features.py` says what else level 3 adds, and `level_4.py` the next.
+records of transactions. `features.py` says what else level 3 adds, and `level_4.py` and `level_5.py`
+what those levels do.
 
 `contents.json` in the archive lists the keys with the lengths of their values, and the open
 sessions. The bytes of a value follow from its key: see `value`.
@@ -36,6 +38,7 @@ import wire
 from cluster import SERVERS, SHARDS, Cluster, name_of, shard_of, tagged, until
 from features import Features
 from level_4 import Level4, cancel_move
+from level_5 import Level5
 
 PIECE = 16 << 10
 LONGEST_KEY = 64 << 10
@@ -43,7 +46,7 @@ LONGEST_VALUE = 8 << 20
 DAY = 86_400
 # The shard that is on its way from group 2 to group 1.
 MOVING = 3
-FEATURES = {3: Features, 4: Level4}
+FEATURES = {3: Features, 4: Level4, 5: Level5}
 
 
 def value(key: bytes, length: int) -> bytes:
@@ -268,8 +271,8 @@ def pack(directory: Path, archive: Path) -> None:
 
 
 def main() -> None:
-    if len(sys.argv) != 3 or sys.argv[2] not in ("1", "2", "3", "4"):
-        sys.exit("expected: make.py OLD_BIN LEVEL, with a level from 1 to 4")
+    if len(sys.argv) != 3 or sys.argv[2] not in ("1", "2", "3", "4", "5"):
+        sys.exit("expected: make.py OLD_BIN LEVEL, with a level from 1 to 5")
     level = int(sys.argv[2])
     directory = Path(tempfile.mkdtemp())
     print(f"working in {directory}, which stays after a failure")

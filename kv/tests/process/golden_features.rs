@@ -25,6 +25,8 @@ pub struct Features {
     pub watch: Watch,
     /// From level 4 on.
     pub autopilot: Option<Autopilot>,
+    /// Asks each index. From level 5 on.
+    pub searches: Option<Transcript>,
 }
 
 impl Features {
@@ -48,6 +50,17 @@ impl Features {
 pub struct Transcript(Vec<(String, String)>);
 
 impl Transcript {
+    /// Expects consumers to have been last active when they were last seen. An export has the
+    /// payloads of `DUMP`, which have only that time.
+    pub fn forget_activity(&mut self) {
+        for (_, reply) in &mut self.0 {
+            let mut parts = reply.split("active-time ");
+            let first = parts.next();
+            let behind_the_time = parts.filter_map(|part| Some(part.split_once(' ')?.1));
+            *reply = first.into_iter().chain(behind_the_time).collect();
+        }
+    }
+
     pub fn check(&self, proxy: u16) {
         assert!(!self.0.is_empty());
         let mut redis = Redis::connect(proxy);
@@ -57,14 +70,17 @@ impl Transcript {
                 Some((error, why)) if error.starts_with('-') => {
                     assert_eq!(error, expected, "{command}: {why}");
                 }
+                _ if expected.contains(" active-time ") => {
+                    assert_eq!(reply, *expected, "{command}")
+                }
                 _ => assert_eq!(without_activity(&reply), *expected, "{command}"),
             }
         }
     }
 }
 
-/// Level 5 shows when a consumer was last active. For one that a release has stored, that must be
-/// when it was last seen.
+/// Level 5 shows when a consumer was last active. For one that an earlier level has stored, that
+/// must be when it was last seen.
 fn without_activity(reply: &str) -> String {
     let own = |part: &str| {
         let seen = part.split(' ').next().unwrap_or_default();

@@ -127,7 +127,7 @@ pub struct Ports {
 const RANGE: u16 = 60;
 /// Ports that systems do not use for outgoing connections, which could take a server's port while
 /// it is down.
-const PORTS: std::ops::Range<u16> = 12_000..30_000;
+const PORTS: std::ops::Range<u16> = 12_120..30_000;
 
 impl Ports {
     pub fn find() -> Ports {

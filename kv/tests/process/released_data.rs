@@ -42,6 +42,12 @@ fn directories_of_level_4_open_and_reach_the_newest_level() {
     upgrade_with_features(4, |_| {});
 }
 
+#[test]
+fn directories_of_level_5_open_and_reach_the_newest_level() {
+    let _turn = turn();
+    upgrade_with_features(5, |_| {});
+}
+
 /// `at_old_level` runs before the upgrade is finished.
 fn upgrade_with_features(level: u16, at_old_level: impl FnOnce(&Golden)) {
     let mut golden = Golden::start(level);
@@ -148,6 +154,9 @@ fn is_whole(golden: &mut Golden) {
         features.code.check(golden.proxy());
         features.logins.check(golden.proxy());
         features.settings.check(golden.proxy());
+        if let Some(searches) = &features.searches {
+            searches.check(golden.proxy());
+        }
         if let Some(autopilot) = &features.autopilot {
             autopilot.check(golden);
         }
