@@ -1,6 +1,6 @@
 name: long
 on:
-  # Each day has seeds of its own.
+  # Each day has seeds of its own. The part `seed` draws a new one for `cargo test` in every run.
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
@@ -14,7 +14,7 @@ jobs:
       fail-fast: false
       matrix:
         part: [mutants, plans, searches, slow, autopilot, start, imports, packages, newer, queues, follow,
-          real, docs, sweep, matrix, containers, install, upgrade, fuzz]
+          real, docs, seed, sweep, matrix, containers, install, upgrade, fuzz]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -37,5 +37,6 @@ jobs:
           if-no-files-found: ignore
           path: |
             sweep-failures
+            target/sim/tmp/failures
             sim-tests/fuzz/artifacts
             target/upgrade/*/*.log
