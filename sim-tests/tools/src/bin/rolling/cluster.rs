@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// For anything that a cluster does by itself.
 pub const PATIENCE: Duration = Duration::from_secs(90);
-/// The default of the controllers.
+/// The controllers are told it, since releases have different defaults.
 pub const SHARDS: u32 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +96,8 @@ impl Cluster {
         if server.group > 0 {
             command.arg(format!("--group={}", server.group));
             command.arg(format!("--ctrlers={}", self.addresses(0).join(",")));
+        } else {
+            command.arg(format!("--shards={SHARDS}"));
         }
         let addresses = self.addresses(server.group);
         command
