@@ -95,9 +95,19 @@ pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
     }
 }
 
-/// The simulation has one thread, so the work runs inline.
+/// Lets the drawn time pass that a computation takes on another thread.
+#[cfg(madsim)]
+fn computation() -> tokio::time::Sleep {
+    /// Long enough for a few round trips of other tasks.
+    const LONGEST: std::time::Duration = std::time::Duration::from_millis(10);
+    tokio::time::sleep(crate::observe::up_to(LONGEST))
+}
+
+/// The simulation has one thread, so the work runs inline, after other tasks have run for a drawn
+/// time.
 #[cfg(madsim)]
 pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    computation().await;
     work()
 }
 
@@ -201,12 +211,53 @@ pub async fn apart_while<T: Send + 'static>(
 
 /// See [`apart`].
 #[cfg(madsim)]
-pub async fn apart_while<T: Send + 'static>(future: Boxed<'static, T>, _: &AtomicBool) -> T {
-    future.await
+pub async fn apart_while<T: Send + 'static>(future: Boxed<'static, T>, is_long: &AtomicBool) -> T {
+    apart(future, || is_long.load(Ordering::Relaxed)).await
 }
 
-/// The simulation has one thread, and computing takes none of its time.
+/// The simulation has one thread. Once the future `is_long`, some of its polls take a drawn time,
+/// in which other tasks run.
 #[cfg(madsim)]
-pub async fn apart<T: Send + 'static>(future: Boxed<'static, T>, _: impl Fn() -> bool) -> T {
-    future.await
+pub async fn apart<T: Send + 'static>(
+    mut future: Boxed<'static, T>,
+    is_long: impl Fn() -> bool,
+) -> T {
+    /// Most polls only pass a reply on, and are far shorter than the simulation's shortest sleep.
+    const COMPUTES_ONE_IN: u64 = 8;
+    let mut computing = None;
+    poll_fn(move |cx| {
+        let computes = || crate::random::random_u64().is_multiple_of(COMPUTES_ONE_IN);
+        if computing.is_none() && is_long() && computes() {
+            computing = Some(Box::pin(computation()));
+        }
+        if let Some(time) = &mut computing {
+            std::task::ready!(time.as_mut().poll(cx));
+            computing = None;
+        }
+        future.as_mut().poll(cx)
+    })
+    .await
+}
+
+#[cfg(all(test, madsim))]
+mod tests {
+    use super::*;
+
+    /// Whether a future is ready at its first poll.
+    fn is_instant(future: impl Future) -> bool {
+        let mut context = Context::from_waker(Waker::noop());
+        std::pin::pin!(future).poll(&mut context).is_ready()
+    }
+
+    #[madsim::test]
+    async fn computation_on_another_thread_takes_simulated_time() {
+        assert!(!is_instant(aside(|| ())));
+        assert_eq!(aside(|| 7).await, 7);
+        let seven = |is_long| apart(Box::pin(async { 7 }), move || is_long);
+        assert!((0..500).all(|_| is_instant(seven(false))));
+        assert!(!(0..500).all(|_| is_instant(seven(true))));
+        for _ in 0..100 {
+            assert_eq!(seven(true).await, 7);
+        }
+    }
 }
