@@ -75,10 +75,15 @@ macro_rules! show {
 
 /// A fault site: `if world::perhaps!("who: what") { … }`. It is false in production, and often true
 /// in a plan that has turned it on. What follows must be something that the real world can do.
+///
+/// With a number behind its name, the site is drawn once for that subject, and not at each call.
 #[macro_export]
 macro_rules! perhaps {
     ($name:literal) => {
-        $crate::observe::fires($name)
+        $crate::observe::fires($name, None)
+    };
+    ($name:literal, $subject:expr) => {
+        $crate::observe::fires($name, Some($subject))
     };
 }
 
@@ -111,12 +116,12 @@ pub fn shown(value: &dyn std::any::Any) {
 
 /// The function behind [`perhaps!`](crate::perhaps).
 #[inline(always)]
-pub fn fires(name: &'static str) -> bool {
+pub fn fires(name: &'static str, subject: Option<u64>) -> bool {
     #[cfg(madsim)]
-    return sink::fires(name);
+    return sink::fires(name, subject);
     #[cfg(not(madsim))]
     {
-        let _ = name;
+        let _ = (name, subject);
         false
     }
 }
@@ -159,6 +164,7 @@ pub mod sink {
         static LOOKER: RefCell<Option<Looker>> = const { RefCell::new(None) };
         static RECORDER: Cell<Option<&'static dyn Recorder>> = const { Cell::new(None) };
         static SITES: RefCell<Option<Sites>> = const { RefCell::new(None) };
+        static DRAWN: RefCell<BTreeMap<(&'static str, u64), bool>> = RefCell::default();
         static TRIGGER: RefCell<Option<Trigger>> = const { RefCell::new(None) };
         static LISTENER: RefCell<Option<Listener>> = const { RefCell::new(None) };
         static MARKS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
@@ -191,6 +197,7 @@ pub mod sink {
     /// Sets (or removes) what decides whether a fault site fires. One that does counts as a mark.
     pub fn at_sites(sites: Option<Sites>) {
         SITES.set(sites);
+        DRAWN.take();
     }
 
     /// How often a mark was reached on this thread since the last [`clear_marks`].
@@ -208,7 +215,15 @@ pub mod sink {
         LOOKER.with_borrow_mut(|looker| looker.as_mut().map(|look| look(value)));
     }
 
-    pub(super) fn fires(name: &'static str) -> bool {
+    pub(super) fn fires(name: &'static str, subject: Option<u64>) -> bool {
+        match subject.filter(|_| SITES.with_borrow(Option::is_some)) {
+            Some(subject) => DRAWN
+                .with_borrow_mut(|all| *all.entry((name, subject)).or_insert_with(|| draw(name))),
+            None => draw(name),
+        }
+    }
+
+    fn draw(name: &'static str) -> bool {
         let fires = SITES.with_borrow_mut(|sites| sites.as_mut().is_some_and(|fires| fires(name)));
         if fires {
             recorder().inspect(|recorder| recorder.fired(name));

@@ -48,7 +48,7 @@ impl Transactions {
                     chores.push(Chore::Finish(*id));
                 } else if age(record.renewed_ms) >= SILENCE_MS
                     || age(begun_ms) >= most_ms
-                    || world::perhaps!("txn: an open one counts as old")
+                    || world::perhaps!("txn: an open one counts as old", id.version ^ id.secret)
                 {
                     world::mark!("txn: its coordinator is silent");
                     chores.push(Chore::Abort(*id));
