@@ -128,7 +128,7 @@ impl Core {
         if self.role != Role::Leader {
             return Err(ChangeRefusal::NotLeader(self.leader));
         }
-        if matches!(change, Change::Since(seen, _) if self.log.membership_index() > *seen) {
+        if matches!(change, Change::Since(seen, _) if self.log.may_have_changed_after(*seen)) {
             return Err(ChangeRefusal::Outdated);
         }
         let term = self.hard.term;

@@ -41,6 +41,8 @@ pub(crate) struct Log {
     pending: VecDeque<Pending>,
     /// The memberships after the base, in log order. The newest one is in force (§6).
     memberships: Vec<(Index, Membership)>,
+    /// The membership of the base has been in force from this index on, if not for longer.
+    base_membership_since: Index,
 }
 
 impl Log {
@@ -61,6 +63,7 @@ impl Log {
             synced: base.index + kept.len() as u64,
             evicted: base.index,
             evicted_entries: EvictedEntries::default(),
+            base_membership_since: base.index,
             base,
             entries: kept,
             pending: VecDeque::new(),
@@ -209,6 +212,13 @@ impl Log {
             .map_or(self.base.index, |(index, _)| *index)
     }
 
+    /// Whether the members may have changed behind an index. A compaction raises
+    /// [`Log::membership_index`], but is no change.
+    pub(crate) fn may_have_changed_after(&self, index: Index) -> bool {
+        let newest = self.memberships.last();
+        newest.map_or(self.base_membership_since, |(since, _)| *since) > index
+    }
+
     /// The nodes that belonged to the group until the membership in force.
     pub(crate) fn former_members(&self) -> BTreeSet<NodeId> {
         let before = match &self.memberships[..] {
@@ -306,8 +316,8 @@ impl Log {
         }
         self.evicted_entries.forget(index);
         let gone = self.memberships.partition_point(|(i, _)| *i <= index);
-        if let Some((_, c)) = self.memberships.drain(..gone).next_back() {
-            self.base.membership = c;
+        if let Some((since, c)) = self.memberships.drain(..gone).next_back() {
+            (self.base_membership_since, self.base.membership) = (since, c);
         }
         self.base.index = index;
         self.base.term = term;
@@ -352,6 +362,7 @@ impl Log {
         };
         self.entries.drop_front(dropped, drop);
         self.memberships = memberships_in(&self.entries);
+        self.base_membership_since = meta.index;
         // This write covers the whole log. Until it is durable nothing after the new base counts as
         // synced, and the base itself only if it was synced before.
         self.synced = self.synced.min(meta.index);

@@ -267,6 +267,30 @@ fn the_removal_of_a_learner_that_comes_after_its_promotion_is_refused() {
     assert!(cluster.core(1).membership().learners.is_empty());
 }
 
+/// Commits a command, and compacts the leader's log through it.
+fn compact(cluster: &mut Cluster) {
+    cluster.propose(1, "x").expect("it leads");
+    heartbeats(cluster, 1);
+    let leader = cluster.nodes.get_mut(&1).expect("it exists");
+    let index = leader.flush();
+    leader.disk.compact(index);
+    cluster.step(1, Input::Compact(index));
+    assert_eq!(cluster.core(1).base().index, index);
+}
+
+#[test]
+fn a_compaction_neither_outdates_an_admission_nor_hides_a_change() {
+    let mut cluster = cluster(3);
+    let seen = cluster.core(1).membership_index();
+    let late = || Change::Since(seen, Box::new(add(4, None)));
+    for step in [late(), Change::RemoveLearner(4)] {
+        compact(&mut cluster);
+        change(&mut cluster, step).expect("it is possible");
+    }
+    compact(&mut cluster);
+    assert_eq!(change(&mut cluster, late()), Err(ChangeRefusal::Outdated));
+}
+
 #[test]
 fn an_admission_that_comes_after_another_change_is_refused() {
     let mut cluster = cluster(3);
