@@ -57,6 +57,7 @@ async fn among(fault: impl AsyncFn(&KvCluster, &Recorder)) {
     };
     let doubts = Doubts {
         joined: 3,
+        shards: SHARDS,
         ..Doubts::default()
     };
     let (rounds, levels) = (recorder.rounds.clone(), recorder.levels.clone());

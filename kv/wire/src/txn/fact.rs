@@ -19,6 +19,8 @@ pub enum Fact {
     Locked(TxnId, Vec<Bytes>),
     /// It holds them no more, unless the same entry locks them for it again.
     Unlocked(TxnId, Vec<Bytes>),
+    /// It is large, and has locked, kept, applied or deleted a slice.
+    Staged(TxnId),
     /// It has committed.
     Decided(TxnId),
     /// The changes from here on are those of this transaction, or of none.

@@ -14,6 +14,9 @@ use world::disk::SimDiskOptions;
 /// The size of a disk that has a quota, and room for everything (bytes).
 pub(super) const AMPLE: u64 = 1 << 30;
 
+/// The greatest latency of a link that is not slow (ms).
+const QUICK_LINK_MS: u64 = 10;
+
 /// Lowers the thresholds that the plan names.
 ///
 /// # Panics
@@ -55,12 +58,7 @@ pub(super) fn options(plan: &Plan) -> KvOptions {
         replicas: options.replicas,
         shards: options.shards,
         disk: disk_options(plan),
-        // Where every outcome must be learned (I31), the servers wait longer than the faults last.
-        redis_timeout: match (options.answered_ms, options.timeout_ms) {
-            (0, 0) => None,
-            (0, ms) => Some(Duration::from_millis(ms)),
-            (1.., _) => Some(Duration::from_secs(30)),
-        },
+        redis_timeout: redis_timeout(&options),
         previous_release: options.previous_release,
         adjust: Arc::new(move |replica| adjust(&options, replica)),
         deadline: Duration::from_secs(60),
@@ -115,6 +113,39 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
     replica.max_append_bytes = options.append_bytes;
     if options.uncommitted_kib > 0 {
         replica.max_uncommitted_bytes = (options.uncommitted_kib << 10) as usize;
+    }
+}
+
+/// Whether the links, the disks or the servers' limits are so slow that a transaction may run into
+/// the servers' timeout without any fault.
+pub(super) fn is_slow(options: &Options) -> bool {
+    let usual = Options::default();
+    options.latency_ms.1 > QUICK_LINK_MS
+        || options.disk_us.1 > usual.disk_us.1
+        || options.stall_ppm > 0
+        || options.uncommitted_kib > 0
+        || options.append_bytes < usual.append_bytes
+}
+
+/// Gives the links and the disks of a [slow](is_slow) plan their usual speed.
+pub(super) fn make_quick(machines: &Machines, plan: &Plan) {
+    if is_slow(&plan.options) {
+        let (mut quick, usual) = (plan.clone(), Options::default());
+        let options = &mut quick.options;
+        (options.latency_ms, options.disk_us) = (usual.latency_ms, usual.disk_us);
+        options.stall_ppm = usual.stall_ppm;
+        reset_latency(&machines.cluster.nodes, options);
+        reset_disks(machines, &quick);
+    }
+}
+
+/// The `--redis-timeout` of the servers. `None`: the usual one.
+pub(super) fn redis_timeout(options: &Options) -> Option<Duration> {
+    // Where every outcome must be learned (I31), the servers wait longer than the faults last.
+    match (options.answered_ms, options.timeout_ms) {
+        (0, 0) => None,
+        (0, ms) => Some(Duration::from_millis(ms)),
+        (1.., _) => Some(Duration::from_secs(30)),
     }
 }
 

@@ -94,7 +94,7 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
     let witness = piloted::Witness::begin(&machines, &plan, &observed.bands);
 
     cluster::set_clocks(&machines, &plan);
-    let [_slow, refusing] = standing_troubles(&machines, &plan);
+    let [slow, refusing] = standing_troubles(&machines, &plan);
 
     // The load phase: clients and faults.
     let traffic = Traffic::start(cluster, &plan, &observed.recorder).await;
@@ -108,6 +108,10 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
     // Faults end, except for members that stay broken.
     let forever = healing::heal(&machines, &plan);
     drop(Trouble::new(&[], AFTER_SILENCE));
+    let troubles = Lasting {
+        unsettled: slow.unwrap_or_else(|| Trouble::new(&[], Duration::ZERO)),
+        refusing,
+    };
     lock(&observed.bands).extend(forever);
     *lock(&observed.healed_us) = Some(trace::now_us());
     let supervisor = desk.launch(machines.clone().supervise());
@@ -128,13 +132,7 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
             .expect("the liveness phase panicked");
     } else if !options.over_budget && !options.safety_only {
         let (machines, recorder) = (machines.clone(), observed.recorder.clone());
-        let converges = converge(
-            machines,
-            plan.clone(),
-            recorder,
-            orders,
-            (stopped, refusing),
-        );
+        let converges = converge(machines, plan.clone(), recorder, orders, stopped, troubles);
         desk.launch(converges)
             .await
             .expect("the liveness phase panicked");
@@ -217,7 +215,15 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     machines
 }
 
-/// The reasons for which a plan promises no calm, or no service at all before it is healed.
+/// The troubles that outlast the faults, until the cluster has converged.
+struct Lasting {
+    /// Moves, repairs and upgrades may be under way.
+    unsettled: Trouble,
+    /// Commands may be refused for any length of time.
+    refusing: Option<Trouble>,
+}
+
+/// The reasons for which a plan promises no calm, or no service at all, before it has converged.
 fn standing_troubles(machines: &Machines, plan: &Plan) -> [Option<Trouble>; 2] {
     let options = &plan.options;
     let leaves = |event: &crate::campaign::plan::Event| matches!(event.fault, Fault::Leave { .. });
@@ -227,7 +233,7 @@ fn standing_troubles(machines: &Machines, plan: &Plan) -> [Option<Trouble>; 2] {
         || options.old_member
         || plan.events.iter().any(leaves);
     [
-        (options.focus != CROWDED || options.timeout_ms > 0)
+        (cluster::is_slow(options) || options.timeout_ms > 0)
             .then(|| Trouble::new(&[], Duration::ZERO)),
         may_refuse.then(|| Trouble::new(&machines.all(), AFTER_SILENCE)),
     ]
@@ -268,7 +274,8 @@ async fn converge(
     plan: Arc<Plan>,
     recorder: super::Recorder,
     (orders, vault): (Orders, Vault),
-    (stopped, refusing): (Stopped, Option<Trouble>),
+    stopped: Stopped,
+    troubles: Lasting,
 ) {
     // An order whose sender was aborted may still reach the controllers.
     if plan.events.iter().any(|e| e.fault.family() == "shards") {
@@ -295,7 +302,7 @@ async fn converge(
         upgrade::install_on_old_members(&machines).await;
         liveness::quiet(&machines, &plan.options, &recorder).await;
     }
-    let has_refused = refusing.map(drop).is_some();
+    let has_refused = troubles.refusing.map(drop).is_some();
     let ended = timeout(2 * liveness::LIMIT, stopped.crowd.ended()).await;
     assert!(
         ended.is_ok(),
@@ -322,8 +329,10 @@ async fn converge(
     if plan.options.shrinks && !machines.has_backups() {
         shrinking::frees(&machines).await;
     }
-    if !has_refused {
-        stopped.crowd.hold_all_dialogues().await;
+    if !has_refused && !plan.options.core_only {
+        cluster::make_quick(&machines, &plan);
+        drop(troubles.unsettled);
+        stopped.crowd.work_in_calm().await;
     }
     // It replaces all keys, so it comes last. It needs room, and every leader's time of day.
     let options = &plan.options;

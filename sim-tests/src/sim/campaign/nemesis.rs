@@ -20,7 +20,7 @@ use crate::campaign::fault::{Down, Fault, Target};
 use crate::campaign::plan::Plan;
 use crate::campaign::record::Band;
 use crate::sim::archives::Vault;
-use crate::sim::conditions::{AFTER_A_CRASH, AFTER_SILENCE, Trouble};
+use crate::sim::conditions::{AFTER_A_CRASH, AFTER_SILENCE, Trouble, clocks};
 use crate::sim::nodes::Key;
 use crate::sim::recorder::Recorder;
 use crate::sim::trace::now_us;
@@ -142,6 +142,9 @@ impl Nemesis {
                 Trouble::new(&self.machines.all(), AFTER_SILENCE)
             }
             Fault::Down { how, .. } if *how != Down::Silent => Trouble::new(hit, AFTER_A_CRASH),
+            // Other servers close their connections when they alone miss a group.
+            Fault::CutFromClients { .. } => Trouble::new(hit, AFTER_SILENCE).everywhere(),
+            Fault::DiskHang { by_ms, .. } => Trouble::new(hit, ms(*by_ms) + AFTER_SILENCE),
             Fault::HandOver { .. } => Trouble::new(&[], ms(500)),
             moves if moves.family() == "shards" => Trouble::new(&[], ms(500)),
             _ => Trouble::new(hit, AFTER_SILENCE),
@@ -191,11 +194,13 @@ impl Nemesis {
         let hit = running.hit.iter();
         match running.fault {
             Fault::ClockRate { ppm, .. } => {
+                clocks::drifts(*ppm, running.long);
                 hit.clone().for_each(|key| nodes.clock_rate(*key, *ppm));
                 sleep(running.long).await;
                 hit.for_each(|key| nodes.clock_rate(*key, 0));
             }
             Fault::ClockJump { by_ms, .. } => hit.for_each(|key| {
+                clocks::jumps(ms(*by_ms));
                 nodes.clock_rate(*key, 0);
                 nodes.clock_jump(*key, ms(*by_ms));
             }),

@@ -25,9 +25,6 @@ const ASKERS: u64 = 2;
 /// Limit for a question to the controllers before anything is broken.
 const LONG: Duration = Duration::from_secs(30);
 
-/// The thresholds of slices and of replies.
-const STEPS: [&str; 4] = ["SliceKeys", "SliceBytes", "LongReply", "LongWrites"];
-
 /// Running traffic.
 pub(super) struct Traffic {
     /// The newest configuration that any client was told of.
@@ -132,9 +129,9 @@ fn doubts(plan: &Plan) -> Doubts {
         older_level: options.begins_below(4) || options.joined < options.groups,
         joined: options.joined,
         has_usual_sizes: options.thresholds.is_empty(),
-        has_short_steps: STEPS
-            .iter()
-            .any(|name| options.thresholds.contains_key(*name)),
+        timeout: super::cluster::redis_timeout(options),
+        shards: options.shards,
+        has_backups: (plan.events.iter()).any(|event| event.fault.family() == "backup"),
     }
 }
 

@@ -2,12 +2,16 @@
 //! for. Both come from the events and marks that servers report.
 
 use crate::campaign::fault::{Member, Moment, Target};
+use crate::sim::conditions;
 use crate::sim::nodes::{Key, Nodes};
 use crate::sim::trace::{self, leads};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use tokio::sync::mpsc;
 use world::{Event, Site};
+
+/// The mark of a member that drops events for lack of room.
+const OVERFLOW: &str = "feed: the longest queue loses its oldest events";
 
 /// A fault that waits for a moment in a group.
 struct Waiting {
@@ -44,6 +48,11 @@ pub fn install(nodes: Nodes) {
     AIMED.take();
     world::observe::sink::at_marks(Some(Box::new(move |mark| {
         tracing::trace!(target: "marks", "{mark}");
+        if mark == OVERFLOW
+            && let Some(machine) = nodes.current()
+        {
+            conditions::overflows(machine);
+        }
         AIMED.with_borrow(|aimed| {
             for (_, notify) in aimed.iter().filter(|(wanted, _)| wanted(mark)) {
                 // A closed channel means that the fault no longer waits.

@@ -6,7 +6,7 @@ use super::line::{Line, encoded};
 use super::scene::{ASIDE, Scene, User};
 use super::words::{strings, words};
 use crate::sim::RedisPort;
-use crate::sim::conditions::{Wait, has_overflowed, was_calm};
+use crate::sim::conditions::{Groups, Wait, has_overflowed, was_calm};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use kv_redis::Reply;
@@ -55,8 +55,13 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
             scene,
             &words(&format!("CLIENT TRACKING ON REDIRECT {id}{mode}")),
         )
-        .await;
-    (on == Ok(Reply::ok())).then_some(())?;
+        .await
+        .ok()?;
+    if on != Reply::ok() {
+        // A connection that has ended can take no invalidations.
+        listener.ask_behind_messages(opened).await?;
+        panic!("I47: CLIENT TRACKING was answered {on:?}");
+    }
     while scene.is_busy() && !one_in(20) {
         let key = format!("t{}", numbers.next()?);
         let change = pick(&[
@@ -67,6 +72,7 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
             "FLUSHDB",
         ]);
         let is_there = one_in(2) || matches!(change, "DEL #" | "FLUSHDB");
+        let set = now_us();
         if is_there {
             scene.ask(ASIDE[2], &["SET", &key, "1"]).await.ok()?;
         }
@@ -82,15 +88,25 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
             .ask(scene, &words(&read.replace('#', &key)))
             .await
             .ok()?;
-        // A flush of earlier doubt may have taken it.
-        if is_there && cached == Reply::Null || matches!(cached, Reply::Error(_)) {
+        assert!(
+            !matches!(cached, Reply::Error(_)),
+            "I47: {read} was answered {cached:?}"
+        );
+        if is_there && cached == Reply::Null {
+            let is_flushed = scene.rounds.may_be_flushed(ASIDE[2], set);
+            assert!(is_flushed, "I47: {key} was set, and is absent");
             continue;
         }
         sleep(between(0, pick(&[0, 50, 1000]))).await;
-        scene
+        let flush = (change == "FLUSHDB").then(|| scene.rounds.flush(Some(ASIDE[2])));
+        let changed = scene
             .ask(ASIDE[2], &words(&change.replace('#', &key)))
             .await
-            .ok()?;
+            .map(drop);
+        if let Some(number) = flush {
+            scene.rounds.flushed(number, changed);
+        }
+        changed.ok()?;
         let wait = Wait::new(Some(scene.machine(server)));
         while !listener
             .ask_behind_messages(opened)
@@ -123,7 +139,7 @@ impl Line {
             all.push(reply);
         }
         assert!(
-            has_overflowed() || !was_calm(opened, now_us()),
+            has_overflowed(Groups::ALL, opened) || !was_calm(opened, now_us()),
             "I47: a subscriber was disconnected without a fault"
         );
         None

@@ -246,6 +246,11 @@ impl Closer<'_> {
         }
     }
 
+    /// A wait for the keys of the round that begins now.
+    fn wait(&self) -> Wait {
+        self.scene.wait(None, Some(&self.round.names.prefix))
+    }
+
     async fn line(&mut self) -> Option<&mut Line> {
         self.line.take_if(|line| !line.is_open());
         if self.line.is_none() {
@@ -267,7 +272,7 @@ impl Closer<'_> {
 
     /// Sends new steps until they are answered. Returns what was seen of the first.
     async fn perform(&mut self, way: Way, mut steps: impl FnMut() -> Vec<Step>) -> Option<Seen> {
-        let (scene, round, wait) = (self.scene, self.round, Wait::new(None));
+        let (scene, round, wait) = (self.scene, self.round, self.wait());
         loop {
             let request = Request {
                 way,
@@ -294,7 +299,7 @@ impl Closer<'_> {
 
     /// Sends a command that is in no history, until it is answered.
     async fn ask(&mut self, words: &[impl AsRef<str>]) {
-        let (scene, wait) = (self.scene, Wait::new(None));
+        let (scene, wait) = (self.scene, self.wait());
         loop {
             if let Some(line) = self.line().await
                 && line.ask(scene, words).await.is_ok()

@@ -21,11 +21,6 @@ use world::sync::lock;
 
 /// Time between two looks at what is pending.
 const AGAIN: Duration = Duration::from_millis(100);
-/// A wait without a limit. Whoever adds an entry judges it.
-const UNBOUNDED: Wait = Wait {
-    since: u64::MAX,
-    server: None,
-};
 
 struct Stream {
     scene: Arc<Scene>,
@@ -109,7 +104,8 @@ impl Stream {
                 );
                 let (called, wait) = (now_us(), Wait::new(Some(line.machine)));
                 let _ = line.connection.send(&[encoded(&words(&read))]).await;
-                let reply = line.reply(UNBOUNDED, |_| wait.is_hopeless()).await;
+                // Whoever adds an entry judges this wait.
+                let reply = line.reply(Wait::UNBOUNDED, |_| wait.is_hopeless()).await;
                 match (line.outcome(&self.scene, called, reply.clone()), reply) {
                     (Ok(Reply::Error(text)), _) => panic!("I44: {read} was answered {text}"),
                     (Ok(reply), _) => {

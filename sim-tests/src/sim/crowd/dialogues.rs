@@ -4,48 +4,60 @@
 use super::line::{Line, encoded};
 use super::round::PREFIX;
 use super::scene::{Scene, User};
+use crate::history::End;
 use crate::sim::RedisPort;
-use crate::sim::conditions::{
-    AFTER_SILENCE, Since, Wait, has_overflowed, was_any_touched, was_calm,
-};
+use crate::sim::conditions::{AFTER_SILENCE, Groups, Since, Wait, has_overflowed, was_calm};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use kv_redis::{Reply, glob};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
-use tokio::time::sleep;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use world::clock::now;
 use world::random::random_u64;
 
 /// The dialogues. Its first paragraph explains them.
 const ALL: &str = include_str!("dialogues.txt");
+/// The sign of a reply that must come in the end.
+const SOON: &str = " =~ ";
+/// The sign of a reply that describes the health of the cluster.
+const IN_CALM: &str = " =? ";
 /// What a subscriber and a cache are told when a group had no room for their events.
 const LOSSES: [&str; 2] = ["has dropped messages", FORGET_ALL];
 /// As in Redis, every cache is also told this when anybody flushes any database.
 const FORGET_ALL: &str = "__redis__:invalidate nil";
-const FLUSHES: [&str; 2] = [
+/// The marks behind which a cache may be told to forget all.
+const FLUSHES: [&str; 3] = [
+    "tracking: a server is in doubt, and invalidates everything",
     "flush: a shard is emptied",
     "tracking: a flush invalidates everything at its own server",
 ];
 
+/// What the dialogues have in common whose databases others use too.
+const SHARES_DATABASES: &str = "select 1";
+
 /// Holds dialogues as long as the crowd is busy.
 pub(super) async fn run(scene: Arc<Scene>) {
-    for (number, dialogue) in shuffled().iter().cycle().enumerate() {
-        if !scene.is_busy() {
-            return;
+    let mut dialogues = shuffled();
+    for number in (0..).take_while(|_| scene.is_busy()) {
+        let dialogue = dialogues[number % dialogues.len()];
+        let ended = hold(&scene, dialogue, &format!("talk{number}")).await;
+        // A write in doubt may come in the middle of any later dialogue in those databases.
+        if ended == Err(End::Unknown) && dialogue.contains(SHARES_DATABASES) {
+            dialogues.retain(|other| !other.contains(SHARES_DATABASES));
         }
-        hold(&scene, dialogue, &format!("talk{number}")).await;
-        sleep(between(0, scene.crowd.pause_ms)).await;
+        sleep(between(1, scene.crowd.pause_ms)).await;
     }
 }
 
-/// Holds each once more in the healed cluster, where no fault excuses a wrong reply.
+/// Holds each once more in the healed cluster.
 pub(super) async fn hold_all(scene: &Scene) {
-    let is_calm = || was_calm(now_us(), now_us());
-    if !is_calm() {
-        sleep(AFTER_SILENCE).await;
-    }
-    for (number, dialogue) in shuffled().iter().enumerate().take_while(|_| is_calm()) {
-        hold(scene, dialogue, &format!("last{number}")).await;
+    for (number, dialogue) in shuffled().iter().enumerate() {
+        if hold(scene, dialogue, &format!("last{number}")).await == Err(End::Unknown) {
+            return;
+        }
     }
 }
 
@@ -82,65 +94,137 @@ fn said(reply: &Reply) -> String {
     }
 }
 
-/// `None`: a fault has ended it.
-async fn hold(scene: &Scene, dialogue: &str, name: &str) -> Option<()> {
+/// The connections of a dialogue, by their names.
+struct Talk<'a> {
+    scene: &'a Scene,
+    begun: u64,
+    lines: BTreeMap<char, Line>,
+    flushes: [Since; FLUSHES.len()],
+    /// What `$` stands for.
+    noted: String,
+}
+
+/// Holds a dialogue until it ends, or until a command fails.
+async fn hold(scene: &Scene, dialogue: &str, name: &str) -> Result<(), End> {
     let dialogue = dialogue.replace('#', &format!("{PREFIX}-{name}-"));
     let dialogue = dialogue.replace('§', name);
-    let (begun, own) = (now_us(), scene.any_server());
-    let flushes = FLUSHES.map(Since::now);
-    let (mut lines, mut noted) = (BTreeMap::new(), String::new());
-    for step in dialogue.lines().skip(1) {
-        let step = step.replace('$', &noted);
-        let (who, rest) = step.split_at(1);
-        if !lines.contains_key(who) {
+    let mut talk = Talk {
+        scene,
+        begun: now_us(),
+        lines: BTreeMap::new(),
+        flushes: FLUSHES.map(Since::now),
+        noted: String::new(),
+    };
+    // All connections begin at once, so that none is of a later run of its server.
+    let own = scene.any_server();
+    for who in dialogue
+        .lines()
+        .skip(1)
+        .flat_map(|step| step.chars().next())
+    {
+        if let Entry::Vacant(place) = talk.lines.entry(who) {
             let (port, server) = match who {
-                "c" => (RedisPort::Proxy, scene.any_server()),
-                "k" => (RedisPort::Cluster, own),
-                "s" => (RedisPort::Sentinel, own),
+                'c' => (RedisPort::Proxy, scene.any_server()),
+                'k' => (RedisPort::Cluster, own),
+                's' => (RedisPort::Sentinel, own),
                 _ => (RedisPort::Proxy, own),
             };
-            let line = Line::open(scene, (port, User::Admin, 0), server).await?;
-            lines.insert(who.to_owned(), line);
+            let line = Line::open(scene, (port, User::Admin, 0), server).await;
+            place.insert(line.ok_or(End::Refused)?);
         }
-        let (line, soon) = (lines.get_mut(who)?, rest.split_once(" =~ "));
-        let parts = soon.or(rest.split_once(" = "));
-        let (commands, due) = parts.map_or((rest, None), |(it, due)| (it, Some(due)));
+    }
+    for step in dialogue.lines().skip(1) {
+        talk.take(&step.replace('$', &talk.noted)).await?;
+    }
+    world::mark!("campaign: a dialogue is held to its end");
+    Ok(())
+}
+
+impl Talk<'_> {
+    /// Takes one step: sends its commands, and judges the last reply.
+    async fn take(&mut self, step: &str) -> Result<(), End> {
+        let (who, rest) = (char::from(step.as_bytes()[0]), &step[1..]);
+        let split = |sign| Some((sign, rest.split_once(sign)?));
+        let parts = [SOON, IN_CALM, " = "].into_iter().find_map(split);
+        let commands = parts.map_or(rest, |(_, (commands, _))| commands);
         let words = |command: &str| {
             let plain = |it: &str| it.replace('·', " ").replace('¶', "\n").replace('♯', "#");
             Vec::from_iter(command.split_whitespace().map(plain).flat_map(expanded))
         };
         let requests = Vec::from_iter(commands.split_terminator(';').map(|it| encoded(&words(it))));
-        let wait = Wait::new(Some(line.machine));
+        let wait = Wait::new(Some(self.line(who).machine));
         loop {
-            let _ = line.connection.send(&requests).await;
-            let Some(due) = due else { break };
-            let (count, patience) = (requests.len().max(1), scene.wait_for_reply(line.machine));
-            let reply = match line.last_of(patience, count).await {
-                None if due == "closed" => break,
-                None if has_overflowed() => return None,
-                reply => said(&line.outcome(scene, begun, reply).ok()?),
+            let _ = self.line(who).connection.send(&requests).await;
+            let Some((sign, (_, due))) = parts else {
+                return Ok(());
             };
-            if has_overflowed() && LOSSES.iter().any(|sign| reply.contains(sign))
-                || flushes.iter().any(Since::was_hit) && reply.contains(FORGET_ALL)
+            let Some(reply) = self.reply(who, requests.len().max(1), due).await? else {
+                self.lines.remove(&who);
+                return Ok(());
+            };
+            if due == "!" {
+                self.noted = reply;
+                return Ok(());
+            } else if glob::matches(due.as_bytes(), reply.as_bytes(), false)
+                || sign == IN_CALM && !was_calm(self.begun, now_us())
             {
-                return None;
-            } else if due == "!" {
-                noted = reply;
-            } else if !glob::matches(due.as_bytes(), reply.as_bytes(), false) {
-                let story = || format!("I60: `{step}` is answered {reply:.900}");
-                // A server may have restarted, or a write of an earlier dialogue have come late.
-                let lately = begun.saturating_sub(AFTER_SILENCE.as_micros() as u64)..now_us();
-                (was_calm(begun, now_us()) && !was_any_touched(lately)).then_some(())?;
-                assert!(soon.is_some(), "{}", story());
-                wait.check(story);
-                if !requests.is_empty() {
-                    sleep(between(1, 60)).await;
-                }
-                continue;
+                return Ok(());
             }
-            break;
+            let story = || format!("I60: `{step}` is answered {reply:.900}");
+            if sign != SOON {
+                // A server that stops, or is cut off, closes its idle connections first.
+                self.stay_open(AFTER_SILENCE).await?;
+                panic!("{}", story());
+            }
+            if wait.is_hopeless() {
+                return Err(End::Unknown);
+            }
+            wait.check(story);
+            if !requests.is_empty() {
+                // A command that another connection has left blocked may have failed.
+                self.stay_open(between(1, 30)).await?;
+            }
         }
     }
-    world::mark!("campaign: a dialogue is held to its end");
-    Some(())
+
+    fn line(&mut self, who: char) -> &mut Line {
+        self.lines.get_mut(&who).expect("it is not closed")
+    }
+
+    /// The last of so many replies, unless any of them is a failure. `None`: the connection has
+    /// closed, as is `due`.
+    async fn reply(&mut self, who: char, count: usize, due: &str) -> Result<Option<String>, End> {
+        let (scene, begun) = (self.scene, self.begun);
+        let has_overflowed = || has_overflowed(Groups::ALL, begun);
+        let line = self.line(who);
+        let reply = match line.last_of(line.wait(scene, now_us()), count).await {
+            None if due == "closed" => return Ok(None),
+            None if has_overflowed() => return Err(End::Unknown),
+            reply => line.failure.take().or(reply),
+        };
+        let reply = said(&line.outcome(scene, begun, reply)?);
+        let is_lost = has_overflowed() && LOSSES.iter().any(|sign| reply.contains(sign))
+            || self.flushes.iter().any(Since::was_hit) && reply.contains(FORGET_ALL);
+        if is_lost {
+            Err(End::Refused)
+        } else {
+            Ok(Some(reply))
+        }
+    }
+
+    /// Reads each connection for some time. It fails when one is lost, or gets a failure.
+    async fn stay_open(&mut self, long: Duration) -> Result<(), End> {
+        for line in self.lines.values_mut() {
+            let until = now() + long;
+            while let Ok(reply) = timeout(
+                until.saturating_duration_since(now()),
+                line.reply(Wait::UNBOUNDED, |_| false),
+            )
+            .await
+            {
+                line.outcome(self.scene, self.begun, reply)?;
+            }
+        }
+        Ok(())
+    }
 }

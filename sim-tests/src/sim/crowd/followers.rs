@@ -8,7 +8,7 @@ use super::words::{strings, words};
 use crate::campaign::crowd::Habit;
 use crate::keyspace::{Event, Feed, Key, Token};
 use crate::sim::RedisPort;
-use crate::sim::conditions::{Wait, has_overflowed, was_calm};
+use crate::sim::conditions::{Groups, Wait, clocks, has_overflowed, was_calm};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use bytes::Bytes;
@@ -23,6 +23,9 @@ use world::sync::lock;
 
 /// A round begins without a follower that is not ready in this time.
 const READY: Duration = Duration::from_secs(1);
+
+/// A subscription that nobody renews lapses after this much of its group's time (µs).
+const LAPSE: u64 = 3_600_000_000;
 
 /// Those that a round has. Each task ends when its feed does.
 #[derive(Default)]
@@ -113,7 +116,9 @@ impl Watcher {
                 Err(error) => break error,
             }
         };
-        let may_lose = error == WatchError::Compacted && self.scene.may_lose_events();
+        let (names, opened) = (&self.round.names, self.round.opened);
+        let keys = Vec::from_iter(names.keys().map(|key| names.name(key)));
+        let may_lose = error == WatchError::Compacted && self.scene.may_lose_events(&keys, opened);
         assert!(
             may_lose || !self.scene.levels.is_level_3_since(self.round.opened),
             "I40: a watch has ended without a reason: {error}"
@@ -160,12 +165,13 @@ impl Scene {
     /// Whether a subscription that was sent at some time may get this error. A server that was cut
     /// off from a group for long gives up all its subscribers, the new ones too.
     pub(super) fn may_have_lost(&self, error: &str, called: u64) -> bool {
-        error.contains("has dropped messages") && (has_overflowed() || !was_calm(called, now_us()))
+        error.contains("has dropped messages")
+            && (has_overflowed(Groups::ALL, called) || !was_calm(called, now_us()))
     }
 
-    /// Whether a watch may end because its events are gone.
-    pub(super) fn may_lose_events(&self) -> bool {
-        has_overflowed() || self.doubts.clock_faults
+    /// Whether a watch of some keys that has begun at a time may end because its events are gone.
+    pub(super) fn may_lose_events(&self, keys: &[String], begun: u64) -> bool {
+        has_overflowed(self.groups_of(keys, begun), begun) || clocks::gain(begun, now_us()) >= LAPSE
     }
 }
 
@@ -190,18 +196,14 @@ async fn subscribe(scene: &Scene, round: &Round, channel: Key) -> Option<Line> {
 }
 
 async fn listen(scene: Arc<Scene>, round: Arc<Round>, channel: Key, mut line: Line) {
-    let unbounded = Wait {
-        since: u64::MAX,
-        server: None,
-    };
-    while let Some(message) = line.reply(unbounded, |_| false).await {
+    while let Some(message) = line.reply(Wait::UNBOUNDED, |_| false).await {
         world::mark!("campaign: a subscriber gets a message");
         let text = strings(&message).pop().expect("I40: a message");
         round.hear(channel, Event::Put(Some(round.names.tokens(text))));
     }
     let is_old = !scene.levels.is_level_3_since(round.opened);
     assert!(
-        is_old || has_overflowed() || !was_calm(round.opened, now_us()),
+        is_old || has_overflowed(Groups::ALL, round.opened) || !was_calm(round.opened, now_us()),
         "I40: a subscriber was disconnected without a fault"
     );
 }

@@ -59,6 +59,15 @@ pub(super) enum Way {
     Listing,
 }
 
+/// What some commands depend on. By default that is every key and every group.
+#[derive(Clone, Default)]
+pub(super) struct Needs {
+    /// What their keys begin with.
+    pub(super) prefix: Option<String>,
+    /// A key of each shard that they use. None: they may use any.
+    pub(super) keys: Vec<String>,
+}
+
 pub(super) struct Line {
     pub(super) port: RedisPort,
     pub(super) user: User,
@@ -74,6 +83,25 @@ pub(super) struct Line {
     moved_to: Option<Server>,
     /// The request of a round that is answered next, and the names of its keys.
     awaited: Option<(Request, String)>,
+    /// The first reply that was a failure, among those that [`Line::last_of`] has last passed over.
+    pub(super) failure: Option<Reply>,
+    /// What the commands that are under way depend on.
+    pub(super) needs: Needs,
+}
+
+impl Needs {
+    /// What the clients of a round depend on. They wait for each other, so it is the same for all.
+    fn of(round: &Round) -> Needs {
+        let names = &round.names;
+        // Scripts are stored in a shard of their own, messages pass through one, and a scan reads
+        // all.
+        let goes_beyond = [Habit::Scripts, Habit::Messages, Habit::Listing].map(|it| round.has(it));
+        let keys = names.keys().filter(|_| !goes_beyond.contains(&true));
+        Needs {
+            prefix: (!round.has(Habit::Listing)).then(|| names.prefix.clone()),
+            keys: keys.map(|key| names.name(key)).collect(),
+        }
+    }
 }
 
 pub(super) fn encoded(words: &[impl AsRef<str>]) -> Bytes {
@@ -118,6 +146,8 @@ impl Line {
                 knows_script: false,
                 moved_to: None,
                 awaited: None,
+                failure: None,
+                needs: Needs::default(),
             })
     }
 
@@ -130,13 +160,29 @@ impl Line {
         self.moved_to
     }
 
+    /// The wait for a reply that was asked for at a time (µs).
+    pub(super) fn wait(&self, scene: &Scene, since: u64) -> Wait {
+        let Needs { prefix, keys } = &self.needs;
+        let keys = if scene.doubts.has_backups {
+            &[][..]
+        } else {
+            keys
+        };
+        Wait {
+            since,
+            groups: scene.groups_of(keys, since).through(self.machine),
+            ..scene.wait(Some(self.machine), prefix.as_deref())
+        }
+    }
+
     /// Sends a command that is in no history.
     pub(super) async fn ask(
         &mut self,
         scene: &Scene,
         words: &[impl AsRef<str>],
     ) -> Result<Reply, End> {
-        let (called, mut wait) = (now_us(), scene.wait_for_reply(self.machine));
+        self.needs = Needs::default();
+        let (called, mut wait) = (now_us(), self.wait(scene, now_us()));
         if ["KEYS", "SCAN", "RANDOMKEY"].contains(&words[0].as_ref()) {
             wait.since += SCANNING;
         }
@@ -161,6 +207,7 @@ impl Line {
             .collect();
         let ops: Vec<Vec<usize>> = requests.iter().map(|one| self.call(round, one)).collect();
         round.state().active += 1;
+        self.needs = Needs::of(round);
         let (called, bytes) = (
             now_us(),
             commands.iter().flatten().map(|words| encoded(words)),
@@ -247,11 +294,11 @@ impl Line {
     ) -> Option<Reply> {
         self.awaited = Some((request.clone(), round.names.prefix.clone()));
         let Way::Blocking(ms) = request.way else {
-            let mut wait = scene.wait_for_reply(self.machine);
+            let mut wait = self.wait(scene, now_us());
             wait.since += u64::from(request.way == Way::Listing) * SCANNING;
             return self.last_of(wait, count).await;
         };
-        let mut wait = Wait::new(Some(self.machine));
+        let mut wait = self.wait(scene, now_us());
         let keys = match &request.steps[0] {
             Step::Move(from, _) => vec![*from],
             other => other.keys(),
@@ -282,8 +329,12 @@ impl Line {
     pub(super) async fn last_of(&mut self, wait: Wait, count: usize) -> Option<Reply> {
         let is_late = |wait: &Wait| now_us() > wait.since + REPLY.as_micros() as u64;
         let mut first_error = None;
+        self.failure = None;
         for _ in 1..count {
             let reply = self.reply(wait, is_late).await?;
+            if self.failure.is_none() && judge(reply.clone()).is_err() {
+                self.failure = Some(reply.clone());
+            }
             first_error = first_error.or(matches!(reply, Reply::Error(_)).then_some(reply));
         }
         match self.reply(wait, is_late).await? {

@@ -7,7 +7,7 @@ use super::scene::{Scene, User};
 use super::words::{strings, words};
 use crate::history::End;
 use crate::sim::RedisPort;
-use crate::sim::conditions::{Wait, has_overflowed, was_calm};
+use crate::sim::conditions::{Groups, Wait, has_overflowed, was_calm};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use kv_redis::Reply;
@@ -143,7 +143,7 @@ impl Room<'_> {
             }
         }
         // A server that loses messages gives up its subscribers without telling the shards.
-        let is_exact = self.is_exact && !has_overflowed();
+        let is_exact = self.is_exact && !has_overflowed(Groups::ALL, self.opened);
         let is_right = matches!(count, Reply::Integer(n) if n == heard || n > heard && !is_exact);
         assert!(
             is_right,
@@ -161,7 +161,7 @@ impl Room<'_> {
         let is_fine = matches!(reply, Some(Reply::Array(_)));
         let has_lost = match &reply {
             Some(Reply::Error(text)) => self.scene.may_have_lost(text, self.opened),
-            other => other.is_none() && has_overflowed(),
+            other => other.is_none() && has_overflowed(Groups::ALL, self.opened),
         };
         assert!(
             is_fine || has_lost || !was_calm(self.opened, now_us()),

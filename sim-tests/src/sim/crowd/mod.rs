@@ -40,6 +40,7 @@ use crate::sim::nodes::Launch;
 pub use round::{Doubts, Rounds};
 pub use scene::{ASIDE, DATABASES};
 
+use super::conditions::{AFTER_SILENCE, was_calm};
 use super::faults::between;
 use super::level_history::LevelHistory;
 use super::trace::now_us;
@@ -71,9 +72,22 @@ impl Running {
         self.0.has_changed().is_err()
     }
 
-    /// If it holds dialogues, holds all of them once more.
-    pub async fn hold_all_dialogues(&self) {
-        if let Some(scene) = self.1.as_ref().filter(|it| it.has(Habit::Dialogues)) {
+    /// Once the healed cluster is calm, a soloist plays one more round, and all dialogues are held
+    /// once more, if the crowd has those.
+    pub async fn work_in_calm(&self) {
+        let Some(scene) = &self.1 else { return };
+        let (has_soloists, has_dialogues) = (scene.crowd.soloists > 0, scene.has(Habit::Dialogues));
+        let patience = now_us() + AFTER_SILENCE.as_micros() as u64;
+        while (has_soloists || has_dialogues)
+            && !was_calm(now_us(), now_us())
+            && now_us() <= patience
+        {
+            sleep(line::LOOK).await;
+        }
+        if has_soloists {
+            solo::last_round(scene).await;
+        }
+        if has_dialogues {
             dialogues::hold_all(scene).await;
         }
     }

@@ -61,6 +61,7 @@ async fn perform(
     let sender = format!("a Rust {}", if is_closure { "closure" } else { "batch" });
     let (number, called) = (round.call(sender, steps.clone(), sent), now_us());
     round.state().active += 1;
+    let wait = scene.wait(None, Some(&round.names.prefix));
     let work = async {
         match is_closure {
             true => by_closure(scene, client, round, &steps).await,
@@ -77,7 +78,8 @@ async fn perform(
     };
     let ended = ended.map_err(|error| {
         let is_old = !scene.levels.is_level_3_since(called);
-        let is_excused = is_old || !was_calm(called, now_us());
+        let is_excused =
+            is_old || !was_calm(called, now_us()) || wait.may_time_out(scene.timeout());
         assert!(
             is_excused,
             "I41: {steps:?} of {called} µs has failed without a fault: {error}"

@@ -7,12 +7,13 @@ use crate::history::End;
 use crate::keyspace::{
     self, Feed, History, Key, Kind, Life, Op, Put, Seen, Step, Token, Violation,
 };
-use crate::sim::conditions::{CALM, Wait, was_calm};
+use crate::sim::conditions::{CALM, Wait, clocks, was_calm};
 use crate::sim::cuts::Cut;
 use crate::sim::level_history::LevelHistory;
 use crate::sim::trace::now_us;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 use world::random::random_u64;
 use world::sync::lock;
 
@@ -22,7 +23,7 @@ pub(super) const PREFIX: &str = "crowd";
 /// What a plan keeps from being promised.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Doubts {
-    /// A clock runs fast or slow, or jumps. Keys may then expire at any time.
+    /// A clock runs fast or slow, or jumps.
     pub clock_faults: bool,
     /// Clocks jump so far that a session in use may expire.
     pub sessions_expire: bool,
@@ -38,8 +39,12 @@ pub struct Doubts {
     pub joined: u64,
     /// No threshold is lowered.
     pub has_usual_sizes: bool,
-    /// Slices or replies are so short that a command may take many round trips.
-    pub has_short_steps: bool,
+    /// The servers' timeout, unless it is the usual one.
+    pub timeout: Option<Duration>,
+    /// The number of shards.
+    pub shards: u32,
+    /// Backups or archives hold all groups at once, and so make each wait for the others.
+    pub has_backups: bool,
 }
 
 /// A round ends when the outcome of so many writes is unknown. Each doubles the orders to try.
@@ -294,30 +299,18 @@ impl Round {
             // A date is judged by a majority of clocks, each as old as its last message.
             let late = if life.date.is_some() { 300_000 } else { calm };
             let latest = due.map(|due| due + late + slack);
-            *life = match doubts.clock_faults {
-                true => Life {
-                    earliest: 0,
-                    latest: u64::MAX,
-                    ..*life
-                },
-                false => Life {
-                    earliest,
-                    latest: latest
-                        .filter(|at| was_calm(called, *at))
-                        .unwrap_or(u64::MAX),
-                    ..*life
-                },
-            };
+            life.earliest = clocks::earliest(called, earliest);
+            life.latest = (latest.filter(|at| was_calm(called, *at))).unwrap_or(u64::MAX);
         };
+        // A wrong clock decides the time of its group while another member is missing.
+        let until = returned.unwrap_or(called);
+        let clocks_differ = doubts.wrong_clocks && !was_calm(called, until)
+            || clocks::gain(called.saturating_sub(calm), until) > 0;
         for (step, seen) in &mut op.steps {
             match step {
                 Step::Put(_, _, Put::Always(Some(life)) | Put::IfAbsent(Some(life)))
                 | Step::Expire(_, life) => bound(life),
-                Step::Time(_)
-                    if doubts.clock_faults || !was_calm(called, returned.unwrap_or(0)) =>
-                {
-                    *seen = Seen::Anything;
-                }
+                Step::Time(_) if clocks_differ => *seen = Seen::Anything,
                 _ => {}
             }
         }
@@ -467,7 +460,15 @@ impl Rounds {
         flushes.len() - 1
     }
 
-    /// Notes how it has ended. Returns whether that is known.
+    /// Whether a flush may have emptied a database since a time (µs).
+    pub(super) fn may_be_flushed(&self, database: u8, since: u64) -> bool {
+        lock(&self.flushes).iter().any(|(of, _, end)| {
+            let is_over = *end == End::Refused || matches!(end, End::Done(at) if *at < since);
+            of.is_none_or(|it| it == database) && !is_over
+        })
+    }
+
+    /// Notes how a flush has ended. Returns whether that is known.
     pub(super) fn flushed(&self, number: usize, ended: Result<(), End>) -> bool {
         let end = ended.err().unwrap_or(End::Done(now_us()));
         lock(&self.flushes)[number].2 = end;

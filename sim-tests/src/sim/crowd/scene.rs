@@ -3,11 +3,12 @@
 use super::chance::{one_in, pick};
 use super::round::{Doubts, PREFIX, Rounds};
 use crate::campaign::crowd::{Crowd, Habit};
-use crate::sim::conditions::{self, Wait};
+use crate::sim::conditions::progress::Ahead;
+use crate::sim::conditions::{self, Groups, Wait};
 use crate::sim::level_history::LevelHistory;
 use crate::sim::redis::command;
 use crate::sim::trace::now_us;
-use crate::sim::{KvCluster, RedisPort};
+use crate::sim::{Key, KvCluster, RedisPort};
 use ctrler_client::config::GroupId;
 use ctrler_client::users::{self, Users};
 use kv_client::Client;
@@ -29,8 +30,10 @@ pub(super) const PASSWORD: &str = "word";
 const HASH: &str =
     "$argon2id$v=19$m=8,t=1,p=1$Y7nDTSl5bhismYRCZ/7Dhw$23gk4elDoJQZaVQugLqjNXOH9yV3haWRe/DuVhJPkXI";
 
-/// What the servers' timeout has beyond the limit of a calm cluster (µs).
-const SHORT_STEPS: u64 = 2_000_000;
+/// The servers' timeout, unless the plan has another.
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// The most clients that a team has besides those of the plan: Rust clients, and one that closes.
+const FURTHER_CLIENTS: u64 = 4;
 
 /// A server: its group and its place there.
 pub(super) type Server = (GroupId, u64);
@@ -143,11 +146,25 @@ impl Scene {
         (1 + (group - 1) % self.doubts.joined, place)
     }
 
-    /// The wait for a reply that is asked for now. With short steps it has the servers' timeout.
-    pub(super) fn wait_for_reply(&self, machine: crate::sim::Key) -> Wait {
-        let mut wait = Wait::new(Some(machine));
-        wait.since += u64::from(self.doubts.has_short_steps) * SHORT_STEPS;
-        wait
+    pub(super) fn timeout(&self) -> Duration {
+        self.doubts.timeout.unwrap_or(TIMEOUT)
+    }
+
+    /// A wait that begins now, for keys with a prefix or for any. Each client that uses those may
+    /// be ahead of it with one transaction.
+    pub(super) fn wait(&self, server: Option<Key>, prefix: Option<&str>) -> Wait {
+        let teams = prefix.map_or(self.crowd.teams, |_| 1);
+        let clients = teams * (self.crowd.clients + FURTHER_CLIENTS);
+        Wait {
+            ahead: Ahead::new(prefix, clients as usize),
+            ..Wait::new(server)
+        }
+    }
+
+    /// The groups that have had some keys since a time (µs). Without keys they are all.
+    pub(super) fn groups_of(&self, keys: &[String], since: u64) -> Groups {
+        let shard = |key: &String| kv_client::slot::shard(key.as_bytes(), self.doubts.shards);
+        Groups::of_shards(&Vec::from_iter(keys.iter().map(shard)), since)
     }
 
     /// One that is in no trouble, if there is any.
@@ -157,7 +174,7 @@ impl Scene {
         drawn.into_iter().find(is_well).unwrap_or(self.favourite)
     }
 
-    pub(super) fn machine(&self, (group, place): Server) -> crate::sim::Key {
+    pub(super) fn machine(&self, (group, place): Server) -> Key {
         self.cluster.key(group, place)
     }
 

@@ -82,6 +82,7 @@ impl Inside {
         let last = self.applied.entry(group).or_default();
         self.group = group;
         if index > *last && self.entry == (group, index) {
+            conditions::progress::take(&self.facts);
             judge(self.ledger.take(self.facts.drain(..), now_us()));
         } else {
             self.shards.clear();

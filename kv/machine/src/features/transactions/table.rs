@@ -172,6 +172,7 @@ impl Table {
             self.list(lock, keys);
             world::show!(&Fact::Locked(id, keys.to_vec()));
         }
+        world::show!(&Fact::Staged(id));
         rows.put(&self.stage(id).row(), &staging.to_row())?;
         self.stagings.insert(id, staging);
         Ok(())

@@ -3,8 +3,9 @@
 
 use super::{Machines, State};
 use crate::campaign::fault::Down;
-use crate::sim::conditions;
 use crate::sim::nodes::Key;
+use crate::sim::trace::now_us;
+use crate::sim::{conditions, inside};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -14,6 +15,8 @@ const AGAIN: Duration = Duration::from_millis(500);
 const TRIES: u32 = 6;
 /// Time between two checks of the servers.
 const LOOK: Duration = Duration::from_millis(50);
+/// A transaction that has held a key for this long may be waiting for a group in trouble (µs).
+const STUCK: u64 = 500_000;
 /// A server notices a failure of its disk within this many checks (5 s) after the disk works again.
 const NOTICED: u32 = 100;
 /// A server that was asked to shut down has exited within this many checks (10 s) in which its disk
@@ -44,6 +47,9 @@ impl Machines {
             self.check_shutdowns();
             let (all, lost) = (self.all().into_iter(), self.lost());
             conditions::ailing(all.filter(|key| !self.serves(*key) || lost.contains(key)));
+            if (inside::locked_since().iter()).any(|since| since + STUCK < now_us()) {
+                conditions::spread();
+            }
         }
     }
 

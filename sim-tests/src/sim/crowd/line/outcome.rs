@@ -3,7 +3,7 @@
 use super::{Line, Request, Way};
 use crate::history::End;
 use crate::keyspace::{Seen, Step};
-use crate::sim::conditions::{was_calm, was_touched};
+use crate::sim::conditions::{touch, was_calm, was_touched, were_calm};
 use crate::sim::crowd::scene::{Scene, User};
 use crate::sim::crowd::words::{Names, strings};
 use crate::sim::redis::{Failure, judge};
@@ -18,7 +18,7 @@ impl Line {
     /// What a reply says of a command's outcome.
     ///
     /// # Panics
-    /// When it has failed in a calm cluster.
+    /// When it has failed although the groups that it needs are calm.
     pub(in crate::sim::crowd) fn outcome(
         &mut self,
         scene: &Scene,
@@ -29,6 +29,8 @@ impl Line {
         if let Some(Reply::Error(text)) = &reply {
             tracing::debug!(server = ?self.server, called, text, "an error");
         }
+        let wait = self.wait(scene, called);
+        let is_calm = were_calm(wait.groups, called, now_us());
         let lost = || Err(Failure::Unknown("the connection is lost".into()));
         let (end, why) = match reply.map_or_else(lost, judge) {
             Ok(Reply::Error(text))
@@ -41,7 +43,15 @@ impl Line {
                 self.is_too_new = true;
                 return Err(End::Unknown);
             }
-            Ok(reply) => return Ok(reply),
+            Ok(reply) => {
+                if is_calm {
+                    world::mark!("campaign: a reply comes from calm groups");
+                }
+                if is_calm && !was_calm(called, now_us()) {
+                    world::mark!("campaign: a reply comes from calm groups beside a fault");
+                }
+                return Ok(reply);
+            }
             Err(moved) if moved.moved_to().is_some() => {
                 let part = |n| moved.moved_to()?.split(['.', ':']).nth(n)?.parse().ok();
                 self.moved_to = part(2).zip(part(3));
@@ -50,9 +60,12 @@ impl Line {
             Err(Failure::Refused(why)) => (End::Refused, why),
             Err(Failure::Unknown(why)) => (End::Unknown, why),
         };
+        if is_calm && wait.may_time_out(scene.timeout()) {
+            touch(self.machine);
+        }
         let server = self.server;
         assert!(
-            !was_calm(called, now_us()) || was_touched(self.machine, called),
+            !is_calm || was_touched(self.machine, called),
             "I41: a command of {called} µs to server {server:?} has failed without a fault: {why}"
         );
         Err(end)

@@ -8,7 +8,7 @@ use super::super::words::{strings, words};
 use super::author::NEWS;
 use super::model::{Messages, Worlds, hear};
 use crate::sim::RedisPort;
-use crate::sim::conditions::{Since, Wait, has_overflowed};
+use crate::sim::conditions::{Groups, Since, Wait, has_overflowed};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use bytes::Bytes;
@@ -34,6 +34,7 @@ const CACHES: &[(&str, &str)] = &[
 
 pub(super) struct Listener {
     line: Line,
+    opened: u64,
     read: &'static str,
     pub(super) messages: Messages,
     /// The last place that it has heard of each unit's [`NEWS`].
@@ -55,6 +56,7 @@ impl Listener {
         let (options, read) = pick(CACHES);
         let mut listener = Listener {
             line: Line::open(scene, (RedisPort::Proxy, User::Admin, 0), server).await?,
+            opened: now_us(),
             read,
             messages: Messages::new(),
             news: BTreeMap::new(),
@@ -84,11 +86,11 @@ impl Listener {
         let (called, mut last) = (now_us(), Reply::Null);
         let _ = self.line.connection.send(&requests).await;
         loop {
-            let wait = scene.wait_for_reply(self.line.machine);
+            let wait = self.line.wait(scene, now_us());
             let reply = self.line.reply(wait, Wait::is_hopeless).await;
             let is_read = reply != Some(Reply::bulk("end"));
             self.take_pushes();
-            if reply.is_none() && has_overflowed() {
+            if reply.is_none() && has_overflowed(Groups::ALL, self.opened) {
                 return None;
             }
             match self.line.outcome(scene, called, reply).ok()? {

@@ -12,12 +12,12 @@ mod native;
 mod unit;
 
 use super::chance::{one_in, pick};
-use super::line::{LOOK, Line};
+use super::line::{LOOK, Line, Needs};
 use super::round::PREFIX;
 use super::scene::{NOTIFIED, Scene, User};
 use crate::history::End;
 use crate::sim::RedisPort;
-use crate::sim::conditions::{Wait, has_overflowed, was_any_touched, was_calm};
+use crate::sim::conditions::{Wait, clocks, was_touched};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use author::Style;
@@ -36,9 +36,11 @@ use unit::{Command, Unit, Wrapping};
 /// The rounds of a soloist, and the pipelines of each.
 const ROUNDS: u64 = 4;
 const STEPS: u64 = 16;
-/// A round is given up when it has more worlds, or more writes in doubt.
+/// A round takes no further step when it has more worlds, or more writes in doubt.
 const MOST_WORLDS: usize = 24;
 const MOST_DOUBTS: usize = 4;
+/// It is given up when its writes in doubt can make more worlds.
+const MOST_OUTCOMES: usize = 512;
 
 struct Soloist<'a> {
     scene: &'a Scene,
@@ -49,44 +51,61 @@ struct Soloist<'a> {
     style: Style,
     worlds: Worlds,
     listener: Option<Listener>,
+    /// All its keys are in the slot of its prefix.
+    has_one_slot: bool,
+    /// Every unit with messages was answered in time, so none of those may be overtaken.
+    are_messages_ordered: bool,
 }
 
 pub(super) async fn run(scene: Arc<Scene>, number: u64) {
     let client = scene.native_client();
+    let pause_ms = (2 * scene.crowd.busy_ms / ROUNDS / STEPS).min(4 * scene.crowd.pause_ms);
     for round in (0..ROUNDS).take_while(|_| scene.is_busy()) {
-        // In one slot, or anywhere.
-        let (tag, port) = pick(&[
+        let soloist = Soloist::new(&scene, &client, &format!("{number}.{round}"));
+        soloist.round(pause_ms, || scene.is_busy()).await;
+    }
+}
+
+/// Plays a round without pauses, when the crowd has ended.
+pub(super) async fn last_round(scene: &Scene) {
+    let client = scene.native_client();
+    Soloist::new(scene, &client, "last").round(0, || true).await;
+}
+
+impl<'a> Soloist<'a> {
+    /// One for the round with this name.
+    fn new(scene: &'a Scene, client: &'a Client, name: &str) -> Soloist<'a> {
+        let (has_one_slot, port) = pick(&[
             (true, RedisPort::Cluster),
             (true, RedisPort::Proxy),
             (false, RedisPort::Proxy),
             (false, RedisPort::Proxy),
         ]);
-        let (open, close) = if tag { ("{", "}") } else { ("", "") };
-        let prefix = format!("{PREFIX}-solo{open}{number}.{round}{close}:");
+        let (open, close) = if has_one_slot { ("{", "}") } else { ("", "") };
+        let prefix = format!("{PREFIX}-solo{open}{name}{close}:");
         let notified = Classes::parse(NOTIFIED.as_bytes()).filter(|_| scene.crowd.notifies);
-        let soloist = Soloist {
-            scene: &scene,
-            client: &client,
-            style: Style::draw(
-                &prefix,
-                if scene.doubts.has_usual_sizes {
-                    400
-                } else {
-                    12
-                },
-            ),
+        let most = if scene.doubts.has_usual_sizes {
+            400
+        } else {
+            12
+        };
+        Soloist {
+            scene,
+            client,
+            style: Style::draw(&prefix, most),
             prefix,
             port,
             line: None,
             worlds: Worlds::new(notified.unwrap_or_default()),
             listener: None,
-        };
-        soloist.round().await;
+            has_one_slot,
+            are_messages_ordered: true,
+        }
     }
-}
 
-impl Soloist<'_> {
-    async fn round(mut self) -> Option<()> {
+    /// Takes steps while it `goes_on`, and then judges what its observers have heard.
+    async fn round(mut self, pause_ms: u64, goes_on: impl Fn() -> bool) -> Option<()> {
+        world::mark!("campaign: a soloist begins a round");
         let (scene, opened) = (self.scene, now_us());
         let watch = self.client.watch(Watched::prefix(self.prefix.as_bytes()));
         let watch = match one_in(3) {
@@ -96,11 +115,14 @@ impl Soloist<'_> {
         if !one_in(3) {
             self.listener = Listener::open(scene, scene.newest_server(), &self.prefix).await;
         }
-        let pause_ms = (2 * scene.crowd.busy_ms / ROUNDS / STEPS).min(4 * scene.crowd.pause_ms);
-        for _ in (0..STEPS).take_while(|_| scene.is_busy()) {
+        for _ in (0..STEPS).take_while(|_| goes_on()) {
             sleep(between(0, pause_ms)).await;
             self.step().await?;
+            if self.worlds.all.len() > MOST_WORLDS || self.worlds.doubts() > MOST_DOUBTS {
+                break;
+            }
         }
+        self.fence().await?;
         let keys = self.keys();
         if !keys.is_empty() {
             self.exchange(vec![self.style.audit(keys.clone().into_iter())])
@@ -108,12 +130,39 @@ impl Soloist<'_> {
             let names = keys.keys().map(|key| format!(" {}", key.escape_ascii()));
             self.say(&format!("del{}", String::from_iter(names)))
                 .await?;
+            self.fence().await?;
         }
-        (self.worlds.doubts() == 0).then_some(())?;
+        // No fence holds back a message, a call of the Rust client, or the write of a lost
+        // connection. The observers may hear of those, or not.
+        self.worlds.branch();
+        world::mark!("campaign: a soloist has its observers judged");
         if let Some(watch) = watch {
-            self.judge_watch(watch).await;
+            self.judge_watch(watch, opened).await;
         }
-        self.judge_messages(opened).await
+        self.judge_messages().await
+    }
+
+    /// Writes until no earlier write of its connection can take effect any more.
+    async fn fence(&mut self) -> Option<()> {
+        let (begun, key) = (now_us(), format!("{}fence", self.prefix));
+        while self.worlds.needs_fence() {
+            // Else an outage would leave dozens of fences in doubt.
+            if self.say(&format!("exists {key}")).await? && self.say(&format!("incr {key}")).await?
+            {
+                continue;
+            }
+            let Some(line) = &self.line else { continue };
+            let wait = line.wait(self.scene, begun);
+            wait.check(|| format!("{key} is not served"));
+            self.line.take_if(|_| wait.is_hopeless());
+            sleep(LOOK).await;
+        }
+        Some(())
+    }
+
+    /// A key of each shard that its keys are in. None: they may be in any.
+    fn shards(&self) -> Vec<String> {
+        Vec::from_iter(self.has_one_slot.then(|| self.prefix.clone()))
     }
 
     /// The keys of database 0 in any world.
@@ -153,7 +202,7 @@ impl Soloist<'_> {
             }
         }
         if is_sure && one_in(6) {
-            self.natively().await;
+            self.natively().await?;
         } else {
             let pipeline = self.style.pipeline();
             self.exchange(pipeline).await?;
@@ -168,7 +217,7 @@ impl Soloist<'_> {
         Some(())
     }
 
-    async fn say(&mut self, line: &str) -> Option<()> {
+    async fn say(&mut self, line: &str) -> Option<bool> {
         let unit = self.style.unit(Wrapping::Plain, vec![Command::of(line)]);
         self.exchange(vec![unit]).await
     }
@@ -188,28 +237,42 @@ impl Soloist<'_> {
         Some(line)
     }
 
-    /// Sends a pipeline, and compares its replies. `None`: the round has too many worlds to go on.
-    async fn exchange(&mut self, units: Vec<Unit>) -> Option<()> {
+    /// Sends a pipeline, and compares its replies. Returns whether all of it was answered. `None`:
+    /// the round has too many worlds to go on.
+    async fn exchange(&mut self, units: Vec<Unit>) -> Option<bool> {
         let Some(mut line) = self.connect().await else {
             sleep(Duration::from_millis(50)).await;
-            return Some(());
+            return Some(false);
         };
+        // Scripts are stored in a shard of their own, and messages pass through one.
+        let stays = !units.iter().any(|it| it.is_script() || it.has_messages());
+        line.needs = Needs {
+            prefix: Some(self.prefix.clone()).filter(|_| stays),
+            keys: if stays { self.shards() } else { Vec::new() },
+        };
+        let (scene, mut is_whole) = (self.scene, true);
         let (called, requests) = (now_us(), Vec::from_iter(units.iter().map(Unit::requests)));
         tracing::debug!(self.prefix, server = ?line.server, ?units, "a soloist sends");
         let _ = line.connection.send(&requests.concat()).await;
         for (unit, requests) in units.iter().zip(requests) {
             let reply = line
-                .last_of(self.scene.wait_for_reply(line.machine), requests.len())
+                .last_of(line.wait(scene, now_us()), requests.len())
                 .await;
             // A message has no place in the order of a connection's writes.
-            let is_ordered =
-                self.port == RedisPort::Proxy && !unit.commands.iter().any(Command::is_message);
+            let is_ordered = self.port == RedisPort::Proxy && !unit.has_messages();
             let outcome = line.outcome(self.scene, called, reply);
             self.scene.rounds.asked(outcome.as_ref().err().copied());
+            // A reply waits for the messages of its transaction for three quarters of its time.
+            let waited = now_us() - called + clocks::gain(called, now_us());
+            let is_late = 4 * waited >= 3 * scene.timeout().as_micros() as u64
+                || was_touched(line.machine, called);
+            let may_linger = outcome == Err(End::Unknown) || outcome.is_ok() && is_late;
+            self.are_messages_ordered &= !(may_linger && unit.has_messages());
+            is_whole &= outcome.is_ok();
             self.take(unit, outcome, is_ordered)?;
         }
         self.line = Some(line);
-        Some(())
+        Some(is_whole)
     }
 
     fn take(&mut self, unit: &Unit, outcome: Result<Reply, End>, is_ordered: bool) -> Option<()> {
@@ -227,11 +290,11 @@ impl Soloist<'_> {
             }
             Err(_) => {}
         }
-        (self.worlds.all.len() <= MOST_WORLDS && self.worlds.doubts() <= MOST_DOUBTS).then_some(())
+        (self.worlds.outcomes() <= MOST_OUTCOMES).then_some(())
     }
 
     /// Takes all events of the round. The watch has lagged until now.
-    async fn judge_watch(&mut self, mut watch: Watch) {
+    async fn judge_watch(&mut self, mut watch: Watch, opened: u64) {
         let (wait, mut shown) = (Wait::new(None), BTreeMap::<Bytes, Vec<Event>>::new());
         loop {
             let due = self.worlds.all[0].events();
@@ -250,22 +313,29 @@ impl Soloist<'_> {
                     wait.check(|| story() + " (I59)");
                     continue;
                 }
-                Ok(Err(WatchError::Compacted)) if self.scene.may_lose_events() => return,
+                Ok(Err(WatchError::Compacted))
+                    if self.scene.may_lose_events(&self.shards(), opened) =>
+                {
+                    return;
+                }
                 other => panic!("I59: {}, and then {other:?}", story()),
             };
             shown.entry(key).or_default().push(event);
         }
     }
 
-    async fn judge_messages(&mut self, opened: u64) -> Option<()> {
+    async fn judge_messages(&mut self) -> Option<()> {
         let (mut listener, scene) = (self.listener.take()?, self.scene);
         let wait = listener.listen(scene).await?;
-        // A transaction does not wait for long for the group of its messages.
-        let is_ordered = was_calm(opened, now_us()) && !was_any_touched(opened..now_us());
+        let is_ordered = self.are_messages_ordered;
+        if is_ordered {
+            world::mark!("campaign: a soloist judges the order of its messages");
+        }
         let sorted = |mut all: Messages| {
-            all.values_mut()
-                .filter(|_| !is_ordered)
-                .for_each(|list| list.sort());
+            let lists = all
+                .iter_mut()
+                .filter(|(to, _)| !is_ordered && !to.starts_with(b"__keyspace"));
+            lists.for_each(|(_, list)| list.sort());
             all
         };
         let due = Vec::from_iter(
@@ -287,7 +357,6 @@ impl Soloist<'_> {
             );
             let may_follow = due.iter().any(|all| count(all) > count(&listener.messages));
             assert!(may_follow, "I59: {story}");
-            (!has_overflowed()).then_some(())?;
             wait.check(|| story + " (I59)");
             sleep(between(5, 100)).await;
             listener.listen(scene).await?;

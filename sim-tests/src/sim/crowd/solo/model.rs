@@ -174,6 +174,17 @@ impl Worlds {
         each.max().unwrap_or(0)
     }
 
+    /// Whether a later write of the connection would end a doubt.
+    pub(super) fn needs_fence(&self) -> bool {
+        let mut doubts = self.all.iter().flat_map(|world| &world.doubts);
+        doubts.any(|(_, is_ordered)| *is_ordered)
+    }
+
+    /// How many worlds there are at most when the writes in doubt have taken effect, or not.
+    pub(super) fn outcomes(&self) -> usize {
+        self.all.iter().map(|world| 1 << world.doubts.len()).sum()
+    }
+
     /// A unit may take effect at any time, or never. If it `is_ordered`, not after a later write.
     pub(super) fn doubt(&mut self, unit: &Unit, is_ordered: bool) {
         for world in self.all.iter_mut().filter(|_| unit.may_write()) {
@@ -187,10 +198,10 @@ impl Worlds {
         doubts.for_each(|(_, is_ordered)| *is_ordered = false);
     }
 
-    /// Takes in a reply. The error says what it should have been.
-    pub(super) fn answer(&mut self, unit: &Unit, reply: &Reply) -> Result<(), String> {
-        let (mut open, mut wrong) = (std::mem::take(&mut self.all), String::new());
-        while let Some(mut world) = open.pop() {
+    /// Adds the worlds in which writes in doubt take effect now.
+    pub(super) fn branch(&mut self) {
+        let mut open = std::mem::take(&mut self.all);
+        while let Some(world) = open.pop() {
             for (place, (earlier, _)) in world.doubts.iter().enumerate() {
                 let mut other = world.clone();
                 // The writes of a connection do not overtake each other.
@@ -198,6 +209,15 @@ impl Worlds {
                 other.carry_out(earlier, self.notified);
                 open.push(other);
             }
+            self.all.push(world);
+        }
+    }
+
+    /// Takes in a reply. The error says what it should have been.
+    pub(super) fn answer(&mut self, unit: &Unit, reply: &Reply) -> Result<(), String> {
+        self.branch();
+        let mut wrong = String::new();
+        for mut world in std::mem::take(&mut self.all) {
             let (replies, has_written) = world.carry_out(unit, self.notified);
             (world.doubts).retain(|(_, is_ordered)| !(*is_ordered && has_written));
             match unit.differs(&replies, reply) {

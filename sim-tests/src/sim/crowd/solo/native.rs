@@ -20,20 +20,26 @@ const TTL: Duration = Duration::from_secs(1_000_000);
 type Called = (Vec<String>, Result<Vec<Reply>, WriteError>);
 
 impl Soloist<'_> {
-    pub(super) async fn natively(&mut self) {
-        let called = now_us();
+    pub(super) async fn natively(&mut self) -> Option<()> {
+        let (scene, called) = (self.scene, now_us());
+        let wait = scene.wait(None, None);
         let (lines, result) = match one_in(2) {
             true => closure(self.client, &self.prefix).await,
             false => call(self.client, &self.prefix).await,
         };
         let outcome = result.map(Reply::Array).map_err(|error| {
-            let is_excused = self.scene.doubts.older_level || !was_calm(called, now_us());
+            let is_old = !scene.levels.is_level_3_since(called);
+            let is_excused =
+                is_old || !was_calm(called, now_us()) || wait.may_time_out(scene.timeout());
             assert!(
                 is_excused,
                 "I41: {lines:.99?} of {called} µs has failed without a fault: {error}"
             );
             match error {
                 WriteError::Unknown(_) => End::Unknown,
+                WriteError::Invalid(why) if !is_old => {
+                    panic!("I58: {lines:.99?} is refused: {why}")
+                }
                 _ => End::Refused,
             }
         });
@@ -42,7 +48,7 @@ impl Soloist<'_> {
             protocol: Protocol::V2,
             ..self.style.unit(Wrapping::Multi, commands)
         };
-        self.take(&unit, outcome, false);
+        self.take(&unit, outcome, false)
     }
 }
 

@@ -69,7 +69,11 @@ impl Unit {
         (self.commands.iter()).any(|it| it.row().has("write") || it.is_message())
     }
 
-    fn is_script(&self) -> bool {
+    pub(super) fn has_messages(&self) -> bool {
+        self.commands.iter().any(Command::is_message)
+    }
+
+    pub(super) fn is_script(&self) -> bool {
         matches!(self.wrapping, Wrapping::Script(_) | Wrapping::ScriptInMulti)
     }
 
