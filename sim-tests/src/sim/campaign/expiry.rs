@@ -106,7 +106,7 @@ async fn living(machines: &Machines) -> Option<Vec<Bytes>> {
         Vec::from_iter(scanner.scan(1000).await.ok()?),
     );
     let code = [kv_redis::database::CODE];
-    for database in (1..crowd::DATABASES).chain(crowd::ASIDE).chain(code) {
+    for database in (1..=crowd::LAST_DATABASE).chain(code) {
         let mut pages = client.keys(b"").in_database(database);
         while let Some(page) = pages.next().await.ok()? {
             all.extend(page);

@@ -19,8 +19,10 @@ use tokio::time::sleep;
 use world::net::Hello;
 use world::random::random_u64;
 
-/// A crowd uses the databases below this one.
-pub const DATABASES: u8 = 3;
+/// The highest database that any client of a crowd uses.
+pub const LAST_DATABASE: u8 = ASIDE[ASIDE.len() - 1];
+/// The teams use the databases below this one. Dialogues use this one too.
+const DATABASES: u8 = 3;
 /// Those of its consumers, census, cache, fields, evictions, soloists, and three of dialogues.
 pub const ASIDE: [u8; 9] = [4, 5, 6, 7, 8, 9, 10, 11, 12];
 /// The value of `notify-keyspace-events` in a plan whose crowd notifies.
