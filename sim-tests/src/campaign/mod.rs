@@ -4,6 +4,7 @@
 //! how a seed draws it ([`draw`]), what a run leaves behind ([`record`]), and the rare paths that
 //! the runs must take ([`marks`]). `sim::campaign` carries a plan out.
 
+pub mod costs;
 pub mod crowd;
 pub mod draw;
 pub mod fault;

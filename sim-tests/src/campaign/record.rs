@@ -128,6 +128,9 @@ pub struct Summary {
     pub effective: BTreeMap<String, u64>,
     /// How often each coverage mark was hit.
     pub marks: BTreeMap<String, u64>,
+    /// What it has cost the cluster.
+    #[serde(default)]
+    pub costs: super::costs::Costs,
 }
 
 impl Record {

@@ -7,6 +7,7 @@
 
 mod aim;
 mod cluster;
+mod costs;
 pub mod damage;
 pub mod disk_filler;
 mod expiry;
@@ -172,6 +173,7 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     super::inside::install(options.skew_ms > 0);
     view::install(cluster.nodes.clone());
     network::install();
+    costs::install();
     world::clock::inject::clear();
     piloted::start_spares(&cluster, options);
     succession::start_successors(&cluster, options);

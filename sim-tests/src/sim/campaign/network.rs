@@ -258,6 +258,7 @@ fn within(scope: Scope, from: &Hello, to: &Hello) -> bool {
 }
 
 fn judge(passing: &FrameInfo<'_>) -> Verdict {
+    super::costs::sent(passing.kind);
     let (from, to) = (passing.from, passing.to);
     let aimed = |state: &mut State| {
         state

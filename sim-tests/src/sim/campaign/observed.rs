@@ -88,6 +88,7 @@ impl Observed {
             faults,
             effective,
             marks: marks.map(|(name, hits)| (name.to_owned(), hits)).collect(),
+            costs: super::costs::so_far(),
         }
     }
 }
