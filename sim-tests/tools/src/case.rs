@@ -1,5 +1,6 @@
 //! One run of a test in a tree with mutants.
 
+use serde::de::DeserializeOwned;
 use sim_tests::runner::{self, Executable, Outcome, Run};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -7,6 +8,12 @@ use std::time::Duration;
 
 /// Real time after which a run is ended.
 const WATCHDOG: Duration = Duration::from_secs(600);
+
+/// What the campaign writes to `HOLDFAST_SUMMARY`.
+#[derive(serde::Deserialize)]
+struct Report<T> {
+    summary: T,
+}
 
 /// A test under a seed.
 pub(crate) struct Case<'a> {
@@ -28,19 +35,33 @@ impl Case<'_> {
         variable: (&str, String),
         limit: Option<Duration>,
     ) -> Result<Outcome, String> {
+        let (outcome, _) = self.measure::<serde::de::IgnoredAny>(&[variable], limit)?;
+        Ok(outcome)
+    }
+
+    /// Also returns the fields of the [summary](sim_tests::campaign::record::Summary) that `T` has,
+    /// if the test writes one.
+    pub(crate) fn measure<T: DeserializeOwned>(
+        &self,
+        variables: &[(&str, String)],
+        limit: Option<Duration>,
+    ) -> Result<(Outcome, Option<T>), String> {
         // With a summary to write, a seed that fails does not look for a smaller plan.
         let file = self.scratch();
         let summary = ("HOLDFAST_SUMMARY", file.display().to_string());
+        let variables = variables.iter().cloned().chain([summary]);
         let outcome = runner::run(&Run {
             executable: self.executable,
             test: &self.test,
             seed: self.seed,
-            environment: &[variable, summary].map(|(name, value)| (name.into(), value)),
+            environment: &Vec::from_iter(variables.map(|(name, value)| (name.into(), value))),
             limit: WATCHDOG,
             cpu_limit: limit,
         });
+        let text = std::fs::read_to_string(&file).unwrap_or_default();
         let _ = std::fs::remove_file(file);
-        outcome
+        let report = serde_json::from_str::<Report<T>>(&text).ok();
+        Ok((outcome?, report.map(|report| report.summary)))
     }
 
     pub(crate) fn failure(&self, outcome: &Outcome) -> String {

@@ -10,7 +10,8 @@ use syn::{BinOp, Expr, Stmt};
 
 /// The variable with the number of the mutant that is on.
 pub(super) const CHOSEN: &str = "HOLDFAST_GRADE";
-/// The variable with a file, to which a process adds the number of each mutant that it reaches.
+/// The variable with a file, to which a process adds a line with the number of a site and its hits,
+/// whenever those reach a power of two.
 pub(super) const REACHED: &str = "HOLDFAST_REACHED";
 
 /// A change at one place.
@@ -210,19 +211,16 @@ pub(super) fn with_switch(root: &str, count: usize) -> String {
     format!(
         r#"#![allow(warnings)] {root}
 pub(crate) mod grade_switch {{
-    use std::sync::atomic::{{AtomicU8, Ordering::Relaxed}};
-    /// 0: not reached yet; 1: off; 2: on.
-    static STATES: [AtomicU8; {count}] = [const {{ AtomicU8::new(0) }}; {count}];
+    use std::sync::atomic::{{AtomicU64, Ordering::Relaxed}};
+    static HITS: [AtomicU64; {count}] = [const {{ AtomicU64::new(0) }}; {count}];
+    static CHOSEN: std::sync::OnceLock<Option<usize>> = std::sync::OnceLock::new();
     pub(crate) fn on(number: usize) -> bool {{
-        if STATES[number].load(Relaxed) == 0 {{
-            if let Ok(path) = std::env::var("{REACHED}") {{
-                let mut file = std::fs::File::options().append(true).create(true).open(path).unwrap();
-                std::io::Write::write_all(&mut file, format!("{{number}}\n").as_bytes()).unwrap();
-            }}
-            let is_on = std::env::var("{CHOSEN}") == Ok(number.to_string());
-            STATES[number].store(1 + u8::from(is_on), Relaxed);
+        let hits = HITS[number].fetch_add(1, Relaxed) + 1;
+        if hits.is_power_of_two() && let Ok(path) = std::env::var("{REACHED}") {{
+            let mut file = std::fs::File::options().append(true).create(true).open(path).unwrap();
+            std::io::Write::write_all(&mut file, format!("{{number}} {{hits}}\n").as_bytes()).unwrap();
         }}
-        STATES[number].load(Relaxed) == 2
+        *CHOSEN.get_or_init(|| std::env::var("{CHOSEN}").ok()?.parse().ok()) == Some(number)
     }}
     pub(crate) fn compare<A: PartialOrd<B> + ?Sized, B: ?Sized>(less: bool, or_equal: bool, a: &A, b: &B) -> bool {{
         match (less, or_equal) {{
