@@ -6,32 +6,36 @@
 //! run passes or not: `HOLDFAST_RECORD=FILE` the whole run as JSON, `HOLDFAST_SUMMARY=FILE` its
 //! figures, `HOLDFAST_PAGE=FILE` its timeline.
 //!
-//! A run that fails is repeated with fewer faults, for at most [`MINIMISE`] or
-//! `HOLDFAST_MINIMISE=SECONDS`, and leaves the smallest plan that still fails and its timeline.
-//! With `HOLDFAST_RECORD` or `HOLDFAST_SUMMARY` it does not.
+//! `HOLDFAST_REPLAY=1` writes the timeline even if no file is named.
+//!
+//! A run that fails is explained, unless `HOLDFAST_RECORD` or `HOLDFAST_SUMMARY` is set. With
+//! `HOLDFAST_SHRINK=N`, up to so many further runs then look for a smaller plan that still fails.
 
 use sim_tests::campaign::draw;
 use sim_tests::campaign::plan::Plan;
-use sim_tests::campaign::record::Record;
+use sim_tests::campaign::record::{Record, Violation};
 use sim_tests::report;
-use sim_tests::report::minimise::{Limits, less_load, minimise};
+use sim_tests::report::minimise::{minimise, simpler};
 use sim_tests::sim::{campaign, trace};
-use std::path::Path;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::prelude::*;
-
-/// Real time for finding a smaller plan that fails.
-const MINIMISE: Duration = Duration::from_secs(120);
 
 /// The value of an environment variable, unless it is empty.
 fn said(variable: &str) -> Option<String> {
     std::env::var(variable).ok().filter(|path| !path.is_empty())
 }
 
-fn write(path: &str, text: String) {
-    std::fs::write(path, text).unwrap_or_else(|e| panic!("{path}: {e}"));
+fn write(path: &Path, text: String) {
+    std::fs::write(path, text).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+}
+
+/// A directory for the files that nobody has named.
+fn directory(name: &str) -> PathBuf {
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    std::fs::create_dir_all(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+    path
 }
 
 fn read(path: &Path) -> Plan {
@@ -45,44 +49,47 @@ fn seed() -> u64 {
     seed.and_then(|s| s.parse().ok()).unwrap_or(1)
 }
 
-/// Fails the test when the run violated an invariant, after explaining it.
-fn judge(record: &Record) {
-    let Some(violation) = &record.violation else {
-        return;
-    };
-    explain(record, &violation.invariant);
-    panic!("{} is violated: {}", violation.invariant, violation.message);
+/// Runs a plan again without printing its panic, which is expected.
+fn run_quietly(plan: &Plan, whole: bool) -> Record {
+    let hook = std::panic::take_hook();
+    std::panic::set_hook(Box::new(|_| {}));
+    let record = campaign::run("campaign", plan, whole);
+    std::panic::set_hook(hook);
+    record
 }
 
-/// Finds a smaller plan that violates the same invariant, and writes it with its timeline.
-fn explain(record: &Record, invariant: &str) {
-    // The runs below are meant to fail: their panics are not printed.
-    std::panic::set_hook(Box::new(|_| {}));
-    let fails = |plan: &Plan| {
-        let found = campaign::run(&record.test, plan, false).violation;
-        found.is_some_and(|v| v.invariant == invariant)
+/// Prints the report about a whole record of a failure, and writes its files.
+fn explain(record: &Record) {
+    println!("\n{}", report::failure(record, &directory("failures")));
+    let runs = said("HOLDFAST_SHRINK").map(|runs| runs.parse().expect("HOLDFAST_SHRINK: a number"));
+    if let Some(runs @ 1..) = runs {
+        shrink(record, runs);
+    }
+}
+
+/// Looks for a smaller plan that violates the same invariant, and writes it with its timeline.
+fn shrink(record: &Record, runs: usize) {
+    let invariant = |record: &Record| record.violation.as_ref().map(|it| it.invariant.clone());
+    let fails = |plan: &Plan| invariant(&run_quietly(plan, false)) == invariant(record);
+    let smaller = minimise(&record.plan, runs, simpler, fails);
+    let end = match smaller.complete {
+        true => "nothing more can be left out",
+        false => "a higher HOLDFAST_SHRINK allows more",
     };
-    let seconds = said("HOLDFAST_MINIMISE").and_then(|s| s.parse().ok());
-    let limits = Limits {
-        time: seconds.map_or(MINIMISE, Duration::from_secs),
-        runs: 1000,
-    };
-    let smaller = minimise(&record.plan, limits, less_load, fails);
-    let whole = campaign::run(&record.test, &smaller.plan, true);
-    let _ = std::panic::take_hook();
+    println!("Shrinking took {} runs; {end}.", smaller.runs);
+    if smaller.plan == record.plan {
+        return println!("No smaller plan fails.");
+    }
+    let whole = run_quietly(&smaller.plan, true);
+    let files = report::files(&whole, &directory("failures/smaller"));
     println!(
-        "from {} events to {} in {} runs{}",
-        record.plan.events.len(),
-        smaller.plan.events.len(),
-        smaller.runs,
-        if smaller.complete {
-            ""
-        } else {
-            " (out of time)"
-        }
+        "This plan fails too: {}{files}",
+        report::plan_text(&smaller.plan)
     );
-    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("failures");
-    println!("{}", report::failure(&whole, &directory));
+}
+
+fn fail(violation: &Violation) -> ! {
+    panic!("{} is violated: {}", violation.invariant, violation.message)
 }
 
 /// Prints what the servers log, as far as `RUST_LOG` asks for it, with the time of the simulation.
@@ -106,39 +113,63 @@ fn campaign() {
         Some(path) => read(Path::new(&path)),
         None => draw::plan(seed()),
     };
-    plan.header().iter().for_each(|line| println!("{line}"));
-    let (whole, summary) = (said("HOLDFAST_RECORD"), said("HOLDFAST_SUMMARY"));
-    let page = said("HOLDFAST_PAGE");
-    let record = campaign::run("campaign", &plan, whole.is_some() || page.is_some());
-    println!("{:?}", record.summary);
+    let file = |variable| said(variable).map(PathBuf::from);
+    let (whole, summary) = (file("HOLDFAST_RECORD"), file("HOLDFAST_SUMMARY"));
+    let (page, is_replay) = (file("HOLDFAST_PAGE"), said("HOLDFAST_REPLAY").is_some());
+    let is_whole = whole.is_some() || page.is_some() || is_replay;
+    let mut record = campaign::run("campaign", &plan, is_whole);
     if let Some(path) = &whole {
         write(path, serde_json::to_string(&record).expect("plain data"));
-    }
-    if let Some(path) = &page {
-        write(path, report::timeline::page(&record));
-        println!("timeline:  {path}");
     }
     if let Some(path) = &summary {
         let figures = serde_json::json!({"summary": record.summary, "violation": record.violation});
         write(path, figures.to_string());
     }
-    match (&record.violation, whole.or(summary)) {
-        (Some(v), Some(_)) => panic!("{} is violated: {}", v.invariant, v.message),
-        _ => judge(&record),
+    if let Some(path) = &page {
+        write(path, report::timeline::page(&record));
     }
+    let Some(violation) = record.violation.clone() else {
+        return tell_of_a_pass(&record, page, is_replay);
+    };
+    if whole.or(summary).is_none() {
+        if !is_whole {
+            record = run_quietly(&plan, true);
+        }
+        explain(&record);
+    }
+    fail(&violation)
 }
 
-/// The same plan, run twice in one process, gives the same events (I22).
-fn replays(plan: &Plan) {
-    let (one, two) = (
-        campaign::run("campaign", plan, true),
-        campaign::run("campaign", plan, true),
-    );
-    if let Some(difference) = report::divergence(&one, &two) {
-        panic!("I22: seed {} does not replay: {difference}", plan.seed);
+/// Prints the plan of a run that has passed, and where its timeline is, if it has one.
+fn tell_of_a_pass(record: &Record, mut page: Option<PathBuf>, is_replay: bool) {
+    if page.is_none() && is_replay {
+        let path = directory("replays").join(report::file_name(record) + ".html");
+        write(page.insert(path), report::timeline::page(record));
     }
-    assert_eq!(one.summary, two.summary, "I22");
-    judge(&one);
+    let figures = &record.summary;
+    println!(
+        "{}All invariants held: {:.1} simulated seconds, {} operations, {} answered.",
+        report::plan_text(&record.plan),
+        figures.simulated_seconds,
+        figures.operations,
+        figures.answered,
+    );
+    page.inspect(|path| println!("timeline:  {}", path.display()));
+}
+
+/// The same plan, run twice in one process, gives the same events, whether or not it is recorded
+/// whole (I22).
+fn replays(plan: &Plan) {
+    let [one, two] = [true, false].map(|whole| campaign::run("campaign", plan, whole));
+    if (&one.summary, &one.operations) != (&two.summary, &two.operations) {
+        let again = campaign::run("campaign", plan, true);
+        let why = report::divergence(&one, &again).unwrap_or("recording changes it".into());
+        panic!("I22: seed {} does not replay: {why}", plan.seed);
+    }
+    if let Some(violation) = &one.violation {
+        explain(&one);
+        fail(violation);
+    }
 }
 
 #[test]

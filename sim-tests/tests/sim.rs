@@ -1,5 +1,6 @@
 //! The simulated clusters.
 
+mod activity;
 mod campaign;
 mod clocks;
 mod follow;

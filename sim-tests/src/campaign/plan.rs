@@ -376,19 +376,4 @@ impl Plan {
         );
         format!("{{{seeds}, \"options\": {{{options}}}, \"events\": [{events}]}}\n")
     }
-
-    /// The header of a run: seed, options and events, one line each.
-    pub fn header(&self) -> Vec<String> {
-        let options = serde_json::to_value(&self.options).unwrap_or_default();
-        let mut lines = vec![format!("seed {}", self.run_seed())];
-        if let Some(options) = options.as_object() {
-            lines.extend(
-                options
-                    .iter()
-                    .map(|(name, value)| format!("  {name}: {value}")),
-            );
-        }
-        lines.extend(self.events.iter().map(|e| format!("  {e}")));
-        lines
-    }
 }

@@ -2,6 +2,7 @@
 //! another run. All times are microseconds of simulated time.
 
 use super::plan::{Event, Plan};
+use super::span::Span;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -18,7 +19,10 @@ pub struct Record {
     pub bands: Vec<Band>,
     /// The events that servers reported, ordered by time.
     pub points: Vec<Point>,
-    /// The operations of all clients.
+    /// What has happened above Raft, in the order of the beginnings. Of a long run, only the end.
+    #[serde(default)]
+    pub spans: Vec<Span>,
+    /// The operations of the clients whose history must be linearizable.
     pub operations: Vec<Operation>,
     /// When the faults ended and healing began; `None`: the run ended before.
     pub healed_us: Option<u64>,
@@ -134,6 +138,12 @@ pub struct Summary {
 }
 
 impl Record {
+    /// The last moment of which it knows.
+    pub fn last_us(&self) -> u64 {
+        let each = self.spans.iter().map(|span| span.until(0));
+        each.fold(self.end_us, u64::max)
+    }
+
     /// The event of the plan that a band shows.
     pub fn event(&self, band: &Band) -> Option<&Event> {
         self.plan.events.get(band.event)

@@ -59,7 +59,7 @@ pub fn divergence(a: &Record, b: &Record) -> Option<String> {
     None
 }
 
-fn line(point: &Point) -> String {
+pub(super) fn line(point: &Point) -> String {
     let (at, group, node) = (point.at_us, point.group, point.node);
     let mut line = format!(
         "{:>4}.{:06} s  group {group} node {node}  {}",

@@ -1,4 +1,6 @@
-//! Reduces a failing plan to a small one that still fails, by delta debugging over its events.
+//! Reduces a failing plan to a small one that still fails: by delta debugging over its events, and
+//! by removing single fault sites, thresholds and habits. Only the number of runs limits it, so
+//! the result is the same on every machine.
 //!
 //! The method is ddmin (Zeller, Hildebrandt: Simplifying and Isolating Failure-Inducing Input, TSE
 //! 2002), then shorter durations, then the removal of single events. Failure is not monotone here:
@@ -8,8 +10,8 @@
 //! fail under its own seed is tried under `OTHER_SEEDS` more. The result is 1-minimal, not
 //! minimal.
 
+use crate::campaign::crowd::{Crowd, Habit};
 use crate::campaign::plan::{Event, Options, Plan};
-use std::time::Duration;
 use world::rng::Rng;
 
 /// The shortest load (ms) that the search tries.
@@ -22,17 +24,9 @@ const OTHER_SEEDS: u64 = 4;
 const FEW: usize = 4;
 /// Unsuccessful random subsets in a row, first of half and then of three quarters of the events.
 const TRIES: u32 = 40;
-/// Fractions of the limits at which the first ddmin and the random subsets end.
-const SHARES: (f64, f64) = (0.35, 0.7);
-
-/// When to stop looking for a smaller plan.
-#[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    /// Real time.
-    pub time: Duration,
-    /// Number of runs.
-    pub runs: usize,
-}
+/// Percentages of the runs after which the first ddmin, the first simpler plans and the random
+/// subsets end. With few runs, each of them must have its turn.
+const SHARES: [usize; 3] = [35, 75, 90];
 
 /// The result of a search.
 #[derive(Clone, Debug, PartialEq)]
@@ -41,23 +35,23 @@ pub struct Minimised {
     pub plan: Plan,
     /// Runs made.
     pub runs: usize,
-    /// No single event can be removed. False: a limit ended the search.
+    /// No single event can be removed. False: the limit of runs ended the search.
     pub complete: bool,
 }
 
-/// Reduces `plan`, which must fail.
+/// Reduces `plan`, which must fail, in at most so many `runs`.
 ///
 /// `fails` runs a plan and reports whether it fails in the same way, which usually means that it
 /// violates the same invariant. `simpler` proposes plans with the same events that are simpler in
 /// another respect (fewer operations, a shorter load), the simplest first. When one of them fails
-/// it is kept, and `simpler` is called again.
+/// it is kept, and the search goes on at the same place in the next proposals.
 pub fn minimise(
     plan: &Plan,
-    limits: Limits,
+    runs: usize,
     mut simpler: impl FnMut(&Plan) -> Vec<Plan>,
     fails: impl FnMut(&Plan) -> bool,
 ) -> Minimised {
-    let mut search = Search::new(plan, limits, fails);
+    let mut search = Search::new(plan, runs, fails);
     let complete = search.all(&mut simpler).is_some();
     Minimised {
         runs: search.runs,
@@ -66,68 +60,89 @@ pub fn minimise(
     }
 }
 
-/// Plans with the same events and less client load; an argument for [`minimise`].
-pub fn less_load(plan: &Plan) -> Vec<Plan> {
-    let with = |change: &dyn Fn(&mut Options)| {
+/// Plans with the same events and one thing less: a fault site, a lowered threshold, a habit, or
+/// some of the load. An argument for [`minimise`].
+pub fn simpler(plan: &Plan) -> Vec<Plan> {
+    let (mut all, options) = (Vec::new(), &plan.options);
+    let mut with = |change: &dyn Fn(&mut Options)| {
         let mut simpler = plan.clone();
         change(&mut simpler.options);
-        simpler
+        all.extend((simpler != *plan).then_some(simpler));
     };
-    let simpler = [
-        with(&|o| o.safety_only = true),
-        with(&|o| o.load_ms = (o.load_ms / 2).max(LEAST_LOAD_MS.min(o.load_ms))),
-        with(&|o| o.load_ms = (o.load_ms * 3 / 4).max(LEAST_LOAD_MS.min(o.load_ms))),
-        with(&|o| o.clients = o.clients.div_ceil(2)),
-        with(&|o| o.clients -= u64::from(o.clients > 1)),
-        with(&|o| o.crowd.teams -= u64::from(o.crowd.teams > 0)),
-        with(&|o| o.crowd.busy_ms = o.crowd.busy_ms.min(LEAST_LOAD_MS.max(o.crowd.busy_ms / 2))),
-        with(&|o| o.thresholds.clear()),
-        with(&|o| o.sites.clear()),
-        with(&|o| o.crowd.soloists -= u64::from(o.crowd.soloists > 0)),
-        with(&|o| o.redis = 0),
-        with(&|o| o.padding = 0),
-    ];
-    simpler.into_iter().filter(|s| s != plan).collect()
+    // A run that ends sooner makes all further ones cheaper.
+    with(&|o| o.safety_only = true);
+    for site in options.sites.keys() {
+        with(&|o| _ = o.sites.remove(site));
+    }
+    with(&|o| o.thresholds.clear());
+    for threshold in options.thresholds.keys() {
+        with(&|o| _ = o.thresholds.remove(threshold));
+    }
+    for habit in &options.crowd.habits {
+        with(&|o| forget(&mut o.crowd, *habit));
+    }
+    with(&|o| o.load_ms = (o.load_ms / 2).max(LEAST_LOAD_MS.min(o.load_ms)));
+    with(&|o| o.load_ms = (o.load_ms * 3 / 4).max(LEAST_LOAD_MS.min(o.load_ms)));
+    with(&|o| o.clients = o.clients.div_ceil(2));
+    with(&|o| o.clients -= u64::from(o.clients > 1));
+    with(&|o| o.crowd.teams -= u64::from(o.crowd.teams > 0));
+    with(&|o| o.crowd.busy_ms = o.crowd.busy_ms.min(LEAST_LOAD_MS.max(o.crowd.busy_ms / 2)));
+    with(&|o| o.crowd.soloists -= u64::from(o.crowd.soloists > 0));
+    with(&|o| o.redis = 0);
+    with(&|o| o.padding = 0);
+    all
+}
+
+fn forget(crowd: &mut Crowd, habit: Habit) {
+    let styles = crowd.styles.iter_mut();
+    let styles = styles.flat_map(|style| [&mut style.habits, &mut style.favourites]);
+    for habits in styles.chain([&mut crowd.habits, &mut crowd.favourites]) {
+        habits.retain(|own| *own != habit);
+    }
 }
 
 struct Search<F> {
     plan: Plan,
     fails: F,
+    /// The candidates that have not failed. None is run twice.
+    passed: Vec<Plan>,
     runs: usize,
-    /// The limits of the whole search.
-    whole: Limits,
-    /// The limits of the present phase.
-    limits: Limits,
-    since: std::time::Instant,
+    /// The most runs of the whole search.
+    most: usize,
+    /// The number of runs at which the present phase ends.
+    limit: usize,
+    /// The place in the list of simpler plans at which the search goes on.
+    next: usize,
     /// Further seeds to try with each list of events.
     others: u64,
 }
 
-/// The result of a step; `None`: a limit was reached.
+/// The result of a step; `None`: the runs of its phase are used up.
 type Step<T> = Option<T>;
 
 impl<F: FnMut(&Plan) -> bool> Search<F> {
-    #[expect(clippy::disallowed_methods, reason = "a limit of real time")]
-    fn new(plan: &Plan, limits: Limits, fails: F) -> Self {
+    fn new(plan: &Plan, most: usize, fails: F) -> Self {
         Search {
             plan: plan.clone(),
             fails,
+            passed: Vec::new(),
             runs: 0,
-            whole: limits,
-            limits,
-            since: std::time::Instant::now(),
+            most,
+            limit: most,
+            next: 0,
             others: 0,
         }
     }
 
     fn all(&mut self, simpler: &mut impl FnMut(&Plan) -> Vec<Plan>) -> Step<()> {
-        // Simpler plans run faster, so they come first; they are tried again once there are fewer
-        // events.
-        self.phase(SHARES.0);
-        let _ = self.others(simpler).and_then(|()| self.events());
-        self.phase(SHARES.1);
+        let [events, options, halves] = SHARES.map(|share| self.most.saturating_mul(share) / 100);
+        self.limit = events;
+        let _ = self.events();
+        self.limit = options;
+        let _ = self.others(simpler);
+        self.limit = halves;
         let _ = self.halves();
-        self.phase(1.0);
+        self.limit = self.most;
         self.others(simpler)?;
         self.events()?;
         self.durations()?;
@@ -136,14 +151,6 @@ impl<F: FnMut(&Plan) -> bool> Search<F> {
         self.others = OTHER_SEEDS;
         self.events()?;
         self.singles()
-    }
-
-    /// Sets the limits of the next phase to a fraction of the whole limits.
-    fn phase(&mut self, share: f64) {
-        self.limits = Limits {
-            time: self.whole.time.mul_f64(share),
-            runs: (self.whole.runs as f64 * share) as usize,
-        };
     }
 
     /// Tries random subsets, each under its own seed.
@@ -172,13 +179,16 @@ impl<F: FnMut(&Plan) -> bool> Search<F> {
 
     /// Runs `candidate` and keeps it if it fails.
     fn try_plan(&mut self, candidate: Plan) -> Step<bool> {
-        if self.runs >= self.limits.runs || self.since.elapsed() >= self.limits.time {
+        if self.passed.contains(&candidate) {
+            return Some(false);
+        } else if self.runs >= self.limit {
             return None;
         }
         self.runs += 1;
         let fails = (self.fails)(&candidate);
-        if fails {
-            self.plan = candidate;
+        match fails {
+            true => self.plan = candidate,
+            false => self.passed.push(candidate),
         }
         Some(fails)
     }
@@ -272,15 +282,18 @@ impl<F: FnMut(&Plan) -> bool> Search<F> {
         Some(())
     }
 
+    /// Goes round the simpler plans until none fails, so that each has its turn before any has a
+    /// second one.
     fn others(&mut self, simpler: &mut impl FnMut(&Plan) -> Vec<Plan>) -> Step<()> {
-        'again: loop {
-            for candidate in simpler(&self.plan) {
-                if self.try_plan(candidate)? {
-                    continue 'again;
-                }
+        let (mut candidates, mut passed) = (simpler(&self.plan), 0);
+        while passed < candidates.len() {
+            self.next %= candidates.len();
+            match self.try_plan(candidates[self.next].clone())? {
+                true => (candidates, passed) = (simpler(&self.plan), 0),
+                false => (self.next, passed) = (self.next + 1, passed + 1),
             }
-            return Some(());
         }
+        Some(())
     }
 }
 

@@ -1,10 +1,7 @@
 use super::*;
 use crate::campaign::fault::Fault;
 
-const FREE: Limits = Limits {
-    time: Duration::from_secs(60),
-    runs: 10_000,
-};
+const FREE: usize = 10_000;
 
 fn plan(events: u64) -> Plan {
     let event = |i| Event {
@@ -114,27 +111,54 @@ fn simpler_in_another_respect() {
 #[test]
 fn less_load_until_it_is_needed() {
     let fails = |p: &Plan| p.options.load_ms >= 7000 && p.options.clients >= 2;
-    let found = minimise(&plan(3), FREE, less_load, fails);
+    let found = minimise(&plan(3), FREE, simpler, fails);
     assert_eq!(found.plan.events, []);
     assert!((7000..14_000).contains(&found.plan.options.load_ms));
     assert_eq!(found.plan.options.clients, 2);
-    let found = minimise(&plan(0), FREE, less_load, |_| true);
-    assert_eq!(less_load(&found.plan), []);
+    let found = minimise(&plan(0), FREE, simpler, |_| true);
+    assert_eq!(simpler(&found.plan), []);
 }
 
 #[test]
 fn a_limit_ends_the_search_with_a_plan_that_fails() {
     for runs in 0..40 {
-        let limits = Limits { runs, ..FREE };
         let fails = |p: &Plan| starts(p).contains(&100) && starts(p).contains(&3900);
-        let found = minimise(&plan(40), limits, none, fails);
+        let found = minimise(&plan(40), runs, none, fails);
         assert!(fails(&found.plan));
         assert!(found.runs <= runs);
         assert!(!found.complete || found.plan.events.len() == 2);
     }
-    let limits = Limits {
-        time: Duration::ZERO,
-        ..FREE
-    };
-    assert!(!minimise(&plan(3), limits, none, |_| true).complete);
+    assert!(!minimise(&plan(3), 0, none, |_| true).complete);
+}
+
+#[test]
+fn few_runs_remove_single_faults_sites_thresholds_and_habits() {
+    let mut drawn = plan(6);
+    let options = &mut drawn.options;
+    options.sites = ["a", "b", "c"].map(|name| (name.into(), 9)).into();
+    options.thresholds = ["x", "y", "z"].map(|name| (name.into(), 1)).into();
+    options.crowd.habits = vec![Habit::Pops, Habit::Scripts, Habit::Trims];
+    options.crowd.favourites = vec![Habit::Pops, Habit::Scripts];
+    options.crowd.styles = vec![options.crowd.style()];
+    let mut tried = Vec::new();
+    let found = minimise(&drawn, 40, simpler, |p| {
+        assert!(!tried.contains(p), "a plan is run twice");
+        tried.push(p.clone());
+        let o = &p.options;
+        let has_all = o.sites.contains_key("b") && o.thresholds.contains_key("y");
+        has_all && o.crowd.has(Habit::Scripts) && starts(p).contains(&300)
+    });
+    let Options {
+        sites,
+        thresholds,
+        crowd,
+        ..
+    } = &found.plan.options;
+    assert_eq!(
+        (starts(&found.plan), sites.len(), thresholds.len()),
+        (vec![300], 1, 1)
+    );
+    for habits in [&crowd.habits, &crowd.favourites, &crowd.styles[0].habits] {
+        assert_eq!(habits, &[Habit::Scripts]);
+    }
 }

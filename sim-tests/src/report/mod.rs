@@ -1,5 +1,6 @@
-//! The report about a failing run: the command that replays it, its plan, a smaller plan that still
-//! fails, and a timeline; for two runs that should be equal, their first difference.
+//! The report about a failing run: the command that replays it, its plan, the events on its keys, a
+//! smaller plan that still fails, and a timeline; for two runs that should be equal, their first
+//! difference.
 
 #[cfg(test)]
 pub(crate) mod demo;
@@ -15,7 +16,7 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 pub use divergence::divergence;
-use options::options;
+pub use options::plan_text;
 pub use replay::{file_name, replay_line, replay_plan_line};
 
 /// Longest printed message of a violation (characters).
@@ -23,15 +24,22 @@ const MESSAGE: usize = 4000;
 /// Directory of the newest plans that once failed. `cargo test` runs each of them.
 pub const REGRESSIONS: &str = "sim-tests/regressions/newest";
 
-/// Writes the record (`.json`), the plan (`.plan.json`) and the timeline (`.html`) of a run into
-/// `directory`, which is created if necessary. Returns the text to print. If a file cannot be
-/// written, the text says so.
+/// The text to print about a failure: its plan, its violation, what has led to that, and its
+/// [`files`].
 pub fn failure(record: &Record, directory: &Path) -> String {
+    let (replay, plan) = (replay_line(record), plan_text(&record.plan));
+    format!(
+        "{replay}\n{plan}{}{}",
+        violation(record),
+        files(record, directory)
+    )
+}
+
+/// Writes the record (`.json`), the plan (`.plan.json`) and the timeline (`.html`) of a run into
+/// `directory`, which is created if necessary. Returns the lines that name them. If a file cannot
+/// be written, those say so.
+pub fn files(record: &Record, directory: &Path) -> String {
     let mut text = String::new();
-    let _ = writeln!(text, "{}", replay_line(record));
-    for line in lines(record) {
-        let _ = writeln!(text, "{line}");
-    }
     match write(record, directory) {
         Ok(page) => {
             let shown = directory
@@ -50,25 +58,22 @@ pub fn failure(record: &Record, directory: &Path) -> String {
     text
 }
 
-/// Options, events and violation, one per line.
-fn lines(record: &Record) -> Vec<String> {
-    let mut lines = vec![format!("{} of {}", replay::seeds(record), record.test)];
-    lines.push("options".into());
-    for (name, value) in options(&record.plan) {
-        lines.push(format!("  {name}: {value}"));
-    }
-    lines.push(format!("events ({})", record.plan.events.len()));
-    lines.extend(record.plan.events.iter().map(|e| format!("  {e}")));
-    if let Some(violation) = &record.violation {
-        let message: String = violation.message.chars().take(MESSAGE).collect();
-        lines.push(format!(
-            "{} violated at {}.{:06} s: {message}",
-            violation.invariant,
-            violation.at_us / 1_000_000,
-            violation.at_us % 1_000_000
-        ));
-    }
-    lines
+/// The violation of a run, and the last events before it.
+fn violation(record: &Record) -> String {
+    let Some(violation) = &record.violation else {
+        return String::new();
+    };
+    let message: String = violation.message.chars().take(MESSAGE).collect();
+    let (invariant, at) = (&violation.invariant, keys::lines::seconds(violation.at_us));
+    let explanation = keys::explain(&record.spans, &violation.message, record.last_us());
+    let mut text = format!(
+        "\n{invariant} violated at {at} s: {message}\n\n{}",
+        explanation.text
+    );
+    let from = record.points.len().saturating_sub(explanation.raft_events);
+    let points = record.points[from..].iter();
+    text.extend(points.map(|point| divergence::line(point) + "\n"));
+    text
 }
 
 fn write(record: &Record, directory: &Path) -> Result<PathBuf, String> {
@@ -97,7 +102,8 @@ mod tests {
 
     #[test]
     fn a_failure_is_written_and_reported() {
-        let record = demo::record();
+        let mut record = demo::record();
+        record.plan.options.clients = 6;
         let directory = directory("report");
         let text = failure(&record, &directory);
         let read = |ending: &str| {
@@ -116,9 +122,10 @@ mod tests {
         let replay = "MADSIM_TEST_SEED=7 cargo sim -- --exact campaign::campaign";
         assert!(text.starts_with(&format!("{replay}\n")), "{text}");
         for part in [
-            "  clients: 5",
+            "  clients: 6",
             "PowerCut",
             "I8 violated at 48.000000 s: not linearizable",
+            "The last events of Raft:\n",
             "campaign-7.html",
             &format!("campaign-7.plan.json {replay}"),
             REGRESSIONS,

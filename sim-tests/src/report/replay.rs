@@ -1,5 +1,6 @@
 //! How to run a record again: the command lines, and the names of the seed and of the files.
 
+use crate::campaign::plan::Plan;
 use crate::campaign::record::Record;
 
 /// The command that runs a record's seed again.
@@ -32,8 +33,8 @@ pub fn file_name(record: &Record) -> String {
 }
 
 /// `seed 7`, or `seed 7 (run under 9)` if the minimised plan needs another seed.
-pub(super) fn seeds(record: &Record) -> String {
-    let (drawn, run) = (record.plan.seed, record.plan.run_seed());
+pub(super) fn seeds(plan: &Plan) -> String {
+    let (drawn, run) = (plan.seed, plan.run_seed());
     match drawn == run {
         true => format!("seed {drawn}"),
         false => format!("seed {drawn} (run under {run})"),

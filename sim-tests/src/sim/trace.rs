@@ -1,5 +1,6 @@
 //! The event trace of a run: every event that servers report through `world::observe`, stamped with
-//! simulated time, and the checks that judge each event as it happens.
+//! simulated time, and the checks that judge each event as it happens. [`activity`] has what
+//! happens above Raft.
 
 use super::activity;
 use crate::report::keys;
@@ -13,9 +14,6 @@ use world::observe::{Event, Site, sink};
 /// Events kept for the report of a failure. Older ones only enter the digest.
 const KEEP: usize = 4096;
 
-/// Events printed when a run fails.
-const SHOWN: usize = 80;
-
 /// Whether only the checks see this event. Such events come all the time, and would push the others
 /// out of a report.
 fn is_periodic(event: &Event) -> bool {
@@ -28,7 +26,8 @@ fn is_periodic(event: &Event) -> bool {
 /// The events of one run.
 #[derive(Default)]
 struct Trace {
-    shown: bool,
+    /// A panic prints nothing of the trace.
+    is_silent: bool,
     events: Vec<(u64, Site, Event)>,
     /// Time of the newest event, kept or not (µs).
     last_us: u64,
@@ -46,7 +45,7 @@ thread_local! {
     static LEFT_BEHIND: RefCell<BTreeSet<(u64, u64)>> = RefCell::default();
 }
 
-/// Makes a panic print the newest events, once per run.
+/// Makes a panic print the last events on its keys, or else those of Raft, once per run.
 fn show_on_panic() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -58,13 +57,12 @@ fn show_on_panic() {
             let Ok(mut trace) = trace.try_borrow_mut() else {
                 return;
             };
-            if !std::mem::replace(&mut trace.shown, true) {
+            if trace.count > 0 && !std::mem::replace(&mut trace.is_silent, true) {
                 let message = info.payload_as_str().unwrap_or_default();
                 let now = now_us().max(trace.last_us);
-                if let Some(text) = keys::explain(&activity::spans(), message, now) {
-                    return eprintln!("{text}");
-                }
-                let from = trace.events.len().saturating_sub(SHOWN);
+                let explanation = keys::explain(&activity::spans(), message, now);
+                eprint!("\n{}", explanation.text);
+                let from = trace.events.len().saturating_sub(explanation.raft_events);
                 for (at, site, event) in &trace.events[from..] {
                     eprintln!("{}", line(*at, *site, event));
                 }
@@ -116,6 +114,16 @@ pub fn now_us() -> u64 {
 /// Keeps every event from now on, so that whole runs can be compared.
 pub fn keep_whole() {
     TRACE.with(|t| t.borrow().borrow_mut().whole = true);
+}
+
+/// For a run that leaves a record, so that a panic need not print the trace. A `whole` record has
+/// every event, and what happens above Raft. Any other has only the newest events.
+pub fn keep_for_a_record(whole: bool) {
+    TRACE.with(|t| t.borrow().borrow_mut().is_silent = true);
+    match whole {
+        true => keep_whole(),
+        false => activity::stop(),
+    }
 }
 
 /// Adds a check that sees every event as it happens, and where, and panics when its invariant is

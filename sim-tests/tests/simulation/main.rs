@@ -8,12 +8,13 @@
 //! `MADSIM_TEST_SEED` (default 1) is the first seed, and `MADSIM_TEST_NUM` (default 1) the number
 //! of consecutive seeds. A failing test prints the command that replays it. Relative paths in
 //! `HOLDFAST_PLAN`, `HOLDFAST_RECORD`, `HOLDFAST_SUMMARY` and `HOLDFAST_PAGE` are resolved where
-//! the caller's shell is.
+//! the caller's shell is. `HOLDFAST_SHRINK` is the number of runs that look for a smaller plan when
+//! the campaign fails.
 
 mod campaign;
 mod case;
 
-use case::Case;
+use case::{Case, SHRINK, SHRINK_RUNS, Wishes};
 use libtest_mimic::{Arguments, Conclusion, Trial};
 use sim_tests::campaign::plan::Plan;
 use sim_tests::packages::{self, LIB, SIM};
@@ -59,7 +60,7 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::from_iter(words);
     // The line that replays a failure works for a test of any tier.
     arguments.include_ignored |= arguments.exact;
-    match trials(package.as_deref()) {
+    match trials(package.as_deref(), arguments.exact) {
         Ok((trials, seeds)) => {
             // A misspelt name would run nothing, and that must not count as passed.
             if let Some(name) = unknown(&arguments, &trials) {
@@ -149,21 +150,26 @@ fn executables(package: Option<&str>) -> Result<Vec<Executable>, String> {
     Ok(executables)
 }
 
-/// Builds the tests, and lists them.
-fn trials(package: Option<&str>) -> Result<(Vec<Trial>, Range<u64>), String> {
+/// Builds the tests, and lists them. `is_exact`: only one of them will run.
+fn trials(package: Option<&str>, is_exact: bool) -> Result<(Vec<Trial>, Range<u64>), String> {
     let seeds = seeds()?;
     let files = files(packages::root())?;
+    let wishes = Wishes {
+        is_replay: is_exact && seeds.end - seeds.start == 1,
+        shrink: number(SHRINK, SHRINK_RUNS)?,
+    };
     let mut trials = Vec::new();
     let mut long = BTreeSet::from_iter(LONG.lines().filter(|line| !line.starts_with('#')));
     for executable in executables(package)? {
         if executable.package == "sim-tests" && executable.program == SIM {
-            trials.extend(campaign::trials(&executable, seeds.clone())?);
+            trials.extend(campaign::trials(&executable, seeds.clone(), wishes)?);
         }
         for test in runner::list(&executable)? {
             let case = Case {
                 executable: executable.clone(),
                 test: test.name.clone(),
                 environment: files.clone(),
+                wishes,
             };
             let is_long = long.remove(test.name.as_str());
             let trial = case.trial(test.name, seeds.clone());

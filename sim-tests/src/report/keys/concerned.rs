@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 const RAFT: [u32; 13] = [1, 2, 3, 4, 5, 6, 7, 16, 19, 23, 24, 25, 29];
 /// How long before the last event on the keys an event counts as recent (µs).
 const RECENT: u64 = 10_000_000;
+/// How many waits, commands or the like a guess rests on.
+const FEW: usize = 3;
 /// The shortest quoted text that stands for all keys which begin with it.
 const PREFIX: usize = 4;
 
@@ -20,6 +22,9 @@ pub struct Concerned {
     pub why: &'static str,
     /// The message does not name them, so the failure may have nothing to do with them.
     pub is_guess: bool,
+    /// The commands that the message names by the time of their sending, as places among the spans.
+    /// If it names neither those nor keys, the oldest that have no reply.
+    pub commands: Vec<usize>,
     /// The transactions whose secrets the message names.
     owners: Vec<u64>,
 }
@@ -49,15 +54,23 @@ fn keys_of<'a>(spans: impl IntoIterator<Item = &'a Span>, all: &Activity) -> BTr
 
 impl Concerned {
     /// The keys that a message quotes, or whose prefix it quotes, and those of the transactions
-    /// whose secrets it has. Without any, it guesses. `None`: the failure concerns no key.
+    /// and commands that it names. Without any, it guesses. `None`: the failure concerns no key.
     pub fn find(all: &Activity, message: &str) -> Option<Concerned> {
         let number = message.strip_prefix('I').and_then(|it| it.split_once(':'));
         if number.is_some_and(|(number, _)| RAFT.iter().any(|own| number == own.to_string())) {
             return None;
         }
         let numbers = message.split(|c: char| !c.is_ascii_digit());
-        let owners = numbers.filter_map(|number| number.parse().ok());
-        let owners = Vec::from_iter(owners.filter(|owner| all.is_transaction(*owner)));
+        let numbers = BTreeSet::from_iter(numbers.filter_map(|number| number.parse().ok()));
+        let owners = Vec::from_iter(numbers.iter().copied().filter(|it| all.is_transaction(*it)));
+        let is_named = |span: &Span| {
+            let at = span.from_us;
+            span.kind == Kind::Command
+                && numbers.contains(&at)
+                && message.contains(&format!(" {at} µs"))
+        };
+        let mut commands =
+            Vec::from_iter((0..all.spans.len()).filter(|at| is_named(&all.spans[*at])));
         let mut keys = BTreeSet::new();
         for text in quoted(message) {
             match all.is_key(text) {
@@ -67,9 +80,18 @@ impl Concerned {
             }
         }
         if keys.is_empty() {
-            keys = keys_of(owners.iter().flat_map(|owner| all.history(*owner)), all);
+            let histories = owners.iter().flat_map(|owner| all.history(*owner));
+            keys = keys_of(
+                histories.chain(commands.iter().map(|at| &all.spans[*at])),
+                all,
+            );
         }
         let is_guess = keys.is_empty();
+        if is_guess && commands.is_empty() {
+            let is_open = |span: &Span| span.kind == Kind::Command && span.to_us.is_none();
+            let open = (0..all.spans.len()).filter(|at| is_open(&all.spans[*at]));
+            commands.extend(open.take(FEW));
+        }
         let (keys, why) = match is_guess {
             true => Concerned::guess(all)?,
             false => (keys, "named by the failure"),
@@ -78,25 +100,35 @@ impl Concerned {
             keys,
             why,
             is_guess,
+            commands,
             owners,
+        })
+    }
+
+    /// For a run that has not failed: the keys at which it has waited longest.
+    pub fn busiest(all: &Activity) -> Option<Concerned> {
+        let keys = keys_of(all.longest_waits(&Vec::from_iter(all.spans), 1), all);
+        (!keys.is_empty()).then_some(Concerned {
+            keys,
+            why: "those of the longest wait",
+            is_guess: true,
+            commands: Vec::new(),
+            owners: Vec::new(),
         })
     }
 
     fn guess(all: &Activity) -> Option<(BTreeSet<String>, &'static str)> {
         let is_recent = |span: &&Span| span.until(all.now) + RECENT >= all.now;
         let recent = Vec::from_iter(all.spans.iter().filter(is_recent));
-        let mut waits = all.longest_waits(&recent);
+        let mut waits = all.longest_waits(&recent, FEW);
         waits.retain(|place| place.length(all.now) >= LONG);
-        let long = waits
-            .into_iter()
-            .take(3)
-            .chain(all.orphans(&recent).into_iter().take(3));
-        let keys = keys_of(long, all);
+        let orphans = all.orphans(&recent).into_iter().take(FEW);
+        let keys = keys_of(waits.into_iter().chain(orphans), all);
         if !keys.is_empty() {
             return Some((keys, "a guess: those of the longest waits"));
         }
         let commands = recent.iter().filter(|span| span.kind == Kind::Command);
-        let keys = keys_of(commands.rev().take(3).copied(), all);
+        let keys = keys_of(commands.rev().take(FEW).copied(), all);
         (!keys.is_empty()).then_some((keys, "a guess: those of the last commands"))
     }
 
@@ -105,11 +137,11 @@ impl Concerned {
         span.keys.iter().any(|key| self.keys.contains(key))
     }
 
-    /// The spans on the keys, from a while before the last of them.
+    /// The spans on the keys, from a while before the last of them began.
     pub fn recent<'a>(&self, all: &Activity<'a>) -> Vec<&'a Span> {
         let mut own = Vec::from_iter(all.spans.iter().filter(|span| self.has(span)));
-        let last = own.iter().map(|span| span.until(all.now)).max();
-        own.retain(|span| Some(span.until(all.now) + RECENT) >= last);
+        let last = own.last().map_or(0, |span| span.from_us);
+        own.retain(|span| span.until(all.now) + RECENT >= last);
         own
     }
 
@@ -117,7 +149,7 @@ impl Concerned {
     /// that the message names, those that left something behind, and those that others waited for.
     pub fn suspects(&self, all: &Activity) -> Vec<u64> {
         let own = self.recent(all);
-        let waits = all.longest_waits(&own).into_iter().take(3);
+        let waits = all.longest_waits(&own, FEW).into_iter();
         let mut causes = Vec::from_iter(waits.flat_map(|place| all.causes(place)));
         causes.retain(|cause| cause.length() >= LONG);
         causes.sort_by_key(|cause| Reverse(cause.length()));

@@ -1,12 +1,13 @@
 //! Spans as sentences.
 
-use super::waits::{Activity, Cause};
+use super::waits::{Activity, Cause, FLUSH, LONG};
 use crate::campaign::span::{Kind, Span, transaction_name};
+use std::collections::BTreeSet;
 
 /// Keys that a line shows.
 const KEYS: usize = 3;
 /// Commands that are shown of one transaction.
-const COMMANDS: usize = 3;
+const COMMANDS: usize = 2;
 /// A span is counted with an equal one, unless more lines than this lie between them.
 const NEAR: usize = 4;
 
@@ -34,25 +35,36 @@ pub fn list(keys: &[String], most: usize) -> String {
 
 /// Whose a span is.
 pub fn owner(span: &Span) -> String {
-    span.owner.map_or("a request".into(), transaction_name)
+    match span.owner {
+        Some(secret) => transaction_name(secret),
+        None if span.text == FLUSH => "a flush".into(),
+        None => "a request".into(),
+    }
+}
+
+/// The first keys of a span, beginning with those that the failure concerns.
+pub fn keys(all: &Activity, span: &Span) -> String {
+    let mut seen = BTreeSet::new();
+    let mut keys = Vec::from_iter(span.keys.iter().filter(|key| seen.insert(*key)).cloned());
+    keys.sort_by_key(|key| !all.first.contains(key));
+    list(&keys, KEYS)
 }
 
 /// What a span is, without its times and its outcome.
-pub fn sentence(span: &Span) -> String {
+pub fn sentence(all: &Activity, span: &Span) -> String {
     let Span { server, text, .. } = span;
-    let (owner, keys) = (owner(span), list(&span.keys, KEYS));
+    let (owner, keys) = (owner(span), keys(all, span));
     let priority = seconds(span.priority.unwrap_or_default());
     match span.kind {
         Kind::Command if server.is_empty() => format!("calls {text}"),
-        Kind::Command => format!("sends {server} the command {text}"),
+        Kind::Command => format!("sends to {server}: {text}"),
         Kind::Coordinator => format!("coordinates {owner}, with priority {priority}, on {keys}"),
         Kind::Call => {
             let owner = span
                 .owner
                 .map_or(String::new(), |_| format!(" for {owner}"));
-            format!("asks {server}{owner}: {text} {keys}")
-                .trim_end()
-                .into()
+            let text = format!("asks {server}{owner}: {text} {keys}");
+            text.trim_end().into()
         }
         Kind::Lock => format!("{owner} holds {keys}"),
         Kind::Place if span.owner.is_none() => format!("{owner} is queued ({text}) for {keys}"),
@@ -64,7 +76,7 @@ pub fn sentence(span: &Span) -> String {
 }
 
 /// When and how a span has ended. Empty for one of a single moment.
-pub fn ending(span: &Span, now: u64) -> String {
+fn ending(span: &Span, now: u64) -> String {
     let (length, outcome) = (length(span.length(now)), &span.outcome);
     match span.to_us {
         _ if matches!(span.kind, Kind::Entry | Kind::Fault | Kind::Site) => String::new(),
@@ -75,28 +87,22 @@ pub fn ending(span: &Span, now: u64) -> String {
 }
 
 /// A span in one line.
-pub fn line(span: &Span, now: u64) -> String {
-    let (at, what, end) = (seconds(span.from_us), sentence(span), ending(span, now));
-    format!("{at} {:<9} {what}{end}", span.machine)
+pub fn line(all: &Activity, span: &Span) -> String {
+    let (at, what) = (seconds(span.from_us), sentence(all, span));
+    format!("{at} {:<9} {what}{}", span.machine, ending(span, all.now))
 }
 
 /// A line for each span, but only one for those that repeat each other, as polls and slices do.
-pub fn events(spans: &[&Span], now: u64) -> Vec<String> {
+pub fn events(all: &Activity, spans: &[&Span]) -> Vec<String> {
     fn gist(it: &Span) -> impl PartialEq {
-        (
-            it.kind,
-            it.owner,
-            &it.machine,
-            &it.server,
-            &it.text,
-            &it.outcome,
-        )
+        let what = (it.kind, it.owner, &it.text, &it.outcome);
+        (what, &it.machine, &it.server, it.to_us.is_some())
     }
     let mut runs = Vec::<Vec<&Span>>::new();
     for span in spans {
         let repeats = |run: &&mut Vec<&Span>| {
-            let is_as_long = run[0].length(now).abs_diff(span.length(now)) < super::waits::LONG;
-            gist(run[0]) == gist(span) && is_as_long && span.to_us.is_some()
+            let is_as_long = run[0].length(all.now).abs_diff(span.length(all.now)) < LONG;
+            gist(run[0]) == gist(span) && is_as_long
         };
         match runs.iter_mut().rev().take(NEAR).find(repeats) {
             Some(run) => run.push(span),
@@ -105,24 +111,39 @@ pub fn events(spans: &[&Span], now: u64) -> Vec<String> {
     }
     let each = runs.iter().map(|run| match &run[1..] {
         [.., last] => {
-            let (first, at) = (line(run[0], now), seconds(last.from_us));
-            format!("{first}; {} more like it until {at}", run.len() - 1)
+            let keys = run.iter().flat_map(|span| &span.keys).cloned().collect();
+            let first = line(
+                all,
+                &Span {
+                    keys,
+                    ..run[0].clone()
+                },
+            );
+            let (more, at) = (run.len() - 1, seconds(last.from_us));
+            format!("{first}; {more} more like it until {at}")
         }
-        [] => line(run[0], now),
+        [] => line(all, run[0]),
     });
     each.collect()
 }
 
-/// What was in somebody's way.
-pub fn cause(all: &Activity, Cause { by, key, .. }: &Cause) -> String {
-    let what = match by.kind {
-        Kind::Lock => format!("{} holds \"{key}\"", owner(by)),
-        _ => format!("{} is ahead in the queue for \"{key}\"", owner(by)),
+/// What was in somebody's way, and for how long.
+pub fn cause(all: &Activity, cause: &Cause) -> String {
+    let (by, who) = (cause.by, owner(cause.by));
+    let what = match (by.kind, cause.key) {
+        (_, None) => format!(
+            "a flush waits at {}, and nobody may lock in its shard",
+            by.machine
+        ),
+        (Kind::Lock, Some(key)) => format!("{who} holds \"{key}\""),
+        (_, Some(key)) => format!("{who} is ahead in the queue for \"{key}\""),
     };
-    match all.orphaned_at(by) {
-        Some(at) => format!("{what}, though its coordinator ended at {}", seconds(at)),
-        None => what,
-    }
+    let ended = all.orphaned_at(by).map(seconds);
+    let though = ended.map_or(String::new(), |at| {
+        format!(", though its coordinator ended at {at}")
+    });
+    let (long, from) = (length(cause.length()), seconds(cause.from_us));
+    format!("{long} from {from}: {what}{though}")
 }
 
 /// Who has coordinated a transaction, and for which commands.
@@ -130,15 +151,13 @@ pub fn transaction(all: &Activity, secret: u64) -> Vec<String> {
     let Some(last) = all.coordinators(secret).next_back() else {
         return vec!["its coordinator is not in the trace".into()];
     };
-    let mut lines = vec![format!(
-        "{} coordinates it from {}{}",
-        last.machine,
-        seconds(last.from_us),
-        ending(last, all.now)
-    )];
+    let (from, end) = (seconds(last.from_us), ending(last, all.now));
+    let mut lines = vec![format!("{} coordinates it from {from}{end}", last.machine)];
     let commands = all.commands(last);
-    let each = commands.iter().take(COMMANDS);
-    lines.extend(each.map(|command| format!("for {}", line(command, all.now))));
+    lines.extend(commands.iter().take(COMMANDS).map(|it| {
+        let (at, what) = (seconds(it.from_us), sentence(all, it));
+        format!("for {}, which at {at} {what}", it.machine)
+    }));
     let more = commands.len().saturating_sub(COMMANDS);
     lines.extend((more > 0).then(|| format!("and for {more} more commands")));
     lines

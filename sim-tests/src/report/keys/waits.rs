@@ -6,6 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// From this length on a wait is worth a word, and so is what outlives its coordinator (µs).
 pub const LONG: u64 = 200_000;
+/// A time is much shorter than another if it is less than this part of it: a tenth.
+pub const PART: u64 = 10;
+/// What follows a fault site within this time on its machine counts as its effect (µs).
+const AT_ONCE: u64 = 5;
+/// The text of the place of a flush.
+pub const FLUSH: &str = "Flush";
 
 /// The spans of a run up to some moment.
 pub struct Activity<'a> {
@@ -13,17 +19,20 @@ pub struct Activity<'a> {
     pub spans: &'a [Span],
     /// The moment (µs).
     pub now: u64,
+    /// The keys that a line names before its others.
+    pub first: BTreeSet<String>,
     /// The locks and places on each key that servers have seen.
     keys: BTreeMap<&'a str, Vec<&'a Span>>,
     transactions: BTreeMap<u64, Vec<&'a Span>>,
+    coordinators: BTreeMap<u64, Vec<&'a Span>>,
 }
 
 /// A lock or another place that was in the way of a place.
 pub struct Cause<'a> {
     /// That lock or place.
     pub by: &'a Span,
-    /// A key that both have.
-    pub key: &'a str,
+    /// A key that both have. `None`: it is the place of a flush, which is for a whole shard.
+    pub key: Option<&'a str>,
     /// From when it was in the way (µs).
     pub from_us: u64,
     /// Until when.
@@ -41,8 +50,11 @@ impl<'a> Activity<'a> {
     /// Indexes the spans.
     pub fn new(spans: &'a [Span], now: u64) -> Activity<'a> {
         let (mut keys, mut transactions) = (BTreeMap::new(), BTreeMap::new());
+        let mut coordinators = BTreeMap::new();
         for span in spans {
             if let Some(owner) = span.owner {
+                let own = (span.kind == Kind::Coordinator).then_some(span);
+                Vec::extend(coordinators.entry(owner).or_default(), own);
                 Vec::push(transactions.entry(owner).or_default(), span);
             }
             // The arguments of a Redis command need not be keys.
@@ -58,8 +70,10 @@ impl<'a> Activity<'a> {
         Activity {
             spans,
             now,
+            first: BTreeSet::new(),
             keys,
             transactions,
+            coordinators,
         }
     }
 
@@ -85,7 +99,7 @@ impl<'a> Activity<'a> {
 
     /// The coordinators that a transaction has had. Those of a batch share one secret.
     pub fn coordinators(&self, owner: u64) -> impl DoubleEndedIterator<Item = &'a Span> {
-        self.of(owner).filter(|span| span.kind == Kind::Coordinator)
+        self.coordinators.get(&owner).into_iter().flatten().copied()
     }
 
     /// All that a transaction has done, and the faults of that time.
@@ -93,13 +107,23 @@ impl<'a> Activity<'a> {
         self.with_faults(self.of(owner).collect())
     }
 
-    /// Adds the faults from the first of these spans to the last.
+    /// Adds the faults from the first of these spans to the last, and the fault sites that have
+    /// led to them. The outcome of a call already names the site that has hit it.
     pub fn with_faults(&self, mut spans: Vec<&'a Span>) -> Vec<&'a Span> {
         let from = spans.iter().map(|span| span.from_us).min();
         let to = spans.iter().map(|span| span.until(self.now)).max();
         let during = from.unwrap_or(u64::MAX)..=to.unwrap_or(0);
-        let faults = self.spans.iter().filter(|span| span.kind == Kind::Fault);
-        spans.extend(faults.filter(|span| during.contains(&span.from_us)));
+        let calls = spans.iter().filter(|span| span.kind == Kind::Call);
+        let begun = BTreeSet::from_iter(calls.map(|span| (&span.machine, span.from_us)));
+        let has_led = |site: &Span| {
+            let soon = (&site.machine, site.from_us)..=(&site.machine, site.from_us + AT_ONCE);
+            !site.text.starts_with("call:") && begun.range(soon).next().is_some()
+        };
+        let faults = Vec::from_iter(self.spans.iter().filter(|span| match span.kind {
+            Kind::Fault => during.contains(&span.from_us),
+            kind => kind == Kind::Site && has_led(span),
+        }));
+        spans.extend(faults);
         // They are all in one slice, whose order is that of their beginnings.
         spans.sort_by_key(|span| std::ptr::from_ref(*span));
         spans
@@ -124,30 +148,72 @@ impl<'a> Activity<'a> {
         all
     }
 
-    /// The places among these spans in which somebody has really waited, the longest first.
-    pub fn longest_waits(&self, spans: &[&'a Span]) -> Vec<&'a Span> {
-        let has_owner = |span: &Span| {
-            self.orphaned_at(span)
-                .is_none_or(|at| at > span.from_us + LONG)
-        };
-        let places = spans.iter().copied().filter(|it| it.kind == Kind::Place);
-        let mut all = Vec::from_iter(places.filter(|place| has_owner(place)));
-        all.sort_by_key(|span| Reverse(span.length(self.now)));
+    /// The last call for its keys before a lock or a place began, which has probably taken it.
+    pub fn origin(&self, span: &Span) -> Option<&'a Span> {
+        let key = span.keys.first()?;
+        let mut calls = self.of(span.owner?).filter(|it| it.kind == Kind::Call);
+        calls.rfind(|call| call.from_us <= span.from_us && call.keys.contains(key))
+    }
+
+    /// Whether somebody has waited in a place, which is not so if it was left behind at once.
+    fn is_wait(&self, span: &Span) -> bool {
+        let is_used = |ended: u64| ended > span.from_us + LONG;
+        span.kind == Kind::Place && self.orphaned_at(span).is_none_or(is_used)
+    }
+
+    /// The longest waits among these spans, each followed by the wait of the one that was longest
+    /// ahead of it, and so on: at most so many in all. Much shorter waits are left out, and so are
+    /// the places that a transaction has in its other groups meanwhile.
+    pub fn longest_waits(&self, spans: &[&'a Span], most: usize) -> Vec<&'a Span> {
+        let mut places = Vec::from_iter(spans.iter().copied().filter(|it| self.is_wait(it)));
+        places.sort_by_key(|span| Reverse(span.length(self.now)));
+        let least = places.first().map_or(0, |it| it.length(self.now) / PART);
+        let mut all = Vec::<&Span>::new();
+        for place in places {
+            let mut next = Some(place).filter(|it| it.length(self.now) >= least);
+            while let Some(place) = next
+                && all.len() < most
+                && !all.iter().any(|known| self.is_same_wait(known, place))
+            {
+                all.push(place);
+                let first = self.causes(place).first().map(|cause| cause.by);
+                next = first.filter(|by| self.is_wait(by) && by.length(self.now) >= least);
+            }
+        }
         all
     }
 
-    /// What was in the way of a place: others' locks on its keys, and the places ahead of it in
-    /// the same server. The server's rules may have let it pass some of those places.
+    fn is_same_wait(&self, a: &Span, b: &Span) -> bool {
+        let overlaps = a.from_us < b.until(self.now) && b.from_us < a.until(self.now);
+        std::ptr::eq(a, b) || a.owner.is_some() && a.owner == b.owner && overlaps
+    }
+
+    /// What was in the way of a place, or of those that its transaction had in other groups
+    /// meanwhile: others' locks on their keys, the places ahead of them, and flushes. A server's
+    /// rules may have let it pass some of those places. What has lasted longest comes first.
     pub fn causes(&self, place: &'a Span) -> Vec<Cause<'a>> {
+        let others = place.owner.into_iter().flat_map(|owner| self.of(owner));
+        let places = others.filter(|span| span.kind == Kind::Place);
+        let is_flush = |span: &&Span| span.kind == Kind::Place && span.text == FLUSH;
+        let flushes = Vec::from_iter(self.spans.iter().filter(is_flush));
         let (mut seen, mut causes) = (BTreeSet::new(), Vec::new());
-        for key in &place.keys {
-            for by in self.keys.get(key.as_str()).into_iter().flatten().copied() {
-                let from_us = by.from_us.max(place.from_us);
-                let to_us = by.until(self.now).min(place.until(self.now));
-                let is_ahead = || by.machine == place.machine && by.priority < place.priority;
+        for own in [place].into_iter().chain(places) {
+            let on_keys = own.keys.iter().flat_map(|key| {
+                let all = self.keys.get(key.as_str()).into_iter().flatten();
+                all.map(|by| (*by, Some(key.as_str())))
+            });
+            for (by, key) in flushes.iter().map(|by| (*by, None)).chain(on_keys) {
+                let all = [by, own, place];
+                let from_us = all.iter().fold(0, |at, it| at.max(it.from_us));
+                let to_us = all
+                    .iter()
+                    .fold(self.now, |at, it| at.min(it.until(self.now)));
+                let is_ahead = key.is_none() || by.priority < own.priority;
+                let is_in_the_way = by.kind == Kind::Lock
+                    || own.owner.is_some() && by.machine == own.machine && is_ahead;
                 if from_us < to_us
-                    && (by.owner != place.owner || by.owner.is_none())
-                    && (by.kind == Kind::Lock || place.owner.is_some() && is_ahead())
+                    && is_in_the_way
+                    && (by.owner != own.owner || by.owner.is_none())
                     && seen.insert(std::ptr::from_ref(by))
                 {
                     causes.push(Cause {
@@ -159,7 +225,7 @@ impl<'a> Activity<'a> {
                 }
             }
         }
-        causes.sort_by_key(|cause| cause.from_us);
+        causes.sort_by_key(|cause| Reverse(cause.length()));
         causes
     }
 

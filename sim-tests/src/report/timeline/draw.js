@@ -1,7 +1,7 @@
 "use strict";
 // Layout and drawing. Times are µs of simulated time; `look` is what part of the run is shown.
 const data = JSON.parse(document.getElementById("data").textContent);
-const GUTTER = 132, LANE = 40, SHARD = 13, CALL = 13, FAULT = 17, GAP = 8, TITLE = 22;
+const GUTTER = 156, LANE = 40, SHARD = 13, CALL = 13, FAULT = 17, GAP = 8, TITLE = 22;
 const TAIL = 60; // px of an operation that was never answered
 const ROLES = ["follower", "pre-candidate", "candidate", "leader"];
 const STATES = ["absent", "arriving", "serving", "leaving", "held"];
@@ -35,7 +35,7 @@ function groupColour(group, alpha) {
 const seconds = (us, digits = 3) => (us / 1e6).toFixed(digits) + " s";
 
 // ---- layout: what is where, from top to bottom -------------------------------------------------
-const lay = { titles: [], lanes: [], shards: [], clients: [], faults: 0, height: 0 };
+const lay = { titles: [], lanes: [], shards: [], clients: [], sections: [], faults: 0, height: 0 };
 function layOut() {
   let y = 4;
   const title = text => { lay.titles.push({ y, text }); y += TITLE; };
@@ -44,6 +44,8 @@ function layOut() {
     lay.faults = y;
     y += data.band_rows * FAULT + GAP;
   }
+  const sections = all => all.forEach(section => { title(section.title); y = laySection(section, y) + GAP; });
+  sections(data.waits);
   let group = null;
   data.servers.forEach((server, i) => {
     if (server.group !== group) {
@@ -61,12 +63,13 @@ function layOut() {
     }
   }
   if (data.clients.length) {
-    y += GAP; title("Clients' operations" + (data.hidden ? ` (${data.hidden} of them not shown)` : ""));
+    y += GAP; title("Operations that must be linearizable" + (data.hidden ? ` (${data.hidden} of them not shown)` : ""));
     for (const client of data.clients) {
       const h = Math.max(1, client.rows) * CALL + 4;
       lay.clients.push({ y, h, client }); y += h + 3;
     }
   }
+  y += GAP; sections(data.activity);
   lay.height = y + 12;
 }
 
@@ -308,6 +311,7 @@ function draw() {
   lay.lanes.forEach(drawLane);
   lay.shards.forEach(drawShard);
   lay.clients.forEach(drawClient);
+  lay.sections.forEach(drawSection);
   c.save(); c.beginPath(); c.rect(GUTTER - 2, 0, width, lay.height); c.clip();
   verticals(c, 0, lay.height); c.restore();
   for (const { y, text } of lay.titles) {

@@ -3,15 +3,20 @@
 mod describe;
 mod lanes;
 mod ownership;
+mod rows;
+mod spans;
 mod tables;
 mod text;
 mod view;
+mod waits;
 
+use super::keys::{self, concerned::Concerned, waits::Activity};
 use super::replay::{replay_line, replay_plan_line, seeds};
 use crate::campaign::record::Record;
 use std::fmt::Write;
 use text::{clip, escape, seconds};
 use view::{Detail, View, view};
+use waits::Waits;
 
 /// Limit for the size of the page (bytes).
 pub const LIMIT: usize = 5 << 20;
@@ -22,14 +27,22 @@ const MESSAGE: usize = 32 << 10;
 
 /// The page of a run. It depends only on the record.
 pub fn page(record: &Record) -> String {
-    let (view, data) = fitting(record);
+    let mut all = Activity::new(&record.spans, record.last_us());
+    let concerned = match &record.violation {
+        Some(violation) => Concerned::find(&all, &violation.message),
+        None => Concerned::busiest(&all),
+    };
+    all.first = concerned.iter().flat_map(|it| &it.keys).cloned().collect();
+    let waits = concerned.as_ref().map(|it| Waits::new(&all, it));
+    let explanation = concerned.as_ref().map(|it| keys::about(&all, it));
+    let (view, data) = fitting(record, &all, waits.as_ref());
     let mut page = String::with_capacity(data.len() + (64 << 10));
     page += "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n";
     page += "<meta name=\"viewport\" content=\"width=device-width\">\n";
     let _ = writeln!(page, "<title>{}</title>", escape(&title(record)));
     page += concat!("<style>\n", include_str!("page.css"), "</style>\n");
     page += "</head>\n<body>\n<header>\n";
-    header(&mut page, record, &view);
+    header(&mut page, record, &view, explanation.as_deref());
     page += "</header>\n";
     controls(&mut page, record, &view);
     page += "<div id=\"time\"><canvas id=\"axis\"></canvas></div>\n";
@@ -41,6 +54,7 @@ pub fn page(record: &Record) -> String {
     page += concat!(
         "<script>\n",
         include_str!("draw.js"),
+        include_str!("spans.js"),
         include_str!("page.js"),
         "</script>\n</body>\n</html>\n"
     );
@@ -48,13 +62,13 @@ pub fn page(record: &Record) -> String {
 }
 
 /// The most detailed view of the run that fits, and its JSON.
-fn fitting(record: &Record) -> (View, String) {
+fn fitting(record: &Record, all: &Activity, waits: Option<&Waits>) -> (View, String) {
     let mut detail = Detail {
         pieces: 1500,
         operations: 16_000,
     };
     loop {
-        let view = view(record, detail);
+        let view = view(record, all, waits, detail);
         // Within a script element only "<" could end the element or begin a comment.
         let data = serde_json::to_string(&view).unwrap_or_default();
         let data = data.replace('<', "\\u003c");
@@ -71,11 +85,11 @@ fn title(record: &Record) -> String {
         Some(violation) => format!("{} violated", violation.invariant),
         None => "held".into(),
     };
-    format!("{} · {what} · {}", seeds(record), record.test)
+    format!("{} · {what} · {}", seeds(&record.plan), record.test)
 }
 
-fn header(page: &mut String, record: &Record, view: &View) {
-    let (seed, test) = (seeds(record), escape(&record.test));
+fn header(page: &mut String, record: &Record, view: &View, explanation: Option<&str>) {
+    let (seed, test) = (seeds(&record.plan), escape(&record.test));
     let _ = match &record.violation {
         Some(violation) => writeln!(
             page,
@@ -93,6 +107,30 @@ fn header(page: &mut String, record: &Record, view: &View) {
         let message = clip(&violation.message, MESSAGE);
         let _ = writeln!(page, "<pre>{}</pre>", escape(&message));
     }
+    if let Some(text) = explanation {
+        let open = if record.violation.is_some() {
+            " open"
+        } else {
+            ""
+        };
+        let _ = writeln!(
+            page,
+            "<details{open}><summary>What has happened to the keys</summary>\
+             <pre class=\"lines\">{}</pre></details>",
+            escape(&clip(text, MESSAGE))
+        );
+    }
+    tables::violating(page, record);
+    // The picture of a violation must be in sight when the page opens.
+    let open = if record.violation.is_none() {
+        " open"
+    } else {
+        ""
+    };
+    let _ = writeln!(
+        page,
+        "<details{open}><summary>The plan, and how to replay it</summary>"
+    );
     for (what, line) in [
         ("as the seed draws it", replay_line(record)),
         ("exactly these events", replay_plan_line(record, "…/")),
@@ -104,12 +142,12 @@ fn header(page: &mut String, record: &Record, view: &View) {
             escape(&line)
         );
     }
-    tables::violating(page, record);
-    page.push_str("<div class=\"two\">\n<details open><summary>Drawn options</summary>\n");
+    page.push_str("<div class=\"two\">\n<details open>");
+    page.push_str("<summary>Options that differ from the default</summary>\n");
     tables::options(page, record);
     page.push_str("</details>\n");
     tables::events(page, record, view);
-    page.push_str("</div>\n");
+    page.push_str("</div></details>\n");
     page.push_str(HELP);
 }
 
@@ -117,6 +155,11 @@ const HELP: &str = "<details><summary>How to read the picture</summary>\n\
 <p><b>Time</b> runs from left to right. Wheel: zoom at the pointer. Drag: move. Over the names on the \
 left, or with Shift, the wheel scrolls. Keys: ← → + − 0 (whole run) v (violation). A click on a row of \
 a table above, on a fault or on an operation leads there.</p>\n\
+<p><b>A transaction's lane</b> is named by the last digits of its secret and by its coordinator's \
+server. Grey: its coordinator lives. Amber and hatched: it has a place in a lock queue. Blue: it \
+holds keys. Red: a lock or a place that has outlived its coordinator. The thin bars are its calls, \
+and the ticks are entries and faults. An arrow leads from a waiter to the lock or the place that is \
+in its way. <b>A key's lane</b> shows who holds it.</p>\n\
 <p><b>A server's lane</b>: the strip on top is its role, in the colour of its term: full colour and \
 white text, leader; pale, follower; hatched, candidate. Below it the line is the commit index and the \
 area the applied one, on one scale for the group, stretched to what is shown. Grey and hatched: down. Small ticks at the \
@@ -136,7 +179,6 @@ fn summary(record: &Record) -> String {
     let controllers = groups.remove(&0).unwrap_or(0);
     let mut sizes: Vec<String> = groups.values().map(|n: &i32| n.to_string()).collect();
     sizes.dedup();
-    let answered = record.operations.iter().filter(|o| o.returned_us.is_some());
     let mut text = format!(
         "{} simulated · {controllers} controllers, {} of {} · {} operations, {} answered · {} fault events",
         seconds(record.end_us),
@@ -145,8 +187,8 @@ fn summary(record: &Record) -> String {
             n => format!("{n} groups"),
         },
         sizes.join(" or "),
-        record.operations.len(),
-        answered.count(),
+        record.summary.operations,
+        record.summary.answered,
         record.plan.events.len(),
     );
     for (family, times) in &record.summary.faults {
@@ -161,8 +203,12 @@ fn summary(record: &Record) -> String {
 fn controls(page: &mut String, record: &Record, view: &View) {
     page.push_str("<nav><button id=\"all\">whole run</button>");
     if record.violation.is_some() {
-        page.push_str("<button id=\"violation\">around the violation: 1 s</button>");
+        page.push_str("<button id=\"opening\">the violation</button>");
+        page.push_str("<button id=\"violation\">its last second</button>");
         page.push_str("<button id=\"near\">0.1 s</button>");
+    }
+    if record.violation.is_none() && !view.waits.is_empty() {
+        page.push_str("<button id=\"waits\">the longest wait</button>");
     }
     if record.healed_us.is_some() {
         page.push_str("<button id=\"heal\">around the healing</button>");
@@ -194,7 +240,8 @@ mod tests {
 
     #[test]
     fn everything_is_on_the_page() {
-        let record = demo::record();
+        let mut record = demo::record();
+        record.summary.operations = 2;
         let page = page(&record);
         let data = data(&page);
         let count = |name: &str| data[name].as_array().map_or(0, Vec::len);
@@ -224,7 +271,7 @@ mod tests {
             "MADSIM_TEST_SEED=7 cargo sim",
             "client 4 get",
             "PowerCut",
-            "pause_ms",
+            "2 operations",
         ] {
             assert!(page.contains(part), "no {part}");
         }
@@ -239,6 +286,26 @@ mod tests {
         assert_eq!(page.matches("</script").count(), 2);
         assert_eq!(page.matches("<script").count(), 2);
         assert!(!page.contains("http:") && !page.contains("https:"));
+    }
+
+    #[test]
+    fn the_page_opens_at_the_waits_and_leads_from_the_waiter_to_the_holder() {
+        let page = page(&keys::tests::record());
+        let data = data(&page);
+        assert_eq!(data["opening"], serde_json::json!([1_000_000, 3_000_000]));
+        let section = &data["waits"][0];
+        let lane = |end: &serde_json::Value| {
+            let place = end[0].as_u64().expect("a lane") as usize;
+            section["lanes"][place]["name"].as_str().expect("a name")
+        };
+        let arrows = section["arrows"].as_array().expect("arrows").iter();
+        assert_eq!(
+            Vec::from_iter(arrows.map(|it| (lane(&it["waiter"]), lane(&it["by"])))),
+            [("T000002 · kv-2", "T000001 · kv-1")]
+        );
+        let commands = &data["activity"][1]["lanes"];
+        assert_eq!(commands.as_array().map(Vec::len), Some(3));
+        assert!(page.contains("&lt;/script&gt;k") && !page.contains("</script>k"));
     }
 
     #[test]
@@ -303,6 +370,8 @@ mod tests {
             record.points.push(more);
         }
         record.points.sort_by_key(|p| p.at_us);
+        let spans = keys::tests::record().spans.into_iter();
+        record.spans = spans.flat_map(|span| vec![span; 2000]).collect();
         record.violation.as_mut().expect("violated").message = "x<".repeat(1 << 20);
         let page = page(&record);
         assert!(page.len() <= LIMIT, "{} bytes", page.len());

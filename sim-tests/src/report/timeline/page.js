@@ -100,6 +100,8 @@ function describe(at, y) {
   const fault = faultAt(at, y);
   light(fault && fault.event);
   if (fault) return bandText(fault);
+  const bar = barAt(at, y);
+  if (bar) return bar.map(escape).join("<br>");
   const lane = within(lay.lanes, y);
   if (lane) {
     const s = lane.server, lines = [`<b>${escape(s.name)}</b> (group ${s.group}, node ${s.node}) at ${seconds(at, 6)}`];
@@ -161,6 +163,9 @@ function light(event) {
 // ---- buttons and tables ------------------------------------------------------------------------
 const on = (id, type, what) => document.getElementById(id)?.addEventListener(type, what);
 on("all", "click", () => show(whole.from, whole.to));
+const showAll = ([from, to]) => show(from - (to - from) * 0.06, to + (to - from) * 0.06);
+on("opening", "click", () => showAll(data.opening));
+on("waits", "click", () => showAll(data.waits[0].time));
 on("violation", "click", () => around(data.violated, 1e6));
 on("near", "click", () => around(data.violated, 1e5));
 on("heal", "click", () => around(data.healed, 2e6));
@@ -190,9 +195,10 @@ function chips() {
 }
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => { readTheme(); chips(); redraw(); });
 addEventListener("resize", redraw);
-// `#from-to` in seconds opens that part of the run.
+// `#from-to` in seconds opens that part of the run. Without it, a failure opens at its violation.
 const part = location.hash.match(/^#([\d.]+)-([\d.]+)$/);
 readTheme(); chips(); layOut();
 look.from = whole.from; look.to = whole.to;
 if (part) { look.from = part[1] * 1e6; look.to = part[2] * 1e6; }
+else if (data.opening) showAll(data.opening);
 draw();

@@ -3,8 +3,12 @@
 use super::describe::describe;
 use super::lanes::{self, Lane};
 use super::ownership::{self, ShardLane};
+use super::rows::pack;
+use super::spans::{self, Section};
 use super::text::clip;
+use super::waits::Waits;
 use crate::campaign::record::{Operation, Record};
+use crate::report::keys::waits::Activity;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,6 +42,12 @@ pub struct View {
     pub healed: Option<u64>,
     /// Time at which the violation was noticed.
     pub violated: Option<u64>,
+    /// The part of the run with which the page opens; `None`: all of it.
+    pub opening: Option<(u64, u64)>,
+    /// Who waited for whom on the keys concerned. It is drawn first.
+    pub waits: Vec<Section>,
+    /// The fault sites and the commands of the whole run. They are drawn last.
+    pub activity: Vec<Section>,
     /// The servers' lanes.
     pub servers: Vec<Lane>,
     /// The faults as they were carried out.
@@ -104,37 +114,23 @@ pub struct Call {
     pub bad: bool,
 }
 
-/// Assigns spans to rows so that none overlap, as long as there are rows. Returns each span's row
-/// and the number of rows.
-fn pack(spans: impl Iterator<Item = (u64, u64)>, most: usize) -> (Vec<usize>, usize) {
-    let mut ends: Vec<u64> = Vec::new();
-    let place = |(from, to): (u64, u64)| {
-        let row = ends.iter().position(|end| *end <= from);
-        let row = row.unwrap_or(ends.len()).min(most - 1);
-        match ends.get_mut(row) {
-            Some(end) => *end = to.max(*end),
-            None => ends.push(to),
-        }
-        row
-    };
-    let rows = spans.map(place).collect();
-    (rows, ends.len())
-}
-
 /// Computes the view of a record.
-pub fn view(record: &Record, detail: Detail) -> View {
+pub fn view(record: &Record, all: &Activity, waits: Option<&Waits>, detail: Detail) -> View {
     let called = record.operations.iter().map(|o| o.called_us);
     let points = record.points.iter().map(|p| p.at_us);
     let bands = record.bands.iter().map(|b| b.from_us);
     let violated = record.violation.as_ref().map(|v| v.at_us);
     let last = called.chain(points).chain(bands).chain(violated).max();
-    let end = record.end_us.max(last.unwrap_or(0)).max(1);
+    let end = all.now.max(last.unwrap_or(0)).max(1);
     let operations = chosen(record, detail.operations);
     let (bands, band_rows) = bars(record, end);
     View {
         end,
         healed: record.healed_us,
         violated,
+        opening: opening(record, waits),
+        waits: waits.map_or(Vec::new(), |waits| waits.sections(detail.operations / 4)),
+        activity: spans::whole_run(all, detail.operations / 2),
         servers: lanes::lanes(record, end, detail.pieces),
         bands,
         band_rows,
@@ -142,6 +138,18 @@ pub fn view(record: &Record, detail: Detail) -> View {
         hidden: record.operations.len() - operations.len(),
         clients: clients(&operations, end),
     }
+}
+
+/// The violation, from the beginning of the operations or the waits that belong to it.
+fn opening(record: &Record, waits: Option<&Waits>) -> Option<(u64, u64)> {
+    let at = record.violation.as_ref()?.at_us;
+    let bad = || record.operations.iter().filter(|o| o.violating);
+    let ends = bad().map(|o| o.returned_us.unwrap_or(o.called_us));
+    let operations = bad().map(|o| o.called_us).min().zip(ends.max());
+    let around = (at.saturating_sub(1_000_000), at);
+    operations
+        .or(waits.map(|waits| waits.time))
+        .or(Some(around))
 }
 
 fn bars(record: &Record, end: u64) -> (Vec<Bar>, usize) {

@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use world::observe;
 
 /// Characters of a command that reports show, and of each of its words.
-const COMMAND: usize = 200;
-const WORD: usize = 40;
+const COMMAND: usize = 120;
+const WORD: usize = 32;
 
 /// The commands of a connection that have no reply yet.
 #[derive(Default)]
@@ -92,7 +92,7 @@ impl Commands {
         {
             span.end(&match reply {
                 Reply::Simple(text) | Reply::Error(text) => key_name(text.as_bytes()),
-                other => short(other),
+                other => short(other).chars().take(2 * WORD).collect(),
             });
         }
     }

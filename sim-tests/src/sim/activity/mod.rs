@@ -43,6 +43,11 @@ pub(super) fn start() {
     sink::record(Some(&Recorder));
 }
 
+/// Records nothing more on this thread.
+pub(super) fn stop() {
+    sink::record(None);
+}
+
 /// The spans that are open, and the newest that have ended, in the order of their beginnings.
 pub fn spans() -> Vec<Span> {
     let all = |it: &RefCell<Recording>| it.try_borrow().map(|it| it.log.spans());

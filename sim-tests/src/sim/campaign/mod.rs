@@ -63,7 +63,7 @@ use world::{Event, Site};
 const STEADY: Duration = Duration::from_secs(30);
 
 /// Runs a plan in a simulation of its own and returns what it left behind. With `whole` the record
-/// has every event that servers reported, otherwise only the newest ones.
+/// has every event that servers reported and the spans, otherwise only the newest events.
 pub fn run(test: &str, plan: &Plan, whole: bool) -> Record {
     let (test, plan) = (test.to_owned(), plan.clone());
     // A thread of its own: thread-locals that one run leaves behind must not reach the next.
@@ -156,9 +156,7 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     let options = &plan.options;
     cluster::lower_thresholds(options);
     let cluster = KvCluster::new(cluster::options(plan));
-    if whole {
-        trace::keep_whole();
-    }
+    trace::keep_for_a_record(whole);
     // A server that reports damage that the nemesis did not do has lost what it synced.
     crate::sim::ledger::strict();
     if options.no_snapshots {

@@ -42,6 +42,7 @@ impl Observed {
             servers: lock(&self.servers).clone(),
             bands,
             points: points(),
+            spans: crate::sim::activity::spans(),
             operations: operations(&history, plan.options.shards, message),
             healed_us,
             end_us,

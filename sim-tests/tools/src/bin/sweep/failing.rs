@@ -15,7 +15,7 @@ pub fn write(
     seed: u64,
     ran: &Ran,
     violation: &Violation,
-    limits: minimise::Limits,
+    runs: usize,
     stopped: impl Fn() -> bool,
     directory: &Path,
 ) -> Result<String, String> {
@@ -26,20 +26,20 @@ pub fn write(
     let mut text = report::failure(&record, &directory.join("drawn"));
     if record.violation.as_ref().map(class) != Some(class(violation)) {
         text += "the run with its record failed otherwise than the run without: see I22\n";
-    } else if limits.runs > 0 {
+    } else if runs > 0 {
         let wanted = class(violation);
         let fails = |plan: &_| {
             let same = |ran: Ran| ran.violation.as_ref().map(class) == Some(wanted.clone());
             !stopped() && campaign.run(seed, Some(plan)).is_ok_and(same)
         };
-        let found = minimise::minimise(&record.plan, limits, minimise::less_load, fails);
+        let found = minimise::minimise(&record.plan, runs, minimise::simpler, fails);
         let (before, after) = (record.plan.events.len(), found.plan.events.len());
         let (runs, end) = (
             found.runs,
             if found.complete {
                 "no event can be left out"
             } else {
-                "a limit ended the search"
+                "the runs are used up"
             },
         );
         text += &format!("\nminimised: {after} of {before} events, after {runs} runs; {end}\n");

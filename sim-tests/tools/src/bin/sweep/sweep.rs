@@ -9,7 +9,6 @@ use crate::ensemble::{Ensemble, duration};
 use crate::failing;
 use crate::seed::{Campaign, class};
 use sim_tests::campaign::draw;
-use sim_tests::report::minimise::Limits;
 use sim_tests::runner::{self, Build, Executable};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -57,9 +56,9 @@ pub struct Arguments {
     /// CPU time for one run (seconds)
     #[arg(long, value_name = "T", default_value_t = 120)]
     limit: u64,
-    /// Real time for minimising the plan of a failure (seconds)
-    #[arg(long, value_name = "T", default_value_t = 600)]
-    minimise: u64,
+    /// Most runs for minimising the plan of a failure
+    #[arg(long, value_name = "RUNS", default_value_t = 200)]
+    minimise: usize,
     /// Run this executable of the campaign instead of building one
     #[arg(long, value_name = "FILE")]
     executable: Option<PathBuf>,
@@ -236,13 +235,9 @@ impl Sweep {
             if before >= WRITTEN_OF_A_CLASS || self.stopped() {
                 return Ok(());
             }
-            let limits = Limits {
-                time: Duration::from_secs(self.arguments.minimise),
-                runs: if before < MINIMISED_OF_A_CLASS {
-                    2000
-                } else {
-                    0
-                },
+            let runs = match before < MINIMISED_OF_A_CLASS {
+                true => self.arguments.minimise,
+                false => 0,
             };
             let stopped = || self.stopped();
             match failing::write(
@@ -250,7 +245,7 @@ impl Sweep {
                 seed,
                 &ran,
                 violation,
-                limits,
+                runs,
                 stopped,
                 &directory,
             ) {
