@@ -410,6 +410,7 @@ async fn a_shard_is_served_where_it_is_until_there_is_room_for_all_of_it() {
     // With more space the shard moves, complete.
     leave_free(&cluster, 2, &cluster.members(2), None);
     cluster.settled().await;
+    cluster.agreed(2).await;
     for node in cluster.members(2) {
         let page = cluster.status(2, node).await.expect("answers");
         assert!(page.shards.iter().any(|s| s.state == ShardState::Serving));

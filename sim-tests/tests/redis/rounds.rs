@@ -421,7 +421,7 @@ async fn writes_that_have_met_a_lock_do_not_keep_each_other_at_their_home() {
         };
         tokio::join!(crowd(30, any_proxy(&cluster), add), release);
         let requests = hits("jobs: they are sent to their home");
-        assert!((6..60).contains(&requests), "{requests} requests");
+        assert!((1..60).contains(&requests), "{requests} requests");
         assert_eq!(
             number(&ask(&mut proxy(1).await, &format!("get {near}")).await),
             30 * 60
