@@ -355,7 +355,7 @@ impl Client {
     pub fn write_across(&self, ops: Vec<Op>) -> Boxed<'_, Result<Vec<Outcome>, WriteError>> {
         let caller = Caller {
             port: Port::Library,
-            time: CommandTime::Until(now() + self.timeout()),
+            time: CommandTime::Until(now() + self.timeout(), self.cluster.priority()),
             doubts: Arc::default(),
             stopped: None,
         };

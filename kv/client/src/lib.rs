@@ -150,6 +150,7 @@ pub use kv_wire::{
 #[doc(hidden)]
 pub mod txn {
     pub use kv_engine::locking;
+    pub use kv_wire::line::{NumberedQueue, Ticket};
     pub use kv_wire::txn::*;
 }
 

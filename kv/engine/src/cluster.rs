@@ -3,15 +3,19 @@
 //! Reads are sent from the caller's own task. Writes and steps go through [`Writers`].
 
 mod admission;
+mod cleanup;
 mod compute;
 mod coordinator;
 mod fanout;
+mod held;
 mod line;
 mod locked;
 mod looks;
 mod moments;
 mod older;
 mod patience;
+mod places;
+mod priority;
 mod read;
 mod reader;
 mod shards;
@@ -23,9 +27,12 @@ mod write;
 pub use compute::{Computation, Options};
 pub(crate) use coordinator::channels;
 pub use fanout::{Attempt, Fanout};
+pub(crate) use line::BlockedKeys;
 pub use line::{Seat, Waits};
 pub use locked::Locked;
 pub use patience::LONG_RUN;
+pub(crate) use places::{PlaceRequest, QueuePlaces};
+pub use priority::Priority;
 pub use reader::{Pulled, Reader};
 pub use unlocked::Fits;
 
@@ -39,8 +46,7 @@ use ctrler_client::config::Config;
 use futures_util::future::join;
 use kv_wire::api::{MAX_FOUND_BYTES, Op};
 use kv_wire::capacity::Capacity;
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Semaphore;
 use world::clock::{Duration, Instant, now};
 use world::net::credentials::Credentials;
@@ -89,6 +95,8 @@ impl Settings {
 pub struct Cluster {
     inner: Arc<Inner>,
     timeout: Duration,
+    /// The priority of the command that it works for, if it works for one.
+    priority: Option<Priority>,
 }
 
 struct Inner {
@@ -98,8 +106,8 @@ struct Inner {
     /// They have sessions of their own, so they never queue behind a write.
     steps: Writers<Revocable>,
     jobs: Writers<Parcels>,
-    /// The highest time of a ticket that it has made or heard of.
-    tickets: AtomicU64,
+    tickets: priority::TicketClock,
+    cleanups: OnceLock<cleanup::Inbox>,
     /// Bytes of long values that transactions may have fetched together.
     values: Arc<Semaphore>,
     /// Computations that may be heavy at a time.
@@ -132,7 +140,8 @@ impl Cluster {
             writers: Writers::new(router.clone()),
             steps: Writers::new(router.clone()),
             jobs: Writers::new(router.clone()),
-            tickets: AtomicU64::default(),
+            tickets: priority::TicketClock::new(),
+            cleanups: OnceLock::new(),
             values: Semaphore::new(MAX_FOUND_BYTES).into(),
             threads: Semaphore::new(compute::THREADS).into(),
             heavy: Semaphore::new(compute::HEAVY_AT_ONCE).into(),
@@ -142,13 +151,19 @@ impl Cluster {
             router,
             controllers,
         });
-        Cluster { inner, timeout }
+        Cluster {
+            inner,
+            timeout,
+            priority: None,
+        }
     }
 
     /// A clone with another time for each call.
     pub fn with_timeout(&self, timeout: Duration) -> Cluster {
-        let inner = self.inner.clone();
-        Cluster { inner, timeout }
+        Cluster {
+            timeout,
+            ..self.clone()
+        }
     }
 
     /// A clone with the time that is left.

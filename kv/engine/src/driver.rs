@@ -220,7 +220,12 @@ impl<P: Payload> Task<P> {
     /// the connection, or the local server, in that order.
     fn call(&mut self, call: Call, route: Route, request: Request) {
         let router = self.router.clone();
-        let failures = self.stream.failures();
+        // Failures lengthen an attempt, and the next caller would find one that only settles a
+        // withdrawn write still under way.
+        let failures = match call {
+            Call::Write(_) if self.stream.is_idle() => 0,
+            _ => self.stream.failures(),
+        };
         self.calls.push(Box::pin(async move {
             let answer = router.ask(&route, request, failures).await;
             (call, route, answer)

@@ -37,8 +37,8 @@ pub mod write_handle;
 mod writers;
 
 pub use cluster::{
-    Attempt, Cluster, Computation, Fanout, Fits, LONG_RUN, Locked, Options, Pulled, Reader, Seat,
-    Settings, Waits,
+    Attempt, Cluster, Computation, Fanout, Fits, LONG_RUN, Locked, Options, Priority, Pulled,
+    Reader, Seat, Settings, Waits,
 };
 pub use engine::{
     Burst, Caller, Came, Context, Doubts, Engine, Joined, Port, Programs, Read, Reads, Results,

@@ -1,5 +1,5 @@
-//! The adapter for earlier releases. It rewrites requests for groups of feature level 2, and turns
-//! the reasons that released servers give in words into a [`Failure`]. Nothing else reads those.
+//! The adapter for earlier releases. It rewrites requests for their servers, and turns the
+//! reasons that released servers give in words into a [`Failure`]. Nothing else reads those.
 //!
 //! An older server answers a newer request with `Malformed`, and does nothing. It is then sent the
 //! older form. Both forms of a write have the same number, so at most one of them takes effect. A
@@ -11,6 +11,7 @@ use kv_wire::Outcome;
 use kv_wire::api::{Op, Request};
 use kv_wire::execute::{HEAVY, LONG_VALUE, is_heavy};
 pub use kv_wire::older::{TOO_NEW, refusal};
+use kv_wire::txn::Call;
 use world::clock::unix_ms;
 
 /// What a server's reason for an invalid request means.
@@ -99,6 +100,14 @@ pub(crate) fn request(request: &Request) -> Option<Request> {
                 reads,
                 limit,
             })
+        }
+        Request::Txn { shard, ref call } => {
+            let call = Box::new(match &**call {
+                Call::NumberedQueue(poll) => Call::Queue(poll.queue.clone()),
+                Call::AgedJobs(jobs, _) => Call::Jobs(jobs.clone()),
+                _ => return None,
+            });
+            Some(Request::Txn { shard, call })
         }
         _ => None,
     }

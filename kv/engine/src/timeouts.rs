@@ -9,6 +9,7 @@
 //!   the same place again. For other places they have the spare time.
 //! - Once the spare time has run out too, they wait for nothing.
 
+use crate::cluster::{Cluster, Priority};
 use ctrler_client::config::{GroupId, ShardId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -122,8 +123,8 @@ pub enum CommandTime {
     Begun(Arc<Timeouts>, Instant),
     /// It belongs to no connection: each step has this timeout.
     PerStep(Duration),
-    /// It is a call of the Rust client, and ends at this moment.
-    Until(Instant),
+    /// It is a call of the Rust client, which ends at this moment and has this priority.
+    Until(Instant, Priority),
 }
 
 impl CommandTime {
@@ -132,7 +133,16 @@ impl CommandTime {
         match self {
             CommandTime::Begun(timeouts, _) => timeouts.timeout,
             CommandTime::PerStep(timeout) => *timeout,
-            CommandTime::Until(end) => end.saturating_duration_since(now()),
+            CommandTime::Until(end, _) => end.saturating_duration_since(now()),
+        }
+    }
+
+    /// The priority of the command in the lock queues of a cluster.
+    pub(crate) fn priority(&self, cluster: &Cluster) -> Priority {
+        match self {
+            CommandTime::Begun(_, begun) => cluster.priority_at(*begun),
+            CommandTime::PerStep(_) => cluster.priority(),
+            CommandTime::Until(_, priority) => *priority,
         }
     }
 
@@ -141,7 +151,7 @@ impl CommandTime {
         let until = match self {
             CommandTime::Begun(timeouts, begun) => return timeouts.allow(*begun, place),
             CommandTime::PerStep(timeout) => now() + *timeout,
-            CommandTime::Until(end) => *end,
+            CommandTime::Until(end, _) => *end,
         };
         Some(Allowed {
             until,

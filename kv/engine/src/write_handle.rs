@@ -3,6 +3,9 @@
 //! Either the write is sent first, and its outcome is then unknown until it is answered. Or the
 //! caller gives up first, and the write is then never sent. One atomic state decides, so a caller
 //! whose timeout has passed knows which it was.
+//!
+//! A request for locks that is given up after it was sent is *withdrawn*. The stream then goes on
+//! until its number is settled, and the result goes to whoever releases the locks.
 
 use crate::failure::Failure;
 use kv_wire::api::Outcome;
@@ -18,6 +21,8 @@ pub trait WriteHandle<D = Vec<Outcome>> {
     fn take_back(&self);
     /// True while the caller waits.
     fn wanted(&self) -> bool;
+    /// True while the write must not be sent again, and its result is awaited all the same.
+    fn is_withdrawn(&self) -> bool;
     /// Hands the result to the caller.
     fn finish(self, result: WriteResult<D>);
 }
@@ -31,6 +36,11 @@ const WAITING: u8 = 0;
 const SENT: u8 = 1;
 /// The caller has given up.
 const GONE: u8 = 2;
+/// The caller has given up after an attempt that may have had an effect, and passed the result on.
+const WITHDRAWN: u8 = 3;
+
+/// Takes over the result of a write that is withdrawn.
+pub type OnWithdrawal<D> = Box<dyn FnOnce(oneshot::Receiver<WriteResult<D>>) + Send + Sync>;
 
 /// The stream's half.
 pub struct Pending<D = Vec<Outcome>> {
@@ -41,11 +51,13 @@ pub struct Pending<D = Vec<Outcome>> {
 /// The caller's half. Dropping it gives up.
 pub struct Waiter<D = Vec<Outcome>> {
     state: Arc<AtomicU8>,
-    reply: oneshot::Receiver<WriteResult<D>>,
+    /// `None` once the caller has the result, or has given up.
+    reply: Option<oneshot::Receiver<WriteResult<D>>>,
+    on_withdrawal: Option<OnWithdrawal<D>>,
 }
 
 /// Creates both halves for one write.
-pub fn pair<D>() -> (Pending<D>, Waiter<D>) {
+pub fn pair<D>(on_withdrawal: Option<OnWithdrawal<D>>) -> (Pending<D>, Waiter<D>) {
     let state = Arc::new(AtomicU8::new(WAITING));
     let (sender, receiver) = oneshot::channel();
     (
@@ -55,7 +67,8 @@ pub fn pair<D>() -> (Pending<D>, Waiter<D>) {
         },
         Waiter {
             state,
-            reply: receiver,
+            reply: Some(receiver),
+            on_withdrawal,
         },
     )
 }
@@ -74,7 +87,11 @@ impl<D> WriteHandle<D> for Pending<D> {
     }
 
     fn wanted(&self) -> bool {
-        self.state.load(SeqCst) != GONE
+        matches!(self.state.load(SeqCst), WAITING | SENT)
+    }
+
+    fn is_withdrawn(&self) -> bool {
+        self.state.load(SeqCst) == WITHDRAWN && !self.reply.is_closed()
     }
 
     fn finish(self, result: WriteResult<D>) {
@@ -85,22 +102,38 @@ impl<D> WriteHandle<D> for Pending<D> {
 impl<D> Waiter<D> {
     /// Waits for the result. `None` when the stream ended without one.
     pub async fn result(&mut self) -> Option<WriteResult<D>> {
-        (&mut self.reply).await.ok()
+        let result = self.reply.as_mut()?.await.ok()?;
+        self.reply = None;
+        Some(result)
     }
 
     /// Gives up. Returns the result if it has arrived by now. Otherwise the error is true when an
     /// attempt may have had an effect.
     pub fn give_up(mut self) -> Result<WriteResult<D>, bool> {
-        let before = self.state.swap(GONE, SeqCst);
-        match self.reply.try_recv() {
-            Ok(result) => Ok(result),
-            Err(_) => Err(before == SENT),
-        }
+        let was_sent = self.stop_waiting();
+        let result = self.reply.as_mut().and_then(|it| it.try_recv().ok());
+        self.reply.take_if(|_| result.is_some());
+        result.ok_or(was_sent)
+    }
+
+    /// Returns whether an attempt may have had an effect.
+    fn stop_waiting(&self) -> bool {
+        let next = |state| match state {
+            SENT if self.on_withdrawal.is_some() => Some(WITHDRAWN),
+            WAITING | SENT => Some(GONE),
+            _ => None,
+        };
+        self.state.fetch_update(SeqCst, SeqCst, next) == Ok(SENT)
     }
 }
 
 impl<D> Drop for Waiter<D> {
     fn drop(&mut self) {
-        self.state.store(GONE, SeqCst);
+        self.stop_waiting();
+        if let Some((reply, take_over)) = self.reply.take().zip(self.on_withdrawal.take())
+            && self.state.load(SeqCst) == WITHDRAWN
+        {
+            take_over(reply);
+        }
     }
 }

@@ -7,7 +7,7 @@ use crate::driver::{self, Message, SharedErrors};
 use crate::failure::Failure;
 use crate::router::Router;
 use crate::stream::Payload;
-use crate::write_handle::{self, WriteResult};
+use crate::write_handle::{self, OnWithdrawal, WriteResult};
 use kv_wire::step::Lane;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -43,9 +43,10 @@ impl<P: Payload> Writers<P> {
         ops: Arc<P>,
         deadline: Instant,
         timeout: Duration,
+        on_withdrawal: Option<OnWithdrawal<P::Done>>,
     ) -> WriteResult<P::Done> {
         let writer = self.writer(lane);
-        let (held, mut waiting) = write_handle::pair();
+        let (held, mut waiting) = write_handle::pair(on_withdrawal);
         let mut left = deadline.saturating_duration_since(now());
         if world::perhaps!("write: its time runs out") {
             left /= 500 + world::random::random_u64() as u32 % 4000;

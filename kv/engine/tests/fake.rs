@@ -39,7 +39,7 @@ fn kind(request: &Request) -> &'static str {
             _ => "another step",
         },
         Request::Txn { call, .. } => match **call {
-            Call::Queue(_) => "queue",
+            Call::NumberedQueue(_) => "queue",
             Call::Questions(_) => "questions",
             Call::Look { .. } => "look",
             _ => "another call",

@@ -240,8 +240,9 @@ fn a_lock_that_was_given_up_is_not_asked_for_again() {
         cluster.config().await.expect("a configuration");
         let begin = cluster.step(0, Step::Begin(1, claim).into());
         assert!(world.run(begin, vec![("begin", None); 3]).await.is_err());
-        let gap = Response::Refused(raft_api::Refusal::Gap(0));
-        let script = [("shared", Some(gap)), filler(), shared(1, None)];
+        // The session settles the number by itself, and the next write meets no gap.
+        world.run(sleep(Duration::from_secs(5)), [filler()]).await;
+        let script = [shared(1, None)];
         assert_eq!(
             world.execute(Write(put(KEYS[0])), script).await,
             Ok(vec![DONE])

@@ -9,7 +9,7 @@ use kv_redis::database::name;
 use kv_redis::{KeyList, Read, Words};
 use kv_wire::api::Op;
 use kv_wire::feed::{self, Topic};
-use kv_wire::line::Queue;
+use kv_wire::line::NumberedQueue;
 use kv_wire::question::Question;
 use kv_wire::step::Step;
 use kv_wire::txn::effects::Effects;
@@ -56,10 +56,13 @@ pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
 pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
     match call {
         Call::Look { claim, .. } => check_keys(rights, Right::Read, claim.keys.keys().collect()),
-        Call::Queue(Queue { keys, .. }) if keys.is_empty() => Ok(()),
-        Call::Wait { keys, .. } | Call::Queue(Queue { keys, .. }) => {
-            check_keys(rights, Right::Read, keys.iter().collect())
+        Call::Queue(queue) | Call::NumberedQueue(NumberedQueue { queue, .. }) => {
+            match queue.keys.is_empty() {
+                true => Ok(()),
+                false => check_keys(rights, Right::Read, queue.keys.iter().collect()),
+            }
         }
+        Call::Wait { keys, .. } => check_keys(rights, Right::Read, keys.iter().collect()),
         Call::Pages(Fetch { key, .. }) | Call::Blocks(Fetch { key, .. }) | Call::Await(key, _) => {
             rights.check(Right::Read, name(key))
         }
@@ -75,7 +78,7 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
             // Servers send the others, and the next calls, for their connections.
             _ => check_all(rights),
         }),
-        Call::Jobs(_) | Call::Search(_) => check_all(rights),
+        Call::Jobs(_) | Call::AgedJobs(..) | Call::Search(_) => check_all(rights),
         Call::Interest(_) | Call::Poll(_) => rights.check(Right::Write, b""),
     }
 }

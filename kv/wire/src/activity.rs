@@ -36,6 +36,14 @@ pub enum Queued {
         /// The keys.
         keys: Vec<Bytes>,
     },
+    /// The places with this name are asked for without a number, as by release 0.5.0.
+    Unnumbered(u64),
+    /// A place stands for a key no longer, because its transaction has locked that.
+    Struck(u64, Bytes),
+    /// Whether a place is at a lasting lock, and so holds up nobody.
+    Stuck(u64, bool),
+    /// The step of a place may lock these keys.
+    Passed(u64, Vec<Bytes>),
     /// The owner of a place has not come back in time.
     Lapsed(u64),
     /// A place is gone.

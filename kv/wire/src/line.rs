@@ -12,7 +12,8 @@ pub const HOLD: Duration = Duration::from_millis(250);
 /// The order of a transaction in all lines. The lower one is ahead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ticket {
-    /// Microseconds since 1970, raised above all tickets that its owner had heard of.
+    /// When its command has begun, in microseconds since 1970, by a clock that is put ahead of all
+    /// tickets that its owner hears of.
     pub time: u64,
     /// The [secret](crate::txn::TxnId::secret) with which it will lock.
     pub name: u64,
@@ -31,6 +32,32 @@ pub struct Queue {
     pub is_patient: bool,
 }
 
+/// A [`Queue`] that leaves no place behind if it arrives late or twice. Leaders of 0.5.0 answer
+/// `Malformed`, and are sent the `queue` alone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NumberedQueue {
+    /// The place.
+    pub queue: Queue,
+    /// It rises with each request under the name of the ticket. A leader ignores an earlier one.
+    pub number: u32,
+    /// How long the leader may hold the poll, up to [`HOLD`].
+    pub hold_ms: u32,
+    /// What ends the poll, and what its answer has.
+    pub wants: Wants,
+}
+
+/// What the sender of a [`NumberedQueue`] waits for. A key is *blocked* while it is locked, or
+/// another waiter is ahead at it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Wants {
+    /// Its turn at all keys.
+    Turn,
+    /// Its turn at all keys. If the poll ends before that, the answer names the blocked ones.
+    TurnOrBlockedKeys,
+    /// Its turn at any key. The answer names the blocked ones.
+    AnyKey,
+}
+
 /// The answer to a [`Queue`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
@@ -42,6 +69,6 @@ pub struct Standing {
     pub lasting: Vec<Bytes>,
     /// The lowest home of the transactions that it has waited for.
     pub met: Option<ShardId>,
-    /// Others use `Wait` for its keys, and go first until it locks in order too.
+    /// Later waiters that may hold locks go first, until it locks in order too.
     pub is_overtaken: bool,
 }

@@ -191,6 +191,8 @@ pub enum Stepped {
     Standing(Box<Standing>),
     /// To a question about an index.
     Searched(bytes::Bytes),
+    /// To a numbered poll of the line, with the blocked keys if it wants them.
+    Waiting(Box<Standing>, Vec<Bytes>),
 }
 
 /// The results of the first writes of a share, and what has stopped the next. If nothing has, the

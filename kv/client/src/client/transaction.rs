@@ -229,9 +229,14 @@ impl Client {
     {
         let _span = world::span!(&Activity::Method("transaction", Vec::new()));
         let deadline = now() + self.timeout();
+        // All runs have one priority, so each failed one brings it further ahead of newer commands.
+        let client = Client {
+            cluster: self.cluster.for_command(),
+            ..self.clone()
+        };
         let shards = self.config().await.map_err(WriteError::from)?.shards.len() as u32;
         let begin = |locked| Transaction {
-            client: self.clone(),
+            client: client.clone(),
             shards,
             deadline,
             locked,
@@ -252,7 +257,7 @@ impl Client {
         }
         loop {
             let tx = begin(true);
-            let cluster = self.cluster.until(deadline);
+            let cluster = client.cluster.until(deadline);
             let keys = cluster
                 .lock(claims.clone())
                 .await

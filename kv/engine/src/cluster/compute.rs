@@ -50,7 +50,7 @@ pub(super) fn restored<T: 'static>(result: Erased) -> T {
 }
 
 /// How a transaction runs its computation.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Options {
     /// What it asks of a shard that it has not named.
     pub unnamed: Claim,

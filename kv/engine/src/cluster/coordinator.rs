@@ -11,10 +11,12 @@ pub(crate) use ending::channels;
 
 use super::Cluster;
 use super::admission::Turn;
+use super::held::HeldLocks;
 use super::line::Waits;
 use super::looks::{Fetching, Loaded, Looks, unexpected};
 use super::moments::Moments;
 use super::patience::Patience;
+use super::places::QueuePlaces;
 use super::strides::Strides;
 use crate::failure::Failure;
 use crate::locking::{Locking, Next};
@@ -25,9 +27,8 @@ use ctrler_client::config::ShardId;
 use futures_util::future::{Either, join_all, select};
 use kv_thresholds::Threshold;
 use kv_wire::activity::Activity;
-use kv_wire::line::Ticket;
 use kv_wire::step::{Locker, Stepped};
-use kv_wire::txn::{Addressed, Claim, Claimed, Claims, Look, Notice, TxnId};
+use kv_wire::txn::{Call, Claim, Claimed, Claims, Look, Notice, TxnId};
 use light::{LOOSE_IN_A_SEARCH, Light};
 use many_keys::Further;
 use staging::Pulse;
@@ -39,6 +40,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
 use world::clock::{Instant, now, sleep};
 use world::observe::Span;
+use world::random::random_u64;
 use world::sync::lock;
 
 /// Time between two signs of life. The home ends a transaction after four times that.
@@ -61,7 +63,7 @@ enum Way {
     Whole,
 }
 
-/// The coordinator of one transaction. If it is dropped, the servers release its locks.
+/// The coordinator of one transaction. If it is dropped, its locks and its places are given up.
 pub(super) struct Coordinator<'a> {
     cluster: &'a Cluster,
     claims: Claims,
@@ -79,22 +81,16 @@ pub(super) struct Coordinator<'a> {
     /// The memory for many keys.
     memory: Option<OwnedSemaphorePermit>,
     pulse: OnceLock<Pulse>,
-    /// Its name is the secret of the next attempt.
-    ticket: Ticket,
-    /// A shard of each group in whose line it may have a place.
-    lines: BTreeSet<ShardId>,
+    /// Their name is the secret of its attempts.
+    places: Arc<QueuePlaces>,
+    held: HeldLocks,
     locking: Locking,
     strides: Strides,
     looks: Looks,
     moments: Moments,
     renewed: Mutex<Instant>,
-    /// Its life under its present ticket, for the trace of a simulation.
+    /// Its life, for the trace of a simulation.
     _span: Span,
-}
-
-fn span(ticket: Ticket, claims: &Claims) -> Span {
-    let keys = claims.values().flat_map(|claim| claim.keys.keys());
-    world::span!(&Activity::Coordinator(ticket, keys.cloned().collect()))
 }
 
 impl<'a> Coordinator<'a> {
@@ -105,15 +101,23 @@ impl<'a> Coordinator<'a> {
         waits: Waits,
     ) -> Self {
         let mut locking = Locking::new(claims.keys().copied());
-        let ticket = match (&waits, claims.keys().next()) {
+        let places = match (&waits, claims.keys().next()) {
             (Waits::AsRound(seat), Some(first)) => {
                 locking.refused(*first);
-                seat.ticket
+                seat.places.clone()
             }
-            _ => cluster.ticket(),
+            _ => QueuePlaces::new(cluster, cluster.priority(), random_u64()).into(),
         };
+        world::check!(
+            cluster.priority.is_some() || cluster.local_level() == 0,
+            "a server's transaction has the priority with which its command has begun"
+        );
+        let keys = || claims.values().flat_map(|claim| claim.keys.keys());
         Coordinator {
-            _span: span(ticket, &claims),
+            _span: world::span!(&Activity::Coordinator(
+                places.ticket(),
+                keys().cloned().collect()
+            )),
             cluster,
             began: now(),
             patience,
@@ -125,8 +129,8 @@ impl<'a> Coordinator<'a> {
             turn: None,
             memory: None,
             pulse: OnceLock::new(),
-            ticket,
-            lines: BTreeSet::new(),
+            held: HeldLocks::new(cluster, places.name()),
+            places,
             locking,
             strides: Strides::default(),
             claims,
@@ -139,12 +143,9 @@ impl<'a> Coordinator<'a> {
     /// Locks all keys, and returns them. After an error nothing is locked, and nothing has changed.
     pub(super) fn acquire(&mut self) -> Boxed<'_, Result<Loaded, Failure>> {
         Box::pin(async move {
-            let acquired = self.attempts().await;
-            match acquired {
-                Ok(_) => self.lines.clear(),
-                Err(_) => self.leave_lines(None),
-            }
-            acquired
+            let loaded = self.attempts().await?;
+            self.places.served();
+            Ok(loaded)
         })
     }
 
@@ -210,7 +211,7 @@ impl<'a> Coordinator<'a> {
             match self.locking.next() {
                 Next::Begin(home) => {
                     if !self
-                        .lock_shards(&[home], Locker::Begin(self.ticket.name))
+                        .lock_shards(&[home], Locker::Begin(self.places.name()))
                         .await?
                     {
                         return Ok(None);
@@ -373,10 +374,7 @@ impl<'a> Coordinator<'a> {
                     return std::future::pending().await;
                 }
                 *lock(&self.renewed) = now();
-                world::sync::spawn(tell(
-                    self.cluster.clone(),
-                    vec![(id.home, id, Notice::Renew)],
-                ));
+                world::sync::spawn(tell(self.cluster.clone(), id, Notice::Renew));
             }
         };
         let (Either::Left((done, _)) | Either::Right((done, _))) =
@@ -385,9 +383,10 @@ impl<'a> Coordinator<'a> {
     }
 }
 
-/// Sends notices that may be lost: the servers then act by themselves, later.
-async fn tell(cluster: Cluster, notices: Vec<Addressed>) {
-    cluster.with_timeout(SILENCE).tell_all(notices).await;
+/// Sends a sign of life to the shard with the record. It may be lost, since the next one follows.
+async fn tell(cluster: Cluster, id: TxnId, notice: Notice) {
+    let cluster = cluster.with_timeout(SILENCE);
+    let _ = cluster.call(id.home, Call::Tell(id, notice)).await;
 }
 
 /// Without a commit no step has an effect, whatever has become of it.

@@ -1,54 +1,62 @@
 //! Requests for a place in the [line](kv_wire::line) of a group's leader.
 
 use super::Cluster;
-use super::looks::unexpected;
 use super::patience::Patience;
+use super::places::{PlaceRequest, QueuePlaces};
 use crate::failure::Failure;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_wire::activity::Activity;
 use kv_wire::api::{Op, Outcome};
-use kv_wire::line::{Queue, Standing, Ticket};
 use kv_wire::step::Stepped;
 use kv_wire::txn::Call;
-use std::sync::atomic::Ordering::Relaxed;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use world::Boxed;
-use world::clock::unix_ms;
+use world::clock::Duration;
 use world::random::random_u64;
 
 /// What a transaction does when others have its keys.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub enum Waits {
     /// It waits as long as it has time.
     #[default]
     Always,
     /// It ends with [`Stop::Locked`](crate::route::Stop::Locked).
     Never,
-    /// It waits for its turn before it asks for any lock. At a lasting lock or a silent group it
-    /// ends with [`Stop::Blocked`](crate::route::Stop::Blocked): not all its jobs may need that.
+    /// It is a batch of jobs, and waits for its turn before it asks for any lock. If some of them
+    /// need not wait as long as others, it ends with [`Stop::Blocked`](crate::route::Stop::Blocked).
     AsRound(Arc<Seat>),
 }
 
+/// Keys at which a batch cannot get its turn, under a shard of each of their groups.
+pub(crate) type BlockedKeys = BTreeMap<ShardId, Vec<Bytes>>;
+
+/// Whether a batch that has waited so long is to go on without the jobs that need blocked keys.
+pub(crate) type SplitRule = dyn Fn(&BlockedKeys, Duration) -> bool + Send + Sync;
+
 /// A round in the lines.
-#[derive(Debug)]
 pub struct Seat {
-    pub(crate) ticket: Ticket,
+    pub(crate) places: Arc<QueuePlaces>,
     /// The shard that must have its record. If it needs a lower one, it ends with
     /// [`Stop::Split`](crate::route::Stop::Split).
     pub(crate) home: Option<ShardId>,
+    /// How long it waits before it first asks `should_split`.
+    pub(crate) brief_wait: Duration,
+    pub(crate) should_split: Box<SplitRule>,
     pub(crate) heard: Mutex<Heard>,
 }
 
 /// What a round has learned while it waited.
 #[derive(Debug, Default)]
 pub(crate) struct Heard {
-    /// See [`Standing::met`].
+    /// See [`Standing::met`](kv_wire::line::Standing::met).
     pub(crate) met: Option<ShardId>,
-    /// The keys at which it is blocked.
-    pub(crate) blocked: Vec<Bytes>,
-    /// Their whole group is silent.
+    /// The time that it has spent in lock queues.
+    pub(crate) waited: Duration,
+    pub(crate) blocked: BlockedKeys,
+    /// The whole group of the blocked keys is silent.
     pub(crate) is_silent: bool,
 }
 
@@ -57,48 +65,6 @@ pub(super) fn still_locked(shard: ShardId) -> Failure {
 }
 
 impl Cluster {
-    /// A ticket behind all that it knows of, whatever the clocks of their owners say.
-    pub(crate) fn ticket(&self) -> Ticket {
-        let next = |highest: u64| {
-            highest
-                .saturating_add(1)
-                .max(1000 * unix_ms().max(0) as u64)
-        };
-        let (Ok(before) | Err(before)) =
-            (self.inner.tickets).fetch_update(Relaxed, Relaxed, |highest| Some(next(highest)));
-        Ticket {
-            time: next(before),
-            name: random_u64(),
-        }
-    }
-
-    /// Polls the line of a shard's group. `None`: its leader takes no tickets.
-    pub(crate) async fn poll_line(
-        &self,
-        shard: ShardId,
-        queue: Queue,
-    ) -> Result<Option<Standing>, Failure> {
-        match self.call(shard, Call::Queue(queue)).await {
-            Ok(Stepped::Standing(standing)) => {
-                self.inner.tickets.fetch_max(standing.highest, Relaxed);
-                Ok(Some(*standing))
-            }
-            Ok(other) => Err(unexpected(&other)),
-            Err(Failure::TooNew(_)) => Ok(None),
-            Err(failure) => Err(failure),
-        }
-    }
-
-    /// Gives up a place. Without that it lapses.
-    pub(crate) fn leave_line(
-        &self,
-        shard: ShardId,
-        ticket: Ticket,
-    ) -> impl Future<Output = ()> + use<> {
-        let (cluster, queue) = (self.clone(), place(Vec::new(), ticket));
-        async move { drop(cluster.poll_line(shard, queue).await) }
-    }
-
     /// Sends a write of one group, while nobody may lock its keys. So it takes no locks itself,
     /// which would make the writes behind it take them too.
     pub(crate) async fn write_in_turn(
@@ -107,27 +73,23 @@ impl Cluster {
         keys: Vec<Bytes>,
         ops: Vec<Op>,
     ) -> Result<Vec<Outcome>, Failure> {
-        let (ticket, patience) = (self.ticket(), Patience::new(self.timeout));
-        let _span = world::span!(&Activity::Coordinator(ticket, keys.clone()));
+        let places = QueuePlaces::new(self, self.priority(), random_u64());
+        let patience = Patience::new(self.timeout);
+        let _span = world::span!(&Activity::Coordinator(places.ticket(), keys.clone()));
         let left = || self.until(patience.deadline());
-        let turn = loop {
-            let queue = Queue {
+        loop {
+            let request = PlaceRequest {
                 is_patient: true,
-                ..place(keys.clone(), ticket)
+                ..PlaceRequest::new(keys.clone())
             };
-            match left().poll_line(shard, queue).await {
-                Ok(Some(own)) if own.is_turn => break Ok(()),
-                Ok(Some(own)) if !own.is_overtaken => {}
-                Ok(_) => break left().await_keys(shard, keys, None).await,
-                Err(_) => break Err(still_locked(shard)),
+            match places.poll(&left(), shard, request).await {
+                Ok(Some(status)) if status.standing.is_turn => break,
+                Ok(Some(status)) if !status.standing.is_overtaken => {}
+                Ok(_) => break left().await_keys(shard, keys, None).await?,
+                Err(_) => return Err(still_locked(shard)),
             }
-        };
-        let written = match turn {
-            Ok(()) => left().write_alone(shard, ops).await,
-            Err(failure) => Err(failure),
-        };
-        world::sync::spawn(self.leave_line(shard, ticket));
-        written
+        }
+        left().write_alone(shard, ops).await
     }
 
     /// Waits until channels have got the messages of a commit. The caller's next message would
@@ -177,15 +139,5 @@ impl Cluster {
                 }
             }
         })
-    }
-}
-
-/// The poll of one that holds no locks.
-pub(super) fn place(keys: Vec<Bytes>, ticket: Ticket) -> Queue {
-    Queue {
-        keys,
-        ticket,
-        is_in_order: false,
-        is_patient: false,
     }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::txn::{Claims, Found};
 
-/// Keys that are locked, with their values. If it is dropped, the servers release them.
+/// Keys that are locked, with their values. They are released if this is dropped.
 pub struct Locked<'a> {
     coordinator: Coordinator<'a>,
     loaded: Loaded,

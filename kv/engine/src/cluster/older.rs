@@ -39,7 +39,7 @@ impl From<&Call> for Needs {
             Call::Questions(_) | Call::Interest(_) | Call::Poll(_) => {
                 Needs::Novelty(Novelty::Questions)
             }
-            Call::Queue(_) => Needs::Novelty(Novelty::Tickets),
+            Call::NumberedQueue(_) => Needs::Novelty(Novelty::Tickets),
             Call::Blocks(_) => Needs::Slices,
             _ => Needs::Nothing,
         }

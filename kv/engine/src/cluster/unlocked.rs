@@ -27,12 +27,12 @@ impl Cluster {
     /// The same with a limit that is found when the length is known.
     pub(crate) fn read_fitting(&self, read: Read, fits: Fits) -> Boxed<'_, Result<Reply, Failure>> {
         Box::pin(async move {
-            let patience = Patience::new(self.timeout);
+            let (patience, priority) = (Patience::new(self.timeout), self.priority());
             if let Some(reply) = self.read_patiently(&read, fits.clone(), &patience).await? {
                 return Ok(reply);
             }
             let (claims, job) = self.until(patience.deadline()).reading(&read, fits).await?;
-            let cluster = self.until(patience.deadline());
+            let cluster = self.until(patience.deadline()).with_priority(priority);
             let locked = cluster.transact(claims, job, Options::default()).await;
             locked.map_err(Failure::of_a_read)?
         })

@@ -34,7 +34,8 @@ impl Cluster {
     ) -> Result<Stepped, Failure> {
         let (steps, deadline) = (&self.inner.steps, now() + self.timeout);
         let needs = Needs::from(&*step.step);
-        let write = steps.write(Lane::Steps(shard), step.into(), deadline, self.timeout);
+        let (lane, release) = (Lane::Steps(shard), self.release_if_late(shard, &step.step));
+        let write = steps.write(lane, step.into(), deadline, self.timeout, release);
         self.adapted(shard, needs, write).await
     }
 
@@ -55,7 +56,7 @@ impl Cluster {
             true => Needs::Nothing,
             false => Needs::Novelty(Novelty::Rounds),
         };
-        let write = writers.write(lane, jobs.into(), deadline, self.timeout);
+        let write = writers.write(lane, jobs.into(), deadline, self.timeout, None);
         self.adapted(lane.shard(), needs, write).await
     }
 
@@ -69,7 +70,7 @@ impl Cluster {
         let (writers, deadline) = (&self.inner.writers, now() + self.timeout);
         older::written(
             writers
-                .write(Lane::Writes(shard), ops, deadline, self.timeout)
+                .write(Lane::Writes(shard), ops, deadline, self.timeout, None)
                 .await?,
         )
     }
@@ -79,11 +80,12 @@ impl Cluster {
         if Size::of(&ops) == Size::Large {
             return self.write_locked(ops).await;
         }
-        let (deadline, ops) = (now() + self.timeout, Arc::new(ops));
+        let (deadline, priority, ops) = (now() + self.timeout, self.priority(), Arc::new(ops));
         match self.write_plain(shard, ops.clone()).await {
             Err(Failure::TooHeavy) => {
                 let ops = Arc::unwrap_or_clone(ops);
-                self.until(deadline).write_locked(ops).await
+                let cluster = self.until(deadline).with_priority(priority);
+                cluster.write_locked(ops).await
             }
             result => result,
         }

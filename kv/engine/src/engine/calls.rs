@@ -51,8 +51,10 @@ impl Context<'_> {
         place: Place,
         call: impl FnOnce(Cluster) -> F,
     ) -> Result<T, Failure> {
-        let allowed = self.allow(place)?;
-        let result = call(self.engine.cluster.with_timeout(allowed.left())).await;
+        let (allowed, cluster) = (self.allow(place)?, &self.engine.cluster);
+        let priority = self.caller.time.priority(cluster);
+        let cluster = cluster.with_timeout(allowed.left()).with_priority(priority);
+        let result = call(cluster).await;
         result.inspect_err(|failure| {
             allowed.failed();
             self.note_doubt(failure);
@@ -103,10 +105,7 @@ impl Context<'_> {
             Err(failure) => return vec![Err(failure)],
         };
         run.stopped = self.caller.stopped;
-        match self
-            .call(named, |cluster| run.carry_out(cluster.timeout()))
-            .await
-        {
+        match self.call(named, |cluster| run.carry_out(cluster)).await {
             Ok(done) => done.into_iter().map(Ok).collect(),
             Err(unknown @ Failure::Unknown(..)) => vec![Err(unknown); run.len()],
             Err(failure) => vec![Err(failure)],

@@ -1,7 +1,7 @@
 //! The jobs of one request, and how a round runs those of many on one copy. Pure.
 
 use super::plan::Plan;
-use crate::cluster::channels;
+use crate::cluster::{Priority, channels};
 use crate::job::Allowance;
 use kv_thresholds::Threshold;
 use kv_wire::api::Outcome;
@@ -31,6 +31,7 @@ pub(super) struct Bundle {
 #[derive(Clone)]
 pub(super) struct Slot {
     pub(super) plan: Arc<Plan>,
+    pub(super) priority: Priority,
     /// It is carried out only if the one before it is.
     pub(super) follows: bool,
     /// It has one before its round if it is left out.
@@ -42,6 +43,12 @@ impl Bundle {
     pub(super) fn open(&self) -> impl Iterator<Item = &Arc<Plan>> {
         let open = self.slots.iter().filter(|slot| slot.fate.is_none());
         open.map(|slot| &slot.plan)
+    }
+
+    /// The priority of its oldest job that is not left out.
+    pub(super) fn priority(&self) -> Option<Priority> {
+        let open = self.slots.iter().filter(|slot| slot.fate.is_none());
+        open.map(|slot| slot.priority).min()
     }
 
     /// Leaves out the jobs that get a fate, and those that follow them. Returns whether any did.

@@ -65,8 +65,14 @@ impl HomeQueue {
 
     /// Lets a request wait for a round, which goes on if this is dropped. A report in which a job
     /// is done has its receipt. Any other has none yet, and says nothing of what has happened.
-    /// `None`: an earlier copy has had its round.
-    pub async fn carry_out(&self, home: ShardId, jobs: Arc<Jobs>) -> Option<Report> {
+    /// `None`: an earlier copy has had its round. `ages` are the microseconds since the commands
+    /// of the first jobs have begun. The others count as new.
+    pub async fn carry_out(
+        &self,
+        home: ShardId,
+        jobs: Arc<Jobs>,
+        ages: Vec<u64>,
+    ) -> Option<Report> {
         let (session, number) = ((home, jobs.seq.session), jobs.seq.seq);
         let report = {
             let mut last = lock(&self.0.last);
@@ -78,7 +84,8 @@ impl HomeQueue {
                 _ => {
                     let (inner, (done, report)) = (self.0.clone(), oneshot::channel());
                     spawn(async move {
-                        let _ = done.send(inner.in_a_round(home, &jobs).await.unwrap_or_default());
+                        let report = inner.in_a_round(home, &jobs, ages).await;
+                        let _ = done.send(report.unwrap_or_default());
                         let mut last = lock(&inner.last);
                         if let Some(own) = last.peek_mut(&session).filter(|own| own.0 == number) {
                             own.1 = None;
@@ -95,11 +102,12 @@ impl HomeQueue {
 }
 
 impl Inner {
-    async fn in_a_round(&self, shard: ShardId, jobs: &Jobs) -> Option<Report> {
+    async fn in_a_round(&self, shard: ShardId, jobs: &Jobs, ages: Vec<u64>) -> Option<Report> {
         let Transactor {
             cluster, learned, ..
         } = &self.rounds.transactor;
         let (shards, alive) = (cluster.shards().await.ok()?, Arc::new(()));
+        let mut ages = ages.into_iter();
         let slot = |Parcel { program, follows }: &Parcel| {
             let job = (self.decode)(program).ok_or(Fate::NoSource);
             let job = job.and_then(|job| {
@@ -113,6 +121,7 @@ impl Inner {
             Slot {
                 fate: job.as_ref().err().cloned(),
                 plan: job.map_or_else(|_| none(), |job| learned.plan(job, shards)),
+                priority: cluster.priority_by_age(ages.next().unwrap_or(0)),
                 follows: *follows,
             }
         };
@@ -128,9 +137,6 @@ impl Inner {
             || cluster.first_of(keys(), shards).1
             || self.rounds.hot.of(keys()).is_some();
         let (lane, deadline) = (Lane::Home(Home { shard, locks }), now() + cluster.timeout());
-        self.rounds
-            .submit(lane, bundle, cluster.ticket(), deadline)
-            .await
-            .ok()
+        self.rounds.submit(lane, bundle, deadline).await.ok()
     }
 }

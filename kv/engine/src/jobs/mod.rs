@@ -6,12 +6,14 @@
 //! noted keys go there at once. A job that cannot travel joins a round of its own server.
 //! `kv/docs/internals.md` has the rules.
 
+mod aside;
 mod bundle;
 mod home;
 mod notes;
 mod plan;
 mod queue;
 mod round;
+mod splitting;
 mod transact;
 mod travel;
 
@@ -19,7 +21,7 @@ pub use home::HomeQueue;
 pub(crate) use notes::Attempt;
 pub(crate) use transact::computed;
 
-use crate::cluster::{Cluster, Waits};
+use crate::cluster::{Cluster, Priority, Waits};
 use crate::drive::{Task, drive};
 use crate::failure::Failure;
 use crate::job::Job;
@@ -32,7 +34,6 @@ use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
 use kv_wire::api::Outcome;
 use kv_wire::capacity::UNADMITTED_KEYS;
-use kv_wire::line::Ticket;
 use kv_wire::round::{Fate, Home, Report};
 use kv_wire::txn::effects::Effects;
 use notes::{Attempts, Notes, joined};
@@ -41,7 +42,7 @@ use queue::{Lane, Rounds, late};
 use std::sync::Arc;
 use transact::{Terms, Transactor};
 use travel::Travel;
-use world::clock::{Duration, Instant, now};
+use world::clock::{Instant, now};
 use world::sync::apart;
 
 /// What the jobs of one server share.
@@ -69,8 +70,10 @@ pub(crate) struct Run<'a> {
     /// How often a round has left it out without a reason.
     misses: usize,
     with_source: bool,
-    /// It gets one when it first waits, and keeps that.
-    ticket: Option<Ticket>,
+    /// It has waited for a round before.
+    has_waited: bool,
+    /// The priority of its command, on all routes.
+    priority: Priority,
     deadline: Instant,
 }
 
@@ -185,7 +188,8 @@ impl Jobs {
             stopped: None,
             misses: 0,
             with_source: false,
-            ticket: None,
+            has_waited: false,
+            priority: cluster.priority(),
             deadline: now(),
         }
     }
@@ -238,8 +242,9 @@ impl Run<'_> {
     }
 
     /// After a failure none has had an effect, unless that is an unknown outcome.
-    pub(crate) async fn carry_out(&mut self, time: Duration) -> Result<Done, Failure> {
-        self.deadline = now() + time;
+    /// `cluster` has the time and the priority of their command.
+    pub(crate) async fn carry_out(&mut self, cluster: Cluster) -> Result<Done, Failure> {
+        (self.deadline, self.priority) = (now() + cluster.timeout(), cluster.priority());
         drive(self.shape, self).await
     }
 
@@ -282,23 +287,19 @@ impl Run<'_> {
                 (Some(attempt.ok_or(Stop::Met)?), Waits::Never)
             }
         };
-        let (shards, deadline, is_large) = (self.shards, self.deadline, plan.job.is_large());
+        let terms = Terms {
+            shards: self.shards,
+            deadline: self.deadline,
+            priority: self.priority,
+            waits,
+        };
+        let is_large = plan.job.is_large();
         if is_large {
             world::mark!("staged: a large job goes alone");
         }
         let run = async move {
             let Transactor { learned, .. } = &rounds.transactor;
-            let outcomes = rounds
-                .transactor
-                .alone(
-                    &plan,
-                    &Terms {
-                        shards,
-                        deadline,
-                        waits,
-                    },
-                )
-                .await;
+            let outcomes = rounds.transactor.alone(&plan, &terms).await;
             match &outcomes {
                 Ok(_) if !is_large => learned.learn(&plan),
                 Err(Failure::Unavailable(_) | Failure::Unknown(..)) => learned.forget(&plan),
@@ -311,26 +312,26 @@ impl Run<'_> {
 
     async fn in_a_round(&mut self, lane: Lane, travels: bool) -> Result<Done, Failure> {
         let (Jobs { rounds, notes, .. }, home) = (self.jobs, self.home);
-        let cluster = &rounds.transactor.cluster;
         match lane {
             // Its neighbours need not find that out by themselves.
-            Lane::Home(_) if self.ticket.is_none() && !self.jobs.is_noted(&self.plans[0].keys) => {
+            Lane::Home(_) if !self.has_waited && !self.jobs.is_noted(&self.plans[0].keys) => {
                 notes.set(&self.plans[0].keys, home.shard, Some(home))
             }
             Lane::Home(_) => {}
             Lane::Aside(_) | Lane::Heavy(_) => self.plans.truncate(1),
         }
-        let ticket = *self.ticket.get_or_insert_with(|| cluster.ticket());
+        self.has_waited = true;
         let is_home = matches!(lane, Lane::Home(_));
         let report = if travels {
             let (plans, travel) = (self.plans.clone(), &self.jobs.travel);
             travel
-                .send(home, plans, self.with_source, self.deadline)
+                .send(home, plans, self.priority, self.with_source, self.deadline)
                 .await?
         } else {
             let alive = Arc::new(());
             let slot = |(place, plan): (usize, &Arc<Plan>)| Slot {
                 plan: plan.clone(),
+                priority: self.priority,
                 follows: place > 0,
                 fate: None,
             };
@@ -339,7 +340,7 @@ impl Run<'_> {
                 slots: self.plans.iter().enumerate().map(slot).collect(),
                 wanted: Arc::downgrade(&alive),
             };
-            rounds.submit(lane, bundle, ticket, self.deadline).await?
+            rounds.submit(lane, bundle, self.deadline).await?
         };
         self.take_in(report, is_home.then_some(home.shard)).await
     }

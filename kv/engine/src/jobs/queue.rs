@@ -1,26 +1,24 @@
 //! The jobs that wait for a round, and which of them go together.
 //!
 //! Each [`Lane`] runs one round at a time, with all that waits. So a crowd makes rounds larger, and
-//! no line. Only a round that is full begins beside the last, and waits for it by its ticket.
+//! no line. Only a round that is full begins beside the last, and waits for it by its priority.
 
 use super::bundle::Bundle;
 use super::notes::Notes;
 use super::plan::Load;
+use super::splitting::BatchTime;
 use super::transact::Transactor;
+use crate::cluster::Priority;
 use crate::failure::Failure;
 use crate::shared::PATIENT;
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
-use kv_wire::capacity::MAX_KEYS;
-use kv_wire::line::{Queue, Ticket};
 use kv_wire::round::{Home, Report};
-use kv_wire::slot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use world::Boxed;
 use world::clock::{Instant, now, timeout};
-use world::random::random_u64;
 use world::sync::{lock, spawn};
 
 /// Jobs that wait for each other's rounds.
@@ -40,7 +38,9 @@ pub(super) type Track = (Lane, bool);
 
 pub(super) struct Waiting {
     pub(super) bundle: Bundle,
-    pub(super) ticket: Ticket,
+    pub(super) priority: Priority,
+    /// In a [`Lane::Aside`]: its keys that the lane's place stands for, once that has any.
+    pub(super) awaited: Option<Vec<Bytes>>,
     pub(super) deadline: Instant,
     pub(super) done: oneshot::Sender<Result<Report, Failure>>,
 }
@@ -50,6 +50,9 @@ pub(super) struct Rounds {
     pub(super) transactor: Transactor,
     /// A track is here while its task runs.
     tracks: Mutex<BTreeMap<Track, Vec<Waiting>>>,
+    /// Notified when a bundle comes to any [`Lane::Aside`].
+    pub(super) set_aside: Notify,
+    pub(super) batch_time: BatchTime,
     /// The keys that jobs which need locks have changed lately.
     pub(super) hot: Notes,
     /// The groups that have been silent to a round, and have not answered since.
@@ -73,6 +76,8 @@ impl Rounds {
         Arc::new(Rounds {
             transactor,
             tracks: Mutex::default(),
+            set_aside: Notify::new(),
+            batch_time: BatchTime::default(),
             hot: Notes::default(),
             silent: Mutex::default(),
         })
@@ -83,16 +88,17 @@ impl Rounds {
         self: &Arc<Self>,
         lane: Lane,
         bundle: Bundle,
-        ticket: Ticket,
         deadline: Instant,
     ) -> Result<Report, Failure> {
         let ((done, mut report), left) = (
             oneshot::channel(),
             deadline.saturating_duration_since(now()),
         );
+        let priority = bundle.priority();
         let waiting = Waiting {
+            priority: priority.unwrap_or_else(|| self.transactor.cluster.priority()),
             bundle,
-            ticket,
+            awaited: None,
             deadline,
             done,
         };
@@ -109,7 +115,7 @@ impl Rounds {
         report.await.unwrap_or_else(stops)
     }
 
-    /// Lets bundles wait, in the order of their tickets.
+    /// Lets bundles wait, in the order of their priorities.
     pub(super) fn add(self: &Arc<Self>, track: Track, more: Vec<Waiting>) {
         let mut tracks = lock(&self.tracks);
         let begin = |track: &Track| {
@@ -118,7 +124,13 @@ impl Rounds {
         };
         let all = tracks.entry(track.clone()).or_insert_with_key(begin);
         for one in more {
-            all.insert(all.partition_point(|other| other.ticket <= one.ticket), one);
+            all.insert(
+                all.partition_point(|other| other.priority <= one.priority),
+                one,
+            );
+        }
+        if let Lane::Aside(_) = track.0 {
+            self.set_aside.notify_waiters();
         }
         // Rounds without locks would only find each other's changes.
         let goes_beside = matches!(
@@ -132,7 +144,7 @@ impl Rounds {
             world::mark!("jobs: a full round begins beside the last");
             spawn(
                 self.clone()
-                    .run(track.clone(), all.drain(..count).collect(), random_u64()),
+                    .run(track.clone(), all.drain(..count).collect(), None),
             );
         }
     }
@@ -144,13 +156,21 @@ impl Rounds {
             }
             while let Some(round) = self.with_waiting(&track, |all| all.drain(..fit(all)).collect())
             {
-                self.clone().run(track.clone(), round, random_u64()).await;
+                self.clone().run(track.clone(), round, None).await;
             }
         })
     }
 
+    /// Looks at the bundles that wait on a track.
+    pub(super) fn peek<T>(&self, track: &Track, look: impl FnOnce(&mut Vec<Waiting>) -> T) -> T {
+        match lock(&self.tracks).get_mut(track) {
+            Some(all) => look(all),
+            None => look(&mut Vec::new()),
+        }
+    }
+
     /// `None`: nobody waits on the track, and its task must end.
-    fn with_waiting<T>(
+    pub(super) fn with_waiting<T>(
         &self,
         track: &Track,
         take: impl FnOnce(&mut Vec<Waiting>) -> T,
@@ -163,56 +183,5 @@ impl Rounds {
             return None;
         }
         Some(take(all))
-    }
-
-    /// Keeps one place for all jobs that the group of a shard has blocked, with the oldest of their
-    /// tickets. Those whose keys have no lasting lock any more go on as a round, in that place.
-    async fn wait_aside(self: Arc<Self>, track: Track, shard: ShardId) {
-        let (cluster, mut ticket) = (&self.transactor.cluster, self.transactor.cluster.ticket());
-        let shards = cluster.shards().await.unwrap_or(0);
-        let wanted = |all: &mut Vec<Waiting>| {
-            let (group, mut keys, mut last) =
-                (cluster.group_of(shard), BTreeSet::new(), all[0].ticket);
-            for one in all.iter() {
-                let own = one.bundle.open().flat_map(|plan| plan.known_keys());
-                keys.extend(own.filter(|key| cluster.group_of(slot::shard(key, shards)) == group));
-                last = one.ticket;
-                if keys.len() >= MAX_KEYS / 2 {
-                    break;
-                }
-            }
-            (Vec::from_iter(keys), all[0].ticket.time, last)
-        };
-        while let Some((keys, time, last)) = self.with_waiting(&track, wanted) {
-            ticket.time = time;
-            let queue = Queue {
-                keys,
-                ticket,
-                is_in_order: false,
-                is_patient: true,
-            };
-            let lasting = match cluster.poll_line(shard, queue).await {
-                Ok(Some(standing)) => BTreeSet::from_iter(standing.lasting),
-                Err(Failure::Unavailable(_)) => continue,
-                // A round finds out what else is wrong.
-                Ok(None) | Err(_) => BTreeSet::new(),
-            };
-            lock(&self.silent).remove(&cluster.group_of(shard));
-            let mut load = Load::default();
-            let is_free = |one: &mut Waiting| {
-                let mut keys = one.bundle.open().flat_map(|plan| plan.known_keys());
-                one.ticket <= last
-                    && !keys.any(|key| lasting.contains(&key))
-                    && load.add(one.bundle.open())
-            };
-            let free = lock(&self.tracks)
-                .get_mut(&track)
-                .map(|all| Vec::from_iter(all.extract_if(.., is_free)));
-            if let Some(free) = free.filter(|free| !free.is_empty()) {
-                let name = std::mem::replace(&mut ticket.name, random_u64());
-                self.clone().run(track.clone(), free, name).await;
-            }
-        }
-        cluster.leave_line(shard, ticket).await;
     }
 }

@@ -5,8 +5,9 @@ use super::bundle::{self, Bundle, Slot};
 use super::notes::hash;
 use super::plan::Plan;
 use super::queue::{Lane, Rounds, Track, Waiting, late};
+use super::splitting::{Division, fate_at, keep_places};
 use super::transact::Terms;
-use crate::cluster::{Seat, Settings, Waits};
+use crate::cluster::{BlockedKeys, Priority, QueuePlaces, Seat, Settings, Waits};
 use crate::failure::Failure;
 use crate::job::Allowance;
 use crate::route::{Kind, Stop};
@@ -15,13 +16,13 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
 use kv_wire::execute::reply_bytes;
-use kv_wire::line::Ticket;
 use kv_wire::round::{Fate, Home, Receipt, Report};
 use kv_wire::slot;
 use kv_wire::step::{Ending, Step, Stepped};
 use kv_wire::txn::scratch::Scratch;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use tokio::sync::oneshot;
 use world::Boxed;
 use world::clock::{Instant, now};
 use world::random::random_u64;
@@ -42,15 +43,17 @@ struct Round<'a> {
     shards: u32,
     /// The lowest home of the others that it has waited for.
     met: Option<ShardId>,
+    /// Each [keeps places](keep_places) for jobs that it has left out.
+    kept_places: Vec<oneshot::Sender<()>>,
 }
 
 impl Rounds {
-    /// Settles these bundles, or lets them wait again. `name` is that of its place in the lines.
+    /// Settles these bundles, or lets them wait again. It takes over any `places` of theirs.
     pub(super) fn run(
         self: Arc<Self>,
         track: Track,
         all: Vec<Waiting>,
-        name: u64,
+        places: Option<QueuePlaces>,
     ) -> Boxed<'static, ()> {
         Box::pin(async move {
             let shards = self.transactor.cluster.shards().await;
@@ -60,22 +63,23 @@ impl Rounds {
                 all,
                 shards: *shards.as_ref().unwrap_or(&0),
                 met: None,
+                kept_places: Vec::new(),
             };
             let reports = match shards {
-                Ok(_) => round.carry_out(name).await,
+                Ok(_) => round.carry_out(places).await,
                 Err(failure) => Err(failure),
             };
             round.end(reports);
         })
     }
 
-    /// Lets no round wait for the group of a shard until that answers. Gives up a place there.
-    fn avoid(self: &Arc<Self>, shard: ShardId, ticket: Ticket) {
+    /// Lets no round wait for the group of a shard until that answers.
+    fn avoid(self: &Arc<Self>, shard: ShardId) {
         let cluster = self.transactor.cluster.with_timeout(Settings::TIMEOUT);
         let (rounds, group) = (self.clone(), cluster.group_of(shard));
         if lock(&self.silent).insert(group) {
             spawn(async move {
-                cluster.leave_line(shard, ticket).await;
+                cluster.probe(shard).await;
                 lock(&rounds.silent).remove(&group);
             });
         }
@@ -99,6 +103,12 @@ impl Round<'_> {
             .unwrap_or_else(now)
     }
 
+    /// The priority of its oldest job.
+    fn priority(&self) -> Priority {
+        let each = self.all.iter().filter_map(|one| one.bundle.priority());
+        (each.min()).unwrap_or_else(|| self.rounds.transactor.cluster.priority())
+    }
+
     fn home(&self) -> Option<Home> {
         match self.track.0 {
             Lane::Home(home) => Some(home),
@@ -107,7 +117,10 @@ impl Round<'_> {
     }
 
     /// The reports of the first bundles. The others have had no effect.
-    async fn carry_out(&mut self, mut name: u64) -> Result<Vec<Report>, Failure> {
+    async fn carry_out(
+        &mut self,
+        mut inherited: Option<QueuePlaces>,
+    ) -> Result<Vec<Report>, Failure> {
         let mut may_be_light = true;
         loop {
             self.leave_out_silent();
@@ -137,51 +150,100 @@ impl Round<'_> {
                     reports => return reports,
                 }
             }
-            let home = self.all[0].bundle.seq.and(self.home());
-            if home.is_some() {
-                name &= !OF_A_HOME;
-            }
-            let seat = Arc::new(Seat {
-                ticket: Ticket {
-                    name,
-                    ..self.all[0].ticket
-                },
-                home: home.map(|home| home.shard),
-                heard: Default::default(),
-            });
+            let (seat, began) = (Arc::new(self.seat(inherited.take())), now());
             let result = self.under_locks(&plans, &seat).await;
             let heard = std::mem::take(&mut *lock(&seat.heard));
             self.met = self.met.into_iter().chain(heard.met).min();
             match result {
                 Err(Failure::Stopped(Stop::Blocked(shard))) => {
                     world::mark!("jobs: a round leaves out those that are blocked");
-                    let blocked = BTreeSet::from_iter(heard.blocked);
-                    self.split(Fate::Blocked(shard), |key| blocked.contains(key));
-                    if heard.is_silent {
-                        self.rounds.avoid(shard, seat.ticket);
+                    self.split(fate_at(&heard.blocked), Fate::Blocked(shard));
+                    match heard.is_silent {
+                        true => self.rounds.avoid(shard),
+                        false => self.keep_places(&seat, heard.blocked),
                     }
                 }
                 Err(Failure::Stopped(Stop::Split)) => {
                     world::mark!("jobs: some belong to a lower home");
                     let shards = self.shards;
-                    self.split(Fate::Again, |key| {
-                        Some(slot::shard(key, shards)) < seat.home
-                    });
+                    let is_lower = |key: Bytes| Some(slot::shard(&key, shards)) < seat.home;
+                    let fate = |plan: &Plan| {
+                        (plan.known_keys().into_iter().any(is_lower)).then_some(Fate::Again)
+                    };
+                    self.split(fate, Fate::Again);
                 }
-                reports => return reports,
+                reports => {
+                    if reports.is_ok() && self.is_light() {
+                        let time = began.elapsed().saturating_sub(heard.waited);
+                        self.rounds.batch_time.set(time);
+                    }
+                    return reports;
+                }
             }
-            // Its places are being given up.
-            name = random_u64();
         }
     }
 
-    /// Gives a fate to the jobs that need one of some keys, or else to all.
-    fn split(&mut self, fate: Fate, is_one: impl Fn(&Bytes) -> bool) {
-        let needs = |plan: &Plan| plan.known_keys().iter().any(&is_one);
-        let is_shared = !self.plans().iter().any(|plan| needs(plan));
+    fn is_light(&self) -> bool {
+        !matches!(self.track.0, Lane::Heavy(_))
+    }
+
+    /// How its present jobs wait in the lock queues.
+    fn seat(&self, inherited: Option<QueuePlaces>) -> Seat {
+        let home = self.all[0].bundle.seq.and(self.home());
+        let (priority, mask) = (self.priority(), home.map_or(0, |_| OF_A_HOME));
+        let cluster = &self.rounds.transactor.cluster;
+        let places = match inherited {
+            Some(places) => {
+                places.pass_on(priority);
+                places
+            }
+            None => QueuePlaces::new(cluster, priority, random_u64() & !mask),
+        };
+        let (rounds, track) = (self.rounds.clone(), self.track.clone());
+        let (bundles, brief_wait) = (self.bundles(), rounds.batch_time.brief_wait());
+        let should_split = move |blocked: &BlockedKeys, waited| {
+            let (fate, mut jobs) = (fate_at(blocked), Division::default());
+            bundles.iter().for_each(|bundle| jobs.add(bundle, &fate));
+            let has_blocked = jobs.has_blocked();
+            // Those that were set aside wait for their keys, and not for this round.
+            if let Lane::Home(_) = track.0 {
+                rounds.peek(&track, |next| {
+                    next.iter().for_each(|one| jobs.add(&one.bundle, &fate));
+                });
+            }
+            has_blocked && jobs.should_split(waited, brief_wait)
+        };
+        Seat {
+            places: places.into(),
+            home: home.map(|home| home.shard),
+            brief_wait,
+            should_split: Box::new(should_split),
+            heard: Default::default(),
+        }
+    }
+
+    fn bundles(&self) -> Vec<Bundle> {
+        self.all.iter().map(|one| one.bundle.clone()).collect()
+    }
+
+    /// Leaves out the jobs that get a fate. If none does, all get the `shared` one.
+    fn split(&mut self, fate: impl Fn(&Plan) -> Option<Fate>, shared: Fate) {
+        let is_shared = self.plans().iter().all(|plan| fate(plan).is_none());
         for one in &mut self.all {
             one.bundle
-                .leave_out(|plan| (is_shared || needs(plan)).then(|| fate.clone()));
+                .leave_out(|plan| fate(plan).or(is_shared.then(|| shared.clone())));
+        }
+    }
+
+    /// Lets the jobs that it has left out at these keys keep their places.
+    fn keep_places(&mut self, seat: &Seat, blocked: BlockedKeys) {
+        let slots = self.all.iter().flat_map(|one| &one.bundle.slots);
+        let left_out = slots.filter(|slot| matches!(slot.fate, Some(Fate::Blocked(_))));
+        if let Some(priority) = left_out.map(|slot| slot.priority).min() {
+            let (cluster, places) = (self.rounds.transactor.cluster.clone(), seat.places.clone());
+            let handover = self.rounds.batch_time.get();
+            let kept = keep_places(cluster, places, blocked, priority, handover);
+            self.kept_places.push(kept);
         }
     }
 
@@ -196,7 +258,7 @@ impl Round<'_> {
                 .find(|shard| silent.contains(&cluster.group_of(*shard)))
                 .map(Fate::Blocked)
         };
-        if !silent.is_empty() && !matches!(self.track.0, Lane::Heavy(_)) {
+        if !silent.is_empty() && self.is_light() {
             self.all
                 .iter_mut()
                 .for_each(|one| _ = one.bundle.leave_out(blocked));
@@ -295,18 +357,18 @@ impl Round<'_> {
         plans: &[Arc<Plan>],
         seat: &Arc<Seat>,
     ) -> Result<Vec<Report>, Failure> {
-        let is_light = !matches!(self.track.0, Lane::Heavy(_));
+        let is_light = self.is_light();
         let terms = Terms {
             shards: self.shards,
             deadline: self.deadline(),
+            priority: self.priority(),
             waits: if is_light {
                 Waits::AsRound(seat.clone())
             } else {
                 Waits::Always
             },
         };
-        let bundles: Vec<Bundle> = self.all.iter().map(|one| one.bundle.clone()).collect();
-        let home = seat.home.unwrap_or_default();
+        let (bundles, home) = (self.bundles(), seat.home.unwrap_or_default());
         let run = move |keys: &mut Scratch<'static>, allowed| {
             bundle::run(
                 &bundles,

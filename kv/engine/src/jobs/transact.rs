@@ -1,7 +1,7 @@
 //! The two ways in which jobs take effect: at their leader and in one entry, or under locks.
 
 use super::plan::{Learned, Plan};
-use crate::cluster::{Cluster, Computation, LONG_RUN, Options, Waits};
+use crate::cluster::{Cluster, Computation, LONG_RUN, Options, Priority, Waits};
 use crate::failure::Failure;
 use crate::job::Allowance;
 use crate::route::{Kind, Stop};
@@ -34,6 +34,7 @@ pub(super) struct Terms {
     /// The cluster's number of shards.
     pub(super) shards: u32,
     pub(super) deadline: Instant,
+    pub(super) priority: Priority,
     pub(super) waits: Waits,
 }
 
@@ -215,6 +216,7 @@ impl Transactor {
         };
         self.cluster
             .until(deadline)
+            .with_priority(terms.priority)
             .transact(claims, run, options)
             .await
     }
@@ -236,7 +238,7 @@ fn claims_of(plans: &[Arc<Plan>], terms: &Terms, unnamed: &Claim) -> Claims {
         sum.keys.extend(claim.keys);
     }
     let home = match &terms.waits {
-        Waits::AsRound(seat) => seat.home.map(|shard| (shard, seat.ticket.name)),
+        Waits::AsRound(seat) => seat.home.map(|shard| (shard, seat.places.name())),
         Waits::Always | Waits::Never => None,
     };
     for key in plans.iter().flat_map(|plan| plan.further_keys()) {

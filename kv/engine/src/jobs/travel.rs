@@ -4,7 +4,7 @@
 //! number until its receipt comes, and only then may a job that was not carried out get another.
 
 use super::plan::{Load, Plan};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Priority};
 use crate::failure::Failure;
 use crate::gather::{Carrier, Gatherer};
 use crate::shared::PATIENT;
@@ -25,6 +25,7 @@ const SESSIONS: u8 = 32;
 
 struct Item {
     plans: Vec<Arc<Plan>>,
+    priority: Priority,
     with_source: bool,
     deadline: Instant,
     wanted: Weak<()>,
@@ -70,6 +71,7 @@ impl Travel {
         &self,
         home: Home,
         plans: Vec<Arc<Plan>>,
+        priority: Priority,
         with_source: bool,
         deadline: Instant,
     ) -> Result<Report, Failure> {
@@ -77,6 +79,7 @@ impl Travel {
         let wanted = Arc::downgrade(&alive);
         let item = Item {
             plans,
+            priority,
             with_source,
             deadline,
             wanted,
@@ -149,8 +152,10 @@ impl Carrier for Sender {
         let Some(deadline) = items.iter().map(|item| item.deadline).min() else {
             return;
         };
-        let mut all = Vec::new();
+        let (mut all, mut ages) = (Vec::new(), Vec::new());
         for item in &items {
+            let age = (now(), self.cluster.age_of(item.priority));
+            ages.extend(item.plans.iter().map(|_| age));
             all.extend(item.plans.iter().enumerate().map(|(place, plan)| {
                 let (program, follows) = (plan.job.ship(item.with_source && place == 0), place > 0);
                 (Parcel { program, follows }, item.wanted.clone())
@@ -159,6 +164,7 @@ impl Carrier for Sender {
         world::mark!("jobs: they are sent to their home");
         let parcels = Parcels {
             all,
+            ages,
             locks: home.locks,
         };
         let answer = tokio::select! {

@@ -161,11 +161,10 @@ impl Router {
             lowest = Some(lowest.map_or(shard, |lowest| shard.min(lowest)));
         }
         let first = |lowest| {
-            let owners = state.config.iter().flat_map(|config| &config.shards);
-            let below = (0..lowest)
-                .zip(owners)
-                .find(|(_, owner)| groups.contains(owner));
-            below.map_or(lowest, |(shard, _)| shard)
+            let mut below = 0..lowest;
+            below
+                .find(|shard| groups.contains(&state.group_of(*shard)))
+                .unwrap_or(lowest)
         };
         (lowest.map(first), groups.len() > 1)
     }

@@ -141,9 +141,10 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
         if self.halted || (self.waiting.is_empty() && !self.resend) {
             return Step::Idle;
         }
-        // Without a waiting caller nothing is sent. Numbers left over are sent with the next write.
+        // Unless a result is awaited nothing is sent. Numbers left over go with the next write.
         self.waiting.retain(|(_, handle)| handle.wanted());
-        if self.waiting.is_empty() && self.is_idle() {
+        let is_awaited = |write: &Numbered<T, P>| write.wanted() || write.is_withdrawn();
+        if self.waiting.is_empty() && !self.writes.iter().any(is_awaited) {
             return Step::Idle;
         }
         let Some(session) = self.session else {
@@ -178,7 +179,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
             // A write that does nothing uses the number, so that the stream has no hole.
             if !write.start() {
                 world::mark!("client: a number whose caller gave up becomes a filler");
-                write.handle = None;
+                write.handle.take_if(|handle| !handle.is_withdrawn());
                 write.ops = Arc::default();
             }
             write.in_flight += 1;

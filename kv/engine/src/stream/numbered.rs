@@ -94,6 +94,11 @@ impl<T: WriteHandle<P::Done>, P: Payload> Numbered<T, P> {
         self.handle.as_ref().is_some_and(WriteHandle::wanted)
     }
 
+    /// See [`WriteHandle::is_withdrawn`].
+    pub fn is_withdrawn(&self) -> bool {
+        self.handle.as_ref().is_some_and(WriteHandle::is_withdrawn)
+    }
+
     /// True when it may make the stored data grow.
     pub fn stores(&self) -> bool {
         self.ops.stores()

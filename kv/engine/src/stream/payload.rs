@@ -10,6 +10,7 @@ use kv_wire::step::{Share, Step, Stepped};
 use kv_wire::txn::Call;
 use raft_api::Seq;
 use std::sync::{Arc, Weak};
+use world::clock::Instant;
 
 /// The content of a numbered request. The default one is a filler, which does nothing.
 pub trait Payload: Default + Send + Sync + 'static {
@@ -152,6 +153,8 @@ impl Payload for Revocable {
 pub struct Parcels {
     /// Each is wanted as long as its second part lives.
     pub all: Vec<(Parcel, Weak<()>)>,
+    /// For each job, when it was packed, and the microseconds for which its command had run then.
+    pub ages: Vec<(Instant, u64)>,
     /// See [`Jobs::locks`].
     pub locks: bool,
 }
@@ -189,7 +192,9 @@ impl Payload for Parcels {
             ..*parcel
         };
         let (all, locks) = (self.all.iter().map(wanted).collect(), self.locks);
-        let call = Call::Jobs(Jobs { seq, all, locks }.into()).into();
+        let age = |(packed, age): &(Instant, u64)| age + packed.elapsed().as_micros() as u64;
+        let ages = self.ages.iter().map(age).collect();
+        let call = Call::AgedJobs(Jobs { seq, all, locks }.into(), ages).into();
         Request::Txn { shard, call }
     }
 

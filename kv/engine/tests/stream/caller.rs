@@ -17,6 +17,8 @@ pub enum State {
     Sent,
     /// The caller gave up.
     Gone,
+    /// The caller gave up, and passed the result on.
+    Withdrawn,
 }
 
 #[derive(Clone)]
@@ -39,6 +41,10 @@ impl Caller {
 
     pub fn gives_up(&self) {
         self.state.set(State::Gone);
+    }
+
+    pub fn withdraws(&self) {
+        self.state.set(State::Withdrawn);
     }
 
     /// The result, if the stream has reported one.
@@ -68,7 +74,10 @@ impl WriteHandle for Caller {
         }
     }
     fn wanted(&self) -> bool {
-        self.state.get() != State::Gone
+        matches!(self.state.get(), State::Waiting | State::Sent)
+    }
+    fn is_withdrawn(&self) -> bool {
+        self.state.get() == State::Withdrawn
     }
     fn finish(self, result: WriteResult) {
         assert!(self.result.borrow().is_none(), "a second result");

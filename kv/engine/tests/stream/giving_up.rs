@@ -71,6 +71,19 @@ fn without_a_waiting_caller_nothing_is_sent_until_the_next_write() {
     assert_eq!(numbers(&sends(&mut stream)), [1, 2]);
 }
 
+#[test]
+fn the_number_of_a_withdrawn_write_is_settled_without_a_next_write() {
+    let (mut stream, callers, out) = sent(1);
+    stream.answer(out[0].attempt, silent());
+    callers[0].withdraws();
+    stream.resume();
+    let again = sends(&mut stream);
+    assert_eq!(numbers(&again), [1]);
+    stream.answer(again[0].attempt, written());
+    assert!(callers[0].succeeded());
+    assert_eq!(stream.step(), Step::Idle);
+}
+
 /// An answer to an attempt, and whether the attempt then certainly had no effect.
 const ANSWERS: [(fn() -> Answer, bool); 3] = [
     (|| Answer::Refused(Refusal::Gap(1)), true),

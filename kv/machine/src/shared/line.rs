@@ -5,15 +5,18 @@
 //! rules, and this adds the clock and the waiting.
 
 mod places;
+mod requests;
 
 pub use places::{Intent, LASTING, Name, Number, Places, Wish};
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_wire::line::{HOLD, Standing};
+use kv_wire::activity::Queued;
+use kv_wire::line::{HOLD, Standing, Ticket};
 use kv_wire::txn::{Claim, TxnId};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use world::clock::{Instant, now, timeout};
@@ -26,7 +29,8 @@ const MOMENT: Duration = Duration::from_millis(50);
 #[derive(Debug, Default)]
 struct State {
     places: Places,
-    bells: BTreeMap<Number, Arc<Notify>>,
+    /// One for each request that waits in a place. Copies of a request share the place.
+    bells: BTreeMap<Number, Vec<Weak<Notify>>>,
     /// Locked keys that somebody awaits without a place. Each is closed when its lock is gone.
     awaited: BTreeMap<Bytes, Arc<Semaphore>>,
 }
@@ -53,6 +57,7 @@ impl Line {
         let woken = places.woken.drain(..);
         woken
             .filter_map(|place| bells.get(&place))
+            .flat_map(|all| all.iter().filter_map(Weak::upgrade))
             .for_each(|bell| bell.notify_one());
         changed
     }
@@ -143,10 +148,29 @@ impl Line {
     /// See [`Places::join`].
     pub fn queue(&self, name: Option<Name>, time: Option<u64>, wish: Wish) -> Place<'_> {
         let intent = wish.intent;
+        if let Some(name) = name {
+            world::show!(&Queued::Unnumbered(name));
+        }
         self.place((
             self.present(|places, _| places.join(name, time, wish)),
             intent,
         ))
+    }
+
+    /// See [`Places::poll`]. The place outlasts the request, also if that is dropped.
+    pub fn poll(&self, ticket: Ticket, request: u32, wish: Wish) -> Option<Place<'_>> {
+        let intent = wish.intent;
+        let number = self.present(|places, time| {
+            let number = places.poll(ticket, request, wish)?;
+            places.keep(number, Some(time + HOLD + LASTING));
+            Some(number)
+        })?;
+        Some(Place {
+            line: self,
+            number,
+            intent,
+            is_kept: true,
+        })
     }
 
     fn place(&self, (number, intent): (Number, Intent)) -> Place<'_> {
@@ -193,6 +217,9 @@ impl Line {
             places.keep(own.0, is_kept.then_some(time + LASTING));
             (own, is_kept, places.behind(own.0, claims.iter().copied()))
         });
+        if behind.is_none() {
+            world::show!(&Queued::Passed(own.0.1, keys().cloned().collect()));
+        }
         let place = (!is_kept).then(|| self.place(own));
         behind.map_or(Ok(place), Err)
     }
@@ -206,11 +233,8 @@ impl Place<'_> {
 
     /// The same, or until there is other news.
     pub async fn wait(&self, until: Instant, is_news: impl Fn(&Standing) -> bool) -> Standing {
-        let bell = lock(&self.line.state)
-            .bells
-            .entry(self.number)
-            .or_default()
-            .clone();
+        let bell = Arc::new(Notify::new());
+        (lock(&self.line.state).bells.entry(self.number).or_default()).push(Arc::downgrade(&bell));
         loop {
             let standing = self
                 .line
@@ -234,6 +258,11 @@ impl Place<'_> {
         }
     }
 
+    /// See [`Places::blocked`].
+    pub fn blocked(&self) -> Vec<Bytes> {
+        self.line.with(|places| places.blocked(self.number))
+    }
+
     /// Keeps the place for its owner's next request.
     pub fn keep(mut self) {
         let kept = match self.intent {
@@ -248,7 +277,12 @@ impl Place<'_> {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        lock(&self.line.state).bells.remove(&self.number);
+        if let Entry::Occupied(mut bells) = lock(&self.line.state).bells.entry(self.number) {
+            bells.get_mut().retain(|bell| bell.strong_count() > 0);
+            if bells.get().is_empty() {
+                bells.remove();
+            }
+        }
         if !self.is_kept {
             self.line.with(|places| places.leave(self.number));
         }

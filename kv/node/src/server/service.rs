@@ -9,6 +9,7 @@ mod jobs;
 mod keys;
 mod locks;
 mod peers;
+mod places;
 mod questions;
 pub(crate) mod search;
 mod status;

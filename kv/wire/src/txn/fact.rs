@@ -39,4 +39,8 @@ pub enum Fact {
     AwaitsClocks(Duration),
     /// It tells its caller that an attempt has committed, or that it never will.
     Told(TxnId, bool),
+    /// The coordinator with this secret is gone, so none of its open attempts has an owner.
+    CoordinatorEnded(u64),
+    /// The owner of the places with this name in the lock queues is gone.
+    WaiterEnded(u64),
 }

@@ -20,7 +20,7 @@ use crate::capacity::Capacity;
 pub use crate::capacity::{MAX_KEYS, MAX_SHARDS};
 use crate::feed::TransactionId;
 use crate::limits::bounded;
-use crate::line::Queue;
+use crate::line::{NumberedQueue, Queue};
 use crate::op::{MAX_STRING, MAX_VALUE, Op};
 use crate::per_shard::PerShard;
 pub use crate::question::Presence;
@@ -314,6 +314,10 @@ pub enum Call {
     /// Asks the leader about an index, in all shards of its group. The encoding is the servers'
     /// own. Level 5.
     Search(Bytes),
+    /// Polls the leader's line in the place of Queue.
+    NumberedQueue(NumberedQueue),
+    /// Jobs, with the microseconds since the command of each has begun. They keep that priority.
+    AgedJobs(Arc<Jobs>, #[serde(deserialize_with = "bounded")] Vec<u64>),
 }
 
 /// A notice about a transaction, with the shard that it is for.

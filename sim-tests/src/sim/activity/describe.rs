@@ -9,7 +9,7 @@ use kv_client::activity::Activity;
 use kv_client::answer::Answer;
 use kv_client::api::{Request, Response};
 use kv_client::step::{Ending, Locker, Step, Stepped};
-use kv_client::txn::{Call, Notice};
+use kv_client::txn::{Call, Notice, NumberedQueue};
 use kv_redis::database;
 use std::any::Any;
 use std::fmt::{Debug, Write};
@@ -135,7 +135,8 @@ fn fill_call(span: &mut Span, shard: u32, call: &Call) {
             ticket,
             locks,
         } => (span.owner, span.keys) = (locks.then_some(*ticket), names(keys)),
-        Call::Queue(queue) => {
+        Call::Queue(queue) | Call::NumberedQueue(NumberedQueue { queue, .. }) => {
+            span.text = "Queue".into();
             (span.owner, span.keys) = (Some(queue.ticket.name), names(&queue.keys));
             if queue.keys.is_empty() {
                 span.text = "Queue, to leave".into();
@@ -154,7 +155,9 @@ fn fill_call(span: &mut Span, shard: u32, call: &Call) {
         }
         Call::Pages(fetch) | Call::Blocks(fetch) => span.keys = names([&fetch.key]),
         Call::Await(key, _) => span.keys = names([key]),
-        Call::Jobs(jobs) => span.text = format!("Jobs ({}) for shard {shard}", jobs.all.len()),
+        Call::Jobs(jobs) | Call::AgedJobs(jobs, _) => {
+            span.text = format!("Jobs ({}) for shard {shard}", jobs.all.len())
+        }
         _ => {}
     }
 }
@@ -175,8 +178,10 @@ pub(super) fn outcome(outcome: &dyn Outcome) -> String {
 
 fn answer(response: &Response) -> String {
     match response {
-        Response::Stepped(Stepped::Standing(own)) if own.is_turn => "its turn".into(),
-        Response::Stepped(Stepped::Standing(_)) => "not its turn".into(),
+        Response::Stepped(Stepped::Standing(own) | Stepped::Waiting(own, _)) if own.is_turn => {
+            "its turn".into()
+        }
+        Response::Stepped(Stepped::Standing(_) | Stepped::Waiting(..)) => "not its turn".into(),
         Response::Stepped(Stepped::Ran(_, Some(obstacle))) => format!("Stopped({obstacle:?})"),
         Response::Stepped(Stepped::Report(report)) => {
             let fates = report.fates.iter().take(8).map(variant);

@@ -135,6 +135,8 @@ impl Locks {
             }
             Queued::Lapsed(place) => self.leave(log, (member, *place), "it lapses"),
             Queued::Left(place) => self.leave(log, (member, *place), ""),
+            Queued::Unnumbered(_) | Queued::Struck(..) | Queued::Stuck(..) | Queued::Passed(..) => {
+            }
         }
     }
 

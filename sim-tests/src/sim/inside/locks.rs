@@ -162,7 +162,7 @@ impl Ledger {
             }
             Fact::Compared(reading) => self.is_current(&reading)?,
             Fact::Entry(..) | Fact::Locked(..) | Fact::Unlocked(..) | Fact::AwaitsClocks(_) => {}
-            Fact::Staged(_) => {}
+            Fact::Staged(_) | Fact::CoordinatorEnded(_) | Fact::WaiterEnded(_) => {}
         }
         Ok(())
     }

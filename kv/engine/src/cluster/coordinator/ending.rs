@@ -1,26 +1,21 @@
 //! How a coordinator ends an attempt: it commits, or gives up its locks.
 
-use super::{Coordinator, Light, Way, refusal, tell};
+use super::{Coordinator, Light, Way, refusal};
 use crate::failure::Failure;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use futures_util::future::join_all;
 use kv_redis::Keyspace;
 use kv_redis::channels::Note;
 use kv_thresholds::Threshold;
-use kv_wire::api::{MAX_BATCH, MAX_VALUE};
+use kv_wire::api::MAX_VALUE;
 use kv_wire::round::Receipt;
 use kv_wire::step::{Ending, Step, Stepped};
 use kv_wire::txn::scratch::Scratch;
-use kv_wire::txn::{Addressed, Fact, Notice, Part, Parts, TxnId, check_recorded, slices};
-use std::collections::BTreeMap;
+use kv_wire::txn::{Fact, Part, Parts, TxnId, check_recorded, slices};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
-use world::clock::{Duration, now, sleep, timeout};
-
-/// How long a caller waits for the release of its locks. That goes on without it.
-const RELEASE: Duration = Duration::from_millis(100);
+use world::clock::{now, sleep};
 
 /// The highest channel that gets a message in each shard but the home. It is locked until all are
 /// sent.
@@ -81,7 +76,12 @@ impl Coordinator<'_> {
             };
             drop(heavy);
             let answer = match left {
-                Ok(Some(parts)) => self.alive(self.decide(id, parts, adds, receipts)).await,
+                Ok(Some(parts)) => {
+                    if changes {
+                        self.held.may_commit();
+                    }
+                    self.alive(self.decide(id, parts, adds, receipts)).await
+                }
                 Ok(None) => Ok(Stepped::Over),
                 // The next attempt may find its group again.
                 Err(Failure::Unavailable(_)) if now() < self.patience.deadline() => {
@@ -92,6 +92,7 @@ impl Coordinator<'_> {
             let result = match answer {
                 Ok(Stepped::Done) => {
                     world::show!(&Fact::Told(id, true));
+                    self.held.committed();
                     self.pulse.take();
                     if self.turn.is_some() {
                         self.cluster.inner.admission.note_commit();
@@ -105,7 +106,7 @@ impl Coordinator<'_> {
                     }
                     return Ok(true);
                 }
-                // It may be committed, so no lock may be released.
+                // It may be committed. That is found out once the coordinator is dropped.
                 Err(unknown @ Failure::Unknown(..)) if changes => return Err(unknown),
                 Err(Failure::Unknown(reason, _)) => Err(Failure::Unavailable(reason)),
                 Ok(Stepped::Over | Stepped::Stopped(_)) => Ok(false),
@@ -140,24 +141,8 @@ impl Coordinator<'_> {
             self.looks.clear();
             self.light = Light::default();
             (self.pulse, self.memory) = (OnceLock::new(), None);
-            let Some((id, held)) = self.locking.restart() else {
-                return;
-            };
-            world::mark!("txn: an attempt gives up its locks");
-            world::show!(&Fact::Told(id, false));
-            let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-            for shard in held {
-                let notice = match shard == id.home {
-                    true => Notice::Abort,
-                    false => Notice::Release,
-                };
-                let group = groups.entry(self.cluster.group_of(shard)).or_default();
-                group.push((shard, id, notice));
-            }
-            let tell = |notices: &[Addressed]| tell(self.cluster.clone(), notices.to_vec());
-            let each = groups.values().flat_map(|own| own.chunks(MAX_BATCH));
-            let told = world::sync::spawn(join_all(Vec::from_iter(each.map(tell))));
-            let _ = timeout(RELEASE, told).await;
+            self.locking.restart();
+            self.held.release().await;
         })
     }
 }

@@ -106,7 +106,9 @@ impl Coordinator<'_> {
                     if now() < self.patience.deadline() =>
                 {
                     let keys = self.claims[&shards[0]].keys.keys().cloned().collect();
-                    result = Err(self.blocked(shards[0], keys, false).unwrap_or(error));
+                    result = Err(self
+                        .blocked([(shards[0], keys)].into(), false)
+                        .unwrap_or(error));
                 }
                 Err(error) => result = Err(error),
             }
@@ -127,7 +129,8 @@ impl Coordinator<'_> {
             (Some(_), [_, _, ..]) => {
                 world::mark!("txn: one step locks several shards");
                 let claims = shards.iter().map(|shard| (*shard, claim(shard))).collect();
-                match cluster.step(first, Step::LockAll(by, claims).into()).await {
+                let step = Step::LockAll(by, claims).into();
+                match self.held.step(&cluster, first, step).await {
                     Err(Failure::TooNew(_)) => Stepped::Stopped(Obstacle::Split),
                     answer => answer?,
                 }
@@ -139,7 +142,7 @@ impl Coordinator<'_> {
                     Locker::Lock(id) => Step::Lock(id, claim(&first)),
                     Locker::Widen(id) => Step::Widen(id, claim(&first)),
                 };
-                cluster.step(first, step.into()).await?
+                self.held.step(&cluster, first, step.into()).await?
             }
         };
         let (id, mut looks) = match answer {

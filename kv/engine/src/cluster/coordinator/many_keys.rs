@@ -9,7 +9,7 @@ use kv_wire::txn::{Claim, Claims, TxnId, slices};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use world::clock::{Duration, Instant, now};
+use world::clock::{Duration, Instant, now, timeout};
 
 /// The longest wait in a shard's line. Somebody ahead may wait for keys that are held already.
 const BEHIND_OTHERS: Duration = Duration::from_millis(50);
@@ -132,10 +132,11 @@ impl Coordinator<'_> {
             }
             world::mark!("staged: a slice of keys waits for a lock");
             let keys = step.claims().flat_map(|claim| claim.keys.keys().cloned());
-            let (keys, briefly) = (keys.collect(), self.cluster.with_timeout(BEHIND_OTHERS));
-            let _ = briefly
-                .await_keys(shard, keys, Some(slicing.id.secret))
-                .await;
+            let _ = timeout(
+                BEHIND_OTHERS,
+                self.await_turn_in_order(shard, keys.collect()),
+            )
+            .await;
             if now() >= self.patience.deadline() {
                 return Err(Halt::Failed(out_of_time()));
             }

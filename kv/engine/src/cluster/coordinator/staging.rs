@@ -75,10 +75,6 @@ impl Coordinator<'_> {
             .turn(keys, period, &self.patience))
         .await;
         self.patience.progress();
-        // With the ticket of its arrival, it would pass those who are about to lock.
-        if self.is_large_and_alone() {
-            self.ticket.time = self.cluster.ticket().time;
-        }
         self.turn.is_some()
     }
 
@@ -115,8 +111,7 @@ impl Coordinator<'_> {
         };
         let (cluster, patience) = (self.cluster.clone(), self.patience.clone());
         let beats = async move {
-            let send =
-                |notice| world::sync::spawn(tell(cluster.clone(), vec![(id.home, id, notice)]));
+            let send = |notice| world::sync::spawn(tell(cluster.clone(), id, notice));
             for beat in 1u32.. {
                 send(Notice::Renew);
                 if beat % PROLONG == 0 && patience.may_go_on() {
@@ -135,7 +130,7 @@ impl Coordinator<'_> {
         step: Arc<Step>,
     ) -> Result<Option<Stepped>, Failure> {
         let cluster = self.cluster.until(self.patience.deadline());
-        match cluster.step(shard, step).await {
+        match self.held.step(&cluster, shard, step).await {
             Err(Failure::TooNew(_)) => Ok(None),
             answer => answer.map(Some).map_err(before_the_commit),
         }

@@ -1,19 +1,19 @@
 //! How a coordinator waits for its turn: in the lines of all its groups at once, or in order.
 
 use super::{Coordinator, Way};
-use crate::cluster::line::{Waits, place, still_locked};
+use crate::cluster::line::{BlockedKeys, Seat, Waits, still_locked};
+use crate::cluster::places::{PlaceRequest, PlaceStatus};
 use crate::failure::Failure;
 use crate::route::Stop;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
 use kv_thresholds::Threshold;
-use kv_wire::line::{HOLD, Queue, Standing};
+use kv_wire::line::{HOLD, Wants};
 use kv_wire::txn::check_keys;
 use std::collections::BTreeMap;
-use world::clock::timeout;
-use world::random::random_u64;
-use world::sync::{lock, spawn};
+use world::clock::{Duration, now, timeout};
+use world::sync::lock;
 
 /// One place has at most so many slices of keys.
 const SLICES: usize = 8;
@@ -48,8 +48,7 @@ impl Coordinator<'_> {
             self.locking.waited();
         } else if is_in_order {
             let keys = self.first_claim(shards[0]).keys.into_keys().collect();
-            let (secret, patience) = (Some(self.ticket.name), self.patience.clone());
-            self.alive(self.cluster.await_turn(shards[0], keys, secret, patience))
+            self.alive(self.await_turn_in_order(shards[0], keys))
                 .await?;
             self.locking.waited();
         } else {
@@ -61,37 +60,48 @@ impl Coordinator<'_> {
     /// From its next attempt on it locks in order.
     pub(super) fn keep_order(&mut self) {
         world::mark!("txn: it locks in order");
-        self.leave_lines(None);
-        // A late request to leave must not free its next place.
-        self.ticket.name = random_u64();
-        self._span = super::span(self.ticket, &self.claims);
+        self.places.leave_except(&[]);
         self.locking.keep_order();
     }
 
-    /// Gives up its places, except that in the group of one shard.
-    pub(super) fn leave_lines(&mut self, except: Option<ShardId>) {
-        for shard in self.lines.extract_if(.., |shard| Some(*shard) != except) {
-            spawn(self.cluster.leave_line(shard, self.ticket));
-        }
-    }
-
-    /// Ends a round, because its jobs on these keys have to wait for the group of a shard.
-    pub(super) fn blocked(
+    /// Waits for its turn at keys of one shard, while it may hold other locks.
+    pub(super) async fn await_turn_in_order(
         &self,
         shard: ShardId,
         keys: Vec<Bytes>,
-        is_silent: bool,
-    ) -> Option<Failure> {
-        let Waits::AsRound(seat) = &self.waits else {
-            return None;
-        };
-        let mut heard = lock(&seat.heard);
+    ) -> Result<(), Failure> {
+        loop {
+            let request = PlaceRequest {
+                is_in_order: true,
+                is_patient: true,
+                ..PlaceRequest::new(keys.clone())
+            };
+            match self.poll(shard, request).await? {
+                Some(status) if status.standing.is_turn => return Ok(()),
+                Some(_) => {}
+                None => break,
+            }
+        }
+        let (secret, patience) = (Some(self.places.name()), self.patience.clone());
+        self.cluster.await_turn(shard, keys, secret, patience).await
+    }
+
+    fn seat(&self) -> Option<&Seat> {
+        match &self.waits {
+            Waits::AsRound(seat) => Some(seat),
+            Waits::Always | Waits::Never => None,
+        }
+    }
+
+    /// Ends a round, because its jobs on these keys have to wait. `None`: it is no round.
+    pub(super) fn blocked(&self, keys: BlockedKeys, is_silent: bool) -> Option<Failure> {
+        let (mut heard, first) = (lock(&self.seat()?.heard), *keys.keys().next()?);
         (heard.blocked, heard.is_silent) = (keys, is_silent);
-        Some(Stop::Blocked(shard).into())
+        Some(Stop::Blocked(first).into())
     }
 
     /// False: it has to wait without a ticket, or in order.
-    async fn wait_in_lines(&mut self, shards: &[ShardId]) -> Result<bool, Failure> {
+    async fn wait_in_lines(&self, shards: &[ShardId]) -> Result<bool, Failure> {
         loop {
             let mut groups = BTreeMap::<_, (ShardId, Vec<Bytes>)>::new();
             for shard in shards {
@@ -99,39 +109,70 @@ impl Coordinator<'_> {
                 let (_, keys) = own.or_insert((*shard, Vec::new()));
                 keys.extend(self.claims[shard].keys.keys().cloned());
             }
-            let mut lines = BTreeMap::from_iter(groups.into_values());
-            self.lines.extend(lines.keys());
+            let (mut lines, began) = (BTreeMap::from_iter(groups.into_values()), now());
             let each = lines.iter().map(|(shard, keys)| self.news_of(*shard, keys));
-            let (shard, lasting) = match self.alive(try_join_all(Vec::from_iter(each))).await {
-                Ok(turns) if turns.contains(&false) => continue,
-                Ok(_) => return Ok(true),
+            let news = self.alive(try_join_all(Vec::from_iter(each))).await;
+            if let Some(seat) = self.seat() {
+                lock(&seat.heard).waited += began.elapsed();
+            }
+            let (shard, lasting) = match news {
+                Ok(all) if all.iter().all(|status| status.standing.is_turn) => return Ok(true),
+                Ok(all) => {
+                    let blocked = lines.into_keys().zip(all.into_iter().map(|it| it.blocked));
+                    self.split_at(blocked.filter(|(_, keys)| !keys.is_empty()).collect())?;
+                    continue;
+                }
                 Err(News::Overtaken) => return Ok(false),
                 Err(News::Failed(failure)) => return Err(failure),
                 Err(News::Blocked(shard, lasting)) => (shard, lasting),
             };
             let (keys, is_silent) = (lines.remove(&shard).unwrap_or_default(), lasting.is_empty());
-            if let Some(failure) = self.blocked(
-                shard,
-                if is_silent { keys.clone() } else { lasting },
-                is_silent,
-            ) {
+            let blocked = if is_silent { keys.clone() } else { lasting };
+            if let Some(failure) = self.blocked([(shard, blocked)].into(), is_silent) {
                 return Err(failure);
             }
             world::mark!("txn: it keeps only its place in the group that blocks it");
-            self.leave_lines(Some(shard));
-            while let Some(own) = self.alive(self.poll(shard, &keys, true)).await?
-                && !own.lasting.is_empty()
+            self.places.leave_except(&[shard]);
+            let patiently = || PlaceRequest {
+                is_patient: true,
+                ..PlaceRequest::new(keys.clone())
+            };
+            while let Some(status) = self.alive(self.poll(shard, patiently())).await?
+                && !status.standing.lasting.is_empty()
             {}
         }
     }
 
-    /// Whether it has the turn in one group.
-    async fn news_of(&self, shard: ShardId, keys: &[Bytes]) -> Result<bool, News> {
-        match timeout(2 * HOLD, self.poll(shard, keys, false)).await {
+    /// Ends a round if it is to go on without the jobs that need these keys.
+    fn split_at(&self, blocked: BlockedKeys) -> Result<(), Failure> {
+        let should_split = |seat: &Seat| {
+            let waited = lock(&seat.heard).waited;
+            waited >= seat.brief_wait && (seat.should_split)(&blocked, waited)
+        };
+        match self.seat().is_some_and(should_split) {
+            true => self.blocked(blocked, false).map_or(Ok(()), Err),
+            false => Ok(()),
+        }
+    }
+
+    /// Polls its place in one group.
+    async fn news_of(&self, shard: ShardId, keys: &[Bytes]) -> Result<PlaceStatus, News> {
+        let mut request = PlaceRequest {
+            is_in_order: self.locking.is_in_order(),
+            ..PlaceRequest::new(keys.to_vec())
+        };
+        if let Some(seat) = self.seat() {
+            // Each poll takes as long as all before it, so a long wait costs few of them.
+            request.hold = Duration::max(seat.brief_wait, lock(&seat.heard).waited);
+            request.wants = Wants::TurnOrBlockedKeys;
+        }
+        match timeout(2 * HOLD, self.poll(shard, request)).await {
             Err(_) => Err(News::Blocked(shard, Vec::new())),
             Ok(Err(failure)) => Err(News::Failed(failure)),
-            Ok(Ok(Some(own))) if !own.lasting.is_empty() => Err(News::Blocked(shard, own.lasting)),
-            Ok(Ok(Some(own))) if !own.is_overtaken => Ok(own.is_turn),
+            Ok(Ok(Some(status))) if !status.standing.lasting.is_empty() => {
+                Err(News::Blocked(shard, status.standing.lasting))
+            }
+            Ok(Ok(Some(status))) if !status.standing.is_overtaken => Ok(status),
             Ok(Ok(_)) => Err(News::Overtaken),
         }
     }
@@ -139,25 +180,19 @@ impl Coordinator<'_> {
     async fn poll(
         &self,
         shard: ShardId,
-        keys: &[Bytes],
-        is_patient: bool,
-    ) -> Result<Option<Standing>, Failure> {
-        let queue = Queue {
-            is_in_order: self.locking.is_in_order(),
-            is_patient,
-            ..place(keys.to_vec(), self.ticket)
-        };
+        request: PlaceRequest,
+    ) -> Result<Option<PlaceStatus>, Failure> {
         let cluster = self.cluster.until(self.patience.deadline());
-        let standing = match cluster.poll_line(shard, queue).await {
+        let status = match self.places.poll(&cluster, shard, request).await {
             // A group that answers holds a poll only this long, so the time was nearly over.
             Err(Failure::Unavailable(_)) if cluster.timeout <= HOLD => Err(still_locked(shard)),
             other => other,
         }?;
         self.patience.stands_in_line();
-        if let (Waits::AsRound(seat), Some(own)) = (&self.waits, &standing) {
+        if let Some((seat, status)) = self.seat().zip(status.as_ref()) {
             let met = &mut lock(&seat.heard).met;
-            *met = met.iter().copied().chain(own.met).min();
+            *met = met.iter().copied().chain(status.standing.met).min();
         }
-        Ok(standing)
+        Ok(status)
     }
 }

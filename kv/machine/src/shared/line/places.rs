@@ -1,11 +1,13 @@
 //! Who is ahead of whom at the locked keys of a group. Pure: the caller says what time it is.
 
+use super::requests::LastRequests;
 use crate::formats::locked::Lists;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_wire::activity::Queued;
 use kv_wire::line::{Standing, Ticket};
 use kv_wire::txn::{Claim, TxnId};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -61,6 +63,14 @@ struct Waiter {
     met: Option<ShardId>,
 }
 
+impl Waiter {
+    fn set_stuck(&mut self, place: Number, is_stuck: bool) {
+        if std::mem::replace(&mut self.is_stuck, is_stuck) != is_stuck {
+            world::show!(&Queued::Stuck(place.1, is_stuck));
+        }
+    }
+}
+
 /// The locks of a group, and those who wait for them.
 #[derive(Clone, Debug, Default, PartialEq, Hash)]
 pub struct Places {
@@ -72,9 +82,10 @@ pub struct Places {
     waiters: BTreeMap<Number, Waiter>,
     queues: BTreeMap<Bytes, BTreeMap<Number, Intent>>,
     flushes: BTreeSet<Number>,
-    /// The number of those with [`Intent::Lock`].
-    ticketless: usize,
+    /// The number of the waiters that may hold locks.
+    lock_holders: usize,
     names: BTreeMap<Name, Number>,
+    requests: LastRequests,
     lapses: BTreeSet<(Duration, Number)>,
     highest: u64,
     arrivals: u64,
@@ -136,7 +147,7 @@ impl Places {
         if same.is_some_and(|(ticket, _)| ticket.time == time) {
             self.woken.truncate(woken);
         }
-        self.ticketless += usize::from(wish.intent == Intent::Lock);
+        self.lock_holders += usize::from(wish.intent.may_hold_locks());
         (self.highest, self.arrivals) = (self.highest.max(time), self.arrivals + 1);
         let ticket = Ticket {
             time,
@@ -166,6 +177,28 @@ impl Places {
         place
     }
 
+    /// Gives the place that a numbered request asks for, or frees it if that has no keys. `None`:
+    /// the request has no place.
+    ///
+    /// A request that is late, or a second copy of one whose place is gone, changes nothing: its
+    /// owner may have locked or left, and would never free that place.
+    pub fn poll(&mut self, ticket: Ticket, request: u32, wish: Wish) -> Option<Number> {
+        let Ticket { time, name } = ticket;
+        let before = self.names.get(&name).copied();
+        match self.requests.note(name, request) {
+            Ordering::Equal if before.is_some() => before,
+            Ordering::Less | Ordering::Equal => {
+                world::mark!("txn: a poll of a lock queue comes too late");
+                None
+            }
+            Ordering::Greater if wish.keys.is_empty() => {
+                before.inspect(|place| self.leave(*place));
+                None
+            }
+            Ordering::Greater => Some(self.join(Some(name), Some(time), wish)),
+        }
+    }
+
     /// The place of a transaction.
     pub fn named(&self, name: Name) -> Option<(Number, Intent)> {
         let place = *self.names.get(&name)?;
@@ -185,6 +218,7 @@ impl Places {
     pub fn lapse(&mut self, now: Duration) {
         while let Some(&(_, place)) = self.lapses.first().filter(|(end, _)| *end <= now) {
             world::show!(&Queued::Lapsed(place.1));
+            world::mark!("txn: a place in a lock queue lapses");
             self.leave(place);
         }
     }
@@ -196,7 +230,7 @@ impl Places {
             return;
         };
         world::show!(&Queued::Left(place.1));
-        self.ticketless -= usize::from(waiter.wish.intent == Intent::Lock);
+        self.lock_holders -= usize::from(waiter.wish.intent.may_hold_locks());
         if self.flushes.remove(&place) {
             self.woken.extend(self.waiters.keys());
         }
@@ -222,7 +256,7 @@ impl Places {
                 is_free = false;
             }
         }
-        waiter.is_stuck = !lasting.is_empty();
+        waiter.set_stuck(place, !lasting.is_empty());
         let Waiter { wish, met, .. } = &self.waiters[&place];
         let is_first = || {
             !wish.shards.iter().any(|shard| self.is_flushed(*shard))
@@ -233,17 +267,31 @@ impl Places {
         };
         let is_overtaken = |key| {
             self.ahead(key, place, wish.intent)
-                .any(|of| of == Intent::Lock)
+                .any(|(other, intent)| intent == Intent::Lock || other > place)
         };
         Some(Standing {
             is_turn: is_free && (matches!(wish.intent, Intent::Use | Intent::Flush) || is_first()),
             highest: self.highest,
             lasting,
             met: *met,
-            is_overtaken: self.ticketless > 0
+            is_overtaken: self.lock_holders > 0
                 && wish.intent == Intent::LockAll
                 && wish.keys.iter().any(is_overtaken),
         })
+    }
+
+    /// The keys of a place that are locked, or at which another waiter is ahead of it.
+    pub fn blocked(&self, place: Number) -> Vec<Bytes> {
+        let Some(Waiter { wish, .. }) = self.waiters.get(&place) else {
+            return Vec::new();
+        };
+        let is_flushed = wish.shards.iter().any(|shard| self.is_flushed(*shard));
+        let is_blocked = |key: &&Bytes| {
+            is_flushed
+                || self.is_locked(key)
+                || self.ahead(key, place, wish.intent).next().is_some()
+        };
+        wish.keys.iter().filter(is_blocked).cloned().collect()
     }
 
     /// The lowest shard of a step in which somebody is ahead of its place. Only the keys of the
@@ -272,7 +320,12 @@ impl Places {
 
     /// Those who go before a place that is to lock a key. Whoever may hold locks goes before one
     /// that holds none: that may be waiting for those very locks.
-    fn ahead(&self, key: &Bytes, place: Number, own: Intent) -> impl Iterator<Item = Intent> {
+    fn ahead(
+        &self,
+        key: &Bytes,
+        place: Number,
+        own: Intent,
+    ) -> impl Iterator<Item = (Number, Intent)> {
         let goes_first = move |(other, intent): &(&Number, &Intent)| {
             let is_ahead = match (**intent, own) {
                 (other, Intent::LockAll) if other.may_hold_locks() => true,
@@ -282,7 +335,9 @@ impl Places {
             is_ahead && !self.waiters[other].is_stuck
         };
         let queue = self.queues.get(key).into_iter().flatten();
-        queue.filter(goes_first).map(|(_, intent)| *intent)
+        queue
+            .filter(goes_first)
+            .map(|(other, intent)| (*other, *intent))
     }
 
     fn is_flushed(&self, shard: ShardId) -> bool {
@@ -295,6 +350,7 @@ impl Places {
             && let Some(Waiter { wish, .. }) = self.waiters.get_mut(&place)
             && wish.keys.remove(key)
         {
+            world::show!(&Queued::Struck(place.1, key.clone()));
             let is_served = wish.keys.is_empty();
             self.dequeue(key, place);
             if is_served {
@@ -317,7 +373,7 @@ impl Places {
             for place in self.queues.get(key).into_iter().flat_map(BTreeMap::keys) {
                 self.waiters
                     .entry(*place)
-                    .and_modify(|waiter| waiter.is_stuck = false);
+                    .and_modify(|waiter| waiter.set_stuck(*place, false));
             }
         }
         self.wake(key);

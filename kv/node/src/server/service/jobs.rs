@@ -22,6 +22,7 @@ impl KvService {
         &self,
         shard: ShardId,
         jobs: Arc<Jobs>,
+        ages: Vec<u64>,
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
@@ -41,7 +42,7 @@ impl KvService {
             refusal => return refusal.into(),
         }
         // The round goes on, and the next copy of the request waits for it.
-        let report = match timeout(deadline / 2, home.carry_out(shard, jobs)).await {
+        let report = match timeout(deadline / 2, home.carry_out(shard, jobs, ages)).await {
             Err(_) => return Response::Unknown.into(),
             Ok(Some(report)) if report.has_done() => {
                 return Response::Stepped(Stepped::Report(report.into())).into();

@@ -9,13 +9,11 @@ use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kv_machine::command::Command;
-use kv_machine::line::{Intent, Wish};
+use kv_machine::line::Intent;
 use kv_machine::query::{Answer, Query};
 use kv_machine::reply::Reply;
 use kv_machine::write::is_flush;
 use kv_wire::api::Response;
-use kv_wire::line::{HOLD, Queue, Standing, Ticket};
-use kv_wire::slot;
 use kv_wire::step::{Locker, Obstacle, Step, Stepped};
 use kv_wire::txn::{Call, TxnId, check_keys};
 use raft::measure::Stopwatch;
@@ -234,8 +232,14 @@ impl KvService {
             Call::Queue(_) | Call::Jobs(_) | Call::Search(_) if self.reads < 5 => {
                 Response::Malformed("a request that this version does not know".into()).into()
             }
+            // As release 0.5.0.
+            Call::NumberedQueue(_) | Call::AgedJobs(..) if self.reads < 6 => {
+                Response::Malformed("a request that this version does not know".into()).into()
+            }
             Call::Queue(queue) => self.poll_line(queue, deadline).await,
-            Call::Jobs(jobs) => self.take_jobs(shard, jobs, deadline, watch).await,
+            Call::NumberedQueue(poll) => self.poll_line_numbered(poll, deadline).await,
+            Call::Jobs(jobs) => self.take_jobs(shard, jobs, vec![], deadline, watch).await,
+            Call::AgedJobs(jobs, ages) => self.take_jobs(shard, jobs, ages, deadline, watch).await,
             Call::Blocks(asked) => Served::of_read(
                 self.read(Query::Blocks(shard, asked.into()), deadline, watch)
                     .await,
@@ -251,71 +255,5 @@ impl KvService {
             Call::Interest(interest) => self.take_interest(&interest).into(),
             Call::Poll(poll) => self.poll_awaited(poll, deadline).await.into(),
         }
-    }
-
-    /// The answer to a request for a place, if that gets none.
-    fn without_a_place(&self, keys: &[Bytes]) -> Option<Served> {
-        match check_keys(keys.iter()) {
-            Err(reason) => Some(self.too_large(reason)),
-            Ok(()) => (!self.replica.is_leader()).then(|| self.not_the_leader().into()),
-        }
-    }
-
-    /// See [`Call::Wait`]. Only a caller that will lock has a name, and keeps its place.
-    async fn wait(
-        &self,
-        shard: ShardId,
-        keys: Vec<Bytes>,
-        name: Option<u64>,
-        deadline: Duration,
-    ) -> Served {
-        if let Some(refusal) = self.without_a_place(&keys) {
-            return refusal;
-        }
-        let wish = Wish {
-            intent: name.map_or(Intent::Use, |_| Intent::Lock),
-            keys: keys.into_iter().collect(),
-            shards: [shard].into(),
-        };
-        let place = self.wakeup.lock_queue().queue(name, None, wish);
-        let answer = match place.turn(now() + deadline / 2).await {
-            true => Stepped::Done,
-            false => Stepped::Stopped(Obstacle::Locked(shard)),
-        };
-        if name.is_some() {
-            place.keep();
-        }
-        Response::Stepped(answer).into()
-    }
-
-    /// See [`Call::Queue`].
-    async fn poll_line(&self, queue: Queue, deadline: Duration) -> Served {
-        if let Some(refusal) = self.without_a_place(&queue.keys) {
-            return refusal;
-        }
-        let (line, Ticket { time, name }) = (self.wakeup.lock_queue(), queue.ticket);
-        let (shards, comes_back) = (self.wakeup.shards(), !queue.keys.is_empty());
-        let wish = Wish {
-            intent: match queue.is_in_order {
-                true => Intent::LockNext,
-                false => Intent::LockAll,
-            },
-            shards: queue
-                .keys
-                .iter()
-                .map(|key| slot::shard(key, shards))
-                .collect(),
-            keys: queue.keys.into_iter().collect(),
-        };
-        let place = line.queue(Some(name), Some(time), wish);
-        let is_news = |own: &Standing| {
-            own.is_overtaken && own.lasting.is_empty()
-                || !queue.is_patient && !own.lasting.is_empty()
-        };
-        let standing = place.wait(now() + HOLD.min(deadline / 2), is_news).await;
-        if comes_back {
-            place.keep();
-        }
-        Response::Stepped(Stepped::Standing(standing.into())).into()
     }
 }

@@ -73,15 +73,55 @@ fn a_read_waits_only_for_locks_and_holds_up_only_later_ones() {
 }
 
 #[test]
-fn whoever_may_hold_locks_goes_first_and_only_one_without_a_ticket_is_an_overtaker() {
-    for (intent, is_overtaken) in [(Intent::Lock, true), (Intent::LockNext, false)] {
+fn whoever_may_hold_locks_goes_first_and_an_older_waiter_is_told_of_that() {
+    let cases = [
+        (9, Intent::Lock, true),
+        (9, Intent::LockNext, true),
+        (5, Intent::LockNext, false),
+    ];
+    for (time, intent, is_overtaken) in cases {
         let mut line = Places::default();
-        let all = [(7, Intent::LockAll), (9, intent)];
+        let all = [(7, Intent::LockAll), (time, intent)];
         let all = all.map(|(time, intent)| join(&mut line, Some(time), "k", intent));
         assert_eq!(turns(&mut line, all, NOW), [false, true]);
         let standing = line.standing(all[0], NOW).expect("it waits");
         assert_eq!(standing.is_overtaken, is_overtaken);
     }
+}
+
+#[test]
+fn a_late_or_repeated_poll_takes_no_place_after_its_owner_has_locked_or_left() {
+    let poll = |line: &mut Places, request, keys: Vec<Bytes>| {
+        let (intent, keys, shards) = (Intent::LockAll, keys.into_iter().collect(), [0].into());
+        let wish = Wish {
+            intent,
+            keys,
+            shards,
+        };
+        line.poll(Ticket { time: 7, name: 7 }, request, wish)
+    };
+    let mut line = Places::default();
+    let place = poll(&mut line, 2, keys("a"));
+    assert!(place.is_some());
+    assert_eq!(poll(&mut line, 2, keys("a")), place);
+    // A late request to leave does not free the next place.
+    assert_eq!(poll(&mut line, 1, Vec::new()), None);
+    assert!(line.named(7).is_some());
+    line.lock(id(7), keys("a").iter());
+    assert_eq!(poll(&mut line, 2, keys("a")), None);
+    assert!(poll(&mut line, 3, keys("b")).is_some());
+    assert_eq!(poll(&mut line, 5, Vec::new()), None);
+    assert_eq!(poll(&mut line, 4, keys("b")), None);
+    assert!(line.waiters.is_empty());
+}
+
+#[test]
+fn a_key_is_blocked_by_a_lock_and_by_a_waiter_ahead() {
+    let mut line = Places::default();
+    line.lock(id(1), keys("locked").iter());
+    let all = [(7, "awaited"), (8, "awaited free locked"), (9, "free")];
+    let all = all.map(|(time, keys)| join(&mut line, Some(time), keys, Intent::LockAll));
+    assert_eq!(line.blocked(all[1]), keys("awaited locked"));
 }
 
 #[test]

@@ -1,0 +1,176 @@
+//! Ties locks to the life of their coordinator, so that the leaders' timeouts are only for dead ones.
+//!
+//! | the coordinator ends an attempt, or is dropped | what follows |
+//! |---|---|
+//! | with locks that it has heard of | they are released |
+//! | with a request for locks unanswered | the session settles its number; a grant is released |
+//! | with its commit unanswered | the record is aborted if it is open; if it is gone then, the locks are released |
+
+use super::Cluster;
+use super::cleanup::Cleanup;
+use crate::failure::Failure;
+use crate::write_handle::OnWithdrawal;
+use ctrler_client::config::ShardId;
+use futures_util::future::join_all;
+use kv_wire::api::MAX_BATCH;
+use kv_wire::step::{Step, Stepped};
+use kv_wire::txn::{Addressed, Call, Fact, Notice, TxnId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use world::clock::{Duration, timeout};
+use world::sync::{lock, spawn};
+
+/// How long a caller waits for the release of its locks. That goes on without it.
+const RELEASE: Duration = Duration::from_millis(100);
+/// How long a group is asked to release locks. To one that is out of reach for longer, this process
+/// is as good as dead.
+const CLEANUP: Duration = Duration::from_secs(60);
+
+/// The locks of one attempt.
+struct Attempt {
+    id: TxnId,
+    shards: BTreeSet<ShardId>,
+    /// A commit with changes may be on its way.
+    may_commit: bool,
+}
+
+/// The locks that a coordinator has. They are released when this is dropped.
+pub(super) struct HeldLocks {
+    cleanup: Cleanup,
+    secret: u64,
+    attempt: Mutex<Option<Attempt>>,
+}
+
+impl HeldLocks {
+    pub(super) fn new(cluster: &Cluster, secret: u64) -> HeldLocks {
+        HeldLocks {
+            cleanup: Cleanup::new(cluster),
+            secret,
+            attempt: Mutex::default(),
+        }
+    }
+
+    /// Sends a step in the time of `cluster`, and keeps the locks that it is granted.
+    pub(super) async fn step(
+        &self,
+        cluster: &Cluster,
+        shard: ShardId,
+        step: Arc<Step>,
+    ) -> Result<Stepped, Failure> {
+        let answer = cluster.step(shard, step.clone()).await?;
+        if let Some(mut granted) = Attempt::granted(shard, &step, &answer) {
+            match &mut *lock(&self.attempt) {
+                Some(attempt) => attempt.shards.append(&mut granted.shards),
+                none => *none = Some(granted),
+            }
+        }
+        Ok(answer)
+    }
+
+    /// From now until [`HeldLocks::release`], the attempt may turn out to have committed.
+    pub(super) fn may_commit(&self) {
+        if let Some(attempt) = &mut *lock(&self.attempt) {
+            attempt.may_commit = true;
+        }
+    }
+
+    /// The attempt has committed, so the leader of its primary shard frees the keys.
+    pub(super) fn committed(&self) {
+        lock(&self.attempt).take();
+    }
+
+    /// Releases the locks of an attempt that will never commit.
+    pub(super) async fn release(&self) {
+        let Some(attempt) = lock(&self.attempt).take() else {
+            return;
+        };
+        world::mark!("txn: an attempt gives up its locks");
+        world::show!(&Fact::Told(attempt.id, false));
+        let released = spawn(attempt.release(self.cleanup.cluster().clone()));
+        let _ = timeout(RELEASE, released).await;
+    }
+}
+
+impl Drop for HeldLocks {
+    fn drop(&mut self) {
+        world::show!(&Fact::CoordinatorEnded(self.secret));
+        if let Some(attempt) = lock(&self.attempt).take() {
+            let cluster = self.cleanup.cluster().clone();
+            self.cleanup.run(attempt.end(cluster));
+        }
+    }
+}
+
+impl Attempt {
+    /// The locks that a step in the session of `shard` has got.
+    fn granted(shard: ShardId, step: &Step, answer: &Stepped) -> Option<Attempt> {
+        let (id, shards) = match (step, answer) {
+            (Step::LockAll(_, claims), Stepped::GrantedAll(id, _)) => {
+                (*id, claims.keys().copied().collect())
+            }
+            (_, Stepped::Granted(id, _)) | (Step::LockMore(id, _), Stepped::Done) => {
+                (*id, [shard].into())
+            }
+            _ => return None,
+        };
+        Some(Attempt {
+            id,
+            shards,
+            may_commit: false,
+        })
+    }
+
+    /// Ends an attempt whose coordinator is gone.
+    async fn end(self, cluster: Cluster) {
+        world::mark!("txn: its coordinator is dropped with locks");
+        // A release beside a commit would leave half of the transaction.
+        if !self.may_commit || is_over_after_abort(&cluster, self.id).await {
+            self.release(cluster).await;
+        }
+    }
+
+    async fn release(self, cluster: Cluster) {
+        let (id, cluster) = (self.id, cluster.with_timeout(CLEANUP));
+        let mut groups = BTreeMap::<_, Vec<Addressed>>::new();
+        for shard in self.shards {
+            let notices = groups.entry(cluster.group_of(shard)).or_default();
+            notices.extend((shard == id.home).then_some((shard, id, Notice::Abort)));
+            // The primary shard needs this too, for keys that it has locked after an earlier abort.
+            notices.push((shard, id, Notice::Release));
+        }
+        let each = groups.values().flat_map(|all| all.chunks(MAX_BATCH));
+        join_all(Vec::from_iter(each.map(|all| cluster.tell_all(all.into())))).await;
+    }
+}
+
+/// Whether a transaction has no record once it cannot commit any more. One that has committed keeps
+/// its record until all its shards have their changes.
+async fn is_over_after_abort(cluster: &Cluster, id: TxnId) -> bool {
+    let cluster = cluster.with_timeout(CLEANUP);
+    cluster.call(id.home, Call::Tell(id, Notice::Abort)).await == Ok(Stepped::Done)
+        && cluster.call(id.home, Call::Ask(id)).await == Ok(Stepped::Over)
+}
+
+impl Cluster {
+    /// What releases the locks of a step, if they are granted after its caller has given up. `None`:
+    /// it asks for none.
+    pub(super) fn release_if_late(
+        &self,
+        shard: ShardId,
+        step: &Arc<Step>,
+    ) -> Option<OnWithdrawal<Stepped>> {
+        step.claims().next()?;
+        let (cleanup, step) = (Cleanup::new(self), step.clone());
+        Some(Box::new(move |answer| {
+            let cluster = cleanup.cluster().clone();
+            cleanup.run(async move {
+                if let Ok(Ok(Ok(answer))) = timeout(CLEANUP, answer).await
+                    && let Some(attempt) = Attempt::granted(shard, &step, &answer)
+                {
+                    world::mark!("txn: locks are granted after their request was given up");
+                    attempt.release(cluster).await;
+                }
+            });
+        }))
+    }
+}

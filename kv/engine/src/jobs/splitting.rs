@@ -1,0 +1,125 @@
+//! When a batch goes on without the jobs whose keys are blocked, and how those keep their places.
+//!
+//! Waiting costs the time of all jobs that could go on. Splitting costs log entries, and under
+//! overload batches would multiply. So the wait is measured in the time that a batch takes by
+//! itself, and it grows with the share of the jobs that need the blocked keys.
+
+use super::bundle::Bundle;
+use super::plan::Plan;
+use crate::cluster::{BlockedKeys, Cluster, PlaceRequest, Priority, QueuePlaces};
+use futures_util::future::join_all;
+use kv_wire::line::HOLD;
+use kv_wire::round::Fate;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use tokio::sync::oneshot;
+use world::clock::{Duration, sleep, timeout};
+use world::sync::{lock, spawn};
+
+/// A batch counts as taking at least this long: timers are too coarse for less.
+const SHORTEST_BATCH: Duration = Duration::from_millis(5);
+/// A batch waits for any key for as long as so many batches take. Those of other servers are ahead
+/// of it all the time.
+const BATCHES_AHEAD: u32 = 3;
+
+/// How long the last batch of a server has taken, without its time in lock queues.
+#[derive(Default)]
+pub(super) struct BatchTime(Mutex<Duration>);
+
+impl BatchTime {
+    pub(super) fn get(&self) -> Duration {
+        SHORTEST_BATCH.max(*lock(&self.0))
+    }
+
+    pub(super) fn set(&self, time: Duration) {
+        *lock(&self.0) = time;
+    }
+
+    /// How long a batch waits for keys that few of its jobs need.
+    pub(super) fn brief_wait(&self) -> Duration {
+        BATCHES_AHEAD * self.get()
+    }
+}
+
+/// Gives a job that needs a blocked key the fate of waiting for that key's group.
+pub(super) fn fate_at(blocked: &BlockedKeys) -> impl Fn(&Plan) -> Option<Fate> {
+    let each = blocked.iter();
+    let each = each.flat_map(|(shard, keys)| keys.iter().map(move |key| (key, *shard)));
+    let shards = BTreeMap::from_iter(each);
+    move |plan| {
+        let keys = plan.known_keys();
+        let shard = keys.iter().find_map(|key| shards.get(key));
+        shard.copied().map(Fate::Blocked)
+    }
+}
+
+/// How the jobs of a batch, and those that wait for the next one, divide at blocked keys.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Division {
+    /// The jobs that need a blocked key, or follow one that does.
+    blocked: u32,
+    free: u32,
+}
+
+impl Division {
+    pub(super) fn add(&mut self, bundle: &Bundle, fate: impl Fn(&Plan) -> Option<Fate>) {
+        let mut rest = bundle.clone();
+        rest.leave_out(fate);
+        let (all, free) = (bundle.open().count(), rest.open().count());
+        self.blocked += (all - free) as u32;
+        self.free += free as u32;
+    }
+
+    pub(super) fn has_blocked(self) -> bool {
+        self.blocked > 0
+    }
+
+    /// Whether the free jobs together have lost a brief wait for each blocked one.
+    pub(super) fn should_split(self, waited: Duration, brief_wait: Duration) -> bool {
+        waited * self.free >= brief_wait * self.blocked
+    }
+}
+
+/// Keeps the places of a batch at the blocked keys, for the jobs that it has left out. Those learn
+/// of that when it ends, which is when the result is dropped. They then have `handover` to take
+/// places of their own.
+pub(super) fn keep_places(
+    cluster: Cluster,
+    places: Arc<QueuePlaces>,
+    blocked: BlockedKeys,
+    priority: Priority,
+    handover: Duration,
+) -> oneshot::Sender<()> {
+    let (batch, ended) = oneshot::channel();
+    places.leave_except(&Vec::from_iter(blocked.keys().copied()));
+    places.pass_on(priority);
+    spawn(async move {
+        let narrow = |(shard, keys)| {
+            let request = PlaceRequest {
+                hold: Duration::ZERO,
+                ..PlaceRequest::new(keys)
+            };
+            places.poll(&cluster, shard, request)
+        };
+        let kept = async {
+            join_all(Vec::from_iter(blocked.into_iter().map(narrow))).await;
+            let _ = ended.await;
+            sleep(handover).await;
+        };
+        // The keys may be free by now, and must not wait for a batch that takes long.
+        let _ = timeout(HOLD, kept).await;
+    });
+    batch
+}
+
+#[test]
+fn the_wait_grows_with_the_share_of_the_blocked_jobs() {
+    let brief = Duration::from_millis(10);
+    let splits_after = |blocked, free| {
+        (1..100).find(|waits| Division { blocked, free }.should_split(brief * *waits, brief))
+    };
+    assert_eq!(splits_after(1, 500), Some(1));
+    assert_eq!(splits_after(4, 4), Some(1));
+    assert_eq!(splits_after(40, 4), Some(10));
+    assert_eq!(splits_after(1, 0), None);
+}

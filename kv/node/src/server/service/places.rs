@@ -1,0 +1,117 @@
+//! Requests that only wait in the [lock queue](kv_machine::line) of the leader.
+
+use super::KvService;
+use crate::server::served::Served;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_machine::line::{Intent, Wish};
+use kv_wire::api::Response;
+use kv_wire::line::{HOLD, NumberedQueue, Queue, Standing, Ticket, Wants};
+use kv_wire::slot;
+use kv_wire::step::{Obstacle, Stepped};
+use kv_wire::txn::check_keys;
+use std::time::Duration;
+use world::clock::now;
+
+/// Whether a poll must end although it is not its turn.
+fn is_news(standing: &Standing, is_patient: bool) -> bool {
+    match standing.lasting.is_empty() {
+        true => standing.is_overtaken,
+        false => !is_patient,
+    }
+}
+
+impl KvService {
+    /// The answer to a request for a place, if that gets none.
+    fn without_a_place(&self, keys: &[Bytes]) -> Option<Served> {
+        match check_keys(keys.iter()) {
+            Err(reason) => Some(self.too_large(reason)),
+            Ok(()) => (!self.replica.is_leader()).then(|| self.not_the_leader().into()),
+        }
+    }
+
+    /// See [`Call::Wait`](kv_wire::txn::Call::Wait). Only a caller that will lock has a name, and keeps its place.
+    pub(super) async fn wait(
+        &self,
+        shard: ShardId,
+        keys: Vec<Bytes>,
+        name: Option<u64>,
+        deadline: Duration,
+    ) -> Served {
+        if let Some(refusal) = self.without_a_place(&keys) {
+            return refusal;
+        }
+        let wish = Wish {
+            intent: name.map_or(Intent::Use, |_| Intent::Lock),
+            keys: keys.into_iter().collect(),
+            shards: [shard].into(),
+        };
+        let place = self.wakeup.lock_queue().queue(name, None, wish);
+        let answer = match place.turn(now() + deadline / 2).await {
+            true => Stepped::Done,
+            false => Stepped::Stopped(Obstacle::Locked(shard)),
+        };
+        if name.is_some() {
+            place.keep();
+        }
+        Response::Stepped(answer).into()
+    }
+
+    fn wish_of(&self, queue: Queue) -> Wish {
+        let shards = self.wakeup.shards();
+        let shard_of = |key: &Bytes| slot::shard(key, shards);
+        Wish {
+            intent: match queue.is_in_order {
+                true => Intent::LockNext,
+                false => Intent::LockAll,
+            },
+            shards: queue.keys.iter().map(shard_of).collect(),
+            keys: queue.keys.into_iter().collect(),
+        }
+    }
+
+    /// Answers the poll of a coordinator of 0.5.0.
+    pub(super) async fn poll_line(&self, queue: Queue, deadline: Duration) -> Served {
+        if let Some(refusal) = self.without_a_place(&queue.keys) {
+            return refusal;
+        }
+        let (Ticket { time, name }, is_patient) = (queue.ticket, queue.is_patient);
+        let (line, comes_back) = (self.wakeup.lock_queue(), !queue.keys.is_empty());
+        let place = line.queue(Some(name), Some(time), self.wish_of(queue));
+        let until = now() + HOLD.min(deadline / 2);
+        let standing = place.wait(until, |it| is_news(it, is_patient)).await;
+        if comes_back {
+            place.keep();
+        }
+        Response::Stepped(Stepped::Standing(standing.into())).into()
+    }
+
+    /// Takes, keeps or frees a place, and answers when there is news of it.
+    pub(super) async fn poll_line_numbered(
+        &self,
+        poll: NumberedQueue,
+        deadline: Duration,
+    ) -> Served {
+        if let Some(refusal) = self.without_a_place(&poll.queue.keys) {
+            return refusal;
+        }
+        let (ticket, is_patient, wants) = (poll.queue.ticket, poll.queue.is_patient, poll.wants);
+        let hold = Duration::from_millis(poll.hold_ms.into());
+        let (until, wish) = (
+            now() + hold.min(HOLD).min(deadline / 2),
+            self.wish_of(poll.queue),
+        );
+        let (line, keys) = (self.wakeup.lock_queue(), wish.keys.len());
+        let Some(place) = line.poll(ticket, poll.number, wish) else {
+            return Response::Stepped(Stepped::Waiting(Box::default(), Vec::new())).into();
+        };
+        let has_a_key = || wants == Wants::AnyKey && place.blocked().len() < keys;
+        let standing = (place.wait(until, |it| is_news(it, is_patient) || has_a_key())).await;
+        let blocked = match wants == Wants::Turn || standing.is_turn {
+            true => Vec::new(),
+            false => place.blocked(),
+        };
+        place.keep();
+        Response::Stepped(Stepped::Waiting(standing.into(), blocked)).into()
+    }
+}
