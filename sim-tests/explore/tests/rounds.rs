@@ -1,7 +1,7 @@
 //! Every state of receipts and of tickets within small bounds.
 
 use explore::search::Limits;
-use explore::transactions::tickets::Kind::{Attempt, Released, Round};
+use explore::transactions::tickets::Kind::{Attempt, InOrder, Released, Round};
 use explore::transactions::{receipts, tickets};
 use std::time::Duration;
 
@@ -29,8 +29,12 @@ fn four_rounds_run_the_same_jobs_while_their_home_moves() {
     exhaust_receipts(4, true);
 }
 
-fn exhaust_tickets(all: [(tickets::Kind, &'static [u32]); 3], losses: u8) {
-    let bound = tickets::Bound { all, losses };
+fn exhaust_tickets(all: [(tickets::Kind, &'static [u32]); 3], losses: u8, copies: u8) {
+    let bound = tickets::Bound {
+        all,
+        losses,
+        copies,
+    };
     let (report, orders) = tickets::explore(bound, LIMITS);
     println!("{bound:?}: {report}");
     assert!(report.exhausted, "{bound:?}: {report}");
@@ -39,10 +43,19 @@ fn exhaust_tickets(all: [(tickets::Kind, &'static [u32]); 3], losses: u8) {
 
 #[test]
 fn rounds_and_an_attempt_wait_in_two_lines_of_which_one_is_lost() {
-    exhaust_tickets([(Round, &[0, 1]), (Attempt, &[0, 1]), (Round, &[1])], 1);
+    exhaust_tickets([(Round, &[0, 1]), (Attempt, &[0, 1]), (Round, &[1])], 1, 0);
 }
 
 #[test]
 fn a_released_client_holds_a_key_while_it_waits_behind_rounds() {
-    exhaust_tickets([(Round, &[0, 1]), (Round, &[0, 1]), (Released, &[0, 1])], 0);
+    exhaust_tickets(
+        [(Round, &[0, 1]), (Round, &[0, 1]), (Released, &[0, 1])],
+        0,
+        0,
+    );
+}
+
+#[test]
+fn a_copy_of_a_poll_comes_late_beside_a_write_that_locks_in_order() {
+    exhaust_tickets([(Round, &[0, 1]), (Round, &[1]), (InOrder, &[0, 1])], 0, 1);
 }

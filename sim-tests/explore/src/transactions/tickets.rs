@@ -1,16 +1,18 @@
 //! Three transactions in the real lines of two groups, each of which has one key.
 //!
 //! No time passes, so nothing here is saved by a timeout. A turn may be outdated when its step
-//! comes, and a new leader may have an empty line. In every state:
+//! comes, a new leader may have an empty line, and a copy of a poll may come at any later time. In
+//! every state:
 //!
 //! - somebody can go on, unless all have committed;
 //! - nobody starts over more often than others have disturbed it;
-//! - one that holds no locks gets no key before an older one that has its place there.
+//! - one that holds no locks gets no key before an older one that has its place there;
+//! - one that has committed has no place.
 
 use super::groups::key;
 use crate::search::{self, Limits, Model, Report, Spent};
 use kv_client::txn::locking::{Locking, Next};
-use kv_client::txn::{Claim, TxnId};
+use kv_client::txn::{Claim, Ticket, TxnId};
 use kv_machine::line::{Intent, Places, Wish};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,6 +24,8 @@ pub enum Kind {
     Attempt,
     /// It waits in all lines first.
     Round,
+    /// It locks in order, as a large write does.
+    InOrder,
     /// It has no ticket, and locks in order.
     Released,
 }
@@ -33,6 +37,8 @@ pub struct Bound {
     pub all: [(Kind, &'static [u32]); 3],
     /// How often a line is lost.
     pub losses: u8,
+    /// How often the first poll of a transaction in a group arrives once more.
+    pub copies: u8,
 }
 
 /// Visits every state within a bound. Also returns the orders of commits that were reached.
@@ -53,6 +59,10 @@ struct Coordinator {
     /// Those whose keys it has yet to free.
     releases: BTreeSet<u32>,
     restarts: u8,
+    /// The number of its last poll that has changed a place.
+    requests: u32,
+    /// Its first poll in each group, while a copy of one may come.
+    first_polls: [Option<(u32, Intent)>; 2],
 }
 
 #[derive(Clone, Default, PartialEq, Hash)]
@@ -62,6 +72,7 @@ struct World {
     all: [Coordinator; 3],
     order: Vec<usize>,
     losses: u8,
+    copies_left: u8,
 }
 
 struct Tickets {
@@ -75,6 +86,12 @@ fn id(n: usize) -> TxnId {
         version: 0,
         secret: n as u64 + 1,
     }
+}
+
+fn ticket(n: usize) -> Ticket {
+    let name = id(n).secret;
+    let time = 100 * name;
+    Ticket { time, name }
 }
 
 fn wish(group: u32, intent: Intent) -> Wish {
@@ -93,19 +110,32 @@ impl World {
             &mut self.lines[group as usize],
             id(n).secret,
         );
-        let (intent, time) = match (kind, own.locking.is_in_order()) {
-            (Kind::Released, _) => (Intent::Lock, None),
-            (_, true) => (Intent::LockNext, Some(100 * name)),
-            (_, false) => (Intent::LockAll, Some(100 * name)),
+        let intent = match (kind, own.locking.is_in_order()) {
+            (Kind::Released, _) => Intent::Lock,
+            (_, true) => Intent::LockNext,
+            (_, false) => Intent::LockAll,
         };
-        let kept = line.named(name).map(|(place, _)| place);
-        let place = kept.unwrap_or_else(|| line.join(Some(name), time, wish(group, intent)));
+        let place = match line.named(name) {
+            Some((place, _)) => place,
+            None if kind == Kind::Released => line.join(Some(name), None, wish(group, intent)),
+            None => {
+                own.requests += 1;
+                if self.copies_left > 0 {
+                    own.first_polls[group as usize].get_or_insert((own.requests, intent));
+                }
+                let place = line.poll(ticket(n), own.requests, wish(group, intent));
+                place.expect("its newest poll gets a place")
+            }
+        };
         let standing = line.standing(place, Duration::ZERO).expect("its place");
         if standing.is_overtaken {
             own.turns.clear();
             own.locking.keep_order();
+            own.requests += 1;
             for line in &mut self.lines {
-                line.named(name).inspect(|(place, _)| line.leave(*place));
+                let mut nothing = wish(group, intent);
+                nothing.keys.clear();
+                line.poll(ticket(n), own.requests, nothing);
             }
         } else if standing.is_turn && own.turns.insert(group) && own.turns.len() == awaited.len() {
             own.turns.clear();
@@ -211,9 +241,10 @@ impl Model for Tickets {
             match kind {
                 Kind::Attempt => {}
                 Kind::Round => own.locking.refused(groups[0]),
-                Kind::Released => own.locking.keep_order(),
+                Kind::InOrder | Kind::Released => own.locking.keep_order(),
             }
         }
+        world.copies_left = self.bound.copies;
         world
     }
 
@@ -224,6 +255,24 @@ impl Model for Tickets {
             self.orders.insert(world.order.clone());
         } else if into.len() == before {
             into.push(Err("they wait for each other".into()));
+        }
+        let has_place = |n: &&usize| {
+            world
+                .lines
+                .iter()
+                .any(|it| it.named(id(**n).secret).is_some())
+        };
+        if let Some(n) = world.order.iter().find(has_place) {
+            into.push(Err(format!("a place outlives {n}")));
+        }
+        for (n, group) in (0..3).flat_map(|n| [(n, 0), (n, 1)]) {
+            let first = world.all[n].first_polls[group as usize];
+            if let Some((request, intent)) = first.filter(|_| world.copies_left > 0) {
+                let mut next = world.clone();
+                next.lines[group as usize].poll(ticket(n), request, wish(group, intent));
+                next.copies_left -= 1;
+                into.push(Ok(next));
+            }
         }
         for group in (0..2).filter(|_| world.losses < self.bound.losses) {
             let (mut next, mut line) = (world.clone(), Places::default());
