@@ -139,6 +139,7 @@ pub mod sink {
     use std::any::Any;
     use std::cell::{Cell, RefCell};
     use std::collections::BTreeMap;
+    use std::panic::Location;
 
     /// Keeps the trace of a run. It must not change the run.
     pub trait Recorder {
@@ -158,6 +159,8 @@ pub mod sink {
 
     type Looker = Box<dyn FnMut(&dyn Any)>;
 
+    type Polls = Box<dyn FnMut(&'static Location<'static>)>;
+
     type Sites = Box<dyn FnMut(&'static str) -> bool>;
 
     thread_local! {
@@ -165,6 +168,7 @@ pub mod sink {
         static RECORDER: Cell<Option<&'static dyn Recorder>> = const { Cell::new(None) };
         static SITES: RefCell<Option<Sites>> = const { RefCell::new(None) };
         static DRAWN: RefCell<BTreeMap<(&'static str, u64), bool>> = RefCell::default();
+        static POLLS: RefCell<Option<Polls>> = const { RefCell::new(None) };
         static TRIGGER: RefCell<Option<Trigger>> = const { RefCell::new(None) };
         static LISTENER: RefCell<Option<Listener>> = const { RefCell::new(None) };
         static MARKS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
@@ -178,6 +182,16 @@ pub mod sink {
     /// Sets (or removes) what is called at each mark, in the task that has reached it.
     pub fn at_marks(trigger: Option<Trigger>) {
         TRIGGER.set(trigger);
+    }
+
+    /// Sets (or removes) what is called whenever a task runs, with where that was
+    /// [spawned](crate::sync::spawn).
+    pub fn at_polls(polls: Option<Polls>) {
+        POLLS.set(polls);
+    }
+
+    pub(crate) fn polled(spawned_at: &'static Location<'static>) {
+        POLLS.with_borrow_mut(|polls| polls.as_mut().map(|polled| polled(spawned_at)));
     }
 
     /// Sets (or removes) what takes the values that are shown. With one, checks run too.

@@ -33,11 +33,25 @@ pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[track_caller]
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     let task: Boxed<'static, T> = Box::pin(task);
+    #[cfg(madsim)]
+    let task = observed(task, std::panic::Location::caller());
     #[cfg(not(madsim))]
     if let Some(main) = MAIN.with(|main| main.get().cloned()) {
         return main.spawn(task);
     }
     tokio::spawn(task)
+}
+
+/// Tells the simulation's harness whenever a task runs.
+#[cfg(madsim)]
+fn observed<T>(
+    mut task: Boxed<'static, T>,
+    spawned_at: &'static std::panic::Location<'static>,
+) -> impl Future<Output = T> {
+    poll_fn(move |cx| {
+        crate::observe::sink::polled(spawned_at);
+        task.as_mut().poll(cx)
+    })
 }
 
 /// For a future that waits long, in a task that is woken often: it is polled only when it has woken

@@ -15,7 +15,6 @@ use super::nodes::Key;
 use super::trace::now_us;
 use progress::Ahead;
 use std::cell::RefCell;
-use std::ops::Range;
 use std::time::Duration;
 use world::observe::sink::hits;
 
@@ -159,11 +158,6 @@ pub fn were_calm(groups: Groups, from: u64, to: u64) -> bool {
 /// Notes that a write of this machine fails for a fault site, or for lack of time.
 pub fn touch(machine: Key) {
     CONDITIONS.with_borrow_mut(|now| now.touches.push((now_us(), machine)));
-}
-
-/// Whether any machine was [touched](touch) within a time.
-pub fn was_any_touched(time: Range<u64>) -> bool {
-    CONDITIONS.with_borrow(|now| now.touches.iter().any(|(at, _)| time.contains(at)))
 }
 
 /// Whether this machine was [touched](touch) since a time.

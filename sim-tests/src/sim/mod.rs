@@ -10,6 +10,7 @@ pub mod autopilot;
 pub mod backups;
 mod bounds;
 pub mod bucket;
+pub mod busy_loops;
 pub mod campaign;
 pub mod conditions;
 pub mod crowd;

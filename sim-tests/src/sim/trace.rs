@@ -84,6 +84,7 @@ pub fn start() {
     LEFT_BEHIND.with(|l| l.borrow_mut().clear());
     sink::clear_marks();
     sink::at_marks(None);
+    sink::at_polls(None);
     sink::at_sites(None);
     sink::look(None);
     activity::start();

@@ -163,3 +163,28 @@ async fn a_clock_brings_a_deadline_forward_by_what_it_has_gained_meanwhile() {
     let early = clocks::earliest(now + 1_000_000, now + 2_000_000);
     assert!(early.abs_diff(now + 1_800_000) < 10, "{early} from {now}");
 }
+
+/// Lets a task repeat a step 30 000 times. If it `takes_time`, it waits after each hundred.
+async fn repeat_a_step(takes_time: bool) {
+    sim_tests::sim::busy_loops::install();
+    let steps = world::sync::spawn(async move {
+        for step in 0..30_000 {
+            match takes_time && step % 100 == 0 {
+                true => sleep(Duration::from_millis(1)).await,
+                false => tokio::task::yield_now().await,
+            }
+        }
+    });
+    steps.await.expect("it has not panicked");
+}
+
+#[simulated::test]
+#[should_panic(expected = "I66")]
+async fn i66_a_task_that_never_waits_is_a_busy_loop() {
+    repeat_a_step(false).await;
+}
+
+#[simulated::test]
+async fn i66_a_task_that_waits_now_and_then_is_none() {
+    repeat_a_step(true).await;
+}

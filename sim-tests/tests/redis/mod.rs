@@ -19,6 +19,8 @@ mod json;
 mod keyless;
 mod large;
 mod leader_runs;
+mod lock_owners;
+mod lock_queues;
 mod many_shards;
 mod moments;
 mod order;

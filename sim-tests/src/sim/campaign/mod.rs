@@ -169,6 +169,7 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     }
     observed.recorder.levels.follow();
     super::inside::install(options.skew_ms > 0);
+    super::busy_loops::install();
     view::install(cluster.nodes.clone());
     network::install();
     costs::install();
