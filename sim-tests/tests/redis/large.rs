@@ -1,5 +1,6 @@
 //! Writes that take many log entries, and what they cost.
 
+mod round_trips;
 mod shards;
 mod values;
 
