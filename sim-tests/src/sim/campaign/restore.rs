@@ -3,14 +3,13 @@
 
 use crate::sim::archives::Vault;
 use crate::sim::backups::Shelf;
-use crate::sim::crowd::ASIDE;
 use crate::sim::cuts::Cut;
 use crate::sim::{KvCluster, Recorder};
 use bytes::Bytes;
 use kv_admin::archive::ArchiveOptions;
 use kv_admin::backup::{BackupOptions, RestoreOptions, restore};
 use kv_machine::record::{Record, Value};
-use kv_redis::{Protocol, Reply, database};
+use kv_redis::{Kind, Protocol, Reply, database};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use world::random::random_u64;
@@ -46,7 +45,7 @@ pub(super) async fn is_exact(cluster: &KvCluster, recorder: &Recorder) {
     taken.unwrap_or_else(|error| panic!("I33: a backup of the healed cluster has failed: {error}"));
     let differing = again.largest_backup(|cut| difference(&kept, &contents(cut)));
     if let Some(difference) = differing.flatten() {
-        panic!("I33: a restore has made {difference:.900}");
+        panic!("I33: a restore has made {difference}");
     }
     world::mark!("campaign: a backup is restored");
 }
@@ -73,55 +72,106 @@ pub(super) async fn archive_goes_on(cluster: &KvCluster, vault: &Vault) {
     verified.unwrap_or_else(|error| panic!("I61: the archive is not intact: {error}"));
 }
 
-/// The keys of a backup, with what `DUMP` makes of a collection in place of its head. A head has
-/// few elements, and also counts pages that are cut off and yet to be freed.
-fn contents(cut: &Cut) -> BTreeMap<Bytes, Record> {
-    let (mut keys, mut collections) = (cut.keys.clone(), cut.collections.clone());
-    for (key, record) in &mut keys {
-        if let Value::Head(_, head) = &mut record.value
-            && database::of(key) != ASIDE[3]
-        {
-            match collections.run(&["dump".into(), key.clone()], Protocol::V2) {
-                Reply::Bulk(payload) => *head = payload,
-                other => panic!("I33: a backup has {other:?} for {key:?}"),
-            }
-        }
-    }
-    keys
+/// A key, or a key with one of its fields. Each field of a hash may expire by itself.
+type Name = (Bytes, Option<Bytes>);
+
+/// What a backup has under a [`Name`].
+#[derive(Clone, Debug, PartialEq)]
+struct Content {
+    value: Value,
+    key_expires: bool,
+    field_expires: bool,
 }
 
-/// The first key that is not as it was. What has a deadline may be gone, and so may the fields in
-/// the database that the crowd has for them.
-fn difference(kept: &BTreeMap<Bytes, Record>, found: &BTreeMap<Bytes, Record>) -> Option<String> {
-    let mut keys = kept.keys().chain(found.keys());
-    let key = keys.find(|key| {
-        let is_judged = database::of(key) < database::COUNT && database::of(key) != ASIDE[3];
-        is_judged
-            && match (kept.get(*key), found.get(*key)) {
-                (Some(old), Some(new)) => {
-                    old.value != new.value || old.expiry.is_some() != new.expiry.is_some()
+/// The keys of a backup, with the fields of a hash and what `DUMP` makes of any other collection. A
+/// head has few elements, and also counts pages that are cut off and yet to be freed.
+fn contents(cut: &Cut) -> BTreeMap<Name, Content> {
+    let (mut all, mut collections) = (BTreeMap::new(), cut.collections.clone());
+    let of_clients = |(key, _): &(&Bytes, &Record)| database::of(key) < database::COUNT;
+    for (key, record) in cut.keys.iter().filter(of_clients) {
+        let mut add = |field, value, field_expires| {
+            let content = Content {
+                value,
+                key_expires: record.expiry.is_some(),
+                field_expires,
+            };
+            all.insert((key.clone(), field), content);
+        };
+        let mut run = |command: &'static str, rest: &[Bytes]| {
+            let words = [&[command.into(), key.clone()], rest].concat();
+            collections.run(&words, Protocol::V2)
+        };
+        match record.value {
+            Value::Head(Kind::Hash, _) => {
+                for pair in strings(&run("hgetall", &[])).chunks(2) {
+                    let left = run("hpttl", &["fields".into(), "1".into(), pair[0].clone()]);
+                    let expires = left != Reply::Array(vec![Reply::Integer(-1)]);
+                    add(
+                        Some(pair[0].clone()),
+                        Value::String(pair[1].clone()),
+                        expires,
+                    );
                 }
-                (Some(old), None) => old.expiry.is_none(),
-                (None, _) => true,
             }
+            Value::Head(kind, _) => match run("dump", &[]) {
+                Reply::Bulk(payload) => add(None, Value::Head(kind, payload), false),
+                other => panic!("I33: a backup has {other:?} for {key:?}"),
+            },
+            _ => add(None, record.value.clone(), false),
+        }
+    }
+    all
+}
+
+/// The fields and values in the reply to `HGETALL`.
+fn strings(reply: &Reply) -> Vec<Bytes> {
+    match reply {
+        Reply::Bulk(text) => vec![text.clone()],
+        Reply::Array(all) => all.iter().flat_map(strings).collect(),
+        Reply::Map(all) => all
+            .iter()
+            .flat_map(|(a, b)| [a, b])
+            .flat_map(strings)
+            .collect(),
+        other => panic!("I33: a backup has {other:?} in a hash"),
+    }
+}
+
+/// The first key or field that is not as it was. What has a deadline may be gone.
+fn difference(kept: &BTreeMap<Name, Content>, found: &BTreeMap<Name, Content>) -> Option<String> {
+    let mut names = kept.keys().chain(found.keys());
+    let name = names.find(|name| match (kept.get(*name), found.get(*name)) {
+        (Some(old), None) => !old.key_expires && !old.field_expires,
+        (old, new) => old != new,
     })?;
-    Some(format!("{:.400?} of {:?}", found.get(key), kept.get(key)))
+    let [old, new] = [kept, found].map(|all| format!("{:?}", all.get(name)));
+    Some(format!("{new:.400} of {name:?}, which was {old:.400}"))
 }
 
 #[test]
-fn a_key_that_is_lost_changed_or_new_is_noticed() {
-    let keys = |all: &[(&'static str, &'static str)]| {
-        let record = |(key, value): &(&'static str, &'static str)| Record {
-            key: (*key).into(),
-            version: 1,
-            expiry: None,
-            value: Value::String((*value).into()),
+fn a_key_or_a_field_that_is_lost_changed_or_new_is_noticed() {
+    let fields = |all: &[(&'static str, &'static str, bool)]| {
+        let one = |(field, value, field_expires): &(&'static str, &'static str, bool)| {
+            let content = Content {
+                value: Value::String((*value).into()),
+                key_expires: false,
+                field_expires: *field_expires,
+            };
+            (("key".into(), Some((*field).into())), content)
         };
-        BTreeMap::from_iter(all.iter().map(record).map(|one| (one.key.clone(), one)))
+        BTreeMap::from_iter(all.iter().map(one))
     };
-    let kept = keys(&[("a", "1")]);
+    let (lasting, expiring) = (("a", "1", false), ("b", "2", true));
+    let kept = fields(&[lasting, expiring]);
     assert_eq!(difference(&kept, &kept), None);
-    for wrong in [&[][..], &[("a", "2")], &[("a", "1"), ("b", "1")]] {
-        assert!(difference(&kept, &keys(wrong)).is_some(), "{wrong:?}");
+    assert_eq!(difference(&kept, &fields(&[lasting])), None);
+    for wrong in [
+        &[expiring][..],
+        &[("a", "2", false)],
+        &[("a", "1", true)],
+        &[lasting, ("b", "2", false)],
+        &[lasting, ("c", "1", true)],
+    ] {
+        assert!(difference(&kept, &fields(wrong)).is_some(), "{wrong:?}");
     }
 }

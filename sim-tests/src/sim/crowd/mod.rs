@@ -38,7 +38,7 @@ mod words;
 
 use crate::sim::nodes::Launch;
 pub use round::{Doubts, Rounds};
-pub use scene::{ASIDE, LAST_DATABASE};
+pub use scene::LAST_DATABASE;
 
 use super::conditions::{AFTER_SILENCE, was_calm};
 use super::faults::between;
