@@ -6,7 +6,9 @@ use super::round::PREFIX;
 use super::scene::{Scene, User};
 use crate::history::End;
 use crate::sim::RedisPort;
-use crate::sim::conditions::{AFTER_SILENCE, Groups, Since, Wait, has_overflowed, was_calm};
+use crate::sim::conditions::{
+    AFTER_SILENCE, Groups, Since, Wait, has_overflowed, was_calm, was_touched,
+};
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
 use kv_redis::{Reply, glob};
@@ -22,7 +24,7 @@ use world::random::random_u64;
 const ALL: &str = include_str!("dialogues.txt");
 /// The sign of a reply that must come in the end.
 const SOON: &str = " =~ ";
-/// The sign of a reply that describes the health of the cluster.
+/// The sign of a reply that describes the health of the cluster, or writes that may fail unseen.
 const IN_CALM: &str = " =? ";
 /// What a subscriber and a cache are told when a group had no room for their events.
 const LOSSES: [&str; 2] = ["has dropped messages", FORGET_ALL];
@@ -97,6 +99,8 @@ fn said(reply: &Reply) -> String {
 /// The connections of a dialogue, by their names.
 struct Talk<'a> {
     scene: &'a Scene,
+    /// What `#` stands for.
+    prefix: String,
     begun: u64,
     lines: BTreeMap<char, Line>,
     flushes: [Since; FLUSHES.len()],
@@ -106,10 +110,11 @@ struct Talk<'a> {
 
 /// Holds a dialogue until it ends, or until a command fails.
 async fn hold(scene: &Scene, dialogue: &str, name: &str) -> Result<(), End> {
-    let dialogue = dialogue.replace('#', &format!("{PREFIX}-{name}-"));
-    let dialogue = dialogue.replace('§', name);
+    let prefix = format!("{PREFIX}-{name}-");
+    let dialogue = dialogue.replace('#', &prefix).replace('§', name);
     let mut talk = Talk {
         scene,
+        prefix,
         begun: now_us(),
         lines: BTreeMap::new(),
         flushes: FLUSHES.map(Since::now),
@@ -166,11 +171,13 @@ impl Talk<'_> {
                 self.noted = reply;
                 return Ok(());
             } else if glob::matches(due.as_bytes(), reply.as_bytes(), false)
-                || sign == IN_CALM && !was_calm(self.begun, now_us())
+                || sign == IN_CALM && !self.was_calm(who)
             {
                 return Ok(());
             }
-            let story = || format!("I60: `{step}` is answered {reply:.900}");
+            let prefix = self.prefix.clone();
+            let story =
+                || format!("I60: on the keys {prefix:?}, `{step}` is answered {reply:.900}");
             if sign != SOON {
                 // A server that stops, or is cut off, closes its idle connections first.
                 self.stay_open(AFTER_SILENCE).await?;
@@ -185,6 +192,11 @@ impl Talk<'_> {
                 self.stay_open(between(1, 30)).await?;
             }
         }
+    }
+
+    /// Whether no command of a connection may have failed since the dialogue has begun.
+    fn was_calm(&self, who: char) -> bool {
+        was_calm(self.begun, now_us()) && !was_touched(self.lines[&who].machine, self.begun)
     }
 
     fn line(&mut self, who: char) -> &mut Line {
