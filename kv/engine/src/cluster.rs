@@ -32,13 +32,13 @@ pub use line::{Seat, Waits};
 pub use locked::Locked;
 pub use patience::LONG_RUN;
 pub(crate) use places::{PlaceRequest, QueuePlaces};
-pub use priority::Priority;
 pub use reader::{Pulled, Reader};
 pub use unlocked::Fits;
 
 use crate::answer::RouteError;
 use crate::failure::Failure;
 use crate::local::LocalServer;
+use crate::priority::{Priority, TicketClock};
 use crate::router::Router;
 use crate::stream::{Parcels, Revocable};
 use crate::writers::Writers;
@@ -106,7 +106,7 @@ struct Inner {
     /// They have sessions of their own, so they never queue behind a write.
     steps: Writers<Revocable>,
     jobs: Writers<Parcels>,
-    tickets: priority::TicketClock,
+    tickets: TicketClock,
     cleanups: OnceLock<cleanup::Inbox>,
     /// Bytes of long values that transactions may have fetched together.
     values: Arc<Semaphore>,
@@ -140,7 +140,7 @@ impl Cluster {
             writers: Writers::new(router.clone()),
             steps: Writers::new(router.clone()),
             jobs: Writers::new(router.clone()),
-            tickets: priority::TicketClock::new(),
+            tickets: TicketClock::new(),
             cleanups: OnceLock::new(),
             values: Semaphore::new(MAX_FOUND_BYTES).into(),
             threads: Semaphore::new(compute::THREADS).into(),

@@ -27,6 +27,7 @@ mod jobs;
 pub mod local;
 pub mod locking;
 pub mod older;
+mod priority;
 mod room;
 pub mod route;
 mod router;
@@ -37,8 +38,8 @@ pub mod write_handle;
 mod writers;
 
 pub use cluster::{
-    Attempt, Cluster, Computation, Fanout, Fits, LONG_RUN, Locked, Options, Priority, Pulled,
-    Reader, Seat, Settings, Waits,
+    Attempt, Cluster, Computation, Fanout, Fits, LONG_RUN, Locked, Options, Pulled, Reader, Seat,
+    Settings, Waits,
 };
 pub use engine::{
     Burst, Caller, Came, Context, Doubts, Engine, Joined, Port, Programs, Read, Reads, Results,
@@ -47,5 +48,6 @@ pub use engine::{
 pub use failure::Failure;
 pub use job::{Allowance, Done, Job, Plain};
 pub use jobs::HomeQueue;
+pub use priority::Priority;
 pub use room::{Room, pool};
 pub use router::Novelty;

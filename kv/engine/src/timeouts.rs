@@ -9,7 +9,7 @@
 //!   the same place again. For other places they have the spare time.
 //! - Once the spare time has run out too, they wait for nothing.
 
-use crate::cluster::{Cluster, Priority};
+use crate::priority::Priority;
 use ctrler_client::config::{GroupId, ShardId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -134,15 +134,6 @@ impl CommandTime {
             CommandTime::Begun(timeouts, _) => timeouts.timeout,
             CommandTime::PerStep(timeout) => *timeout,
             CommandTime::Until(end, _) => end.saturating_duration_since(now()),
-        }
-    }
-
-    /// The priority of the command in the lock queues of a cluster.
-    pub(crate) fn priority(&self, cluster: &Cluster) -> Priority {
-        match self {
-            CommandTime::Begun(_, begun) => cluster.priority_at(*begun),
-            CommandTime::PerStep(_) => cluster.priority(),
-            CommandTime::Until(_, priority) => *priority,
         }
     }
 

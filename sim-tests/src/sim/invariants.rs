@@ -114,8 +114,8 @@
 //!   as due. Checked by `campaign::indexes`, at the end.
 //! - I64: without a fault, no lock and no place in a lock queue outlives its owner. Checked by
 //!   `inside`, at every entry and whenever a place lapses.
-//! - I65: no later transaction overtakes one that waits for a key, unless it holds locks. Checked by
-//!   `inside`, whenever a leader lets a step lock keys.
+//! - I65: no later transaction overtakes one that waits for a key, unless it holds locks. Checked
+//!   by `inside`, whenever a leader lets a step lock keys.
 //! - I66: no process retries in a busy loop. Checked by [`super::busy_loops`], as tasks run.
 //!
 //! Every violation's message begins with the invariant's number and a colon.

@@ -1,10 +1,11 @@
-//! Ties locks to the life of their coordinator, so that the leaders' timeouts are only for dead ones.
+//! Ties locks to the life of their coordinator. The leaders' timeouts are only for dead ones.
 //!
-//! | the coordinator ends an attempt, or is dropped | what follows |
-//! |---|---|
-//! | with locks that it has heard of | they are released |
-//! | with a request for locks unanswered | the session settles its number; a grant is released |
-//! | with its commit unanswered | the record is aborted if it is open; if it is gone then, the locks are released |
+//! When a coordinator ends an attempt, or is dropped:
+//!
+//! - The locks that it has heard of are released.
+//! - If a request for locks is unanswered, the session settles its number, and a grant is released.
+//! - If its commit is unanswered, the record is aborted if it is open. If the record is gone then,
+//!   the locks are released.
 
 use super::Cluster;
 use super::cleanup::Cleanup;
@@ -152,8 +153,8 @@ async fn is_over_after_abort(cluster: &Cluster, id: TxnId) -> bool {
 }
 
 impl Cluster {
-    /// What releases the locks of a step, if they are granted after its caller has given up. `None`:
-    /// it asks for none.
+    /// What releases the locks of a step, if they are granted after its caller has given up.
+    /// `None`: it asks for none.
     pub(super) fn release_if_late(
         &self,
         shard: ShardId,

@@ -26,7 +26,8 @@ pub enum Waits {
     /// It ends with [`Stop::Locked`](crate::route::Stop::Locked).
     Never,
     /// It is a batch of jobs, and waits for its turn before it asks for any lock. If some of them
-    /// need not wait as long as others, it ends with [`Stop::Blocked`](crate::route::Stop::Blocked).
+    /// need not wait as long as others, it ends with
+    /// [`Stop::Blocked`](crate::route::Stop::Blocked).
     AsRound(Arc<Seat>),
 }
 

@@ -1,9 +1,10 @@
 //! Ties places in [lock queues](kv_wire::line) to the life of their owner.
 
+use super::Cluster;
 use super::cleanup::Cleanup;
 use super::looks::unexpected;
-use super::{Cluster, Priority};
 use crate::failure::Failure;
+use crate::priority::Priority;
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use kv_wire::line::{HOLD, NumberedQueue, Queue, Standing, Ticket, Wants};
@@ -48,7 +49,7 @@ pub(crate) struct PlaceStatus {
     pub(crate) blocked: Vec<Bytes>,
 }
 
-/// The places of one transaction, at most one in each group. They are given up when this is dropped.
+/// The places of one transaction, at most one in each group. Dropping this gives them up.
 pub(crate) struct QueuePlaces {
     cleanup: Cleanup,
     name: u64,

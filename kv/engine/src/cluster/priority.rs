@@ -1,53 +1,9 @@
-//! The priority of a command in all lock queues: the moment at which it has begun.
-//!
-//! A process keeps priorities by its own monotonic clock. Between processes they travel as ages, or
-//! as the times of [tickets](kv_wire::line::Ticket). Those are on a hybrid logical clock, which runs
-//! at the rate of the monotonic one and is never behind the time of day or a ticket that was heard.
-//! So a server whose time of day is wrong neither starves nor starves the others.
+//! How the calls of a command get its [`Priority`].
 
 use super::Cluster;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
-use world::clock::{Instant, now, unix_ms};
-
-/// When a command has begun, in microseconds since its [`Cluster`] was made. The lower goes first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Priority(i64);
-
-pub(super) struct TicketClock {
-    origin: Instant,
-    /// The time of a ticket that was drawn at `origin`. It only rises.
-    offset: AtomicI64,
-}
-
-fn signed(micros: impl TryInto<i64>) -> i64 {
-    micros.try_into().unwrap_or(i64::MAX)
-}
-
-impl TicketClock {
-    pub(super) fn new() -> TicketClock {
-        TicketClock {
-            origin: now(),
-            offset: AtomicI64::default(),
-        }
-    }
-
-    fn at(&self, moment: Instant) -> Priority {
-        let since = moment.saturating_duration_since(self.origin);
-        Priority(signed(since.as_micros()))
-    }
-
-    /// Puts every command that begins from now on behind a ticket with this time.
-    pub(super) fn hear(&self, time: u64) {
-        let offset = signed(time).saturating_add(1) - self.at(now()).0;
-        self.offset.fetch_max(offset, Relaxed);
-    }
-
-    fn time_of(&self, priority: Priority) -> u64 {
-        self.hear(1000 * unix_ms().max(0) as u64);
-        let time = self.offset.load(Relaxed).saturating_add(priority.0);
-        time.max(0) as u64
-    }
-}
+use crate::priority::Priority;
+use crate::timeouts::CommandTime;
+use world::clock::{Instant, now};
 
 impl Cluster {
     /// The priority of the command that this clone works for, or else of one that begins now.
@@ -68,42 +24,31 @@ impl Cluster {
         self.with_priority(self.priority())
     }
 
-    pub(crate) fn priority_at(&self, began: Instant) -> Priority {
+    /// The priority of the command that has this time.
+    pub(crate) fn priority_of(&self, time: &CommandTime) -> Priority {
+        match time {
+            CommandTime::Begun(_, begun) => self.priority_at(*begun),
+            CommandTime::PerStep(_) => self.priority(),
+            CommandTime::Until(_, priority) => *priority,
+        }
+    }
+
+    fn priority_at(&self, began: Instant) -> Priority {
         self.inner.tickets.at(began)
     }
 
     /// The microseconds since a command has begun.
     pub(crate) fn age_of(&self, priority: Priority) -> u64 {
-        self.priority_at(now()).0.saturating_sub(priority.0).max(0) as u64
+        priority.age(self.priority_at(now()))
     }
 
     /// The priority of another server's command, which has begun so many microseconds ago.
     pub(crate) fn priority_by_age(&self, age: u64) -> Priority {
-        Priority(self.priority_at(now()).0 - signed(age))
+        self.priority_at(now()).earlier_by(age)
     }
 
     /// The [time](kv_wire::line::Ticket::time) of the tickets of a command.
     pub(crate) fn ticket_time(&self, priority: Priority) -> u64 {
         self.inner.tickets.time_of(priority)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use world::clock::{Duration, sleep};
-    use world::testing::block_on_test;
-
-    #[test]
-    fn a_ticket_from_a_fast_clock_is_ahead_of_later_commands_only() {
-        block_on_test(async {
-            let clock = TicketClock::new();
-            let early = clock.at(now());
-            sleep(Duration::from_millis(5)).await;
-            let foreign = clock.time_of(clock.at(now())) + 60_000_000;
-            clock.hear(foreign);
-            let late = clock.at(now());
-            assert!(clock.time_of(early) < foreign && foreign < clock.time_of(late));
-        });
     }
 }

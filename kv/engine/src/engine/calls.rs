@@ -52,7 +52,7 @@ impl Context<'_> {
         call: impl FnOnce(Cluster) -> F,
     ) -> Result<T, Failure> {
         let (allowed, cluster) = (self.allow(place)?, &self.engine.cluster);
-        let priority = self.caller.time.priority(cluster);
+        let priority = cluster.priority_of(&self.caller.time);
         let cluster = cluster.with_timeout(allowed.left()).with_priority(priority);
         let result = call(cluster).await;
         result.inspect_err(|failure| {

@@ -6,8 +6,9 @@
 
 use super::plan::Load;
 use super::queue::{Rounds, Track, Waiting};
-use crate::cluster::{PlaceRequest, Priority, QueuePlaces};
+use crate::cluster::{PlaceRequest, QueuePlaces};
 use crate::failure::Failure;
+use crate::priority::Priority;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_wire::capacity::MAX_KEYS;

@@ -1,8 +1,9 @@
 //! The jobs of one request, and how a round runs those of many on one copy. Pure.
 
 use super::plan::Plan;
-use crate::cluster::{Priority, channels};
+use crate::cluster::channels;
 use crate::job::Allowance;
+use crate::priority::Priority;
 use kv_thresholds::Threshold;
 use kv_wire::api::Outcome;
 use kv_wire::execute::reply_bytes;

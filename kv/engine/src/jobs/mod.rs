@@ -21,10 +21,11 @@ pub use home::HomeQueue;
 pub(crate) use notes::Attempt;
 pub(crate) use transact::computed;
 
-use crate::cluster::{Cluster, Priority, Waits};
+use crate::cluster::{Cluster, Waits};
 use crate::drive::{Task, drive};
 use crate::failure::Failure;
 use crate::job::Job;
+use crate::priority::Priority;
 use crate::route::{Kind, Route, Shape, Span, Stop, View};
 use crate::router::Novelty;
 use crate::shared::{Entries, Queries};

@@ -6,7 +6,8 @@
 
 use super::bundle::Bundle;
 use super::plan::Plan;
-use crate::cluster::{BlockedKeys, Cluster, PlaceRequest, Priority, QueuePlaces};
+use crate::cluster::{BlockedKeys, Cluster, PlaceRequest, QueuePlaces};
+use crate::priority::Priority;
 use futures_util::future::join_all;
 use kv_wire::line::HOLD;
 use kv_wire::round::Fate;

@@ -1,9 +1,10 @@
 //! The two ways in which jobs take effect: at their leader and in one entry, or under locks.
 
 use super::plan::{Learned, Plan};
-use crate::cluster::{Cluster, Computation, LONG_RUN, Options, Priority, Waits};
+use crate::cluster::{Cluster, Computation, LONG_RUN, Options, Waits};
 use crate::failure::Failure;
 use crate::job::Allowance;
+use crate::priority::Priority;
 use crate::route::{Kind, Stop};
 use crate::router::Novelty;
 use crate::shared::{Entries, Queries, To, request};

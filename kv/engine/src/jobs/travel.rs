@@ -4,9 +4,10 @@
 //! number until its receipt comes, and only then may a job that was not carried out get another.
 
 use super::plan::{Load, Plan};
-use crate::cluster::{Cluster, Priority};
+use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::gather::{Carrier, Gatherer};
+use crate::priority::Priority;
 use crate::shared::PATIENT;
 use crate::stream::Parcels;
 use crate::timeouts::LEAST_TIME;

@@ -7,7 +7,8 @@
 mod places;
 mod requests;
 
-pub use places::{Intent, LASTING, Name, Number, Places, Wish};
+pub use places::{Intent, LASTING, Number, Places, Wish};
+pub use requests::Name;
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;

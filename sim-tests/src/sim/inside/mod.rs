@@ -2,7 +2,8 @@
 //!
 //! With it installed, every `world::check!` runs (I55), `locks` keeps a ledger of all transactions
 //! (I56), and `copies` reads the rows of a member when a shard is frozen or has arrived (I57), and
-//! when its machine was built anew (I14). `owners` and `queues` judge the waiting for locks (I64, I65).
+//! when its machine was built anew (I14). `owners` and `queues` judge the waiting for locks
+//! (I64, I65).
 //!
 //! An entry counts when the first member of its group has applied it.
 

@@ -1,6 +1,6 @@
 //! Who is ahead of whom at the locked keys of a group. Pure: the caller says what time it is.
 
-use super::requests::LastRequests;
+use super::requests::{LastRequests, Name};
 use crate::formats::locked::Lists;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -35,9 +35,6 @@ impl Intent {
         matches!(self, Intent::LockNext | Intent::Lock)
     }
 }
-
-/// The secret of a transaction, by which it finds its place again.
-pub type Name = u64;
 
 /// A place: its ticket, and the number of its arrival.
 pub type Number = (Ticket, u64);

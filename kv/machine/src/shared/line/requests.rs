@@ -1,8 +1,10 @@
 //! The number of the last request under each name in a lock queue, also after its place is gone.
 
-use super::places::Name;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+
+/// The secret of a transaction, by which it finds its place again.
+pub type Name = u64;
 
 /// A name is forgotten after at least this many others. A request that is later than that gets a
 /// place, which lapses.

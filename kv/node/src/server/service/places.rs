@@ -30,7 +30,8 @@ impl KvService {
         }
     }
 
-    /// See [`Call::Wait`](kv_wire::txn::Call::Wait). Only a caller that will lock has a name, and keeps its place.
+    /// See [`Call::Wait`](kv_wire::txn::Call::Wait). Only a caller that will lock has a name, and
+    /// keeps its place.
     pub(super) async fn wait(
         &self,
         shard: ShardId,
