@@ -34,7 +34,7 @@ pub enum Waits {
 /// Keys at which a batch cannot get its turn, under a shard of each of their groups.
 pub(crate) type BlockedKeys = BTreeMap<ShardId, Vec<Bytes>>;
 
-/// Whether a batch that has waited so long is to go on without the jobs that need blocked keys.
+/// Whether a batch that has stalled so long is to go on without the jobs that need blocked keys.
 pub(crate) type SplitRule = dyn Fn(&BlockedKeys, Duration) -> bool + Send + Sync;
 
 /// A round in the lines.
@@ -43,7 +43,9 @@ pub struct Seat {
     /// The shard that must have its record. If it needs a lower one, it ends with
     /// [`Stop::Split`](crate::route::Stop::Split).
     pub(crate) home: Option<ShardId>,
-    /// How long it waits before it first asks `should_split`.
+    /// How long it waits before it asks which of its keys are blocked.
+    pub(crate) first_wait: Duration,
+    /// How long it must have stalled before it asks `should_split`.
     pub(crate) brief_wait: Duration,
     pub(crate) should_split: Box<SplitRule>,
     pub(crate) heard: Mutex<Heard>,
@@ -56,9 +58,35 @@ pub(crate) struct Heard {
     pub(crate) met: Option<ShardId>,
     /// The time that it has spent in lock queues.
     pub(crate) waited: Duration,
+    pub(crate) stall: Option<Stall>,
     pub(crate) blocked: BlockedKeys,
     /// The whole group of the blocked keys is silent.
     pub(crate) is_silent: bool,
+}
+
+/// The time for which a batch has waited without getting any further key. A queue that moves frees
+/// its keys one after the other, and is worth waiting for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stall {
+    blocked_keys: usize,
+    /// [`Heard::waited`] when it began.
+    since: Duration,
+}
+
+impl Heard {
+    /// Takes in how many keys a poll has found blocked.
+    pub(super) fn note_blocked(&mut self, blocked_keys: usize) {
+        let goes_on = self.stall.filter(|it| blocked_keys >= it.blocked_keys);
+        self.stall = goes_on.or(Some(Stall {
+            blocked_keys,
+            since: self.waited,
+        }));
+    }
+
+    /// `None`: no poll has found a key blocked yet.
+    pub(super) fn stalled(&self) -> Option<Duration> {
+        self.stall.map(|stall| self.waited - stall.since)
+    }
 }
 
 pub(super) fn still_locked(shard: ShardId) -> Failure {
@@ -140,5 +168,16 @@ impl Cluster {
                 }
             }
         })
+    }
+}
+
+#[test]
+fn a_stall_begins_anew_when_a_further_key_is_free() {
+    let mut heard = Heard::default();
+    assert_eq!(heard.stalled(), None);
+    for (blocked_keys, stalled_ms) in [(9, 0), (9, 10), (5, 0), (6, 10), (5, 20), (4, 0)] {
+        heard.waited += Duration::from_millis(10);
+        heard.note_blocked(blocked_keys);
+        assert_eq!(heard.stalled(), Some(Duration::from_millis(stalled_ms)));
     }
 }

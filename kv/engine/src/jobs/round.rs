@@ -176,7 +176,7 @@ impl Round<'_> {
                 reports => {
                     if reports.is_ok() && self.is_light() {
                         let time = began.elapsed().saturating_sub(heard.waited);
-                        self.rounds.batch_time.set(time);
+                        self.rounds.batch_time.note(time);
                     }
                     return reports;
                 }
@@ -202,7 +202,7 @@ impl Round<'_> {
         };
         let (rounds, track) = (self.rounds.clone(), self.track.clone());
         let (bundles, brief_wait) = (self.bundles(), rounds.batch_time.brief_wait());
-        let should_split = move |blocked: &BlockedKeys, waited| {
+        let should_split = move |blocked: &BlockedKeys, stalled| {
             let (fate, mut jobs) = (fate_at(blocked), Division::default());
             bundles.iter().for_each(|bundle| jobs.add(bundle, &fate));
             let has_blocked = jobs.has_blocked();
@@ -212,11 +212,12 @@ impl Round<'_> {
                     next.iter().for_each(|one| jobs.add(&one.bundle, &fate));
                 });
             }
-            has_blocked && jobs.should_split(waited, brief_wait)
+            has_blocked && jobs.should_split(stalled, brief_wait)
         };
         Seat {
             places: places.into(),
             home: home.map(|home| home.shard),
+            first_wait: self.rounds.batch_time.get(),
             brief_wait,
             should_split: Box::new(should_split),
             heard: Default::default(),

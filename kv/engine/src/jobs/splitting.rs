@@ -1,8 +1,9 @@
 //! When a batch goes on without the jobs whose keys are blocked, and how those keep their places.
 //!
 //! Waiting costs the time of all jobs that could go on. Splitting costs log entries, and under
-//! overload batches would multiply. So the wait is measured in the time that a batch takes by
-//! itself, and it grows with the share of the jobs that need the blocked keys.
+//! overload batches would multiply. So only a stall counts, in which no further key becomes free.
+//! It is measured in the time that a batch takes by itself, and may be longer the more of the jobs
+//! need the blocked keys.
 
 use super::bundle::Bundle;
 use super::plan::Plan;
@@ -19,11 +20,11 @@ use world::sync::{lock, spawn};
 
 /// A batch counts as taking at least this long: timers are too coarse for less.
 const SHORTEST_BATCH: Duration = Duration::from_millis(5);
-/// A batch waits for any key for as long as so many batches take. Those of other servers are ahead
-/// of it all the time.
+/// A batch may stall for as long as so many batches take. Those of other servers are ahead of it
+/// all the time.
 const BATCHES_AHEAD: u32 = 3;
 
-/// How long the last batch of a server has taken, without its time in lock queues.
+/// How long the last batches of a server have taken, without their time in lock queues.
 #[derive(Default)]
 pub(super) struct BatchTime(Mutex<Duration>);
 
@@ -32,8 +33,10 @@ impl BatchTime {
         SHORTEST_BATCH.max(*lock(&self.0))
     }
 
-    pub(super) fn set(&self, time: Duration) {
-        *lock(&self.0) = time;
+    /// Takes in the time of a batch. It falls slowly, since small batches come between large ones.
+    pub(super) fn note(&self, time: Duration) {
+        let mut own = lock(&self.0);
+        *own = time.max(*own * 7 / 8);
     }
 
     /// How long a batch waits for keys that few of its jobs need.
@@ -76,8 +79,8 @@ impl Division {
     }
 
     /// Whether the free jobs together have lost a brief wait for each blocked one.
-    pub(super) fn should_split(self, waited: Duration, brief_wait: Duration) -> bool {
-        waited * self.free >= brief_wait * self.blocked
+    pub(super) fn should_split(self, stalled: Duration, brief_wait: Duration) -> bool {
+        stalled * self.free >= brief_wait * self.blocked
     }
 }
 

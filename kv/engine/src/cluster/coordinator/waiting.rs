@@ -12,7 +12,7 @@ use kv_thresholds::Threshold;
 use kv_wire::line::{HOLD, Wants};
 use kv_wire::txn::check_keys;
 use std::collections::BTreeMap;
-use world::clock::{Duration, now, timeout};
+use world::clock::{now, timeout};
 use world::sync::lock;
 
 /// One place has at most so many slices of keys.
@@ -146,8 +146,12 @@ impl Coordinator<'_> {
     /// Ends a round if it is to go on without the jobs that need these keys.
     fn split_at(&self, blocked: BlockedKeys) -> Result<(), Failure> {
         let should_split = |seat: &Seat| {
-            let waited = lock(&seat.heard).waited;
-            waited >= seat.brief_wait && (seat.should_split)(&blocked, waited)
+            let stalled = {
+                let mut heard = lock(&seat.heard);
+                heard.note_blocked(blocked.values().map(Vec::len).sum());
+                heard.stalled().unwrap_or_default()
+            };
+            stalled >= seat.brief_wait && (seat.should_split)(&blocked, stalled)
         };
         match self.seat().is_some_and(should_split) {
             true => self.blocked(blocked, false).map_or(Ok(()), Err),
@@ -162,8 +166,9 @@ impl Coordinator<'_> {
             ..PlaceRequest::new(keys.to_vec())
         };
         if let Some(seat) = self.seat() {
-            // Each poll takes as long as all before it, so a long wait costs few of them.
-            request.hold = Duration::max(seat.brief_wait, lock(&seat.heard).waited);
+            // Each poll doubles the time of a stall, so a long one costs few of them.
+            let stalled = lock(&seat.heard).stalled();
+            request.hold = stalled.map_or(seat.first_wait, |time| time.max(seat.brief_wait));
             request.wants = Wants::TurnOrBlockedKeys;
         }
         match timeout(2 * HOLD, self.poll(shard, request)).await {
