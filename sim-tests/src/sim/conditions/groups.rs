@@ -76,6 +76,11 @@ impl Groups {
         })
     }
 
+    /// The groups of both sets.
+    pub fn and(self, other: Groups) -> Groups {
+        Groups(self.0 | other.0)
+    }
+
     /// These groups, and those that a server needs to reach them: its own, and the controllers.
     pub fn through(self, server: Key) -> Groups {
         Groups(self.0 | Groups::of_machines(&[server]).0 | 1)

@@ -10,7 +10,7 @@ use super::words::{Words, words};
 use crate::campaign::crowd::Habit;
 use crate::history::End;
 use crate::keyspace::{Seen, Step};
-use crate::sim::conditions::{Wait, was_calm};
+use crate::sim::conditions::{Groups, Wait, was_calm};
 use crate::sim::faults::between;
 use crate::sim::redis::{Connection, Failure, command, judge, redis_address};
 use crate::sim::trace::now_us;
@@ -87,6 +87,9 @@ pub(super) struct Line {
     pub(super) failure: Option<Reply>,
     /// What the commands that are under way depend on.
     pub(super) needs: Needs,
+    /// The groups of its commands with an unknown outcome, and when the last of these ended (µs).
+    /// The server lets no later write of the connection overtake them.
+    in_doubt: Option<(Groups, u64)>,
 }
 
 impl Needs {
@@ -148,6 +151,7 @@ impl Line {
                 awaited: None,
                 failure: None,
                 needs: Needs::default(),
+                in_doubt: None,
             })
     }
 
@@ -168,9 +172,10 @@ impl Line {
         } else {
             keys
         };
+        let own = scene.groups_of(keys, since).through(self.machine);
         Wait {
             since,
-            groups: scene.groups_of(keys, since).through(self.machine),
+            groups: self.in_doubt.map_or(own, |(earlier, _)| own.and(earlier)),
             ..scene.wait(Some(self.machine), prefix.as_deref())
         }
     }
@@ -242,11 +247,11 @@ impl Line {
             is_whole &= ended.is_ok();
             if has_left {
                 round.deserted(&ops);
-            } else if ended.is_ok()
-                && self.port == RedisPort::Proxy
-                && request.steps.iter().any(Step::adds)
-            {
-                scene.rounds.wrote(self.number, called);
+            } else if ended.is_ok() && request.steps.iter().any(Step::adds) {
+                self.in_doubt.take_if(|(_, at)| *at < called);
+                if self.port == RedisPort::Proxy {
+                    scene.rounds.wrote(self.number, called);
+                }
             }
             let parts = ops.len();
             for (place, op) in ops.into_iter().enumerate() {

@@ -68,6 +68,9 @@ impl Line {
             !is_calm || was_touched(self.machine, called),
             "I41: a command of {called} µs to server {server:?} has failed without a fault: {why}"
         );
+        if end == End::Unknown {
+            self.in_doubt = Some((wait.groups, now_us()));
+        }
         Err(end)
     }
 
