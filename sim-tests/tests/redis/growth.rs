@@ -60,8 +60,13 @@ async fn price(cluster: &KvCluster, load: Load, clients: usize, size: usize) -> 
     let counted = sent.clone();
     let work = async {
         set_judge(Some(Box::new(move |frame| {
-            counted[0].fetch_add(u64::from(frame.kind == Kind::Request), Relaxed);
-            counted[1].fetch_add(frame.size as u64, Relaxed);
+            // Periodic polls fall into the measurement by chance. They are those to and from the
+            // controllers, and those that a server sends as a member of its group.
+            if frame.from.group != Some(0) && frame.to.group != Some(0) {
+                let is_for_a_command = frame.kind == Kind::Request && frame.from.group.is_none();
+                counted[0].fetch_add(u64::from(is_for_a_command), Relaxed);
+                counted[1].fetch_add(frame.size as u64, Relaxed);
+            }
             Verdict::Pass
         })));
         let begun = world::clock::now();

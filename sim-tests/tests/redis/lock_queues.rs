@@ -79,7 +79,9 @@ async fn locks_that_follow_each_other_hold_up_no_stranger_and_starve_no_waiter()
                 tokio::join!(repeat(&other, 4, &[]), repeat(&slow, waiters, &holder));
             let story = format!("{held_ms} ms, {waiters} waiters: {beside} of {alone} commits");
             println!("{story}");
-            assert!(2 * beside >= alone, "{story}");
+            // Each turn of the holder costs them the time of four batches, which is about half of
+            // the shortest turn. If they waited for whole turns, they would keep a tenth.
+            assert!(3 * beside >= alone, "{story}");
             // The holder may have asked for its next turn before the waiter has begun.
             assert!(passed <= 1, "{story}, and {passed} turns pass a waiter");
         }
