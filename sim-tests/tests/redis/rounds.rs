@@ -46,7 +46,9 @@ async fn price(
     clients: usize,
     line: impl Fn(usize) -> String,
 ) -> (f64, Duration) {
-    let (times, mut longest) = ((400 / clients).max(10), Duration::ZERO);
+    // The targets are those of a steady load. The start of 600 clients at one moment takes 500
+    // entries by itself.
+    let (times, mut longest) = ((400 / clients).max(20), Duration::ZERO);
     let run = |times| {
         let line = &line;
         crowd(clients, any_proxy(cluster), move |n, mut redis| {
