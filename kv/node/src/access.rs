@@ -66,7 +66,7 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
         Call::Pages(Fetch { key, .. }) | Call::Blocks(Fetch { key, .. }) | Call::Await(key, _) => {
             rights.check(Right::Read, name(key))
         }
-        Call::Ask(_) => Ok(()),
+        Call::Ask(_) | Call::AwaitTime(_) => Ok(()),
         Call::Tell(_, notice) => check_notice(rights, notice),
         Call::TellAll(all) => all
             .iter()

@@ -130,10 +130,20 @@ async fn keys_with_one_time_of_day_vanish_together() {
     cluster.nodes.finish().await;
 }
 
-/// One group's clocks are a little ahead. Scripts have the common key with and without one there,
-/// declared or not.
 #[simulated::test]
 async fn the_time_of_scripts_on_one_key_never_goes_back() {
+    scripts_show_the_time(false).await;
+}
+
+/// The time of the group with the slower clocks stands still whenever the shard arrives there.
+#[simulated::test]
+async fn the_time_of_scripts_never_goes_back_beside_a_moving_shard() {
+    scripts_show_the_time(true).await;
+}
+
+/// One group's clocks are a little ahead. Scripts have the common key with and without one there,
+/// declared or not. `moves`: the shard of that other key moves to and fro.
+async fn scripts_show_the_time(moves: bool) {
     let cluster = groups(2).await;
     let [low, high] = two_keys(&cluster).await;
     let ahead = 3 - cluster.config().await.shards[0].expect("an owner");
@@ -152,14 +162,21 @@ async fn the_time_of_scripts_on_one_key_never_goes_back() {
         let line = format!("eval {push} {}", keys[n % 3]);
         cluster.nodes.client_node().launch(async move {
             let mut redis = proxy(1 + n as u64 % 2).await;
-            for _ in 0..8 {
+            for _ in 0..if moves { 40 } else { 8 } {
                 redis
                     .exchange(&commands(&line), Duration::from_secs(60))
                     .await;
             }
         })
     });
-    for client in clients.collect::<Vec<_>>() {
+    let clients = Vec::from_iter(clients);
+    let shard = kv_client::slot::shard(high.as_bytes(), cluster.config().await.shards.len() as u32);
+    for group in [3 - ahead, ahead].repeat(if moves { 3 } else { 0 }) {
+        sleep(Duration::from_millis(400)).await;
+        cluster.move_shard(shard, group).await;
+        cluster.settled().await;
+    }
+    for client in clients {
         client.await.expect("a client panicked");
     }
     let Reply::Array(times) = say(&cluster, RedisPort::Proxy, &format!("lrange {low} 0 -1")).await

@@ -12,7 +12,7 @@ use world::clock::Instant;
 /// of its groups differ.
 const RESTARTS: u32 = 2;
 /// The longest wait for the clocks of a group. Beyond it they are wrong, and `doctor` says so.
-const MAX_SKEW: Duration = Duration::from_millis(500);
+pub(super) const MAX_SKEW: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Moments {
@@ -44,7 +44,7 @@ impl Moments {
         begins
     }
 
-    /// The time until the clocks of all groups are past a time of day.
+    /// The time until all groups are past a time of day, unless the time of one stands still.
     pub(super) fn until_past(&self, unix_ms: u64, looks: &Looks) -> Duration {
         let left = |(shard, lock): (&ShardId, &Range<Instant>)| {
             let behind = (unix_ms + 1).saturating_sub(looks.get(shard)?.unix_ms);

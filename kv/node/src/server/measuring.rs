@@ -24,7 +24,7 @@ pub(super) fn begin<'a>(
             Call::Search(_) => (Kind::Scan, None),
             Call::Tell(..) | Call::TellAll(_) => (Kind::Write, Some(*shard)),
             Call::Queue(_) | Call::NumberedQueue(_) => (Kind::Other, None),
-            Call::Jobs(_) | Call::AgedJobs(..) => (Kind::Other, None),
+            Call::Jobs(_) | Call::AgedJobs(..) | Call::AwaitTime(_) => (Kind::Other, None),
             Call::Wait { .. } | Call::Await(..) | Call::Interest(_) | Call::Poll(_) => {
                 (Kind::Other, None)
             }

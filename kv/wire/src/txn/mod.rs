@@ -318,6 +318,9 @@ pub enum Call {
     NumberedQueue(NumberedQueue),
     /// Jobs, with the microseconds since the command of each has begun. They keep that priority.
     AgedJobs(Arc<Jobs>, #[serde(deserialize_with = "bounded")] Vec<u64>),
+    /// Waits at the leader, for a while, until the clocks of a majority are past a time of day in
+    /// milliseconds since 1970. `Busy`: they are not yet.
+    AwaitTime(u64),
 }
 
 /// A notice about a transaction, with the shard that it is for.

@@ -1,9 +1,11 @@
 //! How a coordinator ends an attempt: it commits, or gives up its locks.
 
 use super::{Coordinator, Light, Way, refusal};
+use crate::cluster::moments::MAX_SKEW;
 use crate::failure::Failure;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use futures_util::future::join_all;
 use kv_redis::Keyspace;
 use kv_redis::channels::Note;
 use kv_thresholds::Threshold;
@@ -11,7 +13,8 @@ use kv_wire::api::MAX_VALUE;
 use kv_wire::round::Receipt;
 use kv_wire::step::{Ending, Step, Stepped};
 use kv_wire::txn::scratch::Scratch;
-use kv_wire::txn::{Fact, Part, Parts, TxnId, check_recorded, slices};
+use kv_wire::txn::{Call, Fact, Part, Parts, TxnId, check_recorded, slices};
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
@@ -48,10 +51,7 @@ impl Coordinator<'_> {
                 scratch.adds,
             );
             if scratch.shows_time {
-                let shown = scratch.now().unix_ms;
-                let behind = self.moments.until_past(shown, &self.looks);
-                world::show!(&Fact::AwaitsClocks(behind));
-                self.alive(sleep(behind)).await;
+                Box::pin(self.alive(self.await_clocks(scratch.now().unix_ms))).await;
             }
             let parts = scratch.take_parts_after(|shard| self.moments.age_ms(shard));
             world::show!(&Fact::Computed(id, scratch.readings(), parts.clone()));
@@ -116,6 +116,24 @@ impl Coordinator<'_> {
             self.abandon().await;
             result
         })
+    }
+
+    /// Waits until the clocks of all its groups are past a time of day that a script has shown.
+    ///
+    /// The times of the locks do not say when that is. A group's time stands still after it has
+    /// taken a shard, or its leadership, from faster clocks. So the leaders are asked.
+    async fn await_clocks(&self, unix_ms: u64) {
+        let (began, estimate) = (now(), self.moments.until_past(unix_ms, &self.looks));
+        world::show!(&Fact::AwaitsClocks(estimate));
+        let cluster = self.cluster.with_timeout(MAX_SKEW);
+        let with_group = |shard: &ShardId| (cluster.group_of(*shard), *shard);
+        let groups = BTreeMap::from_iter(self.claims.keys().map(with_group));
+        let ask = |shard| cluster.call(shard, Call::AwaitTime(unix_ms));
+        let answers = join_all(groups.into_values().map(ask)).await;
+        // A leader of 0.5.0 does not know the request.
+        if answers.iter().any(Result::is_err) {
+            sleep(estimate.saturating_sub(began.elapsed())).await;
+        }
     }
 
     /// Sends the commit. `adds`: it does more than move data or change deadlines.

@@ -86,7 +86,11 @@ impl Moves {
             None if from.round < round => Next::At(Position::start(from.attempt, from.round + 1)),
             None => Next::End {
                 changes: row.changes,
-                unix_ms: number(rows, &keys::frozen_at(shard, row.incarnation))?,
+                // A script that holds keys may have shown any moment of that millisecond.
+                unix_ms: match number(rows, &keys::frozen_at(shard, row.incarnation))? {
+                    0 => 0,
+                    frozen_at => frozen_at + 1,
+                },
             },
         };
         Ok(PullReply::Delta(Delta {

@@ -22,7 +22,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use world::clock::now;
+use world::clock::{now, sleep};
 
 /// Whether a step only adds to the locks of large transactions, as empty slices do.
 fn lists_locks(step: &Step) -> bool {
@@ -174,6 +174,22 @@ impl KvService {
         Served::of_read(answer)
     }
 
+    /// See [`Call::AwaitTime`].
+    async fn await_time(&self, unix_ms: u64, deadline: Duration) -> Response {
+        let end = now() + deadline / 2;
+        while self.replica.is_leader() {
+            match self.replica.time_of_day() {
+                Some(reached) if reached > unix_ms => return Response::Stepped(Stepped::Done),
+                Some(reached) if now() < end => {
+                    let behind = Duration::from_millis((unix_ms - reached).saturating_add(1));
+                    sleep(behind.min(end.saturating_duration_since(now()))).await;
+                }
+                _ => return Response::Busy,
+            }
+        }
+        self.not_the_leader()
+    }
+
     pub(super) async fn take_call(
         &self,
         shard: ShardId,
@@ -233,9 +249,10 @@ impl KvService {
                 Response::Malformed("a request that this version does not know".into()).into()
             }
             // As release 0.5.0.
-            Call::NumberedQueue(_) | Call::AgedJobs(..) if self.reads < 6 => {
+            Call::NumberedQueue(_) | Call::AgedJobs(..) | Call::AwaitTime(_) if self.reads < 6 => {
                 Response::Malformed("a request that this version does not know".into()).into()
             }
+            Call::AwaitTime(unix_ms) => self.await_time(unix_ms, deadline).await.into(),
             Call::Queue(queue) => self.poll_line(queue, deadline).await,
             Call::NumberedQueue(poll) => self.poll_line_numbered(poll, deadline).await,
             Call::Jobs(jobs) => self.take_jobs(shard, jobs, vec![], deadline, watch).await,
