@@ -213,12 +213,20 @@ impl Guard {
         self.0.logins.checks.counts()
     }
 
-    /// Waits until this server has other users than those of a change, but at most `limit`.
-    pub async fn passed(&self, change: u128, limit: Duration) {
-        let until = now() + limit;
-        while self.change() == Some(change) && now() < until {
+    /// Waits briefly until this server has the users of these names as a table has them. Returns
+    /// whether it has.
+    pub async fn agrees_with(&self, table: &Users, names: &[String]) -> bool {
+        let agrees = |own: &Arc<Users>| {
+            (names.iter()).all(|name| own.by_name.get(name) == table.by_name.get(name))
+        };
+        let until = now() + PAUSE;
+        while self.look(agrees) != Some(true) {
+            if now() >= until {
+                return false;
+            }
             sleep(LOOK / 10).await;
         }
+        true
     }
 
     /// Resolves at the first change of the users after this call.

@@ -18,11 +18,8 @@ use ctrler_client::{Client, ClientError};
 use kv_redis::Reply;
 use log::Log;
 use std::sync::{Mutex, MutexGuard};
-use world::clock::Duration;
+use world::clock::now;
 use world::sync::lock;
-
-/// Longest wait until this server has a change that it has made.
-const OWN_CHANGE: Duration = Duration::from_secs(1);
 
 const LAST_USER: &str =
     "without users everybody may do everything: to mean that, use `kvctl user remove --open`";
@@ -61,20 +58,24 @@ impl Acl {
         &self,
         store: &Store,
         names: &[String],
-        mut change: impl FnMut(&mut Users) -> Result<(), String>,
+        change: impl FnMut(&mut Users) -> Result<(), String>,
     ) -> Result<Users, Reply> {
-        let mut before = 0;
-        let change = |users: &mut Users| {
-            before = users.change;
-            change(users)
-        };
         let users = self
             .ctrlers
             .change_some_users(names, change, store.timeout())
             .await
             .map_err(|error| refusal(store, error))?;
-        if users.change != before {
-            store.guard().passed(before, OWN_CHANGE).await;
+        let (mut latest, until) = (users.clone(), now() + store.timeout());
+        // Another server may have changed the same users again.
+        while !store.guard().agrees_with(&latest, names).await {
+            let left = until.saturating_duration_since(now());
+            latest = match self.ctrlers.some_users(names, left).await {
+                Ok(latest) if now() < until => latest,
+                _ => {
+                    let why = "this server has not heard of the change yet".to_owned();
+                    return Err(refusal(store, ClientError::Unknown(why)));
+                }
+            };
         }
         Ok(users)
     }
