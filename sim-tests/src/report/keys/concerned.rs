@@ -79,6 +79,17 @@ impl Concerned {
                 false => {}
             }
         }
+        // The names of users, channels or indexes stand anywhere in a command.
+        if keys.is_empty() {
+            let prefixes =
+                Vec::from_iter(quoted(message).into_iter().filter(|it| it.len() >= PREFIX));
+            let words = all.spans.iter().flat_map(|span| &span.keys);
+            keys.extend(
+                words
+                    .filter(|word| prefixes.iter().any(|it| word.starts_with(it)))
+                    .cloned(),
+            );
+        }
         if keys.is_empty() {
             let histories = owners.iter().flat_map(|owner| all.history(*owner));
             keys = keys_of(
