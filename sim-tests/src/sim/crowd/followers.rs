@@ -171,6 +171,9 @@ impl Scene {
 
     /// Whether a watch of some keys that has begun at a time may end because its events are gone.
     pub(super) fn may_lose_events(&self, keys: &[String], begun: u64) -> bool {
+        // A flush gives the watch of a prefix an event in every shard.
+        let flushes = self.has(Habit::FlushAll) || self.has(Habit::FlushDatabase);
+        let keys = if flushes { &[] } else { keys };
         has_overflowed(self.groups_of(keys, begun), begun) || clocks::gain(begun, now_us()) >= LAPSE
     }
 }
