@@ -112,6 +112,27 @@ async fn a_command_passes_the_lock_queue_once_whatever_routes_it_takes() {
     .await;
 }
 
+#[simulated::test]
+async fn a_batch_tries_a_heavy_script_once_and_all_its_calls_take_effect() {
+    on(2, |cluster| async move {
+        let [near, far] = two_keys(&cluster).await;
+        let script = "for\ti=1,3e5\tdo\tend\tredis.call('incr',KEYS[1])redis.call('incr',KEYS[2])";
+        let line = format!("eval {script} 2 {near} {far}");
+        // All calls gather behind this lock.
+        let _holder = Holder::start(&cluster, &near, Duration::from_millis(100));
+        let call = |_, mut redis: Connection| {
+            let line = line.clone();
+            async move { assert_eq!(ask(&mut redis, &line).await, Reply::Null) }
+        };
+        crowd(20, super::counts::first_proxy, call).await;
+        let spared = hits("jobs: a script counts as heavy because an earlier call was");
+        assert!(spared >= 15, "{spared} of 20 calls have had no light run");
+        let sum = ask(&mut proxy(1).await, &format!("get {far}")).await;
+        assert_eq!(number(&sum), 20);
+    })
+    .await;
+}
+
 /// The old owner still serves a shard that is to move to the silent group.
 #[simulated::test]
 async fn jobs_that_need_a_silent_group_wait_without_a_loop_beside_a_move() {

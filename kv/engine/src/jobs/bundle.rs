@@ -1,4 +1,4 @@
-//! The jobs of one request, and how a round runs those of many on one copy. Pure.
+//! The jobs of one request, and how a round runs those of many on one copy.
 
 use super::plan::Plan;
 use crate::cluster::channels;
@@ -11,6 +11,7 @@ use kv_wire::round::{Fate, MAX_REPORT, Receipt, Report};
 use kv_wire::txn::scratch::Scratch;
 use raft_api::Seq;
 use std::sync::{Arc, Weak};
+use world::clock::{Duration, now};
 use world::sync::lock;
 
 /// Bytes of the replies in one receipt. The rest is for all else.
@@ -18,6 +19,10 @@ const RECEIPT_ROOM: usize = MAX_REPORT / 2;
 
 /// The jobs of a round may read as much as so many heavy ones.
 const HEAVY_RUNS: usize = 16;
+
+/// No further job of a round begins after this long. So the round commits long before the deadlines
+/// of its jobs, and the next one leaves out those whose clients have gone meanwhile.
+const TIME_SLICE: Duration = Duration::from_millis(100);
 
 /// Jobs that are settled together: those of a request, or consecutive ones of a connection.
 #[derive(Clone)]
@@ -97,7 +102,11 @@ pub(super) fn run(
 ) -> Vec<Report> {
     let (mut reports, mut is_first) = (Vec::with_capacity(bundles.len()), true);
     let (most, mut spent) = (Threshold::HeavyBytes.get(), 0);
-    let is_full = |keys: &Scratch<'_>, spent| spent > HEAVY_RUNS * most || keys.growth() > most;
+    let end = now() + TIME_SLICE;
+    let is_full = |keys: &Scratch<'_>, spent| {
+        spent > HEAVY_RUNS * most || keys.growth() > most || now() > end
+    };
+    let mut heavy_habits = Vec::new();
     for bundle in bundles {
         if !is_first && is_full(keys, spent) {
             break;
@@ -108,6 +117,11 @@ pub(super) fn run(
             let is_left_out = is_cut && !keys.lacks_pages() || !is_first && is_full(keys, spent);
             if is_left_out || bundle.wanted.strong_count() == 0 {
                 return Fate::Again;
+            }
+            // Each light run that fails has taken its whole allowance, under the locks of all.
+            if (heavy_habits.iter()).any(|heavy| Some(*heavy) == slot.plan.job.habit()) {
+                world::mark!("jobs: a script counts as heavy because an earlier call was");
+                return Fate::Heavy;
             }
             // A connection has memory for one long reply.
             let is_short = bundle.seq.is_some() || slot.follows;
@@ -131,7 +145,10 @@ pub(super) fn run(
                 true if slot.follows || left < short => Fate::Again,
                 true => Fate::Long,
                 // They share the limits, so only the first can have met one by itself.
-                false if is_too_large && !is_alone => Fate::Heavy,
+                false if is_too_large && !is_alone => {
+                    heavy_habits.extend(slot.plan.job.habit().filter(|_| allowed.is_light));
+                    Fate::Heavy
+                }
                 false => {
                     left = left.saturating_sub(reply_bytes(&outcomes));
                     Fate::Done(outcomes)
