@@ -3,6 +3,9 @@
 //! Three things keep it short. What changes nothing is placed as soon as it fits. Writes are tried
 //! in the order of their replies. And no order goes on that destroys a token which somebody has yet
 //! to see.
+//!
+//! A key may vanish by its deadline or by a write. The wrong choice shows only much later, so a
+//! search that runs out of states is repeated with the other preference.
 
 use super::model::{self, Keys};
 use super::{Event, History, Op, Seen, Token, Violation};
@@ -16,16 +19,23 @@ const STATES: usize = 1_000_000;
 
 /// Judges a history.
 pub fn check(history: &History) -> Result<(), Violation> {
-    let Err(wrong) = Search::new(history).run(Violation::Events) else {
+    let Err(wrong) = search(history, Violation::Events) else {
         return Ok(());
     };
     let replies = History {
         feeds: Vec::new(),
         ..history.clone()
     };
-    match (Search::new(&replies).run(Violation::Replies), wrong) {
+    match (search(&replies, Violation::Replies), wrong) {
         (Err(replies @ Violation::Replies(_)), _) => Err(replies),
         (_, wrong) => Err(wrong),
+    }
+}
+
+fn search(history: &History, wrong: fn(String) -> Violation) -> Result<(), Violation> {
+    match Search::new(history, false).run(wrong) {
+        Err(Violation::Undecided(_)) => Search::new(history, true).run(wrong),
+        decided => decided,
     }
 }
 
@@ -39,6 +49,8 @@ struct State {
 
 struct Search<'a> {
     history: &'a History,
+    /// Keys that are due expire before any write is tried.
+    prefers_expiry: bool,
     /// The operations that were answered, in the order of their replies, and then those in doubt.
     ranked: Vec<usize>,
     /// For each operation, whether it may have changed anything.
@@ -51,7 +63,7 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    fn new(history: &'a History) -> Search<'a> {
+    fn new(history: &'a History, prefers_expiry: bool) -> Search<'a> {
         let ops = &history.ops;
         let changes: Vec<bool> = ops
             .iter()
@@ -79,6 +91,7 @@ impl<'a> Search<'a> {
         ranked.sort_by_key(|number| ops[*number].returned());
         Search {
             history,
+            prefers_expiry,
             ranked,
             changes,
             witnesses,
@@ -125,14 +138,19 @@ impl<'a> Search<'a> {
             self.furthest = (placed, state.clone());
         }
         let writes = (self.ready(&state)).filter(|number| !self.is_harmless(&state, *number));
-        let (answered, in_doubt): (Vec<usize>, _) = writes.partition(|n| is_answered(&n));
+        let (answered, in_doubt): (Vec<usize>, Vec<usize>) = writes.partition(|n| is_answered(&n));
         let is_due = |key: &usize| state.keys[*key].life.is_some_and(|l| l.earliest <= until);
-        answered.into_iter().any(|op| self.goes_on(&state, op))
+        let (first, later) = answered.split_at(if self.prefers_expiry {
+            0
+        } else {
+            answered.len()
+        });
+        first.iter().any(|op| self.goes_on(&state, *op))
             || (0..state.keys.len()).filter(is_due).any(|key| {
                 let keys = model::expire(self.history, &state.keys, key);
                 keys.is_some_and(|keys| self.follows(&state, keys, None))
             })
-            || in_doubt.into_iter().any(|op| self.goes_on(&state, op))
+            || (later.iter().chain(&in_doubt)).any(|op| self.goes_on(&state, *op))
     }
 
     /// Whether an operation changes nothing, and ends no doubt about an earlier one.
