@@ -68,7 +68,7 @@ pub(crate) struct Roster {
     levels: Mutex<BTreeMap<NodeId, u32>>,
     /// The addresses of members whose hellos say that their own logs name them.
     registered: Mutex<BTreeMap<NodeId, String>>,
-    /// If this member was removed: what others have said of the group since.
+    /// If this member was removed: the latest that its log or others have said of the group.
     successors: Mutex<Option<Successors>>,
 }
 
@@ -97,7 +97,12 @@ impl Roster {
     /// Takes in what the log says now.
     pub(crate) fn publish(&self, known: Known) {
         let was_removed = self.is_removed();
+        let left_at = known.has_left(self.options.node).then_some(known.index);
         *lock(&self.known) = known;
+        // Its log may still get the next change, and never hear that this one is committed too.
+        if let Some(index) = left_at {
+            self.note_successors(index, self.voters());
+        }
         self.log_removal(was_removed);
     }
 
@@ -112,12 +117,24 @@ impl Roster {
         let (node, was_removed) = (self.options.node, self.is_removed());
         let is_later = {
             let known = lock(&self.known);
-            let was_member = was_removed || known.membership.is_member(node);
-            was_member && known.membership.era == era && known.index < index
+            let is_news = match known.membership.is_member(node) {
+                true => known.index < index,
+                // Its log may end with its removal, and not say that this is committed.
+                false => was_removed || node < known.membership.next && known.index <= index,
+            };
+            is_news && known.membership.era == era
         };
         if is_later && !members.contains(&node) {
-            *lock(&self.successors) = Some((index, voters));
+            self.note_successors(index, voters);
             self.log_removal(was_removed);
+        }
+    }
+
+    /// Takes in voters who are in force at a committed index, unless it knows later ones.
+    fn note_successors(&self, index: Index, voters: BTreeMap<NodeId, String>) {
+        let mut known = lock(&self.successors);
+        if known.as_ref().is_none_or(|(at, _)| *at <= index) {
+            *known = Some((index, voters));
         }
     }
 
