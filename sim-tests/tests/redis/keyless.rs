@@ -25,6 +25,30 @@ fn names(all: &str) -> Reply {
 }
 
 #[simulated::test]
+async fn a_transaction_whose_count_fails_changes_nothing() {
+    on(2, |cluster| async move {
+        let ([near, _], mut redis) = (two_keys(&cluster).await, proxy(1).await);
+        let shards = cluster.config().await.shards;
+        let owner = shards[kv_client::slot::shard(near.as_bytes(), shards.len() as u32) as usize];
+        let other = 3 - owner.expect("an owner");
+        if other == 1 {
+            redis = proxy(2).await;
+        }
+        ask(&mut redis, &format!("set {near} old")).await;
+        (cluster.group(other).into_iter()).for_each(|key| cluster.nodes.pause(key));
+        let lines = commands(&format!("multi;set {near} new;dbsize;exec"));
+        let replies = redis.exchange(&lines, Duration::from_secs(20)).await;
+        assert!(replies[3].is_err(), "{replies:?}");
+        assert_eq!(
+            ask(&mut redis, &format!("get {near}")).await,
+            Reply::bulk("old")
+        );
+        (cluster.group(other).into_iter()).for_each(|key| cluster.nodes.resume(key));
+    })
+    .await;
+}
+
+#[simulated::test]
 async fn they_see_the_commands_before_them_and_not_those_behind() {
     on(2, |_| async move {
         let mut redis = proxy(1).await;

@@ -7,7 +7,7 @@ mod refusal;
 
 pub(super) use keys::{Outcomes, Unread, only_reply};
 pub(super) use kind::Kind;
-pub(super) use refusal::{cross_slot, in_part};
+pub(super) use refusal::{cross_slot, in_part, is_temporary};
 
 use super::levels::{ClusterLevel, Levels};
 use crate::server::service::KvService;

@@ -1,6 +1,7 @@
 //! What a program asks of other servers besides keys. It cannot wait, so a run that asks something
 //! new is undone, the reply is fetched, and it runs again.
 
+use crate::redis::store::is_temporary;
 use bytes::Bytes;
 use kv_redis::Reply;
 use kv_redis::table::Remote;
@@ -43,13 +44,17 @@ impl Inquiries {
         ))
     }
 
-    /// Fetches what a run has lacked. False: nothing.
-    pub(super) async fn supply(&self, ask: &Ask) -> bool {
+    /// Fetches what a run has lacked. False: nothing. The error ends the whole transaction, which
+    /// must not commit its other commands around one that the cluster could not answer.
+    pub(super) async fn supply(&self, ask: &Ask) -> Result<bool, Reply> {
         let Some(asked) = lock(&self.wanted).take() else {
-            return false;
+            return Ok(false);
         };
         let reply = ask(asked.clone()).await;
+        if is_temporary(&reply) {
+            return Err(reply);
+        }
         lock(&self.known).push((asked, reply));
-        true
+        Ok(true)
     }
 }

@@ -371,7 +371,7 @@ async fn supply(caller: &Caller, program: &Program) -> Result<bool, Reply> {
     let later = are_many(program.listings.count()).then(|| caller.store.anew(Duration::ZERO));
     let store = later.as_ref().unwrap_or(&caller.store);
     if !program.listings.supply(store).await? {
-        return Ok(program.inquiries.supply(&caller.ask).await);
+        return program.inquiries.supply(&caller.ask).await;
     }
     // Its other keys need room too.
     let count = program.listings.count();

@@ -43,6 +43,12 @@ pub(super) fn reply(failure: Failure, kind: Kind) -> Reply {
     })
 }
 
+/// Whether a reply says that the cluster could not carry a command out just now.
+pub(in crate::redis) fn is_temporary(reply: &Reply) -> bool {
+    let words = ["UNAVAILABLE ", "CLUSTERDOWN ", "TRYAGAIN "];
+    matches!(reply, Reply::Error(text) if words.iter().any(|word| text.starts_with(word)))
+}
+
 /// The error of a command that had changed keys before one of its steps got this one.
 pub(in crate::redis) fn in_part(error: &str) -> Reply {
     let cause = error.strip_prefix(NOT_CARRIED_OUT).unwrap_or(error);
