@@ -1,7 +1,7 @@
 //! A client that holds the dialogues of `dialogues.txt`: the commands about connections, users,
 //! settings and servers, which the soloists' model lacks (I60).
 
-use super::line::{Line, encoded};
+use super::line::{Line, encoded, scanning};
 use super::round::PREFIX;
 use super::scene::{Scene, User};
 use crate::history::End;
@@ -157,13 +157,17 @@ impl Talk<'_> {
             Vec::from_iter(command.split_whitespace().map(plain).flat_map(expanded))
         };
         let requests = Vec::from_iter(commands.split_terminator(';').map(|it| encoded(&words(it))));
+        let names = commands
+            .split(';')
+            .filter_map(|it| it.split_whitespace().next());
+        let replies = (requests.len().max(1), names.map(scanning).sum());
         let wait = Wait::new(Some(self.line(who).machine));
         loop {
             let _ = self.line(who).connection.send(&requests).await;
             let Some((sign, (_, due))) = parts else {
                 return Ok(());
             };
-            let Some(reply) = self.reply(who, requests.len().max(1), due).await? else {
+            let Some(reply) = self.reply(who, replies, due).await? else {
                 self.lines.remove(&who);
                 return Ok(());
             };
@@ -203,13 +207,21 @@ impl Talk<'_> {
         self.lines.get_mut(&who).expect("it is not closed")
     }
 
-    /// The last of so many replies, unless any of them is a failure. `None`: the connection has
-    /// closed, as is `due`.
-    async fn reply(&mut self, who: char, count: usize, due: &str) -> Result<Option<String>, End> {
+    /// The last of so many replies, unless any of them is a failure. They have `further` time for
+    /// scans (µs). `None`: the connection has closed, as is `due`.
+    async fn reply(
+        &mut self,
+        who: char,
+        (count, further): (usize, u64),
+        due: &str,
+    ) -> Result<Option<String>, End> {
         let (scene, begun) = (self.scene, self.begun);
         let has_overflowed = || has_overflowed(Groups::ALL, begun);
         let line = self.line(who);
-        let reply = match line.last_of(line.wait(scene, now_us()), count).await {
+        let reply = match line
+            .last_of(line.wait(scene, now_us() + further), count)
+            .await
+        {
             None if due == "closed" => return Ok(None),
             None if has_overflowed() => return Err(End::Unknown),
             reply => line.failure.take().or(reply),

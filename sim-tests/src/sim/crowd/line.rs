@@ -107,6 +107,12 @@ impl Needs {
     }
 }
 
+/// The further time that a command has because it is a scan (µs).
+pub(super) fn scanning(command: &str) -> u64 {
+    let scans = ["KEYS", "SCAN", "RANDOMKEY"];
+    SCANNING * u64::from(scans.iter().any(|name| name.eq_ignore_ascii_case(command)))
+}
+
 pub(super) fn encoded(words: &[impl AsRef<str>]) -> Bytes {
     command(&Vec::from_iter(words.iter().map(|w| w.as_ref().as_bytes())))
 }
@@ -188,9 +194,7 @@ impl Line {
     ) -> Result<Reply, End> {
         self.needs = Needs::default();
         let (called, mut wait) = (now_us(), self.wait(scene, now_us()));
-        if ["KEYS", "SCAN", "RANDOMKEY"].contains(&words[0].as_ref()) {
-            wait.since += SCANNING;
-        }
+        wait.since += scanning(words[0].as_ref());
         self.awaited = None;
         self.is_open &= self.connection.send(&[encoded(words)]).await.is_ok();
         let reply = self.last_of(wait, 1).await;
