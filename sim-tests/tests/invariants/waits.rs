@@ -149,6 +149,20 @@ async fn i41_only_the_progress_of_those_ahead_does_not_count() {
 }
 
 #[simulated::test]
+async fn i41_a_batch_puts_the_large_holders_of_its_other_keys_ahead() {
+    begin();
+    let [member, stranger] = ["c:", "d:"].map(|prefix| Wait {
+        ahead: Ahead::new(Some(prefix), 0),
+        ..Wait::new(None)
+    });
+    progress::queued(&["a:1".into(), "b:1".into()]);
+    progress::queued(&["b:2".into(), "c:1".into()]);
+    hold(1, "a:1", true).await;
+    assert!(!is_overdue_after(member, 1).await && is_overdue_after(stranger, 0).await);
+    assert!(is_overdue_after(member, 2).await);
+}
+
+#[simulated::test]
 async fn a_clock_brings_a_deadline_forward_by_what_it_has_gained_meanwhile() {
     begin();
     sleep(SECOND).await;

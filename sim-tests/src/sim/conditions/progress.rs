@@ -3,9 +3,12 @@
 //!
 //! A holder makes progress with each log entry in which it locks keys, keeps or applies a slice,
 //! commits or frees keys. The crowd's keys are followed by their *prefix*, which ends before their
-//! first colon: those of one round wait for each other.
+//! first colon: those of one round wait for each other. So do those of several rounds while they
+//! share a batch.
 
+use super::{CALM, us};
 use crate::sim::trace::now_us;
+use bytes::Bytes;
 use kv_client::TransactionId;
 use kv_client::txn::Fact;
 use std::cell::RefCell;
@@ -38,6 +41,8 @@ struct Progress {
     holders: BTreeMap<TransactionId, Holder>,
     /// The time that each step has taken, in the order of their ends.
     steps: Vec<(TransactionId, Range<u64>)>,
+    /// When a place in a lock queue was taken for the keys of several prefixes, and for which.
+    batches: Vec<(u64, BTreeSet<u64>)>,
 }
 
 thread_local! {
@@ -62,7 +67,7 @@ pub fn take(facts: &[Fact]) {
         else {
             continue;
         };
-        PROGRESS.with_borrow_mut(|Progress { holders, steps }| {
+        PROGRESS.with_borrow_mut(|Progress { holders, steps, .. }| {
             let (holder, now) = (holders.entry((*id).into()).or_default(), now_us());
             if let Fact::Locked(_, keys) = fact {
                 let names = keys.iter().map(|key| kv_redis::database::name(key));
@@ -73,6 +78,30 @@ pub fn take(facts: &[Fact]) {
                 steps.push(((*id).into(), last.max(now.saturating_sub(STEP))..now));
             }
         });
+    }
+}
+
+/// Takes in the keys of a place that is taken in a lock queue now.
+pub fn queued(keys: &[Bytes]) {
+    let names = keys.iter().map(|key| kv_redis::database::name(key));
+    let prefixes = BTreeSet::from_iter(names.map(prefix_of));
+    if prefixes.len() > 1 {
+        PROGRESS.with_borrow_mut(|it| it.batches.push((now_us(), prefixes)));
+    }
+}
+
+impl Progress {
+    /// A prefix, and those that batches have joined to it since shortly before a time (µs).
+    fn joined_to(&self, prefix: u64, since: u64) -> BTreeSet<u64> {
+        let first = (self.batches).partition_point(|(at, _)| at + us(CALM) < since);
+        let (mut all, mut others) = (
+            BTreeSet::from([prefix]),
+            Vec::from_iter(&self.batches[first..]),
+        );
+        while let Some(at) = others.iter().position(|(_, own)| !own.is_disjoint(&all)) {
+            all.extend(&others.swap_remove(at).1);
+        }
+        all
     }
 }
 
@@ -92,14 +121,16 @@ impl Ahead {
 
     /// For how long any of them has made progress since a time (µs).
     pub(super) fn progress(self, since: u64) -> u64 {
-        PROGRESS.with_borrow(|Progress { holders, steps }| {
+        PROGRESS.with_borrow(|progress @ Progress { holders, steps, .. }| {
+            let joined = self.prefix.map(|own| progress.joined_to(own, since));
             let (mut small, mut times) = (BTreeSet::new(), Vec::new());
             for (id, time) in &steps[steps.partition_point(|(_, time)| time.end <= since)..] {
                 let holder = &holders[id];
-                if self
-                    .prefix
-                    .is_some_and(|own| !holder.prefixes.contains(&own))
-                {
+                let is_stranger = match holder.is_large {
+                    true => (joined.as_ref()).is_some_and(|all| holder.prefixes.is_disjoint(all)),
+                    false => (self.prefix).is_some_and(|own| !holder.prefixes.contains(&own)),
+                };
+                if is_stranger {
                     continue;
                 }
                 if !holder.is_large && small.len() < self.small {

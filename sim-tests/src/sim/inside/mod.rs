@@ -109,6 +109,9 @@ impl Inside {
         if madsim::runtime::Handle::try_current().is_err() {
             return;
         }
+        if let Queued::Joined { keys, .. } = event {
+            conditions::progress::queued(keys);
+        }
         let queue = self.queues.entry(madsim::plugin::node()).or_default();
         match event {
             Queued::Unnumbered(name) => _ = self.owners.unnumbered.insert(*name),
