@@ -32,7 +32,7 @@ const MINIMISED_OF_A_CLASS: u64 = 2;
 const WRITTEN_OF_A_CLASS: u64 = 10;
 
 /// Runs many seeds of the campaign, each in its own process, on all cores. Fails if a seed fails,
-/// if a seed does not replay, or if a coverage mark was never hit
+/// if a seed does not replay, or if a kind of fault never takes effect in 2 000 seeds
 #[derive(clap::Parser)]
 pub struct Arguments {
     /// Number of seeds; default: 100, or no limit with --secs
