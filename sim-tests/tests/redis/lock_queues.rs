@@ -158,7 +158,6 @@ async fn jobs_that_need_a_silent_group_wait_without_a_loop_beside_a_move() {
         at.move_shard(0, 2).await;
         sleep(Duration::from_secs(3)).await;
         let set = commands(&format!("set {} 0", key(0)));
-        while redis.exchange(&set, limit).await[0].is_err() {}
         let both = commands(&format!("mset {} 1 {} 1", key(2), key(3)));
         let client = |n, mut redis: Connection| {
             let both = both.clone();
@@ -168,9 +167,14 @@ async fn jobs_that_need_a_silent_group_wait_without_a_loop_beside_a_move() {
             }
         };
         sim_tests::sim::busy_loops::install();
-        crowd(4, super::counts::first_proxy, client).await;
+        // The first failures make the server fetch the new configuration. The second `SET` then
+        // tells it that the old owner still has the shard.
+        for _ in 0..2 {
+            while redis.exchange(&set, limit).await[0].is_err() {}
+            crowd(4, super::counts::first_proxy, client.clone()).await;
+        }
         let rounds = hits("jobs: a round leaves out those that are blocked");
-        assert!(rounds <= 4, "{rounds} rounds");
+        assert!(rounds <= 8, "{rounds} rounds");
         at.nodes.resume(at.key(2, 1));
     };
     cluster.nodes.run(test).await;

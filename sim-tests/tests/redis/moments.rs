@@ -130,20 +130,10 @@ async fn keys_with_one_time_of_day_vanish_together() {
     cluster.nodes.finish().await;
 }
 
+/// One group's clocks are a little ahead. Scripts have the common key with and without one there,
+/// declared or not.
 #[simulated::test]
 async fn the_time_of_scripts_on_one_key_never_goes_back() {
-    scripts_show_the_time(false).await;
-}
-
-/// The time of the group with the slower clocks stands still whenever the shard arrives there.
-#[simulated::test]
-async fn the_time_of_scripts_never_goes_back_beside_a_moving_shard() {
-    scripts_show_the_time(true).await;
-}
-
-/// One group's clocks are a little ahead. Scripts have the common key with and without one there,
-/// declared or not. `moves`: the shard of that other key moves to and fro.
-async fn scripts_show_the_time(moves: bool) {
     let cluster = groups(2).await;
     let [low, high] = two_keys(&cluster).await;
     let ahead = 3 - cluster.config().await.shards[0].expect("an owner");
@@ -162,21 +152,14 @@ async fn scripts_show_the_time(moves: bool) {
         let line = format!("eval {push} {}", keys[n % 3]);
         cluster.nodes.client_node().launch(async move {
             let mut redis = proxy(1 + n as u64 % 2).await;
-            for _ in 0..if moves { 40 } else { 8 } {
+            for _ in 0..8 {
                 redis
                     .exchange(&commands(&line), Duration::from_secs(60))
                     .await;
             }
         })
     });
-    let clients = Vec::from_iter(clients);
-    let shard = kv_client::slot::shard(high.as_bytes(), cluster.config().await.shards.len() as u32);
-    for group in [3 - ahead, ahead].repeat(if moves { 3 } else { 0 }) {
-        sleep(Duration::from_millis(400)).await;
-        cluster.move_shard(shard, group).await;
-        cluster.settled().await;
-    }
-    for client in clients {
+    for client in clients.collect::<Vec<_>>() {
         client.await.expect("a client panicked");
     }
     let Reply::Array(times) = say(&cluster, RedisPort::Proxy, &format!("lrange {low} 0 -1")).await
@@ -185,5 +168,44 @@ async fn scripts_show_the_time(moves: bool) {
     };
     let times: Vec<i64> = times.iter().map(number).collect();
     assert!(times.len() > 30 && times.is_sorted(), "{times:?}");
+    cluster.nodes.finish().await;
+}
+
+/// The time of the group with the slower clocks stands still when a shard arrives there. Batches of
+/// scripts would then show the microseconds of the same millisecond again and again.
+#[simulated::test]
+async fn the_time_of_scripts_never_goes_back_beside_a_moving_shard() {
+    let cluster = groups(2).await;
+    let ([low, high], shards) = (two_keys(&cluster).await, cluster.config().await.shards);
+    let behind = shards[0].expect("an owner");
+    for key in cluster.group(3 - behind) {
+        cluster.nodes.time_of_day(key, 450);
+    }
+    let push = "local\tt=redis.call('time')redis.call('rpush',KEYS[1],t[1]..('%06d'):format(t[2]))";
+    let end = world::clock::now() + Duration::from_secs(2);
+    let client = |key: &String| {
+        let line = commands(&format!("eval {push} 1 {key}"));
+        cluster.nodes.client_node().launch(async move {
+            let mut redis = proxy(1).await;
+            while world::clock::now() < end {
+                redis.exchange(&line, Duration::from_secs(60)).await;
+            }
+        })
+    };
+    let clients = [&low, &low, &low, &low, &low, &low, &high].map(client);
+    sleep(Duration::from_millis(700)).await;
+    let shard = kv_client::slot::shard(high.as_bytes(), shards.len() as u32);
+    cluster.move_shard(shard, behind).await;
+    for client in clients {
+        client.await.expect("a client panicked");
+    }
+    for key in [low, high] {
+        let all = say(&cluster, RedisPort::Proxy, &format!("lrange {key} 0 -1")).await;
+        let Reply::Array(times) = all else {
+            panic!("{all:?}");
+        };
+        let times = Vec::from_iter(times.iter().map(number));
+        assert!(times.len() > 5 && times.is_sorted(), "{times:?}");
+    }
     cluster.nodes.finish().await;
 }
