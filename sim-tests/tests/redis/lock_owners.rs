@@ -24,6 +24,11 @@ async fn nothing_is_left(keys: &[String]) -> Vec<i64> {
         panic!("the transaction has failed");
     };
     at_sites(None);
+    assert_no_timeout();
+    values.iter().map(number).collect()
+}
+
+fn assert_no_timeout() {
     for timeout in [
         ABORTED,
         "txn: a shard asks about an old lock",
@@ -31,7 +36,6 @@ async fn nothing_is_left(keys: &[String]) -> Vec<i64> {
     ] {
         assert_eq!(hits(timeout), 0, "{timeout}");
     }
-    values.iter().map(number).collect()
 }
 
 /// The claim of one key of shard 0.
@@ -67,6 +71,7 @@ async fn a_transaction_that_is_dropped_at_any_moment_frees_its_keys_and_stays_wh
             sleep(Duration::from_millis(100)).await;
             let values = ask(&mut redis, &read).await;
             assert!(matches!(&values, Reply::Array(all) if all[0] == all[1]));
+            assert_no_timeout();
         }
         assert!(hits(DROPPED) > 0 && hits(GRANTED_LATE) > 0);
         nothing_is_left(&keys).await;
