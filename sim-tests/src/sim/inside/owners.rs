@@ -77,7 +77,7 @@ impl Owners {
             let since = *ended.filter(|ended| now > GRACE + holding.changed.max(**ended))?;
             let (keys, ms) = (first_of(&holding.keys), (now - since) / 1000);
             let what = format!(
-                "transaction {:x} still has the locks of {keys}, {ms} ms after its coordinator has \
+                "transaction {} still has the locks of {keys}, {ms} ms after its coordinator has \
                  given it up or ended",
                 id.secret
             );
@@ -91,7 +91,7 @@ impl Owners {
         let since = *ended.filter(|_| !self.unnumbered.contains(&name))?;
         let (keys, ms) = (first_of(keys), (now - since) / 1000);
         let what = format!(
-            "the place of transaction {name:x} in the lock queue of {keys} lapses, {ms} ms after \
+            "the place of transaction {name} in the lock queue of {keys} lapses, {ms} ms after \
              its owner has ended"
         );
         Some(Orphan { since, what })

@@ -75,7 +75,7 @@ impl LockQueue {
             {
                 let (later, earlier) = (passing.ticket, waiter.ticket);
                 return Err(format!(
-                    "transaction {:x} may lock {key:?}, although {:x} waits for that key, and has \
+                    "transaction {} may lock {key:?}, although {} waits for that key, and has \
                      begun {} µs earlier",
                     later.name,
                     earlier.name,
