@@ -29,11 +29,20 @@ pub(super) type Event = Option<Option<Bytes>>;
 /// Channels and their messages, in lists that each have an order.
 pub(super) type Messages = BTreeMap<Bytes, Vec<(Bytes, Bytes)>>;
 
+/// A write that may yet take effect.
+#[derive(Clone)]
+struct Doubt {
+    unit: Unit,
+    /// The number of the connection that has sent it.
+    connection: u64,
+    /// It takes no effect after a later write of the present connection.
+    is_ordered: bool,
+}
+
 #[derive(Clone, Default)]
 pub(super) struct World {
     pub(super) memory: Memory,
-    /// The writes that may yet take effect. True: not after a later write of the connection.
-    doubts: Vec<(Unit, bool)>,
+    doubts: Vec<Doubt>,
     /// The events of each key. False: it may be missing.
     events: BTreeMap<Bytes, Vec<(Event, bool)>>,
     pub(super) messages: Messages,
@@ -154,12 +163,18 @@ pub(super) struct Worlds {
     pub(super) all: Vec<World>,
     /// The keyspace notifications that are on.
     notified: Classes,
+    /// The number of the present connection.
+    connection: u64,
 }
 
 impl Worlds {
     pub(super) fn new(notified: Classes) -> Worlds {
         let all = vec![World::default()];
-        Worlds { all, notified }
+        Worlds {
+            all,
+            notified,
+            connection: 0,
+        }
     }
 
     pub(super) fn set_time(&mut self, now_ms: u64, unix_ms: u64) {
@@ -177,36 +192,46 @@ impl Worlds {
     /// Whether a later write of the connection would end a doubt.
     pub(super) fn needs_fence(&self) -> bool {
         let mut doubts = self.all.iter().flat_map(|world| &world.doubts);
-        doubts.any(|(_, is_ordered)| *is_ordered)
+        doubts.any(|doubt| doubt.is_ordered)
     }
 
-    /// How many worlds there are at most when the writes in doubt have taken effect, or not.
+    /// About how many worlds there are when the writes in doubt have taken effect, or not.
     pub(super) fn outcomes(&self) -> usize {
-        self.all.iter().map(|world| 1 << world.doubts.len()).sum()
+        let of_world = |world: &World| {
+            let connections = BTreeSet::from_iter(world.doubts.iter().map(|it| it.connection));
+            (1..connections.len()).product::<usize>() << world.doubts.len()
+        };
+        self.all.iter().map(of_world).sum()
     }
 
     /// A unit may take effect at any time, or never. If it `is_ordered`, not after a later write.
     pub(super) fn doubt(&mut self, unit: &Unit, is_ordered: bool) {
         for world in self.all.iter_mut().filter(|_| unit.may_write()) {
-            world.doubts.push((unit.clone(), is_ordered));
+            world.doubts.push(Doubt {
+                unit: unit.clone(),
+                connection: self.connection,
+                is_ordered,
+            });
         }
     }
 
     /// The next writes go through another connection.
     pub(super) fn forget_order(&mut self) {
         let doubts = self.all.iter_mut().flat_map(|world| &mut world.doubts);
-        doubts.for_each(|(_, is_ordered)| *is_ordered = false);
+        doubts.for_each(|doubt| doubt.is_ordered = false);
+        self.connection += 1;
     }
 
     /// Adds the worlds in which writes in doubt take effect now.
     pub(super) fn branch(&mut self) {
         let mut open = std::mem::take(&mut self.all);
         while let Some(world) = open.pop() {
-            for (place, (earlier, _)) in world.doubts.iter().enumerate() {
+            for (place, doubt) in world.doubts.iter().enumerate() {
                 let mut other = world.clone();
                 // The writes of a connection do not overtake each other.
-                other.doubts.drain(..=place);
-                other.carry_out(earlier, self.notified);
+                let is_own = |it: &mut Doubt| it.connection == doubt.connection;
+                other.doubts.extract_if(..=place, is_own).for_each(drop);
+                other.carry_out(&doubt.unit, self.notified);
                 open.push(other);
             }
             self.all.push(world);
@@ -219,7 +244,7 @@ impl Worlds {
         let mut wrong = String::new();
         for mut world in std::mem::take(&mut self.all) {
             let (replies, has_written) = world.carry_out(unit, self.notified);
-            (world.doubts).retain(|(_, is_ordered)| !(*is_ordered && has_written));
+            (world.doubts).retain(|doubt| !(doubt.is_ordered && has_written));
             match unit.differs(&replies, reply) {
                 None => self.all.push(world),
                 Some(why) => wrong = why,
@@ -286,6 +311,20 @@ mod tests {
         );
         for (key, wrong) in [("a", "1 -"), ("a", "1 1 2 -"), ("a", "1 2 - -"), ("b", "1")] {
             assert_eq!(judge(key, wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn only_the_writes_of_different_connections_overtake_each_other() {
+        for reconnects in [false, true] {
+            let mut worlds = tell("set k 5=?").expect("nothing is judged");
+            if reconnects {
+                worlds.forget_order();
+            }
+            worlds.doubt(&unit("mset k 1 other 1"), true);
+            let both = worlds.answer(&unit("incrby other 0"), &Reply::Integer(1));
+            let later = worlds.answer(&unit("incrby k 0"), &Reply::Integer(5));
+            assert_eq!((both.is_ok(), later.is_ok()), (true, reconnects));
         }
     }
 }
