@@ -79,15 +79,14 @@ async fn a_command_that_is_under_way_gets_its_reply_before_the_end() {
         ask(&mut redis, "incr n").await;
         let own = [cluster.key(1, 1)];
         part(&cluster, &own, &all_but(&cluster, &own));
+        let cut = world::clock::now();
         sleep(Duration::from_secs(1)).await;
         // The end follows a reply at once, so no command meets it.
-        let mut errors = 0;
         loop {
+            assert!(cut.elapsed() < SOON, "it keeps the connection");
             redis.send(&commands("get n")).await.expect("it is open");
             let reply = redis.reply().await.expect("each command is answered");
             assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
-            errors += 1;
-            assert!(errors < 4, "it keeps the connection");
             if let Ok(end) = timeout(Duration::from_millis(20), redis.reply()).await {
                 assert!(end.is_err(), "{end:?}");
                 break;

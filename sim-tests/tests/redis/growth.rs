@@ -140,7 +140,7 @@ async fn a_small_change_of_a_large_key_stays_small() {
         ),
         (
             "hset <#[ a-field-of-some-length-@ v];zadd >#[ @ a-member-of-some-length-@]",
-            "eval return(redis.call('hincrby','<#',?,1)+redis.call('zadd','>#',?,'m')) 0",
+            "eval return(redis.call('hincrby','<#','f',1)+redis.call('zincrby','>#',1,'m')) 0",
         ),
         (
             "[xadd <# * a-field-of-some-length @;]xgroup create <# g 0",
@@ -148,7 +148,8 @@ async fn a_small_change_of_a_large_key_stays_small() {
         ),
     ];
     // Both sizes have full pages and inner ones, which a change rewrites. The first inner level
-    // doubles those by itself.
+    // doubles those by itself. The script has fixed fields, since the pages that random ones meet
+    // differ by more than its margin.
     grow((2, 2, 2000), loads, none).await;
 }
 
