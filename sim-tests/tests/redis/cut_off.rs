@@ -77,6 +77,8 @@ async fn a_command_that_is_under_way_gets_its_reply_before_the_end() {
     on(1, |cluster| async move {
         let mut redis = proxy(1).await;
         ask(&mut redis, "incr n").await;
+        // A server that has not recorded its cluster yet knows of nobody who could serve.
+        sleep(Duration::from_secs(3)).await;
         let own = [cluster.key(1, 1)];
         part(&cluster, &own, &all_but(&cluster, &own));
         let cut = world::clock::now();
