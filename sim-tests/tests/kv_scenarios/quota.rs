@@ -245,7 +245,9 @@ async fn a_full_group_evicts_from_its_cache_before_it_refuses_anybody() {
     let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
     (1..=3).for_each(|node| resize(&cluster, 1, node, DISK));
     sleep(NOTICE).await;
-    let address = sim_tests::sim::redis::redis_address(RedisPort::Proxy, 1, 1);
+    // A follower that lags on so small a disk starts again, to make room for a snapshot.
+    let leader = cluster.leader(1).await;
+    let address = sim_tests::sim::redis::redis_address(RedisPort::Proxy, 1, leader);
     let test = async move {
         let open = || sim_tests::sim::redis::Connection::open(&address);
         let (mut cache, mut queue) = (open().await.expect("open"), open().await.expect("open"));
