@@ -171,7 +171,7 @@ async fn jobs_that_need_a_silent_group_wait_without_a_loop_beside_a_move() {
         // tells it that the old owner still has the shard.
         for _ in 0..2 {
             while redis.exchange(&set, limit).await[0].is_err() {}
-            crowd(4, super::counts::first_proxy, client.clone()).await;
+            crowd(4, super::counts::first_proxy, client).await;
         }
         let rounds = hits("jobs: a round leaves out those that are blocked");
         assert!(rounds <= 8, "{rounds} rounds");
