@@ -43,9 +43,9 @@ pub struct Seat {
     /// The shard that must have its record. If it needs a lower one, it ends with
     /// [`Stop::Split`](crate::route::Stop::Split).
     pub(crate) home: Option<ShardId>,
-    /// How long it waits before it asks which of its keys are blocked.
+    /// How long the batch waits before it asks which of its keys are blocked.
     pub(crate) first_wait: Duration,
-    /// How long it must have stalled before it asks `should_split`.
+    /// How long the batch must have stalled before it asks `should_split`.
     pub(crate) brief_wait: Duration,
     pub(crate) should_split: Box<SplitRule>,
     pub(crate) heard: Mutex<Heard>,
@@ -69,7 +69,7 @@ pub(crate) struct Heard {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stall {
     blocked_keys: usize,
-    /// [`Heard::waited`] when it began.
+    /// [`Heard::waited`] when the stall began.
     since: Duration,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! Waiting costs the time of all jobs that could go on. Splitting costs log entries, and under
 //! overload batches would multiply. So only a stall counts, in which no further key becomes free.
-//! It is measured in the time that a batch takes by itself, and may be longer the more of the jobs
-//! need the blocked keys.
+//! The limit of a stall is a multiple of the time that a batch takes by itself. That limit grows
+//! with the share of the jobs that need the blocked keys.
 
 use super::bundle::Bundle;
 use super::plan::Plan;
@@ -33,7 +33,8 @@ impl BatchTime {
         SHORTEST_BATCH.max(*lock(&self.0))
     }
 
-    /// Takes in the time of a batch. It falls slowly, since small batches come between large ones.
+    /// Takes in the time of a batch. The estimate falls slowly, since small batches come between
+    /// large ones.
     pub(super) fn note(&self, time: Duration) {
         let mut own = lock(&self.0);
         *own = time.max(*own * 7 / 8);

@@ -33,9 +33,9 @@ pub(super) type Messages = BTreeMap<Bytes, Vec<(Bytes, Bytes)>>;
 #[derive(Clone)]
 struct Doubt {
     unit: Unit,
-    /// The number of the connection that has sent it.
+    /// The number of the connection that has sent the write.
     connection: u64,
-    /// It takes no effect after a later write of the present connection.
+    /// The write takes no effect after a later write of the present connection.
     is_ordered: bool,
 }
 
