@@ -1,14 +1,14 @@
 //! The search for an order: that of Wing and Gong, with Lowe's memory of failed states.
 //!
-//! Three things keep it short. What changes nothing is placed as soon as it fits. Writes are tried
-//! in the order of their replies. And no order goes on that destroys a token which somebody has yet
-//! to see.
+//! Four things keep it short. What changes nothing is placed as soon as it fits. Writes are tried
+//! in the order of their replies. No order goes on that destroys a token which somebody has yet to
+//! see, or that puts a token behind another one than it was seen behind.
 //!
 //! A key may vanish by its deadline or by a write. The wrong choice shows only much later, so a
 //! search that runs out of states is repeated with the other preference.
 
 use super::model::{self, Keys};
-use super::{Event, History, Op, Seen, Token, Violation};
+use super::{Event, History, Kind, Op, Seen, Step, Token, Violation};
 use crate::history::End;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -39,6 +39,23 @@ fn search(history: &History, wrong: fn(String) -> Violation) -> Result<(), Viola
     }
 }
 
+/// For each token that was seen behind another one, that other one. Only in keys whose tokens keep
+/// the order of their writes: a move gives the token of a list new neighbours.
+fn predecessors(history: &History) -> BTreeMap<Token, Token> {
+    let steps = || history.ops.iter().flat_map(|op| &op.steps);
+    let has_moves = steps().any(|(step, _)| matches!(step, Step::Move(..)));
+    let keeps_order = |kind: Kind| !(kind.is_sorted() || kind == Kind::List && has_moves);
+    let mut all = BTreeMap::new();
+    for (step, seen) in steps() {
+        if let Seen::Tokens(tokens) = seen
+            && keeps_order(history.kinds[step.keys()[0]])
+        {
+            all.extend(tokens.windows(2).map(|pair| (pair[1], pair[0])));
+        }
+    }
+    all
+}
+
 /// The beginning of an order.
 #[derive(Clone, Default, Hash)]
 struct State {
@@ -57,6 +74,8 @@ struct Search<'a> {
     changes: Vec<bool>,
     /// The operations that have seen each token.
     witnesses: BTreeMap<Token, Vec<usize>>,
+    /// See [`predecessors`].
+    predecessors: BTreeMap<Token, Token>,
     failed: BTreeSet<u64>,
     /// The state with the most operations that were answered, and their number.
     furthest: (usize, State),
@@ -95,6 +114,7 @@ impl<'a> Search<'a> {
             ranked,
             changes,
             witnesses,
+            predecessors: predecessors(history),
             failed: BTreeSet::new(),
             furthest: Default::default(),
         }
@@ -170,6 +190,18 @@ impl<'a> Search<'a> {
 
     /// Whether the history goes on with these keys, which an operation or an expiry has left.
     fn follows(&mut self, before: &State, keys: Keys, op: Option<usize>) -> bool {
+        let is_misplaced = |pair: &[Token]| {
+            let seen_behind = self.predecessors.get(&pair[1]);
+            seen_behind.is_some_and(|token| *token != pair[0])
+        };
+        let mut pairs = keys.iter().flat_map(|key| key.tokens.windows(2));
+        let exists = |token: &Token| before.keys.iter().any(|key| key.tokens.contains(token));
+        let lacks_predecessor =
+            |token: &Token| self.predecessors.contains_key(token) && !exists(token);
+        let mut firsts = keys.iter().filter_map(|key| key.tokens.first());
+        if pairs.any(is_misplaced) || firsts.any(lacks_predecessor) {
+            return false;
+        }
         let is_placed = before.is_placed.clone();
         let mut state = State { keys, is_placed };
         if let Some(op) = op {

@@ -189,6 +189,14 @@ fn time_does_not_go_back_on_a_key() {
 }
 
 #[test]
+fn many_writes_in_doubt_are_ordered_by_what_was_seen() {
+    let writes = (1..=12).map(|token| in_doubt(0, Add(0, token)));
+    let seen = read(20, 0, &[1, 2, 3, 4, 5, 20, 6]);
+    let ops = Vec::from_iter(writes.chain([add(10, 0, 20), seen]));
+    assert_eq!(check(&history(&ops)), Ok(()));
+}
+
+#[test]
 fn a_watch_notices_a_key_that_comes_and_goes() {
     let guarded = |key| {
         let (watch, exec) = ((Watch(0, 3), Anything), (Guard(0, 3), Anything));
