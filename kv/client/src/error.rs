@@ -1,6 +1,7 @@
 //! The errors of the client: one type per kind of operation.
 
 use kv_engine::Failure;
+use kv_wire::read_only::READ_ONLY;
 
 /// Why a read failed. A read has no effect, so it can always be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,8 +18,8 @@ pub enum ReadError {
 /// had no effect, and never will.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// The request exceeds a limit, or the cluster's feature level is too low for it. The text says
-    /// which.
+    /// The request exceeds a limit, the cluster's feature level is too low for it, or the cluster
+    /// follows a Redis. The text says which.
     #[error("{0}")]
     Invalid(String),
     /// A disk of the group is nearly full, and the write stores something. Reads and deletes still
@@ -41,6 +42,7 @@ pub enum WriteError {
 impl From<Failure> for WriteError {
     fn from(failure: Failure) -> WriteError {
         match failure {
+            Failure::Full(reason) if reason == READ_ONLY => WriteError::Invalid(reason),
             Failure::Full(reason) => WriteError::Full(reason),
             Failure::Unknown(reason, _) => WriteError::Unknown(reason),
             Failure::InPart(_) => WriteError::Unknown(failure.to_string()),

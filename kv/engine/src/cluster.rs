@@ -38,6 +38,7 @@ pub use unlocked::Fits;
 use crate::answer::RouteError;
 use crate::failure::Failure;
 use crate::local::LocalServer;
+use crate::pops;
 use crate::priority::{Priority, TicketClock};
 use crate::router::Router;
 use crate::stream::{Parcels, Revocable};
@@ -97,6 +98,8 @@ pub struct Cluster {
     timeout: Duration,
     /// The priority of the command that it works for, if it works for one.
     priority: Option<Priority>,
+    /// The pops of the transaction that it coordinates, if that has any.
+    pops: Option<pops::Computed>,
 }
 
 struct Inner {
@@ -155,6 +158,7 @@ impl Cluster {
             inner,
             timeout,
             priority: None,
+            pops: None,
         }
     }
 
@@ -169,6 +173,14 @@ impl Cluster {
     /// A clone with the time that is left.
     pub fn until(&self, deadline: Instant) -> Cluster {
         self.with_timeout(deadline.saturating_duration_since(now()))
+    }
+
+    /// A clone for a transaction. Its commit tells the outcomes of these pops.
+    pub(crate) fn with_pops(&self, pops: Option<pops::Computed>) -> Cluster {
+        Cluster {
+            pops,
+            ..self.clone()
+        }
     }
 
     /// The time that each call has.

@@ -3,6 +3,7 @@
 use crate::room::Room;
 use crate::route::Kind;
 use bytes::Bytes;
+use kv_redis::Words;
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::capacity::Size;
@@ -53,6 +54,11 @@ pub trait Job: Send + Sync {
 
     /// The same for the jobs that tend to need the same keys besides those that they name.
     fn habit(&self) -> Option<u64> {
+        None
+    }
+
+    /// Its words, if it is a [pop](crate::pops) of a client of this server.
+    fn pop(&self) -> Option<&Words> {
         None
     }
 
@@ -113,6 +119,10 @@ impl Job for Plain {
             false => keys.run_write_within(&self.ops, &fits),
         };
         (outcomes, Vec::new())
+    }
+
+    fn pop(&self) -> Option<&Words> {
+        crate::pops::followed(&self.ops)
     }
 
     fn can_ship(&self) -> bool {

@@ -27,6 +27,7 @@ mod jobs;
 pub mod local;
 pub mod locking;
 pub mod older;
+pub mod pops;
 mod priority;
 mod room;
 pub mod route;

@@ -51,6 +51,9 @@ pub struct Target {
 /// The replica of that server, for callers without sessions. It carries their work out, or says
 /// where they are to go.
 pub trait OwnGroup: Send + Sync {
+    /// Its number.
+    fn group(&self) -> GroupId;
+
     /// Its feature level.
     fn level(&self) -> u32;
 

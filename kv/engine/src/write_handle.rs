@@ -16,7 +16,8 @@ use world::clock::{Instant, now};
 
 /// The stream's view of a caller.
 pub trait WriteHandle<D = Vec<Outcome>> {
-    /// Marks the write as sent. False when the caller has given up: the write must not be sent.
+    /// Marks the write as sent. False when the caller has given up or is out of time: the write
+    /// must not be sent.
     fn start(&self) -> bool;
     /// Marks the write as not sent, because every attempt certainly had no effect.
     fn take_back(&self);
@@ -83,7 +84,7 @@ pub fn pair<D>(
 impl<D> WriteHandle<D> for Pending<D> {
     fn start(&self) -> bool {
         if now() > self.deadline {
-            return self.state.load(SeqCst) == SENT;
+            return false;
         }
         match self.state.compare_exchange(WAITING, SENT, SeqCst, SeqCst) {
             Ok(_) => true,

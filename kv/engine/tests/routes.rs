@@ -218,12 +218,7 @@ fn no_write_overtakes_one_whose_outcome_is_unknown() {
         assert!(matches!(lost, Err(Failure::Unknown(..))), "{lost:?}");
         // The next one is for the other group. The first is settled before it.
         let gap = Response::Refused(raft_api::Refusal::Gap(0));
-        let script = [
-            ("filler", Some(gap)),
-            shared(1, None),
-            filler(),
-            shared(1, None),
-        ];
+        let script = [("filler", Some(gap)), filler(), filler(), shared(1, None)];
         assert_eq!(
             world.execute(Write(put(KEYS[1])), script).await,
             Ok(vec![DONE])

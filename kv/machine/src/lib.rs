@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   dispatch   KvMachine: hands commands and queries to the features, and orders their steps
-//!   features   shards, sessions, tombstones, quota, feeds, keys, transactions, indexes, moves, backups
+//!   features   shards, outages, sessions, quota, feeds, keys, transactions, indexes, moves, backups
 //!   formats    rows and their keys, commands, queries, replies, messages
 //! ```
 //!
@@ -23,8 +23,8 @@ pub use dispatch::inspect;
 pub use dispatch::machine::KvMachine;
 pub use features::moves::plan;
 pub use formats::{
-    absence, archive, backup, chunk, command, index, inquiry, keys, query, quota, record, reply,
-    rounds, value, wire,
+    absence, archive, backup, chunk, clocks, command, index, inquiry, keys, query, quota, record,
+    reply, rounds, value, wire,
 };
 pub use shared::{awaited, brake, door, heat, kept, limits, line, searches, wakeup};
 

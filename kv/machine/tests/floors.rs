@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 /// From the bottom up. Each may name only those before it.
 const FLOORS: &str = "formats shared features dispatch";
 /// The same for the features.
-const FEATURES: &str = "by_shard shards sessions tombstones quota feeds keys apply transactions indexes moves backups level_1";
+const FEATURES: &str = "by_shard shards outages sessions tombstones quota feeds keys apply transactions indexes moves backups level_1";
 
 fn source(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(path)

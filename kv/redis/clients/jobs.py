@@ -1,7 +1,10 @@
 """Job queues with their default settings work while the queue's shard moves and its leader is killed.
 
-Exits with 1 unless each job was done exactly once. Each program in `apps` has two roles: with `produce` it
-enqueues a job for each line of its input, and with `work` it appends the line of each job to the file `done`.
+With `--outages`, two of the three members of the queue's group stand still for seven seconds instead.
+
+Exits with 1 unless each job was done exactly once, or through outages at least once. Each program in `apps` has
+two roles: with `produce` it enqueues a job for each line of its input, and with `work` it appends the line of each
+job to the file `done`.
 """
 
 import argparse
@@ -13,6 +16,8 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from redis.crc import key_slot
@@ -31,6 +36,8 @@ QUEUES = {
 STEADY = 3
 # Longest time in which no job is done, seconds.
 PATIENCE = 90
+# Length of an outage, seconds. It is above the timeouts of the servers and of redis-py.
+OUTAGE = 7
 
 
 def await_jobs(done: Path, count: int) -> None:
@@ -43,48 +50,83 @@ def await_jobs(done: Path, count: int) -> None:
         time.sleep(0.02)
 
 
-def disturb(cluster: Cluster, key: bytes, moves: bool) -> None:
-    """Moves the shard of a key to group 1 or 2, or kills its leader there."""
+def shard_of(cluster: Cluster, key: bytes) -> tuple[int, int]:
+    """The shard of a key, and its group."""
     owners = json.loads(cluster.ctl("status", "--json").stdout)["config"]["shards"]
     shard = key_slot(key) * len(owners) // 16384
+    return shard, owners[shard]
+
+
+def disturb(cluster: Cluster, key: bytes, moves: bool) -> None:
+    """Moves the shard of a key to group 1 or 2, or kills its leader there."""
+    shard, group = shard_of(cluster, key)
     if moves:
-        cluster.ctl("move", shard, owners[shard] % 2 + 1).check_returncode()
+        cluster.ctl("move", shard, group % 2 + 1).check_returncode()
     else:
-        cluster.kill(owners[shard], cluster.leader(owners[shard]))
+        cluster.kill(group, cluster.leader(group))
 
 
-def run(cluster: Cluster, name: str, directory: Path, jobs: int, rounds: int) -> None:
-    (command, key), done, began = QUEUES[name], directory / "done", time.monotonic()
-    directory.mkdir()
-    done.touch()
+@contextmanager
+def started(cluster: Cluster, name: str, directory: Path, roles: list[str]) -> Iterator[list[subprocess.Popen[bytes]]]:
+    """A process of an application for each role."""
     env = os.environ | {"REDIS_URL": f"redis://{cluster.address(STEADY, 1, 2000)}/{list(QUEUES).index(name)}"}
-    with (directory / "log").open("w") as log:
+    with (directory / "log").open("a") as log:
         processes = [
             subprocess.Popen(
-                [*command, role], cwd=directory, env=env, stdin=subprocess.PIPE, stdout=log, stderr=log,
+                [*QUEUES[name][0], role], cwd=directory, env=env, stdin=subprocess.PIPE, stdout=log, stderr=log,
                 start_new_session=True,
             )
-            for role in ("produce", "work", "work")
+            for role in roles
         ]
-    orders = processes[0].stdin
-    assert orders
     try:
+        yield processes
+    finally:
+        for process in processes:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+
+def run(cluster: Cluster, name: str, done: Path, jobs: int, rounds: int) -> None:
+    began = time.monotonic()
+    with started(cluster, name, done.parent, ["produce", "work", "work"]) as processes:
+        orders = processes[0].stdin
+        assert orders
         for step in range(2 * rounds):
             first, end = (jobs * n // (2 * rounds) for n in (step, step + 1))
             orders.writelines(b"%d\n" % job for job in range(first, end))
             orders.flush()
             await_jobs(done, first + 1)
-            disturb(cluster, key, moves=step % 2 == 0)
+            disturb(cluster, QUEUES[name][1], moves=step % 2 == 0)
         await_jobs(done, jobs)
         # For a second copy of the last jobs.
         time.sleep(1)
-    finally:
-        for process in processes:
-            os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
     if extra := Counter(map(int, done.read_text().split())) - Counter(range(jobs)):
         sys.exit(f"{name}: done again: {dict(extra)}")
     print(f"{name}: {jobs} jobs, each once, through {rounds} moves and kills, in {time.monotonic() - began:.0f} s")
+
+
+def run_outages(cluster: Cluster, name: str, done: Path, jobs: int, outages: int) -> None:
+    """Each outage comes while the workers are busy. The leader goes on, so pops get into its log."""
+    disturb(cluster, QUEUES[name][1], moves=True)
+    group = shard_of(cluster, QUEUES[name][1])[1]
+    with started(cluster, name, done.parent, ["produce"]) as (producer,):
+        producer.communicate(b"".join(b"%d\n" % job for job in range(jobs)))
+    with started(cluster, name, done.parent, ["work", "work"]):
+        for outage in range(1, outages + 1):
+            leader = cluster.leader(group)
+            followers = [cluster.pids[f"kv-{group}-{member}"] for member in (1, 2, 3) if member != leader]
+            await_jobs(done, jobs * outage // (outages + 1))
+            try:
+                for pid in followers:
+                    os.kill(pid, signal.SIGSTOP)
+                time.sleep(OUTAGE)
+            finally:
+                for pid in followers:
+                    os.kill(pid, signal.SIGCONT)
+        await_jobs(done, jobs)
+    again = len(done.read_text().split()) - jobs
+    print(f"{name}: {jobs} jobs, none lost and {again} done again, through {outages} outages of {OUTAGE} s")
 
 
 def main() -> None:
@@ -93,6 +135,7 @@ def main() -> None:
     parser.add_argument("--port", default=17000, type=int, help="as of `kvctl up`")
     parser.add_argument("--jobs", default=200, type=int)
     parser.add_argument("--rounds", default=2, type=int, help="each is a move and a kill")
+    parser.add_argument("--outages", default=0, type=int, help="so many outages take the place of the rounds")
     parser.add_argument("--only", nargs="+", choices=QUEUES, default=list(QUEUES))
     args = parser.parse_args()
     if not 0 < 2 * args.rounds <= args.jobs:
@@ -102,7 +145,13 @@ def main() -> None:
         cluster = Cluster(args.kvctl.resolve(), args.port, directory)
         try:
             for name in args.only:
-                run(cluster, name, Path(directory, name), args.jobs, args.rounds)
+                done = Path(directory, name, "done")
+                done.parent.mkdir()
+                done.touch()
+                if args.outages:
+                    run_outages(cluster, name, done, args.jobs, args.outages)
+                else:
+                    run(cluster, name, done, args.jobs, args.rounds)
         finally:
             cluster.stop()
 

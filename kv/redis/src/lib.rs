@@ -29,6 +29,7 @@ pub mod parse;
 pub mod patterns;
 pub mod reply;
 pub mod request;
+pub mod returns;
 pub mod table;
 #[cfg(test)]
 mod testing;

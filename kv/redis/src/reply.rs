@@ -48,6 +48,14 @@ pub enum Reply {
         /// Unix time in seconds is asked for, else in milliseconds.
         seconds: bool,
     },
+    /// The time that is left until a time of day, from a keyspace whose own time of day stands
+    /// still. It is replaced like a [`Reply::Moment`]. Level 6.
+    Until {
+        /// Milliseconds since 1970.
+        unix_ms: i64,
+        /// Seconds are asked for, else milliseconds.
+        seconds: bool,
+    },
 }
 
 impl Reply {
@@ -78,19 +86,20 @@ impl Reply {
 
     /// This reply sent at a time of day (milliseconds since 1970).
     pub fn at(self, unix_ms: i64) -> Reply {
+        // Redis rounds to the nearest second.
+        let number = |ms: i64, seconds| match seconds {
+            true => Reply::Integer(ms.saturating_add(500) / 1000),
+            false => Reply::Integer(ms),
+        };
         match self {
             Reply::Moment {
                 remaining_ms,
                 seconds,
-            } => {
-                let moment = unix_ms.saturating_add(remaining_ms);
-                // Redis rounds to the nearest second.
-                Reply::Integer(if seconds {
-                    (moment + 500) / 1000
-                } else {
-                    moment
-                })
-            }
+            } => number(unix_ms.saturating_add(remaining_ms), seconds),
+            Reply::Until {
+                unix_ms: end,
+                seconds,
+            } => number(end.saturating_sub(unix_ms).max(0), seconds),
             Reply::Array(replies) => {
                 Reply::Array(replies.into_iter().map(|reply| reply.at(unix_ms)).collect())
             }
@@ -114,7 +123,8 @@ impl Reply {
             | Reply::Null
             | Reply::NullArray
             | Reply::Boolean(_)
-            | Reply::Moment { .. } => 0,
+            | Reply::Moment { .. }
+            | Reply::Until { .. } => 0,
         }
     }
 
@@ -173,7 +183,10 @@ impl Reply {
             }
             Reply::Text(text) => bulk(out, text.as_bytes()),
             // Only a reply that was not given its time of day.
-            Reply::Moment { remaining_ms, .. } => number_line(out, b':', *remaining_ms),
+            Reply::Moment {
+                remaining_ms: ms, ..
+            }
+            | Reply::Until { unix_ms: ms, .. } => number_line(out, b':', *ms),
         }
     }
 }

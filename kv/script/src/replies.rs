@@ -85,6 +85,9 @@ pub(crate) fn to_lua(lua: &Lua, reply: Reply, protocol: Protocol) -> Result<Valu
         | Reply::Moment {
             remaining_ms: number,
             ..
+        }
+        | Reply::Until {
+            unix_ms: number, ..
         } => Ok(Value::Number(number as f64)),
         Reply::Bulk(bytes) => lua.create_string(bytes).map(Value::String),
         Reply::Double(text) | Reply::Text(text) => text.into_lua(lua),

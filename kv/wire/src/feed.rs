@@ -167,7 +167,8 @@ pub struct Setting {
 }
 
 /// Whether the time of day of one shard stands still, as it does while the cluster follows a Redis.
-/// Nothing then expires by it, and nothing is evicted. Of two, the higher one holds.
+/// Nothing then expires by it, nothing is evicted, and the shard is [read-only](crate::read_only).
+/// Of two, the higher one holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Pause {
     /// Above all that its author has found. 0: there never was one.

@@ -16,6 +16,7 @@ mod op;
 pub mod per_shard;
 pub mod program;
 pub mod question;
+pub mod read_only;
 pub mod round;
 mod shard_size;
 pub mod slot;

@@ -6,6 +6,7 @@ use super::consensus::events::Event;
 use super::error::{ProposeError, ReadError, TransferError};
 use super::flow::admission::{Admission, Admitted};
 use super::flow::reply_budget::Charge;
+use super::net::clocks::ClockOffset;
 use super::proposal::Proposal;
 use super::shared::Shared;
 use super::snapshot::receive::Receiver;
@@ -284,6 +285,25 @@ impl<M: Machine> Replica<M> {
         let own = (self.shared.options.node, unix_ms().max(0) as u64);
         let known = self.shared.members.known();
         self.shared.clocks.reached(&known.membership, own, now())
+    }
+
+    /// How far the clock of each voter is ahead of the log time; `None` for one that was not heard
+    /// lately. Only an elected member knows that.
+    pub fn clock_offsets(&self) -> Option<BTreeMap<NodeId, Option<ClockOffset>>> {
+        let log_ms = self.is_elected().then(|| self.shared.raft.log_time())?;
+        let least @ most = unix_ms().saturating_sub_unsigned(log_ms);
+        let offset = |node: &NodeId| match *node == self.shared.options.node {
+            true => (*node, Some(ClockOffset { least, most })),
+            false => (*node, self.shared.clocks.offset(*node, log_ms, now())),
+        };
+        let known = self.shared.members.known();
+        Some(known.membership.voters.keys().map(offset).collect())
+    }
+
+    /// Resolves when this node is elected, or at once if it was since the last call. Only one task
+    /// may wait for this.
+    pub async fn next_election(&self) {
+        self.shared.raft.next_election().await;
     }
 
     /// Waits until something was applied, or the role, term or leader has changed, since the last

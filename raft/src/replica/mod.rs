@@ -49,6 +49,7 @@ pub use error::{ChangeError, Fatal, ProposeError, ReadError, TransferError};
 pub use flow::reply_budget::Charge;
 pub use handle::{Class, Replica};
 pub use measured::{Follower, Held};
+pub use net::clocks::ClockOffset;
 pub use options::Options;
 pub use proposal::Proposal;
 pub use raft_api::{Ailment, Health, MemberChange, Members, ReplicaStatus};

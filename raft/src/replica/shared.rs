@@ -12,7 +12,7 @@ use super::log_task::handle::LogHandle;
 use super::members::identity_file::IdentityFile;
 use super::members::roster::Roster;
 use super::members::standing::Standing;
-use super::net::time_of_day::Clocks;
+use super::net::clocks::Clocks;
 use super::net::wire::ShortDisk;
 use super::options::Options;
 use super::snapshot::handle::Transfers;

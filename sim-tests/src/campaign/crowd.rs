@@ -116,6 +116,8 @@ pub enum Habit {
     Evictions,
     /// One more asks about connections, changes users and settings, and meets limits.
     Dialogues,
+    /// Further ones pop jobs and give up after some seconds, and one watches TTLs run out.
+    Workers,
 }
 
 impl Crowd {

@@ -9,7 +9,7 @@
 //! - each change is the next [`Event`] of whoever follows its key.
 //!
 //! An operation whose outcome is unknown may be left out. If it is not, it has its own effect,
-//! once. Times are microseconds of simulated time.
+//! once. The token of such a pop may go back later, once. Times are microseconds of simulated time.
 
 mod model;
 mod search;
@@ -20,6 +20,7 @@ pub use search::check;
 
 use crate::history::End;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The place of a key in its history.
 pub type Key = usize;
@@ -83,6 +84,10 @@ pub enum Step {
     Persist(Key),
     /// Takes the first token of the first of these keys that has one.
     Pop(Vec<Key>),
+    /// The same for a pop whose client has not got the token. The number names it.
+    Lend(Vec<Key>, usize),
+    /// Puts back the token that the [`Step::Lend`] with this number has taken from a key.
+    Return(Key, usize),
     /// Keeps so many of the last tokens, at least one. A stream returns the number of the others.
     Trim(Key, usize),
     /// Pops from the first key, and adds to the second.
@@ -109,8 +114,9 @@ impl Step {
             Read(key) | Len(key) | Exists(key) | Ttl(key) | Take(key) | Delete(key) => vec![key],
             Add(key, _) | Put(key, ..) | Expire(key, _) | Persist(key) => vec![key],
             Trim(key, _) | Publish(key, _) | Watch(key, _) | Guard(key, _) => vec![key],
+            Return(key, _) => vec![key],
             Move(from, to) | Rename(from, to) | Copy(from, to) => vec![from, to],
-            Pop(ref keys) | Time(ref keys) => keys.clone(),
+            Pop(ref keys) | Lend(ref keys, _) | Time(ref keys) => keys.clone(),
         }
     }
 
@@ -174,6 +180,22 @@ pub struct Op {
 }
 
 impl Op {
+    /// Makes a pop in doubt one whose token may go back, and returns those further writes.
+    pub fn lend(&mut self, number: usize) -> Vec<Op> {
+        let ([(step @ Step::Pop(_), _)], End::Unknown) = (&mut self.steps[..], self.end) else {
+            return Vec::new();
+        };
+        let keys = BTreeSet::from_iter(step.keys());
+        *step = Step::Lend(step.keys(), number);
+        let return_to = |key| Op {
+            sender: format!("the return for {}", self.sender),
+            steps: vec![(Step::Return(key, number), Seen::Anything)],
+            follows: Vec::new(),
+            ..*self
+        };
+        keys.into_iter().map(return_to).collect()
+    }
+
     /// The time of its reply, or else one that never comes.
     pub fn returned(&self) -> u64 {
         match self.end {

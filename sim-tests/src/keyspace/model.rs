@@ -9,6 +9,8 @@ pub(super) struct Value {
     /// None: it does not exist.
     pub(super) tokens: Vec<Token>,
     pub(super) life: Option<Life>,
+    /// The tokens that may go back, each with the number of its [`Step::Lend`].
+    pub(super) lent: Vec<(usize, Token)>,
     /// The `WATCH`es since which it has not changed, a bit for each.
     watches: u64,
     /// The latest time that a script on it has shown.
@@ -32,27 +34,57 @@ pub(super) fn changes((step, seen): &(Step, Seen)) -> bool {
 }
 
 /// The time of day that an operation names.
-pub(super) fn dated(op: &Op) -> Option<Life> {
-    op.steps.iter().find_map(|(step, _)| match step {
-        Step::Put(_, _, Put::Always(Some(life)) | Put::IfAbsent(Some(life)))
-        | Step::Expire(_, life) => life.date.map(|_| *life),
+fn dated(op: &Op) -> Option<Life> {
+    let mut lives = op.steps.iter().filter_map(|(step, _)| life_of(step));
+    lives.find(|life| life.date.is_some())
+}
+
+fn life_of(step: &Step) -> Option<Life> {
+    match step {
+        Step::Put(_, _, Put::Always(life) | Put::IfAbsent(life)) => *life,
+        Step::Expire(_, life) => Some(*life),
         _ => None,
-    })
+    }
+}
+
+/// What the store may choose when it carries out an operation.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Choice {
+    /// The time of day that it names has passed.
+    is_late: bool,
+    /// That of a key which a return creates.
+    life: Option<Life>,
+}
+
+/// The choices of an operation. A return may give its key any deadline that was ever named.
+pub(super) fn choices(history: &History, op: &Op) -> Vec<Choice> {
+    let mut all = vec![Choice::default()];
+    if dated(op).is_some_and(|life| life.earliest <= op.returned()) {
+        let (is_late, life) = (true, None);
+        all.push(Choice { is_late, life });
+    } else if let [(Step::Return(..), _)] = op.steps[..] {
+        let steps = history.ops.iter().flat_map(|op| &op.steps);
+        all.extend(steps.filter_map(|(step, _)| life_of(step)).map(|life| {
+            let (is_late, latest) = (false, u64::MAX);
+            let life = Some(Life { latest, ..life });
+            Choice { is_late, life }
+        }));
+    }
+    all
 }
 
 /// An operation while its steps are carried out.
 struct Run<'a> {
     history: &'a History,
     op: &'a Op,
-    /// The time of day that it names has passed.
-    is_late: bool,
+    choice: Choice,
     keys: Keys,
     /// The keys that it has changed, a bit for each.
     changed: u64,
 }
 
 /// The keys after an operation. `None`: it would have been seen otherwise.
-pub(super) fn apply(history: &History, keys: &Keys, op: &Op, is_late: bool) -> Option<Keys> {
+pub(super) fn apply(history: &History, keys: &Keys, op: &Op, choice: Choice) -> Option<Keys> {
     if keys
         .iter()
         .any(|key| key.life.is_some_and(|life| life.latest < op.called))
@@ -62,7 +94,7 @@ pub(super) fn apply(history: &History, keys: &Keys, op: &Op, is_late: bool) -> O
     let mut run = Run {
         history,
         op,
-        is_late,
+        choice,
         keys: keys.clone(),
         changed: 0,
     };
@@ -172,6 +204,25 @@ impl Run<'_> {
                 number(is_limited)
             }
             Step::Pop(ref keys) => Seen::Popped(keys.iter().find_map(|key| self.pop(*key))),
+            Step::Lend(ref keys, number) => {
+                let (key, token) = keys.iter().find_map(|key| self.pop(*key))?;
+                self.keys[key].lent.push((number, token));
+                Seen::Anything
+            }
+            Step::Return(key, number) => {
+                let value = &mut self.keys[key];
+                let place = value.lent.iter().position(|(own, _)| *own == number)?;
+                let mut tokens = [&[value.lent.remove(place).1], &value.tokens[..]].concat();
+                if self.history.kinds[key].is_sorted() {
+                    tokens.sort_unstable();
+                }
+                let life = match tokens.len() {
+                    1 => self.choice.life,
+                    _ => value.life,
+                };
+                self.set(key, tokens, life);
+                Seen::Anything
+            }
             Step::Trim(key, kept) => {
                 let Value { tokens, life, .. } = self.keys[key].clone();
                 let removed = tokens.len().saturating_sub(kept);
@@ -262,7 +313,7 @@ impl Run<'_> {
     /// Gives a key that exists a new deadline, or none.
     fn limit(&mut self, key: Key, life: Option<Life>) {
         let tokens = self.take(key);
-        if !(self.is_late && life.is_some_and(|life| life.date.is_some())) {
+        if !(self.choice.is_late && life.is_some_and(|life| life.date.is_some())) {
             self.set(key, tokens, life);
         }
     }

@@ -40,10 +40,10 @@ fn search(history: &History, wrong: fn(String) -> Violation) -> Result<(), Viola
 }
 
 /// For each token that was seen behind another one, that other one. Only in keys whose tokens keep
-/// the order of their writes: a move gives the token of a list new neighbours.
+/// the order of their writes: a move or a return gives the token of a list new neighbours.
 fn predecessors(history: &History) -> BTreeMap<Token, Token> {
     let steps = || history.ops.iter().flat_map(|op| &op.steps);
-    let has_moves = steps().any(|(step, _)| matches!(step, Step::Move(..)));
+    let has_moves = steps().any(|(step, _)| matches!(step, Step::Move(..) | Step::Return(..)));
     let keeps_order = |kind: Kind| !(kind.is_sorted() || kind == Kind::List && has_moves);
     let mut all = BTreeMap::new();
     for (step, seen) in steps() {
@@ -212,16 +212,17 @@ impl<'a> Search<'a> {
         let is_missed = |token: &Token| {
             let mut witnesses = self.witnesses.get(token).into_iter().flatten();
             witnesses.any(|op| !state.is_placed[*op])
-                && !state.keys.iter().any(|key| key.tokens.contains(token))
+                && !state.keys.iter().any(|key| {
+                    key.tokens.contains(token) || key.lent.iter().any(|(_, own)| own == token)
+                })
         };
         !changed.flat_map(|(old, _)| &old.tokens).any(is_missed) && self.explains(state)
     }
 
     fn outcomes(&self, state: &State, number: usize) -> impl Iterator<Item = Keys> {
         let op = &self.history.ops[number];
-        let may_be_late = model::dated(op).is_some_and(|life| life.earliest <= op.returned());
-        let ways = [false, true].into_iter().take(1 + usize::from(may_be_late));
-        ways.filter_map(move |is_late| model::apply(self.history, &state.keys, op, is_late))
+        let choices = model::choices(self.history, op).into_iter();
+        choices.filter_map(move |choice| model::apply(self.history, &state.keys, op, choice))
     }
 
     fn place(&self, state: &mut State, number: usize) {

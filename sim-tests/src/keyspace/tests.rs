@@ -197,6 +197,17 @@ fn many_writes_in_doubt_are_ordered_by_what_was_seen() {
 }
 
 #[test]
+fn the_token_of_a_pop_in_doubt_may_go_back_once() {
+    let seen = |last: &[Token]| {
+        let mut pop = in_doubt(20, Pop(vec![0]));
+        let (returns, reads) = (pop.lend(0), [read(30, 0, &[2]), read(40, 0, last)]);
+        [&[add(0, 0, 1), add(10, 0, 2), pop][..], &returns, &reads].concat()
+    };
+    judged(&seen(&[1, 2]), &seen(&[2, 1]));
+    judged(&seen(&[2]), &seen(&[1, 1, 2]));
+}
+
+#[test]
 fn a_watch_notices_a_key_that_comes_and_goes() {
     let guarded = |key| {
         let (watch, exec) = ((Watch(0, 3), Anything), (Guard(0, 3), Anything));

@@ -117,6 +117,9 @@
 //! - I65: no later transaction overtakes one that waits for a key, unless it holds locks. Checked
 //!   by `inside`, whenever a leader lets a step lock keys.
 //! - I66: no process retries in a busy loop. Checked by [`super::busy_loops`], as tasks run.
+//! - I67: no job reaches two workers, and none is lost while the server of its pop lives. Checked
+//!   by `crowd::workers`.
+//! - I68: an outage neither ends a TTL early nor prolongs it. Checked by `crowd::tokens`.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

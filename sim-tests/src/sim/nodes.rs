@@ -34,6 +34,7 @@ struct Machine {
     shutdown: Option<oneshot::Sender<()>>,
     running: Option<JoinHandle<()>>,
     up: bool,
+    starts: u64,
 }
 
 /// All machines of a simulation. Cheap to clone.
@@ -82,6 +83,7 @@ impl Nodes {
             shutdown: None,
             running: None,
             up: false,
+            starts: 0,
         });
         key
     }
@@ -151,6 +153,7 @@ impl Nodes {
         }));
         machine.shutdown = Some(shutdown);
         machine.up = true;
+        machine.starts += 1;
     }
 
     fn down(&self, key: Key, fail: impl FnOnce(&SimDisk), end: fn(&Handle, SimNode)) {
@@ -206,6 +209,13 @@ impl Nodes {
     /// True from a start until the next kill, crash or stop.
     pub fn is_up(&self, key: Key) -> bool {
         lock(&self.machines)[key.0].up
+    }
+
+    /// How often the machine was started, unless its program has ended or was asked to.
+    pub fn life(&self, key: Key) -> Option<u64> {
+        let machine = &lock(&self.machines)[key.0];
+        let runs = (machine.running.as_ref()).is_some_and(|task| !task.is_finished());
+        runs.then_some(machine.starts)
     }
 
     /// True while a machine that was asked to stop is still up, even when the caller no longer

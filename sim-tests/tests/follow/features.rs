@@ -1,10 +1,43 @@
-//! What following means for expiry, eviction and backups.
+//! What following means for other writers, expiry, eviction and backups.
 
 use super::*;
 use crate::redis::say;
 use kv_admin::backup::{self, BackupOptions, RestoreOptions};
 use sim_tests::sim::RedisPort;
 use sim_tests::sim::backups::Shelf;
+
+#[simulated::test]
+async fn others_write_nothing_until_following_has_ended() {
+    following(1, |scene| async move {
+        let line = format!("SET {{a}}lent v PXAT {}", unix_ms() + 900_000);
+        scene.redis.master(0).data.write(0, &line);
+        assert_eq!(scene.verify().await, []);
+        let (cluster, client) = (&scene.cluster, scene.cluster.client());
+        let both = [RedisPort::Cluster, RedisPort::Proxy].map(|port| {
+            [
+                (port, "set {a}own v"),
+                (port, "del {a}lent"),
+                (port, "eval return\tredis.call('set',KEYS[1],1) 1 {a}own"),
+            ]
+        });
+        let across = ["mset {a}own v {b}own v {c}own v", "flushall"];
+        let across = across.map(|line| (RedisPort::Proxy, line));
+        for (port, line) in both.into_iter().flatten().chain(across) {
+            let reply = say(cluster, port, line).await;
+            let is_refused = matches!(&reply, Reply::Error(why) if why.contains("follow cancel"));
+            assert!(is_refused, "{line} on {port:?}: {reply:?}");
+        }
+        assert!(client.put(b"{a}own", b"v").await.is_err());
+        let left = say(cluster, RedisPort::Proxy, "ttl {a}lent").await;
+        assert!(matches!(left, Reply::Integer(800..=900)), "{left:?}");
+        scene.move_a_shard().await;
+        assert_eq!(scene.verify().await, []);
+        assert_eq!(follow::cancel(&client).await, Ok(true));
+        let reply = say(cluster, RedisPort::Proxy, "set {a}own v").await;
+        assert_eq!(reply, Reply::ok());
+    })
+    .await;
+}
 
 #[simulated::test]
 async fn an_overdue_key_moves_and_is_read_until_following_is_cancelled() {

@@ -6,7 +6,7 @@ mod source;
 
 use bytes::Bytes;
 use kv_admin::follow::{self, Difference, End, Notice, Options, Stop, Writers};
-use kv_client::{Client, Op};
+use kv_client::Client;
 use kv_redis::collection::Content;
 use kv_redis::{Read, Reply, database, dump};
 use sim_tests::sim::faults::{between, reliable, unreliable};
@@ -385,29 +385,16 @@ async fn a_new_master_goes_on_unless_it_lacks_writes_and_then_only_its_slots_are
 #[simulated::test]
 async fn a_cut_over_needs_a_comparison_that_has_found_nothing() {
     following(1, |scene| async move {
-        for line in ["SET a 1", "SET b 1", "SET c 1"] {
-            scene.redis.master(0).data.write(0, line);
+        for (number, line) in [(0, "SET a 1"), (0, "SET c 1"), (5, "SET d 1")] {
+            scene.redis.master(0).data.write(number, line);
         }
         sleep(Duration::from_secs(10)).await;
         assert!(matches!(scene.finish().await, Err(Stop::Refused(why)) if why.contains("verify")));
         assert_eq!(scene.verify().await, []);
-        let (client, key) = (scene.cluster.client(), |name: &'static str| {
-            Bytes::from(name)
-        });
-        let put = |key, value: &'static str| Op::Put {
-            key,
-            value: value.into(),
-        };
-        let ops = vec![
-            put(key("a"), "2"),
-            Op::Delete { key: key("b") },
-            put(database::key(5, &key("d")), "1"),
-        ];
-        client.write_across(ops).await.expect("a write");
-        client
-            .expire(b"c", Duration::from_secs(9999))
-            .await
-            .expect("a write");
+        let expire = format!("PEXPIREAT c {}", unix_ms() + 9_999_000);
+        for (number, line) in [(0, "SET a 2"), (0, "SET b 1"), (0, &expire), (5, "DEL d")] {
+            (scene.redis.master(0).data).write_unreplicated(number, line);
+        }
         let expected = [
             ("a", Difference::Value),
             ("b", Difference::Missing),
@@ -416,7 +403,7 @@ async fn a_cut_over_needs_a_comparison_that_has_found_nothing() {
         ];
         assert_eq!(
             scene.verify().await,
-            expected.map(|(name, difference)| (key(name), difference))
+            expected.map(|(name, difference)| (Bytes::from(name), difference))
         );
         assert!(matches!(scene.finish().await, Err(Stop::Refused(_))));
         assert!(!scene.redis.master(0).is_blocked);

@@ -117,6 +117,14 @@ impl Data {
             .extend(command(&Vec::from_iter(words.iter().map(|word| &word[..]))));
     }
 
+    /// Executes a command that no replica gets.
+    pub fn write_unreplicated(&mut self, number: u8, line: &str) {
+        let (length, selected) = (self.commands.len(), self.selected);
+        self.write(number, line);
+        self.commands.truncate(length);
+        self.selected = selected;
+    }
+
     fn rdb(&mut self) -> Vec<u8> {
         let mut out = Dialect::Redis(12).header();
         for (key, (payload, deadline)) in self.dump() {

@@ -240,7 +240,7 @@ async fn a_pop_is_not_sent_again_for_a_worker_that_has_hung_up() {
     counts::on(2, |cluster| async move {
         assert_eq!(jobs_left(&cluster, [false; 3]).await, Reply::Integer(3));
         let stats = format!("{:?}", ask(&mut proxy(2).await, "info stats").await);
-        assert!(stats.contains("abandoned_pops:3"), "{stats}");
+        assert!(stats.contains("abandoned_pops:0"), "none was made: {stats}");
     })
     .await;
 }

@@ -108,7 +108,9 @@ async fn wait_through_a_move(cluster: KvCluster, moves_locked_key: bool) {
     let (stranger, client) = (cluster.client(), cluster.client());
     let holder = stranger.cluster().lock(first_shard(&keys[0])).await;
     let holder = holder.expect("it is free");
-    let (writer, puts) = (client.clone(), put_all(&keys, 1));
+    // If its only key in that group moves, no shard of the writer leads there any more.
+    let written = if moves_locked_key { 2 } else { 3 };
+    let (writer, puts) = (client.clone(), put_all(&keys[..written], 1));
     let waiter = world::sync::spawn(async move { writer.batch(puts).await });
     let moved = if moves_locked_key { 0 } else { beside };
     let the_move = async {
@@ -123,7 +125,8 @@ async fn wait_through_a_move(cluster: KvCluster, moves_locked_key: bool) {
     holder.during(the_move).await;
     drop(holder);
     (waiter.await.expect("it has not panicked")).expect("no faults");
-    assert_eq!(nothing_is_left(&keys).await, [1, 1, 1]);
+    let third = i64::from(!moves_locked_key);
+    assert_eq!(nothing_is_left(&keys).await, [1, 1, third]);
 }
 
 #[simulated::test]

@@ -27,6 +27,7 @@ mod moments;
 mod order;
 mod outage;
 mod redirects;
+mod returns;
 mod rounds;
 mod runs;
 mod scripts;

@@ -12,7 +12,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: i64 = 3_600_000;
 
 /// The group is down when the time of day of some keys comes. Whatever is asked first afterwards,
-/// they are gone. A lifetime stands still meanwhile.
+/// they are gone. So is one whose TTL has run out.
 #[simulated::test]
 async fn an_outage_does_not_prolong_a_key_with_a_time_of_day() {
     let cluster = groups(1).await;
@@ -32,9 +32,80 @@ async fn an_outage_does_not_prolong_a_key_with_a_time_of_day() {
                 say(&cluster, port, "pexpiretime later").await,
                 Reply::Integer(at + 30_000)
             );
-            assert_eq!(say(&cluster, port, "get lock").await, Reply::bulk("v"));
+            assert_eq!(say(&cluster, port, "get lock").await, Reply::Null);
         }
     }
+    cluster.nodes.finish().await;
+}
+
+/// Whichever member is asked first, and whatever it is asked.
+#[simulated::test]
+async fn a_ttl_runs_on_during_an_outage() {
+    let cluster = groups(1).await;
+    for port in PORTS {
+        for first in ["get token", "getdel token", "set token w xx"] {
+            say(&cluster, port, "set token v px 8000").await;
+            say(&cluster, port, "set later v px 60000").await;
+            let since = now();
+            cluster.kill_group(1);
+            sleep(10 * SECOND).await;
+            cluster.start_group(1);
+            assert_eq!(say(&cluster, port, first).await, Reply::Null, "{first}");
+            let left = super::number(&say(&cluster, port, "pttl later").await);
+            let late = left + since.elapsed().as_millis() as i64 - 60_000;
+            assert!((-100..2000).contains(&late), "{late} ms late");
+        }
+    }
+    cluster.nodes.finish().await;
+}
+
+/// The clock of one member jumps while the group is down, and another member stays away.
+#[simulated::test]
+async fn an_outage_is_no_longer_for_one_wrong_clock() {
+    let cluster = groups(1).await;
+    for (wrong, absent) in [(1, None), (2, Some(3)), (3, Some(1))] {
+        say(&cluster, RedisPort::Proxy, "set token v px 5000").await;
+        say(&cluster, RedisPort::Proxy, "set lock v px 60000").await;
+        cluster.kill_group(1);
+        cluster.nodes.time_of_day(cluster.key(1, wrong), HOUR_MS);
+        sleep(10 * SECOND).await;
+        let present = (1..=3).filter(|node| Some(*node) != absent);
+        present.for_each(|node| cluster.nodes.start(cluster.key(1, node)));
+        let found = say(&cluster, RedisPort::Proxy, "mget token lock").await;
+        assert_eq!(found, Reply::Array(vec![Reply::Null, Reply::bulk("v")]));
+        cluster.nodes.time_of_day(cluster.key(1, wrong), 0);
+        cluster.start_group(1);
+        sleep(3 * SECOND).await;
+    }
+    cluster.nodes.finish().await;
+}
+
+/// A client waits through an outage that is longer than the life of an idle session.
+#[simulated::test]
+async fn an_outage_ends_no_session() {
+    let cluster = groups(1).await;
+    let client = cluster.client();
+    let put = |client: kv_client::Client| async move { client.put(b"key", b"value").await };
+    cluster
+        .nodes
+        .run(put(client.clone()))
+        .await
+        .expect("no faults");
+    cluster.kill_group(1);
+    (cluster.group(1).into_iter()).for_each(|key| cluster.nodes.time_of_day(key, 2 * HOUR_MS));
+    cluster.start_group(1);
+    // To open a session drops those that have expired.
+    cluster
+        .nodes
+        .run(put(cluster.client()))
+        .await
+        .expect("no faults");
+    cluster
+        .nodes
+        .run(put(client))
+        .await
+        .expect("its session lives");
+    assert!(world::observe::sink::hits("expiry: the time of an outage is added") > 0);
     cluster.nodes.finish().await;
 }
 

@@ -65,7 +65,9 @@ impl Copier<'_> {
                 Err(Stop::Lost) => return self.end(&plan).await,
                 Err(stop) => {
                     // If that fails, the doctor tells.
-                    let _ = self.withdraw(&plan, owner).await;
+                    if self.check_empty().await.is_ok() {
+                        let _ = self.withdraw(&plan, owner).await;
+                    }
                     return Err(stop);
                 }
             };
@@ -105,17 +107,19 @@ impl Copier<'_> {
                     is_over: false,
                 };
                 // Otherwise keys may have expired, as in a cluster that was restored.
-                let is_paused = persist(self.tell, || state::pauses(client))
-                    .await?
-                    .iter()
-                    .all(|own| *own == pause);
-                if is_paused && !self.options.begins_anew {
+                let pauses = persist(self.tell, || state::pauses(client)).await?;
+                if pauses.iter().all(|own| *own == pause) && !self.options.begins_anew {
                     match self.take_over(plan).await {
                         // A flush has deleted a record.
                         Err(Stop::Lost) => {}
                         owner => return owner.map(|owner| (plan.clone(), owner)),
                     }
                 }
+                if pauses.iter().all(|own| own.lasts()) {
+                    return self.replace(found.clone(), None, plan.slots.clone()).await;
+                }
+                // Other clients may have written since.
+                self.check_empty().await?;
                 plan.slots.clone()
             }
             _ => {
@@ -124,7 +128,12 @@ impl Copier<'_> {
                     .await?
             }
         };
-        self.replace(found, None, slots).await
+        let (plan, owner) = self.replace(found, None, slots).await?;
+        // A write may have come between the look at the keys and the pause.
+        match persist(self.tell, || self.check_empty()).await {
+            Ok(()) => Ok((plan, owner)),
+            Err(stop) => self.withdraw(&plan, owner).await.and(Err(stop)),
+        }
     }
 
     async fn check_empty(&self) -> Result<(), Stop> {
@@ -244,7 +253,6 @@ impl Copier<'_> {
 
     /// Leaves no trace of a plan that has failed before it has copied a key.
     async fn withdraw(&self, plan: &Plan, owner: u64) -> Result<(), Stop> {
-        self.check_empty().await?;
         let count = plan.slots.len();
         let delete = move |keys: &mut Scratch<'static>| {
             let first = state::get::<Lane>(keys, &lane_key(0))?;

@@ -169,6 +169,7 @@ pub(super) async fn transact<T: Send + 'static>(
     let job = move |keys: &mut Scratch<'static>| job(keys).inspect_err(|_| keys.discard());
     let options = kv_engine::Options {
         blocks: runs_lua,
+        is_copier: true,
         ..Default::default()
     };
     client

@@ -213,8 +213,8 @@ impl<'a> Steps<'a> {
             Entry::Library(source) => {
                 self.push_of_copy(|steps| steps.libraries(vec![Edit::Load(source)]))
             }
-            Entry::Module(name) => self.push_of_copy(|_| {
-                Work::Warn(format!(
+            Entry::Module(name) => self.push_of_copy(|steps| {
+                steps.gap(format!(
                     "what the module of {name} keeps outside of keys, such as an index, is left out"
                 ))
             }),
@@ -226,7 +226,7 @@ impl<'a> Steps<'a> {
                 }
             }
             Entry::Indexes(names) if !names.is_empty() => {
-                self.push_of_copy(|_| Work::Warn(leaves_indexes(&names)))
+                self.push_of_copy(|steps| steps.gap(leaves_indexes(&names)))
             }
             Entry::Key(_) | Entry::Property(..) | Entry::Indexes(_) | Entry::Hint => {}
             Entry::End(_) => {
@@ -302,11 +302,19 @@ impl<'a> Steps<'a> {
         Ok(has_read)
     }
 
+    /// The step for something besides keys that is left out.
+    fn gap(&self, what: String) -> Work {
+        match self.rules.skips_bad {
+            true => Work::Warn(what),
+            false => Work::Stop(Stop::Refused(format!("{what}. --skip-bad accepts that"))),
+        }
+    }
+
     fn work(&mut self, words: Vec<Bytes>) -> Work {
         let key = words.get(1).cloned().unwrap_or_default();
         let op = match commands::effect(&words, self.database, world::clock::unix_ms() as u64) {
             Ok(Effect::Nothing) => return Work::Nothing,
-            Ok(Effect::Index(name)) => return Work::Warn(leaves_indexes(&[name])),
+            Ok(Effect::Index(name)) => return self.gap(leaves_indexes(&[name])),
             Ok(Effect::Select(number)) => {
                 self.database = number;
                 return Work::Nothing;

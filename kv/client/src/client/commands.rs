@@ -165,7 +165,7 @@ pub fn ttl(key: Bytes) -> ReadCommand<TimeToLive> {
             seconds: false,
         },
         result: Decoder(|reply| {
-            Some(match integer(reply)? {
+            Some(match integer(&reply.clone().at(world::clock::unix_ms()))? {
                 NO_KEY => TimeToLive::Absent,
                 NO_LIMIT => TimeToLive::Unlimited,
                 ms => TimeToLive::Limited(Duration::from_millis(ms.try_into().ok()?)),

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
 use world::clock::{Duration, Instant, now, timeout};
+use world::random::random_u64;
 use world::sync::{apart, aside};
 
 /// Heavy computations of one client. Others wait, so their memory has a limit.
@@ -58,6 +59,8 @@ pub struct Options {
     pub blocks: bool,
     /// It may compute for long, whatever its claims are.
     pub is_large: bool,
+    /// It is a transaction of the [copier](kv_wire::read_only) of a Redis.
+    pub is_copier: bool,
     /// What it does when others have its keys.
     pub waits: Waits,
 }
@@ -274,11 +277,16 @@ impl Cluster {
             unnamed,
             blocks,
             waits,
+            is_copier,
             ..
         }: Options,
         patience: Arc<Patience>,
     ) -> Result<Erased, Failure> {
-        let mut coordinator = Coordinator::new(self, claims, patience.clone(), waits);
+        let secret = match is_copier {
+            true => kv_wire::read_only::copier_secret(random_u64()),
+            false => random_u64(),
+        };
+        let mut coordinator = Coordinator::new(self, claims, patience.clone(), waits, secret);
         let mut searches = 0;
         let attempts = async {
             let shards = self.shards().await?;

@@ -40,7 +40,6 @@ use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
 use world::clock::{Instant, now, sleep};
 use world::observe::Span;
-use world::random::random_u64;
 use world::sync::lock;
 
 /// Time between two signs of life. The home ends a transaction after four times that.
@@ -94,11 +93,13 @@ pub(super) struct Coordinator<'a> {
 }
 
 impl<'a> Coordinator<'a> {
+    /// `secret` is that of its transaction, unless it has the seat of a round.
     pub(super) fn new(
         cluster: &'a Cluster,
         claims: Claims,
         patience: Arc<Patience>,
         waits: Waits,
+        secret: u64,
     ) -> Self {
         let mut locking = Locking::new(claims.keys().copied());
         let places = match (&waits, claims.keys().next()) {
@@ -106,7 +107,7 @@ impl<'a> Coordinator<'a> {
                 locking.refused(*first);
                 seat.places.clone()
             }
-            _ => QueuePlaces::new(cluster, cluster.priority(), random_u64()).into(),
+            _ => QueuePlaces::new(cluster, cluster.priority(), secret).into(),
         };
         world::check!(
             cluster.priority.is_some() || cluster.local_level() == 0,

@@ -19,8 +19,13 @@ pub struct Locked<'a> {
 impl Cluster {
     /// Locks keys, and fetches their whole values. After an error nothing is locked.
     pub async fn lock(&self, claims: Claims) -> Result<Locked<'_>, Failure> {
-        let mut coordinator =
-            Coordinator::new(self, claims, Patience::new(self.timeout), Waits::Always);
+        let mut coordinator = Coordinator::new(
+            self,
+            claims,
+            Patience::new(self.timeout),
+            Waits::Always,
+            world::random::random_u64(),
+        );
         coordinator.is_eager = true;
         let loaded = coordinator.acquire().await?;
         Ok(Locked {

@@ -94,6 +94,9 @@ impl Cluster {
         }
         let flush = vec![Op::flush(database)];
         let outcomes = self.write_plain(shard, flush.into()).await?;
+        if let [Outcome::TooLarge(reason)] = &outcomes[..] {
+            return Err(Failure::Invalid(reason.clone()));
+        }
         // The older form has no operations.
         if outcomes != [Outcome::Reply(Reply::ok())] {
             let partly = |error| {

@@ -1,13 +1,15 @@
 //! Requests that change keys. Each has a number in a session, and takes effect once.
 
 use super::Cluster;
+use super::cleanup::Cleanup;
 use super::compute::Options;
 use super::line::Waits;
 use super::older::Needs;
 use crate::failure::Failure;
-use crate::older;
 use crate::router::Novelty;
 use crate::stream::{Parcels, Revocable};
+use crate::write_handle::OnWithdrawal;
+use crate::{older, pops};
 use ctrler_client::config::ShardId;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::capacity::Size;
@@ -17,7 +19,7 @@ use kv_wire::txn::claims;
 use kv_wire::txn::scratch::Scratch;
 use std::sync::Arc;
 use world::Boxed;
-use world::clock::now;
+use world::clock::{now, timeout};
 
 impl Cluster {
     /// Carries out a step whose home is `shard`.
@@ -35,8 +37,32 @@ impl Cluster {
         let (steps, deadline) = (&self.inner.steps, now() + self.timeout);
         let needs = Needs::from(&*step.step);
         let (lane, release) = (Lane::Steps(shard), self.release_if_late(shard, &step.step));
-        let write = steps.write(lane, step.into(), deadline, self.timeout, release);
-        self.adapted(shard, needs, write).await
+        let note = pops::concern(&step.step, self.pops.as_ref()).then(|| {
+            let (step, computed) = (step.step.clone(), self.pops.clone());
+            move |stepped: &Stepped| pops::note_step(&step, computed.as_ref(), stepped)
+        });
+        let if_late = release.or_else(|| Some(self.note_if_late(note.clone()?)));
+        let write = steps.write(lane, step.into(), deadline, self.timeout, if_late);
+        let stepped = self.adapted(shard, needs, write).await?;
+        note.inspect(|note| note(&stepped));
+        Ok(stepped)
+    }
+
+    /// What takes in the result of a request with pops, if that comes after its caller has given
+    /// up. The session goes on until the number of that request is settled.
+    fn note_if_late<D: Send + 'static>(
+        &self,
+        note: impl FnOnce(&D) + Send + Sync + 'static,
+    ) -> OnWithdrawal<D> {
+        let cleanup = Cleanup::new(self);
+        Box::new(move |answer| {
+            cleanup.run(async move {
+                if let Ok(Ok(Ok(done))) = timeout(pops::LONGEST, answer).await {
+                    world::mark!("pop: its outcome comes after it was given up");
+                    note(&done);
+                }
+            });
+        })
     }
 
     /// Waits until all that was sent in a session has its outcome.
@@ -56,8 +82,15 @@ impl Cluster {
             true => Needs::Nothing,
             false => Needs::Novelty(Novelty::Rounds),
         };
-        let write = writers.write(lane, jobs.into(), deadline, self.timeout, None);
-        self.adapted(lane.shard(), needs, write).await
+        let note = jobs.pops.iter().any(Option::is_some).then(|| {
+            let all = jobs.pops.clone();
+            move |report: &Report| pops::note_fates(all.iter().map(Option::as_ref), report)
+        });
+        let if_late = note.clone().map(|note| self.note_if_late(note));
+        let write = writers.write(lane, jobs.into(), deadline, self.timeout, if_late);
+        let report = self.adapted(lane.shard(), needs, write).await?;
+        note.inspect(|note| note(&report));
+        Ok(report)
     }
 
     /// A write that is no step, and so works at every level. It waits at a lock, and later ones to
@@ -124,12 +157,22 @@ impl Cluster {
         Box::pin(async move {
             let ops = writes.iter().flat_map(|write| &write.0);
             let (claims, writes) = (claims(ops, self.shards().await?), writes.to_vec());
-            let run = Arc::new(move |keys: &mut Scratch<'static>| keys.run_each(&writes));
+            let has_pops = writes
+                .iter()
+                .any(|write| pops::followed(&write.0).is_some());
+            let computed = has_pops.then(pops::Computed::default);
+            let cluster = self.with_pops(computed.clone());
+            let run = Arc::new(move |keys: &mut Scratch<'static>| {
+                let all = keys.run_each(&writes);
+                let each = writes.iter().map(|write| pops::followed(&write.0));
+                pops::compute(computed.as_ref(), each.zip(all.iter().flatten()));
+                all
+            });
             let options = Options {
                 waits: Waits::Never,
                 ..Options::default()
             };
-            self.transact(claims, run, options).await
+            cluster.transact(claims, run, options).await
         })
     }
 }

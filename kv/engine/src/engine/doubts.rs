@@ -1,8 +1,7 @@
 //! The writes of a connection whose outcome is unknown.
 //!
-//! Such a write keeps its number, and its session sends it again along with its next one. The
-//! connection's later writes could overtake it, so they wait until that session has used up its
-//! numbers.
+//! Such a write keeps its number, and a copy of it may arrive until its session has used that up.
+//! The connection's later writes could overtake such a copy, so they wait for that.
 
 use kv_wire::step::Lane;
 use std::collections::BTreeSet;

@@ -10,6 +10,7 @@ use super::transact::Terms;
 use crate::cluster::{BlockedKeys, QueuePlaces, Seat, Settings, Waits};
 use crate::failure::Failure;
 use crate::job::Allowance;
+use crate::pops;
 use crate::priority::Priority;
 use crate::route::{Kind, Stop};
 use crate::timeouts::LEAST_TIME;
@@ -368,21 +369,28 @@ impl Round<'_> {
             },
         };
         let (bundles, home) = (self.bundles(), seat.home.unwrap_or_default());
+        let has_pops = plans.iter().any(|plan| plan.job.pop().is_some());
+        let pops = has_pops.then(pops::Computed::default);
+        let computed = pops.clone();
         let run = move |keys: &mut Scratch<'static>, allowed| {
-            bundle::run(
-                &bundles,
-                home,
-                keys,
-                Allowance {
-                    is_light,
-                    ..allowed
-                },
-            )
+            let allowed = Allowance {
+                is_light,
+                ..allowed
+            };
+            let reports = bundle::run(&bundles, home, keys, allowed);
+            let slots = bundles.iter().zip(&reports);
+            let fates = slots.flat_map(|(bundle, report)| bundle.slots.iter().zip(&report.fates));
+            let done = fates.filter_map(|(slot, fate)| match fate {
+                Fate::Done(outcomes) => Some((slot.plan.job.pop(), outcomes)),
+                _ => None,
+            });
+            pops::compute(computed.as_ref(), done);
+            reports
         };
         let stores = plans.iter().any(|plan| plan.job.may_store()).then_some(1);
         self.rounds
             .transactor
-            .under_locks(plans, &terms, stores, run)
+            .under_locks(plans, &terms, (stores, pops), run)
             .await
     }
 
@@ -399,6 +407,8 @@ impl Round<'_> {
                     self.name_homes(&one.bundle, report, &mut hot);
                 }
                 for (mut report, one) in done {
+                    let jobs = one.bundle.slots.iter().map(|slot| slot.plan.job.pop());
+                    pops::note_fates(jobs, &report);
                     report
                         .hot
                         .extend(hot.iter().filter(|_| one.bundle.seq.is_some()));

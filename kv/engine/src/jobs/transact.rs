@@ -4,6 +4,7 @@ use super::plan::{Learned, Plan};
 use crate::cluster::{Cluster, Computation, LONG_RUN, Options, Waits};
 use crate::failure::Failure;
 use crate::job::Allowance;
+use crate::pops;
 use crate::priority::Priority;
 use crate::route::{Kind, Stop};
 use crate::router::Novelty;
@@ -126,7 +127,8 @@ impl Transactor {
         terms: &Terms,
     ) -> Result<Vec<Outcome>, Failure> {
         let try_with = async |stores, refuses: Refuses| {
-            let own = plan.clone();
+            let (own, computed) = (plan.clone(), plan.job.pop().map(|_| Default::default()));
+            let pops = computed.clone();
             let run = move |keys: &mut Scratch<'static>, allowed: Allowance| {
                 let (outcomes, used) = own.job.run_on(keys, &allowed);
                 lock(&own.last).used = used;
@@ -134,9 +136,11 @@ impl Transactor {
                 if !stands {
                     keys.discard();
                 }
+                let write = stands.then_some((own.job.pop(), &outcomes));
+                pops::compute(computed.as_ref(), write.into_iter());
                 stands.then_some(outcomes)
             };
-            Box::pin(self.under_locks(std::slice::from_ref(plan), terms, stores, run)).await
+            Box::pin(self.under_locks(std::slice::from_ref(plan), terms, (stores, pops), run)).await
         };
         let may_store = plan.job.may_store();
         let full = match try_with(may_store.then_some(1), |_| false).await {
@@ -157,12 +161,12 @@ impl Transactor {
     }
 
     /// Locks the keys of jobs, and commits what `run` makes of them. `stores`: what the shards of
-    /// scripts are [claimed](Claim::stores) for.
+    /// scripts are [claimed](Claim::stores) for. `pops`: those that `run` computes.
     pub(super) async fn under_locks<T: Send + 'static>(
         &self,
         plans: &[Arc<Plan>],
         terms: &Terms,
-        stores: Option<u64>,
+        (stores, pops): (Option<u64>, Option<pops::Computed>),
         run: impl Fn(&mut Scratch<'static>, Allowance) -> T + Send + Sync + 'static,
     ) -> Result<T, Failure> {
         let unnamed = Claim {
@@ -214,10 +218,12 @@ impl Transactor {
             waits: terms.waits.clone(),
             unnamed,
             is_large,
+            is_copier: false,
         };
         self.cluster
             .until(deadline)
             .with_priority(terms.priority)
+            .with_pops(pops)
             .transact(claims, run, options)
             .await
     }

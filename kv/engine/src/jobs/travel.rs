@@ -163,7 +163,9 @@ impl Carrier for Sender {
             }));
         }
         world::mark!("jobs: they are sent to their home");
+        let plans = items.iter().flat_map(|item| &item.plans);
         let parcels = Parcels {
+            pops: plans.map(|plan| plan.job.pop().cloned()).collect(),
             all,
             ages,
             locks: home.locks,

@@ -2,13 +2,15 @@
 //!
 //! The step is repeated under its number like any other, and an unknown outcome reaches everybody
 //! in it. It is not taken back before its time is over, since a late copy of it could still arrive.
-//! Only the blocking pop of a client that is gone is left out of its further copies.
+//! Only the blocking pop of a client that is gone is left out of its further copies. On the cluster
+//! port a step has no number, unless it has a pop.
 
 use super::{PATIENT, To};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::gather::{Carrier, Gatherer};
 use crate::local::OwnGroup;
+use crate::pops;
 use crate::route::Stop;
 use crate::router::Novelty;
 use crate::stream::Revocable;
@@ -147,6 +149,16 @@ impl Carrier for Sender {
             shards
                 .find(|shard| !slow.contains(shard))
                 .unwrap_or(items[0].shard)
+        };
+        // After a change of leader only a session has the outcome of a pop.
+        let pops_here = |item: &&Item| {
+            let is_pop = |Batch(ops): &Batch| pops::followed(ops).is_some();
+            (to == To::Here && item.share.writes().iter().any(is_pop))
+                && self.cluster.group_of(item.shard) == Some(self.own().group())
+        };
+        let (to, home) = match items.iter().find(pops_here) {
+            Some(item) => (To::Group(self.own().group()), item.shard),
+            None => (to, home),
         };
         let split = |item: Item| (item.share, item.owner);
         let (shares, mut owners): (Vec<_>, Vec<_>) = items.into_iter().map(split).unzip();

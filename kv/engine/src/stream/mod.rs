@@ -176,12 +176,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
             if write.answered || write.epoch == self.epoch {
                 continue;
             }
-            // A write that does nothing uses the number, so that the stream has no hole.
-            if !write.start() {
-                world::mark!("client: a number whose caller gave up becomes a filler");
-                write.handle.take_if(|handle| !handle.is_withdrawn());
-                write.ops = Arc::default();
-            }
+            write.start();
             write.in_flight += 1;
             write.epoch = self.epoch;
             out.push(write.sending(session, seq, self.acked));

@@ -70,13 +70,19 @@ impl<T: WriteHandle<P::Done>, P: Payload> Numbered<T, P> {
         }
     }
 
-    /// Starts another attempt. False when the caller gave up while no attempt could have an effect,
-    /// or when it gave up a pop or a lock: the write must not be sent.
-    pub fn start(&self) -> bool {
-        if !self.wanted() && self.ops.needs_its_caller() {
-            return false;
+    /// Starts another attempt. If the caller has given up or has no time left, that is a filler:
+    /// a newer write to the same key may have been acknowledged since. An earlier attempt may still
+    /// take the number first.
+    pub fn start(&mut self) {
+        if self.handle.as_ref().is_none_or(WriteHandle::start) {
+            return;
         }
-        self.in_flight > 0 || self.in_doubt || self.handle.as_ref().is_none_or(WriteHandle::start)
+        world::mark!("client: a number whose caller gave up becomes a filler");
+        self.ops = Arc::default();
+        match self.wanted() {
+            true => _ = (self.given_up).get_or_insert(Failure::unavailable("its time has run out")),
+            false => _ = self.handle.take_if(|handle| !handle.is_withdrawn()),
+        }
     }
 
     /// Records that an attempt certainly had no effect.

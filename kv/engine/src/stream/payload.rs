@@ -23,8 +23,6 @@ pub trait Payload: Default + Send + Sync + 'static {
     fn bytes(&self) -> usize;
     /// Whether it may make the stored data grow.
     fn stores(&self) -> bool;
-    /// Whether it does harm if nobody gets the reply: it may take elements out, or lock keys.
-    fn needs_its_caller(&self) -> bool;
     /// The request that carries it.
     fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request;
     /// The result in an answer. The error is any other answer.
@@ -48,10 +46,6 @@ impl Payload for Vec<Op> {
         self.iter().any(Op::stores)
     }
 
-    fn needs_its_caller(&self) -> bool {
-        self.iter().any(pops)
-    }
-
     fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request {
         let ops = self.to_vec();
         Request::Write { shard, seq, ops }
@@ -67,10 +61,6 @@ impl Payload for Vec<Op> {
     fn did_nothing(outcomes: &Vec<Outcome>) -> bool {
         outcomes.is_empty()
     }
-}
-
-fn pops(op: &Op) -> bool {
-    op.words().is_some_and(Words::returns_elements)
 }
 
 /// A step, whose shares may be withdrawn while it is under way.
@@ -121,10 +111,6 @@ impl Payload for Revocable {
         self.step.stores()
     }
 
-    fn needs_its_caller(&self) -> bool {
-        self.step.ops().any(pops) || self.step.claims().next().is_some()
-    }
-
     fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request {
         // A group of level 2 refuses every step. Its session goes on if it takes the filler.
         if self.is_empty() {
@@ -155,6 +141,8 @@ pub struct Parcels {
     pub all: Vec<(Parcel, Weak<()>)>,
     /// For each job, when it was packed, and the microseconds for which its command had run then.
     pub ages: Vec<(Instant, u64)>,
+    /// For each job, its words if it is a [pop](crate::pops).
+    pub pops: Vec<Option<Words>>,
     /// See [`Jobs::locks`].
     pub locks: bool,
 }
@@ -173,10 +161,6 @@ impl Payload for Parcels {
     /// A full disk shows in their fates.
     fn stores(&self) -> bool {
         false
-    }
-
-    fn needs_its_caller(&self) -> bool {
-        !self.is_empty()
     }
 
     fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request {

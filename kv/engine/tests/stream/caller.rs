@@ -15,6 +15,8 @@ pub enum State {
     Waiting,
     /// An attempt may have had an effect.
     Sent,
+    /// The caller still waits, after the write's deadline.
+    Late,
     /// The caller gave up.
     Gone,
     /// The caller gave up, and passed the result on.
@@ -41,6 +43,10 @@ impl Caller {
 
     pub fn gives_up(&self) {
         self.state.set(State::Gone);
+    }
+
+    pub fn runs_out_of_time(&self) {
+        self.state.set(State::Late);
     }
 
     pub fn withdraws(&self) {
@@ -74,7 +80,7 @@ impl WriteHandle for Caller {
         }
     }
     fn wanted(&self) -> bool {
-        matches!(self.state.get(), State::Waiting | State::Sent)
+        matches!(self.state.get(), State::Waiting | State::Sent | State::Late)
     }
     fn is_withdrawn(&self) -> bool {
         self.state.get() == State::Withdrawn

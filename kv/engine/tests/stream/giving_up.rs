@@ -53,10 +53,25 @@ fn a_caller_that_gave_up_after_its_write_was_sent_stalls_nobody() {
     stream.resume();
     let again = sends(&mut stream);
     assert_eq!(numbers(&again), [1, 2]);
-    assert_eq!(
-        again[0].ops, out[0].ops,
-        "it may have been executed: no other write may have its number"
+    assert!(
+        again[0].ops.is_empty(),
+        "a copy could overwrite what its caller has written since"
     );
+}
+
+#[test]
+fn a_write_that_is_out_of_time_is_not_sent_again_and_its_filler_tells_the_outcome() {
+    for (answer, took_effect) in [(written(), true), (Answer::Written(vec![]), false)] {
+        let (mut stream, callers, out) = sent(1);
+        stream.answer(out[0].attempt, silent());
+        callers[0].runs_out_of_time();
+        stream.resume();
+        let again = sends(&mut stream);
+        assert!(again[0].ops.is_empty(), "a filler");
+        stream.answer(again[0].attempt, answer);
+        assert_eq!(callers[0].succeeded(), took_effect);
+        assert!(callers[0].result().is_some() && !callers[0].got_unknown());
+    }
 }
 
 #[test]

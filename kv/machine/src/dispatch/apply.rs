@@ -99,6 +99,10 @@ impl KvMachine {
                 self.journaling(rows, |machine, rows| machine.feeds.end_feeds(rows))?
             }
             Command::Backup(step) => return self.backup_step(rows, at, step).map(Reply::Backup),
+            Command::Clocks(readings) => {
+                let shards = &mut self.shards;
+                self.outages.take_readings(shards, rows, at, &readings)?
+            }
             Command::Bootstrap { id } => self.shards.bootstrap(rows, id)?,
             Command::Level { level } => self.shards.raise_level(rows, level)?,
             Command::Enter(enter) => self.enter(rows, at, &enter)?,

@@ -114,6 +114,9 @@ impl KvMachine {
         {
             return Ok(Stepped::Busy);
         }
+        if self.shards.is_read_only(shard) {
+            return Ok(Stepped::Invalid(kv_wire::read_only::READ_ONLY.to_owned()));
+        }
         let bytes: usize = load.records.iter().map(Record::bytes).sum();
         if let Some(reason) = self.space.lacks_space(rows, bytes as u64) {
             return Ok(Stepped::Invalid(reason));

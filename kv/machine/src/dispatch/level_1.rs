@@ -117,6 +117,7 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Chores(_)
         | Query::Backlog(_)
         | Query::Parts(_)
+        | Query::At(..)
         | Query::Remains(_)
         | Query::Unlocked(_)
         | Query::Feeds(_)

@@ -5,7 +5,9 @@ use crate::features::backups::Backups;
 use crate::features::feeds::Feeds;
 use crate::features::indexes::Indexes;
 use crate::features::keys::Keys;
+use crate::features::keys::returns::Returns;
 use crate::features::moves::Moves;
+use crate::features::outages::Outages;
 use crate::features::quota::Space;
 use crate::features::sessions::Sessions;
 use crate::features::shards::Shards;
@@ -21,6 +23,7 @@ use std::sync::Arc;
 /// The state machine. All its state is in the rows; the features have caches that `load` rebuilds.
 pub struct KvMachine {
     pub(super) shards: Shards,
+    pub(super) outages: Outages,
     pub(super) sessions: Sessions,
     pub(super) tombstones: Tombstones,
     pub(super) space: Space,
@@ -37,6 +40,7 @@ impl KvMachine {
     pub fn new(group: GroupId, wakeup: Arc<Wakeup>) -> KvMachine {
         KvMachine {
             shards: Shards::new(group, wakeup.clone()),
+            outages: Outages::new(wakeup.clone()),
             sessions: Sessions::default(),
             tombstones: Tombstones::new(wakeup.clone()),
             space: Space::new(group),
@@ -77,12 +81,14 @@ impl KvMachine {
     /// Has all features read their rows, at a start and after a snapshot.
     pub(super) fn rebuild(&mut self, rows: &Rows) -> Result<(), StoreError> {
         self.shards.load_group(rows)?;
+        self.outages.load(&mut self.shards, rows)?;
         self.backups.load(rows)?;
         self.space.load(rows)?;
         self.sessions = Sessions::default();
         self.txns.clear();
         self.feeds.clear();
         self.keys.clear();
+        self.keys.returns = Returns::load(rows)?;
         self.indexes.clear();
         self.shards.load_copies(rows)?;
         for shard in Vec::from_iter(self.shards.iter().map(|(shard, _)| *shard)) {

@@ -181,6 +181,7 @@ impl KvMachine {
             Query::Feeds(log_ms) => {
                 Answer::Feeds(self.feeds.summary(&self.shards, &self.space, log_ms))
             }
+            Query::At(log_ms, ref query) => self.answer(rows, now_ms.max(log_ms), query)?,
             Query::Remains(id) => Answer::Remains(self.txns.remains(&self.shards, id)),
             Query::Parts(id) => Answer::Parts(self.txns.parts(id)),
             Query::Unlocked(ref query) => match self.txns.locked_for(&self.shards, query) {

@@ -105,6 +105,9 @@ impl TypedMachine for KvMachine {
         if let Some(refusal) = self.backups.held_back(rows, at, &command)? {
             return Ok(refusal);
         }
+        if let Some(refusal) = self.outages.refusal(at, &command) {
+            return Ok(refusal);
+        }
         self.keys.is_indexed = self.indexes.exist();
         let reply = self.carry_out_on_copy(rows, at, command, &sets)?;
         if !self.keys.rewritten.is_empty() {

@@ -9,6 +9,7 @@ use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::execute::is_heavy;
+use kv_wire::read_only::{self, READ_ONLY};
 use kv_wire::slot;
 use kv_wire::step::{Batch, MAX_RUN, Obstacle, Ran, Share, Stepped, Written};
 use kv_wire::txn::claims;
@@ -153,21 +154,32 @@ impl KvMachine {
         if let Some(obstacle) = obstacle {
             return Ok(Err(obstacle));
         }
-        let result = match (
-            self.space.lacks_space_for(rows, self.shards.level(), ops),
-            across,
-        ) {
-            (Some(reason), _) => Err(reason),
-            (None, Some(claims)) => Ok(across::run_across(
-                &mut self.lend(rows, at).0,
-                &claims,
-                ops,
-                allowance,
-            )?),
-            (None, None) => {
-                self.shards.observe_execute(at, shard);
-                Ok(self.run(rows, self.shards.time_in(shard, at), shard, ops, allowance)?)
+        let is_read_only = match &across {
+            None => self.shards.is_read_only(shard),
+            Some(claims) => claims.keys().any(|shard| self.shards.is_read_only(*shard)),
+        };
+        let refusal = match is_read_only && ops.iter().any(read_only::refuses) {
+            true => Some(READ_ONLY.to_owned()),
+            false => self.space.lacks_space_for(rows, self.shards.level(), ops),
+        };
+        let execute = |machine: &mut KvMachine, rows: &mut Rows, ops: &[Op]| match &across {
+            Some(claims) => {
+                across::run_across(&mut machine.lend(rows, at).0, claims, ops, allowance)
             }
+            None => {
+                machine.shards.observe_execute(at, shard);
+                machine.run(
+                    rows,
+                    machine.shards.time_in(shard, at),
+                    shard,
+                    ops,
+                    allowance,
+                )
+            }
+        };
+        let result = match refusal {
+            Some(reason) => Err(reason),
+            None => Ok(self.with_returns(rows, at, ops, execute)?),
         };
         let room = allowance
             .room
@@ -197,6 +209,7 @@ impl KvMachine {
         let bytes = set.bytes() as u64 + self.keys.unstored_bytes();
         let room = allowance.room.and_then(|room| room.checked_sub(OK_BYTES));
         let is_clear = self.shards.serves(shard)
+            && !self.shards.is_read_only(shard)
             && !self.txns.locked(shard).has(set.key)
             && !self.feeds.report(shard).is_heard()
             && self.space.has_space(rows, bytes)

@@ -9,6 +9,7 @@ use crate::formats::query::Victim;
 use crate::formats::reply::Reply;
 use ctrler_client::config::ShardId;
 use kv_wire::api::{Op, Outcome, Response, ShardState, check_write};
+use kv_wire::read_only::{self, READ_ONLY};
 use kv_wire::step::Stepped;
 use raft::LogPosition;
 use raft::session::Seq;
@@ -49,7 +50,7 @@ impl KvMachine {
                 keys,
             ));
         }
-        let outcomes = self.run(rows, at, shard, ops, &mut Allowance::default())?;
+        let outcomes = self.run_alone(rows, at, shard, ops)?;
         let forgotten = |_: &Response| Response::Written(vec![Outcome::Forgotten; ops.len()]);
         self.sessions.store_reply(
             &self.shards,
@@ -78,9 +79,52 @@ impl KvMachine {
         if let Some(reason) = self.space.lacks_space_for(rows, self.shards.level(), ops) {
             return Ok(Response::Full(reason));
         }
-        let outcomes = self.run(rows, at, shard, ops, &mut Allowance::default())?;
+        let outcomes = self.run_alone(rows, at, shard, ops)?;
         self.shards.observe_execute(at, shard);
         Ok(Response::Written(outcomes))
+    }
+
+    /// Executes the only write of an entry. `at` is in the time of its shard.
+    fn run_alone(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        ops: &[Op],
+    ) -> Result<Vec<Outcome>, StoreError> {
+        if self.shards.is_read_only(shard) && ops.iter().any(read_only::refuses) {
+            let refusal = Outcome::TooLarge(READ_ONLY.to_owned());
+            return Ok(kv_wire::execute::failed(ops.len(), 0, refusal));
+        }
+        let time_ms = self.shards[shard].log_time(at.time_ms);
+        self.with_returns(
+            rows,
+            LogPosition { time_ms, ..at },
+            ops,
+            |machine, rows, ops| machine.run(rows, at, shard, ops, &mut Allowance::default()),
+        )
+    }
+
+    /// Lets a write be executed, and keeps what the [returns](crate::features::keys::returns) of
+    /// pops need to know of it.
+    pub(super) fn with_returns(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        ops: &[Op],
+        execute: impl FnOnce(&mut KvMachine, &mut Rows, &[Op]) -> Result<Vec<Outcome>, StoreError>,
+    ) -> Result<Vec<Outcome>, StoreError> {
+        let Some(instead) = self.keys.returns.before(&self.shards, rows, at, ops)? else {
+            let outcomes = execute(self, rows, ops)?;
+            (self.keys.returns).after(&self.shards, rows, at, (ops, &outcomes))?;
+            return Ok(outcomes);
+        };
+        let failure = execute(self, rows, &instead)?
+            .into_iter()
+            .find(Outcome::fails);
+        Ok(vec![
+            failure.unwrap_or(Outcome::Reply(kv_redis::Reply::ok())),
+        ])
     }
 
     /// Executes operations on a shard that is served here.
@@ -130,7 +174,7 @@ impl KvMachine {
         for &shard in shards {
             // The journal of a step would not notice that a new generation has begun.
             let stays = self.shards.serves(shard) && !self.shards[shard].has_journal();
-            if !stays || self.txns.locked(shard).count() > 0 {
+            if !stays || self.shards.is_read_only(shard) || self.txns.locked(shard).count() > 0 {
                 world::mark!("flush: a step leaves a shard out");
                 done.push(false);
                 continue;

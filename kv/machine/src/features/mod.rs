@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | `by_shard` | none: it is the map in which the others keep theirs | |
 //! | [`shards`] | level, configuration, time of day, the row of each shard | |
+//! | [`outages`] | the offsets of the members' clocks | shards |
 //! | [`sessions`] | a table of sessions for each shard | shards |
 //! | [`tombstones`] | prefixes whose rows are to be deleted | shards |
 //! | [`quota`] | the limit, and what is reserved | shards |
@@ -24,6 +25,7 @@ pub(crate) mod indexes;
 pub(crate) mod keys;
 pub(crate) mod level_1;
 pub(crate) mod moves;
+pub(crate) mod outages;
 pub(crate) mod quota;
 pub(crate) mod sessions;
 pub(crate) mod shards;

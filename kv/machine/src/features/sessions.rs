@@ -7,7 +7,7 @@ use ctrler_client::config::ShardId;
 use kv_wire::api::Response;
 use kv_wire::step::Stepped;
 use raft::LogPosition;
-use raft::session::{MAX_REPLY, Refusal, Seq, Table, Verdict};
+use raft::session::{EXPIRY_MS, MAX_REPLY, Refusal, Seq, Table, Verdict};
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;
 use world::codec::encode;
@@ -33,6 +33,21 @@ fn observe_dropped(site: Site, at: LogPosition, shard: ShardId, table: &Table) {
     for session in table.dropped() {
         observe_expired(site, at, shard, *session);
     }
+}
+
+/// Drops some of the sessions that have been idle for too long while the group has served.
+fn expire(
+    shards: &Shards,
+    rows: &mut Rows,
+    at: LogPosition,
+    shard: ShardId,
+    table: &mut Table,
+) -> Result<(), StoreError> {
+    if shards.uptime(shards[shard].log_time(at.time_ms)) > EXPIRY_MS {
+        table.expire(rows, at, EXPIRE_MAX)?;
+        observe_dropped(shards.site(), at, shard, table);
+    }
+    Ok(())
 }
 
 /// Reports an executed write to the simulation.
@@ -79,8 +94,7 @@ impl Sessions {
             return Ok(refusal);
         }
         let table = self.table(shards, shard);
-        table.expire(rows, at, EXPIRE_MAX)?;
-        observe_dropped(shards.site(), at, shard, table);
+        expire(shards, rows, at, shard, table)?;
         let opened = table.open(rows, at)?;
         observe_dropped(shards.site(), at, shard, table);
         Ok(match opened {
@@ -123,8 +137,7 @@ impl Sessions {
         let site = shards.site();
         let table = self.table(shards, shard);
         if at.index.is_multiple_of(EXPIRE_EVERY) {
-            table.expire(rows, at, EXPIRE_MAX)?;
-            observe_dropped(site, at, shard, table);
+            expire(shards, rows, at, shard, table)?;
         }
         let verdict = table.judge(rows, at, seq)?;
         observe_dropped(site, at, shard, table);

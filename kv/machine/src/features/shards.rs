@@ -47,6 +47,8 @@ pub(crate) struct Shards {
     /// The time of day, milliseconds since 1970. It is kept from the first command on that names
     /// one, and 0 until then.
     unix_ms: u64,
+    /// The log time at which the last [outage](super::outages) has ended.
+    resumed_ms: Option<u64>,
     /// Shards that are not Absent.
     copies: ByShard<ShardRow>,
     /// The served ones whose [pause](kv_wire::feed::Pause) lasts. Their feeds store that.
@@ -73,6 +75,7 @@ impl Shards {
             layout: Layout::default(),
             kept: Vec::new(),
             unix_ms: 0,
+            resumed_ms: None,
             copies: ByShard::default(),
             paused: BTreeSet::new(),
         }
@@ -153,6 +156,11 @@ impl Shards {
 
     pub(crate) fn is_paused(&self, shard: ShardId) -> bool {
         self.paused.contains(&shard)
+    }
+
+    /// Whether a shard refuses the writes of all but the [copier](kv_wire::read_only).
+    pub(crate) fn is_read_only(&self, shard: ShardId) -> bool {
+        self.is_paused(shard) && self.level() >= kv_wire::read_only::LEVEL
     }
 
     pub(crate) fn set_paused(&mut self, shard: ShardId, is_paused: bool) {
@@ -407,6 +415,27 @@ impl Shards {
             rows.put_hot(keys::TIME_OF_DAY, &unix_ms.to_row())?;
         }
         Ok(())
+    }
+
+    /// Puts the time of every copy ahead.
+    pub(crate) fn put_ahead(&mut self, rows: &mut Rows, ms: u64) -> Result<(), StoreError> {
+        for shard in Vec::from_iter(self.iter().map(|(shard, _)| *shard)) {
+            let here = self.row_mut(shard);
+            here.clock = here.clock.saturating_add_unsigned(ms);
+            self.put_again(rows, shard)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_resumed(&mut self, log_ms: Option<u64>) {
+        self.resumed_ms = log_ms;
+    }
+
+    /// Milliseconds from the end of the last outage to a log time. Nobody could renew a session, a
+    /// subscription or a transaction before that, so none of them counts as idle for longer.
+    pub(crate) fn uptime(&self, log_ms: u64) -> u64 {
+        let since = |resumed_ms| log_ms.saturating_sub(resumed_ms);
+        self.resumed_ms.map_or(u64::MAX, since)
     }
 
     fn put_meta(&mut self, rows: &mut Rows) -> Result<(), StoreError> {

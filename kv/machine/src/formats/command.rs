@@ -246,6 +246,8 @@ pub enum Command {
     },
     /// A step of the indexes of the served shards. Level 5.
     Index(super::index::Step),
+    /// The [clocks](super::clocks) of the voters. Each term begins with this. Level 6.
+    Clocks(super::clocks::Readings),
 }
 
 /// The configurations after `from` up to `to`. In all of them, this group owns and holds the same
@@ -321,6 +323,7 @@ impl Command {
             Command::FreezeOlder { .. } | Command::List { .. } | Command::Evict(_) => 4,
             Command::Cancel { .. } | Command::Redirect { .. } => 4,
             Command::FreezeFor { .. } | Command::Index(_) => 5,
+            Command::Clocks(_) => 6,
             Command::Feed(request) => request.level(),
             Command::Notice { notice, .. } => notice.level(),
             Command::Dated { command, .. } => command.level().max(3),
@@ -368,6 +371,7 @@ impl Command {
             | Command::Update { .. }
             | Command::Salvage { .. }
             | Command::Quota { .. }
+            | Command::Clocks(_)
             | Command::Reserve { .. }
             | Command::Release { .. }
             | Command::Sweep { .. }

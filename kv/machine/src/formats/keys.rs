@@ -34,6 +34,12 @@
 //!  ┌────┐
 //!  │ 0a │                                Archiving: the archiver, and its newest cut (level 5)
 //!  └────┘
+//!  ┌────┐
+//!  │ 0b │                                ClocksRow: the offsets of the members' clocks (level 6)
+//!  └────┘
+//!  ┌────┬───────────┐
+//!  │ 0c │ place u16 │                    Pops: a key that was popped from lately (level 6)
+//!  └────┴───────────┘
 //!  ┌────┬───────────┬─────────────────┐
 //!  │ 10 │ shard u32 │ incarnation u64 │  prefix of all rows of one copy of a shard
 //!  └────┴───────────┴─────────────────┘
@@ -130,10 +136,13 @@ pub const BACKUPS: &[u8] = &[0x07];
 pub const QUOTA: &[u8] = &[0x08];
 /// Key of the row about the archive.
 pub const ARCHIVE: &[u8] = &[0x0a];
+/// Key of the row about the members' clocks.
+pub const CLOCKS: &[u8] = &[0x0b];
 const SHARD: u8 = 0x02;
 const COUNTERS: u8 = 0x03;
 const DEAD: u8 = 0x04;
 const RESERVED: u8 = 0x09;
+const POPS: u8 = 0x0c;
 const COPY: u8 = FAMILY_TAG;
 /// First byte after the prefix of a copy: which databases have lists of their keys.
 pub const LISTED: u8 = b'b';
@@ -201,6 +210,12 @@ pub fn all_shards() -> ([u8; 1], [u8; 1]) {
 /// Key of a shard's counters.
 pub fn counters(shard: ShardId) -> [u8; 5] {
     tagged(COUNTERS, shard)
+}
+
+/// Key of the row at a place in the table of keys that were popped from.
+pub(crate) fn pops(place: u16) -> [u8; 3] {
+    let [high, low] = place.to_be_bytes();
+    [POPS, high, low]
 }
 
 /// Key of the reservation of an arriving shard.

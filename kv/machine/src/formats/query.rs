@@ -175,6 +175,8 @@ pub enum Query {
     Largest(ShardId, u64),
     /// Who archives, and the newest cut. Answered with an [`Archiving`].
     Archive,
+    /// A query at a leader's log time, which is ahead of that of the state while the group is idle.
+    At(u64, Box<Query>),
     /// Questions of a leader. Answered with [`Answer::Each`].
     #[serde(skip)]
     Each(Arc<Asked>),

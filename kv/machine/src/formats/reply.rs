@@ -1,6 +1,6 @@
 //! The reply to a command, as the member that proposed it gets it.
 
-use super::backup::Stepped;
+use super::backup::{Step, Stepped};
 use super::command::{Ack, Command};
 use bytes::Bytes;
 use kv_wire::api::Response;
@@ -25,6 +25,26 @@ pub enum Reply {
 }
 
 impl Reply {
+    /// The refusal of a command that may be carried out later. `None`: it only ends a backup or
+    /// notes its state, which is never refused.
+    pub(crate) fn try_again(command: &Command, reason: &str) -> Option<Reply> {
+        Some(match command {
+            Command::Backup(
+                Step::Resume { .. } | Step::End { .. } | Step::Restoring(_) | Step::Archived { .. },
+            ) => return None,
+            Command::Backup(_) => Reply::Backup(Stepped::Busy),
+            Command::Open { .. }
+            | Command::Close { .. }
+            | Command::Write { .. }
+            | Command::Step { .. }
+            | Command::Notice { .. }
+            | Command::Notices(_)
+            | Command::Feed(_)
+            | Command::Execute { .. } => Response::Busy.into(),
+            _ => Reply::Ack(Ack::Refused(reason.to_owned())),
+        })
+    }
+
     /// The bytes that a client is sent.
     pub fn into_bytes(self) -> Bytes {
         match self {

@@ -14,7 +14,7 @@
 //! change of a row is in a later journal. Between two rounds the new copy is of no single moment.
 //!
 //! Rows travel unchanged. The new copy continues the [time](super::state::ShardRow::time) of the
-//! old one from the freeze on. So a key that has expired there stays expired.
+//! old one, which runs on after the freeze. So a key that has expired there stays expired.
 //!
 //! An *attempt* ends with its journal: at a flush, at the journal's limit, and at a
 //! [`Freeze`](super::command::Command::Freeze). The next one begins with an empty copy.
@@ -82,7 +82,7 @@ pub struct Delta {
     /// Their keys without the prefix of the copy, in order, and their values. `None`: the row is
     /// deleted.
     pub rows: Vec<(Bytes, Option<Bytes>)>,
-    /// The time of the old copy when they were read, or when it was frozen, milliseconds.
+    /// The time of the old copy when they were read, milliseconds.
     pub time_ms: u64,
     /// What follows.
     pub next: Next,

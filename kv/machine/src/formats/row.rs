@@ -7,7 +7,7 @@ use raft::store::{Rows, StoreError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
-use world::codec::try_decode;
+use world::codec::{try_decode, with_encoded};
 
 /// A type that is stored as a row.
 pub trait Row: Sized {
@@ -58,6 +58,11 @@ pub(super) fn unreadable(name: &str, error: impl std::fmt::Display) -> StoreErro
 
 pub(super) fn encode_plain(value: &impl Serialize) -> Vec<u8> {
     encode(value, None::<Nothing>)
+}
+
+/// The same without an allocation, for a short row that changes often.
+pub(crate) fn with_plain<R>(value: &impl Serialize, with: impl FnOnce(&[u8]) -> R) -> R {
+    with_encoded(&Versioned::<_, Nothing>::V1(value), with)
 }
 
 pub(super) fn decode_plain<T: DeserializeOwned>(bytes: &[u8], name: &str) -> Result<T, StoreError> {

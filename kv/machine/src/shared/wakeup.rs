@@ -13,7 +13,7 @@ use super::line::Line;
 use super::searches::Searches;
 use bytes::Bytes;
 use kv_wire::feed::Topic;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
@@ -25,6 +25,8 @@ pub struct Wakeup {
     arrived: Notify,
     deadline: Notify,
     level: AtomicU32,
+    level_rose: Notify,
+    clocks_term: AtomicU64,
     shards: AtomicU32,
     /// Keys that were deleted because they had expired, for INFO.
     pub expired: raft::measure::Counter,
@@ -116,7 +118,23 @@ impl Wakeup {
 
     /// Notifies of the group's feature level.
     pub fn set_level(&self, level: u32) {
-        self.level.store(level, Ordering::Relaxed);
+        if self.level.swap(level, Ordering::Relaxed) < level {
+            self.level_rose.notify_one();
+        }
+    }
+
+    /// Waits for a higher level. Returns at once if there was one since the last wait.
+    pub async fn until_level_rises(&self) {
+        self.level_rose.notified().await;
+    }
+
+    pub(crate) fn set_clocks_term(&self, term: u64) {
+        self.clocks_term.store(term, Ordering::Release);
+    }
+
+    /// The term of the last [readings of the clocks](crate::clocks) that this member has applied.
+    pub fn clocks_term(&self) -> u64 {
+        self.clocks_term.load(Ordering::Acquire)
     }
 
     /// The feature level of the group, as far as this member has applied the log. It only rises.

@@ -106,8 +106,12 @@ impl MoveHandler<'_> {
     }
 
     async fn query<T: TryFrom<Answer>>(&self, query: &Query) -> Result<T, MoveReply> {
-        let answer = inspect(self.replica, query.clone()).await;
-        answer.ok_or(MoveReply::Busy)
+        // TTLs run on while a frozen shard waits for its new owner, also in an idle group.
+        let query = match (query, self.replica.log_time()) {
+            (Query::Copy { .. }, Some(log_ms)) => Query::At(log_ms, query.clone().into()),
+            _ => query.clone(),
+        };
+        inspect(self.replica, query).await.ok_or(MoveReply::Busy)
     }
 
     /// `Err` is an answer, too: it ends the processing early.

@@ -367,6 +367,9 @@ async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
         && shards.contains(&catalogue);
     // A group that is down fails the command here, before it has changed anything.
     let mut sizes = store.sizes(shards).await?;
+    if let Some(first) = sizes.first() {
+        store.check_writable(first.shard).await?;
+    }
     let has_dropped = has_indexes && super::search::drop_all(&store.everywhere()).await?;
     sizes.retain(|size| size.keys > 0 && database.is_none_or(|only| only == size.database));
     sizes.dedup_by_key(|size| size.shard);

@@ -29,6 +29,7 @@ use super::stop::Running;
 use ahead::Ahead;
 use inbox::Inbox;
 use intake::Intake;
+use kv_engine::pops::Pop;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use outbox::{Outbox, QUEUED};
@@ -291,6 +292,9 @@ impl<'a> Served<'a> {
     fn write(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         if self.outbox.held() == 0 && self.outbox.is_empty() {
             return Ok(false);
+        } else if self.outbox.has_pops() && self.has_given_up() {
+            world::mark!("pop: its reply is kept from a client that has left");
+            return Err(io::ErrorKind::ConnectionReset.into());
         }
         let (keep, stats) = (self.held_back(), &self.port.instruments.stats);
         stats.note_buffers([0, self.outbox.held()]);
@@ -384,9 +388,15 @@ impl<'a> Served<'a> {
     }
 
     /// Takes a reply in, and puts it behind the others.
-    fn finish(&mut self, done: Done, at: Instant) {
-        if let Some(shown) = self.session.finish(done, at) {
-            self.show(shown);
+    fn finish(&mut self, mut done: Done, at: Instant) {
+        let pop = done.pop.take();
+        match self.session.finish(done, at) {
+            Some(shown) => {
+                self.outbox.expect(pop);
+                self.show(shown);
+            }
+            // The client has asked for no reply.
+            None => pop.into_iter().for_each(Pop::sent),
         }
     }
 

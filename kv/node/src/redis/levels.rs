@@ -12,7 +12,7 @@ use world::clock::sleep;
 const POLL: Duration = Duration::from_millis(500);
 
 /// The last level that the ports must know of even while their own member is behind.
-const LAST_TO_KNOW: u32 = 5;
+const LAST_TO_KNOW: u32 = kv_redis::returns::LEVEL;
 
 /// What a server knows at one moment.
 #[derive(Clone, Copy)]

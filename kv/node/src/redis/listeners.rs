@@ -6,6 +6,7 @@ use super::cut_off;
 use super::options::RedisOptions;
 use super::port::{Port, Shared};
 use super::pubsub::Hub;
+use super::returns::Returns;
 use super::sentinel::Sentinel;
 use super::stop::{Dismissal, Running};
 use super::store::Kind;
@@ -14,7 +15,7 @@ use super::tracking::Tracking;
 use super::waits::Waits;
 use crate::server::local::Local;
 use crate::server::service::{KvService, PortAddresses};
-use futures_util::future::join;
+use futures_util::future::join3;
 use kv_engine::Cluster;
 use std::future::pending;
 use std::sync::Arc;
@@ -132,13 +133,19 @@ impl RedisPorts {
             (topology.clone(), proxy.clone(), service.standing.clone()),
             (hub.clone(), dismissal.clone()),
         );
+        let (returns, queue) = Returns::new(&running);
         let shared = Shared::new(
             (hub.clone(), sentinel, dismissal.clone()),
-            (waits, tracking.clone(), acl),
+            (waits, returns, tracking.clone(), acl),
             (&service, &client, &topology),
             &self.options,
         );
-        let mut reading = Box::pin(async { join(hub.run(client.clone()), tracking.run()).await.0 });
+        let returning = queue.run(shared.engine.clone());
+        let mut reading = Box::pin(async {
+            join3(hub.run(client.clone()), tracking.run(), returning)
+                .await
+                .0
+        });
         let following = Box::pin(shared.level.follow(&service, asking));
         let watching = Box::pin(cut_off::watch(&service, &dismissal));
         let run = async |kind, listener: Option<StreamPort>| match listener {

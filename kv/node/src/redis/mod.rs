@@ -32,6 +32,7 @@ mod own_group;
 mod port;
 mod pubsub;
 mod remote;
+mod returns;
 mod scripts;
 mod search;
 mod sentinel;

@@ -3,7 +3,7 @@
 
 use super::topology::Topology;
 use crate::server::service::KvService;
-use ctrler_client::config::ShardId;
+use ctrler_client::config::{GroupId, ShardId};
 use kv_engine::local::{OwnGroup, Target};
 use kv_engine::timeouts::Allowed;
 use kv_engine::{Failure, older};
@@ -53,6 +53,10 @@ impl Replica {
 }
 
 impl OwnGroup for Replica {
+    fn group(&self) -> GroupId {
+        self.service.group
+    }
+
     fn level(&self) -> u32 {
         self.service.wakeup.level()
     }

@@ -8,6 +8,7 @@ use super::levels::ClusterLevel;
 use super::options::RedisOptions;
 use super::own_group::Replica;
 use super::pubsub::Hub;
+use super::returns::Returns;
 use super::scripts::Scripts;
 use super::sentinel::Sentinel;
 use super::stop::Dismissal;
@@ -40,12 +41,13 @@ pub(super) struct Shared {
     pub(super) dismissal: Arc<Dismissal>,
     pub(super) stalls: super::stalls::Stalls,
     pub(super) waits: Arc<Waits>,
+    pub(super) returns: Returns,
     pub(super) tracking: Arc<Tracking>,
     pub(super) acl: Acl,
     pub(super) scripts: Scripts,
     pub(super) fullness: Fullness,
     pub(super) level: Arc<ClusterLevel>,
-    engine: Arc<Engine>,
+    pub(super) engine: Arc<Engine>,
     /// Bytes for long transactions that are being carried out.
     executing: Arc<Semaphore>,
 }
@@ -53,7 +55,7 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new(
         (hub, sentinel, dismissal): (Arc<Hub>, Arc<Sentinel>, Arc<Dismissal>),
-        (waits, tracking, acl): (Arc<Waits>, Arc<Tracking>, Acl),
+        (waits, returns, tracking, acl): (Arc<Waits>, Returns, Arc<Tracking>, Acl),
         (service, cluster, topology): (&KvService, &Cluster, &Arc<Topology>),
         options: &RedisOptions,
     ) -> Arc<Shared> {
@@ -66,6 +68,7 @@ impl Shared {
             dismissal,
             stalls: Default::default(),
             waits,
+            returns,
             tracking,
             acl,
             scripts: Scripts::new(memory),
@@ -214,8 +217,13 @@ impl Port {
             ("refused_pipelines", met(Limited::LongPipeline)),
             ("slow_disconnections", met(Limited::Slow)),
             ("idle_disconnections", met(Limited::Idle)),
-            ("abandoned_pops", self.shared.waits.abandoned.get()),
+            ("abandoned_pops", self.shared.returns.abandoned.get()),
         ]
+    }
+
+    /// Begins to follow an operation of a client, if it is a pop.
+    pub(super) fn follow_pop(&self, op: &mut kv_redis::Op) -> Option<kv_engine::pops::Pop> {
+        self.shared.returns.follow(op, self.store.levels().cluster)
     }
 
     /// Their lines.

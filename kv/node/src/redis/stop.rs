@@ -51,6 +51,15 @@ impl Stop {
 }
 
 impl Running {
+    /// What makes further ones, as long as the server waits for any.
+    pub(super) fn downgrade(&self) -> impl Fn() -> Option<Running> + use<> {
+        let (asked, running) = (self.asked.clone(), Arc::downgrade(&self._running));
+        move || {
+            let (asked, _running) = (asked.clone(), running.upgrade()?);
+            Some(Running { asked, _running })
+        }
+    }
+
     /// Resolves when the server stops.
     pub(super) async fn stops(&self) {
         let _ = self.asked.acquire().await;

@@ -20,7 +20,8 @@ use kv_redis::Reply;
 use kv_wire::ShardSize;
 use kv_wire::api::{MAX_KEY, MAX_STRING, MAX_VALUE, Op, Outcome};
 use kv_wire::capacity::Capacity;
-use kv_wire::feed::{FeedReply, FeedRequest};
+use kv_wire::feed::{Call, FeedReply, FeedRequest};
+use kv_wire::read_only::{self, READ_ONLY};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -292,6 +293,20 @@ impl Store {
         }
     }
 
+    /// The refusal of a write of several steps, if a shard follows a Redis.
+    pub(super) async fn check_writable(&self, shard: ShardId) -> Result<(), Reply> {
+        if self.levels().cluster < read_only::LEVEL {
+            return Ok(());
+        }
+        match self
+            .ask_feeds(FeedRequest::new(Call::Pause, [shard]))
+            .await?[..]
+        {
+            [FeedReply::Pause(pause)] if pause.lasts() => Err(Reply::Error(READ_ONLY.into())),
+            _ => Ok(()),
+        }
+    }
+
     /// Whether any database refuses writes at its limit.
     pub(super) fn has_binding_limits(&self) -> bool {
         self.port.service.wakeup.limits().refuse()
@@ -310,7 +325,7 @@ impl Store {
     pub(super) fn reply(outcome: Outcome) -> Reply {
         match outcome {
             Outcome::Reply(reply) => reply,
-            Outcome::TooLarge(reason) => Reply::error(reason),
+            Outcome::TooLarge(reason) => refusal::reply(Failure::Invalid(reason), Kind::Proxy),
             Outcome::Forgotten => Reply::error(
                 "the command was carried out, and its reply is lost: it was longer than 64 KiB",
             ),

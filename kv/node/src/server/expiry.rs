@@ -2,9 +2,9 @@
 //!
 //! Keys expire by log time, which advances only with commands. A new leader continues from the last
 //! one, so the time since then is lost. The leader of an idle group therefore proposes a command at
-//! the next deadline, and in between at intervals that grow with the time that it has led. Keys
-//! live longer by at most an eighth of each leadership, or a second of it, plus the time without a
-//! leader.
+//! the next deadline, and in between at intervals that grow with the time that it has led. So a
+//! change of leader loses at most an eighth of the leadership, or a second of it, plus the time
+//! without a leader. The [clocks](super::clocks) make up for a loss of more than half a second.
 //!
 //! Writers commit many keys in each round trip. So while deletions are late, each round has more of
 //! them than the last.

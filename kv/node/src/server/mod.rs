@@ -2,6 +2,7 @@
 
 mod arrivals;
 mod backup;
+mod clocks;
 mod eviction;
 mod expiry;
 mod families;
@@ -277,6 +278,7 @@ impl Member {
             self.wakeup.clone(),
             service.proposer.clone(),
         ));
+        let mut timing = Box::pin(clocks::run(&self.replica, &self.wakeup));
         let local = Arc::new(Local::new(service.clone()));
         let (cluster, runner) = (
             Cluster::new(local.settings(controllers.clone(), &self.limits)),
@@ -302,6 +304,7 @@ impl Member {
                     Ok(()) => identified = true,
                     Err(reason) => return reason,
                 },
+                never = &mut timing => match never {},
                 () = &mut catching_up, if !caught_up => caught_up = true,
                 () = &mut converting, if !converted => converted = true,
                 () = &mut fetching, if !has_secret => has_secret = true,

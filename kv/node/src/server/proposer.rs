@@ -1,6 +1,7 @@
 //! Prepares commands on keys for the log: keeps out those above the group's level, and gives the
 //! others the time of day.
 
+use super::clocks;
 use ctrler_client::config::ShardId;
 use kv_machine::KvMachine;
 use kv_machine::command::{Command, LEAST_LEVEL};
@@ -12,10 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use world::clock::timeout;
 use world::fair_gate::FairGate;
-
-/// Below this level, a member that was just elected lets commands wait until it knows the level.
-/// From it on they go at once, and one that needs more is sent again.
-const AWAITED_LEVEL: u32 = 4;
 
 /// Why a command is not proposed.
 pub(super) enum Unfit {
@@ -30,7 +27,7 @@ pub(super) enum Unfit {
 pub(super) struct Proposer {
     replica: Replica<KvMachine>,
     wakeup: Arc<Wakeup>,
-    /// Commands that wait until the level is known keep their order.
+    /// Commands that wait for the beginning of a term keep their order.
     gate: FairGate,
 }
 
@@ -68,10 +65,10 @@ impl Proposer {
 
     /// The level of the group. Waits at most `deadline` if this member was elected a moment ago.
     pub(super) async fn level(&self, deadline: Duration) -> Result<u32, Unfit> {
-        if self.may_learn_level() || !self.gate.is_clear() {
+        if self.is_beginning() || !self.gate.is_clear() {
             // Boxed, because this future is large and few commands need it.
-            let learning = Box::pin(timeout(deadline, self.gate.pass(self.learn_level())));
-            learning.await.map_err(|_| Unfit::NotLeader)?;
+            let waiting = Box::pin(timeout(deadline, self.gate.pass(self.until_begun())));
+            waiting.await.map_err(|_| Unfit::NotLeader)?;
         }
         match self.wakeup.level() {
             LEVEL_1 => Err(Unfit::NotLeader),
@@ -89,18 +86,20 @@ impl Proposer {
         }
     }
 
-    /// Whether this member was elected and has yet to apply entries, which may raise the level. Its
-    /// first writes need the time of day most: they may follow an outage.
-    fn may_learn_level(&self) -> bool {
-        self.wakeup.level() < AWAITED_LEVEL
-            && self.replica.is_elected()
-            && !self.replica.is_leader()
+    /// Whether this member was elected, and has yet to log the clocks. Below their level it has to
+    /// apply the earlier entries, which may raise the level.
+    fn is_beginning(&self) -> bool {
+        let is_ready = match self.wakeup.level() >= clocks::LEVEL {
+            true => !clocks::are_awaited(&self.replica, &self.wakeup),
+            false => self.replica.is_leader(),
+        };
+        !is_ready && self.replica.is_elected()
     }
 
-    async fn learn_level(&self) {
+    async fn until_begun(&self) {
         // A clone, because each handle remembers the last change that it has seen.
         let replica = self.replica.clone();
-        while self.may_learn_level() {
+        while self.is_beginning() {
             replica.changed().await;
         }
     }

@@ -164,9 +164,14 @@ pub(crate) fn run_remaining<K: Keyspace>(
     seconds: bool,
 ) -> Result<Reply, K::Error> {
     let now = db.now();
-    report(db, key, |at| match at.remaining(now) as i64 {
-        ms if seconds => Reply::Integer(ms.wrapping_add(500) / 1000),
-        ms => Reply::Integer(ms),
+    let stands_still = now.is_paused() && db.level() >= 6;
+    report(db, key, |at| match (at.remaining(now) as i64, at.unix_ms) {
+        (_, Some(end)) if stands_still => Reply::Until {
+            unix_ms: end as i64,
+            seconds,
+        },
+        (ms, _) if seconds => Reply::Integer(ms.wrapping_add(500) / 1000),
+        (ms, _) => Reply::Integer(ms),
     })
 }
 

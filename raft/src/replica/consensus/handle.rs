@@ -5,7 +5,7 @@ use raft_protocol::{Index, NodeId, Role, Status, Term};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use world::clock::{Instant, now};
 use world::fair_gate::FairGate;
 use world::sync::lock;
@@ -28,6 +28,7 @@ pub(crate) struct RaftHandle {
     lead_time: Mutex<(u64, Instant)>,
     /// When each member was last heard, since this one last became leader.
     heard: Mutex<BTreeMap<NodeId, Instant>>,
+    elected: Notify,
 }
 
 impl RaftHandle {
@@ -51,6 +52,7 @@ impl RaftHandle {
             }),
             lead_time: Mutex::new((0, now())),
             heard: Mutex::default(),
+            elected: Notify::new(),
         };
         (handle, inbox_rx, internal_rx)
     }
@@ -93,8 +95,16 @@ impl RaftHandle {
         let mut shown = lock(&self.view);
         let changed = (shown.status.role, shown.status.term, shown.status.leader)
             != (status.role, status.term, status.leader);
+        if changed && status.role == Role::Leader {
+            self.elected.notify_one();
+        }
         *shown = View { status, leads_from };
         changed
+    }
+
+    /// Resolves when this node is elected, or at once if it was since the last call.
+    pub(crate) async fn next_election(&self) {
+        self.elected.notified().await;
     }
 
     /// The status after the last turn.

@@ -129,7 +129,7 @@ impl Peers {
         trace::promise(self.shared.site, envelope.to, &envelope.message);
         let bytes = envelope.message.size();
         if peer.outbox_bytes > 0 && peer.outbox_bytes + bytes > BATCH_BYTES {
-            send(&self.shared, envelope.to, peer, &mut None);
+            send(&self.shared, envelope.to, peer, false, &mut None);
         }
         peer.outbox_bytes += bytes;
         peer.outbox.push(envelope.message);
@@ -166,20 +166,20 @@ impl Peers {
                     world::mark!("append: it waits for the next batch to a spare follower");
                     due = Some(due.map_or(until, |due| due.min(until)));
                 }
-                None => send(&self.shared, *to, peer, &mut last),
+                None => send(&self.shared, *to, peer, led.is_none(), &mut last),
             }
         }
         due
     }
 }
 
-/// Messages, a version of the protocol, and their batch.
-type Encoded = (Vec<Message>, u16, Bytes);
+/// Messages, a version of the protocol with an echo, and their batch.
+type Encoded = (Vec<Message>, (u16, Option<u64>), Bytes);
 
 /// Sends a peer its collected messages. If the connection's queue is full, they are dropped: the
 /// consensus core repeats what matters. Followers that keep up get the same, so `last` is used
-/// again.
-fn send(shared: &Shared, to: NodeId, peer: &mut Peer, last: &mut Option<Encoded>) {
+/// again. For that a leader `echoes` no clocks.
+fn send(shared: &Shared, to: NodeId, peer: &mut Peer, echoes: bool, last: &mut Option<Encoded>) {
     peer.outbox_bytes = 0;
     let messages = std::mem::take(&mut peer.outbox);
     let count = messages.len() as u64;
@@ -195,16 +195,18 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer, last: &mut Option<Encoded>
     // anyway.
     let theirs = peer.consensus.peer_protocol().unwrap_or(PROTOCOL);
     let spoken = common_protocol(shared.options.protocol, theirs).unwrap_or(PROTOCOL.0);
-    last.take_if(|(sent, version, _)| *version != spoken || *sent != messages);
+    let echo_ms = echoes.then(|| shared.clocks.last_of(to)).flatten();
+    last.take_if(|(sent, form, _)| *form != (spoken, echo_ms) || *sent != messages);
     let (.., batch) = last.get_or_insert_with(|| {
         let sender = Sender {
             short: shared.short_disk(now()),
             unix_ms: u64::try_from(world::clock::unix_ms()).ok(),
+            echo_ms,
             capacity: shared.space.capacity(),
             pulse: Some(shared.vitals.own()),
         };
         let batch = encode_messages(&messages, sender, spoken);
-        (messages, spoken, batch)
+        (messages, (spoken, echo_ms), batch)
     });
     let went_back = goes_back && peer.incoming.latest().mail(CHANNEL, batch.clone());
     if went_back {

@@ -108,6 +108,7 @@ pub(super) fn take_mail(shared: &Shared, peer: &Hello, body: &[u8]) {
             messages,
             short,
             unix_ms,
+            echo_ms,
             capacity,
             pulse,
         }) => {
@@ -115,7 +116,9 @@ pub(super) fn take_mail(shared: &Shared, peer: &Hello, body: &[u8]) {
                 shared.vitals.heard(peer.node, pulse, now());
             }
             if let Some(unix_ms) = unix_ms {
-                shared.clocks.report(peer.node, unix_ms, now());
+                let since = |echo| (world::clock::unix_ms().max(0) as u64).checked_sub(echo);
+                let delay_ms = echo_ms.and_then(since);
+                shared.clocks.report(peer.node, unix_ms, delay_ms, now());
             }
             shared.space.peer_reports(peer.node, short, capacity);
             // Messages may take more memory than their encoding.

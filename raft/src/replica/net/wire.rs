@@ -24,8 +24,8 @@ use world::codec::try_decode;
 /// the second form it skips just that message. This is used to report a short disk: the second form
 /// may begin with an item of kind [`SHORT`] or [`FULL`] and the number of free bytes, which older
 /// builds skip. (Builds that know only [`FULL`] refuse writes when they see it.) An item of kind
-/// [`CLOCK`] has the sender's time of day, one of kind [`CAPACITY`] what its disk holds, and one of
-/// kind [`PULSE`] how that is.
+/// [`CLOCK`] has the sender's time of day, one of kind [`CAPACITY`] what its disk holds, one of
+/// kind [`PULSE`] how that is, and one of kind [`ECHO`] the receiver's last time of day.
 const BATCH_V1: u8 = 0;
 const BATCH_V2: u8 = 1;
 /// The sender's disk is nearly full. This is in the place of a message's kind; the kinds of
@@ -39,6 +39,8 @@ const CLOCK: u8 = 125;
 const CAPACITY: u8 = 124;
 /// The sender's [`Pulse`].
 const PULSE: u8 = 123;
+/// The last [`CLOCK`] that the sender has had from the receiver.
+const ECHO: u8 = 122;
 /// The first protocol version with the second form.
 const LENGTHS: u16 = 2;
 
@@ -51,6 +53,8 @@ pub(crate) struct MessageBatch {
     pub(crate) short: Option<u64>,
     /// The sender's time of day, milliseconds since 1970.
     pub(crate) unix_ms: Option<u64>,
+    /// The last time of day that the sender has had from the receiver.
+    pub(crate) echo_ms: Option<u64>,
     /// The live bytes that the sender's disk can hold.
     pub(crate) capacity: Option<u64>,
     /// How that disk is.
@@ -64,6 +68,8 @@ pub(crate) struct Sender {
     pub(crate) short: Option<ShortDisk>,
     /// Its time of day, milliseconds since 1970.
     pub(crate) unix_ms: Option<u64>,
+    /// The last time of day that it has had from the receiver.
+    pub(crate) echo_ms: Option<u64>,
     /// The live bytes that its disk can hold.
     pub(crate) capacity: Option<u64>,
     /// How that disk is.
@@ -85,13 +91,17 @@ pub(crate) fn encode_messages(messages: &[Message], sender: Sender, protocol: u1
         let body = postcard::to_extend(messages, vec![BATCH_V1]);
         return body.expect("messages are plain data").into();
     }
-    let mut body = Vec::with_capacity(80 + messages.iter().map(Message::size).sum::<usize>());
+    let mut body = Vec::with_capacity(96 + messages.iter().map(Message::size).sum::<usize>());
     body.push(BATCH_V2);
     if let Some(ShortDisk { free, full }) = sender.short {
         let kind = if full { FULL } else { SHORT };
         with_length(&mut body, &(kind, free));
     }
-    for (kind, number) in [(CLOCK, sender.unix_ms), (CAPACITY, sender.capacity)] {
+    for (kind, number) in [
+        (CLOCK, sender.unix_ms),
+        (CAPACITY, sender.capacity),
+        (ECHO, sender.echo_ms),
+    ] {
         if let Some(number) = number {
             with_length(&mut body, &(kind, number));
         }
@@ -132,6 +142,7 @@ pub(crate) fn decode_messages(body: &[u8], protocol: u16) -> Result<MessageBatch
                 match message.first() {
                     Some(&(FULL | SHORT)) => batch.short = number(),
                     Some(&CLOCK) => batch.unix_ms = number(),
+                    Some(&ECHO) => batch.echo_ms = number(),
                     Some(&CAPACITY) => batch.capacity = number(),
                     Some(&PULSE) => batch.pulse = try_decode(&message[1..]).ok(),
                     _ => match try_decode(message) {
@@ -340,6 +351,7 @@ mod tests {
         let sender = Sender {
             unix_ms: Some(300),
             capacity: Some(9),
+            echo_ms: Some(7),
             ..Sender::default()
         };
         let batch = encode_messages(&votes(), sender, 2);
@@ -347,9 +359,12 @@ mod tests {
         assert_eq!(batch[..14], front);
         assert!(decode::<Message>(&batch[5..8]).is_err());
         assert!(decode::<Message>(&batch[12..14]).is_err());
+        assert_eq!(batch[14..20], [2, 0, 0, 0, 122, 7]);
+        assert!(decode::<Message>(&batch[18..20]).is_err());
         let read = decode_messages(&batch, 2).expect("its own batch");
         assert_eq!(read.messages, votes());
         assert_eq!((read.unix_ms, read.capacity), (Some(300), Some(9)));
+        assert_eq!(read.echo_ms, Some(7));
     }
 
     #[test]

@@ -107,6 +107,7 @@ fn at(group: usize) -> LogPosition {
 struct Open {
     machine: KvMachine,
     rows: Rows,
+    time_ms: u64,
 }
 
 impl Open {
@@ -120,7 +121,11 @@ impl Open {
         if machine.feature_level() >= 3 {
             machine = machine.with_chunk_bytes(DELTA_BYTES);
         }
-        Ok(Open { machine, rows })
+        Ok(Open {
+            machine,
+            rows,
+            time_ms: at(group).time_ms,
+        })
     }
 
     fn ask<T: DeserializeOwned>(&self, query: &Query) -> Result<T, String> {
@@ -138,7 +143,7 @@ impl Open {
     }
 
     fn read(&self, query: &Query) -> Result<Bytes, String> {
-        let answer = self.machine.read(&self.rows, 0, &query.to_bytes());
+        let answer = self.machine.read(&self.rows, self.time_ms, &query.to_bytes());
         answer.map_err(|e| e.to_string())
     }
 }

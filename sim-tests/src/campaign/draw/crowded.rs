@@ -41,6 +41,7 @@ const HABITS: &[(Habit, u64)] = &[
     (Habit::Fields, 40),
     (Habit::Evictions, 40),
     (Habit::Dialogues, 60),
+    (Habit::Workers, 50),
 ];
 
 /// Each kind, and the percentage of the crowds that have it.
@@ -310,12 +311,14 @@ impl Drawing {
             Habit::Users => is_new,
             Habit::Scripts | Habit::Library | Habit::Databases => has_collections,
             // Nothing excuses these, not even a group that lacks their commands.
-            Habit::Consumers | Habit::Listeners | Habit::Census => has_all,
+            Habit::Consumers | Habit::Listeners | Habit::Census | Habit::Workers => has_all,
             Habit::Caches | Habit::Fields | Habit::Evictions | Habit::Dialogues => has_all,
             _ => true,
         });
         if habits.contains(&Habit::FlushAll) {
-            habits.retain(|habit| !matches!(habit, Habit::Consumers | Habit::Census));
+            habits.retain(|habit| {
+                !matches!(habit, Habit::Consumers | Habit::Census | Habit::Workers)
+            });
             habits.retain(|habit| {
                 !matches!(habit, Habit::Fields | Habit::Evictions | Habit::Dialogues)
             });

@@ -282,6 +282,7 @@ impl Line {
             request: round.state().ops.len() as u64,
             ttl_ms: Some(request.ttl_ms),
             spans_keys: request.way == Way::Together && !request.steps[0].writes(),
+            may_return: matches!(request.way, Way::Plain | Way::Blocking(_)),
             deserted: None,
         };
         let (port, server, line) = (self.port, self.server, self.number % 1000);

@@ -6,8 +6,8 @@
 //! still waits for a job, an event or a message is sent one, and must get it (I41).
 //!
 //! Beside the teams, further clients check by themselves what that model lacks: `library`,
-//! `consumers`, `listeners`, `census`, `caches`, `fields`, `evictions`, `dialogues` and
-//! `searchers`. The soloists of `solo` send every command, on keys of their own.
+//! `consumers`, `listeners`, `census`, `caches`, `fields`, `evictions`, `dialogues`, `workers`,
+//! `tokens` and `searchers`. The soloists of `solo` send every command, on keys of their own.
 //!
 //! ```text
 //!   requests ──▶ words ──▶ line ──▶ server        followers ◀── watch, subscription
@@ -34,7 +34,9 @@ mod round;
 mod scene;
 mod searchers;
 mod solo;
+mod tokens;
 mod words;
+mod workers;
 
 use crate::sim::nodes::Launch;
 pub use round::{Doubts, Rounds};
@@ -73,7 +75,7 @@ impl Running {
     }
 
     /// Once the healed cluster is calm, a soloist plays one more round, and all dialogues are held
-    /// once more, if the crowd has those.
+    /// once more, if the crowd has those. The jobs of its workers are counted.
     pub async fn work_in_calm(&self) {
         let Some(scene) = &self.1 else { return };
         let (has_soloists, has_dialogues) = (scene.crowd.soloists > 0, scene.has(Habit::Dialogues));
@@ -84,6 +86,7 @@ impl Running {
         {
             sleep(line::LOOK).await;
         }
+        workers::judge_jobs(scene).await;
         if has_soloists {
             solo::last_round(scene).await;
         }
@@ -112,7 +115,7 @@ pub async fn start(
         let team = team(scene.clone(), number, alive.clone());
         cluster.nodes.client_node().launch(team);
     }
-    let aside: [(Habit, BoxFuture<()>); 8] = [
+    let aside: [(Habit, BoxFuture<()>); 10] = [
         (Habit::Library, Box::pin(library::run(scene.clone()))),
         (Habit::Consumers, Box::pin(consumers::run(scene.clone()))),
         (Habit::Listeners, Box::pin(listeners::run(scene.clone()))),
@@ -120,6 +123,8 @@ pub async fn start(
         (Habit::Caches, Box::pin(caches::run(scene.clone()))),
         (Habit::Dialogues, Box::pin(dialogues::run(scene.clone()))),
         (Habit::Fields, Box::pin(fields::run(scene.clone()))),
+        (Habit::Workers, Box::pin(workers::run(scene.clone()))),
+        (Habit::Workers, Box::pin(tokens::run(scene.clone()))),
         (Habit::Evictions, Box::pin(evictions::run(scene.clone()))),
     ];
     let aside = aside.into_iter().filter(|(habit, _)| crowd.has(*habit));

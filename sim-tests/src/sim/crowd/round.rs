@@ -93,6 +93,8 @@ pub(super) struct Sent {
     pub(super) ttl_ms: Option<u64>,
     /// It is an `MGET`, which is atomic only from level 3 on.
     pub(super) spans_keys: bool,
+    /// It is a command by itself, so if it is a pop, its server may put the element back.
+    pub(super) may_return: bool,
     /// When its client has hung up (µs).
     pub(super) deserted: Option<u64>,
 }
@@ -229,7 +231,12 @@ impl Round {
                 false => ops.push((op, sent)),
             }
         }
+        let may_return = Vec::from_iter(ops.iter().map(|(_, sent)| sent.may_return));
         let mut ops = in_their_order(ops, &lock(&rounds.writes));
+        for number in (0..may_return.len()).filter(|number| may_return[*number]) {
+            let returns = ops[number].lend(number);
+            ops.extend(returns);
+        }
         for &(database, called, end) in lock(&rounds.flushes).iter() {
             let is_earlier = matches!(end, End::Done(at) if at < self.opened);
             if database.is_none_or(|it| it == self.names.database) && !is_earlier && called < closed

@@ -2,6 +2,7 @@
 
 use super::chance::{one_in, pick};
 use super::round::{Doubts, PREFIX, Rounds};
+use super::workers::Jobs;
 use crate::campaign::crowd::{Crowd, Habit};
 use crate::sim::conditions::progress::Ahead;
 use crate::sim::conditions::{self, Groups, Wait};
@@ -13,7 +14,7 @@ use ctrler_client::config::GroupId;
 use ctrler_client::users::{self, Users};
 use kv_client::Client;
 use kv_redis::Reply;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::sleep;
 use world::net::Hello;
@@ -23,8 +24,9 @@ use world::random::random_u64;
 pub const LAST_DATABASE: u8 = ASIDE[ASIDE.len() - 1];
 /// The teams use the databases below this one. Dialogues use this one too.
 const DATABASES: u8 = 3;
-/// Those of its consumers, census, cache, fields, evictions, soloists, and three of dialogues.
-pub const ASIDE: [u8; 9] = [4, 5, 6, 7, 8, 9, 10, 11, 12];
+/// Those of its consumers, census, cache, fields, evictions, soloists, three of dialogues, and
+/// that of its workers.
+pub const ASIDE: [u8; 10] = [4, 5, 6, 7, 8, 9, 10, 11, 12, 13];
 /// The value of `notify-keyspace-events` in a plan whose crowd notifies.
 pub(super) const NOTIFIED: &str = "KA";
 /// The password of all its users, and the cheapest hash of that.
@@ -57,6 +59,7 @@ pub(super) struct Scene {
     pub(super) rounds: Rounds,
     /// Knows since when all groups have level 3.
     pub(super) levels: LevelHistory,
+    pub(super) jobs: Mutex<Jobs>,
     servers: Vec<Server>,
     favourite: Server,
     /// When it stops to begin rounds (µs).
@@ -94,6 +97,7 @@ impl Scene {
             doubts,
             rounds,
             levels,
+            jobs: Mutex::default(),
             favourite: pick(&servers),
             servers,
             until: now_us() + 1000 * crowd.busy_ms,

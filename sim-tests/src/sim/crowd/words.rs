@@ -198,6 +198,7 @@ impl Names {
                 format!("{verb} {key} {}", self.text(token))
             }
             Step::Time(_) => "TIME".into(),
+            Step::Lend(..) | Step::Return(..) => unreachable!("no client sends {step:?}"),
             Step::Watch(..) | Step::Guard(..) => unreachable!("{step:?} is no command of its own"),
         })
     }

@@ -145,6 +145,11 @@ impl Connection {
         Ok(())
     }
 
+    /// Closes the client's own direction. Replies can still be read.
+    pub async fn shut_down(&mut self) {
+        self.open &= self.stream.shutdown().await.is_ok();
+    }
+
     /// The next reply.
     pub async fn reply(&mut self) -> io::Result<Reply> {
         loop {

@@ -17,9 +17,9 @@ use crate::features::shards::Shards;
 use crate::features::transactions::Transactions;
 use crate::formats::archive::{Archiving, Stamp};
 use crate::formats::backup::{
-    BackupsRow, Held, History, Hold, HoldState, MAX_HOLD_MS, ShardCopy, Step, Stepped,
+    BackupsRow, Held, History, Hold, HoldState, MAX_HOLD_MS, ShardCopy, Stepped,
 };
-use crate::formats::command::{Ack, Command};
+use crate::formats::command::Command;
 use crate::formats::keys;
 use crate::formats::record::Moment;
 use crate::formats::reply::Reply;
@@ -28,7 +28,7 @@ use crate::shared::kept::{KeptState, Purpose};
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::ShardId;
 use kv_redis::Now;
-use kv_wire::api::{Response, ShardState};
+use kv_wire::api::ShardState;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 use std::sync::Arc;
@@ -112,22 +112,8 @@ impl Backups {
         let Some(hold) = hold.filter(|hold| hold.state == HoldState::Holding) else {
             return Ok(None);
         };
-        let refusal = match command {
-            Command::Backup(
-                Step::Resume { .. } | Step::End { .. } | Step::Restoring(_) | Step::Archived { .. },
-            ) => {
-                return Ok(None);
-            }
-            Command::Backup(_) => Reply::Backup(Stepped::Busy),
-            Command::Open { .. }
-            | Command::Close { .. }
-            | Command::Write { .. }
-            | Command::Step { .. }
-            | Command::Notice { .. }
-            | Command::Notices(_)
-            | Command::Feed(_)
-            | Command::Execute { .. } => Response::Busy.into(),
-            _ => Reply::Ack(Ack::Refused("the group holds for a backup".to_owned())),
+        let Some(refusal) = Reply::try_again(command, "the group holds for a backup") else {
+            return Ok(None);
         };
         if at.term == hold.term && at.time_ms < hold.until_ms {
             world::mark!("backup: a hold refuses a command");

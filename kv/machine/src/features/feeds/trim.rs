@@ -65,9 +65,9 @@ impl Feeds {
     fn due(&self, shards: &Shards, log_ms: u64) -> impl Iterator<Item = (Id, Due)> {
         let is_crowded = self.topics.weight(shards.level()) > MAX_WEIGHT / 2;
         self.copies.iter().flat_map(move |(shard, feed)| {
-            let now_ms = shards[*shard].time(log_ms);
+            let times = (shards[*shard].time(log_ms), shards.uptime(log_ms));
             let all = feed.subscriptions.iter();
-            all.filter_map(move |of| Some(((*shard, of.since()), due(of, now_ms, is_crowded)?)))
+            all.filter_map(move |of| Some(((*shard, of.since()), due(of, times, is_crowded)?)))
         })
     }
 
@@ -144,14 +144,14 @@ impl Feeds {
     }
 }
 
-fn due(subscription: &Subscription, now_ms: u64, is_crowded: bool) -> Option<Due> {
+fn due(subscription: &Subscription, (now_ms, uptime): (u64, u64), is_crowded: bool) -> Option<Due> {
     let lifetime = subscription.topic().lifetime().as_millis() as u64;
     let leased = if is_crowded {
         lifetime.min(CROWDED_MS)
     } else {
         lifetime
     };
-    let age = |time_ms| now_ms.saturating_sub(time_ms);
+    let age = |time_ms| now_ms.saturating_sub(time_ms).min(uptime);
     if subscription
         .renewed_ms
         .is_none_or(|renewed| age(renewed) > leased)

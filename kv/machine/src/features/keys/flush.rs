@@ -30,6 +30,11 @@ impl Keys {
         (at, shard): (LogPosition, ShardId),
         op: &Op,
     ) -> Result<Reply, StoreError> {
+        let only = match op {
+            Op::Redis(kv_redis::Op::Write(Write::FlushDatabase(only))) => Some(*only),
+            _ => None,
+        };
+        self.returns.flush(rows, shard, only)?;
         let here = &shards[shard];
         let others = Ledger(shard, here.incarnation).databases(rows)?;
         let has_first = self.counters(shard).keys > others.iter().map(|(_, (keys, _))| keys).sum();
@@ -37,9 +42,7 @@ impl Keys {
             .iter()
             .map(|(database, _)| *database)
             .chain(has_first.then_some(0));
-        if let Op::Redis(kv_redis::Op::Write(Write::FlushDatabase(only))) = op
-            && used.any(|used| used != *only && used != database::CODE)
-        {
+        if only.is_some_and(|only| used.any(|used| used != only && used != database::CODE)) {
             return Ok(Reply::Integer(0));
         }
         self.flush(shards, tombstones, feeds, rows, (at, shard), has_first)

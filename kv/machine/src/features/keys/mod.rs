@@ -16,6 +16,7 @@ mod lists;
 mod paged;
 pub(crate) mod plain;
 pub(crate) mod reading;
+pub(crate) mod returns;
 mod storing;
 mod touched;
 mod usage;
@@ -35,6 +36,7 @@ use ctrler_client::config::ShardId;
 use eviction::Weight;
 use front::Front;
 use raft::store::{Rows, StoreError};
+use returns::Returns;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,6 +53,7 @@ pub(crate) struct Keys {
     pub(crate) is_indexed: bool,
     /// If so, the hashes and JSON documents that the present entry has changed.
     pub(crate) rewritten: Vec<Rewritten>,
+    pub(crate) returns: Returns,
     /// No result depends on it, so members may differ.
     usage: RefCell<Usage>,
     wakeup: Arc<Wakeup>,
@@ -99,6 +102,7 @@ impl Keys {
             row: Vec::new(),
             is_indexed: false,
             rewritten: Vec::new(),
+            returns: Returns::default(),
             usage: RefCell::default(),
             wakeup,
         }

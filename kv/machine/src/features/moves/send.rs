@@ -96,10 +96,7 @@ impl Moves {
         Ok(PullReply::Delta(Delta {
             from,
             rows: found,
-            time_ms: match row.frozen {
-                true => row.frozen_ms,
-                false => row.time(now_ms),
-            },
+            time_ms: row.time(now_ms),
             next,
         }))
     }

@@ -1,6 +1,6 @@
 //! A write whose keys are in several shards of this group. It is one entry, and takes no locks.
 
-use super::values::{look_to_change, store_part};
+use super::values::{look_to_change, store_changes};
 use crate::features::apply::Apply;
 use crate::features::keys::budget::Failure;
 use crate::features::keys::view::View;
@@ -36,7 +36,7 @@ pub(crate) fn run_across(
             shard,
             version: target.change,
         });
-        store_part(apply, target, id, (&part, false), |_| true)?;
+        store_changes(apply, target, id, (&part, false), |_| true)?;
         apply.shards.observe_execute(apply.at, shard);
     }
     Ok(outcomes)

@@ -34,13 +34,13 @@ impl Transactions {
 
     /// The chores of the served shards at a log time.
     pub(crate) fn chores(&self, shards: &Shards, log_ms: u64) -> Vec<Chore> {
-        let mut chores = Vec::new();
+        let (mut chores, uptime) = (Vec::new(), shards.uptime(log_ms));
         for (shard, table) in self.tables.iter() {
             let row = &shards[*shard];
             if !row.accepts() {
                 continue;
             }
-            let age = |since_ms| row.time(log_ms).saturating_sub(since_ms);
+            let age = |since_ms| row.time(log_ms).saturating_sub(since_ms).min(uptime);
             for (id, record) in &table.records {
                 let (begun_ms, is_prolonged) = record.begun();
                 let most_ms = if is_prolonged { LONGEST_MS } else { MAX_AGE_MS };

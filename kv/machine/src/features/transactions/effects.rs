@@ -8,6 +8,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_wire::api::MAX_FOUND_BYTES;
 use kv_wire::feed::TransactionId;
+use kv_wire::read_only::refuses_part;
 use kv_wire::slot;
 use kv_wire::step::{Obstacle, Ran};
 use kv_wire::txn::effects::Effects;
@@ -53,7 +54,10 @@ impl Transactions {
                 .lacks_space_to(apply.rows, apply.shards.level(), bytes, effects.adds)
         };
         let bytes = stored.map(|part| part.bytes() as u64).reduce(|a, b| a + b);
-        if bytes.and_then(lacks).is_some() {
+        let is_refused = |(shard, part): (&ShardId, &Arc<Part>)| {
+            apply.shards.is_read_only(*shard) && refuses_part(part, None)
+        };
+        if bytes.and_then(lacks).is_some() || effects.parts.iter().any(is_refused) {
             return stopped(Obstacle::Crowded);
         }
         for seen in effects.seen.iter().filter(|_| is_looking()) {

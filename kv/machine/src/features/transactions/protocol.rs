@@ -12,6 +12,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_FOUND_BYTES, Response};
+use kv_wire::read_only::{READ_ONLY, refuses_part};
 use kv_wire::step::{Locker, Obstacle, Stepped};
 use kv_wire::txn::slices::AT_ONCE;
 use kv_wire::txn::{Addressed, Claim, Claims, Fact, Notice, Part, Parts, TxnId, check_recorded};
@@ -259,6 +260,10 @@ impl Transactions {
             return Ok(Stepped::Invalid(
                 "a change in a shard that cannot be locked".to_owned(),
             ));
+        }
+        // The other shards may be of other groups, and get their pauses at about the same time.
+        if apply.shards.is_read_only(home) && parts.values().any(|of| refuses_part(of, Some(id))) {
+            return Ok(Stepped::Full(READ_ONLY.to_owned()));
         }
         let adds = commit != Commit::InGroup { adds: false };
         let stored = parts

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::Note;
 use kv_thresholds::Threshold;
+use kv_wire::read_only::{READ_ONLY, refuses_part};
 use kv_wire::step::{Obstacle, Stepped};
 use kv_wire::txn::slices::Slice;
 use kv_wire::txn::{Claim, TxnId};
@@ -151,6 +152,9 @@ impl Transactions {
         let Some(mut staging) = held.and_then(|lock| self.open_staging(shard, lock)) else {
             return Ok(Stepped::Over);
         };
+        if apply.shards.is_read_only(shard) && refuses_part(&slice.part, Some(id)) {
+            return Ok(Stepped::Full(READ_ONLY.to_owned()));
+        }
         let stored = slice.part.stores().then(|| slice.part.bytes() as u64);
         let lacks = |bytes| {
             apply

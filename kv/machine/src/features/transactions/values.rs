@@ -147,9 +147,25 @@ fn overwrite(changes: &mut Changes<'_>, key: &Bytes, write: &Overwrite) -> Resul
     runs.try_for_each(|(offset, run)| changes.write(key, *offset as usize, run))
 }
 
+/// Stores a part that a coordinator has computed. See [`store_changes`].
+pub(super) fn store_part(
+    apply: &mut Apply<'_>,
+    target: Target,
+    id: TransactionId,
+    (part, is_cut): (&Part, bool),
+    holds: impl Fn(&Bytes) -> bool,
+) -> Result<(), StoreError> {
+    for (key, change) in &part.changes {
+        if let Change::Delete | Change::Patch(..) = change {
+            apply.keys.returns.forget(apply.rows, &target, key)?;
+        }
+    }
+    store_changes(apply, target, id, (part, is_cut), holds)
+}
+
 /// Stores a part of a transaction, for the keys that it `holds`. No limit refuses that. `is_cut`:
 /// its last change goes on in another part.
-pub(super) fn store_part(
+pub(super) fn store_changes(
     Apply {
         keys, feeds, rows, ..
     }: &mut Apply<'_>,

@@ -71,20 +71,24 @@ impl Served<'_> {
         };
         let (outbox, protocol, mut others) =
             (&mut self.outbox, self.session.protocol(), Vec::new());
-        let put = |reply: Cow<'static, Reply>| {
+        let put = |reply: Cow<'static, Reply>, pop| {
             let is_final = matches!(
                 *reply,
                 Reply::Simple(_) | Reply::Bulk(_) | Reply::Integer(_) | Reply::Null
             );
             let is_short = is_final && reply.size() <= Threshold::LongReply.get();
             match is_short && others.is_empty() && outbox.has_room() {
-                true => outbox.put(&reply, protocol),
-                false => others.push(reply.into_owned()),
+                true => {
+                    outbox.expect(pop);
+                    outbox.put(&reply, protocol)
+                }
+                false => others.push((reply.into_owned(), pop)),
             }
         };
         let left = self.session.answer_burst(results, now(), put);
         self.burst_replies = 0;
-        (others.into_iter()).for_each(|reply| self.push_done(Done::reply(reply)));
+        (others.into_iter())
+            .for_each(|(reply, pop)| self.push_done(Done::reply(reply).of_pop(pop)));
         self.put_back(left);
         true
     }

@@ -6,7 +6,7 @@
 use world::clock::{Duration, Instant};
 
 /// A client whose stream is still open this long after its last byte is waiting for replies.
-const WAITS: Duration = Duration::from_secs(1);
+pub(super) const WAITS: Duration = Duration::from_secs(1);
 /// Time between two looks at the socket while a command is under way.
 pub(super) const LOOK: Duration = Duration::from_millis(250);
 
@@ -32,6 +32,16 @@ impl Departure {
 
     pub(super) fn is_due(&self, now: Instant) -> bool {
         now >= self.looked + LOOK
+    }
+
+    /// Takes in that a read has found the end of a stream which had brought nothing `since` then.
+    pub(super) fn ended_after_silence(&mut self, since: Instant, now: Instant) {
+        self.has_waited |= now >= since + WAITS;
+    }
+
+    /// Whether the end of the stream means that the client has given up.
+    pub(super) fn has_waited(&self) -> bool {
+        self.has_waited
     }
 
     /// Takes in a look at the socket, and returns whether the client has given up. At most

@@ -88,6 +88,7 @@ impl Served<'_> {
         let waits = self.session.is_blocked() || self.session.is_logging_in();
         let hides_end = waits && !self.inbox.is_dry();
         self.reads_ahead = self.may_read_ahead() && (self.is_stalled() || hides_end);
+        let silent = self.inbox.silent();
         let filled = match self.intake {
             Intake::Closed if self.inbox.is_closed() => None,
             Intake::Closed => Some(self.inbox.discard(self.socket, cx)?),
@@ -114,6 +115,9 @@ impl Served<'_> {
         };
         if self.inbox.is_closed() {
             self.session.hang_up();
+            if let Some(since) = silent {
+                self.watch.departure.ended_after_silence(since, now());
+            }
         }
         let (starved, full) = (
             matches!(filled, Some(Filled::Starved)),

@@ -1,9 +1,11 @@
 //! Replies, until the socket has taken them.
 
-use super::IDLE_BYTES;
+use super::{IDLE_BYTES, IDLE_ROOM};
 use bytes::{Buf, BytesMut};
+use kv_engine::pops::Pop;
 use kv_redis::{Protocol, Reply};
 use kv_thresholds::Threshold;
+use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -49,6 +51,8 @@ pub(super) struct Outbox {
     /// The [`QUEUED`] replies behind `out` that are held back, and when the last reply before them
     /// was let go.
     withheld: Option<(u16, Instant)>,
+    /// The pops of whose replies no byte is sent, each with the number of the bytes before it.
+    pops: VecDeque<(usize, Pop)>,
 }
 
 impl Outbox {
@@ -106,6 +110,24 @@ impl Outbox {
         self.withheld = (released < count.into()).then(|| (count - released as u16, now()));
     }
 
+    /// Takes in that the next reply is that of a pop, if it is.
+    pub(super) fn expect(&mut self, pop: Option<Pop>) {
+        self.pops.extend(pop.map(|pop| (self.out.len(), pop)));
+    }
+
+    pub(super) fn has_pops(&self) -> bool {
+        !self.pops.is_empty()
+    }
+
+    /// Takes in that the socket has taken bytes.
+    fn advance(&mut self, written: usize) {
+        self.out.advance(written);
+        while let Some((_, pop)) = self.pops.pop_front_if(|(before, _)| *before < written) {
+            pop.sent();
+        }
+        (self.pops.iter_mut()).for_each(|(before, _)| *before -= written);
+    }
+
     pub(super) fn put(&mut self, reply: &Reply, protocol: Protocol) {
         self.release(usize::MAX);
         self.out.reserve(reply.size());
@@ -158,7 +180,7 @@ impl Outbox {
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
-            self.out.advance(written);
+            self.advance(written);
             self.blocked = None;
             self.moved(written);
         }
@@ -170,7 +192,8 @@ impl Outbox {
         if self.out.is_empty() {
             // One long reply must not keep its memory.
             let spent = std::mem::take(self);
-            self.withheld = spent.withheld;
+            (self.withheld, self.pops) = (spent.withheld, spent.pops);
+            self.pops.shrink_to(IDLE_ROOM);
             if spent.held <= IDLE_BYTES {
                 self.out = spent.out;
             }

@@ -153,6 +153,15 @@ impl Served<'_> {
         has_left
     }
 
+    /// Whether the client has ended its stream after a wait, or during a stall of the server. It
+    /// then takes no reply.
+    pub(super) fn has_given_up(&mut self) -> bool {
+        let has_waited = self.watch.departure.has_waited()
+            || self.watch.is_stale
+            || (self.inbox.silent()).is_some_and(|since| since.elapsed() >= departure::WAITS);
+        has_waited && (self.inbox.is_closed() || self.socket.unread().1)
+    }
+
     /// Lets a connection end that has lasted through a long stall of the server. A subscriber would
     /// miss messages, so it stays until it sends a write.
     pub(super) fn note_stalls(&mut self, is_woken: bool) {

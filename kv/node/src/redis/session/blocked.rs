@@ -10,22 +10,21 @@ use crate::redis::port::Port;
 use crate::redis::store::{Kind as PortKind, Store, only_reply};
 use crate::redis::waits::{PAUSE, Place};
 use futures_util::future::try_join_all;
+use kv_engine::pops::{self, Pop};
 use kv_engine::{Failure, Room};
 use kv_redis::blocking::Blocking;
 use kv_redis::{Kind, Op, Read, Reply, Words, Write, table};
 use kv_wire::api::MAX_FOUND_BYTES;
 use raft::measure::Measures;
 use std::pin::pin;
-use std::sync::Arc;
-use tracing::warn;
+use std::sync::{Arc, Mutex};
 use world::clock::{Duration, Instant, now, sleep, timeout, unix_ms};
+use world::sync::lock;
 
 /// The next waiter tries when a try has taken this long.
 const TURN: Duration = Duration::from_millis(50);
 /// Longest time for a try that only reads.
 const LONGEST_READ: Duration = Duration::from_secs(60);
-/// Longest time for a pop. After it, the group may have forgotten the session that has its outcome.
-const LONGEST_POP: Duration = Duration::from_secs(3600);
 /// For this long a pop goes on after its client has hung up, which may have closed only its own
 /// direction.
 const GRACE: Duration = Duration::from_secs(1);
@@ -46,6 +45,8 @@ struct Blocked {
     waited: Duration,
     /// One operation on all its keys has found nothing.
     was_empty: bool,
+    /// The pop of its last try.
+    pop: Mutex<Option<Pop>>,
 }
 
 /// The error of a try.
@@ -78,21 +79,6 @@ impl From<Failed> for Reply {
     }
 }
 
-/// Counts and logs a pop whose connection ends before its outcome is known.
-struct Unanswered<'a>(Option<&'a Blocked>);
-
-impl Drop for Unanswered<'_> {
-    fn drop(&mut self) {
-        if let Some(blocked) = self.0 {
-            blocked.port.shared.waits.abandoned.add(1);
-            warn!(
-                client = blocked.client.peer(),
-                "a connection has ended during its pop: if that takes effect, the element is lost"
-            );
-        }
-    }
-}
-
 /// Counts a command as blocked while it exists.
 struct Counted<'a>(&'a Measures);
 
@@ -122,14 +108,15 @@ impl Session {
             read_only: self.read_only,
             waited: Duration::ZERO,
             was_empty: false,
+            pop: Mutex::default(),
         };
         let command = async move {
             let (Ok(reply) | Err(reply)) = blocked.try_and_wait().await;
             blocked.client.interrupt.set_blocked(false);
+            let pop = lock(&blocked.pop).take();
             Done {
-                counted: true,
                 waited: blocked.waited,
-                ..Done::reply(reply)
+                ..Done::counted(reply).of_pop(pop)
             }
         };
         Begun::Later(Phase::Alone, Box::pin(command))
@@ -271,7 +258,7 @@ impl Blocked {
         }
     }
 
-    /// Tries the first `keys`. Nothing ends a try that is under way: its element would be lost.
+    /// Tries the first `keys`. Only the end of the connection ends a try that is under way.
     async fn try_again(
         &self,
         place: &Place<'_>,
@@ -308,7 +295,7 @@ impl Blocked {
         tried.await
     }
 
-    /// Waits for the outcome while the connection lives. With `UNKNOWN` the element would be lost.
+    /// Waits for the outcome while the connection lives. After that, the elements go back.
     async fn pop(&self, write: Write) -> Result<Reply, Failed> {
         // The end of its stream has waited with the request, so its grace may be long over.
         if self.client.interrupt.has_hung_up() && self.port.shared.stalls.is_recent() {
@@ -316,8 +303,7 @@ impl Blocked {
             return Err(Reply::error(error).into());
         }
         world::mark!("blocked: a pop begins");
-        let store = self.relay.anew(LONGEST_POP);
-        let mut unanswered = Unanswered(Some(self));
+        let store = self.relay.anew(pops::LONGEST);
         let gone = async {
             let interrupt = &self.client.interrupt;
             interrupt.gone().await;
@@ -329,13 +315,14 @@ impl Blocked {
             self.client.killed().notify_one();
             std::future::pending().await
         };
-        let write = kv_engine::Write(vec![kv_wire::Op::Redis(Op::Write(write))]);
+        let mut op = Op::Write(write);
+        *lock(&self.pop) = self.port.follow_pop(&mut op);
+        let write = kv_engine::Write(vec![kv_wire::Op::Redis(op)]);
         let outcomes = tokio::select! {
             biased;
             outcomes = store.execute(write) => outcomes,
             never = gone => never,
         };
-        unanswered.0.take();
         outcomes
             .map(only_reply)
             .map_err(|failure| Failed::new(&store, failure))

@@ -13,6 +13,7 @@ use crate::redis::scripts::Task;
 use crate::redis::store::{Kind, Store, Tried};
 use bytes::Bytes;
 use ctrler::access::Rights;
+use kv_engine::pops::Pop;
 use kv_engine::route::Stop;
 use kv_engine::{Came, Joined, Results, Sent};
 use kv_redis::blocking::Blocking;
@@ -22,6 +23,7 @@ use kv_redis::{Reply, Words};
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::sync::LazyLock;
 use std::task::{Context, Poll};
 use world::clock::{Instant, now};
@@ -31,6 +33,9 @@ use world::sync::lock;
 
 static OK: LazyLock<Reply> = LazyLock::new(Reply::ok);
 static QUEUED: LazyLock<Reply> = LazyLock::new(|| Reply::Simple("QUEUED".into()));
+
+/// Pops for which an idle connection keeps room.
+const IDLE_POPS: usize = 4;
 
 /// The one burst of a connection.
 pub(super) struct Burst {
@@ -44,6 +49,8 @@ pub(super) struct Burst {
     requests: Requests,
     /// The engine has so many of them. Any others are of a transaction without its `EXEC`.
     joined: usize,
+    /// Those that are pops, each with its place.
+    pops: VecDeque<(usize, Pop)>,
 }
 
 enum State {
@@ -70,6 +77,7 @@ impl Burst {
             began: now(),
             requests: Requests::default(),
             joined: 0,
+            pops: VecDeque::new(),
         }
     }
 
@@ -86,6 +94,8 @@ impl Burst {
             Some(Tried { began, stop, long })
         });
         self.requests.clear();
+        self.pops.clear();
+        self.pops.shrink_to(IDLE_POPS);
         (self.state, self.joined, self.relay) = (State::Idle, 0, None);
         left
     }
@@ -205,7 +215,13 @@ impl Session {
             (Some(kv_redis::Op::Read(read)), _, None) => {
                 context.join_read(burst, read, self.read_only)
             }
-            (Some(op), _, None) => context.join_write(burst, vec![Op::Redis(op)]),
+            (Some(mut op), _, None) => {
+                let pop = self.port.follow_pop(&mut op);
+                let joined = context.join_write(burst, vec![Op::Redis(op)]);
+                let place = (joined == Joined::Yes).then_some(self.burst.requests.len());
+                self.burst.pops.extend(place.zip(pop));
+                joined
+            }
             (Some(op @ kv_redis::Op::Write(_)), _, Some(ops))
                 if command.in_transaction == InTransaction::Queued =>
             {
@@ -303,15 +319,16 @@ impl Session {
         &mut self,
         mut results: Results,
         at: Instant,
-        mut put: impl FnMut(Cow<'static, Reply>),
+        mut put: impl FnMut(Cow<'static, Reply>, Option<Pop>),
     ) -> Vec<Left> {
         let Burst {
             store,
             relay,
             requests,
             began,
+            pops,
             ..
-        } = &self.burst;
+        } = &mut self.burst;
         let mut tally = self.calls.tally(*began, at);
         let (mut first, mut last, mut stop, mut long) = (0, 0, None, None);
         while first < requests.len()
@@ -336,11 +353,13 @@ impl Session {
             if last > first {
                 world::mark!("burst: it has a transaction");
                 tally.add_instant(requests.get(first), &OK);
-                put(Cow::Borrowed(&OK));
-                (first + 1..last).for_each(|_| put(Cow::Borrowed(&QUEUED)));
+                put(Cow::Borrowed(&OK), None);
+                (first + 1..last).for_each(|_| put(Cow::Borrowed(&QUEUED), None));
             }
             tally.add(requests.get(last), requests.between(first, last), &reply);
-            put(reply);
+            let pop = pops.pop_front_if(|(place, _)| *place == last);
+            let pop = pop.and_then(|(_, pop)| pop.replied(&reply));
+            put(reply, pop);
             first = last + 1;
         }
         drop(tally);

@@ -57,10 +57,7 @@ impl Session {
         let command = async move {
             match shared.fullness.is_full(&store, database, bytes).await {
                 false => command.await,
-                true => Done {
-                    counted: true,
-                    ..Done::reply(refusal)
-                },
+                true => Done::counted(refusal),
             }
         };
         Begun::Later(Phase::Alone, Box::pin(command))

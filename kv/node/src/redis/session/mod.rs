@@ -229,7 +229,9 @@ impl Session {
         }
         let shown = match done.reply {
             Shown::Reply(reply) => Shown::Reply(match self.change(done.change, reply) {
-                reply @ (Reply::Moment { .. } | Reply::Array(_)) => reply.at(unix_ms()),
+                reply @ (Reply::Moment { .. } | Reply::Until { .. } | Reply::Array(_)) => {
+                    reply.at(unix_ms())
+                }
                 reply => reply,
             }),
             other => {
@@ -456,17 +458,11 @@ impl Session {
     }
 
     fn later(&self, phase: Phase, command: impl Future<Output = Reply> + Send + 'static) -> Begun {
-        let command = async move {
-            Done {
-                counted: true,
-                ..Done::reply(command.await)
-            }
-        };
-        Begun::Later(phase, Box::pin(command))
+        Begun::Later(phase, Box::pin(async move { Done::counted(command.await) }))
     }
 
     /// A command on keys.
-    fn run(&mut self, op: kv_redis::Op) -> Begun {
+    fn run(&mut self, mut op: kv_redis::Op) -> Begun {
         if let Err(why) = access::check_redis(&self.rights, &op) {
             return self.now(self.deny(&Denial::Grant(why)));
         }
@@ -475,6 +471,7 @@ impl Session {
         } else if op.words().is_some_and(Words::roams) {
             return self.compute_one(Task::Op(kv_wire::Op::Redis(op)));
         }
+        let pop = self.port.follow_pop(&mut op);
         match op {
             kv_redis::Op::Read(read) => Begun::Read(read, self.tried),
             kv_redis::Op::Write(write) if write.returns_value() => {
@@ -484,12 +481,15 @@ impl Session {
             // It may take several entries, and those behind it must not come in between.
             kv_redis::Op::Write(write) if are_spread(write.key_list()) => {
                 let store = self.store();
-                self.later(Phase::Alone, async move { store.write_one(write).await })
+                let command =
+                    async move { Done::counted(store.write_one(write).await).of_pop(pop) };
+                Begun::Later(Phase::Alone, Box::pin(command))
             }
             op => Begun::Write(Piped {
                 ops: vec![kv_wire::Op::Redis(op)],
                 queued: None,
                 tried: self.tried,
+                pop,
             }),
         }
     }

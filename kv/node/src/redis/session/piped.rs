@@ -3,6 +3,7 @@
 use super::queued::Queued;
 use super::{Done, Piped, Session};
 use crate::redis::store::{Outcomes, only_reply};
+use kv_engine::pops::Pop;
 use kv_wire::step::Batch;
 use world::net::BoxFuture;
 
@@ -14,7 +15,7 @@ pub(in crate::redis) enum Slot {
 
 /// What is left of a [`Slot`] while its write is under way.
 enum Place {
-    Write(Option<Box<Queued>>),
+    Write(Option<Box<Queued>>, Option<Pop>),
     Ready(Box<Done>),
 }
 
@@ -24,10 +25,7 @@ fn done(queued: Option<Box<Queued>>, outcomes: Outcomes) -> Done {
         (Ok(outcomes), None) => only_reply(outcomes),
         (Err(error), _) => error,
     };
-    Done {
-        counted: true,
-        ..Done::reply(reply)
-    }
+    Done::counted(reply)
 }
 
 impl Session {
@@ -37,7 +35,8 @@ impl Session {
             self.store_for(&write.ops).after(write.tried),
             self.keys_to_echo(&write.ops),
         );
-        let write = async move { done(write.queued, store.write(write.ops).await) };
+        let write =
+            async move { done(write.queued, store.write(write.ops).await).of_pop(write.pop) };
         self.echoed(keys, false, Box::pin(write))
     }
 
@@ -48,10 +47,15 @@ impl Session {
     ) -> BoxFuture<Vec<Done>> {
         let (mut writes, mut first) = (Vec::with_capacity(slots.len()), None);
         let place = |slot| match slot {
-            Slot::Write(Piped { ops, queued, tried }) => {
+            Slot::Write(Piped {
+                ops,
+                queued,
+                tried,
+                pop,
+            }) => {
                 first.get_or_insert(tried);
                 writes.push(Batch(ops));
-                Place::Write(queued)
+                Place::Write(queued, pop)
             }
             Slot::Ready(done) => Place::Ready(done),
         };
@@ -63,7 +67,9 @@ impl Session {
         let all = async move {
             let mut outcomes = store.write_each(writes).await;
             let fill = |place| match place {
-                Place::Write(queued) => done(queued, outcomes.next().expect("one for each write")),
+                Place::Write(queued, pop) => {
+                    done(queued, outcomes.next().expect("one for each write")).of_pop(pop)
+                }
                 Place::Ready(done) => *done,
             };
             places.into_iter().map(fill).collect()

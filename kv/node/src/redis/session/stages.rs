@@ -4,6 +4,7 @@ use super::change::Change;
 use super::queued::Queued;
 use crate::redis::scripts::{Caller, Task};
 use crate::redis::store::{Tried, Unread};
+use kv_engine::pops::Pop;
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
 use kv_wire::api::Op;
@@ -62,6 +63,7 @@ pub(in crate::redis) struct Piped {
     /// Of a transaction.
     pub(super) queued: Option<Box<Queued>>,
     pub(super) tried: Option<Tried>,
+    pub(super) pop: Option<Pop>,
 }
 
 /// A reply, and what the connection remembers from now on.
@@ -76,6 +78,8 @@ pub(in crate::redis) struct Done {
     pub(super) waited: Duration,
     /// Held until the reply is written: it may carry a long value.
     pub(super) permit: Option<OwnedSemaphorePermit>,
+    /// The pop whose reply it is.
+    pub(in crate::redis) pop: Option<Pop>,
 }
 
 impl LongRead {
@@ -158,7 +162,22 @@ impl Done {
             ready: None,
             waited: Duration::ZERO,
             permit: None,
+            pop: None,
         }
+    }
+
+    /// That of a command which was under way.
+    pub(super) fn counted(reply: Reply) -> Done {
+        Done {
+            counted: true,
+            ..Done::reply(reply)
+        }
+    }
+
+    /// The same as the reply to a pop, if it is one.
+    pub(in crate::redis) fn of_pop(mut self, pop: Option<Pop>) -> Done {
+        self.pop = (pop.zip(self.reply.reply())).and_then(|(pop, reply)| pop.replied(reply));
+        self
     }
 
     /// That of a read that has found this.

@@ -321,6 +321,7 @@ impl Session {
         if !returns_value && !reads && !is_spread && may_share && !ops.is_empty() {
             let queued = Some(Box::new(queued));
             return Begun::Write(Piped {
+                pop: None,
                 ops,
                 queued,
                 tried: self.tried,

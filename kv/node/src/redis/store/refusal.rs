@@ -6,6 +6,7 @@
 use super::kind::Kind;
 use kv_engine::Failure;
 use kv_redis::Reply;
+use kv_wire::read_only::READ_ONLY;
 
 const NOT_CARRIED_OUT: &str = "UNAVAILABLE the command was not carried out: ";
 
@@ -13,6 +14,7 @@ const NOT_CARRIED_OUT: &str = "UNAVAILABLE the command was not carried out: ";
 pub(super) fn reply(failure: Failure, kind: Kind) -> Reply {
     Reply::Error(match failure {
         Failure::CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot".into(),
+        Failure::Full(reason) | Failure::Invalid(reason) if reason == READ_ONLY => reason,
         Failure::Full(reason) => format!("MISCONF {reason}"),
         Failure::Busy | Failure::Stopped(_) => "TRYAGAIN The server is busy".into(),
         Failure::Arriving => "TRYAGAIN The slot is being moved to this server".into(),

@@ -22,8 +22,6 @@ pub(super) use following::PAUSE;
 pub(super) struct Waits {
     tickets: AtomicU64,
     following: Arc<Following>,
-    /// Pops whose clients have hung up before their outcome was known.
-    pub(super) abandoned: raft::measure::Counter,
 }
 
 /// A place in the lines of all keys of a command.
@@ -41,7 +39,6 @@ impl Waits {
         Arc::new(Waits {
             tickets: AtomicU64::default(),
             following: Following::new(held, commands),
-            abandoned: Default::default(),
         })
     }
 

@@ -1,9 +1,9 @@
 //! Reads keys, and proposes the commands that write them.
 
 use super::KvService;
-use crate::server::measuring;
 use crate::server::proposer::Unfit;
 use crate::server::served::Served;
+use crate::server::{clocks, measuring};
 use ctrler_client::config::ShardId;
 use kv_machine::command::Command;
 use kv_machine::line::Intent;
@@ -15,7 +15,7 @@ use raft::measure::{Kind, Limit, Operation, Stopwatch};
 use raft::replica::{Charge, Class, FullDisk, ProposeError, ReadError};
 use std::borrow::Cow;
 use std::time::Duration;
-use world::clock::{now, sleep, unix_ms};
+use world::clock::{now, sleep, timeout, unix_ms};
 
 /// How long a follower waits for its leader to expire a key whose time of day has come by its own
 /// clock, and how often it looks. Then it answers: its clock may be ahead.
@@ -81,11 +81,41 @@ impl KvService {
         if self.replica.is_catching_up() {
             return Err(Response::Busy);
         }
-        let error = match self.replica.read_typed_timed(query, deadline, watch).await {
-            Ok(reply) => return Ok(reply),
-            Err(error) => error,
-        };
-        Err(match error {
+        let mut deadline = deadline;
+        if clocks::are_awaited(&self.replica, &self.wakeup) {
+            deadline = Box::pin(self.until_clocks(deadline, watch)).await?;
+        }
+        let clocks_term = self.wakeup.clocks_term();
+        let read = self.replica.read_typed_timed(query, deadline, watch).await;
+        let reply = read.map_err(|error| self.unread(error))?;
+        // A term has begun meanwhile, and the state that was read may lack the outage before it.
+        match self.wakeup.level() >= clocks::LEVEL && clocks_term < self.replica.leader().1 {
+            true => Err(Response::Busy),
+            false => Ok(reply),
+        }
+    }
+
+    /// Waits until the state has the outage before the present term. Returns the time that is left.
+    async fn until_clocks(
+        &self,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Result<Duration, Response> {
+        let (replica, end) = (self.replica.clone(), now() + deadline);
+        let left = || end.saturating_duration_since(now());
+        // This read fails as quickly as any other if there is no leader.
+        let probe = replica.read_typed_timed(Query::Archive, deadline, watch);
+        probe.await.map_err(|error| self.unread(error))?;
+        while clocks::are_awaited(&replica, &self.wakeup) {
+            let changed = timeout(left(), replica.changed()).await;
+            changed.map_err(|_| Response::Busy)?;
+        }
+        Ok(left())
+    }
+
+    /// The answer to a read that has failed.
+    fn unread(&self, error: ReadError) -> Response {
+        match error {
             ReadError::NoLeader => {
                 let (leader, _) = self.replica.leader();
                 let own = self.replica.identity().node;
@@ -93,7 +123,7 @@ impl KvService {
             }
             // A read has no effect, so the client may repeat it in any case.
             ReadError::Busy | ReadError::Deadline | ReadError::Stopped => Response::Busy,
-        })
+        }
     }
 
     /// Proposes a client's command. `grows`: it may make the state grow, so a full disk refuses it.

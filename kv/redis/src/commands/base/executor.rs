@@ -5,6 +5,7 @@
 
 use super::context::{Cx, Run};
 use super::operation::Level;
+use super::sent::{Attempt, Stamp};
 use super::signature::{Predicate, Signature};
 use crate::Reply;
 use bytes::Bytes;
@@ -68,9 +69,12 @@ impl Executor {
             .map_or(self.level, |one| one.level)
     }
 
-    /// The function for an entry of this level. `None`: this build does not have it.
-    pub(crate) fn function(&self, level: Level) -> Option<Function> {
-        if level == self.level {
+    /// The function for an entry with this stamp. `None`: this build does not have it.
+    pub(crate) fn function(&self, Stamp { level, attempt }: Stamp) -> Option<Function> {
+        let is_push = matches!(self.signature.name, "lpush" | "rpush" | "sadd" | "zadd");
+        if attempt == Attempt::Return {
+            return is_push.then_some(self.run);
+        } else if level == self.level {
             return Some(self.run);
         }
         let revision = self.revisions.iter().find(|one| one.level == level)?;

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// The first level that has such commands.
 pub(crate) const FIRST_LEVEL: u32 = 3;
+/// The level of an [`Attempt::Return`].
+pub(crate) const RETURN_LEVEL: u32 = 6;
 /// The bits of an encoded [`Stamp`] that hold its attempt.
 const ATTEMPT_BITS: u32 = 4;
 
@@ -20,6 +22,7 @@ pub(crate) struct Sent {
     /// Of a command that draws.
     pub(crate) seed: u64,
     /// Of a read that shows idle times: a group's time of day stands still between its writes.
+    /// Of a pop or its [return](crate::returns): the stamp of the pop.
     pub(crate) unix_ms: u64,
 }
 
@@ -34,6 +37,8 @@ pub(crate) enum Attempt {
     /// The same before any try. A stream also counts if the consumer is due to be seen there.
     /// Level 5.
     FirstProbe = 3,
+    /// It is no try, but the [return](crate::returns) of a pop. Level 6.
+    Return = 4,
 }
 
 /// The level by which the words are carried out, and the attempt, encoded as one number.
@@ -62,6 +67,7 @@ impl TryFrom<u32> for Stamp {
             1 => Attempt::Again,
             2 => Attempt::Probe,
             3 if FIRST_LEVEL + (number >> ATTEMPT_BITS) >= 5 => Attempt::FirstProbe,
+            4 if FIRST_LEVEL + (number >> ATTEMPT_BITS) == RETURN_LEVEL => Attempt::Return,
             _ => return Err("not an attempt"),
         };
         let level = Level(FIRST_LEVEL + (number >> ATTEMPT_BITS));

@@ -6,7 +6,7 @@ use super::arguments::{Call, Parsed, wrong_number};
 use super::context::Cx;
 use super::executor::Executor;
 use super::operation::{Level, Properties};
-use super::sent::{Attempt, Sent, Stamp};
+use super::sent::{Attempt, RETURN_LEVEL, Sent, Stamp};
 use super::signature::{Signature, places, takes};
 use crate::collection::db::{Db, reading, writing};
 use crate::memory::Memory;
@@ -14,13 +14,18 @@ use crate::{Keyspace, KeyspaceMut, Protocol, Reply};
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
 use smallvec::SmallVec;
+use std::any::Any;
 use std::sync::Arc;
+
+/// What a server keeps with a pop of its own client. It is neither sent nor compared.
+type Attachment = Arc<dyn Any + Send + Sync>;
 
 #[derive(Clone)]
 struct Resolved {
     sent: Sent,
     executor: Executor,
     places: SmallVec<[usize; 2]>,
+    attachment: Option<Attachment>,
 }
 
 /// A command on collections.
@@ -31,7 +36,7 @@ impl Words {
     /// `None`: the command takes another number of arguments, or has no function for the level.
     pub(crate) fn new(executor: &Executor, sent: Sent) -> Option<Words> {
         let of = &executor.signature;
-        if !takes(of.arity, sent.words.len()) || executor.function(sent.stamp.level).is_none() {
+        if !takes(of.arity, sent.words.len()) || executor.function(sent.stamp).is_none() {
             return None;
         }
         let places = places(of.keys, of.movable, &sent.words).collect();
@@ -39,6 +44,7 @@ impl Words {
             sent,
             executor: *executor,
             places,
+            attachment: None,
         })))
     }
 
@@ -133,6 +139,39 @@ impl Words {
         words
     }
 
+    /// Makes this a pop that may be [returned](crate::returns). `unix_ms` is above 0.
+    pub fn stamp_pop(&mut self, unix_ms: u64, attachment: Attachment) {
+        let own = Arc::make_mut(&mut self.0);
+        (own.sent.unix_ms, own.attachment) = (unix_ms, Some(attachment));
+    }
+
+    /// What [`Words::stamp_pop`] has attached.
+    pub fn attachment(&self) -> Option<&(dyn Any + Send + Sync)> {
+        self.0.attachment.as_deref()
+    }
+
+    /// This push as the return of the pop with a stamp.
+    pub(crate) fn as_return(&self, stamp: u64) -> Words {
+        let mut words = self.in_attempt(Attempt::Return);
+        let sent = &mut Arc::make_mut(&mut words.0).sent;
+        (sent.stamp.level, sent.unix_ms) = (Level(RETURN_LEVEL), stamp);
+        words
+    }
+
+    /// The stamp of the pop that it returns, if it is a return.
+    pub fn return_stamp(&self) -> Option<u64> {
+        (self.sent().stamp.attempt == Attempt::Return).then_some(self.sent().unix_ms)
+    }
+
+    /// The same command with other arguments.
+    pub(crate) fn with_request(&self, words: Vec<Bytes>) -> Option<Words> {
+        let sent = Sent {
+            words,
+            ..*self.sent()
+        };
+        Words::new(&self.0.executor, sent)
+    }
+
     /// The same command with fewer keys, which stand together. `is_counted`: behind their number.
     pub(crate) fn with_first_keys(&self, count: usize, is_counted: bool) -> Option<Words> {
         let (mut sent, places) = (self.sent().clone(), &self.0.places);
@@ -147,7 +186,8 @@ impl Words {
         let all: usize = self.args().iter().map(|word| word.len() + 1).sum();
         Properties {
             level: self.sent().stamp.level,
-            grows: self.signature().grows,
+            // The quota never refuses a return.
+            grows: self.signature().grows && self.return_stamp().is_none(),
             // Pops must share entries. A step hands a long reply over to a coordinator.
             returns_value: false,
             names_time_of_day: self.signature().dated,
@@ -171,7 +211,7 @@ impl Words {
 
     fn run(&self, db: &dyn Db) -> Parsed<Reply> {
         db.spend(256 * self.args().len() as u64)?;
-        let function = self.0.executor.function(self.sent().stamp.level);
+        let function = self.0.executor.function(self.sent().stamp);
         function.expect("a level of its command")(&Cx::new(db, self.signature(), self.sent()))
     }
 }

@@ -1,0 +1,103 @@
+//! Puts back the elements of [pops](kv_engine::pops) whose replies were not sent.
+
+use super::stop::Running;
+use bytes::Bytes;
+use kv_engine::pops::{LONGEST, Pop, Returner};
+use kv_engine::timeouts::CommandTime;
+use kv_engine::{Caller, Engine, Failure, Port, Write};
+use kv_redis::{Op, Words};
+use raft::measure::Counter;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tracing::warn;
+use world::clock::{Duration, now, sleep, unix_ms};
+use world::sync::spawn;
+
+/// Time between two tries of a return that was refused.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// A return. A server that stops waits for it as for a connection.
+type Queued = (Op, Option<Running>);
+
+/// The connections' end of the queue of returns.
+pub(super) struct Returns {
+    returner: Returner,
+    /// The pops whose replies had elements, and were not sent.
+    pub(super) abandoned: Arc<Counter>,
+}
+
+/// The other end. Each pop that was under way adds at most one item.
+pub(super) struct Queue(UnboundedReceiver<Queued>);
+
+impl Returns {
+    pub(super) fn new(running: &Running) -> (Returns, Queue) {
+        let ((sender, queue), abandoned) = (unbounded_channel(), Arc::<Counter>::default());
+        let (running, counter) = (running.downgrade(), abandoned.clone());
+        let returner = Arc::new(move |op| {
+            counter.add(1);
+            let _ = sender.send((op, running()));
+        });
+        let returns = Returns {
+            returner,
+            abandoned,
+        };
+        (returns, Queue(queue))
+    }
+
+    /// Begins to follow an operation if it is a pop, and the cluster has the level for its return.
+    pub(super) fn follow(&self, op: &mut Op, level: u32) -> Option<Pop> {
+        let is_pop = op.words().and_then(Words::popped_kind).is_some();
+        (is_pop && level >= kv_redis::returns::LEVEL)
+            .then(|| Pop::follow(op, unix_ms(), &self.returner))?
+    }
+}
+
+impl Queue {
+    /// Carries the returns out, until the future is dropped.
+    pub(super) async fn run(mut self, engine: Arc<Engine>) -> Infallible {
+        let mut all = Vec::new();
+        while self.0.recv_many(&mut all, usize::MAX).await > 0 {
+            // The last pop is undone first, so that a list gets its order back.
+            all.reverse();
+            all.sort_by_key(|(op, _)| Reverse(op.words().and_then(Words::return_stamp)));
+            let mut by_key = BTreeMap::<Bytes, Vec<Queued>>::new();
+            for queued in all.drain(..) {
+                let key = queued.0.key_list()[0].clone();
+                by_key.entry(key).or_default().push(queued);
+            }
+            for (returns, engine) in by_key.into_values().map(|own| (own, engine.clone())) {
+                spawn(async move {
+                    for (op, _running) in returns {
+                        put_back(&engine, op).await;
+                    }
+                });
+            }
+        }
+        std::future::pending().await
+    }
+}
+
+/// Writes a return exactly once, and tries again while it has certainly had no effect.
+async fn put_back(engine: &Engine, op: Op) {
+    world::mark!("pop: its elements go back");
+    let end = now() + LONGEST;
+    let caller = Caller {
+        port: Port::Proxy,
+        time: CommandTime::PerStep(LONGEST),
+        doubts: Arc::default(),
+        stopped: None,
+    };
+    loop {
+        let write = Write(vec![kv_wire::Op::Redis(op.clone())]);
+        match engine.execute(write, &caller).await {
+            Ok(_) => return,
+            Err(failure) if matches!(failure, Failure::Unknown(..)) || now() >= end => {
+                return warn!(%failure, "the elements of a pop that no client has got may be lost");
+            }
+            Err(_) => sleep(PAUSE).await,
+        }
+    }
+}

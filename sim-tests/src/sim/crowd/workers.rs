@@ -1,0 +1,208 @@
+//! Workers that give up on a pop after some seconds, and send it again on a new connection. No job
+//! may reach two of them, and none may be lost while its worker's server lives (I67).
+//!
+//! A worker that gives up closes only its own direction, and reads on. So it gets a reply that was
+//! already sent, which a real client would lose, and the check needs no excuse for that.
+
+use super::chance::{one_in, pick};
+use super::line::{Line, encoded};
+use super::scene::{ASIDE, Scene, User};
+use super::words::words;
+use crate::history::End;
+use crate::sim::conditions::Wait;
+use crate::sim::faults::between;
+use crate::sim::redis::{Connection, Failure, judge};
+use crate::sim::{Key, RedisPort};
+use futures_util::future::{join, join_all};
+use kv_redis::Reply;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use world::sync::lock;
+
+/// That of the queues, and of [`super::tokens`].
+pub(super) const DATABASE: u8 = ASIDE[9];
+const WORKERS: usize = 3;
+/// Adds the job `#`.
+const PUSHES: [&str; 4] = ["RPUSH a #", "RPUSH b #", "ZADD z 1 #", "SADD s #"];
+/// Takes at most one job.
+const POPS: [&str; 7] = [
+    "BLPOP a 1",
+    "BRPOP b a 1",
+    "LPOP a",
+    "LMPOP 2 a b LEFT",
+    "ZPOPMIN z",
+    "BZPOPMAX z 1",
+    "SPOP s",
+];
+const READS: [&str; 4] = [
+    "LRANGE a 0 -1",
+    "LRANGE b 0 -1",
+    "ZRANGE z 0 -1",
+    "SMEMBERS s",
+];
+
+/// What has become of the jobs.
+#[derive(Default)]
+pub(super) struct Jobs {
+    /// Those whose pushes were acknowledged.
+    pushed: BTreeSet<String>,
+    received: BTreeSet<String>,
+    /// The pops without a known outcome, each with its server and the life of that.
+    unanswered: BTreeMap<u64, (Key, Option<u64>)>,
+    pops: u64,
+}
+
+/// The jobs in a reply.
+fn jobs_in(reply: &Reply) -> Vec<String> {
+    match reply {
+        Reply::Bulk(job) if job.starts_with(b"job") => vec![String::from_utf8_lossy(job).into()],
+        Reply::Array(all) => all.iter().flat_map(jobs_in).collect(),
+        _ => Vec::new(),
+    }
+}
+
+impl Jobs {
+    /// Takes in the reply to the pop with a number.
+    fn answer(&mut self, number: u64, reply: Reply) {
+        let answer = judge(reply);
+        if !matches!(answer, Err(Failure::Unknown(_))) {
+            self.unanswered.remove(&number);
+        }
+        for job in answer.iter().flat_map(jobs_in) {
+            assert!(self.received.insert(job.clone()), "I67: {job} is doubled");
+        }
+    }
+
+    /// The jobs that are neither received nor among those that are `left` in the queues.
+    fn missing(&self, left: &[String]) -> Vec<String> {
+        let mut known = self.received.clone();
+        for job in left {
+            assert!(known.insert(job.clone()), "I67: {job} is doubled");
+        }
+        self.pushed.difference(&known).cloned().collect()
+    }
+}
+
+pub(super) async fn run(scene: Arc<Scene>) {
+    // The outcome of a pop is lost with its session.
+    if !scene.doubts.older_level && !scene.doubts.sessions_expire {
+        join(push(&scene), join_all([(); WORKERS].map(|()| work(&scene)))).await;
+    }
+}
+
+async fn push(scene: &Scene) {
+    for number in (0..).take_while(|_| scene.is_busy()) {
+        let job = format!("job{number}");
+        let line = pick(&PUSHES).replace('#', &job);
+        if let Ok(Reply::Integer(_)) = scene.ask(DATABASE, &words(&line)).await {
+            lock(&scene.jobs).pushed.insert(job);
+        }
+        sleep(between(0, 100)).await;
+    }
+}
+
+async fn work(scene: &Arc<Scene>) {
+    while scene.is_busy() {
+        let way = (RedisPort::Proxy, User::Admin, DATABASE);
+        match Line::open(scene, way, scene.any_server()).await {
+            Some(line) => pop_until_silence(scene, line.connection, line.machine).await,
+            None => sleep(Duration::from_millis(100)).await,
+        }
+    }
+}
+
+async fn pop_until_silence(scene: &Arc<Scene>, mut connection: Connection, server: Key) {
+    let (life, patience) = (scene.cluster.nodes.life(server), between(1200, 5000));
+    while scene.is_busy() && !one_in(50) {
+        sleep(between(0, 100)).await;
+        let number = {
+            let jobs = &mut *lock(&scene.jobs);
+            jobs.pops += 1;
+            jobs.unanswered.insert(jobs.pops, (server, life));
+            jobs.pops
+        };
+        if (connection.send(&[encoded(&words(pick(&POPS)))]).await).is_err() {
+            return;
+        }
+        match timeout(patience, connection.reply()).await {
+            Ok(Ok(reply)) => lock(&scene.jobs).answer(number, reply),
+            Ok(Err(_)) => return,
+            Err(_) => {
+                world::mark!("campaign: a worker gives up on a pop");
+                let scene = scene.clone();
+                world::sync::spawn(async move {
+                    connection.shut_down().await;
+                    if let Ok(reply) = connection.reply().await {
+                        lock(&scene.jobs).answer(number, reply);
+                    }
+                });
+                return;
+            }
+        }
+    }
+}
+
+/// Waits until every job is received or in its queue, but for one for each pop whose server has
+/// ended since.
+///
+/// # Panics
+/// When a job is doubled or stays away (I67).
+pub(super) async fn judge_jobs(scene: &Scene) {
+    let wait = Wait::new(None);
+    while !lock(&scene.jobs).pushed.is_empty() {
+        let Ok(left) = jobs_left(scene).await else {
+            wait.check(|| "the queues of the workers are not served".into());
+            continue;
+        };
+        let (missing, excused) = {
+            let jobs = lock(&scene.jobs);
+            let has_ended = |(server, life): &&(Key, Option<u64>)| {
+                life.is_none() || scene.cluster.nodes.life(*server) != *life
+            };
+            let excused = jobs.unanswered.values().filter(has_ended).count();
+            (jobs.missing(&left), excused)
+        };
+        if missing.len() <= excused {
+            return world::mark!("campaign: no job of the workers is lost");
+        }
+        wait.check(|| {
+            format!("{missing:?} are lost (I67); {excused} pops have lost their servers")
+        });
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+async fn jobs_left(scene: &Scene) -> Result<Vec<String>, End> {
+    let mut left = Vec::new();
+    for read in READS {
+        left.extend(jobs_in(&scene.ask(DATABASE, &words(read)).await?));
+    }
+    Ok(left)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_one_received() -> Jobs {
+        let mut jobs = Jobs::default();
+        jobs.pushed
+            .extend(["job1", "job2", "job3"].map(String::from));
+        let reply = Reply::Array(vec![Reply::bulk("a"), Reply::bulk("job1")]);
+        jobs.answer(1, reply);
+        jobs
+    }
+
+    #[test]
+    fn a_job_that_is_neither_received_nor_left_is_missing() {
+        assert_eq!(with_one_received().missing(&["job3".into()]), ["job2"]);
+    }
+
+    #[test]
+    #[should_panic = "I67: job1 is doubled"]
+    fn a_job_that_is_received_and_left_is_doubled() {
+        with_one_received().missing(&["job1".into()]);
+    }
+}

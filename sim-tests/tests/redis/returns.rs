@@ -1,0 +1,157 @@
+//! Elements that were popped for a client which never gets them go back.
+
+use super::lock_owners::first_shard;
+use super::*;
+use sim_tests::sim::Key;
+use world::observe::sink::hits;
+
+const SECOND: Duration = Duration::from_secs(1);
+const FILL: &str = "del l s z;rpush l a b c;sadd s a b c;zadd z 1 a 2 b 3 c";
+const SHOW: &str = "lrange l 0 -1;smismember s a b c;zrange z 0 -1 withscores";
+
+/// Runs a test on the clients' machine, with a cluster of some groups.
+async fn with<F>(count: u64, test: impl FnOnce(KvCluster) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let cluster = groups(count).await;
+    cluster.nodes.run(test(cluster.clone())).await;
+    cluster.nodes.finish().await;
+}
+
+async fn open(port: RedisPort, group: u64, node: u64) -> Connection {
+    let address = redis_address(port, group, node);
+    Connection::open(&address).await.expect("it listens")
+}
+
+/// The followers of group 1 stand still for seven seconds, while `meanwhile` runs.
+async fn outage(cluster: &KvCluster, meanwhile: impl Future<Output = ()>) {
+    let leader = cluster.key(1, cluster.leader(1).await);
+    let others = Vec::<Key>::from_iter(cluster.group(1).into_iter().filter(|key| *key != leader));
+    others.iter().for_each(|key| cluster.nodes.pause(*key));
+    tokio::join!(meanwhile, sleep(7 * SECOND));
+    others.iter().for_each(|key| cluster.nodes.resume(*key));
+    sleep(5 * SECOND).await;
+}
+
+#[simulated::test]
+async fn pops_that_get_an_error_in_an_outage_take_nothing() {
+    with(1, |cluster| async move {
+        for port in PORTS {
+            let mut redis = open(port, 1, cluster.leader(1).await).await;
+            // The first pop opens the session of the cluster port.
+            pipe(&mut proxy(1).await, &format!("{FILL};lpush l x")).await;
+            ask(&mut redis, "lpop l").await;
+            let (before, returned) = (
+                pipe(&mut redis, SHOW).await,
+                hits("pop: its elements go back"),
+            );
+            let pops = async {
+                let pops = commands("lpop l;lpop l;rpop l;spop s 2;zpopmin z;zpopmax z 2");
+                let answers = redis.exchange(&pops, 6 * SECOND).await;
+                assert!(answers.iter().all(Result::is_err), "{answers:?}");
+            };
+            outage(&cluster, pops).await;
+            assert_eq!(pipe(&mut proxy(1).await, SHOW).await, before, "{port:?}");
+            assert!(hits("pop: its elements go back") > returned, "{port:?}");
+        }
+    })
+    .await;
+}
+
+/// Lets a worker of a follower's proxy port pop. The pop commits, but the follower hears of that
+/// only after the worker has hung up and the commands `between` were answered.
+async fn abandon(cluster: &KvCluster, pop: &str, between: &str) {
+    let leader = cluster.leader(1).await;
+    let follower = leader % 3 + 1;
+    let mut redis = open(RedisPort::Proxy, 1, leader).await;
+    let mut worker = open(RedisPort::Proxy, 1, follower).await;
+    // These writes open the sessions of the worker's server.
+    pipe(
+        &mut worker,
+        "rpush l x;rpop l;sadd s x;srem s x;zadd z 0 x;zrem z x",
+    )
+    .await;
+    let before = pipe(&mut redis, SHOW).await;
+    for other in [leader, follower % 3 + 1] {
+        (cluster.nodes).cut(cluster.key(1, other), cluster.key(1, follower));
+    }
+    worker.send(&commands(pop)).await.expect("it is open");
+    sleep(SECOND + SECOND / 10).await;
+    assert_ne!(pipe(&mut redis, SHOW).await, before, "{pop} has committed");
+    drop(worker);
+    pipe(&mut redis, between).await;
+    cluster.nodes.heal();
+    sleep(5 * SECOND).await;
+}
+
+#[simulated::test]
+async fn a_return_respects_what_was_done_to_its_key_meanwhile() {
+    with(1, |cluster| async move {
+        for (pop, between, read, right) in [
+            ("lpop l 3", "ping", "lrange l 0 -1", "a b c"),
+            ("rpop l 2", "rpush l d", "lrange l 0 -1", "a d b c"),
+            ("lpop l 3", "del l", "lrange l 0 -1", ""),
+            ("lpop l 3", "del l;rpush l d", "lrange l 0 -1", "d"),
+            ("lpop l 3", "flushall", "lrange l 0 -1", ""),
+            ("lpop l 3", "pexpire l 1", "lrange l 0 -1", ""),
+            ("lpop l 3", "lrem l 0 b", "lrange l 0 -1", "a c"),
+            ("lpop l", "rename l other", "lrange l 0 -1", ""),
+            ("lpop l 3", "set l text", "mget l", "text"),
+            ("spop s 3", "srem s a c", "smembers s", "b"),
+            ("zpopmin z 3", "zadd z 9 a;zrem z b", "zrange z 0 -1", "c a"),
+        ] {
+            pipe(&mut proxy(1).await, FILL).await;
+            abandon(&cluster, pop, between).await;
+            let right = right
+                .split_whitespace()
+                .map(|word| Reply::bulk(word.to_owned()));
+            let found = ask(&mut proxy(1).await, read).await;
+            assert_eq!(found, Reply::Array(right.collect()), "{pop}, {between}");
+        }
+    })
+    .await;
+}
+
+#[simulated::test]
+async fn a_queue_that_a_pop_has_emptied_comes_back_with_its_ttl() {
+    with(1, |cluster| async move {
+        pipe(&mut proxy(1).await, &format!("{FILL};expire l 100")).await;
+        abandon(&cluster, "lpop l 3", "ping").await;
+        let found = pipe(&mut proxy(1).await, "llen l;ttl l").await;
+        let is_right = matches!(found[..], [Reply::Integer(3), Reply::Integer(85..=95)]);
+        assert!(is_right, "{found:?}");
+        let follower = cluster.leader(1).await % 3 + 1;
+        let stats = ask(&mut open(RedisPort::Proxy, 1, follower).await, "info stats").await;
+        assert!(
+            format!("{stats:?}").contains("abandoned_pops:1"),
+            "{stats:?}"
+        );
+    })
+    .await;
+}
+
+/// The worker hangs up at each moment around the end of the lock for which its pop waits.
+#[simulated::test]
+async fn a_blocking_pop_under_locks_loses_no_job_and_doubles_none() {
+    with(2, |cluster| async move {
+        let ([near, far], client) = (two_keys(&cluster).await, cluster.client());
+        let (mut redis, pop) = (proxy(1).await, commands(&format!("blpop {near} {far} 0")));
+        for step in 0..40 {
+            ask(&mut redis, &format!("del {far};rpush {far} job")).await;
+            let holder = client.cluster().lock(first_shard(&near)).await;
+            let (holder, mut worker) = (holder.expect("it is free"), proxy(2).await);
+            worker.send(&pop).await.expect("it is open");
+            holder.during(sleep(SECOND * 3 / 2)).await;
+            holder.release().await;
+            sleep(step * Duration::from_millis(1)).await;
+            worker.shut_down().await;
+            let is_received = matches!(worker.reply().await, Ok(Reply::Array(_)));
+            sleep(3 * SECOND).await;
+            let left = number(&ask(&mut redis, &format!("llen {far}")).await);
+            assert_eq!(left + i64::from(is_received), 1, "after {step} ms");
+        }
+        assert!(hits("pop: its elements go back") > 0);
+    })
+    .await;
+}
