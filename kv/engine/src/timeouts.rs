@@ -119,8 +119,15 @@ impl Timeouts {
 /// The time that one command has.
 #[derive(Clone)]
 pub enum CommandTime {
-    /// That of its connection. It was begun at this moment.
-    Begun(Arc<Timeouts>, Instant),
+    /// That of its connection.
+    Begun {
+        /// Those of the connection.
+        timeouts: Arc<Timeouts>,
+        /// When the command was begun.
+        at: Instant,
+        /// Its client gets other replies until then, so its timeout counts from there.
+        kept_waiting: Option<Instant>,
+    },
     /// It belongs to no connection: each step has this timeout.
     PerStep(Duration),
     /// It is a call of the Rust client, which ends at this moment and has this priority.
@@ -131,7 +138,7 @@ impl CommandTime {
     /// How long a command may wait for other servers.
     pub fn timeout(&self) -> Duration {
         match self {
-            CommandTime::Begun(timeouts, _) => timeouts.timeout,
+            CommandTime::Begun { timeouts, .. } => timeouts.timeout,
             CommandTime::PerStep(timeout) => *timeout,
             CommandTime::Until(end, _) => end.saturating_duration_since(now()),
         }
@@ -140,7 +147,11 @@ impl CommandTime {
     /// The time that the next step may wait for a place. `None`: it has none.
     pub fn allow(&self, place: Place) -> Option<Allowed> {
         let until = match self {
-            CommandTime::Begun(timeouts, begun) => return timeouts.allow(*begun, place),
+            CommandTime::Begun {
+                timeouts,
+                at,
+                kept_waiting,
+            } => return timeouts.allow(kept_waiting.map_or(*at, |end| end.max(*at)), place),
             CommandTime::PerStep(timeout) => now() + *timeout,
             CommandTime::Until(end, _) => *end,
         };

@@ -1,4 +1,5 @@
-//! Elements that were popped for a client which never gets them go back.
+//! An outage loses no job: elements that were popped for a client which never gets them go back,
+//! and the transaction in which a worker records a job waits.
 
 use super::lock_owners::first_shard;
 use super::*;
@@ -28,9 +29,17 @@ async fn open(port: RedisPort, group: u64, node: u64) -> Connection {
 async fn outage(cluster: &KvCluster, meanwhile: impl Future<Output = ()>) {
     let leader = cluster.key(1, cluster.leader(1).await);
     let others = Vec::<Key>::from_iter(cluster.group(1).into_iter().filter(|key| *key != leader));
-    others.iter().for_each(|key| cluster.nodes.pause(*key));
-    tokio::join!(meanwhile, sleep(7 * SECOND));
-    others.iter().for_each(|key| cluster.nodes.resume(*key));
+    pause(cluster, &others, meanwhile).await;
+}
+
+/// The same for any servers.
+async fn pause(cluster: &KvCluster, servers: &[Key], meanwhile: impl Future<Output = ()>) {
+    servers.iter().for_each(|key| cluster.nodes.pause(*key));
+    let resume = async {
+        sleep(7 * SECOND).await;
+        servers.iter().for_each(|key| cluster.nodes.resume(*key));
+    };
+    tokio::join!(meanwhile, resume);
     sleep(5 * SECOND).await;
 }
 
@@ -144,14 +153,58 @@ async fn a_blocking_pop_under_locks_loses_no_job_and_doubles_none() {
             worker.send(&pop).await.expect("it is open");
             holder.during(sleep(SECOND * 3 / 2)).await;
             holder.release().await;
-            sleep(step * Duration::from_millis(1)).await;
+            sleep(step * Duration::from_millis(5)).await;
             worker.shut_down().await;
             let is_received = matches!(worker.reply().await, Ok(Reply::Array(_)));
             sleep(3 * SECOND).await;
             let left = number(&ask(&mut redis, &format!("llen {far}")).await);
-            assert_eq!(left + i64::from(is_received), 1, "after {step} ms");
+            assert_eq!(left + i64::from(is_received), 1, "step {step}");
         }
         assert!(hits("pop: its elements go back") > 0);
+    })
+    .await;
+}
+
+/// A worker of Celery records each job that it has popped in such a transaction, and drops the job
+/// after an error. Other connections of its server write at the same moment.
+#[simulated::test]
+async fn a_transaction_outlasts_an_outage_and_its_client_is_kept_waiting() {
+    with(2, |cluster| async move {
+        let mut keys = two_keys(&cluster).await;
+        if cluster.config().await.shards[0] != Some(1) {
+            keys.reverse();
+        }
+        let [near, far] = keys;
+        let mut count = 0;
+        for second in [format!("{{{near}}}2"), far] {
+            for (group, is_led, first) in [(1, true, ""), (1, false, ""), (2, true, "select 0;")] {
+                let node = (cluster.leader(group).await - u64::from(is_led)) % 3 + 1;
+                let lines = format!("{first}multi;incr {near};hset {second} f v;exec");
+                let mut worker = open(RedisPort::Proxy, group, node).await;
+                let mut other = open(RedisPort::Proxy, group, node).await;
+                pipe(&mut worker, &lines).await;
+                count += 2;
+                let work = async {
+                    let (set, all) = (commands(&format!("set {{{near}}}3 v")), commands(&lines));
+                    other.send(&set).await.expect("it is open");
+                    worker.send(&all).await.expect("it is open");
+                    let mut last = Reply::Null;
+                    for _ in all {
+                        let heard = tokio::time::timeout(SECOND * 9 / 2, worker.reply()).await;
+                        last = heard.expect("a reply in time").expect("it is open");
+                    }
+                    assert_eq!(last, integers(&[count, 0]), "{lines} at {group}-{node}");
+                };
+                // A follower that stands still could not serve the worker.
+                if is_led {
+                    outage(&cluster, work).await;
+                } else {
+                    let others = (1..=3).filter(|other| *other != node);
+                    let others = Vec::from_iter(others.map(|other| cluster.key(1, other)));
+                    pause(&cluster, &others, work).await;
+                }
+            }
+        }
     })
     .await;
 }

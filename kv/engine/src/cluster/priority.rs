@@ -27,7 +27,7 @@ impl Cluster {
     /// The priority of the command that has this time.
     pub(crate) fn priority_of(&self, time: &CommandTime) -> Priority {
         match time {
-            CommandTime::Begun(_, begun) => self.priority_at(*begun),
+            CommandTime::Begun { at, .. } => self.priority_at(*at),
             CommandTime::PerStep(_) => self.priority(),
             CommandTime::Until(_, priority) => *priority,
         }

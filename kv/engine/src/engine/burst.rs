@@ -200,7 +200,7 @@ impl Context<'_> {
         let (queries, to) = (&self.engine.queries, (target.to, target.shard));
         let awaited = if !burst.writes.is_empty() {
             let (run, deadline) = (Share::Run(burst.writes), target.allowed.until());
-            Awaited::Writes(self.engine.entries.add(to, run, deadline, None))
+            Awaited::Writes(self.engine.entries.add(to, run, deadline))
         } else if !burst.scripts.is_empty() {
             Awaited::Scripts(queries.add(to, vec![Question::Programs(burst.scripts)]))
         } else {

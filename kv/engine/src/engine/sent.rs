@@ -173,7 +173,7 @@ impl Context<'_> {
         Ok((
             self.engine
                 .entries
-                .add(to, share, target.allowed.until(), None),
+                .add(to, share, target.allowed.until()),
             attempt,
         ))
     }

@@ -8,7 +8,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::gather::{Carrier, Gatherer};
 use crate::priority::Priority;
-use crate::shared::PATIENT;
+use crate::shared::TimeClass;
 use crate::stream::Parcels;
 use crate::timeouts::LEAST_TIME;
 use ctrler_client::config::ShardId;
@@ -18,7 +18,7 @@ use kv_wire::step::Lane;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use world::clock::{Instant, now, timeout};
+use world::clock::{Duration, Instant, now, timeout};
 use world::sync::lock;
 
 /// The most sessions that a server has in one home.
@@ -59,12 +59,17 @@ struct Sender {
     homes: Mutex<BTreeMap<ShardId, Arc<Sessions>>>,
 }
 
-pub(super) struct Travel(Arc<Gatherer<Sender>>);
+pub(super) struct Travel {
+    gatherer: Arc<Gatherer<Sender>>,
+    /// That of a command.
+    timeout: Duration,
+}
 
 impl Travel {
     pub(super) fn new(cluster: Cluster) -> Travel {
-        let homes = Mutex::default();
-        Travel(Gatherer::new(Sender { cluster, homes }))
+        let (homes, timeout) = (Mutex::default(), cluster.timeout());
+        let gatherer = Gatherer::new(Sender { cluster, homes });
+        Travel { gatherer, timeout }
     }
 
     /// The report on consecutive jobs. It may have no fates: then none was carried out.
@@ -86,8 +91,8 @@ impl Travel {
             wanted,
             done,
         };
-        // A request has the time of its most hurried job, which is too little for a blocking pop.
-        self.0.add((home, deadline > now() + PATIENT), item);
+        let class = TimeClass::of(deadline, self.timeout);
+        self.gatherer.add((home, class), item);
         let stops = |_| Err(Failure::unknown("the server stops"));
         report.await.unwrap_or_else(stops)
     }
@@ -138,10 +143,10 @@ impl Sender {
 }
 
 impl Carrier for Sender {
-    type Destination = (Home, bool);
+    type Destination = (Home, TimeClass);
     type Item = Item;
 
-    fn fit(&self, _: (Home, bool), items: &VecDeque<Item>) -> usize {
+    fn fit(&self, _: (Home, TimeClass), items: &VecDeque<Item>) -> usize {
         let mut load = Load::default();
         items
             .iter()
@@ -149,7 +154,7 @@ impl Carrier for Sender {
             .count()
     }
 
-    async fn send(&self, (home, _): (Home, bool), mut items: Vec<Item>) {
+    async fn send(&self, (home, _): (Home, TimeClass), mut items: Vec<Item>) {
         let Some(deadline) = items.iter().map(|item| item.deadline).min() else {
             return;
         };

@@ -2,10 +2,10 @@
 //!
 //! The step is repeated under its number like any other, and an unknown outcome reaches everybody
 //! in it. It is not taken back before its time is over, since a late copy of it could still arrive.
-//! Only the blocking pop of a client that is gone is left out of its further copies. On the cluster
-//! port a step has no number, unless it has a pop.
+//! Only a share with more than the usual time is left out of further copies when its client is
+//! gone. On the cluster port a step has no number, unless it has a pop.
 
-use super::{PATIENT, To};
+use super::{TimeClass, To};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::gather::{Carrier, Gatherer};
@@ -23,7 +23,7 @@ use kv_wire::api::{MAX_BATCH, Op};
 use kv_wire::step::{Batch, MAX_RUN, Ran, SHARED_RUNS, Share, Step, Stepped, Written};
 use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
 use world::clock::{Duration, Instant, now, timeout};
 use world::sync::lock;
@@ -38,8 +38,6 @@ pub(crate) type Carried = (Vec<Written>, Option<(Stop, Vec<Batch>)>);
 struct Owner {
     deadline: Instant,
     done: oneshot::Sender<Result<Carried, Failure>>,
-    /// Of a blocking pop. It lives as long as its command.
-    wanted: Option<Weak<()>>,
 }
 
 impl Owner {
@@ -63,12 +61,17 @@ struct Sender {
 }
 
 #[derive(Clone)]
-pub(crate) struct Entries(Arc<Gatherer<Sender>>);
+pub(crate) struct Entries {
+    gatherer: Arc<Gatherer<Sender>>,
+    /// That of a command.
+    timeout: Duration,
+}
 
 impl Entries {
     pub(crate) fn new(own: Option<Arc<dyn OwnGroup>>, cluster: Cluster) -> Entries {
-        let slow = Mutex::default();
-        Entries(Gatherer::new(Sender { own, cluster, slow }))
+        let (slow, timeout) = (Mutex::default(), cluster.timeout());
+        let gatherer = Gatherer::new(Sender { own, cluster, slow });
+        Entries { gatherer, timeout }
     }
 
     /// Carries out a share, of which `shard` is one shard. A connection has one at a time.
@@ -78,43 +81,35 @@ impl Entries {
         share: Share,
         deadline: Instant,
     ) -> Result<Carried, Failure> {
-        // A step has the time of its most hurried owner, which is too little for a blocking pop.
-        let wanted = (deadline > now() + PATIENT).then(|| Arc::new(()));
-        let carried = self.add(to, share, deadline, wanted.as_ref().map(Arc::downgrade));
-        carried
-            .await
-            .unwrap_or_else(|_| Err(Failure::server_stops()))
+        let carried = self.add(to, share, deadline).await;
+        carried.unwrap_or_else(|_| Err(Failure::server_stops()))
     }
 
-    /// The same without a future. `wanted`: it is a blocking pop, and lives as long as this.
+    /// The same without a future.
     pub(crate) fn add(
         &self,
         (to, shard): (To, ShardId),
         share: Share,
         deadline: Instant,
-        wanted: Option<Weak<()>>,
     ) -> oneshot::Receiver<Result<Carried, Failure>> {
-        let ((done, carried), is_patient) = (oneshot::channel(), wanted.is_some());
-        let owner = Owner {
-            deadline,
-            done,
-            wanted,
-        };
+        let (done, carried) = oneshot::channel();
+        let class = TimeClass::of(deadline, self.timeout);
+        let owner = Owner { deadline, done };
         let item = Item {
             share,
             shard,
             owner,
         };
-        self.0.add((to, is_patient), item);
+        self.gatherer.add((to, class), item);
         carried
     }
 }
 
 impl Carrier for Sender {
-    type Destination = (To, bool);
+    type Destination = (To, TimeClass);
     type Item = Item;
 
-    fn fit(&self, (to, _): (To, bool), items: &VecDeque<Item>) -> usize {
+    fn fit(&self, (to, _): (To, TimeClass), items: &VecDeque<Item>) -> usize {
         let runs = if self.has_level_4(to, items[0].shard) {
             SHARED_RUNS
         } else {
@@ -139,8 +134,9 @@ impl Carrier for Sender {
         items.iter().take_while(fits).count()
     }
 
-    async fn send(&self, (to, are_pops): (To, bool), mut items: Vec<Item>) {
-        items.retain(|item| !(are_pops && item.owner.done.is_closed()));
+    async fn send(&self, (to, class): (To, TimeClass), mut items: Vec<Item>) {
+        let is_revocable = class != TimeClass::Usual;
+        items.retain(|item| !(is_revocable && item.owner.done.is_closed()));
         if items.is_empty() {
             return;
         }
@@ -173,17 +169,20 @@ impl Carrier for Sender {
         });
         let first = owners.iter().map(|owner| owner.deadline).min();
         let left = first.map_or(Duration::ZERO, |at| at.saturating_duration_since(now()));
-        let wanted = owners
-            .iter()
-            .map_while(|owner| owner.wanted.clone())
-            .collect();
+        let revocable = owners.iter().filter(|_| is_revocable);
+        let alive = Vec::from_iter(revocable.map(|_| Arc::new(())));
+        let wanted = alive.iter().map(Arc::downgrade).collect();
+        let departures = (owners.iter_mut().zip(alive)).map(|(owner, alive)| async move {
+            owner.done.closed().await;
+            drop(alive);
+        });
         let answer = match to {
             To::Here => self.own().propose(home, step.clone(), left).await,
             To::Group(_) => tokio::select! {
                 biased;
-                answer = self.send_numbered(home, Revocable { step: step.clone(), wanted }, left) => answer,
                 // An empty step takes its number.
-                _ = join_all(owners.iter_mut().map(|owner| owner.done.closed())), if are_pops => return,
+                _ = join_all(departures), if is_revocable => return,
+                answer = self.send_numbered(home, Revocable { step: step.clone(), wanted }, left) => answer,
             },
         };
         let (results, late) = match answer {

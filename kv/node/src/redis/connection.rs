@@ -112,6 +112,8 @@ struct Served<'a> {
     intake: Intake,
     /// Bytes for the replies to the burst that is under way.
     burst_replies: usize,
+    /// So many of the next replies are [in the outbox already](keep_alive).
+    anticipated: usize,
     /// Other commands that are begun, in order.
     pending: Pending,
     /// Commands before those that are done, and wait for room in the outbox.
@@ -166,6 +168,7 @@ impl<'a> Served<'a> {
             watch: Watch::new(stalls),
             intake: Intake::Open,
             burst_replies: 0,
+            anticipated: 0,
             pending: Pending::default(),
             done: VecDeque::new(),
             sizes: VecDeque::new(),
@@ -255,7 +258,9 @@ impl<'a> Served<'a> {
             }
             self.keep_alive(cx);
             let mut again = self.write(cx)? && !self.is_at_rest();
-            if !again && self.turn > 0 && self.is_calm(cx) {
+            let quick_until = self.quick_until();
+            if !again && self.turn > 0 && self.is_calm(quick_until.is_some(), cx) {
+                quick_until.inspect(|until| self.watch.wake_by(*until, cx));
                 self.memory.settle(self.held(), self.inbox.backlog());
                 return Poll::Pending;
             }
@@ -338,7 +343,7 @@ impl<'a> Served<'a> {
 
     /// Whether nothing is under way, and all replies are sent.
     fn is_idle(&self) -> bool {
-        self.is_answered() && self.ahead.is_empty() && self.refused == 0 && !self.outbox.withholds()
+        self.is_answered() && self.ahead.is_empty() && self.refused == 0 && self.outbox.withheld().is_none()
     }
 
     /// Whether the replies to all commands that were begun are sent.
@@ -403,10 +408,11 @@ impl<'a> Served<'a> {
     fn show(&mut self, shown: Long) {
         let is_short = shown.0.size() <= Threshold::LongReply.get();
         match shown {
+            (Shown::Reply(_), _) if self.anticipated > 0 => self.anticipated -= 1,
             (Shown::Reply(Reply::Simple(text)), _)
                 if text == QUEUED && self.session.is_in_transaction() =>
             {
-                self.outbox.withhold_queued();
+                self.outbox.withhold(false);
             }
             (Shown::Reply(reply), _) if is_short => self.put(&reply),
             (Shown::Pushes(lists), _) if is_short => {

@@ -112,7 +112,11 @@ impl Store {
             port: self.port.clone(),
             caller: Caller {
                 port: self.caller.port,
-                time: CommandTime::Begun(timeouts.clone(), world::clock::now()),
+                time: CommandTime::Begun {
+                    timeouts: timeouts.clone(),
+                    at: world::clock::now(),
+                    kept_waiting: None,
+                },
                 doubts,
                 stopped: None,
             },
@@ -131,8 +135,15 @@ impl Store {
 
     /// Lets the time of its command count from another moment.
     pub(super) fn begin_at(&mut self, at: Instant) {
-        if let CommandTime::Begun(_, begun) = &mut self.caller.time {
+        if let CommandTime::Begun { at: begun, .. } = &mut self.caller.time {
             *begun = at;
+        }
+    }
+
+    /// Takes in until when the client of its command gets other replies, if it does.
+    pub(super) fn keep_waiting(&mut self, until: Option<Instant>) {
+        if let CommandTime::Begun { kept_waiting, .. } = &mut self.caller.time {
+            *kept_waiting = until;
         }
     }
 

@@ -45,7 +45,9 @@ const LOGS: [Log; 3] = [
 
 /// A command for each variant that no release has.
 fn later_commands() -> Vec<Command> {
-    Vec::new()
+    let offset = raft::replica::ClockOffset { least: 0, most: 1 };
+    let readings = kv_machine::clocks::Readings([(1, Some(offset))].into());
+    vec![Command::Clocks(readings)]
 }
 
 impl Log {
@@ -138,6 +140,12 @@ fn every_variant_of_a_released_level_is_in_the_log() {
             variants.decode::<kv_redis::Op>(&[read_or_write, FAMILY, family]);
         }
     }
+    // Only a shard of level 6 gives this reply, and no entry has it.
+    let until = kv_redis::Reply::Until {
+        unix_ms: 0,
+        seconds: false,
+    };
+    assert!(variants.decode::<kv_redis::Reply>(&world::codec::encode(&until)));
     let missing = variants.missing();
     assert!(
         missing.is_empty(),

@@ -112,6 +112,7 @@ impl Served<'_> {
         let argument = |argument: &Bytes| argument.len() + size_of::<Bytes>();
         let mut size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
         let held = self.session.held();
+        self.session.keep_waiting(self.last_sign_of_life());
         let begun = self.session.begin(request, announced, tried);
         // A transaction takes its memory along. Outside of the account while there is room: it may
         // wait for others whose replies wait for this connection's memory.

@@ -2,6 +2,7 @@
 //! write. A burst is begun when nothing is under way, and nothing else is until it has ended.
 
 use super::ahead::Request;
+use super::departure::LOOK;
 use super::{COMMAND_BYTES, IDLE_ROOM, Intake, Served};
 use crate::redis::session::{Done, Left, SHORT};
 use kv_engine::Joined;
@@ -9,7 +10,7 @@ use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use std::borrow::Cow;
 use std::task::{Context, Poll};
-use world::clock::now;
+use world::clock::{Instant, now};
 use world::net::FLOOR;
 
 impl Served<'_> {
@@ -60,6 +61,7 @@ impl Served<'_> {
         } else {
             0
         };
+        self.anticipate_replies();
         self.put_back(left);
         true
     }
@@ -71,7 +73,11 @@ impl Served<'_> {
         };
         let (outbox, protocol, mut others) =
             (&mut self.outbox, self.session.protocol(), Vec::new());
+        let anticipated = &mut self.anticipated;
         let put = |reply: Cow<'static, Reply>, pop| {
+            if *anticipated > 0 {
+                return *anticipated -= 1;
+            }
             let is_final = matches!(
                 *reply,
                 Reply::Simple(_) | Reply::Bulk(_) | Reply::Integer(_) | Reply::Null
@@ -110,13 +116,20 @@ impl Served<'_> {
         }
     }
 
-    /// Whether nothing but the end of its burst, or else a request, can give it something to do.
-    /// Then there is nothing to deliver or to judge, and it needs no alarm.
-    pub(super) fn is_calm(&self, cx: &Context<'_>) -> bool {
-        let waits = self.session.has_sent_burst()
+    /// Until when the burst that is under way counts as quick, if it still does. After that the
+    /// connection looks out for the [departure](super::departure) of its client.
+    pub(super) fn quick_until(&self) -> Option<Instant> {
+        let until = self.session.burst_began()? + LOOK;
+        (now() < until).then_some(until)
+    }
+
+    /// Whether nothing but the end of a quick burst, or else a request, can give it something to
+    /// do. Then there is nothing to deliver or to judge.
+    pub(super) fn is_calm(&self, has_quick_burst: bool, cx: &Context<'_>) -> bool {
+        let waits = has_quick_burst
             || self.is_at_rest() && self.held() <= FLOOR && self.idle_timeout().is_none();
         (waits && self.outbox.is_empty() && self.sizes.capacity() <= IDLE_ROOM)
-            && (self.is_open() && self.watch.stops.is_none() && !self.outbox.withholds())
+            && (self.is_open() && self.watch.stops.is_none() && self.outbox.withheld().is_none())
             && !self.session.gets_invalidations(cx)
     }
 }

@@ -75,8 +75,8 @@ impl Served<'_> {
 
     /// Reads once, if there is a use for it. Returns whether something has changed.
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        // What arrives behind a burst may as well wait in the socket.
-        let may_wait = self.session.has_sent_burst() && self.watch.stops.is_none()
+        // What arrives behind a quick burst may as well wait in the socket.
+        let may_wait = self.quick_until().is_some() && self.watch.stops.is_none()
             || self.session.is_gathering() && self.has_emptied;
         if (may_wait || self.is_drained && self.inbox.is_dry())
             && (self.is_open() && self.outbox.blocked().is_none())

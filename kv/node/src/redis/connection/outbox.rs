@@ -39,6 +39,16 @@ pub(super) async fn encode(reply: Reply, size: usize, protocol: Protocol) -> Byt
     }
 }
 
+/// Replies of a transaction that are held back.
+#[derive(Clone, Copy)]
+pub(super) struct Withheld {
+    pub(super) count: u16,
+    /// The first is the `OK` of `MULTI`. All others are [`QUEUED`].
+    has_ok: bool,
+    /// When the last reply before them was let go.
+    pub(super) since: Instant,
+}
+
 #[derive(Default)]
 pub(super) struct Outbox {
     out: BytesMut,
@@ -48,9 +58,8 @@ pub(super) struct Outbox {
     blocked: Option<Instant>,
     /// Since when replies wait for the client, and the bytes that have passed since.
     unsent: Option<(Instant, usize)>,
-    /// The [`QUEUED`] replies behind `out` that are held back, and when the last reply before them
-    /// was let go.
-    withheld: Option<(u16, Instant)>,
+    /// The replies behind `out` that are held back.
+    withheld: Option<Withheld>,
     /// The pops of whose replies no byte is sent, each with the number of the bytes before it.
     pops: VecDeque<(usize, Pop)>,
 }
@@ -79,35 +88,42 @@ impl Outbox {
         self.unsent.map(|(since, _)| since)
     }
 
-    /// Adds a [`QUEUED`] reply, which stays here until it is released, or another reply follows.
-    pub(super) fn withhold_queued(&mut self) {
-        if self
-            .withheld
-            .is_some_and(|(count, _)| count == MOST_WITHHELD)
-        {
+    /// Adds a [`QUEUED`] reply, or the `OK` before the first. It stays here until it is released,
+    /// or another reply follows.
+    pub(super) fn withhold(&mut self, is_ok: bool) {
+        if self.withheld.is_some_and(|all| all.count == MOST_WITHHELD) {
             self.release(1);
         }
-        self.withheld.get_or_insert_with(|| (0, now())).0 += 1;
+        let none = || Withheld {
+            count: 0,
+            has_ok: is_ok,
+            since: now(),
+        };
+        self.withheld.get_or_insert_with(none).count += 1;
     }
 
-    pub(super) fn withholds(&self) -> bool {
-        self.withheld.is_some()
+    pub(super) fn withheld(&self) -> Option<Withheld> {
+        self.withheld
     }
 
-    /// Since when all replies are held back.
-    pub(super) fn beat(&self) -> Instant {
-        self.withheld.map_or_else(now, |(_, since)| since)
-    }
-
-    /// Lets at most so many of those go.
+    /// Lets at most so many of those go, and at least one.
     pub(super) fn release(&mut self, most: usize) {
-        let Some((count, _)) = self.withheld.take() else {
+        let Some(Withheld { count, has_ok, .. }) = self.withheld.take() else {
             return;
         };
         let released = most.min(count.into());
-        (0..released).for_each(|_| self.out.extend_from_slice(b"+QUEUED\r\n"));
+        for place in 0..released {
+            self.out.extend_from_slice(match has_ok && place == 0 {
+                true => b"+OK\r\n",
+                false => b"+QUEUED\r\n",
+            });
+        }
         self.held = self.held.max(self.out.capacity());
-        self.withheld = (released < count.into()).then(|| (count - released as u16, now()));
+        self.withheld = (released < count.into()).then(|| Withheld {
+            count: count - released as u16,
+            has_ok: false,
+            since: now(),
+        });
     }
 
     /// Takes in that the next reply is that of a pop, if it is.

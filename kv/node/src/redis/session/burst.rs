@@ -4,9 +4,9 @@
 //! A burst has only commands of which nothing but the reply is special. Of any other it says
 //! nothing, not even what is wrong with it: [`Session::begin`] takes that.
 
-use super::Session;
 use super::login::check_command;
 use super::requests::{Left, Requests};
+use super::{SPACED, Session};
 use crate::access;
 use crate::redis::levels::Levels;
 use crate::redis::scripts::Task;
@@ -112,6 +112,11 @@ impl Session {
         matches!(self.burst.state, State::Sent(_))
     }
 
+    /// When that one was begun.
+    pub(in crate::redis) fn burst_began(&self) -> Option<Instant> {
+        self.has_sent_burst().then_some(self.burst.began)
+    }
+
     /// The number of its requests, and the bytes of their words.
     pub(in crate::redis) fn burst_size(&self) -> (usize, usize) {
         (self.burst.requests.len(), self.burst.requests.bytes)
@@ -122,6 +127,14 @@ impl Session {
         match &self.burst.state {
             State::Open(open) => open.burst.with_values(),
             _ => 0,
+        }
+    }
+
+    /// If one is under way on the proxy port and begins with `MULTI`: the replies before `EXEC`'s.
+    pub(in crate::redis) fn known_replies(&self) -> usize {
+        match self.has_sent_burst() && self.port.kind == Kind::Proxy {
+            true => self.burst.requests.last_from(0),
+            false => 0,
         }
     }
 
@@ -174,6 +187,7 @@ impl Session {
         };
         (self.rights, self.burst.began) = (rights, now());
         self.burst.store.begin_at(self.burst.began);
+        self.burst.store.keep_waiting(None);
         self.burst.state = State::Open(Open {
             burst: Default::default(),
             moment: self.moment(),
@@ -205,6 +219,11 @@ impl Session {
         if let Action::Script(script, only_reads) = command.action {
             let task = Task::script(script, only_reads, self.database, command.args(request));
             return self.add_script(task.ok()?);
+        }
+        let is_multi = matches!(command.action, Action::Control(Control::Multi));
+        if is_multi && self.burst.requests.len() == 0 && self.port.kind == Kind::Proxy {
+            let until = self.burst.began + SPACED * self.port.store.timeout();
+            self.burst.store.keep_waiting(Some(until));
         }
         let (context, State::Open(Open { burst, queued, .. })) =
             (self.burst.store.context(), &mut self.burst.state)

@@ -61,6 +61,9 @@ use world::sync::lock;
 /// Bytes of a reply that is read without memory being reserved for it.
 pub(super) const SHORT: usize = kv_thresholds::Threshold::LongReply.usual();
 
+/// So many replies of a transaction each keep its client waiting for a whole timeout.
+pub(super) const SPACED: u32 = 2;
+
 /// The state of a connection.
 pub(super) struct Session {
     port: Arc<Port>,
@@ -96,6 +99,8 @@ pub(super) struct Session {
     tried: Option<Tried>,
     /// Likewise.
     footprint: Option<Arc<super::tracking::Footprint>>,
+    /// The moment from which the time of the `EXEC` that is being begun counts.
+    kept_waiting: Option<Instant>,
     /// While it has `CLIENT TRACKING` on.
     tracked: Option<Box<echoes::Tracked>>,
     /// Number of the commands that were not answered at once, and of those that have their reply.
@@ -120,6 +125,7 @@ impl Session {
             timeouts,
             doubts,
             tried: None,
+            kept_waiting: None,
             calls: Calls::new(port.instruments.clone(), client.clone()),
             feed: None,
             subscriber: None,
@@ -184,22 +190,29 @@ impl Session {
         self.timeouts.caught_up();
     }
 
+    /// Takes in until when the client gets replies while the next request is under way. That counts
+    /// for an `EXEC` on the proxy port, unless a push could send those replies on early.
+    pub(super) fn keep_waiting(&mut self, until: Option<Instant>) {
+        let is_plain = self.tracked.is_none() && self.subscriber.is_none() && self.feed.is_none();
+        let counts = is_plain && self.is_in_transaction() && self.port.kind == Kind::Proxy;
+        self.kept_waiting = until.filter(|_| counts);
+    }
+
     /// The keys, for a command that is begun now.
     fn store(&self) -> Store {
-        let (doubts, rights) = (self.doubts.clone(), self.rights.clone());
-        self.port
-            .store
-            .within(&self.timeouts, doubts, rights)
-            .after(self.tried)
+        self.for_command(&self.port.store)
     }
 
     /// The same as the proxy port sees them.
     fn relay(&self) -> Store {
+        self.for_command(&self.port.relay)
+    }
+
+    fn for_command(&self, keys: &Store) -> Store {
         let (doubts, rights) = (self.doubts.clone(), self.rights.clone());
-        self.port
-            .relay
-            .within(&self.timeouts, doubts, rights)
-            .after(self.tried)
+        let mut store = (keys.within(&self.timeouts, doubts, rights)).after(self.tried);
+        store.keep_waiting(self.kept_waiting);
+        store
     }
 
     /// The same for a write.

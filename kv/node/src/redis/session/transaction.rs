@@ -282,7 +282,8 @@ impl Session {
             && !is_long
             && !ops.iter().filter_map(Op::words).any(Words::roams)
         {
-            self.write_queued(ops, queued, local.is_empty())
+            let may_share = local.is_empty() && self.kept_waiting.is_none();
+            self.write_queued(ops, queued, may_share)
         } else {
             tasks.extend(ops.into_iter().map(Task::Op));
             let outcomes = self.compute(tasks);
