@@ -209,6 +209,11 @@ impl Cluster {
             .map_err(|_| Failure::Unavailable(self.no_config()))
     }
 
+    /// Asks for the latest configuration in the background.
+    pub(crate) fn refresh(&self) {
+        self.inner.router.refresh();
+    }
+
     /// The number of shards.
     pub async fn shards(&self) -> Result<u32, Failure> {
         Ok(self.config().await?.shards.len() as u32)

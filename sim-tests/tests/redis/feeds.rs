@@ -82,6 +82,8 @@ async fn the_subscribers_of_a_server_that_was_away_count_no_more_and_are_closed(
                 .expect("it ends")
                 .is_err()
         );
+        // A server closes the connections that it accepts right after a stall.
+        sleep(Duration::from_secs(1)).await;
         let mut again = open().await;
         ask(&mut again, &[b"SUBSCRIBE", &channel])
             .await

@@ -76,11 +76,13 @@ async fn abandon(cluster: &KvCluster, pop: &str, between: &str) {
     let mut redis = open(RedisPort::Proxy, 1, leader).await;
     let mut worker = open(RedisPort::Proxy, 1, follower).await;
     // These writes open the sessions of the worker's server.
-    pipe(
-        &mut worker,
-        "rpush l x;rpop l;sadd s x;srem s x;zadd z 0 x;zrem z x",
-    )
-    .await;
+    for lines in [
+        "rpush l x;rpop l",
+        "sadd s x;srem s x",
+        "zadd z 0 x;zrem z x",
+    ] {
+        pipe(&mut worker, lines).await;
+    }
     let before = pipe(&mut redis, SHOW).await;
     for other in [leader, follower % 3 + 1] {
         (cluster.nodes).cut(cluster.key(1, other), cluster.key(1, follower));

@@ -120,7 +120,7 @@ impl Cluster {
         mut shards: Vec<ShardId>,
         database: Option<u8>,
     ) -> Result<Vec<ShardId>, Failure> {
-        if let [home, _, ..] = shards[..] {
+        if let Some(&home) = shards.first() {
             let step = Step::Flush(shards.iter().copied().collect(), database);
             match self.step(home, step.into()).await {
                 Ok(Stepped::Confirmed(done)) => {

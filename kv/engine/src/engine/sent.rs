@@ -171,9 +171,7 @@ impl Context<'_> {
         }
         let (to, share) = ((target.to, target.shard), Share::Effects(effects));
         Ok((
-            self.engine
-                .entries
-                .add(to, share, target.allowed.until()),
+            self.engine.entries.add(to, share, target.allowed.until()),
             attempt,
         ))
     }

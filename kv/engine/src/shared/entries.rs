@@ -147,14 +147,11 @@ impl Carrier for Sender {
                 .unwrap_or(items[0].shard)
         };
         // After a change of leader only a session has the outcome of a pop.
-        let pops_here = |item: &&Item| {
-            let is_pop = |Batch(ops): &Batch| pops::followed(ops).is_some();
-            (to == To::Here && item.share.writes().iter().any(is_pop))
-                && self.cluster.group_of(item.shard) == Some(self.own().group())
-        };
-        let (to, home) = match items.iter().find(pops_here) {
-            Some(item) => (To::Group(self.own().group()), item.shard),
-            None => (to, home),
+        let is_pop = |Batch(ops): &Batch| pops::followed(ops).is_some();
+        let has_pop = |item: &&Item| to == To::Here && item.share.writes().iter().any(is_pop);
+        let (to, home) = match items.iter().find(has_pop).map(|item| item.shard) {
+            Some(shard) if self.is_own(shard).await => (To::Group(self.own().group()), shard),
+            _ => (to, home),
         };
         let split = |item: Item| (item.share, item.owner);
         let (shares, mut owners): (Vec<_>, Vec<_>) = items.into_iter().map(split).unzip();
@@ -222,6 +219,17 @@ impl Sender {
             To::Here => self.own().level() >= 4,
             To::Group(_) => self.cluster.may_have(shard, Novelty::Level4),
         }
+    }
+
+    /// Whether this server's group seems to have a shard. Nothing else on the cluster port keeps
+    /// the configuration of the engine fresh.
+    async fn is_own(&self, shard: ShardId) -> bool {
+        let is_own = || self.cluster.group_of(shard) == Some(self.own().group());
+        if !is_own() {
+            self.cluster.refresh();
+            let _ = self.cluster.with_timeout(SLOW).config().await;
+        }
+        is_own()
     }
 
     fn own(&self) -> &dyn OwnGroup {

@@ -13,7 +13,7 @@ use kv_redis::{Reply, glob, number};
 use kv_wire::api::ScanFilter;
 use kv_wire::slot::shard_of;
 use kv_wire::{ShardSize, slot};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Keys that SCAN looks at when the client names no number.
 const SCAN_COUNT: i64 = 10;
@@ -351,31 +351,29 @@ async fn random_key(store: &Store, filter: ScanFilter) -> Result<Reply, Reply> {
     Ok(Reply::Null)
 }
 
-/// Empties the shards of a port that have keys: those of a group in one write, and any that this
-/// has left out in one each. On the cluster port those that come or go count too: their writes
+/// Empties the shards of a port. On the cluster port those that come or go count too: their writes
 /// follow them.
 async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
     let shards = match store.kind() {
         Kind::Proxy => (0..store.shards().await?).collect(),
         Kind::Cluster => store.present_shards().await?,
     };
-    // A shard that is empty now is left out, so no earlier write may be on its way there.
+    // A shard that is empty now may be left out, so no earlier write may be on its way there.
     store.told(store.context().settle().await)?;
     let catalogue = slot::shard(&crate::catalogue::key(), store.shards().await?);
     let has_indexes = !store.levels().is_below(LEVEL)
         && database.unwrap_or(0) == 0
         && shards.contains(&catalogue);
     // A group that is down fails the command here, before it has changed anything.
-    let mut sizes = store.sizes(shards).await?;
+    let mut sizes = store.sizes(shards.clone()).await?;
     if let Some(first) = sizes.first() {
         store.check_writable(first.shard).await?;
     }
     let has_dropped = has_indexes && super::search::drop_all(&store.everywhere()).await?;
     sizes.retain(|size| size.keys > 0 && database.is_none_or(|only| only == size.database));
-    sizes.dedup_by_key(|size| size.shard);
-    let several = has_dropped || sizes.len() > 1;
-    let shards = Vec::from_iter(sizes.into_iter().map(|size| size.shard));
-    let flushed = store.context().flush(shards, database, WIDTH).await;
+    let filled = BTreeSet::from_iter(sizes.into_iter().map(|size| size.shard));
+    let several = has_dropped || !filled.is_empty() && shards.len() > 1;
+    let flushed = (store.context().flush(shards, &filled, database, WIDTH)).await;
     store.told(flushed.map_err(|failure| if several { failure.in_part() } else { failure }))?;
     Ok(Reply::ok())
 }

@@ -343,7 +343,10 @@ impl<'a> Served<'a> {
 
     /// Whether nothing is under way, and all replies are sent.
     fn is_idle(&self) -> bool {
-        self.is_answered() && self.ahead.is_empty() && self.refused == 0 && self.outbox.withheld().is_none()
+        self.is_answered()
+            && self.ahead.is_empty()
+            && self.refused == 0
+            && self.outbox.withheld().is_none()
     }
 
     /// Whether the replies to all commands that were begun are sent.

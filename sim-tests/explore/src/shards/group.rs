@@ -143,7 +143,9 @@ impl Open {
     }
 
     fn read(&self, query: &Query) -> Result<Bytes, String> {
-        let answer = self.machine.read(&self.rows, self.time_ms, &query.to_bytes());
+        let answer = self
+            .machine
+            .read(&self.rows, self.time_ms, &query.to_bytes());
         answer.map_err(|e| e.to_string())
     }
 }
