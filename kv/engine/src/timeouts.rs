@@ -5,6 +5,7 @@
 //!
 //! - A command has the timeout, counted from the reply before it. One that takes many steps
 //!   continues beyond that while each step is answered within the spare time.
+//! - A transaction whose first replies are held back has it from the last of those.
 //! - Once a command has run out of time, those that the client has sent behind it do not wait for
 //!   the same place again. For other places they have the spare time.
 //! - Once the spare time has run out too, they wait for nothing.

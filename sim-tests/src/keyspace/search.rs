@@ -196,8 +196,12 @@ impl<'a> Search<'a> {
         };
         let mut pairs = keys.iter().flat_map(|key| key.tokens.windows(2));
         let exists = |token: &Token| before.keys.iter().any(|key| key.tokens.contains(token));
+        // A transaction may add a token, and then remove the one before it.
+        let steps = op.iter().flat_map(|op| &self.history.ops[*op].steps);
+        let mut changes = steps.filter(|step| model::changes(step));
+        let only_adds = changes.all(|(step, _)| matches!(step, Step::Add(..)));
         let lacks_predecessor =
-            |token: &Token| self.predecessors.contains_key(token) && !exists(token);
+            |token: &Token| only_adds && self.predecessors.contains_key(token) && !exists(token);
         let mut firsts = keys.iter().filter_map(|key| key.tokens.first());
         if pairs.any(is_misplaced) || firsts.any(lacks_predecessor) {
             return false;

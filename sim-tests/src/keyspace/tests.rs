@@ -208,6 +208,16 @@ fn the_token_of_a_pop_in_doubt_may_go_back_once() {
 }
 
 #[test]
+fn a_transaction_may_pop_the_token_behind_which_it_has_added_one() {
+    let popped = |token| {
+        let pop = (Pop(vec![0]), Popped(Some((0, token))));
+        let both = op(10, &[(Add(0, 2), Anything), has(0, &[1, 2]), pop]);
+        [add(0, 0, 1), both]
+    };
+    judged(&popped(1), &popped(2));
+}
+
+#[test]
 fn a_watch_notices_a_key_that_comes_and_goes() {
     let guarded = |key| {
         let (watch, exec) = ((Watch(0, 3), Anything), (Guard(0, 3), Anything));

@@ -24,6 +24,7 @@ mod dialogues;
 mod evictions;
 mod fields;
 mod followers;
+mod jobs;
 mod library;
 mod line;
 mod listeners;

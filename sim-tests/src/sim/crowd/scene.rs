@@ -1,8 +1,8 @@
 //! What all clients of a crowd share: the cluster, their users, and what the plan promises them.
 
 use super::chance::{one_in, pick};
+use super::jobs::Jobs;
 use super::round::{Doubts, PREFIX, Rounds};
-use super::workers::Jobs;
 use crate::campaign::crowd::{Crowd, Habit};
 use crate::sim::conditions::progress::Ahead;
 use crate::sim::conditions::{self, Groups, Wait};

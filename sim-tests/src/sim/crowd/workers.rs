@@ -5,17 +5,17 @@
 //! already sent, which a real client would lose, and the check needs no excuse for that.
 
 use super::chance::{one_in, pick};
+use super::jobs::jobs_in;
 use super::line::{Line, encoded};
 use super::scene::{ASIDE, Scene, User};
 use super::words::words;
 use crate::history::End;
 use crate::sim::conditions::Wait;
 use crate::sim::faults::between;
-use crate::sim::redis::{Connection, Failure, judge};
+use crate::sim::redis::Connection;
 use crate::sim::{Key, RedisPort};
 use futures_util::future::{join, join_all};
 use kv_redis::Reply;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -42,48 +42,6 @@ const READS: [&str; 4] = [
     "ZRANGE z 0 -1",
     "SMEMBERS s",
 ];
-
-/// What has become of the jobs.
-#[derive(Default)]
-pub(super) struct Jobs {
-    /// Those whose pushes were acknowledged.
-    pushed: BTreeSet<String>,
-    received: BTreeSet<String>,
-    /// The pops without a known outcome, each with its server and the life of that.
-    unanswered: BTreeMap<u64, (Key, Option<u64>)>,
-    pops: u64,
-}
-
-/// The jobs in a reply.
-fn jobs_in(reply: &Reply) -> Vec<String> {
-    match reply {
-        Reply::Bulk(job) if job.starts_with(b"job") => vec![String::from_utf8_lossy(job).into()],
-        Reply::Array(all) => all.iter().flat_map(jobs_in).collect(),
-        _ => Vec::new(),
-    }
-}
-
-impl Jobs {
-    /// Takes in the reply to the pop with a number.
-    fn answer(&mut self, number: u64, reply: Reply) {
-        let answer = judge(reply);
-        if !matches!(answer, Err(Failure::Unknown(_))) {
-            self.unanswered.remove(&number);
-        }
-        for job in answer.iter().flat_map(jobs_in) {
-            assert!(self.received.insert(job.clone()), "I67: {job} is doubled");
-        }
-    }
-
-    /// The jobs that are neither received nor among those that are `left` in the queues.
-    fn missing(&self, left: &[String]) -> Vec<String> {
-        let mut known = self.received.clone();
-        for job in left {
-            assert!(known.insert(job.clone()), "I67: {job} is doubled");
-        }
-        self.pushed.difference(&known).cloned().collect()
-    }
-}
 
 pub(super) async fn run(scene: Arc<Scene>) {
     // The outcome of a pop is lost with its session.
@@ -180,29 +138,4 @@ async fn jobs_left(scene: &Scene) -> Result<Vec<String>, End> {
         left.extend(jobs_in(&scene.ask(DATABASE, &words(read)).await?));
     }
     Ok(left)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn with_one_received() -> Jobs {
-        let mut jobs = Jobs::default();
-        jobs.pushed
-            .extend(["job1", "job2", "job3"].map(String::from));
-        let reply = Reply::Array(vec![Reply::bulk("a"), Reply::bulk("job1")]);
-        jobs.answer(1, reply);
-        jobs
-    }
-
-    #[test]
-    fn a_job_that_is_neither_received_nor_left_is_missing() {
-        assert_eq!(with_one_received().missing(&["job3".into()]), ["job2"]);
-    }
-
-    #[test]
-    #[should_panic = "I67: job1 is doubled"]
-    fn a_job_that_is_received_and_left_is_doubled() {
-        with_one_received().missing(&["job1".into()]);
-    }
 }

@@ -138,9 +138,8 @@ impl Outbox {
     /// Takes in that the socket has taken bytes.
     fn advance(&mut self, written: usize) {
         self.out.advance(written);
-        while let Some((_, pop)) = self.pops.pop_front_if(|(before, _)| *before < written) {
-            pop.sent();
-        }
+        let sent = self.pops.partition_point(|(before, _)| *before < written);
+        self.pops.drain(..sent).for_each(|(_, pop)| pop.sent());
         (self.pops.iter_mut()).for_each(|(before, _)| *before -= written);
     }
 

@@ -376,7 +376,8 @@ impl Session {
                 (first + 1..last).for_each(|_| put(Cow::Borrowed(&QUEUED), None));
             }
             tally.add(requests.get(last), requests.between(first, last), &reply);
-            let pop = pops.pop_front_if(|(place, _)| *place == last);
+            let is_pop = pops.front().is_some_and(|(place, _)| *place == last);
+            let pop = is_pop.then(|| pops.pop_front()).flatten();
             let pop = pop.and_then(|(_, pop)| pop.replied(&reply));
             put(reply, pop);
             first = last + 1;

@@ -297,6 +297,9 @@ impl Tracking {
                 Vec::from_iter(silent.extract_if(.., |shard| reader.position(*shard).is_some()));
             // What was read before a shard began to tell may have changed unheard.
             let (mut names, mut are_all) = (Vec::new(), !shards.is_empty());
+            if are_all && !lock(&self.table).is_empty() {
+                world::mark!("tracking: a server is in doubt, and invalidates everything");
+            }
             for (shard, _, entry) in entries {
                 shards.push(shard);
                 match entry {
