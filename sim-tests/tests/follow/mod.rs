@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kv_admin::follow::{self, Difference, End, Notice, Options, Stop, Writers};
 use kv_client::Client;
 use kv_redis::collection::Content;
-use kv_redis::{Read, Reply, database, dump};
+use kv_redis::{Read, Reply, dump};
 use sim_tests::sim::faults::{between, reliable, unreliable};
 use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::nodes::eventually;

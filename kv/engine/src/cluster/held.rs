@@ -96,6 +96,9 @@ impl Drop for HeldLocks {
     fn drop(&mut self) {
         world::show!(&Fact::CoordinatorEnded(self.secret));
         if let Some(attempt) = lock(&self.attempt).take() {
+            if !attempt.may_commit {
+                world::show!(&Fact::Told(attempt.id, false));
+            }
             let cluster = self.cleanup.cluster().clone();
             self.cleanup.run(attempt.end(cluster));
         }

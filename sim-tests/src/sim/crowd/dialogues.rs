@@ -31,7 +31,8 @@ const LOSSES: [&str; 2] = ["has dropped messages", FORGET_ALL];
 /// As in Redis, every cache is also told this when anybody flushes any database.
 const FORGET_ALL: &str = "__redis__:invalidate nil";
 /// The marks behind which a cache may be told to forget all.
-const FLUSHES: [&str; 3] = [
+const FLUSHES: [&str; 4] = [
+    "tracking: a shard is heard late, and everything is invalidated",
     "tracking: a server is in doubt, and invalidates everything",
     "flush: a shard is emptied",
     "tracking: a flush invalidates everything at its own server",

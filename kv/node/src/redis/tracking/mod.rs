@@ -298,7 +298,7 @@ impl Tracking {
             // What was read before a shard began to tell may have changed unheard.
             let (mut names, mut are_all) = (Vec::new(), !shards.is_empty());
             if are_all && !lock(&self.table).is_empty() {
-                world::mark!("tracking: a server is in doubt, and invalidates everything");
+                world::mark!("tracking: a shard is heard late, and everything is invalidated");
             }
             for (shard, _, entry) in entries {
                 shards.push(shard);
