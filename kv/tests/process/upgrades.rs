@@ -274,8 +274,11 @@ fn up_changes_no_directory_if_it_has_to_refuse_one() {
         let (replica, running) = raft::Replica::start(options, disk, machine).await.unwrap();
         let running = tokio::spawn(running);
         while !running.is_finished() {
-            let raise = Command::Level { level: LEVEL + 1 }.to_bytes();
-            let _ = replica.propose(raise, Duration::from_secs(1)).await;
+            // A term takes no command before the clocks.
+            let raise = Command::Level { level: LEVEL + 1 };
+            for command in [Command::Clocks(Default::default()), raise] {
+                let _ = (replica.propose(command.to_bytes(), Duration::from_secs(1))).await;
+            }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     });
