@@ -94,9 +94,10 @@ async fn a_waiter_that_is_dropped_gives_up_its_places() {
     .await;
 }
 
-/// Lets a write of two groups wait at a locked key of shard 0, while one of its shards moves from
-/// that group to the other: shard 0 itself, or one beside it. The writer learns of the move.
-async fn wait_through_a_move(cluster: KvCluster, moves_locked_key: bool) {
+/// Lets a write of two groups wait at a locked key, while one of its shards moves from that group
+/// to the other. It has two there: 0 stands for shard 0, and 1 for one beside it. The writer learns
+/// of the move.
+async fn wait_through_a_move(cluster: KvCluster, locked: usize, moved: usize) {
     let ([near, far], owners) = (two_keys(&cluster).await, cluster.config().await.shards);
     let beside = owners.iter().rposition(|owner| *owner == owners[0]);
     let beside = beside.expect("shard 0 is one") as ShardId;
@@ -106,13 +107,12 @@ async fn wait_through_a_move(cluster: KvCluster, moves_locked_key: bool) {
         String::from_utf8(cluster.key_of(beside, 0)).expect("text"),
     ];
     let (stranger, client) = (cluster.client(), cluster.client());
-    let holder = stranger.cluster().lock(first_shard(&keys[0])).await;
-    let holder = holder.expect("it is free");
-    // If its only key in that group moves, no shard of the writer leads there any more.
-    let written = if moves_locked_key { 2 } else { 3 };
-    let (writer, puts) = (client.clone(), put_all(&keys[..written], 1));
+    let claims = first_shard(&keys[2 * locked]).into_values();
+    let claims = claims.map(|claim| ([0, beside][locked], claim)).collect();
+    let holder = stranger.cluster().lock(claims).await.expect("it is free");
+    let (writer, puts) = (client.clone(), put_all(&keys, 1));
     let waiter = world::sync::spawn(async move { writer.batch(puts).await });
-    let moved = if moves_locked_key { 0 } else { beside };
+    let moved = [0, beside][moved];
     let the_move = async {
         while hits("txn: it waits for a lock") == 0 {
             sleep(Duration::from_millis(1)).await;
@@ -125,18 +125,22 @@ async fn wait_through_a_move(cluster: KvCluster, moves_locked_key: bool) {
     holder.during(the_move).await;
     drop(holder);
     (waiter.await.expect("it has not panicked")).expect("no faults");
-    let third = i64::from(!moves_locked_key);
-    assert_eq!(nothing_is_left(&keys).await, [1, 1, third]);
+    assert_eq!(nothing_is_left(&keys).await, [1; 3]);
 }
 
 #[simulated::test]
 async fn a_waiter_leaves_the_group_from_which_the_locked_key_has_moved() {
-    on(2, |cluster| wait_through_a_move(cluster, true)).await;
+    on(2, |cluster| wait_through_a_move(cluster, 0, 0)).await;
 }
 
 #[simulated::test]
 async fn a_waiter_leaves_the_group_from_which_another_of_its_keys_has_moved() {
-    on(2, |cluster| wait_through_a_move(cluster, false)).await;
+    on(2, |cluster| wait_through_a_move(cluster, 0, 1)).await;
+}
+
+#[simulated::test]
+async fn a_waiter_leaves_the_group_from_which_its_lowest_shard_has_moved() {
+    on(2, |cluster| wait_through_a_move(cluster, 1, 0)).await;
 }
 
 #[simulated::test]
