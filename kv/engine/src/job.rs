@@ -57,7 +57,7 @@ pub trait Job: Send + Sync {
         None
     }
 
-    /// Its words, if it is a [pop](crate::pops) of a client of this server.
+    /// The job's command, if that is a [pop](crate::pops) of a client of this server.
     fn pop(&self) -> Option<&Words> {
         None
     }

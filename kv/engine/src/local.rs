@@ -51,7 +51,7 @@ pub struct Target {
 /// The replica of that server, for callers without sessions. It carries their work out, or says
 /// where they are to go.
 pub trait OwnGroup: Send + Sync {
-    /// Its number.
+    /// The id of the replica's group.
     fn group(&self) -> GroupId;
 
     /// Its feature level.

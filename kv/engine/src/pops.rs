@@ -20,13 +20,13 @@ pub const LONGEST: Duration = Duration::from_secs(3600);
 pub type Returner = Arc<dyn Fn(kv_redis::Op) + Send + Sync>;
 
 enum State {
-    /// Its connection lives, and it has taken nothing as far as is known.
+    /// The connection lives, and the pop is not known to have taken anything.
     Awaited,
-    /// It has this reply, which its connection may still send.
+    /// The pop has this reply, which the connection may still send.
     Popped(Reply),
-    /// Its connection will send no element.
+    /// The connection will send no element of the pop.
     Abandoned,
-    /// Its elements were sent or returned.
+    /// The pop's elements were sent or returned.
     Over,
 }
 
@@ -125,7 +125,7 @@ fn note(pop: Option<&Words>, outcomes: &[Outcome]) {
 /// The pops of a transaction, with the outcomes that they have if it commits.
 pub(crate) type Computed = Arc<Mutex<Vec<(Words, Vec<Outcome>)>>>;
 
-/// Replaces those by the writes of the latest run of the transaction, as far as they are pops.
+/// Replaces the [`Computed`] pops by those among the writes of the transaction's latest run.
 pub(crate) fn compute<'a>(
     computed: Option<&Computed>,
     writes: impl Iterator<Item = (Option<&'a Words>, &'a Vec<Outcome>)>,
@@ -151,7 +151,7 @@ pub(crate) fn concern(step: &Step, computed: Option<&Computed>) -> bool {
         || computed.is_some() && step.commits().next().is_some()
 }
 
-/// Takes in the result of such a step.
+/// Takes in the result of a step that may tell the outcome of a pop.
 pub(crate) fn note_step(step: &Step, computed: Option<&Computed>, stepped: &Stepped) {
     let note_run = |writes: &[Batch], written: &[Written]| {
         for (Batch(ops), outcomes) in writes.iter().zip(written) {

@@ -59,7 +59,7 @@ pub struct Options {
     pub blocks: bool,
     /// It may compute for long, whatever its claims are.
     pub is_large: bool,
-    /// It is a transaction of the [copier](kv_wire::read_only) of a Redis.
+    /// The transaction belongs to the [copier](kv_wire::read_only) of a Redis.
     pub is_copier: bool,
     /// What it does when others have its keys.
     pub waits: Waits,

@@ -61,7 +61,7 @@ struct Sender {
 
 pub(super) struct Travel {
     gatherer: Arc<Gatherer<Sender>>,
-    /// That of a command.
+    /// The timeout of an ordinary command, which bounds [`TimeClass::Usual`].
     timeout: Duration,
 }
 

@@ -63,7 +63,7 @@ struct Sender {
 #[derive(Clone)]
 pub(crate) struct Entries {
     gatherer: Arc<Gatherer<Sender>>,
-    /// That of a command.
+    /// The timeout of an ordinary command, which bounds [`TimeClass::Usual`].
     timeout: Duration,
 }
 
@@ -85,7 +85,7 @@ impl Entries {
         carried.unwrap_or_else(|_| Err(Failure::server_stops()))
     }
 
-    /// The same without a future.
+    /// Queues a share as [`Entries::carry`] does, and returns the receiver of its result.
     pub(crate) fn add(
         &self,
         (to, shard): (To, ShardId),
