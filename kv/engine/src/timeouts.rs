@@ -6,6 +6,7 @@
 //! - A command has the timeout, counted from the reply before it. One that takes many steps
 //!   continues beyond that while each step is answered within the spare time.
 //! - A transaction whose first replies are held back has it from the last of those.
+//! - A client that is known to wait longer has [`EXTENDED`] timeouts for each command.
 //! - Once a command has run out of time, those that the client has sent behind it do not wait for
 //!   the same place again. For other places they have the spare time.
 //! - Once the spare time has run out too, they wait for nothing.
@@ -25,6 +26,8 @@ pub const TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) const LEAST_TIME: Duration = Duration::from_millis(50);
 /// The spare time is the timeout divided by this.
 const SPARE: u32 = 8;
+/// The number of timeouts that a command has after [`Timeouts::extend`].
+const EXTENDED: u32 = 3;
 
 /// What a command waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,6 +55,7 @@ struct State {
     /// When the last reply was ready.
     replied: Option<Instant>,
     overdue: Option<Overdue>,
+    is_extended: bool,
 }
 
 /// Commands have run out of time, and others were sent behind them.
@@ -81,6 +85,16 @@ impl Timeouts {
         })
     }
 
+    /// Gives each command [`EXTENDED`] timeouts, for a client that is known to wait so long.
+    pub fn extend(&self) {
+        lock(&self.state).is_extended = true;
+    }
+
+    /// Whether a command has run out of time, so that those behind it are to fail fast.
+    pub fn is_overdue(&self) -> bool {
+        lock(&self.state).overdue.is_some()
+    }
+
     /// A reply is ready: the client does not wait without hearing anything.
     pub fn replied(&self, at: Instant) {
         lock(&self.state).replied = Some(at);
@@ -102,11 +116,12 @@ impl Timeouts {
             begun.max(state.replied.unwrap_or(begun)),
             self.timeout / SPARE,
         );
+        let whole = self.timeout * if state.is_extended { EXTENDED } else { 1 };
         let (until, spare) = match &state.overdue {
             Some(overdue) if overdue.spent || overdue.places.contains(&place) => return None,
             Some(_) => (since + spare, true),
-            None if since.elapsed() + spare > self.timeout => (now() + spare, true),
-            None => (since + self.timeout, false),
+            None if since.elapsed() + spare > whole => (now() + spare, true),
+            None => (since + whole, false),
         };
         Some(Allowed {
             until,

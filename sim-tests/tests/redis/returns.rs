@@ -210,3 +210,45 @@ async fn a_transaction_outlasts_an_outage_and_its_client_is_kept_waiting() {
     })
     .await;
 }
+
+/// A worker of RQ quits at an error, and leaves the job that it has taken. Any client that may
+/// give up after 5 s still gets its error before that.
+#[simulated::test]
+async fn only_a_client_that_has_shown_a_long_timeout_waits_through_an_outage() {
+    with(1, |cluster| async move {
+        let clients = [
+            ("redis-py", 405, true),
+            ("redis-py", 30, false),
+            ("redis-py", 0, false),
+            ("go-redis", 405, false),
+        ];
+        for (count, (library, seconds, waits)) in (1..).zip(clients) {
+            let node = cluster.leader(1).await;
+            let name = format!("client setinfo lib-name {library}");
+            let lines = format!("{name};rpush q a;blmove q taken left right {seconds}");
+            let mut writer = open(RedisPort::Proxy, 1, node).await;
+            let mut reader = open(RedisPort::Proxy, 1, node).await;
+            pipe(&mut writer, &lines).await;
+            pipe(&mut reader, &lines).await;
+            let patience = if waits { 12 } else { 5 } * SECOND;
+            let work = async {
+                let (write, read) = (commands("incr n"), commands("llen q"));
+                let written = writer.exchange(&write, patience);
+                let read = async {
+                    sleep(SECOND).await;
+                    reader.exchange(&read, patience).await
+                };
+                let (mut written, mut read) = tokio::join!(written, read);
+                let replies = [written.remove(0), read.remove(0)];
+                let replies = replies.map(|reply| reply.expect("a reply in time"));
+                let is_error = |reply| matches!(reply, &Reply::Error(_));
+                match waits {
+                    true => assert_eq!(replies, [count, 0].map(Reply::Integer)),
+                    false => assert!(replies.iter().all(is_error), "{lines}: {replies:?}"),
+                }
+            };
+            outage(&cluster, work).await;
+        }
+    })
+    .await;
+}

@@ -9,8 +9,10 @@ use crate::redis::errors::noperm;
 use crate::redis::port::Port;
 use crate::redis::store::{Kind as PortKind, Store, only_reply};
 use crate::redis::waits::{PAUSE, Place};
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 use kv_engine::pops::{self, Pop};
+use kv_engine::timeouts::Timeouts;
 use kv_engine::{Failure, Room};
 use kv_redis::blocking::Blocking;
 use kv_redis::{Kind, Op, Read, Reply, Words, Write, table};
@@ -28,6 +30,9 @@ const LONGEST_READ: Duration = Duration::from_secs(60);
 /// For this long a pop goes on after its client has hung up, which may have closed only its own
 /// direction.
 const GRACE: Duration = Duration::from_secs(1);
+/// A blocking time that redis-py cannot wait for at its defaults, which give up after eleven tries
+/// of 5 s.
+const BEYOND_REDIS_PY: Duration = Duration::from_secs(120);
 /// In the place of no timeout.
 const FOREVER: Duration = Duration::from_secs(1 << 30);
 
@@ -40,6 +45,8 @@ struct Blocked {
     store: Store,
     /// Pops take this way on both ports: after a change of leader only a session has the outcome.
     relay: Store,
+    /// Those of its connection.
+    timeouts: Arc<Timeouts>,
     read_only: bool,
     /// Time between its tries, which makes no command slow.
     waited: Duration,
@@ -97,6 +104,9 @@ impl Drop for Counted<'_> {
 
 impl Session {
     pub(super) fn block(&self, command: Blocking) -> Begun {
+        if self.shows_long_timeout(&command) {
+            self.timeouts.extend();
+        }
         let mut blocked = Blocked {
             command,
             port: self.port.clone(),
@@ -105,6 +115,7 @@ impl Session {
             from: self.from,
             store: self.store(),
             relay: self.relay(),
+            timeouts: self.timeouts.clone(),
             read_only: self.read_only,
             waited: Duration::ZERO,
             was_empty: false,
@@ -120,6 +131,15 @@ impl Session {
             }
         };
         Begun::Later(Phase::Alone, Box::pin(command))
+    }
+
+    /// Whether a command shows that its client waits minutes for any reply, as a worker of RQ does.
+    /// redis-py has one timeout for all commands of a connection. Other libraries lengthen theirs
+    /// only for the command that blocks, and would send a slow write again.
+    fn shows_long_timeout(&self, command: &Blocking) -> bool {
+        self.port.kind == PortKind::Proxy
+            && command.timeout.is_some_and(|time| time >= BEYOND_REDIS_PY)
+            && lock(&self.client.shown).library.starts_with(b"redis-py")
     }
 
     pub(in crate::redis) fn is_blocked(&self) -> bool {
@@ -153,7 +173,7 @@ impl Blocked {
                 .command
                 .timeout
                 .map_or(FOREVER, |time| time.min(FOREVER));
-        if let Some(reply) = self.try_at_once().await? {
+        if let Some(reply) = self.first_try().await? {
             return Ok(reply);
         }
         let shards = self.store.shards().await?;
@@ -208,17 +228,44 @@ impl Blocked {
         }
     }
 
+    /// Repeats [`Blocked::try_at_once`] through an outage, because workers stop at an error. Behind
+    /// a command that has timed out it fails fast, like the rest of that pipeline.
+    async fn first_try(&mut self) -> Result<Option<Reply>, Reply> {
+        let may_wait = !self.timeouts.is_overdue();
+        loop {
+            match self.try_at_once().await {
+                Err(Failed::Outage(_)) if may_wait && self.client.interrupt.may_wait() => {
+                    world::mark!("blocked: a command has arrived in an outage");
+                    sleep(PAUSE).await;
+                    // The commands behind it have their whole time.
+                    self.timeouts.caught_up();
+                    self.store = self.store.anew(Duration::ZERO);
+                }
+                reply => return Ok(reply?),
+            }
+        }
+    }
+
+    /// Whether a key may exist. A locked one may.
+    async fn probe(&self, key: &Bytes) -> Result<bool, Failed> {
+        let found = self.store.context().probe(key, self.read_only).await;
+        match found.map_err(|failure| Failed::new(&self.store, failure))? {
+            error @ Reply::Error(_) => Err(error.into()),
+            found => Ok(found != Reply::Integer(0)),
+        }
+    }
+
     /// The reply, if there is one without waiting. It reads first, so that a worker at an empty
     /// queue costs no log entry. And a pop leaves out the keys behind the first that may have an
     /// element: they may be of other groups, and would need locks.
-    async fn try_at_once(&mut self) -> Result<Option<Reply>, Reply> {
+    async fn try_at_once(&mut self) -> Result<Option<Reply>, Failed> {
         let (mut tries, keys) = (Vec::new(), Vec::from_iter(&self.command.keys));
         if self.command.kind != Kind::Stream && self.store.context().is_noted(keys.iter().copied())
         {
             // Its neighbours' locks would make every key seem to have an element.
             tries.push(keys.len());
         } else if self.command.kind != Kind::Stream {
-            let probe = |key| self.store.probe(key, self.read_only);
+            let probe = |key| self.probe(key);
             let found = try_join_all(self.command.keys.iter().map(probe)).await?;
             tries.extend(
                 (1..)

@@ -63,18 +63,6 @@ impl Store {
             .collect()
     }
 
-    /// Whether a key may exist. A locked one may.
-    pub(in crate::redis) async fn probe(
-        &self,
-        key: &Bytes,
-        read_only: bool,
-    ) -> Result<bool, Reply> {
-        match self.told(self.context().probe(key, read_only).await)? {
-            error @ Reply::Error(_) => Err(error),
-            found => Ok(found != Reply::Integer(0)),
-        }
-    }
-
     /// Carries operations out, atomically.
     pub(in crate::redis) async fn write(&self, ops: Vec<Op>) -> Outcomes {
         self.told(self.execute(Write(ops)).await)

@@ -53,6 +53,11 @@ impl Interrupt {
         self.changed.notify_one();
     }
 
+    /// False after [`Interrupt::end_waits`].
+    pub(in crate::redis) fn may_wait(&self) -> bool {
+        !self.waits_no_more.load(Relaxed)
+    }
+
     /// No command of the connection waits for anything any more.
     pub(in crate::redis) fn hang_up(&self) {
         if !self.is_gone.swap(true, Relaxed) {
