@@ -1,19 +1,35 @@
 //! Three controllers and two groups of three members, each a process of either build.
 
-use crate::Result;
+use crate::{Arguments, Result};
+use kv_client::tls::{Files, Mode, Tls};
+use kv_client::{Client, ClientBuilder};
 use processes::{Process, bare, peers, signal};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
-use std::path::PathBuf;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
+use walkdir::WalkDir;
 
 /// For anything that a cluster does by itself.
 pub const PATIENCE: Duration = Duration::from_secs(90);
 /// The controllers are told it, since releases have different defaults.
 pub const SHARDS: u32 = 10;
+/// The only user of a secure cluster.
+const USER: &str = "admin";
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Access {
+    /// No TLS and no users, on loopback
+    Local,
+    /// TLS and a user
+    Secure,
+    /// No TLS and no users, beyond loopback: the later build needs --insecure
+    Open,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Build {
@@ -47,17 +63,21 @@ impl fmt::Display for Server {
 
 /// Its servers are killed when it is dropped.
 pub struct Cluster {
+    pub access: Access,
     old: PathBuf,
     new: PathBuf,
     dir: PathBuf,
+    host: Ipv4Addr,
     port: u16,
+    /// The password of [`USER`], once that user exists.
+    password: Option<String>,
     running: BTreeMap<Server, Process>,
 }
 
 impl Cluster {
     /// Makes the directory, and starts nothing.
-    pub fn new(old: PathBuf, new: PathBuf, dir: PathBuf, port: u16) -> Result<Cluster> {
-        for build in [&old, &new] {
+    pub fn new(args: Arguments, dir: PathBuf) -> Result<Cluster> {
+        for build in [&args.old, &args.new] {
             if !["kv", "ctrler", "kvctl"]
                 .iter()
                 .all(|p| build.join(p).is_file())
@@ -71,17 +91,25 @@ impl Cluster {
         let made = fs::create_dir_all(dir.with_file_name("")).and_then(|()| fs::create_dir(&dir));
         made.map_err(|error| format!("{}: {error}", dir.display()))?;
         Ok(Cluster {
-            old,
-            new,
+            access: args.access,
+            old: args.old,
+            new: args.new,
             dir,
-            port,
+            host: args.host,
+            port: args.port,
+            password: None,
             running: BTreeMap::new(),
         })
     }
 
     pub fn addresses(&self, group: u16) -> Vec<String> {
-        let address = |id| format!("127.0.0.1:{}", self.port + 10 * group + id);
+        let address = |id| format!("{}:{}", self.host, self.port + 10 * group + id);
         (1..=3).map(address).collect()
+    }
+
+    fn address(&self, server: Server) -> String {
+        self.addresses(server.group)
+            .remove(usize::from(server.id) - 1)
     }
 
     fn program(&self, build: Build, name: &str) -> Command {
@@ -91,7 +119,56 @@ impl Cluster {
         })
     }
 
+    /// Makes an authority, and a certificate for each server.
+    pub fn issue_certificates(&self) -> Result {
+        let certs = |args: &[&str]| {
+            let mut command = self.program(Build::Old, "kvctl");
+            let said = output(command.env("KV_CERTS", &self.dir).arg("certs").args(args))?;
+            let why = || format!("kvctl certs: {}", String::from_utf8_lossy(&said.stderr));
+            said.status.success().then_some(()).ok_or_else(why)
+        };
+        certs(&["init"])?;
+        Server::all().into_iter().try_for_each(|server| {
+            let (name, group) = (server.to_string(), server.group.to_string());
+            let address = self.address(server);
+            certs(&["issue", &name, "--group", &group, "--address", &address])
+        })
+    }
+
+    /// Adds the user as whom `kvctl` and the clients log in from now on.
+    pub fn add_user(&mut self) -> Result {
+        let file = self.dir.join("password").display().to_string();
+        let add = ["user", "add", USER, "--grant=admin", "--generate", &file];
+        self.order(Build::Old, &add)?;
+        let password = fs::read_to_string(&file).map_err(|error| format!("{file}: {error}"))?;
+        self.password = Some(password.trim().to_owned());
+        Ok(())
+    }
+
+    fn authority(&self) -> Option<PathBuf> {
+        (self.access == Access::Secure).then(|| self.dir.join("ca.crt"))
+    }
+
+    /// A client with the credentials that the cluster demands.
+    pub fn client(&self) -> Result<ClientBuilder> {
+        let client = Client::builder(self.addresses(0));
+        let Some((authority, password)) = self.authority().zip(self.password.as_ref()) else {
+            return Ok(client);
+        };
+        let own = None;
+        let tls = Tls::load(Files { authority, own }, Mode::Require)?;
+        Ok(client.tls(tls).login(USER, password))
+    }
+
     fn command(&self, build: Build, server: Server) -> Command {
+        let mut command = self.command_without_insecure(build, server);
+        if (self.access, build) == (Access::Open, Build::New) {
+            command.arg("--insecure");
+        }
+        command
+    }
+
+    fn command_without_insecure(&self, build: Build, server: Server) -> Command {
         let mut command = self.program(build, if server.group == 0 { "ctrler" } else { "kv" });
         if server.group > 0 {
             command.arg(format!("--group={}", server.group));
@@ -99,14 +176,17 @@ impl Cluster {
         } else {
             command.arg(format!("--shards={SHARDS}"));
         }
+        if let Some(authority) = self.authority() {
+            let own = |ending| self.dir.join(format!("{server}.{ending}"));
+            command.arg("--tls-ca").arg(authority);
+            command.arg("--tls-cert").arg(own("crt"));
+            command.arg("--tls-key").arg(own("key"));
+        }
         let addresses = self.addresses(server.group);
         command
             .arg(format!("--id={}", server.id))
             .arg(format!("--peers={}", peers(&addresses)))
-            .arg(format!(
-                "--listen={}",
-                addresses[usize::from(server.id) - 1]
-            ))
+            .arg(format!("--listen={}", self.address(server)))
             .arg("--data")
             .arg(self.dir.join(server.to_string()));
         command
@@ -126,6 +206,28 @@ impl Cluster {
         let child = Process::logging(&mut self.command(build, server), &self.log(server))?;
         self.running.insert(server, child);
         Ok(())
+    }
+
+    /// Starts the new build without `--insecure` on the directory of a stopped server. It must exit
+    /// with 2, name that flag, and change nothing.
+    pub fn start_is_refused(&self, server: Server) -> Result {
+        let data = self.dir.join(server.to_string());
+        let (before, log) = (contents(&data)?, data.with_extension("refused.log"));
+        let mut command = self.command_without_insecure(Build::New, server);
+        let status = Process::logging(&mut command, &log)?.ended_within(PATIENCE);
+        let said = fs::read_to_string(log).unwrap_or_default();
+        if status.and_then(|status| status.code()) != Some(2) || !said.contains("--insecure") {
+            let found = status.map_or("that it runs".to_owned(), |status| status.to_string());
+            return Err(format!(
+                "{server}: expected exit code 2 and a hint at --insecure, found {found}\n{said}"
+            ));
+        }
+        let after = contents(&data)?;
+        let mut paths = before.keys().chain(after.keys());
+        match paths.rfind(|path| before.get(*path) != after.get(*path)) {
+            Some(path) => Err(format!("a refused start has changed {}", path.display())),
+            None => Ok(()),
+        }
     }
 
     /// Waits until the server knows a leader and the newest configuration.
@@ -181,6 +283,10 @@ impl Cluster {
 
     pub fn kvctl(&self, build: Build, args: &[&str]) -> Result<Output> {
         let mut command = self.program(build, "kvctl");
+        command.envs(self.authority().map(|file| ("KV_TLS_CA", file)));
+        if let Some(password) = &self.password {
+            command.env("KV_USER", USER).env("KV_PASSWORD", password);
+        }
         output(
             command
                 .env("KV_CTRLERS", self.addresses(0).join(","))
@@ -243,6 +349,25 @@ impl Cluster {
             Ok(true)
         })
     }
+}
+
+/// The permissions, the time of the last change, and the bytes of a file. A directory has no bytes.
+type Content = (fs::Permissions, SystemTime, Vec<u8>);
+
+/// A directory and everything below it.
+fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, Content>> {
+    let read = |entry: walkdir::Result<walkdir::DirEntry>| {
+        let path = entry?.into_path();
+        let found = fs::metadata(&path)?;
+        let bytes = if found.is_dir() {
+            Vec::new()
+        } else {
+            fs::read(&path)?
+        };
+        Ok((path, (found.permissions(), found.modified()?, bytes)))
+    };
+    let all: std::io::Result<_> = WalkDir::new(dir).into_iter().map(read).collect();
+    all.map_err(|error| format!("{}: {error}", dir.display()))
 }
 
 fn output(command: &mut Command) -> Result<Output> {

@@ -3,7 +3,7 @@
 use crate::Result;
 use crate::cluster::{PATIENCE, SHARDS};
 use bytes::Bytes;
-use kv_client::{Client, Op, WriteError, slot};
+use kv_client::{Client, ClientBuilder, Op, WriteError, slot};
 use sim_tests::history::{Answer, Call, History, Operation};
 use sim_tests::linear::{self, Violation};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,11 +43,11 @@ pub struct Load {
 
 impl Load {
     /// Writes the keys at rest, and starts the clients.
-    pub fn start(ctrlers: Vec<String>) -> Result<Load> {
+    pub fn start(client: ClientBuilder) -> Result<Load> {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
-        let client = Client::builder(ctrlers).timeout(PATIENCE).build();
+        let client = client.timeout(PATIENCE).build();
         let client = client.map_err(|error| error.to_string())?;
         for shard in 0..SHARDS {
             let puts = at_rest(shard).map(|(key, value)| Op::Put { key, value });

@@ -9,6 +9,8 @@ mod load;
 mod upgrade;
 
 use clap::Parser;
+use cluster::{Access, Cluster};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -23,7 +25,13 @@ struct Arguments {
     old: PathBuf,
     /// Directory with those of a later build
     new: PathBuf,
-    /// The servers listen on 127.0.0.1, at the 23 ports above this one
+    /// Address on which the servers listen; beyond loopback, use a network namespace
+    #[arg(long, default_value_t = Ipv4Addr::LOCALHOST)]
+    host: Ipv4Addr,
+    /// Whom the servers let in
+    #[arg(long, value_enum, default_value_t = Access::Local, requires = "host")]
+    access: Access,
+    /// The servers listen at the 23 ports above this one
     #[arg(long, default_value_t = 11_400, value_parser = clap::value_parser!(u16).range(1024..65_000))]
     port: u16,
     /// Where a directory for the servers' data and logs is made; it stays after a failure
@@ -37,7 +45,7 @@ type Result<T = ()> = std::result::Result<T, String>;
 fn main() -> ExitCode {
     let args = Arguments::parse();
     let dir = args.data.join(format!("rolling-{}", std::process::id()));
-    let outcome = cluster::Cluster::new(args.old, args.new, dir.clone(), args.port).and_then(|c| {
+    let outcome = Cluster::new(args, dir.clone()).and_then(|c| {
         upgrade::run(c).map_err(|why| format!("{why}\ndata and logs: {}", dir.display()))
     });
     match outcome {

@@ -2,7 +2,7 @@
 
 use crate::Result;
 use crate::cluster::Build::{New, Old};
-use crate::cluster::{Build, Cluster, SHARDS, Server};
+use crate::cluster::{Access, Build, Cluster, SHARDS, Server};
 use crate::load::Load;
 use std::time::{Duration, Instant};
 use world::rng::Rng;
@@ -24,6 +24,9 @@ struct Run {
 /// Starts the old build, upgrades it, and judges.
 pub fn run(mut cluster: Cluster) -> Result {
     let one_way = cluster.old_build_is_of_level_1()?;
+    if cluster.access == Access::Secure {
+        cluster.issue_certificates()?;
+    }
     for server in Server::all() {
         cluster.start(Old, server)?;
     }
@@ -31,14 +34,20 @@ pub fn run(mut cluster: Cluster) -> Result {
         let members = format!("{group}={}", cluster.addresses(group).join(","));
         cluster.order(Old, &["join", "--if-absent", &members])?;
     }
+    if cluster.access == Access::Secure {
+        cluster.add_user()?;
+    }
     cluster.settle(Old)?;
     let mut run = Run {
-        load: Load::start(cluster.addresses(0))?,
+        load: Load::start(cluster.client()?)?,
         cluster,
         rng: Rng::new(world::random::random_u64()),
         tool: Old,
     };
     run.phase("the old build", Run::move_shards)?;
+    if run.cluster.access == Access::Open {
+        run.phase("refused starts", Run::forget_insecure)?;
+    }
     if one_way {
         run.phase("flushes", Run::flush_some)?;
         run.phase("the conversion", Run::convert)?;
@@ -110,6 +119,20 @@ impl Run {
             if build == New && done < order.len() {
                 self.finish_is_refused(order[done])?;
             }
+        }
+        Ok(())
+    }
+
+    /// Tries a controller and a member of each group as the first new server, without `--insecure`.
+    /// After each refusal the old build takes over again.
+    fn forget_insecure(&mut self) -> Result {
+        for server in Server::all().into_iter().filter(|server| server.id == 1) {
+            self.move_shards()?;
+            self.cluster.stop(server)?;
+            self.cluster.start_is_refused(server)?;
+            self.cluster.start(Old, server)?;
+            self.cluster.ready(Old, server)?;
+            self.complete_step()?;
         }
         Ok(())
     }
