@@ -1,12 +1,14 @@
 //! The log of commands: repeated commands, replicas that agree, and bytes that must not change.
 
 use crate::common::{StateMachine, addresses, join, leave, settled};
+use ctrler::access::secret::{self, ClusterSecret};
 use ctrler::machine::{ClusterInfo, Command, CommandV1, Controller, LEVEL};
 use ctrler_client::api::{Change, Request, Response};
 use ctrler_client::config::MembershipIndex;
 use raft::machine::Machine;
 use raft::session::{Refusal, Seq};
 use raft::store::{Rows, StoreError};
+use world::net::trust::Secret;
 
 #[test]
 fn a_repeated_change_is_applied_once() {
@@ -373,4 +375,27 @@ fn golden_rows() {
         "r0000000000000005 000103613a3103000000",
     ];
     assert_eq!(rows, golden);
+}
+
+/// The cluster's secret in the log, in its row, and in the answer that other servers fetch.
+#[test]
+fn golden_secret() {
+    const TEXT: &[u8] = b"0123456789abcdef0123456789abcdef";
+    assert_eq!(secret::CHANNEL, 11);
+    let mut state = StateMachine::new(10);
+    state.apply(CommandV1::Level(6));
+    for (is_everywhere, flag) in [(false, "00"), (true, "01")] {
+        let golden = format!("20{}{flag}", hex(TEXT));
+        let own = ClusterSecret {
+            secret: Secret::parse(TEXT).unwrap(),
+            is_everywhere,
+        };
+        let answer = world::codec::encode(&Some(&own));
+        assert_eq!(hex(&answer), format!("01{golden}"));
+        let command = Command::encode(CommandV1::Secret(own));
+        assert_eq!(hex(&command), format!("000b{golden}"));
+        assert_eq!(hex(&state.apply_raw(&command)), "0001");
+        let row = state.rows.get(b"k").unwrap().expect("the secret's row");
+        assert_eq!(hex(&row), format!("00{golden}"));
+    }
 }

@@ -85,6 +85,7 @@ impl ClocksRow {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::formats::{keys, row::Row};
 
     const HOUR: i64 = 3_600_000;
     const ABSENT: i64 = i64::MIN;
@@ -144,6 +145,19 @@ mod tests {
         row.update(1, &vague(-4000, 0));
         assert_eq!(row.update(2, &vague(0, 4000)), 0);
         assert_eq!(row.update(3, &vague(9000, 9000)), 5000 - MARGIN_MS as u64);
+    }
+
+    #[test]
+    fn golden_row_of_the_clocks() {
+        let row = ClocksRow {
+            term: 7,
+            offsets: [(1, -2), (3, 300)].into(),
+            resumed_ms: Some(300),
+        };
+        let golden = [0, 7, 2, 1, 3, 3, 0xd8, 4, 1, 0xac, 2];
+        assert_eq!(keys::CLOCKS, [0x0b]);
+        assert_eq!(row.to_row(), golden);
+        assert_eq!(ClocksRow::from_row(&golden).ok(), Some(row));
     }
 
     #[test]

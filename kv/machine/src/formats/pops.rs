@@ -102,3 +102,32 @@ fn a_cancellation_concerns_only_earlier_pops_whatever_their_clocks_show() {
         assert!(pops.takes_back(50, b"a") && !pops.takes_back(10, b"a"));
     }
 }
+
+#[test]
+fn golden_row_of_pops() {
+    use super::row::Row;
+    let mut pops = Pops::new(Source {
+        shard: 1,
+        incarnation: 2,
+        database: 3,
+        key_hash: 300,
+    });
+    pops.pop(4);
+    pops.cancel();
+    pops.pop(5);
+    pops.remove(b"a");
+    pops.set_deadline(Some(Deadline {
+        log_ms: 6,
+        unix_ms: Some(7),
+    }));
+    #[rustfmt::skip]
+    let golden = [
+        0, 1, 2, 3, 0xac, 2, // version, source
+        5, 4, // latest, cancelled
+        1, 0x9f, 0x9c, 0xd9, 0xf4, 0xe1, 0xd6, 0x8c, 0xe3, 0xe6, 0x01, 5, // removed
+        1, 6, 1, 7, // deadline
+    ];
+    assert_eq!(super::keys::pops(0x0102), [0x0c, 1, 2]);
+    assert_eq!(pops.to_row(), golden);
+    assert_eq!(Pops::from_row(&golden).ok(), Some(pops));
+}

@@ -6,6 +6,7 @@ mod fixed_log;
 mod golden;
 mod golden_feeds;
 mod golden_level_5;
+mod golden_level_6;
 mod golden_redis;
 mod harness;
 mod level;

@@ -1,0 +1,155 @@
+//! The bytes of the messages that release 0.6.0 adds. Lines are added here, and never changed.
+
+use super::golden_feeds::has;
+use super::redis::op;
+use kv_machine::clocks::Readings;
+use kv_machine::command::Command;
+use kv_redis::Reply;
+use kv_wire::api::Op;
+use kv_wire::line::{NumberedQueue, Queue, Standing, Ticket, Wants};
+use kv_wire::read_only::copier_secret;
+use kv_wire::round::{Jobs, Parcel};
+use kv_wire::step::Stepped;
+use kv_wire::txn::Call;
+use raft::replica::ClockOffset;
+use raft::session::Seq;
+use std::sync::Arc;
+
+#[test]
+fn golden_clocks() {
+    let heard = ClockOffset {
+        least: -2,
+        most: 300,
+    };
+    let readings = Readings([(1, Some(heard)), (2, None)].into());
+    has(Command::Clocks(readings), "22 02 01 01 03 d804 02 00");
+    has(Call::AwaitTime(300), "10 ac02");
+    let until = Reply::Until {
+        unix_ms: 300,
+        seconds: true,
+    };
+    has(until, "0d d804 01");
+}
+
+#[test]
+fn golden_numbered_lock_queues() {
+    let poll = |wants| {
+        Call::NumberedQueue(NumberedQueue {
+            queue: Queue {
+                keys: vec!["k".into()],
+                ticket: Ticket { time: 2, name: 3 },
+                is_in_order: true,
+                is_patient: false,
+            },
+            number: 4,
+            hold_ms: 250,
+            wants,
+        })
+    };
+    has(poll(Wants::Turn), "0e 01016b02030100 04 fa01 00");
+    has(
+        poll(Wants::TurnOrBlockedKeys),
+        "0e 01016b02030100 04 fa01 01",
+    );
+    has(poll(Wants::AnyKey), "0e 01016b02030100 04 fa01 02");
+    let standing = Standing {
+        is_turn: true,
+        highest: 2,
+        lasting: vec!["k".into()],
+        met: Some(3),
+        is_overtaken: false,
+    };
+    has(
+        Stepped::Waiting(standing.into(), vec!["l".into()]),
+        "14 010201016b010300 01016c",
+    );
+}
+
+#[test]
+fn golden_aged_jobs() {
+    let jobs = Jobs {
+        seq: Seq {
+            session: 4,
+            seq: 3,
+            acked: 2,
+        },
+        all: vec![Parcel {
+            program: "p".into(),
+            follows: true,
+        }],
+        locks: false,
+    };
+    has(
+        Call::AgedJobs(jobs.into(), vec![300]),
+        "0f 0403020101700100 01ac02",
+    );
+}
+
+/// Shards know the transactions of a copier by the upper half of their secrets.
+#[test]
+fn golden_secret_of_a_copier() {
+    assert_eq!(copier_secret(0x0102_0304_0506_0708), 0xc091_e2f0_0102_0304);
+}
+
+fn redis_op(line: &str) -> kv_redis::Op {
+    match op(line) {
+        Op::Redis(op) => op,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The stamp of a command has a decoder of its own, so these bytes are also read back.
+#[track_caller]
+fn has_both_ways(op: kv_redis::Op, bytes: &str) {
+    has(&op, bytes);
+    assert_eq!(postcard::from_bytes(&world::codec::encode(&op)), Ok(op));
+}
+
+/// The last bytes are the protocol, the level with the attempt, the seed, and the stamp of the pop.
+#[test]
+fn golden_pops_and_their_returns() {
+    let stamped = |line| {
+        let mut pop = redis_op(line).words().expect("a pop").clone();
+        pop.stamp_pop(300, Arc::new(()));
+        pop
+    };
+    let returned = |line, reply| stamped(line).return_of(&reply).expect("a return");
+    has_both_ways(
+        stamped("lpop k").into(),
+        "0118 02 046c706f70 016b 00 00 00 ac02",
+    );
+    has_both_ways(
+        returned("lpop k", Reply::bulk("a")),
+        "0118 03 056c70757368 016b 0161 00 34 00 ac02",
+    );
+    has_both_ways(
+        returned("rpop k", Reply::bulk("a")),
+        "0118 03 057270757368 016b 0161 00 34 00 ac02",
+    );
+    has_both_ways(
+        returned("spop k", Reply::bulk("a")),
+        "0118 03 0473616464 016b 0161 00 34 00 ac02",
+    );
+    let scored = Reply::Array(vec![Reply::bulk("a"), Reply::Double("1".into())]);
+    has_both_ways(
+        returned("zpopmin k", scored),
+        "0118 05 047a616464 016b 026e78 0131 0161 00 34 00 ac02",
+    );
+}
+
+#[test]
+fn golden_scans_with_short_cursors() {
+    let scan = |line| redis_op(line).corrected(6);
+    has_both_ways(
+        scan("hscan k 0"),
+        "0018 03 05687363616e 016b 0130 00 30 00 00",
+    );
+    has_both_ways(
+        scan("sscan k 0"),
+        "0018 03 05737363616e 016b 0130 00 30 00 00",
+    );
+    has_both_ways(
+        scan("zscan k 0"),
+        "0018 03 057a7363616e 016b 0130 00 30 00 00",
+    );
+}
