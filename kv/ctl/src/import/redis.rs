@@ -67,7 +67,11 @@ pub(crate) fn databases(node: &mut Node<'_>) -> Result<Option<Vec<(i64, u64)>>, 
         Some((number.parse().ok()?, rest.split(',').next()?.parse().ok()?))
     };
     let info = node.ask_if_allowed("INFO keyspace", [])?;
-    Ok(info.map(|info| text(&info).lines().filter_map(parse).collect()))
+    let info = info.as_ref().map(text);
+    if (info.as_ref()).is_some_and(|info| info.contains("keyspace_unavailable:1")) {
+        return Err(node.refusal("it cannot tell its keys, because one of its groups is down"));
+    }
+    Ok(info.map(|info| info.lines().filter_map(parse).collect()))
 }
 
 /// Visits the keys of a database that Holdfast can hold, some at a time. `leave` gets each other
@@ -193,6 +197,12 @@ impl Source {
 
     /// Reads the keys of one server.
     fn copy(&self, node: &mut Node<'_>, queue: &Sender) -> Result<(), Stop> {
+        let replication = node.ask_if_allowed("INFO replication", [])?;
+        if replication.is_some_and(|info| text(&info).contains("master_link_status:down")) {
+            let why = "the source is a replica without a link to its master, so it may lack keys: \
+                       import from the master";
+            queue.send(Item::Left(Left::Other(why.into())));
+        }
         let wanted = self.wanted(node, queue)?;
         let has_dates = node.major_version() >= 7 && has_our_time(node)?;
         let mut has_warned = false;
