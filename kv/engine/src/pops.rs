@@ -16,8 +16,12 @@ use world::sync::lock;
 /// group may have forgotten the session.
 pub const LONGEST: Duration = Duration::from_secs(3600);
 
-/// Takes the returns of a server. It is called in destructors, so it must not spawn a task.
-pub type Returner = Arc<dyn Fn(kv_redis::Op) + Send + Sync>;
+/// Makes a [`Return`] for each pop that is abandoned.
+pub type Returner = Arc<dyn Fn() -> Return + Send + Sync>;
+
+/// Takes the return of one pop, and keeps its server from stopping before that. It is called in
+/// destructors, so it must not spawn a task.
+pub type Return = Box<dyn FnOnce(kv_redis::Op) + Send>;
 
 enum State {
     /// The connection lives, and the pop is not known to have taken anything.
@@ -25,7 +29,7 @@ enum State {
     /// The pop has this reply, which the connection may still send.
     Popped(Reply),
     /// The connection will send no element of the pop.
-    Abandoned,
+    Abandoned(Return),
     /// The pop's elements were sent or returned.
     Over,
 }
@@ -46,14 +50,19 @@ impl Delivery {
         let mut state = lock(&self.state);
         let (next, unsent) = match (std::mem::replace(&mut *state, State::Over), reply) {
             (State::Awaited, Some(reply)) => (State::Popped(reply.clone()), None),
-            (State::Awaited, None) => (State::Abandoned, None),
-            (State::Popped(reply), None) => (State::Over, pop.return_of(&reply)),
-            (State::Abandoned, Some(reply)) => (State::Over, pop.return_of(reply)),
+            (State::Awaited, None) => (State::Abandoned((self.returner)()), None),
+            (State::Popped(reply), None) => (
+                State::Over,
+                pop.return_of(&reply).zip(Some((self.returner)())),
+            ),
+            (State::Abandoned(to), Some(reply)) => {
+                (State::Over, pop.return_of(reply).zip(Some(to)))
+            }
             (same, _) => (same, None),
         };
         *state = next;
         drop(state);
-        unsent.into_iter().for_each(|op| (self.returner)(op));
+        unsent.into_iter().for_each(|(op, to)| to(op));
     }
 }
 
@@ -78,6 +87,10 @@ impl Pop {
     /// Takes in what its connection is about to send. `None`: that has no element.
     pub fn replied(self, reply: &Reply) -> Option<Pop> {
         note_reply(&self.0, reply);
+        if matches!(reply, Reply::Null | Reply::NullArray) {
+            self.sent();
+            return None;
+        }
         may_have_elements(reply).then_some(self)
     }
 

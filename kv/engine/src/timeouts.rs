@@ -90,11 +90,6 @@ impl Timeouts {
         lock(&self.state).is_extended = true;
     }
 
-    /// Whether a command has run out of time, so that those behind it are to fail fast.
-    pub fn is_overdue(&self) -> bool {
-        lock(&self.state).overdue.is_some()
-    }
-
     /// A reply is ready: the client does not wait without hearing anything.
     pub fn replied(&self, at: Instant) {
         lock(&self.state).replied = Some(at);

@@ -72,10 +72,10 @@ async fn one_on_two_keys_that_times_out_in_an_outage_gets_nil_after_it() {
     cluster.nodes.finish().await;
 }
 
-/// A worker of Celery stops at an error. Behind a command that has timed out, silence would make
-/// a client send the whole pipeline again.
+/// A worker of Celery stops at an error. In a pipeline, silence would make a client send the
+/// earlier commands again.
 #[simulated::test]
-async fn one_that_arrives_in_an_outage_waits_unless_its_pipeline_has_timed_out() {
+async fn one_that_arrives_in_an_outage_waits_unless_it_is_in_a_pipeline() {
     let cluster = groups(2).await;
     let (shard, members) = (a_shard(&cluster).await, cluster.group(1));
     let [empty, full] = [0, 1].map(|n| String::from_utf8(cluster.key_of(shard, n)).expect("text"));
@@ -83,17 +83,17 @@ async fn one_that_arrives_in_an_outage_waits_unless_its_pipeline_has_timed_out()
     members.iter().for_each(|key| cluster.nodes.pause(*key));
     let served = worker(&cluster, &format!("brpop {empty} {full} 1"), 60_000).await;
     let unserved = worker(&cluster, &format!("brpop {empty} 1"), 60_000).await;
-    let pipeline = commands(&format!("llen {full};brpop {full} 1"));
+    let pipeline = commands(&format!("ping;brpop {full} 1"));
     cluster
         .nodes
         .run(async move {
             let address = redis_address(RedisPort::Proxy, 2, 1);
             let mut redis = Connection::open(&address).await.expect("it listens");
-            for reply in redis.exchange(&pipeline, Duration::from_secs(5)).await {
-                let is_refused =
-                    matches!(&reply, Ok(Reply::Error(text)) if text.starts_with("UNAVAILABLE"));
-                assert!(is_refused, "{reply:?}");
-            }
+            let reply = redis
+                .exchange(&pipeline, Duration::from_secs(5))
+                .await
+                .pop();
+            assert!(format!("{reply:?}").contains("UNAVAILABLE"), "{reply:?}");
         })
         .await;
     sleep(Duration::from_secs(10)).await;

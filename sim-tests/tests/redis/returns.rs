@@ -214,18 +214,11 @@ async fn a_transaction_outlasts_an_outage_and_its_client_is_kept_waiting() {
 /// A worker of RQ quits at an error, and leaves the job that it has taken. Any client that may
 /// give up after 5 s still gets its error before that.
 #[simulated::test]
-async fn only_a_client_that_has_shown_a_long_timeout_waits_through_an_outage() {
+async fn only_a_worker_of_rq_waits_through_an_outage() {
     with(1, |cluster| async move {
-        let clients = [
-            ("redis-py", 405, true),
-            ("redis-py", 30, false),
-            ("redis-py", 0, false),
-            ("go-redis", 405, false),
-        ];
-        for (count, (library, seconds, waits)) in (1..).zip(clients) {
+        for (count, (queue, waits)) in (1..).zip([("rq:queue:default", true), ("jobs", false)]) {
             let node = cluster.leader(1).await;
-            let name = format!("client setinfo lib-name {library}");
-            let lines = format!("{name};rpush q a;blmove q taken left right {seconds}");
+            let lines = format!("rpush {queue} a;blmove {queue} taken left right 405");
             let mut writer = open(RedisPort::Proxy, 1, node).await;
             let mut reader = open(RedisPort::Proxy, 1, node).await;
             pipe(&mut writer, &lines).await;
@@ -240,15 +233,67 @@ async fn only_a_client_that_has_shown_a_long_timeout_waits_through_an_outage() {
                 };
                 let (mut written, mut read) = tokio::join!(written, read);
                 let replies = [written.remove(0), read.remove(0)];
-                let replies = replies.map(|reply| reply.expect("a reply in time"));
-                let is_error = |reply| matches!(reply, &Reply::Error(_));
+                let shown = format!("{replies:?}");
                 match waits {
-                    true => assert_eq!(replies, [count, 0].map(Reply::Integer)),
-                    false => assert!(replies.iter().all(is_error), "{lines}: {replies:?}"),
+                    true => assert_eq!(
+                        replies.map(Result::ok),
+                        [count, 0].map(|n| Some(Reply::Integer(n)))
+                    ),
+                    false => assert!(
+                        shown.contains("UNKNOWN") && shown.contains("UNAVAILABLE"),
+                        "{shown}"
+                    ),
                 }
             };
             outage(&cluster, work).await;
         }
+    })
+    .await;
+}
+
+/// Some clients have a timeout of 250 ms.
+#[simulated::test]
+async fn the_pop_of_a_client_that_leaves_within_a_second_goes_back() {
+    with(1, |cluster| async move {
+        pipe(&mut proxy(1).await, FILL).await;
+        for pop in ["rpop l", "brpop l 0"] {
+            let mut redis = open(RedisPort::Proxy, 1, cluster.leader(1).await).await;
+            pipe(&mut redis, "lpush l x;lpop l").await;
+            let leader = cluster.key(1, cluster.leader(1).await);
+            let others = Vec::from_iter(cluster.group(1).into_iter().filter(|key| *key != leader));
+            others.iter().for_each(|key| cluster.nodes.pause(*key));
+            redis.send(&commands(pop)).await.expect("it is open");
+            sleep(SECOND / 4).await;
+            drop(redis);
+            sleep(SECOND / 4).await;
+            others.iter().for_each(|key| cluster.nodes.resume(*key));
+            sleep(5 * SECOND).await;
+            let length = ask(&mut proxy(1).await, "llen l").await;
+            assert_eq!(length, Reply::Integer(3), "{pop}");
+        }
+    })
+    .await;
+}
+
+#[simulated::test]
+async fn a_server_that_stops_waits_for_the_outcome_of_a_pop_and_puts_it_back() {
+    with(2, |cluster| async move {
+        let mut keys = two_keys(&cluster).await;
+        if cluster.config().await.shards[0] != Some(1) {
+            keys.reverse();
+        }
+        let (queue, mut redis) = (&keys[0], open(RedisPort::Proxy, 2, 1).await);
+        pipe(&mut redis, &format!("rpush {queue} a b c;lpop {queue}")).await;
+        let pop_and_stop = async {
+            let pop = commands(&format!("lpop {queue}"));
+            let reply = redis.exchange(&pop, 5 * SECOND).await.remove(0);
+            assert!(format!("{reply:?}").contains("UNKNOWN"), "{reply:?}");
+            cluster.nodes.stop(cluster.key(2, 1)).await;
+        };
+        outage(&cluster, pop_and_stop).await;
+        let length = ask(&mut proxy(1).await, &format!("llen {queue}")).await;
+        assert_eq!(length, Reply::Integer(2));
+        assert!(hits("pop: its elements go back") > 0);
     })
     .await;
 }

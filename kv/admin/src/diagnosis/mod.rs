@@ -136,7 +136,7 @@ pub fn diagnose(survey: &Survey, expected: Expectations) -> Vec<Finding> {
 impl Finding {
     /// That of a cluster which [follows](crate::follow::is_paused) a Redis. No survey shows that.
     pub fn following() -> Finding {
-        let problem = "the cluster follows a Redis, so copied keys do not expire, and a new copy deletes what others write.";
+        let problem = "the cluster follows a Redis, so copied keys do not expire, and other writers get READONLY.";
         let remedy =
             "Cut over before applications use it, or give that up with `kvctl follow cancel`:";
         Finding::new(

@@ -110,6 +110,8 @@ struct Served<'a> {
     outbox: Outbox,
     watch: Watch,
     intake: Intake,
+    /// The requests that were parsed since bytes last came while all was answered.
+    arrived: u32,
     /// Bytes for the replies to the burst that is under way.
     burst_replies: usize,
     /// So many of the next replies are [in the outbox already](keep_alive).
@@ -167,6 +169,7 @@ impl<'a> Served<'a> {
             outbox: Outbox::default(),
             watch: Watch::new(stalls),
             intake: Intake::Open,
+            arrived: 0,
             burst_replies: 0,
             anticipated: 0,
             pending: Pending::default(),

@@ -2,7 +2,7 @@
 
 use super::stop::Running;
 use bytes::Bytes;
-use kv_engine::pops::{LONGEST, Pop, Returner};
+use kv_engine::pops::{LONGEST, Pop, Return, Returner};
 use kv_engine::timeouts::CommandTime;
 use kv_engine::{Caller, Engine, Failure, Port, Write};
 use kv_redis::{Op, Words};
@@ -36,9 +36,12 @@ impl Returns {
     pub(super) fn new(running: &Running) -> (Returns, Queue) {
         let ((sender, queue), abandoned) = (unbounded_channel(), Arc::<Counter>::default());
         let (running, counter) = (running.downgrade(), abandoned.clone());
-        let returner = Arc::new(move |op| {
-            counter.add(1);
-            let _ = sender.send((op, running()));
+        let returner = Arc::new(move || -> Return {
+            let (running, counter, sender) = (running(), counter.clone(), sender.clone());
+            Box::new(move |op| {
+                counter.add(1);
+                let _ = sender.send((op, running));
+            })
         });
         let returns = Returns {
             returner,

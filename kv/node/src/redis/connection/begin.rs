@@ -113,6 +113,7 @@ impl Served<'_> {
         let mut size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
         let held = self.session.held();
         self.session.keep_waiting(self.last_sign_of_life());
+        self.session.is_pipelined = self.arrived > 1;
         let begun = self.session.begin(request, announced, tried);
         // A transaction takes its memory along. Outside of the account while there is room: it may
         // wait for others whose replies wait for this connection's memory.

@@ -38,7 +38,10 @@ impl Served<'_> {
             return None;
         }
         let error = match self.inbox.next(self.port.store.capacity()).transpose()? {
-            Ok(words) => return Some(Request::new(Ok(words))),
+            Ok(words) => {
+                self.arrived = self.arrived.saturating_add(1);
+                return Some(Request::new(Ok(words)));
+            }
             Err(error) => error,
         };
         if matches!(error, ManyArguments(..) | LongArgument(..) | LongInline) {
@@ -136,9 +139,13 @@ impl Served<'_> {
         }
         match filled {
             Some(Filled::Bytes(bytes)) => {
-                (self.watch.active, self.has_emptied) = (now(), self.inbox.has_emptied());
+                self.has_emptied = self.inbox.has_emptied();
                 if bytes > 0 {
+                    self.watch.active = now();
                     self.watch.departure = Departure::new(self.watch.active);
+                }
+                if self.inbox.half().is_none() && self.is_idle() && !self.session.is_gathering() {
+                    self.arrived = 0;
                 }
                 let stats = &self.port.instruments.stats;
                 stats.tick(self.watch.active);

@@ -45,6 +45,10 @@ const GRACE: Duration = Duration::from_secs(2);
 /// Silence after which a connection that does not read asks whether it was reset.
 const UNREAD: Duration = Duration::from_millis(50);
 
+/// A client that has heard nothing for this time may have given a pop up. It is less than the
+/// shortest default timeout of a common client, which is 250 ms.
+const SLOW_POP: Duration = Duration::from_millis(200);
+
 /// Silence after which a client is taken to have sent all of its pipeline.
 const QUIET: Duration = Duration::from_millis(250);
 /// Bytes of the last replies that are held back until then.
@@ -154,10 +158,13 @@ impl Served<'_> {
     }
 
     /// Whether the client has ended its stream after a wait, or during a stall of the server. It
-    /// then takes no reply.
+    /// then gets no reply to a pop. One that has only closed its own direction loses nothing by
+    /// that, so a short wait is enough.
     pub(super) fn has_given_up(&mut self) -> bool {
         let has_waited = self.watch.departure.has_waited()
             || self.watch.is_stale
+            || self.watch.active.elapsed() >= SLOW_POP
+            || self.port.shared.stalls.is_recent()
             || (self.inbox.silent()).is_some_and(|since| since.elapsed() >= departure::WAITS);
         has_waited && (self.inbox.is_closed() || self.socket.unread().1)
     }

@@ -15,7 +15,7 @@ use kv_engine::pops::{self, Pop};
 use kv_engine::timeouts::Timeouts;
 use kv_engine::{Failure, Room};
 use kv_redis::blocking::Blocking;
-use kv_redis::{Kind, Op, Read, Reply, Words, Write, table};
+use kv_redis::{Kind, Op, Read, Reply, Words, Write, database, table};
 use kv_wire::api::MAX_FOUND_BYTES;
 use raft::measure::Measures;
 use std::pin::pin;
@@ -30,9 +30,9 @@ const LONGEST_READ: Duration = Duration::from_secs(60);
 /// For this long a pop goes on after its client has hung up, which may have closed only its own
 /// direction.
 const GRACE: Duration = Duration::from_secs(1);
-/// A blocking time that redis-py cannot wait for at its defaults, which give up after eleven tries
-/// of 5 s.
-const BEYOND_REDIS_PY: Duration = Duration::from_secs(120);
+/// The prefix of the queues of RQ. Its workers give their connections a timeout of minutes, and
+/// quit at the error of any command.
+const RQ_QUEUE: &[u8] = b"rq:queue:";
 /// In the place of no timeout.
 const FOREVER: Duration = Duration::from_secs(1 << 30);
 
@@ -47,6 +47,7 @@ struct Blocked {
     relay: Store,
     /// Those of its connection.
     timeouts: Arc<Timeouts>,
+    is_pipelined: bool,
     read_only: bool,
     /// Time between its tries, which makes no command slow.
     waited: Duration,
@@ -104,7 +105,8 @@ impl Drop for Counted<'_> {
 
 impl Session {
     pub(super) fn block(&self, command: Blocking) -> Begun {
-        if self.shows_long_timeout(&command) {
+        let is_rq = |key: &Bytes| database::name(key).starts_with(RQ_QUEUE);
+        if self.port.kind == PortKind::Proxy && command.keys.iter().all(is_rq) {
             self.timeouts.extend();
         }
         let mut blocked = Blocked {
@@ -116,6 +118,7 @@ impl Session {
             store: self.store(),
             relay: self.relay(),
             timeouts: self.timeouts.clone(),
+            is_pipelined: self.is_pipelined,
             read_only: self.read_only,
             waited: Duration::ZERO,
             was_empty: false,
@@ -131,15 +134,6 @@ impl Session {
             }
         };
         Begun::Later(Phase::Alone, Box::pin(command))
-    }
-
-    /// Whether a command shows that its client waits minutes for any reply, as a worker of RQ does.
-    /// redis-py has one timeout for all commands of a connection. Other libraries lengthen theirs
-    /// only for the command that blocks, and would send a slow write again.
-    fn shows_long_timeout(&self, command: &Blocking) -> bool {
-        self.port.kind == PortKind::Proxy
-            && command.timeout.is_some_and(|time| time >= BEYOND_REDIS_PY)
-            && lock(&self.client.shown).library.starts_with(b"redis-py")
     }
 
     pub(in crate::redis) fn is_blocked(&self) -> bool {
@@ -228,10 +222,10 @@ impl Blocked {
         }
     }
 
-    /// Repeats [`Blocked::try_at_once`] through an outage, because workers stop at an error. Behind
-    /// a command that has timed out it fails fast, like the rest of that pipeline.
+    /// Repeats [`Blocked::try_at_once`] through an outage, because workers stop at an error. One in
+    /// a pipeline fails in time, or its client would send the earlier ones again.
     async fn first_try(&mut self) -> Result<Option<Reply>, Reply> {
-        let may_wait = !self.timeouts.is_overdue();
+        let may_wait = !self.is_pipelined;
         loop {
             match self.try_at_once().await {
                 Err(Failed::Outage(_)) if may_wait && self.client.interrupt.may_wait() => {

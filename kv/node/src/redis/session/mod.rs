@@ -101,6 +101,8 @@ pub(super) struct Session {
     footprint: Option<Arc<super::tracking::Footprint>>,
     /// The moment from which the time of the `EXEC` that is being begun counts.
     kept_waiting: Option<Instant>,
+    /// The request that is being begun has arrived together with others.
+    pub(super) is_pipelined: bool,
     /// While it has `CLIENT TRACKING` on.
     tracked: Option<Box<echoes::Tracked>>,
     /// Number of the commands that were not answered at once, and of those that have their reply.
@@ -126,6 +128,7 @@ impl Session {
             doubts,
             tried: None,
             kept_waiting: None,
+            is_pipelined: false,
             calls: Calls::new(port.instruments.clone(), client.clone()),
             feed: None,
             subscriber: None,
