@@ -3,7 +3,7 @@
 //! There is one *world* as long as every outcome is known. A write in doubt makes two of each, and
 //! every later reply leaves those that would have given it.
 
-use super::unit::{Command, Unit};
+use super::unit::{Command, Unit, Wrapping};
 use bytes::Bytes;
 use kv_redis::channels::Classes;
 use kv_redis::memory::Memory;
@@ -37,6 +37,51 @@ struct Doubt {
     connection: u64,
     /// The write takes no effect after a later write of the present connection.
     is_ordered: bool,
+}
+
+/// The strings and scores of a reply, in their order.
+fn texts(reply: &Reply) -> Vec<Bytes> {
+    match reply {
+        Reply::Array(all) => all.iter().flat_map(texts).collect(),
+        Reply::Bulk(text) => vec![text.clone()],
+        Reply::Double(score) => vec![score.clone().into()],
+        _ => Vec::new(),
+    }
+}
+
+/// The write with which a server may put back what a pop of a list or a sorted set has taken for
+/// nobody. It belongs to no connection, so it may come at any time.
+fn return_of(pop: &Unit, replies: &[Reply]) -> Option<Doubt> {
+    let (Wrapping::Plain, [command], [reply]) = (&pop.wrapping, &pop.commands[..], replies) else {
+        return None;
+    };
+    let (words, mut taken) = (&command.words, texts(reply));
+    let is_left = words.iter().any(|word| word.eq_ignore_ascii_case(b"left"));
+    let (push, names_key): (&[&'static str], _) = match &words[0][..] {
+        b"lpop" => (&["lpush"], false),
+        b"rpop" => (&["rpush"], false),
+        b"lmpop" if is_left => (&["lpush"], true),
+        b"lmpop" => (&["rpush"], true),
+        b"zpopmin" | b"zpopmax" => (&["zadd", "nx"], false),
+        b"zmpop" => (&["zadd", "nx"], true),
+        _ => return None,
+    };
+    taken.first()?;
+    let key = if names_key {
+        taken.remove(0)
+    } else {
+        words[1].clone()
+    };
+    // The last element goes back first, and a score stands before its member.
+    let head = push.iter().map(|word| Bytes::from(*word));
+    let mut unit = pop.clone();
+    unit.commands[0].words = head.chain(taken.into_iter().rev()).collect();
+    unit.commands[0].words.insert(1, key);
+    Some(Doubt {
+        unit,
+        connection: u64::MAX,
+        is_ordered: false,
+    })
 }
 
 #[derive(Clone, Default)]
@@ -231,7 +276,8 @@ impl Worlds {
                 // The writes of a connection do not overtake each other.
                 let is_own = |it: &mut Doubt| it.connection == doubt.connection;
                 other.doubts.extract_if(..=place, is_own).for_each(drop);
-                other.carry_out(&doubt.unit, self.notified);
+                let (replies, _) = other.carry_out(&doubt.unit, self.notified);
+                other.doubts.extend(return_of(&doubt.unit, &replies));
                 open.push(other);
             }
             self.all.push(world);
@@ -260,7 +306,6 @@ impl Worlds {
 
 #[cfg(test)]
 mod tests {
-    use super::super::unit::Wrapping;
     use super::*;
 
     fn unit(line: &str) -> Unit {
@@ -292,6 +337,18 @@ mod tests {
             ("incr a=?;incr a=3", false),
             ("incr a=?;incr b=1;exists a=0;exists a=1", false),
             ("incr a=?;incr b=?;exists b=1;exists a=0;exists a=1", false),
+        ] {
+            assert_eq!(tell(story).is_ok(), is_right, "{story}");
+        }
+    }
+
+    #[test]
+    fn a_pop_in_doubt_may_be_put_back_once() {
+        for (story, is_right) in [
+            ("rpush l a b=2;lpop l=?;llen l=1;llen l=2", true),
+            ("rpush l a b=2;lpop l=?;llen l=1;llen l=3", false),
+            ("zadd z 1 a=1;zpopmin z=?;zcard z=0;zcount z 1 1=1", true),
+            ("rpush l a b=2;lpop l=?;llen l=1;llen l=2;llen l=1", false),
         ] {
             assert_eq!(tell(story).is_ok(), is_right, "{story}");
         }
