@@ -5,6 +5,7 @@
 
 mod activity;
 mod history;
+mod overload;
 mod reporter;
 mod round_trips;
 mod sight;
@@ -12,6 +13,7 @@ mod sight;
 pub use activity::{Activity, Latencies};
 pub use ctrler_client::report::{Arriving, OldLock, Rate, Sizes};
 pub use history::{PERIOD, WINDOW};
+pub use overload::Overload;
 pub use raft_api::{Ailment, Health};
 pub use reporter::Reporter;
 pub use sight::{Sight, Store};
@@ -54,6 +56,8 @@ pub enum Request {
     Archive,
     /// Asks a member what it has of the [`Indexes`].
     Indexes,
+    /// Asks for its [`Overload`].
+    Overload,
 }
 
 /// The answer to a [`Request`].
@@ -82,6 +86,8 @@ pub enum Response {
     Archive(Option<Archive>),
     /// To Indexes: with the names of those whose keys the caller may read.
     Indexes(Indexes),
+    /// To Overload.
+    Overload(Overload),
 }
 
 /// What a group has of the indexes for searches. Several names may have one id.
@@ -183,6 +189,9 @@ pub struct Report {
     /// What it knows of the continuous backup. Likewise.
     #[serde(skip)]
     pub archive: Option<Archive>,
+    /// The work that it refuses, and the memory that it has charged. Likewise.
+    #[serde(skip)]
+    pub overload: Option<Overload>,
 }
 
 /// A server's use of TLS. Times are milliseconds since 1970.
@@ -241,16 +250,21 @@ impl Response {
 }
 
 impl Report {
-    /// Asks a server for a report, with its quota, its sight and the archive.
+    /// Asks a server for a report, with its quota, its sight, the archive and its overload.
     pub async fn ask(link: &Link, request: &Request, deadline: Duration) -> Option<Report> {
         let call = async |request: &Request| link.call(CHANNEL, request.to_bytes(), deadline).await;
         let sight = Sight::ask(link, deadline);
-        let (report, quota, sight, archive) = tokio::join!(
+        let (report, quota, sight, archive, overload) = tokio::join!(
             call(request),
             call(&Request::Quota),
             sight,
-            call(&Request::Archive)
+            call(&Request::Archive),
+            call(&Request::Overload)
         );
+        let overload = match overload.ok().and_then(|reply| Response::from_bytes(&reply)) {
+            Some(Response::Overload(overload)) => Some(overload),
+            _ => None,
+        };
         let archive = match archive.ok().and_then(|reply| Response::from_bytes(&reply)) {
             Some(Response::Archive(archive)) => archive,
             _ => None,
@@ -264,6 +278,7 @@ impl Report {
             quota,
             sight: sight.map(Box::new),
             archive,
+            overload,
             ..report
         })
     }

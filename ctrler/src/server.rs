@@ -156,7 +156,7 @@ async fn start(
         .copied()
         .into_iter()
         .chain([server.local_addr()]);
-    let reporter = Arc::new(Reporter::new(replica.clone(), listening));
+    let reporter = Arc::new(Reporter::new(replica.clone(), &server.usage(), listening));
     let mut sampling = Box::pin(reporter.sample());
     let inner = CtrlerService {
         reporter: reporter.clone(),

@@ -1,7 +1,7 @@
 //! The bytes of reports, and their histograms.
 
 use ctrler::report::{
-    Activity, Arriving, Backups, Latencies, OldLock, Report, Request, Response, Tls,
+    Activity, Arriving, Backups, Latencies, OldLock, Overload, Report, Request, Response, Tls,
 };
 use world::codec::encode;
 
@@ -66,6 +66,27 @@ fn golden_bytes() {
         assert_eq!(response.to_bytes(), bytes);
         assert_eq!(Response::from_bytes(&bytes), Some(response));
     }
+}
+
+#[test]
+fn golden_bytes_of_overload() {
+    assert_eq!(Request::Overload.to_bytes(), [0, 10][..]);
+    let overload = Overload {
+        refused: vec![("a".into(), 2)],
+        waiting: 3,
+        charged: vec![("b".into(), 4)],
+        limit: 5,
+        memory_wait_ms: 6,
+    };
+    let bytes = [0, 11, 1, 1, b'a', 2, 3, 1, 1, b'b', 4, 5, 6];
+    let response = Response::Overload(overload.clone());
+    assert_eq!(response.to_bytes(), bytes[..]);
+    assert_eq!(Response::from_bytes(&bytes), Some(response));
+
+    // A report keeps the bytes that released builds read.
+    let mut report = Report::default();
+    report.overload = Some(overload);
+    assert_eq!(encode(&report), encode(&Report::default()));
 }
 
 #[test]

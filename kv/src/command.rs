@@ -113,8 +113,8 @@ pub struct Args {
     /// container's limit, or the machine's memory]
     #[arg(long, env = "KV_MEMORY", value_name = "SIZE", value_parser = startup::parse_total_memory)]
     pub memory: Option<u64>,
-    /// Memory for connections, in MiB or with a unit, from 64 [default: 1/8 of --memory, at most
-    /// 128]
+    /// Memory for the connections of the native port, in MiB or with a unit, from 64 [default: 1/8
+    /// of --memory, at most 128]
     #[arg(long, env = "KV_CONNECTION_MEMORY", value_name = "MIB", value_parser = startup::parse_memory)]
     pub connection_memory: Option<usize>,
     /// Connections of clients that are served at once, on all ports together [default: 10000, or as

@@ -1,6 +1,7 @@
 //! Answers calls on the channel of reports, and takes the samples.
 
 use super::history::{History, PERIOD};
+use super::overload::Meter;
 use super::round_trips::RoundTrips;
 use super::{Activity, Arriving, Backups, OldLock, Report, Request, Response, Sight, Tls};
 use bytes::Bytes;
@@ -10,9 +11,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use world::clock::{Instant, now, sleep_until, unix_ms};
-use world::net::Hello;
 use world::net::credentials::installed_tls;
 use world::net::tls::Mode;
+use world::net::{Hello, Usage};
 use world::sync::lock;
 
 /// Makes the reports of one server.
@@ -21,12 +22,17 @@ pub struct Reporter<M: Machine> {
     started: Instant,
     exposed: Vec<String>,
     history: Mutex<History>,
+    meter: Mutex<Meter>,
     round_trips: RoundTrips,
 }
 
 impl<M: Machine> Reporter<M> {
     /// The reporter of the server that runs `replica` and listens on these addresses.
-    pub fn new(replica: Replica<M>, listening: impl IntoIterator<Item = SocketAddr>) -> Self {
+    pub fn new(
+        replica: Replica<M>,
+        usage: &Usage,
+        listening: impl IntoIterator<Item = SocketAddr>,
+    ) -> Self {
         let is_exposed = |address: &SocketAddr| !address.ip().to_canonical().is_loopback();
         let exposed = listening.into_iter().filter(is_exposed);
         Reporter {
@@ -34,6 +40,7 @@ impl<M: Machine> Reporter<M> {
             started: now(),
             exposed: exposed.map(|address| address.to_string()).collect(),
             history: Mutex::default(),
+            meter: Mutex::new(Meter::new(usage)),
             round_trips: RoundTrips::default(),
         }
     }
@@ -50,6 +57,7 @@ impl<M: Machine> Reporter<M> {
             sleep_until(end).await;
             let totals = Activity::of(self.replica.measures());
             lock(&self.history).push(totals, end);
+            lock(&self.meter).sample(end);
         }
     }
 
@@ -79,6 +87,7 @@ impl<M: Machine> Reporter<M> {
             Some(Request::Quota) => Response::Quota(None),
             Some(Request::Archive) => Response::Archive(None),
             Some(Request::Sight) => Response::Sight(Box::new(Sight::of(&self.replica))),
+            Some(Request::Overload) => Response::Overload(lock(&self.meter).read(now())),
             Some(Request::Health) => Response::Health(Box::new(self.replica.health())),
             Some(
                 Request::Hottest | Request::Largest(..) | Request::Families | Request::Indexes,

@@ -354,6 +354,7 @@ impl Client {
     #[doc(hidden)]
     pub fn write_across(&self, ops: Vec<Op>) -> Boxed<'_, Result<Vec<Outcome>, WriteError>> {
         let caller = Caller {
+            client: 0,
             port: Port::Library,
             time: CommandTime::Until(now() + self.timeout(), self.cluster.priority()),
             doubts: Arc::default(),

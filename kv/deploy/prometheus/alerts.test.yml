@@ -158,6 +158,31 @@ tests:
       - { expr: *firing, eval_time: 15m, exp_samples: [{ labels: '{alertname="HoldfastOperationsFail"}', value: 1 }] }
       - { expr: *firing, eval_time: 30m, exp_samples: [] }
 
+  - name: Overloaded
+    interval: 1m
+    input_series:
+      - series: 'holdfast_refused_commands_total{job="holdfast",instance="a",group="1",node="1",work="writes"}'
+        values: 0x5 100+100x10 1100x10
+    promql_expr_test:
+      - { expr: *firing, eval_time: 9m, exp_samples: [] }
+      - { expr: *firing, eval_time: 14m, exp_samples: [{ labels: '{alertname="HoldfastOverloaded"}', value: 1 }] }
+      - { expr: *firing, eval_time: 22m, exp_samples: [] }
+
+  - name: WorkWaitsForMemory
+    interval: 1m
+    input_series:
+      - series: 'holdfast_waiting_charges{job="holdfast",instance="a",group="1",node="1"}'
+        values: 0x5 3x10 0x10
+      - series: 'holdfast_charged_memory_bytes{job="holdfast",instance="a",group="1",node="1",use="requests"}'
+        values: 1000x27
+      - series: 'holdfast_charged_memory_bytes{job="holdfast",instance="a",group="1",node="1",use="replies"}'
+        values: 9000x27
+    promql_expr_test:
+      - { expr: *firing, eval_time: 7m, exp_samples: [] }
+      - { expr: *firing, eval_time: 12m, exp_samples: [{ labels: '{alertname="HoldfastWorkWaitsForMemory"}', value: 1 }] }
+      - { expr: 'count by (use) (ALERTS)', eval_time: 12m, exp_samples: [{ labels: '{use="replies"}', value: 1 }] }
+      - { expr: *firing, eval_time: 18m, exp_samples: [] }
+
   - name: ManyDenied
     interval: 1m
     input_series:

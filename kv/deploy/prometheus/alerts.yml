@@ -114,6 +114,24 @@ groups:
           summary: "More than 5 % of the operations are not done in time"
           runbook: "Run `kvctl doctor`; look for a group without a leader, a stuck move, or overload."
 
+      - alert: HoldfastOverloaded
+        expr: rate(holdfast_refused_commands_total[3m]) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded, and refuses {{ $labels.work }}"
+          runbook: "Add a group, spread the clients over more servers, or make that work cheaper; `kvctl doctor` says how."
+
+      # The label `use` is the one that has most memory.
+      - alert: HoldfastWorkWaitsForMemory
+        expr: |
+          topk by (job, instance) (1, avg_over_time(holdfast_charged_memory_bytes[3m]))
+          and on (job, instance) min_over_time(holdfast_waiting_charges[3m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Work waits for memory on {{ $labels.instance }}, where {{ $labels.use }} have most of it"
+          runbook: "Raise `--memory`, or make clients hold less; `kvctl doctor` says how."
+
       - alert: HoldfastManyDenied
         expr: sum by (job) (rate(holdfast_operations_total{outcome="denied"}[5m])) > 1
         for: 10m

@@ -11,6 +11,7 @@ mod held;
 mod line;
 mod locked;
 mod looks;
+mod memory;
 mod moments;
 mod older;
 mod patience;
@@ -45,10 +46,12 @@ use crate::stream::{Parcels, Revocable};
 use crate::writers::Writers;
 use ctrler_client::config::Config;
 use futures_util::future::join;
-use kv_wire::api::{MAX_FOUND_BYTES, Op};
+use kv_wire::api::Op;
 use kv_wire::capacity::Capacity;
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Semaphore;
+use world::account::Account;
+use world::admission::Gate;
 use world::clock::{Duration, Instant, now};
 use world::net::credentials::Credentials;
 use world::net::{Hello, Limits};
@@ -70,6 +73,10 @@ pub struct Settings {
     pub capacity: Capacity,
     /// The server in whose process it runs. That is called directly while it leads.
     pub server: Option<Weak<dyn LocalServer>>,
+    /// The memory of its process, to which transactions charge what they fetch.
+    pub account: Account,
+    /// The limits on the work that its process has under way.
+    pub gate: Gate,
 }
 
 impl Settings {
@@ -86,6 +93,8 @@ impl Settings {
             limits: Limits::default(),
             capacity: Capacity::FULL,
             server: None,
+            account: Account::default(),
+            gate: Gate::default(),
         }
     }
 }
@@ -111,8 +120,8 @@ struct Inner {
     jobs: Writers<Parcels>,
     tickets: TicketClock,
     cleanups: OnceLock<cleanup::Inbox>,
-    /// Bytes of long values that transactions may have fetched together.
-    values: Arc<Semaphore>,
+    account: Account,
+    gate: Gate,
     /// Computations that may be heavy at a time.
     heavy: Arc<Semaphore>,
     /// Keys that large transactions may have together.
@@ -133,6 +142,8 @@ impl Cluster {
             limits,
             capacity,
             server,
+            account,
+            gate,
         } = settings;
         let hello = move || Hello {
             credentials: credentials.clone(),
@@ -145,7 +156,8 @@ impl Cluster {
             jobs: Writers::new(router.clone()),
             tickets: TicketClock::new(),
             cleanups: OnceLock::new(),
-            values: Semaphore::new(MAX_FOUND_BYTES).into(),
+            account,
+            gate,
             threads: Semaphore::new(compute::THREADS).into(),
             heavy: Semaphore::new(compute::HEAVY_AT_ONCE).into(),
             keys: Semaphore::new(capacity.keys).into(),
@@ -191,6 +203,16 @@ impl Cluster {
     /// The limits of its transactions.
     pub fn capacity(&self) -> Capacity {
         self.inner.capacity
+    }
+
+    /// The memory of its process.
+    pub fn account(&self) -> &Account {
+        &self.inner.account
+    }
+
+    /// The limits on the work that its process has under way.
+    pub(crate) fn gate(&self) -> &Gate {
+        &self.inner.gate
     }
 
     /// The client of the controllers.

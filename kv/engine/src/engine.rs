@@ -57,6 +57,8 @@ pub struct Caller {
     pub time: CommandTime,
     /// Those of its connection.
     pub doubts: Arc<Doubts>,
+    /// A number for its client's address. Under overload, clients take turns.
+    pub client: u64,
     /// What has stopped the command in its [`Burst`].
     pub stopped: Option<Stop>,
 }
@@ -96,7 +98,7 @@ impl Engine {
     /// The timeout of `cluster` is that of a command. `own` is the group of its server, if any.
     pub fn new(cluster: Cluster, own: Option<Arc<dyn OwnGroup>>) -> Arc<Engine> {
         let entries = Entries::new(own.clone(), cluster.clone());
-        let queries = Queries::new(own.clone(), cluster.with_timeout(cluster.timeout() / 4));
+        let queries = Queries::new(own.clone(), &cluster);
         Arc::new(Engine {
             jobs: Jobs::new(cluster.clone(), entries.clone(), queries.clone()),
             cluster,

@@ -27,6 +27,7 @@ mod jobs;
 pub mod local;
 pub mod locking;
 pub mod older;
+mod overload;
 pub mod pops;
 mod priority;
 mod room;
@@ -48,7 +49,7 @@ pub use engine::{
 };
 pub use failure::Failure;
 pub use job::{Allowance, Done, Job, Plain};
-pub use jobs::HomeQueue;
+pub use jobs::{HomeQueue, SenderTimes};
 pub use priority::Priority;
-pub use room::{Room, pool};
+pub use room::Room;
 pub use router::Novelty;

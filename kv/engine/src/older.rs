@@ -104,7 +104,7 @@ pub(crate) fn request(request: &Request) -> Option<Request> {
         Request::Txn { shard, ref call } => {
             let call = Box::new(match &**call {
                 Call::NumberedQueue(poll) => Call::Queue(poll.queue.clone()),
-                Call::AgedJobs(jobs, _) => Call::Jobs(jobs.clone()),
+                Call::AgedJobs(jobs, ..) => Call::Jobs(jobs.clone()),
                 _ => return None,
             });
             Some(Request::Txn { shard, call })

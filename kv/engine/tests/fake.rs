@@ -127,6 +127,7 @@ impl World {
             ..Settings::new(vec!["127.0.0.1:7000".into()])
         });
         let caller = Caller {
+            client: 0,
             port: Port::Proxy,
             time: CommandTime::PerStep(TIMEOUT),
             doubts: Arc::default(),

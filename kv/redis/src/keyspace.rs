@@ -128,6 +128,11 @@ pub trait Keyspace {
     /// Counts work against the command's budget. A unit is about the copying of a byte.
     fn spend(&mut self, work: u64) -> Result<(), Self::Error>;
 
+    /// Announces that the command is about to take so many bytes of memory until it ends.
+    fn allocate(&mut self, _bytes: usize) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
     /// Announces that the command will read keys which it does not name.
     fn roam(&mut self) -> Result<(), Self::Error>;
 

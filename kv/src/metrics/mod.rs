@@ -2,6 +2,7 @@
 //! `kv/docs/monitoring.md` lists all names.
 
 mod autopilot;
+mod overload;
 mod process;
 mod replica;
 mod requests;
@@ -39,6 +40,7 @@ pub(crate) async fn scrape(subject: &Subject, format: Format) -> String {
                 is_full,
             );
             if let Some(server) = server {
+                overload::add(&mut sheet, &server.usage);
                 shards::add(&mut sheet, &server.replica, applied);
             }
             node

@@ -78,6 +78,8 @@ function card(group, health, troubled) {
     ["Sync", "number", "Median time of a sync of its log, in the last five minutes"],
     ["To leader", "number extra", "Time of a round trip to the leader"],
     ["On disk", "number extra"], ["Free", "number"], ["Memory", "number extra"],
+    ["Charged", "number extra", "Memory that it holds for clients"],
+    ["Work", "number extra", "Commands that wait for admission / that it refused in the last minute"],
     ["Up for", "number extra"], ["Build", "number extra"],
   ];
   return h(
@@ -102,7 +104,8 @@ function card(group, health, troubled) {
 }
 
 function memberRow(server, troubled) {
-  const cell = (text, kind = "") => h("td", { class: `number ${kind}` }, text);
+  const cell = (text, kind = "", title = null) => h("td", { class: `number ${kind}`, title }, text);
+  const { charged, work } = server;
   const silence = server.silent_ms > 1000 ? `silent for ${duration(server.silent_ms)}: ` : "";
   return h(
     "tr",
@@ -116,10 +119,13 @@ function memberRow(server, troubled) {
     server.error === null ? [
       cell(micros(server.sync)), cell(micros(server.round_trip), "extra"),
       cell(bytes(server.disk), "extra"), cell(bytes(server.free)),
-      cell(bytes(server.memory), "extra"), cell(duration(server.uptime_ms), "extra"),
-      cell(server.build ?? NOTHING, "extra"),
+      cell(bytes(server.memory), "extra"),
+      cell(charged ? bytes(charged[0]) : NOTHING, "extra", charged ? charged.map(bytes).join(" of ") : null),
+      cell(work ? work.map(amount).join(" / ") : NOTHING, "extra",
+        work ? `${work[0]} waiting, ${work[1]} refused` : null),
+      cell(duration(server.uptime_ms), "extra"), cell(server.build ?? NOTHING, "extra"),
     ] : [
-      h("td", { class: "why extra", colspan: 7, title: server.error }, silence + server.error),
+      h("td", { class: "why extra", colspan: 9, title: server.error }, silence + server.error),
       h("td", { class: "why narrow", colspan: 2, title: server.error }, "no answer"),
     ],
   );

@@ -74,6 +74,23 @@ fn a_shard_that_moves_is_counted_once() {
 }
 
 #[test]
+fn a_server_shows_its_overload_if_it_reports_that() {
+    let mut survey = made_up::healthy(1, 2);
+    survey.report_mut(1, 1).overload = Some(ctrler::report::Overload {
+        refused: vec![("reads".into(), 1), ("writes".into(), 2)],
+        waiting: 4,
+        charged: vec![("requests".into(), 10), ("replies".into(), 20)],
+        limit: 100,
+        memory_wait_ms: 0,
+    });
+    let view = view::view(&survey, &[], None, LEAST_PAUSE);
+    let servers = &view["groups"][1]["servers"];
+    assert_eq!(servers[0]["work"], json!([4, 3]));
+    assert_eq!(servers[0]["charged"], json!([30, 100]));
+    assert_eq!(servers[1].get("work"), None);
+}
+
+#[test]
 fn addresses_that_the_server_learns_after_the_first_viewer_are_asked() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();

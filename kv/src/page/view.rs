@@ -100,6 +100,10 @@ fn group(survey: &Survey, group: &Group, last: Option<&Activity>) -> Value {
         let leads = leader.is_some_and(|leader| std::ptr::eq(leader, member));
         let mut shown = server(member, leads, leader);
         shown["sick"] = json!(group.ailment_of(member).map(|it| it.name()));
+        if let Some(of) = member.overload() {
+            shown["work"] = json!([of.waiting, of.all_refused()]);
+            shown["charged"] = json!([of.all_charged(), of.limit]);
+        }
         shown
     });
     json!({

@@ -14,6 +14,7 @@ macro_rules! alone {
 
 alone! {
     allocations::a_command_among_many_allocates_a_few_times,
+    charges::a_server_holds_little_that_it_has_not_charged,
     connections::thousands_of_idle_connections_take_little_memory_and_keep_nobody_waiting,
     memory::servers_stay_within_the_least_memory_under_writes_of_every_size,
     moves::groups_join_and_leave_under_load,

@@ -5,6 +5,7 @@
     reason = "real processes need the real clock, files and threads"
 )]
 
+mod charges;
 mod cluster;
 mod golden;
 mod golden_features;

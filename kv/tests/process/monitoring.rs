@@ -84,6 +84,9 @@ fn operations_are_counted_by_port_kind_and_outcome() {
         1.0
     );
     assert!(scrape.sum("holdfast_connections", "peer=client") >= 1.0);
+    assert!(scrape.sum("holdfast_admitted_commands_total", "work=writes") >= 1.0);
+    assert_eq!(scrape.sum("holdfast_refused_commands_total", ""), 0.0);
+    assert!(scrape.sum("holdfast_charged_memory_limit_bytes", "") > 0.0);
 
     // The stages add up to the whole, but for their rounding to microseconds.
     let writes = scrape.sum("holdfast_write_duration_seconds_count", "");

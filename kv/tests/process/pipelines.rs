@@ -31,8 +31,7 @@ pub fn echo(bytes: usize) -> String {
 }
 
 pub fn several_clients_send_64_mib_each_before_they_read() {
-    let Lone { server, port, .. } =
-        &Lone::start(&["--connection-memory=128", "--redis-timeout=5m"]);
+    let Lone { server, port, .. } = &Lone::start(&["--memory=448M", "--redis-timeout=5m"]);
     std::thread::scope(|scope| {
         for (client, bytes) in [10_000, 100_000, 100_000, 8 * MIB].into_iter().enumerate() {
             scope.spawn(move || {
@@ -103,7 +102,7 @@ pub fn tiny_commands_and_transactions_wait_behind_replies_that_are_not_read() {
 
 /// Every command gets a reply, so no client sends the pipeline again.
 pub fn beyond_the_limit_each_command_is_refused_and_none_is_executed() {
-    let Lone { server, port, .. } = &Lone::start(&["--connection-memory=64"]);
+    let Lone { server, port, .. } = &Lone::start(&["--memory=224M"]);
     let mut redis = connect(*port);
     let round = format!("{}multi\r\nincr n\r\nincr n\r\nexec\r\n", echo(MIB));
     send(&mut redis, &round, 200);
@@ -130,12 +129,12 @@ pub fn beyond_the_limit_each_command_is_refused_and_none_is_executed() {
 
 /// A client that cannot send for long gives up, and sends again what was executed.
 pub fn a_pipeline_that_waits_for_another_is_refused_within_the_timeout() {
-    let lone = Lone::start(&["--connection-memory=128", "--redis-timeout=1s"]);
-    let [mut first, mut second] = [(); 2].map(|()| connect(lone.port));
+    let lone = Lone::start(&["--memory=512M", "--redis-timeout=1s"]);
+    // The account covers the first, and the second has the overdraft.
+    let mut all = [(); 3].map(|()| connect(lone.port));
     let round = echo(MIB);
-    send(&mut first, &round, 80);
-    send(&mut second, &round, 80);
-    let last = (0..80).map(|_| second.reply()).last().expect("a reply");
+    all.iter_mut().for_each(|redis| send(redis, &round, 76));
+    let last = (0..76).map(|_| all[2].reply()).last().expect("a reply");
     assert!(
         last.starts_with("-ERR not executed"),
         "{} bytes",
@@ -143,11 +142,11 @@ pub fn a_pipeline_that_waits_for_another_is_refused_within_the_timeout() {
     );
 }
 
-/// The transactions hold more than the connections share, and each needs more before it ends.
+/// The transactions hold more than the account, and each needs more before it ends.
 #[test]
 fn long_transactions_and_values_do_not_wait_for_each_other() {
     let _turn = crate::machine::turn();
-    let lone = Lone::start(&["--connection-memory=64"]);
+    let lone = Lone::start(&["--memory=128M"]);
     std::thread::scope(|scope| {
         for _ in 0..8 {
             scope.spawn(|| {

@@ -82,6 +82,10 @@ fn info_counts_as_redis_does() {
             ("connected_clients", "1"),
             ("maxmemory_policy", "noeviction"),
             ("evicted_keys", "0"),
+            ("waiting_writes", "0"),
+            ("refused_writes", "0"),
+            ("waiting_charges", "0"),
+            ("charged_memory_searches", "0"),
             ("tcp_port", &port.to_string()),
         ] {
             assert_eq!(field(&info, name), Some(expected), "{name}: {info}");
@@ -90,6 +94,8 @@ fn info_counts_as_redis_does() {
 
         let number = |info: &str, name| field(info, name).and_then(|n| n.parse::<usize>().ok());
         assert!(number(&info, "client_recent_max_input_buffer") > Some(0));
+        assert!(number(&info, "admitted_writes") > Some(0), "{info}");
+        assert!(number(&info, "charged_memory_limit") > number(&info, "charged_memory"));
         let first = redis.ask("info stats");
         let second = redis.ask("info");
         assert!(

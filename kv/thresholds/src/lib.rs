@@ -44,6 +44,16 @@ macro_rules! table {
 }
 
 table! {
+    // Overload.
+
+    /// Most bytes of the account of a server's memory. Beyond, work waits for the overdraft.
+    AccountBytes = 4 << 30, least 1 << 20;
+    /// Commands, and KiB, that the shared entries or queries of a group may always have under way.
+    /// Further ones wait unless those finish quickly.
+    AdmittedCommands = 2048, least 16;
+    /// The same for scripts and transactions that need the same groups.
+    AdmittedJobs = 32, least 8;
+
     // Redis connections.
 
     /// Bytes of a reply. A longer one waits for memory, and its read is then repeated.

@@ -33,6 +33,9 @@ const PER_CLIENT: u64 = 64 << 10;
 /// reports a little less, and still gets all.
 const LARGE: (u64, u64) = (7, 512 << 20);
 
+/// The part of the memory for the [account](world::account), and the most bytes of that.
+const ACCOUNT: (u64, u64) = (4, 4 << 30);
+
 /// Bytes that a queue of frames holds beside the longest frame, so that heartbeats pass.
 const BESIDE_A_FRAME: usize = 2 << 20;
 
@@ -55,10 +58,8 @@ impl Options {
         let limits = &mut self.limits;
         let share = part(limits.memory as u64, memory);
         limits.memory = connections.unwrap_or(share as usize);
-        // Whoever restricts the memory of connections means their long requests too.
-        if connections.is_none_or(|given| given as u64 > share) {
-            limits.large_memory = (memory / LARGE.0).min(LARGE.1) as usize;
-        }
+        limits.large_memory = (memory / LARGE.0).min(LARGE.1) as usize;
+        limits.account = (memory / ACCOUNT.0).min(ACCOUNT.1) as usize;
         let clients = usize::try_from(memory / PER_CLIENT).unwrap_or(usize::MAX);
         limits.max_connections = limits.max_connections.min(clients);
         self.max_reply_bytes = limits.reply_budget();

@@ -31,6 +31,7 @@
 //! | module | provides |
 //! |---|---|
 //! | [`net`] | requests, replies and one-way mail as frames over TCP; limits per server |
+//! | [`account`], [`admission`] | the memory for clients; limits on the work under way |
 //! | [`disk`] | one directory tree of files; explicit syncs; blocking jobs; the simulated disk |
 //! | [`clock`] | monotonic time, sleeps and timeouts |
 //! | [`random`], [`rng`] | unpredictable numbers; a reproducible generator for tests |
@@ -118,6 +119,8 @@
 //! - Servers measure time with [`clock`], not with `tokio::time`, or a simulated node's clock could
 //!   not drift.
 
+pub mod account;
+pub mod admission;
 pub mod clock;
 pub mod codec;
 pub mod disk;

@@ -26,6 +26,7 @@ mod many_shards;
 mod moments;
 mod order;
 mod outage;
+mod overload;
 mod redirects;
 mod returns;
 mod rounds;

@@ -233,16 +233,14 @@ async fn only_a_worker_of_rq_waits_through_an_outage() {
                 };
                 let (mut written, mut read) = tokio::join!(written, read);
                 let replies = [written.remove(0), read.remove(0)];
+                // The errors are UNKNOWN or UNAVAILABLE.
                 let shown = format!("{replies:?}");
                 match waits {
                     true => assert_eq!(
                         replies.map(Result::ok),
                         [count, 0].map(|n| Some(Reply::Integer(n)))
                     ),
-                    false => assert!(
-                        shown.contains("UNKNOWN") && shown.contains("UNAVAILABLE"),
-                        "{shown}"
-                    ),
+                    false => assert_eq!(shown.matches("(\"UN").count(), 2, "{shown}"),
                 }
             };
             outage(&cluster, work).await;

@@ -70,7 +70,7 @@ async fn waits_of_long_replies(cluster: &KvCluster, bytes: usize) -> u64 {
 
 #[simulated::test]
 async fn a_transaction_whose_reply_finds_no_room_waits_for_memory_and_counts_once() {
-    kv_thresholds::Threshold::LongReply.lower(1 << 10);
+    kv_thresholds::Threshold::AccountBytes.lower(1 << 20);
     on(2, |cluster| async move {
         assert!(waits_of_long_replies(&cluster, 60 << 10).await > 0);
     })

@@ -6,6 +6,7 @@ mod builds;
 mod data;
 mod machines;
 mod members;
+mod overload;
 mod reach;
 mod security;
 mod sick;
@@ -80,6 +81,8 @@ pub enum Check {
     Tag,
     /// The age of the newest moment that the archive can restore
     Archive,
+    /// Servers that refuse work, or keep it waiting for memory
+    Overload,
 }
 
 /// How urgent a finding is.
@@ -129,6 +132,7 @@ pub fn diagnose(survey: &Survey, expected: Expectations) -> Vec<Finding> {
     findings.extend(data::check(survey, expected));
     findings.extend(autopilot::check(survey));
     findings.extend(zones::check(survey));
+    findings.extend(overload::check(survey));
     findings.sort_by_key(|finding| (finding.severity, finding.check));
     findings
 }

@@ -4,7 +4,7 @@ use super::Check::*;
 use super::Severity::{Critical, Warning};
 use super::*;
 use crate::survey::made_up::{DAY_MS, NOW_MS, copy_in_rounds, healthy, start_move};
-use ctrler::report::{OldLock, Tls as TlsFacts};
+use ctrler::report::{OldLock, Overload as OverloadFacts, Tls as TlsFacts};
 use ctrler_client::level::Build as BuildFacts;
 use raft_api::{Goal, MemberKind};
 
@@ -480,4 +480,40 @@ fn an_archive_is_expected_every_five_minutes_and_counts_as_a_backup() {
     );
     only((Archive, Warning), "nothing yet", archived(None, true));
     silent(archived(None, false));
+}
+
+/// Lets a member of group 1 report refused commands, and a wait for memory.
+fn overload(survey: &mut Survey, node: u64, refused: &[(&str, u64)], memory_wait_ms: u64) {
+    let owned = |all: &[(&str, u64)]| all.iter().map(|of| (of.0.to_owned(), of.1)).collect();
+    survey.report_mut(1, node).overload = Some(OverloadFacts {
+        refused: owned(refused),
+        waiting: 100,
+        charged: owned(&[("requests", 1 << 20), ("replies", 60 << 20)]),
+        limit: 64 << 20,
+        memory_wait_ms,
+    });
+}
+
+#[test]
+fn overload_is_named_by_the_work_that_is_refused_most() {
+    silent(|s| s.report_mut(1, 1).overload = None);
+    silent(|s| overload(s, 1, &[("reads", 0)], 0));
+    let words = "are overloaded by transactions, and refused 12 commands";
+    let found = only((Overload, Critical), words, |s| {
+        overload(s, 1, &[("reads", 1), ("transactions", 5)], 0);
+        overload(s, 2, &[("transactions", 7)], 0);
+    });
+    assert!(found.remedy.contains("common {tag}"), "{found:?}");
+    assert_eq!((found.group, found.servers.len()), (Some(1), 2));
+    only((Overload, Critical), "is overloaded by later work", |s| {
+        overload(s, 1, &[("later work", 1)], 0)
+    });
+}
+
+#[test]
+fn a_long_wait_for_memory_is_named_by_the_largest_use() {
+    silent(|s| overload(s, 1, &[], 4_999));
+    let words = "The largest use is replies, with up to 60.0 MiB";
+    let found = only((Overload, Warning), words, |s| overload(s, 1, &[], 5_000));
+    assert!(found.remedy.contains("read their replies"), "{found:?}");
 }

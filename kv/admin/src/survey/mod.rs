@@ -17,7 +17,7 @@ pub use moves::{Move, Phase};
 pub use surveyor::Surveyor;
 
 use ctrler::autopilot::Overview;
-use ctrler::report::{Ailment, Archive, Backups, Health, Report, Sight};
+use ctrler::report::{Ailment, Archive, Backups, Health, Overload, Report, Sight};
 use ctrler_client::config::{Config, ConfigNum, GroupId, Record, ShardId};
 use ctrler_client::level::Build;
 use kv_client::api::ShardStatus;
@@ -225,6 +225,11 @@ impl Server {
     /// Where it runs, and the load of its shards.
     pub fn sight(&self) -> Option<&Sight> {
         self.report()?.sight.as_deref()
+    }
+
+    /// The work that it refuses, and the memory that it has charged. Release 0.5.0 does not tell.
+    pub fn overload(&self) -> Option<&Overload> {
+        self.report()?.overload.as_ref()
     }
 
     /// How its disk is.

@@ -4,6 +4,7 @@ use super::Cluster;
 use super::coordinator::Coordinator;
 use super::line::Waits;
 use super::looks::{Fetching, unexpected};
+use super::memory::Memory;
 use super::patience::Patience;
 use crate::failure::Failure;
 use bytes::Bytes;
@@ -24,7 +25,7 @@ use world::clock::{Duration, Instant, now, timeout};
 use world::random::random_u64;
 use world::sync::{apart, aside};
 
-/// Heavy computations of one client. Others wait, so their memory has a limit.
+/// Heavy computations of one client, beside one that overdraws the account. Others wait.
 pub(super) const HEAVY_AT_ONCE: usize = 2;
 /// Threads on which one client computes.
 pub(super) const THREADS: usize = 8;
@@ -99,17 +100,18 @@ impl Cluster {
     #[inline(never)]
     pub(super) fn run_job<'a>(
         &'a self,
-        clean: &'a mut Scratch<'static>,
+        (clean, memory): (&'a mut Scratch<'static>, &'a mut Memory),
         job: &'a Computation<Erased>,
         blocks: bool,
         patience: &'a Patience,
     ) -> Boxed<'a, Result<Computed, Failure>> {
-        Box::pin(self.run_and_fetch(clean, job, blocks, patience))
+        Box::pin(self.run_and_fetch(clean, memory, job, blocks, patience))
     }
 
     async fn run_and_fetch(
         &self,
         clean: &mut Scratch<'static>,
+        memory: &mut Memory,
         job: &Computation<Erased>,
         blocks: bool,
         patience: &Patience,
@@ -121,8 +123,12 @@ impl Cluster {
             (clean.is_heavy, clean.work) = (true, clean.capacity.work());
         }
         loop {
-            if heavy.is_none() && clean.is_heavy {
+            let is_heavy = clean.is_heavy;
+            if is_heavy {
                 patience.lengthen().await;
+            }
+            // Those who have the turns may be waiting for the overdraft.
+            if is_heavy && heavy.is_none() && !memory.is_overdrawn() {
                 let turn = self.inner.heavy.clone().acquire_owned();
                 let turn = timeout(self.until(patience.long_deadline()).timeout, turn).await;
                 heavy = Some(turn.ok().and_then(Result::ok).ok_or_else(|| {
@@ -130,26 +136,45 @@ impl Cluster {
                 })?);
             }
             clean.is_long = patience.is_long();
+            clean.heap = (!runs_once).then(|| memory.heap());
             let mut scratch = match runs_once {
                 true => clean.hand_over(),
                 false => clean.clone(),
             };
             let job = job.clone();
             let run = move || (job(&mut scratch), scratch);
-            let (result, scratch) = match blocks || heavy.is_some() {
+            let (result, scratch) = match blocks || is_heavy {
                 true => self.on_a_thread(run, patience.long_deadline()).await?,
                 false => run(),
             };
             patience.progress();
+            if let lacking @ 1.. = scratch.lacking_heap {
+                drop((result, scratch));
+                memory.allocate(lacking, patience).await?;
+                continue;
+            }
             let (keys, pages) = match scratch.lack() {
                 Some(Lack::Keys(keys)) => (Some(keys), scratch.lacking_pages()),
                 Some(Lack::Pages(pages)) => (None, pages),
-                Some(Lack::Work) if heavy.is_none() => (None, Vec::new()),
+                Some(Lack::Work) if !is_heavy => (None, Vec::new()),
                 Some(Lack::Work) => return Err(Failure::Invalid(TOO_MUCH.into())),
-                None => return Ok(Computed::Done(result, scratch.into(), heavy)),
+                None => {
+                    let needed = memory.needed_for(&scratch, fetched);
+                    if !memory.try_keep(needed) {
+                        // Light runs are cheap, and too many to keep their results meanwhile.
+                        if !is_heavy {
+                            drop((result, scratch));
+                            memory.keep(needed, patience).await?;
+                            continue;
+                        }
+                        memory.keep(needed, patience).await?;
+                    }
+                    memory.trim(needed);
+                    return Ok(Computed::Done(result, scratch.into(), heavy));
+                }
             };
             let expected = fetched + scratch.lacking_bytes();
-            if heavy.is_none() && (scratch.work == 0 || expected > Threshold::HeavyBytes.get()) {
+            if !is_heavy && (scratch.work == 0 || expected > Threshold::HeavyBytes.get()) {
                 world::mark!("txn: its computation is heavy");
                 (clean.is_heavy, clean.work) = (true, clean.capacity.work());
                 continue;
@@ -158,6 +183,8 @@ impl Cluster {
                 patience.lengthen().await;
             }
             drop((result, scratch));
+            let most = clean.capacity.fetched();
+            memory.fetch(expected.min(most), patience).await?;
             let longest = pages.iter().map(|(_, fetch)| fetch.numbers.len()).max();
             for pages in pages.chunks(FETCHES.0.min(FETCHES.1 / longest.unwrap_or(1))) {
                 world::mark!("txn: a coordinator fetches pages");
@@ -175,7 +202,7 @@ impl Cluster {
                     }
                 }
                 patience.progress();
-                if fetched > clean.capacity.fetched() {
+                if fetched > most {
                     return Err(Failure::Invalid(TOO_MUCH.into()));
                 }
             }
@@ -207,13 +234,13 @@ impl Cluster {
             let shards = cluster.shards().await.ok()?;
             for _ in 0..Threshold::FewSearches.get() {
                 let looks = cluster.look_at_all(&new, room).await.ok()?;
-                let (more, _memory) = cluster
+                let (more, mut memory) = cluster
                     .load(None, (&new, looks), Fetching::Blocks, &patience)
                     .await
                     .ok()??;
                 scratch.extend(more);
                 let Computed::Lacks(keys) = cluster
-                    .run_job(&mut scratch, job, true, &patience)
+                    .run_job((&mut scratch, &mut memory), job, true, &patience)
                     .await
                     .ok()?
                 else {
@@ -292,7 +319,7 @@ impl Cluster {
             let shards = self.shards().await?;
             let (mut widened, mut earlier) = (None, self.scratch(Fetching::Blocks));
             loop {
-                let (mut clean, memory) = match widened.take() {
+                let (mut clean, mut memory) = match widened.take() {
                     // A job that finds new keys at each new time of day would never end.
                     Some((mut clean, memory)) if searches > 1 => {
                         Scratch::keep_time_of(&mut clean, &earlier);
@@ -306,7 +333,7 @@ impl Cluster {
                     clean.guess_keys();
                 }
                 match coordinator
-                    .alive(self.run_job(&mut clean, &job, blocks, &patience))
+                    .alive(self.run_job((&mut clean, &mut memory), &job, blocks, &patience))
                     .await
                 {
                     Ok(Computed::Done(result, scratch, heavy)) => {

@@ -14,6 +14,7 @@ use super::admission::Turn;
 use super::held::HeldLocks;
 use super::line::Waits;
 use super::looks::{Fetching, Loaded, Looks, unexpected};
+use super::memory::Memory;
 use super::moments::Moments;
 use super::patience::Patience;
 use super::places::QueuePlaces;
@@ -152,7 +153,8 @@ impl<'a> Coordinator<'a> {
 
     async fn attempts(&mut self) -> Result<Loaded, Failure> {
         let Some(first) = self.claims.keys().next() else {
-            return Ok((self.cluster.scratch(Fetching::Blocks), None));
+            let memory = Memory::new(self.cluster.account());
+            return Ok((self.cluster.scratch(Fetching::Blocks), memory));
         };
         if matches!(&self.waits, Waits::AsRound(seat) if seat.home > Some(*first)) {
             return Err(Stop::Split.into());

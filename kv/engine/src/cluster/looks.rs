@@ -1,6 +1,7 @@
 //! Fetches the keys of a transaction from their shards.
 
 use super::Cluster;
+use super::memory::Memory;
 use super::patience::Patience;
 use crate::answer::Answer;
 use crate::failure::Failure;
@@ -11,16 +12,15 @@ use futures_util::{StreamExt, stream};
 use kv_redis::Kind;
 use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_FOUND_BYTES, MAX_VALUE, Request};
-use kv_wire::capacity::{Capacity, MAX_SHARDS, are_many};
+use kv_wire::capacity::{MAX_SHARDS, are_many};
 use kv_wire::question::{Answered, MAX_QUESTIONS, Question, Questions};
 use kv_wire::step::Stepped;
 pub(super) use kv_wire::txn::Looks;
 use kv_wire::txn::scratch::{Scratch, values_above};
 use kv_wire::txn::{Call, Claim, Claims, Found, Look, TxnId, check_keys, slices};
 use std::collections::BTreeMap;
-use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
-use world::clock::{now, timeout};
+use world::clock::now;
 
 /// The least feature level whose behaviour a coordinator's commands have.
 const LEVEL: u32 = 4;
@@ -29,7 +29,7 @@ const LEVEL: u32 = 4;
 const ROOM_PER_KEY: u64 = 128;
 
 /// The keys of a transaction with their values, and the memory for those.
-pub(super) type Loaded = (Scratch<'static>, Option<OwnedSemaphorePermit>);
+pub(super) type Loaded = (Scratch<'static>, Memory);
 
 /// Which strings are fetched before a job runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -293,9 +293,12 @@ impl Cluster {
                 Fetching::Values | Fetching::Blocks => Threshold::StringBlock.get(),
             };
             let lacking = bytes(longest);
-            let memory = self
-                .reserve(lacking as usize, scratch.capacity, patience)
-                .await?;
+            let (most, mut memory) = (scratch.capacity.read, Memory::new(self.account()));
+            if lacking > most as u64 {
+                let why = values_above(most, lacking as usize, LEVEL);
+                return Err(Failure::Invalid(why));
+            }
+            memory.load(lacking as usize, patience).await?;
             let mut fills = Vec::new();
             for (shard, look) in looks.iter_mut().filter(|_| lacking > 0) {
                 fills.push(self.fill((*shard, holder), &claims[shard], look, longest, patience));
@@ -311,25 +314,6 @@ impl Cluster {
             }
             Ok(Some((scratch, memory)))
         })
-    }
-
-    async fn reserve(
-        &self,
-        bytes: usize,
-        capacity: Capacity,
-        patience: &Patience,
-    ) -> Result<Option<OwnedSemaphorePermit>, Failure> {
-        if bytes == 0 {
-            return Ok(None);
-        } else if bytes > capacity.read {
-            return Err(Failure::Invalid(values_above(capacity.read, bytes, LEVEL)));
-        }
-        let permits = bytes.min(MAX_FOUND_BYTES) as u32;
-        let permit = self.inner.values.clone().acquire_many_owned(permits);
-        let late = |_| Failure::Unavailable("other transactions hold long values".into());
-        let permit = timeout(self.until(patience.long_deadline()).timeout, permit).await;
-        patience.progress();
-        permit.map(Result::ok).map_err(late)
     }
 
     /// [`Cluster::load`] for one shard. Returns whether its keys are still the same.

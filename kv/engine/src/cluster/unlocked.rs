@@ -126,9 +126,12 @@ impl Cluster {
         let seen = versions(&first);
         // The memory is free again before the second look, which may wait for locks.
         let computed = match self.load(None, (claims, first), fetching, patience).await? {
-            Some((mut scratch, _memory)) => {
+            Some((mut scratch, mut memory)) => {
                 let job = erased(job);
-                match self.run_job(&mut scratch, &job, false, patience).await? {
+                match self
+                    .run_job((&mut scratch, &mut memory), &job, false, patience)
+                    .await?
+                {
                     Computed::Done(result, ..) => Some(restored(result)),
                     Computed::Lacks(_) | Computed::Stale => None,
                 }

@@ -72,7 +72,7 @@ impl RunSize {
 impl Burst {
     /// The number of its commands.
     fn len(&self) -> usize {
-        self.writes.len() + self.with_values()
+        self.writes.len() + self.reads.len() + self.scripts()
     }
 
     /// Whether it has none.
@@ -80,9 +80,9 @@ impl Burst {
         self.len() == 0
     }
 
-    /// The number of those whose replies may have values.
-    pub fn with_values(&self) -> usize {
-        self.reads.len() + self.scripts.len()
+    /// The number of its scripts.
+    pub fn scripts(&self) -> usize {
+        self.scripts.len()
     }
 }
 

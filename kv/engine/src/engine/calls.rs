@@ -5,6 +5,7 @@ use super::{Context, Port};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::job::Job;
+use crate::overload;
 use crate::timeouts::{Allowed, Place};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
@@ -12,6 +13,7 @@ use kv_wire::feed::{FeedReply, FeedRequest};
 use kv_wire::{Outcome, ShardSize};
 use smallvec::SmallVec;
 use std::sync::Arc;
+use world::admission::{Permit, Request, Work};
 
 impl Context<'_> {
     /// The time that the next step may wait for a place.
@@ -67,6 +69,26 @@ impl Context<'_> {
         }
     }
 
+    /// Waits until a search of an index may begin. `index` is a number other than 0.
+    pub async fn admit_search(self, index: u64) -> Result<Permit, Failure> {
+        let (cluster, deadline) = (&self.engine.cluster, self.allow(Place::AllGroups)?.until());
+        let request = Request {
+            flow: self.caller.client,
+            ..overload::request((Work::Searches, index), 1, cluster.timeout(), deadline)
+        };
+        let permit = cluster.gate().enter(request).await;
+        permit.map_err(|refusal| self.refused(refusal.into()))
+    }
+
+    /// Takes in a refusal of admission control. The rest of the pipeline fails fast, or each of its
+    /// commands would wait as long.
+    pub(super) fn refused(self, refusal: Failure) -> Failure {
+        if let Ok(allowed) = self.allow(Place::AllGroups) {
+            allowed.ran_out();
+        }
+        refusal
+    }
+
     /// Takes in the failure of a shared entry, which had the time of its most hurried write.
     pub(super) fn note_failed_entry(self, allowed: &Allowed, failure: &Failure) {
         match failure {
@@ -105,8 +127,13 @@ impl Context<'_> {
             Err(failure) => return vec![Err(failure)],
         };
         run.stopped = self.caller.stopped;
-        match self.call(named, |cluster| run.carry_out(cluster)).await {
+        let client = self.caller.client;
+        match self
+            .call(named, |cluster| run.carry_out(cluster, client))
+            .await
+        {
             Ok(done) => done.into_iter().map(Ok).collect(),
+            Err(refusal) if run.is_refused => vec![Err(self.refused(refusal)); run.len()],
             Err(unknown @ Failure::Unknown(..)) => vec![Err(unknown); run.len()],
             Err(failure) => vec![Err(failure)],
         }

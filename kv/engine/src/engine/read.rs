@@ -128,7 +128,7 @@ impl Reading<'_> {
                     .jobs
                     .run_of(std::iter::once(job), shards, true);
                 let carry_out = |cluster: Cluster| async move {
-                    match run.carry_out(cluster).await {
+                    match run.carry_out(cluster, context.caller.client).await {
                         Err(Failure::Full(_)) => Err(Stop::Limit.into()),
                         done => done.map_err(Failure::of_a_read),
                     }

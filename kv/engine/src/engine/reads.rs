@@ -77,7 +77,10 @@ impl Reads<'_> {
         let question =
             |(shard, read): (&ShardId, &kv_redis::Read)| Question::Read(*shard, read.clone());
         let questions = homes.iter().zip(reads).take(most).map(question).collect();
-        let answers = context.engine.queries.ask((to, homes[0]), questions).await;
+        let answers = match context.engine.queries.ask((to, homes[0]), questions).await {
+            Ok(answers) => answers,
+            Err(refusal) => return vec![Err(context.refused(refusal)); homes.len()],
+        };
         let reply = |answered| match answered {
             Answered::Reply(reply) => Some(Ok(reply)),
             Answered::Long(bytes) => Some(Err(Failure::ReplyTooLong(bytes))),
@@ -137,7 +140,8 @@ impl Context<'_> {
         let shard = slot::shard(key, self.shards().await?);
         if let Some((to, _)) = self.queried_with(shard, read_only) {
             let question = Question::Probe(shard, key.clone());
-            if let Answered::Reply(reply) = self.engine.queries.ask_one((to, shard), question).await
+            if let Answered::Reply(reply) =
+                self.engine.queries.ask_one((to, shard), question).await?
             {
                 return Ok(reply);
             }

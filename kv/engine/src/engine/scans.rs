@@ -29,7 +29,7 @@ impl Context<'_> {
         let (first, last) = (*shards.first()?, *shards.last()?);
         let to = (self.queried_with(first, false)?.0, first);
         let question = Question::Scan(first..=last, from, count, filter);
-        match self.engine.queries.ask_one(to, question).await {
+        match self.engine.queries.ask_one(to, question).await.ok()? {
             Answered::Keys(keys, next) => Some((keys, next)),
             _ => None,
         }

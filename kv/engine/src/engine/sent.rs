@@ -4,7 +4,7 @@ use super::Context;
 use crate::failure::Failure;
 use crate::jobs::{Attempt, computed};
 use crate::route::Stop;
-use crate::shared::{Carried, To};
+use crate::shared::{Answers, Carried, To};
 use crate::timeouts::{Allowed, LEAST_TIME};
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
@@ -38,10 +38,10 @@ pub struct Sent {
 type Entry = Receiver<Result<Carried, Failure>>;
 
 pub(super) enum Awaited {
-    Reads(Receiver<Vec<Answered>>),
+    Reads(Receiver<Answers>),
     Writes(Entry),
     /// Their run at the leader.
-    Scripts(Receiver<Vec<Answered>>),
+    Scripts(Receiver<Answers>),
     /// The entry without which the outcomes of that run do not count.
     Effects {
         entry: Entry,
@@ -121,10 +121,11 @@ impl Context<'_> {
             )
         };
         Poll::Ready(Results(match awaited {
-            Awaited::Reads(answered) => {
-                let answers = ready!(Pin::new(answered).poll(cx));
-                Each::Reads(answers.unwrap_or_else(|_| vec![Answered::Open]).into_iter())
-            }
+            Awaited::Reads(answered) => match ready!(Pin::new(answered).poll(cx)) {
+                Ok(Ok(answers)) => Each::Reads(answers.into_iter()),
+                Ok(Err(refusal)) => Each::Failed(self.refused(refusal), *count),
+                Err(_) => Each::Reads(vec![Answered::Open].into_iter()),
+            },
             Awaited::Writes(entry) => match ready!(poll_entry(entry)) {
                 Ok((written, stopped)) => {
                     Each::Writes(written.into_iter(), stopped.map(|(stop, _)| stop))
@@ -132,11 +133,14 @@ impl Context<'_> {
                 Err(failure) => Each::Failed(failure, *count),
             },
             Awaited::Scripts(answered) => {
-                let answers = ready!(Pin::new(answered).poll(cx));
+                let ran = match ready!(Pin::new(answered).poll(cx)) {
+                    Ok(Ok(mut one)) => one.pop().and_then(|one| computed(one, *count)),
+                    Ok(Err(refusal)) => {
+                        return Poll::Ready(Results(Each::Failed(self.refused(refusal), *count)));
+                    }
+                    Err(_) => None,
+                };
                 // Alone it may bring its source, or wait for the disk.
-                let ran = answers
-                    .ok()
-                    .and_then(|mut one| computed(one.pop()?, *count));
                 match ran.unwrap_or(Err(Stop::Unreached)) {
                     Err(stop) => Each::stopped(stop),
                     Ok((outcomes, None)) => Each::Scripts(outcomes.into_iter()),

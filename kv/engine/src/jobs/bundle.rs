@@ -20,6 +20,10 @@ const RECEIPT_ROOM: usize = MAX_REPORT / 2;
 /// The jobs of a round may read as much as so many heavy ones.
 const HEAVY_RUNS: usize = 16;
 
+/// A round asks at once for as many pages as so many heavy jobs need, and makes as many bytes of
+/// replies. Both take memory, and it may never use the pages of its last jobs.
+const HEAVY_BUFFERS: usize = 6;
+
 /// No further job of a round begins after this long. So the round commits long before the deadlines
 /// of its jobs, and the next one leaves out those whose clients have gone meanwhile.
 const TIME_SLICE: Duration = Duration::from_millis(100);
@@ -104,7 +108,8 @@ pub(super) fn run(
     let (most, mut spent) = (Threshold::HeavyBytes.get(), 0);
     let end = now() + TIME_SLICE;
     let is_full = |keys: &Scratch<'_>, spent| {
-        spent > HEAVY_RUNS * most || keys.growth() > most || now() > end
+        let holds_much = keys.lacking_bytes().max(keys.replies) > HEAVY_BUFFERS * most;
+        spent > HEAVY_RUNS * most || keys.growth() > most || holds_much || now() > end
     };
     let mut heavy_habits = Vec::new();
     for bundle in bundles {
@@ -150,7 +155,8 @@ pub(super) fn run(
                     Fate::Heavy
                 }
                 false => {
-                    left = left.saturating_sub(reply_bytes(&outcomes));
+                    let bytes = reply_bytes(&outcomes);
+                    (left, keys.replies) = (left.saturating_sub(bytes), keys.replies + bytes);
                     Fate::Done(outcomes)
                 }
             }

@@ -15,9 +15,10 @@ use kv_wire::round::{Fate, Home, Jobs, Parcel, Report};
 use kv_wire::txn::TxnId;
 use lru::LruCache;
 use std::num::NonZeroUsize;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
-use world::clock::now;
+use world::clock::{Duration, now, timeout};
 use world::sync::{lock, spawn};
 
 /// The sessions whose last request is remembered.
@@ -28,6 +29,15 @@ type Decode = dyn Fn(&Bytes) -> Option<Arc<dyn Job>> + Send + Sync;
 
 /// The number of a session's last request, and its report while that is under way.
 type Last = (u64, Option<Shared<oneshot::Receiver<Report>>>);
+
+/// What the sender of a request has told about time.
+#[derive(Default)]
+pub struct SenderTimes {
+    /// The microseconds since the commands of the first jobs have begun. The others count as new.
+    pub ages: Vec<u64>,
+    /// How long it still waits.
+    pub left: Option<Duration>,
+}
 
 /// The rounds of a leader.
 pub struct HomeQueue(Arc<Inner>);
@@ -49,7 +59,7 @@ impl HomeQueue {
         HomeQueue(Arc::new(Inner {
             rounds: Rounds::new(Transactor {
                 entries: Entries::new(None, cluster.clone()),
-                queries: Queries::new(None, cluster.with_timeout(TIMEOUT / 4)),
+                queries: Queries::new(None, &cluster),
                 learned: Default::default(),
                 cluster,
             }),
@@ -65,13 +75,12 @@ impl HomeQueue {
 
     /// Lets a request wait for a round, which goes on if this is dropped. A report in which a job
     /// is done has its receipt. Any other has none yet, and says nothing of what has happened.
-    /// `None`: an earlier copy has had its round. `ages` are the microseconds since the commands
-    /// of the first jobs have begun. The others count as new.
+    /// `None`: an earlier copy has had its round.
     pub async fn carry_out(
         &self,
         home: ShardId,
         jobs: Arc<Jobs>,
-        ages: Vec<u64>,
+        times: SenderTimes,
     ) -> Option<Report> {
         let (session, number) = ((home, jobs.seq.session), jobs.seq.seq);
         let report = {
@@ -84,7 +93,7 @@ impl HomeQueue {
                 _ => {
                     let (inner, (done, report)) = (self.0.clone(), oneshot::channel());
                     spawn(async move {
-                        let report = inner.in_a_round(home, &jobs, ages).await;
+                        let report = inner.in_a_round(home, &jobs, times).await;
                         let _ = done.send(report.unwrap_or_default());
                         let mut last = lock(&inner.last);
                         if let Some(own) = last.peek_mut(&session).filter(|own| own.0 == number) {
@@ -102,12 +111,12 @@ impl HomeQueue {
 }
 
 impl Inner {
-    async fn in_a_round(&self, shard: ShardId, jobs: &Jobs, ages: Vec<u64>) -> Option<Report> {
+    async fn in_a_round(&self, shard: ShardId, jobs: &Jobs, times: SenderTimes) -> Option<Report> {
         let Transactor {
             cluster, learned, ..
         } = &self.rounds.transactor;
         let (shards, alive) = (cluster.shards().await.ok()?, Arc::new(()));
-        let mut ages = ages.into_iter();
+        let mut ages = times.ages.into_iter();
         let slot = |Parcel { program, follows }: &Parcel| {
             let job = (self.decode)(program).ok_or(Fate::NoSource);
             let job = job.and_then(|job| {
@@ -137,6 +146,14 @@ impl Inner {
             || cluster.first_of(keys(), shards).1
             || self.rounds.hot.of(keys()).is_some();
         let (lane, deadline) = (Lane::Home(Home { shard, locks }), now() + cluster.timeout());
-        self.rounds.submit(lane, bundle, deadline).await.ok()
+        let mut report = pin!(self.rounds.submit(lane, bundle, deadline));
+        // Jobs that began later might commit after their sender has answered UNKNOWN.
+        let patience = times.left.map(|left| left - (left / 2).min(TIMEOUT / 4));
+        if let Ok(report) = timeout(patience.unwrap_or(TIMEOUT), &mut report).await {
+            return report.ok();
+        }
+        world::mark!("jobs: their home leaves out those whose time is nearly over");
+        drop(alive);
+        report.await.ok()
     }
 }

@@ -6,6 +6,7 @@
 //! noted keys go there at once. A job that cannot travel joins a round of its own server.
 //! `kv/docs/internals.md` has the rules.
 
+mod admission;
 mod aside;
 mod bundle;
 mod home;
@@ -17,7 +18,7 @@ mod splitting;
 mod transact;
 mod travel;
 
-pub use home::HomeQueue;
+pub use home::{HomeQueue, SenderTimes};
 pub(crate) use notes::Attempt;
 pub(crate) use transact::computed;
 
@@ -43,6 +44,7 @@ use queue::{Lane, Rounds, late};
 use std::sync::Arc;
 use transact::{Terms, Transactor};
 use travel::Travel;
+use world::admission::{Permit, Work};
 use world::clock::{Instant, now};
 use world::sync::apart;
 
@@ -76,6 +78,12 @@ pub(crate) struct Run<'a> {
     /// The priority of its command, on all routes.
     priority: Priority,
     deadline: Instant,
+    /// Its place among the work under way, and the kind of that.
+    permit: Option<(Permit, Work)>,
+    /// It has waited long for that place, so its server is overloaded.
+    was_queued: bool,
+    /// Admission control has refused it.
+    pub(crate) is_refused: bool,
 }
 
 /// The outcomes of the first jobs of a run, at least of one.
@@ -192,6 +200,9 @@ impl Jobs {
             has_waited: false,
             priority: cluster.priority(),
             deadline: now(),
+            permit: None,
+            was_queued: false,
+            is_refused: false,
         }
     }
 }
@@ -206,7 +217,7 @@ impl Task for Run<'_> {
             level: 3 + u32::from(transactor.leader_of(self.home.shard).is_some()),
             has_sessions: true,
             // Without its receipt the outcome is unknown, so it needs the time to get that.
-            shares: now() + cluster.timeout() / 2 <= self.deadline
+            shares: now() + cluster.timeout() / 4 <= self.deadline
                 && self.misses <= 2 * Threshold::WriteTries.get()
                 && self.plans[0].job.can_ship()
                 && self.jobs.long.of(&self.plans[0].keys).is_none()
@@ -220,6 +231,7 @@ impl Task for Run<'_> {
 
     async fn attempt(&mut self, route: Route) -> Result<Done, Failure> {
         let stopped = self.stopped.take();
+        self.check_admission(route).await?;
         let lane = match route {
             Route::Leader => return self.at_leader(stopped).await,
             Route::Attempt | Route::Staged => return Box::pin(self.alone(route)).await,
@@ -232,7 +244,10 @@ impl Task for Run<'_> {
         if now() >= self.deadline {
             return Err(late());
         }
-        Box::pin(self.in_a_round(lane, route == Route::Home)).await
+        match route {
+            Route::Aside(_) => Box::pin(self.while_blocked(lane)).await,
+            _ => Box::pin(self.in_a_round(lane, route == Route::Home)).await,
+        }
     }
 }
 
@@ -244,9 +259,26 @@ impl Run<'_> {
 
     /// After a failure none has had an effect, unless that is an unknown outcome.
     /// `cluster` has the time and the priority of their command.
-    pub(crate) async fn carry_out(&mut self, cluster: Cluster) -> Result<Done, Failure> {
+    pub(crate) async fn carry_out(
+        &mut self,
+        cluster: Cluster,
+        client: u64,
+    ) -> Result<Done, Failure> {
         (self.deadline, self.priority) = (now() + cluster.timeout(), cluster.priority());
-        drive(self.shape, self).await
+        // Large ones wait for each other by the number of their keys.
+        if !self.shape.is_large {
+            let flow = if self.has_met {
+                self.first_slot()
+            } else {
+                client
+            };
+            self.be_admitted(Work::Transactions, flow).await?;
+        }
+        let done = drive(self.shape, self).await;
+        if let Some((permit, _)) = self.permit.take() {
+            permit.finish(done.as_ref().map_or(0, Vec::len));
+        }
+        done
     }
 
     /// No outcome leaves before the entry, or the quorum round of the query, confirms what was

@@ -265,8 +265,12 @@ impl Round<'_> {
         }
     }
 
-    /// Answers the bundles that have no job or no time left.
+    /// Answers the bundles that have no job or no time left, or that nobody wants any more.
     fn dismiss(&mut self) {
+        let is_unwanted = |one: &&mut Waiting| one.bundle.wanted.strong_count() == 0;
+        for one in self.all.iter_mut().filter(is_unwanted) {
+            one.bundle.leave_out(|_| Some(Fate::Again));
+        }
         let is_over =
             |one: &mut Waiting| one.deadline <= now() || one.bundle.open().next().is_none();
         for one in Vec::from_iter(self.all.extract_if(.., is_over)) {

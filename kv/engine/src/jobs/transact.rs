@@ -14,6 +14,7 @@ use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use kv_redis::{Keyspace, database};
 use kv_wire::api::Outcome;
+use kv_wire::execute::reply_bytes;
 use kv_wire::question::{Answered, Question};
 use kv_wire::slot;
 use kv_wire::step::{Share, Stepped};
@@ -75,17 +76,21 @@ impl Transactor {
         let to = To::Group(self.leader_of(shard).ok_or(Stop::Unshared)?);
         let left = deadline.saturating_duration_since(now());
         let answered = timeout(left / 2, self.ask_leader((to, shard), plans)).await;
-        let ran = answered.ok().and_then(|one| computed(one, plans.len()));
+        let ran = (answered.ok().transpose()?).and_then(|one| computed(one, plans.len()));
         Ok(ran.unwrap_or(Err(Stop::Unshared))?)
     }
 
-    async fn ask_leader(&self, to: (To, ShardId), plans: &[Arc<Plan>]) -> Answered {
+    async fn ask_leader(
+        &self,
+        to: (To, ShardId),
+        plans: &[Arc<Plan>],
+    ) -> Result<Answered, Failure> {
         let question = |with_source: bool| {
             let ship =
                 |(place, plan): (usize, &Arc<Plan>)| plan.job.ship(with_source && place == 0);
             Question::Programs(plans.iter().enumerate().map(ship).collect())
         };
-        match self.queries.ask_one(to, question(false)).await {
+        Ok(match self.queries.ask_one(to, question(false)).await? {
             // Alone it may wait for the disk.
             Answered::NoSource | Answered::Open => {
                 world::mark!("script: it is sent to the leader again, with its source");
@@ -96,7 +101,7 @@ impl Transactor {
                 }
             }
             answered => answered,
-        }
+        })
     }
 
     /// Commits the effects of such a run in a shared entry.
@@ -132,6 +137,7 @@ impl Transactor {
             let run = move |keys: &mut Scratch<'static>, allowed: Allowance| {
                 let (outcomes, used) = own.job.run_on(keys, &allowed);
                 lock(&own.last).used = used;
+                keys.replies = reply_bytes(&outcomes);
                 let stands = !refuses(keys);
                 if !stands {
                     keys.discard();

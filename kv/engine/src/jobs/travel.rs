@@ -173,6 +173,7 @@ impl Carrier for Sender {
             pops: plans.map(|plan| plan.job.pop().cloned()).collect(),
             all,
             ages,
+            deadline: Some(deadline),
             locks: home.locks,
         };
         let answer = tokio::select! {

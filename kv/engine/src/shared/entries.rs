@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::gather::{Carrier, Gatherer};
 use crate::local::OwnGroup;
+use crate::overload;
 use crate::pops;
 use crate::route::Stop;
 use crate::router::Novelty;
@@ -25,6 +26,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
+use world::admission::{Request, Work};
 use world::clock::{Duration, Instant, now, timeout};
 use world::sync::lock;
 
@@ -135,8 +137,16 @@ impl Carrier for Sender {
     }
 
     async fn send(&self, (to, class): (To, TimeClass), mut items: Vec<Item>) {
+        let request = self.request(to, &items);
+        let permit = match self.cluster.gate().enter(request).await {
+            Ok(permit) => permit,
+            Err(refusal) => {
+                let tell = |item: Item| item.owner.tell(Err(refusal.into()));
+                return items.into_iter().for_each(tell);
+            }
+        };
         let is_revocable = class != TimeClass::Usual;
-        items.retain(|item| !(is_revocable && item.owner.done.is_closed()));
+        items.retain(|item| !item.owner.done.is_closed());
         if items.is_empty() {
             return;
         }
@@ -182,6 +192,7 @@ impl Carrier for Sender {
                 answer = self.send_numbered(home, Revocable { step: step.clone(), wanted }, left) => answer,
             },
         };
+        permit.finish(if answer.is_ok() { request.weight } else { 0 });
         let (results, late) = match answer {
             Ok(Stepped::Shared(all)) => (all, None),
             Ok(Stepped::Ran(written, obstacle)) => (divide((written, obstacle), &lengths), None),
@@ -214,6 +225,18 @@ impl Carrier for Sender {
 }
 
 impl Sender {
+    /// What an entry asks of the gate. Each KiB weighs as much as a command.
+    fn request(&self, to: To, items: &[Item]) -> Request {
+        let shares = || items.iter().map(|item| &item.share);
+        let commands = shares().map(|share| share.writes().len().max(1)).sum();
+        let deadline = items.iter().map(|item| item.owner.deadline).min();
+        let (class, timeout) = (to.class(Work::Writes), self.cluster.timeout());
+        Request {
+            weight: commands + (shares().map(Share::bytes).sum::<usize>() >> 10),
+            ..overload::request(class, commands, timeout, deadline.unwrap_or_else(now))
+        }
+    }
+
     fn has_level_4(&self, to: To, shard: ShardId) -> bool {
         match to {
             To::Here => self.own().level() >= 4,

@@ -5,9 +5,10 @@ mod entries;
 mod queries;
 
 pub(crate) use entries::{Carried, Entries};
-pub(crate) use queries::{Queries, request};
+pub(crate) use queries::{Answers, Queries, request};
 
 use ctrler_client::config::GroupId;
+use world::admission::{Class, Work};
 use world::clock::{Duration, Instant, now};
 
 /// Work with more time than this is a blocking pop, whose element is lost if it gives up.
@@ -43,4 +44,14 @@ pub(crate) enum To {
     Here,
     /// To the leader of a group.
     Group(GroupId),
+}
+
+impl To {
+    /// The class of [admission control](crate::overload) that the requests of a kind have there.
+    fn class(self, work: Work) -> Class {
+        match self {
+            To::Here => (work, 0),
+            To::Group(group) => (work, group),
+        }
+    }
 }

@@ -4,8 +4,10 @@
 
 use super::To;
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::gather::{Carrier, Gatherer};
 use crate::local::OwnGroup;
+use crate::overload;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::Read;
@@ -17,17 +19,25 @@ use kv_wire::txn::Call;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::oneshot;
+use world::admission::{Refusal, Work};
+use world::clock::now;
+
+/// A shared query has the time of a command divided by this. The rest is for asking alone.
+const PART: u32 = 4;
+
+/// The answers to the first questions, or the refusal of all.
+pub(crate) type Answers = Result<Vec<Answered>, Failure>;
 
 struct Item {
     questions: Vec<Question>,
     /// One of its shards.
     shard: ShardId,
-    done: oneshot::Sender<Vec<Answered>>,
+    done: oneshot::Sender<Answers>,
 }
 
 struct Sender {
     own: Option<Arc<dyn OwnGroup>>,
-    /// With a part of a command's time. The rest is for asking alone.
+    /// With its [`PART`] of a command's time.
     cluster: Cluster,
 }
 
@@ -35,14 +45,16 @@ struct Sender {
 pub(crate) struct Queries(Arc<Gatherer<Sender>>);
 
 impl Queries {
-    pub(crate) fn new(own: Option<Arc<dyn OwnGroup>>, cluster: Cluster) -> Queries {
+    /// The timeout of `cluster` is that of a command.
+    pub(crate) fn new(own: Option<Arc<dyn OwnGroup>>, cluster: &Cluster) -> Queries {
+        let cluster = cluster.with_timeout(cluster.timeout() / PART);
         Queries(Gatherer::new(Sender { own, cluster }))
     }
 
     /// The answers to the first questions, in their order. None: there was no room for them.
-    pub(crate) async fn ask(&self, to: (To, ShardId), questions: Vec<Question>) -> Vec<Answered> {
+    pub(crate) async fn ask(&self, to: (To, ShardId), questions: Vec<Question>) -> Answers {
         let answered = self.add(to, questions).await;
-        answered.unwrap_or_else(|_| vec![Answered::Open])
+        answered.unwrap_or_else(|_| Ok(vec![Answered::Open]))
     }
 
     /// The same without a future. If the query fails, no answers come.
@@ -50,7 +62,7 @@ impl Queries {
         &self,
         (to, shard): (To, ShardId),
         questions: Vec<Question>,
-    ) -> oneshot::Receiver<Vec<Answered>> {
+    ) -> oneshot::Receiver<Answers> {
         let (done, answered) = oneshot::channel();
         let item = Item {
             questions,
@@ -62,14 +74,18 @@ impl Queries {
     }
 
     /// The answer to one question.
-    pub(crate) async fn ask_one(&self, to: (To, ShardId), question: Question) -> Answered {
+    pub(crate) async fn ask_one(
+        &self,
+        to: (To, ShardId),
+        question: Question,
+    ) -> Result<Answered, Failure> {
         // The first of a request is always answered, so this ends.
         for _ in 0..MAX_QUESTIONS {
-            if let Some(answered) = self.ask(to, vec![question.clone()]).await.pop() {
-                return answered;
+            if let Some(answered) = self.ask(to, vec![question.clone()]).await?.pop() {
+                return Ok(answered);
             }
         }
-        Answered::Open
+        Ok(Answered::Open)
     }
 }
 
@@ -109,6 +125,16 @@ impl Carrier for Sender {
             world::mark!("read: several connections share a query");
         }
         let count = items.iter().map(|item| item.questions.len()).sum();
+        let (class, timeout) = (to.class(Work::Reads), self.cluster.timeout() * PART);
+        let asked = overload::request(class, count, timeout, now() + timeout / 2);
+        let permit = match self.cluster.gate().enter(asked).await {
+            Ok(permit) => permit,
+            Err(Refusal::Stalled) => return,
+            Err(refusal) => {
+                let tell = |item: Item| drop(item.done.send(Err(refusal.into())));
+                return items.into_iter().for_each(tell);
+            }
+        };
         let (shard, mut all) = (items[0].shard, Vec::with_capacity(count));
         let take = |mut item: Item| {
             let count = item.questions.len();
@@ -131,9 +157,10 @@ impl Carrier for Sender {
         };
         // Those who are not told ask alone.
         if let Some(Stepped::Answered(answers)) = answer {
+            permit.finish(answers.len());
             let mut answers = answers.into_iter();
             for (count, done) in owners {
-                let _ = done.send(answers.by_ref().take(count).collect());
+                let _ = done.send(Ok(answers.by_ref().take(count).collect()));
             }
         }
     }

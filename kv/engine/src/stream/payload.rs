@@ -141,6 +141,8 @@ pub struct Parcels {
     pub all: Vec<(Parcel, Weak<()>)>,
     /// For each job, when it was packed, and the microseconds for which its command had run then.
     pub ages: Vec<(Instant, u64)>,
+    /// When the first of their commands runs out of time.
+    pub deadline: Option<Instant>,
     /// For each job, its words if it is a [pop](crate::pops).
     pub pops: Vec<Option<Words>>,
     /// See [`Jobs::locks`].
@@ -178,7 +180,12 @@ impl Payload for Parcels {
         let (all, locks) = (self.all.iter().map(wanted).collect(), self.locks);
         let age = |(packed, age): &(Instant, u64)| age + packed.elapsed().as_micros() as u64;
         let ages = self.ages.iter().map(age).collect();
-        let call = Call::AgedJobs(Jobs { seq, all, locks }.into(), ages).into();
+        let left = self
+            .deadline
+            .map(|at| at.saturating_duration_since(world::clock::now()));
+        let left_ms = left.and_then(|left| u32::try_from(left.as_millis()).ok());
+        let jobs = Jobs { seq, all, locks }.into();
+        let call = Call::AgedJobs(jobs, ages, left_ms.unwrap_or(u32::MAX)).into();
         Request::Txn { shard, call }
     }
 

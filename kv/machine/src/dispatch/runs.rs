@@ -112,6 +112,9 @@ impl KvMachine {
     ) -> Result<Ran, StoreError> {
         let mut written = Vec::with_capacity(writes.len());
         for (number, Batch(ops)) in writes.iter().enumerate() {
+            if allowance.is_spent(self.shards.level()) {
+                return Ok((written, Some(Obstacle::Heavy)));
+            }
             let result = match sets.get(number).copied().flatten() {
                 Some(set) if self.set_plainly(rows, at, set, allowance)? => Ok(Ok(Vec::new())),
                 Some(set) => match self.run_one(rows, at, home, &[set.to_op()], allowance)? {

@@ -80,8 +80,8 @@ fn golden_aged_jobs() {
         locks: false,
     };
     has(
-        Call::AgedJobs(jobs.into(), vec![300]),
-        "0f 0403020101700100 01ac02",
+        Call::AgedJobs(jobs.into(), vec![300], 5),
+        "0f 0403020101700100 01ac02 05",
     );
 }
 

@@ -14,6 +14,7 @@ use kv_wire::api::ScanFilter;
 use kv_wire::slot::shard_of;
 use kv_wire::{ShardSize, slot};
 use std::collections::{BTreeMap, BTreeSet};
+use world::account::Use;
 
 /// Keys that SCAN looks at when the client names no number.
 const SCAN_COUNT: i64 = 10;
@@ -23,8 +24,8 @@ const STEP: usize = 1000;
 const WIDTH: usize = 256;
 /// Most rounds of one step. It then returns what it has, and a cursor.
 const ROUNDS: usize = 16;
-/// Bytes of the keys that KEYS collects without a turn, each with the memory of its place in the
-/// reply. No server has a lower limit.
+/// Bytes of the keys that KEYS may collect on any server, each with the memory of its place in the
+/// reply.
 const FEW_KEYS_BYTES: usize = 8 << 20;
 /// Longest pattern, bytes: matching takes up to its length times that of a key.
 const MAX_PATTERN: usize = 1 << 10;
@@ -248,7 +249,8 @@ pub(super) async fn pages(
     let (pattern, mut pages) = (check_pattern(pattern)?, BTreeMap::new());
     let listed = Listed::of(store, filter).await?;
     let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, Some(start));
-    let (most, mut turn) = (FEW_KEYS_BYTES.max(store.capacity().bytes / 2), None);
+    let most = FEW_KEYS_BYTES.max(store.capacity().bytes / 2);
+    let mut memory = store.account().charge(Use::Listings);
     while let Some(from) = cursor {
         let (mut keys, next) = listed.step(from, STEP).await?;
         keys.retain(|key| glob::matches(pattern, key, false));
@@ -263,9 +265,7 @@ pub(super) async fn pages(
                 size_of::<Reply>()
             )));
         }
-        if bytes > FEW_KEYS_BYTES && turn.is_none() {
-            turn = store.listing_turn().await;
-        }
+        store.hold_listing(&mut memory, bytes).await?;
         found.extend(keys);
         cursor = next;
         if found.len() >= page || next.is_none() {

@@ -41,8 +41,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
-use tokio::sync::OwnedSemaphorePermit;
 use watch::{Verdict, Watch};
+use world::account::{Charge, Use};
 use world::clock::{Instant, now};
 use world::net::{BoxFuture, Connection, Incoming, Memory, Stream};
 use world::sync::{apart_while, seldom, uninterrupted};
@@ -95,11 +95,7 @@ async fn accept_and_serve(
 }
 
 /// A long reply, and what it holds until it is in the outbox.
-type Long = (Shown, Option<OwnedSemaphorePermit>);
-
-/// The bytes of a command in its connection's account, and those that it has of
-/// [`Shared::executing`](super::port::Shared).
-type Size = (usize, Option<OwnedSemaphorePermit>);
+type Long = (Shown, Option<Box<Charge>>);
 
 struct Served<'a> {
     port: &'a Port,
@@ -112,7 +108,7 @@ struct Served<'a> {
     intake: Intake,
     /// The requests that were parsed since bytes last came while all was answered.
     arrived: u32,
-    /// Bytes for the replies to the burst that is under way.
+    /// Bytes for the replies to the scripts of the burst that is under way.
     burst_replies: usize,
     /// So many of the next replies are [in the outbox already](keep_alive).
     anticipated: usize,
@@ -121,7 +117,7 @@ struct Served<'a> {
     /// Commands before those that are done, and wait for room in the outbox.
     done: VecDeque<Done>,
     /// Bytes counted for each command of `done`, `pending` and `next`, and for all.
-    sizes: VecDeque<Size>,
+    sizes: VecDeque<usize>,
     pending_bytes: usize,
     /// Of the commands under way.
     phase: Phase,
@@ -244,6 +240,7 @@ impl<'a> Served<'a> {
         {
             self.turn = self.turn.saturating_sub(1);
         }
+        self.look_for_hang_up();
         loop {
             // All replies that are ready leave in one write.
             while self.turn > 0 && (self.collect(cx) | self.begin() | self.read(cx)?) {
@@ -264,7 +261,7 @@ impl<'a> Served<'a> {
             let quick_until = self.quick_until();
             if !again && self.turn > 0 && self.is_calm(quick_until.is_some(), cx) {
                 quick_until.inspect(|until| self.watch.wake_by(*until, cx));
-                self.memory.settle(self.held(), self.inbox.backlog());
+                self.settle(0);
                 return Poll::Pending;
             }
             match self.poll_long(cx) {
@@ -329,9 +326,14 @@ impl<'a> Served<'a> {
             self.pending = Pending::default();
             (self.done, self.sizes) = Default::default();
         }
-        let held = self.held();
-        self.memory.settle(held, self.inbox.backlog());
+        self.settle(0);
         self.set_alarm(cx);
+    }
+
+    /// Records what the connection holds, and `reply` bytes for one that is about to be made.
+    fn settle(&mut self, reply: usize) {
+        let (held, replies) = (self.held() + reply, self.outbox.held() + reply);
+        self.memory.settle(held, replies, self.inbox.backlog());
     }
 
     /// Bytes of memory that the connection takes, without its backlog.
@@ -385,7 +387,7 @@ impl<'a> Served<'a> {
         let mut collected = None;
         while self.takes_reply() {
             if let Some(done) = self.done.pop_front() {
-                self.pending_bytes -= self.sizes.pop_front().map_or(0, |size| size.0);
+                self.pending_bytes -= self.sizes.pop_front().unwrap_or(0);
                 self.finish(done, *collected.get_or_insert_with(now));
             } else if self.refused > 0 && self.sizes.is_empty() {
                 self.refused -= 1;
@@ -423,6 +425,11 @@ impl<'a> Served<'a> {
             (Shown::Reply(reply), _) if is_short => self.put(&reply),
             (Shown::Pushes(lists), _) if is_short => {
                 self.outbox.push(&lists, self.session.protocol())
+            }
+            (Shown::Reply(reply), None) => {
+                let mut memory = Box::new(self.session.account().charge(Use::Replies));
+                memory.set(reply.size());
+                self.long = Some((Shown::Reply(reply), Some(memory)));
             }
             long => self.long = Some(long),
         }

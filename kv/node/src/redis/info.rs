@@ -2,7 +2,7 @@
 
 use super::port::{Port, Shared};
 use super::store::{Kind, Store};
-use super::{all_keys, eviction, names};
+use super::{all_keys, eviction, names, overload};
 use bytes::Bytes;
 use futures_util::future::try_join;
 use kv_redis::eviction::Limit;
@@ -156,6 +156,7 @@ pub(super) async fn info(
         let Shared { tracking, acl, .. } = &*port.shared;
         [
             port.total_lines(),
+            overload::work_lines(port.store.gate()),
             stats.lines(),
             channels(port),
             tracking.lines(),
@@ -308,6 +309,7 @@ fn used_memory(port: &Port, limit: Limit, size: Option<u64>) -> Vec<String> {
             "lazyfree_pending_objects:0".into(),
             format!("number_of_cached_scripts:{}", port.shared.scripts.cached()),
         ])
+        .chain(overload::memory_lines(port.store.account()))
         .chain(size.map(|bytes| format!("used_memory_dataset:{bytes}")))
         .collect()
 }

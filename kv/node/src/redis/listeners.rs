@@ -124,7 +124,7 @@ impl RedisPorts {
         let topology = Topology::new(service.clone(), asking.clone(), limits);
         let (running, hub) = (
             self.running,
-            Hub::new(self.options.memory.unwrap_or(u64::MAX)),
+            Hub::new(self.options.memory.unwrap_or(u64::MAX), client.account()),
         );
         let waits = Waits::new(waiting, client.clone());
         let dismissal = Dismissal::new();

@@ -28,6 +28,7 @@ mod levels;
 mod listeners;
 mod names;
 mod options;
+mod overload;
 mod own_group;
 mod port;
 mod pubsub;

@@ -24,10 +24,10 @@ use kv_redis::table::Command;
 use kv_thresholds::Threshold;
 use raft::measure;
 use std::sync::{Arc, Mutex, OnceLock};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use world::clock::{Instant, now};
 use world::net::socket::KEEPALIVE_AFTER;
-use world::net::{FLOOR, Limited, Limits, Pressure, StreamPort};
+use world::net::{Limited, Limits, Pressure, StreamPort};
 use world::random::random_u64;
 use world::sync::lock;
 
@@ -48,8 +48,6 @@ pub(super) struct Shared {
     pub(super) fullness: Fullness,
     pub(super) level: Arc<ClusterLevel>,
     pub(super) engine: Arc<Engine>,
-    /// Bytes for long transactions that are being carried out.
-    executing: Arc<Semaphore>,
 }
 
 impl Shared {
@@ -71,19 +69,11 @@ impl Shared {
             returns,
             tracking,
             acl,
-            scripts: Scripts::new(memory),
+            scripts: Scripts::new(memory, cluster.account()),
             fullness: Fullness::default(),
             level: Arc::default(),
             engine: Engine::new(cluster, Some(Arc::new(own))),
-            executing: Arc::new(Semaphore::new((memory / 8) as usize)),
         })
-    }
-
-    /// The memory of a long transaction while it is carried out, if that much is free.
-    pub(super) fn execute(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let bytes = Some(bytes).filter(|bytes| *bytes > FLOOR)?;
-        let free = self.executing.clone();
-        free.try_acquire_many_owned(bytes as u32).ok()
     }
 }
 
@@ -192,7 +182,7 @@ impl Port {
         [
             (
                 "client-query-buffer-limit",
-                self.limits.longest_backlog().to_string(),
+                self.limits.large_memory.to_string(),
             ),
             ("maxclients", self.limits.max_connections.to_string()),
             ("tcp-keepalive", KEEPALIVE_AFTER.as_secs().to_string()),

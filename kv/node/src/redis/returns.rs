@@ -88,6 +88,7 @@ async fn put_back(engine: &Engine, op: Op) {
     world::mark!("pop: its elements go back");
     let end = now() + LONGEST;
     let caller = Caller {
+        client: 0,
         port: Port::Proxy,
         time: CommandTime::PerStep(LONGEST),
         doubts: Arc::default(),

@@ -17,18 +17,24 @@ use kv_engine::route::Stop;
 use kv_engine::timeouts::{Allowed, CommandTime, Place, Timeouts};
 use kv_engine::{Caller, Context, Doubts, Engine, Failure, Port, Room};
 use kv_redis::Reply;
+use kv_thresholds::Threshold;
 use kv_wire::ShardSize;
 use kv_wire::api::{MAX_KEY, MAX_STRING, MAX_VALUE, Op, Outcome};
 use kv_wire::capacity::Capacity;
 use kv_wire::feed::{Call, FeedReply, FeedRequest};
 use kv_wire::read_only::{self, READ_ONLY};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use world::clock::Instant;
+use world::account::{Account, Charge};
+use world::admission::Gate;
+use world::clock::{Instant, now, sleep};
 
-/// Commands of a port that collect the keys for a long reply at a time.
-const LONG_LISTINGS: usize = 2;
+/// Why a command is refused that has waited for memory in vain.
+pub(super) const NO_MEMORY: &str =
+    "the server is overloaded: other commands have held the memory it needs";
+/// Time between two looks at the replies that clients have not taken.
+const LOOK: Duration = Duration::from_millis(20);
 
 /// The keys behind a port, as one command sees them: it knows how long that may wait.
 pub(super) struct Store {
@@ -54,9 +60,6 @@ struct Behind {
     service: KvService,
     engine: Arc<Engine>,
     level: Arc<ClusterLevel>,
-    listings: Semaphore,
-    /// The [pool](kv_engine::pool) for long replies.
-    replies: Arc<Semaphore>,
 }
 
 impl Store {
@@ -72,8 +75,6 @@ impl Store {
             service,
             engine,
             level,
-            listings: Semaphore::new(LONG_LISTINGS),
-            replies: kv_engine::pool(),
         };
         let caller = Caller {
             port: match kind {
@@ -82,6 +83,7 @@ impl Store {
             },
             time: CommandTime::PerStep(timeout),
             doubts: Arc::default(),
+            client: 0,
             stopped: None,
         };
         Store {
@@ -118,6 +120,7 @@ impl Store {
                     kept_waiting: None,
                 },
                 doubts,
+                client: self.caller.client,
                 stopped: None,
             },
             rights,
@@ -130,6 +133,15 @@ impl Store {
             self.begin_at(tried.began);
             self.caller.stopped = tried.stop;
         }
+        self
+    }
+
+    /// The same for a client at an address.
+    pub(super) fn for_client(mut self, address: IpAddr) -> Store {
+        self.caller.client = match address {
+            IpAddr::V4(address) => address.to_bits().into(),
+            IpAddr::V6(address) => address.to_bits() as u64,
+        };
         self
     }
 
@@ -184,11 +196,6 @@ impl Store {
     /// The groups, as the engine reaches them.
     pub(super) fn cluster(&self) -> &kv_engine::Cluster {
         self.port.engine.cluster()
-    }
-
-    /// What the searches of this server have together.
-    pub(super) fn search_memory(&self) -> &Arc<crate::server::service::search::Memory> {
-        &self.port.service.searcher.memory
     }
 
     /// The server's users.
@@ -381,9 +388,46 @@ impl Store {
         }
     }
 
-    /// A turn to collect the keys for a long reply.
-    pub(super) async fn listing_turn(&self) -> Option<SemaphorePermit<'_>> {
-        self.port.listings.acquire().await.ok()
+    /// The memory of the server.
+    pub(super) fn account(&self) -> &Account {
+        self.port.service.usage.account()
+    }
+
+    /// The admission control of the server.
+    pub(super) fn gate(&self) -> &Gate {
+        self.port.service.usage.gate()
+    }
+
+    /// Waits for the memory of a reply that is being collected, and has so many bytes now. It is
+    /// held as values, and then encoded. A long one also waits for clients to take theirs, or
+    /// unread replies would add up.
+    pub(super) async fn hold_listing(
+        &self,
+        memory: &mut Charge,
+        bytes: usize,
+    ) -> Result<(), Reply> {
+        if bytes <= Threshold::LongReply.get() {
+            memory.set(2 * bytes);
+            return Ok(());
+        }
+        let allowed = self.allow(Place::Memory)?;
+        if !memory.grow(2 * bytes, now() + allowed.left()).await {
+            allowed.ran_out();
+            return Err(self.unavailable(NO_MEMORY));
+        }
+        self.await_readers(&allowed).await
+    }
+
+    /// Waits until the replies that clients have not taken leave room for a further long one.
+    pub(super) async fn await_readers(&self, allowed: &Allowed) -> Result<(), Reply> {
+        while self.account().has_many_replies() {
+            if allowed.left() <= LOOK {
+                allowed.ran_out();
+                return Err(self.unavailable(NO_MEMORY));
+            }
+            sleep(LOOK).await;
+        }
+        Ok(())
     }
 
     /// See [`Context::sends_steps`].
@@ -391,9 +435,9 @@ impl Store {
         self.context().sends_steps()
     }
 
-    /// For a reply that may have `own` bytes, and more while the port's pool has them.
+    /// For a reply that may have `own` bytes, and more while the account has room.
     pub(super) fn room(&self, own: usize) -> Arc<Room> {
-        Room::new(own, Some(&self.port.replies))
+        Room::new(own, Some(self.account()))
     }
 }
 

@@ -41,6 +41,8 @@ impl Local {
             hello: Hello::server,
             capacity: self.service.capacity,
             server: Some(server),
+            account: self.service.usage.account().clone(),
+            gate: self.service.usage.gate().clone(),
             ..settings
         }
     }

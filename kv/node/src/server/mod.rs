@@ -51,7 +51,7 @@ use std::time::Duration;
 use tracing::{info, warn};
 use world::Boxed;
 use world::disk::Disk;
-use world::net::{Hello, HelloSource, Limits, Server};
+use world::net::{Hello, HelloSource, Limits, Server, Usage};
 
 /// Pause between two attempts to learn the id of the cluster.
 const STAMP_PAUSE: Duration = Duration::from_millis(500);
@@ -137,7 +137,8 @@ async fn start(
     watch: &Watch<KvMachine>,
 ) -> Result<(), Fatal> {
     let (group, node) = (options.replica.group, options.replica.node);
-    let limits = options.replica.limits.clone();
+    let mut limits = options.replica.limits.clone();
+    limits.account = (limits.account).min(kv_thresholds::Threshold::AccountBytes.get());
     let Some(address) = options.replica.peers.get(&node).filter(|_| group > 0) else {
         return Err(Fatal::Other(format!(
             "a kv server is a member of a group from 1 on and one of its own peers; given: node {node} \
@@ -172,7 +173,8 @@ async fn start(
     let _shown = watch.show(replica.clone(), server.usage(), guard.clone());
 
     let listening = redis.listening().chain(watch.port().get().copied());
-    let reporter = Reporter::new(replica.clone(), listening.chain([server.local_addr()]));
+    let listening = listening.chain([server.local_addr()]);
+    let reporter = Reporter::new(replica.clone(), &server.usage(), listening);
     let member = Member {
         reporter: Arc::new(reporter),
         group,
@@ -242,7 +244,7 @@ impl Member {
         let flags = controllers;
         let controllers = self.with_known(flags.clone());
         let finder = Finder::of_server(controllers.clone(), self.group);
-        let service = self.service(&redis, finder.clone());
+        let service = self.service(&redis, finder.clone(), server.usage());
         let replica = self.replica.clone();
         let hello: HelloSource = Arc::new(move || replica.hello(None));
         let replica = self.replica.clone();
@@ -340,7 +342,7 @@ impl Member {
         controllers
     }
 
-    fn service(&self, redis: &RedisPorts, finder: Finder) -> KvService {
+    fn service(&self, redis: &RedisPorts, finder: Finder, usage: Usage) -> KvService {
         // A forwarded request takes the clients' memory on the leader, not the members'.
         let replica = self.replica.clone();
         let as_client: HelloSource = Arc::new(move || Hello {
@@ -350,7 +352,7 @@ impl Member {
         let forwarder = Forwarder::new(self.group, self.limits.clone(), as_client);
         let (replica, wakeup) = (self.replica.clone(), self.wakeup.clone());
         let backups = BackupService::new(replica, wakeup, self.disk.clone());
-        let capacity = kv_wire::capacity::Capacity::of(self.limits.longest_backlog());
+        let capacity = kv_wire::capacity::Capacity::of(self.limits.large_memory);
         KvService {
             group: self.group,
             replica: self.replica.clone(),
@@ -371,6 +373,7 @@ impl Member {
             home: Arc::default(),
             reads: self.reads,
             capacity,
+            usage,
         }
     }
 

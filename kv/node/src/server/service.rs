@@ -88,6 +88,8 @@ pub(crate) struct KvService {
     pub(super) reads: u32,
     /// The limits of a transaction, by this server's memory.
     pub(crate) capacity: kv_wire::capacity::Capacity,
+    /// The account of its memory, and its admission control.
+    pub(crate) usage: world::net::Usage,
 }
 
 impl Service for KvService {

@@ -16,6 +16,7 @@ pub(crate) trait Db {
     fn read(&self, key: &Bytes, len: usize) -> Run<Bytes>;
     fn page(&self, key: &Bytes, number: u64) -> Run<Option<Bytes>>;
     fn spend(&self, work: u64) -> Run<()>;
+    fn allocate(&self, bytes: usize) -> Run<()>;
     fn roam(&self) -> Run<()>;
     fn is_copy(&self) -> bool;
     fn may_cut(&self) -> bool;
@@ -121,6 +122,10 @@ impl<K: Keyspace> Db for Erased<'_, K> {
 
     fn spend(&self, work: u64) -> Run<()> {
         self.with(|keys| keys.spend(work))
+    }
+
+    fn allocate(&self, bytes: usize) -> Run<()> {
+        self.with(|keys| keys.allocate(bytes))
     }
 
     fn roam(&self) -> Run<()> {

@@ -317,7 +317,12 @@ pub enum Call {
     /// Polls the leader's line in the place of Queue.
     NumberedQueue(NumberedQueue),
     /// Jobs, with the microseconds since the command of each has begun. They keep that priority.
-    AgedJobs(Arc<Jobs>, #[serde(deserialize_with = "bounded")] Vec<u64>),
+    /// Last come the milliseconds for which their sender still waits.
+    AgedJobs(
+        Arc<Jobs>,
+        #[serde(deserialize_with = "bounded")] Vec<u64>,
+        u32,
+    ),
     /// Waits at the leader, for a while, until the clocks of a majority are past a time of day in
     /// milliseconds since 1970. `Busy`: they are not yet.
     AwaitTime(u64),

@@ -150,6 +150,10 @@ pub struct Scratch<'a> {
     pub capacity: Capacity,
     /// Its changes are for groups of level 3: each has a whole string, and all fit into one entry.
     pub is_whole: bool,
+    /// The most bytes that a command may [allocate](kv_redis::Keyspace::allocate). `None`: any.
+    pub heap: Option<usize>,
+    /// The most that one has asked for beyond that. Unless it is 0, the run counts for nothing.
+    pub lacking_heap: usize,
     lacks_strings: bool,
     /// The first key that it was asked for and did not have.
     pub first_lacking: Option<Bytes>,
@@ -163,6 +167,8 @@ pub struct Scratch<'a> {
     level: u32,
     /// Bytes of values that were read or made.
     pub spent: usize,
+    /// Bytes of the replies that a run has made, for the account of its coordinator's memory.
+    pub replies: usize,
     /// See [`Scratch::growth`].
     grown: i64,
     /// An operation that [adds](Op::adds) data was executed.

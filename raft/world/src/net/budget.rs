@@ -1,4 +1,4 @@
-//! Bounds the memory that all connections of a server take together.
+//! Bounds the memory that all connections of a server's native port take together.
 //!
 //! The budget ([`Limits::memory`]) has four parts:
 //!
@@ -92,8 +92,6 @@ pub(super) struct Budget {
     frame: usize,
     clients: Pool,
     members: Pool,
-    /// Of the connections of stream ports: see [`Memory`](super::Memory).
-    streams: Pool,
     pressure: Pressure,
 }
 
@@ -145,8 +143,6 @@ impl Budget {
                 number: seats / SEAT,
                 taken: Arc::default(),
             },
-            // What does not fit here is held with the turn.
-            streams: Pool::new((limits.stream_memory() / 4).clamp(BLOCK, u32::MAX as usize)),
             pressure,
             frame,
             clients: pool(clients),
@@ -160,20 +156,11 @@ impl Budget {
             PeerKind::Member => &self.members,
             _ => &self.clients,
         };
-        self.share_of(pool, peer_kind != PeerKind::Client)
-    }
-
-    /// The share of a new connection of a stream port.
-    pub(super) fn stream_share(&self) -> Share {
-        self.share_of(&self.streams, false)
-    }
-
-    fn share_of(&self, pool: &Pool, reserved: bool) -> Share {
         Share {
             own: FLOOR,
             seat: None,
             seats: self.seats.clone(),
-            reserved,
+            reserved: peer_kind != PeerKind::Client,
             pressure: self.pressure.clone(),
             most: SEAT + self.frame.max(pool.bytes / 4),
             pool: pool.clone(),
@@ -277,11 +264,6 @@ impl Share {
         bytes <= self.granted()
     }
 
-    /// The most bytes that the connection may ever hold.
-    pub(super) fn most(&self) -> usize {
-        self.most
-    }
-
     /// Whether it has memory of the pool.
     pub(super) fn has_grant(&self) -> bool {
         self.taken() > 0
@@ -308,11 +290,6 @@ impl Share {
             Some(taken) => taken.merge(grant),
             None => self.taken = Some(grant),
         }
-    }
-
-    /// Gives up its place in the pool's queue.
-    pub(super) fn stop_waiting(&mut self) {
-        self.wait = None;
     }
 
     /// Whether a connection that holds `held` bytes may take `more`.

@@ -107,8 +107,10 @@ pub struct Limits {
     /// Memory for all connections with frames that a server accepts: incomplete frames, requests in
     /// service and replies. See [`LEAST_MEMORY`].
     pub memory: usize,
-    /// Memory that one connection of a stream port at a time may have for a long request, reply or
-    /// pipeline. It gets at least half of [`Limits::stream_memory`].
+    /// The size of the server's [account](crate::account), which covers its stream ports.
+    pub account: usize,
+    /// Bytes that a stream port reads at least from a client that takes no replies meanwhile. A
+    /// request or a reply may have as many.
     pub large_memory: usize,
     /// Time for a frame to arrive completely once its first byte is here. A tenth of it while
     /// others wait for the memory that the frame takes.
@@ -135,7 +137,8 @@ impl Default for Limits {
             max_connections: 10_000,
             reserve: 512,
             memory: DEFAULT_MEMORY,
-            large_memory: 0,
+            account: crate::account::DEFAULT_BYTES,
+            large_memory: 64 << 20,
             frame_timeout: Duration::from_secs(10),
             hello_timeout: Duration::from_secs(5),
             connect_timeout: Duration::from_millis(1500),
@@ -162,17 +165,6 @@ pub const LEAST_CONNECTIONS: usize = 16;
 const LEAST_RESERVE: usize = 64;
 
 impl Limits {
-    /// Memory for the connections of a server's stream ports, besides [`Limits::memory`].
-    pub fn stream_memory(&self) -> usize {
-        self.memory
-    }
-
-    /// Bytes that a stream port reads at least from a client that takes no replies meanwhile. A
-    /// request or a reply may have as many.
-    pub fn longest_backlog(&self) -> usize {
-        self.large_memory.max(self.stream_memory() / 2)
-    }
-
     /// The part of [`Limits::memory`] for values that were read from the state and are not sent
     /// yet.
     pub fn reply_budget(&self) -> usize {

@@ -5,7 +5,8 @@ use super::budget::Budget;
 use super::pressure::{Limited, Pressure};
 use super::slots::{Admission, OpenConnections, Slot, Slots};
 use super::socket::{Socket, lengthen_backlog, prepare};
-use super::stream_memory::Backlogs;
+use crate::account::Account;
+use crate::admission::Gate;
 use crate::clock::{Duration, Instant, now, sleep};
 use crate::log_backoff::LogBackoff;
 use crate::sync::lock;
@@ -32,7 +33,8 @@ const REFUSALS: usize = 64;
 pub(super) struct Ports {
     pub(super) limits: Limits,
     pub(super) budget: Budget,
-    pub(super) backlogs: Backlogs,
+    pub(super) account: Account,
+    pub(super) gate: Gate,
     pub(super) pressure: Pressure,
     pub(super) slots: Slots,
     /// Connections accepted so far.
@@ -54,7 +56,8 @@ impl Ports {
         let pressure = Pressure::default();
         Ports {
             budget: Budget::new(&limits, pressure.clone()),
-            backlogs: Backlogs::new(&limits, pressure.clone()),
+            account: Account::new(limits.account),
+            gate: Gate::default(),
             pressure,
             limits,
             slots: Slots::default(),

@@ -34,13 +34,11 @@ impl Limited {
     fn text(self) -> &'static str {
         match self {
             Limited::Rejected => "a connection was refused: all places are in use (--max-clients)",
-            Limited::Memory => "a connection waits for memory (--connection-memory)",
-            Limited::Pipeline => {
-                "a long pipeline waits for the memory that others take (--connection-memory)"
-            }
+            Limited::Memory => "a connection waits for memory (--memory)",
+            Limited::Pipeline => "a long pipeline waits for the memory that others take (--memory)",
             Limited::LongPipeline => {
                 "a pipeline was refused: its client sends more than the server holds, and reads no \
-                 replies (--connection-memory)"
+                 replies (--memory)"
             }
             Limited::Value => "a command that changes keys and returns values waits for its turn",
             Limited::Requests => "a connection is not read until some of its requests are answered",

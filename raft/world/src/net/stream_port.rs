@@ -69,7 +69,7 @@ impl Incoming {
         };
         let (mut stream, refusal) = match accepted {
             Ok(stream) if self.has_room => {
-                let memory = Memory::new(ports.budget.stream_share(), ports.backlogs.clone());
+                let memory = Memory::new(&ports.account, &ports.limits, ports.pressure.clone());
                 return Some(Connection {
                     stream,
                     peer,

@@ -3,6 +3,8 @@
 use super::ports::Ports;
 use super::pressure::Pressure;
 use super::slots::PeerKind;
+use crate::account::Account;
+use crate::admission::Gate;
 use std::sync::Arc;
 
 /// Tells about the connections on all ports of a [`Server`](super::Server). Cheap to clone.
@@ -32,7 +34,17 @@ impl Usage {
         self.0.accepted.load(std::sync::atomic::Ordering::Relaxed)
     }
 
-    /// How often their limits were met.
+    /// The memory that grows with the server's clients.
+    pub fn account(&self) -> &Account {
+        &self.0.account
+    }
+
+    /// The limits on the work that the server has under way.
+    pub fn gate(&self) -> &Gate {
+        &self.0.gate
+    }
+
+    /// How often the limits of connections were met.
     pub fn pressure(&self) -> &Pressure {
         &self.0.pressure
     }

@@ -155,7 +155,7 @@ fn fill_call(span: &mut Span, shard: u32, call: &Call) {
         }
         Call::Pages(fetch) | Call::Blocks(fetch) => span.keys = names([&fetch.key]),
         Call::Await(key, _) => span.keys = names([key]),
-        Call::Jobs(jobs) | Call::AgedJobs(jobs, _) => {
+        Call::Jobs(jobs) | Call::AgedJobs(jobs, ..) => {
             span.text = format!("Jobs ({}) for shard {shard}", jobs.all.len())
         }
         _ => {}

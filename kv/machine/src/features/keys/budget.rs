@@ -44,6 +44,8 @@ pub(super) struct Budget {
     keys: usize,
     bytes: usize,
     pub(super) work: u64,
+    /// See [`Changes::copied`](super::changes::Changes::copied).
+    pub(super) copied: usize,
     /// Its work has no limit.
     pub(super) is_boundless: bool,
     /// The feature level whose words a refusal has.

@@ -61,6 +61,11 @@ impl<'a> Changes<'a> {
         &mut self.budget.work
     }
 
+    /// The bytes of values that it has read, or filled with zeros.
+    pub(super) fn copied(&self) -> usize {
+        self.budget.copied
+    }
+
     fn touch(&mut self, key: &Bytes) -> Result<&mut Touched, Failure> {
         let position = self.position(key)?;
         Ok(&mut self.touched[position])
@@ -177,6 +182,7 @@ impl Keyspace for Changes<'_> {
     fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, Failure> {
         let position = self.position(key)?;
         self.budget.value(range.len())?;
+        self.budget.copied += range.len();
         let Some(now) = &self.touched[position].now else {
             return Ok(Bytes::new());
         };
@@ -243,6 +249,7 @@ impl KeyspaceMut for Changes<'_> {
             return Ok(now.write_pages(rows, &target, offset, bytes)?);
         }
         now.len = len;
+        self.budget.copied += offset.saturating_sub(before);
         // A value that grows also changes its former last piece, which was not full.
         let from = if len > before {
             before.min(offset)

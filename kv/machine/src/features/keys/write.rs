@@ -10,6 +10,7 @@ use crate::formats::state::Counters;
 use crate::formats::target::Target;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::execute::{self, Atomic};
 use kv_wire::slot;
@@ -41,6 +42,19 @@ pub struct Allowance {
 }
 
 impl Allowance {
+    /// Counts the long values that a write has read or made against the writes behind it, from
+    /// level 6 on. Otherwise one entry of short commands such as `COPY` could make gigabytes.
+    pub(crate) fn count_copies(&mut self, level: u32, bytes: usize) {
+        if level >= 6 && bytes > Threshold::StringBlock.usual() {
+            self.work += 2 * bytes as u64;
+        }
+    }
+
+    /// Whether no further write may begin in this entry.
+    pub(crate) fn is_spent(&self, level: u32) -> bool {
+        level >= 6 && self.work >= Threshold::LightWork.get() as u64
+    }
+
     /// The outcomes of a write that is not stored yet, or its failure if they could not be kept.
     pub(crate) fn judge(&self, outcomes: Vec<Outcome>) -> Vec<Outcome> {
         match self.room.is_some_and(|room| encoded_len(&outcomes) >= room) {
@@ -76,6 +90,7 @@ pub fn execute(
     *changes.work() = allowance.work;
     let outcomes = allowance.judge(execute::all(&mut changes, ops)?);
     allowance.work = *changes.work();
+    allowance.count_copies(target.level, changes.copied());
     let expires = !outcomes.iter().any(Outcome::fails) && changes.store(counters, report)?;
     Ok(Executed { outcomes, expires })
 }

@@ -81,6 +81,7 @@ fn compute(
                 pages
             }
             None => {
+                allowance.count_copies(apply.shards.level(), run.spent);
                 let (outcomes, parts) = (allowance.judge(outcomes), run.into_parts());
                 return match is_heavy(&outcomes) || parts.values().any(|part| part.check().is_err())
                 {

@@ -3,13 +3,12 @@
 use super::ahead::Request;
 use super::intake::Intake;
 use super::pending::Work;
-use super::{COMMAND_BYTES, Served, Size};
+use super::{COMMAND_BYTES, Served};
 use crate::redis::pubsub::Announced;
 use crate::redis::session::{Begun, Done, Phase, SHORT, Session};
 use crate::redis::store::Tried;
 use bytes::Bytes;
 use kv_thresholds::Threshold;
-use kv_wire::api::MAX_BATCH_BYTES;
 use world::clock::now;
 use world::net::FLOOR;
 
@@ -23,7 +22,7 @@ impl Served<'_> {
         let may =
             self.next.is_none() && self.phase != Phase::Alone && !self.session.has_sent_burst();
         (may && self.sizes.len() < Threshold::PendingCommands.get() && self.takes_reply())
-            && (self.is_answered() || self.memory.try_hold(self.held() + COMMAND_BYTES + SHORT))
+            && (self.is_answered() || self.memory.try_hold(self.held() + COMMAND_BYTES))
     }
 
     /// Begins the commands that have arrived, as far as their order allows. Returns whether there
@@ -110,21 +109,13 @@ impl Served<'_> {
         tried: Option<Tried>,
     ) {
         let argument = |argument: &Bytes| argument.len() + size_of::<Bytes>();
-        let mut size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
+        let size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
         let held = self.session.held();
         self.session.keep_waiting(self.last_sign_of_life());
         self.session.is_pipelined = self.arrived > 1;
         let begun = self.session.begin(request, announced, tried);
-        // A transaction takes its memory along. Outside of the account while there is room: it may
-        // wait for others whose replies wait for this connection's memory.
-        let mut queued = held.saturating_sub(self.session.held());
-        if size > MAX_BATCH_BYTES {
-            (size, queued) = (COMMAND_BYTES, queued + size);
-        }
-        let size = match self.port.shared.execute(queued) {
-            Some(permit) => (size, Some(permit)),
-            None => (size + queued, None),
-        };
+        // A transaction takes its memory along.
+        let size = size + held.saturating_sub(self.session.held());
         match begun {
             Begun::Now(done) => self.push_done(done),
             Begun::Quit(done) => {
@@ -143,22 +134,19 @@ impl Served<'_> {
     }
 
     /// Lets a command of `size` bytes run, now or when those before it have ended.
-    fn queue(&mut self, phase: Phase, command: Work, (size, permit): Size) {
+    fn queue(&mut self, phase: Phase, command: Work, size: usize) {
         let goes = self.phase.goes_with(phase) || !self.is_under_way();
-        let reply = if matches!(command, Work::Write(_)) {
-            0
-        } else {
-            SHORT
-        };
-        self.count((size + reply, permit));
+        // The replies to the scripts of a pipeline come together, and have to be kept.
+        let is_piped_script = matches!(command, Work::Script(_)) && !self.sizes.is_empty();
+        self.count(size + if is_piped_script { SHORT } else { 0 });
         match goes {
             true => self.push(phase, command),
             false => self.next = Some((phase, command)),
         }
     }
 
-    fn count(&mut self, size: Size) {
-        self.pending_bytes += size.0;
+    fn count(&mut self, size: usize) {
+        self.pending_bytes += size;
         self.sizes.push_back(size);
     }
 
@@ -167,11 +155,12 @@ impl Served<'_> {
         self.pending.push(command, &self.session);
     }
 
-    pub(super) fn push_done(&mut self, done: Done) {
+    pub(super) fn push_done(&mut self, mut done: Done) {
         if self.sizes.is_empty() && self.takes_reply() {
             return self.finish(done, now());
         }
-        self.count((COMMAND_BYTES + done.size(), None));
+        done.charge(self.session.account());
+        self.count(COMMAND_BYTES);
         self.pending.push(Work::Ready(done), &self.session);
     }
 }

@@ -50,7 +50,7 @@ impl Served<'_> {
         if !self.session.is_gathering() {
             return false;
         }
-        let replies = SHORT * self.session.gathered_values();
+        let replies = SHORT * self.session.gathered_scripts().saturating_sub(1);
         let is_alone = self.session.burst_size().0 == 1 && self.outbox.is_empty();
         let left = match is_alone || self.memory.try_hold(self.held() + replies) {
             true => self.session.send_burst(),
@@ -70,6 +70,11 @@ impl Served<'_> {
     pub(super) fn collect_burst(&mut self, cx: &mut Context<'_>) -> bool {
         let Poll::Ready(results) = self.session.poll_burst(cx) else {
             return false;
+        };
+        let (mut held, memory) = (self.held(), &mut self.memory);
+        let has_room = |bytes| {
+            held += bytes;
+            memory.try_hold(held)
         };
         let (outbox, protocol, mut others) =
             (&mut self.outbox, self.session.protocol(), Vec::new());
@@ -91,7 +96,7 @@ impl Served<'_> {
                 false => others.push((reply.into_owned(), pop)),
             }
         };
-        let left = self.session.answer_burst(results, now(), put);
+        let left = self.session.answer_burst(results, now(), has_room, put);
         self.burst_replies = 0;
         (others.into_iter())
             .for_each(|(reply, pop)| self.push_done(Done::reply(reply).of_pop(pop)));

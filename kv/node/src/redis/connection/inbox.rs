@@ -9,6 +9,7 @@ use std::io;
 use std::pin::pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::AsyncReadExt;
+use world::account::Need;
 use world::clock::{Instant, now};
 use world::net::Memory;
 use world::net::Stream;
@@ -185,14 +186,18 @@ impl Inbox {
     }
 
     /// Brings more bytes into the buffer, from the backlog or from the socket. `held`: what the
-    /// connection holds.
+    /// connection holds. For a [spare](Need::Spare) read it does not wait for memory.
     pub(super) fn fill(
         &mut self,
         socket: &mut Stream,
         memory: &mut Memory,
-        held: usize,
+        (held, need): (usize, Need),
         cx: &mut Context<'_>,
     ) -> io::Result<Filled> {
+        let wanted = self.parser.wanted(&self.buffer).max(SMALL_READ);
+        if need == Need::Spare && self.spare() == 0 && !memory.try_hold(held + wanted) {
+            return Ok(Filled::Starved);
+        }
         let most = match self.poll_room(memory, held, cx) {
             Poll::Ready(Some(most)) => most,
             Poll::Ready(None) => return Ok(Filled::Full),
@@ -216,15 +221,20 @@ impl Inbox {
         Ok(filled)
     }
 
-    /// Reads into the backlog. It may exceed what it was granted by the last piece, so that a
-    /// client that sends nothing asks for no memory.
+    /// Reads into the backlog. Its first piece needs no grant, so that a client that sends nothing
+    /// asks for no memory.
     pub(super) fn read_ahead(
         &mut self,
         socket: &mut Stream,
         memory: &mut Memory,
         cx: &mut Context<'_>,
     ) -> io::Result<Filled> {
-        match memory.poll_backlog(self.backlog_bytes, cx) {
+        let next = if self.backlog.is_empty() {
+            0
+        } else {
+            READ_BYTES
+        };
+        match memory.poll_backlog(self.backlog_bytes + next, cx) {
             Poll::Ready(true) => {}
             Poll::Ready(false) => return Ok(Filled::Full),
             Poll::Pending => return Ok(Filled::Starved),

@@ -4,12 +4,14 @@ use super::Served;
 use super::ahead::Request;
 use super::departure::Departure;
 use super::inbox::Filled;
+use crate::redis::store::NO_MEMORY;
 use kv_redis::Reply;
 use kv_redis::request::ProtocolError::{LongArgument, LongInline, ManyArguments};
 use raft::measure::Limit;
 use std::fmt::Display;
 use std::io;
-use std::task::{Context, Poll};
+use std::task::Context;
+use world::account::Need;
 use world::clock::now;
 
 /// What a connection does with requests.
@@ -54,13 +56,10 @@ impl Served<'_> {
     }
 
     /// Asks for more memory than a connection usually gets, for one request or transaction. If it
-    /// has all there is, that is refused. Returns whether something has changed.
-    fn enlarge(&mut self, held: usize, cx: &mut Context<'_>) -> bool {
-        if self.session.is_known() {
-            match self.memory.poll_enlarge(cx) {
-                Poll::Ready(false) => {}
-                turn => return turn.is_ready(),
-            }
+    /// has all there is, that is refused.
+    fn enlarge(&mut self, held: usize) {
+        if self.session.is_known() && self.memory.enlarge() {
+            return;
         }
         let most = self.memory.most();
         let why = format!(
@@ -73,7 +72,26 @@ impl Served<'_> {
         } else {
             self.refuse(why);
         }
-        true
+    }
+
+    /// Refuses the request that has waited for memory in vain. Between requests that can only be an
+    /// open transaction, of which nothing more may be executed.
+    pub(super) fn refuse_for_lack_of_memory(&mut self) {
+        if self.inbox.drop_request() {
+            let refusal = self.port.store.unavailable(NO_MEMORY);
+            self.ahead.push(Request::too_large(refusal), &self.session);
+        } else {
+            self.refuse(NO_MEMORY);
+        }
+        self.starved = false;
+    }
+
+    /// Asks the socket whether a blocked client has hung up, if there is no memory to read that.
+    pub(super) fn look_for_hang_up(&mut self) {
+        let is_unread = self.starved || self.backlog_starved || self.backlog_full;
+        if is_unread && self.session.is_blocked() && self.socket.unread().1 {
+            self.session.hang_up();
+        }
     }
 
     /// Reads once, if there is a use for it. Returns whether something has changed.
@@ -86,7 +104,14 @@ impl Served<'_> {
         {
             return Ok(false);
         }
-        let (open, held) = (self.is_open(), self.held());
+        let (held, need) = match self.is_answered() && !self.session.is_gathering() {
+            true => (self.held(), Need::Necessary),
+            // The end of a blocked client's stream is read within the connection's own bytes.
+            false if self.session.is_blocked() => (self.inbox.held(), Need::Necessary),
+            // The next requests can wait in the socket until those before them are answered.
+            false => (self.held(), Need::Spare),
+        };
+        let open = self.is_open();
         // The end of the stream may lie behind the requests that follow one that waits.
         let waits = self.session.is_blocked() || self.session.is_logging_in();
         let hides_end = waits && !self.inbox.is_dry();
@@ -109,10 +134,13 @@ impl Served<'_> {
             // A long reply asks for memory first.
             Intake::Open if self.long.is_some() => None,
             _ if !self.inbox.is_dry() => None,
-            Intake::Open => Some(self.inbox.fill(self.socket, self.memory, held, cx)?),
+            Intake::Open => Some(
+                self.inbox
+                    .fill(self.socket, self.memory, (held, need), cx)?,
+            ),
             // It must read whatever its replies take, or the client never takes them.
             Intake::Refusing => {
-                let held = self.inbox.held();
+                let held = (self.inbox.held(), Need::Necessary);
                 Some(self.inbox.fill(self.socket, self.memory, held, cx)?)
             }
         };
@@ -165,7 +193,8 @@ impl Served<'_> {
             }
             // Nothing is under way that would give memory back.
             Some(Filled::Full) if open && self.is_answered() && !self.session.is_gathering() => {
-                Ok(self.enlarge(held, cx))
+                self.enlarge(held);
+                Ok(true)
             }
             _ => Ok(false),
         }

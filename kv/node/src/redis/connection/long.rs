@@ -1,9 +1,11 @@
 //! A long reply waits for its memory. That of a read is not kept meanwhile: the read is repeated.
+//! One that a write has made is in memory already, and waits only for the replies before it.
 
 use super::{Served, outbox};
 use crate::redis::session::{LongRead, Shown};
+use crate::redis::store::NO_MEMORY;
 use kv_redis::Reply;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 impl Served<'_> {
     /// Whether the next reply is that of a read which has yet to be repeated.
@@ -14,33 +16,42 @@ impl Served<'_> {
     /// Puts the long reply into the outbox when there is memory for it, or returns the read that
     /// gets it. Pending also when there is none.
     pub(super) fn poll_long(&mut self, cx: &mut Context<'_>) -> Poll<Option<Box<LongRead>>> {
-        let size = match &self.long {
-            Some((shown, _)) if self.outbox.is_empty() => shown.size(),
+        let (size, is_made) = match &self.long {
+            Some((shown, _)) if self.outbox.is_empty() => {
+                (shown.size(), matches!(shown, Shown::Reply(_)))
+            }
             _ => return Poll::Pending,
         };
-        let held = self.held();
-        let fits = ready!(
-            self.memory
-                .poll_reply((held, self.inbox.backlog()), size, cx)
-        );
+        let fits = match is_made {
+            true => self.memory.could_hold(size),
+            false => match self.memory.poll_reply(self.held(), size, cx) {
+                Poll::Ready(fits) => fits,
+                Poll::Pending if self.repeats() && self.has_waited_for_memory() => {
+                    self.long = None;
+                    self.put(&self.port.store.unavailable(NO_MEMORY));
+                    return Poll::Ready(None);
+                }
+                Poll::Pending => return Poll::Pending,
+            },
+        };
         if !fits
             && let Some((Shown::Long(read), _)) = &mut self.long
             && read.give_up_slack()
         {
             return self.poll_long(cx);
         }
+        // The charge of a reply that is made goes over to the connection.
+        let shown = self.long.take().map(|(shown, _)| shown);
         if fits {
-            self.memory.settle(held + size, self.inbox.backlog());
+            self.settle(size);
         }
-        match self.long.take() {
-            Some((Shown::Reply(reply), _)) if fits => self.put(&reply),
-            Some((Shown::Pushes(lists), _)) if fits => {
-                self.outbox.push(&lists, self.session.protocol())
-            }
-            Some((Shown::Long(read), _)) if fits => return Poll::Ready(Some(read)),
+        match shown {
+            Some(Shown::Reply(reply)) if fits => self.put(&reply),
+            Some(Shown::Pushes(lists)) if fits => self.outbox.push(&lists, self.session.protocol()),
+            Some(Shown::Long(read)) if fits => return Poll::Ready(Some(read)),
             _ => self.put(&Reply::error(format_args!(
                 "the reply has {size} bytes: a connection may hold {}",
-                self.port.limits.longest_backlog()
+                self.port.limits.large_memory
             ))),
         }
         Poll::Ready(None)

@@ -201,6 +201,9 @@ impl Pending {
             }
         }
         let at = (done.len() > before).then(now);
-        done.range_mut(before..).for_each(|done| done.ready = at);
+        for done in done.range_mut(before..) {
+            done.ready = at;
+            done.charge(session.account());
+        }
     }
 }

@@ -244,11 +244,16 @@ impl Served<'_> {
         }
         if matches!(self.intake, Intake::Open) && self.has_overflowed() {
             self.port.pressure.note(Limited::LongPipeline);
-            let most = self.port.limits.longest_backlog() >> 20;
+            let most = self.port.limits.large_memory >> 20;
             self.refuse(format_args!(
                 "the pipeline is too long: a connection may send {most} MiB before it reads \
                  replies, and less while other clients take the memory"
             ));
+            return Verdict::Changed;
+        }
+        let is_request_starved = self.is_open() && self.starved && self.is_answered();
+        if is_request_starved && self.has_waited_for_memory() {
+            self.refuse_for_lack_of_memory();
             return Verdict::Changed;
         }
         if self.is_stuck() {
@@ -275,7 +280,13 @@ impl Served<'_> {
     }
 
     fn is_contended(&self) -> bool {
-        self.memory.is_contended() || self.session.is_contended()
+        self.memory.is_contended()
+    }
+
+    /// Whether it has waited for memory for so long that its client should hear of it. The rest of
+    /// the timeout is for the next check.
+    pub(super) fn has_waited_for_memory(&self) -> bool {
+        longer(self.memory.waits_since(), self.port.store.timeout() * 3 / 4)
     }
 
     /// Whether the client waits until it has sent everything, and the server cannot read that.
@@ -296,11 +307,13 @@ impl Served<'_> {
         let half = self.inbox.held() > allowed && longer(self.inbox.half(), limit);
         let hoards = contended && longer(self.watch.hoards, SLOW);
         let unfinished = (half || hoards) && self.watch.held_back.elapsed() >= GRACE;
-        unfinished || longer(self.outbox.unmoved(), limit)
+        // Messages and invalidations cannot be refused.
+        let misses_pushes = self.long.is_some() && longer(self.memory.waits_since(), SLOW);
+        unfinished || misses_pushes || longer(self.outbox.unmoved(), limit)
     }
 
-    /// Has the task woken when the clock may decide something. An idle connection is never woken,
-    /// unless it has a timeout.
+    /// Has the task woken when the clock may decide something. A blocked connection is never
+    /// woken, and an idle one only if it has a timeout.
     pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
         let stalls = self.outbox.blocked().map(|since| since + STALL);
         let due =
@@ -310,6 +323,8 @@ impl Served<'_> {
                 now() + CHECK_LEAVING
             } else if self.is_under_way() && !self.session.is_blocked() {
                 now() + departure::LOOK
+            } else if self.session.is_blocked() && self.is_drained && self.outbox.is_empty() {
+                return;
             } else if !self.is_idle() || self.starved || self.held() > FLOOR {
                 now() + CHECK
             } else {

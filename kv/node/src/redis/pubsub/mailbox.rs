@@ -5,52 +5,46 @@ use bytes::Bytes;
 use kv_redis::Reply;
 use kv_redis::channels::{Filter, Kind, Message};
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
 use tokio::sync::oneshot;
+use world::account::{Account, Charge, Use};
 use world::sync::lock;
 
 /// A connection for which more bytes wait is closed by its next message.
 const MAX_BEHIND: usize = 8 << 20;
-/// The same while all messages in a server have more than [`MAX_UNSENT`].
-const MAX_BEHIND_CROWDED: usize = 0;
-const MAX_UNSENT: usize = 256 << 20;
 /// Bytes counted for a message besides its texts.
-const OVERHEAD: usize = 64;
-
-/// Counts the bytes of the messages in all mailboxes, each once.
-#[derive(Clone, Default)]
-pub(super) struct Unsent(Arc<AtomicUsize>);
+const OVERHEAD: usize = 256;
 
 /// A message, which its mailboxes share.
 pub(in crate::redis) struct Letter {
     pub(in crate::redis) message: Message,
     /// The key or channel that a subscriber must have the right to read, if any.
     pub(in crate::redis) subject: Option<Bytes>,
-    bytes: usize,
-    unsent: Unsent,
+    memory: Charge,
 }
 
-impl Unsent {
-    pub(super) fn keep(&self, message: Message, subject: Option<Bytes>) -> Arc<Letter> {
-        let bytes = OVERHEAD
-            + message.channel.len()
-            + message.payload.len()
-            + subject.as_ref().map_or(0, Bytes::len);
-        self.0.fetch_add(bytes, Relaxed);
+impl Letter {
+    pub(super) fn new(account: &Account, message: Message, subject: Option<Bytes>) -> Arc<Letter> {
+        let texts = [&message.channel, &message.payload]
+            .into_iter()
+            .chain(&subject);
+        let mut memory = account.charge(Use::Messages);
+        memory.set(OVERHEAD + texts.map(Bytes::len).sum::<usize>());
         Arc::new(Letter {
             message,
             subject,
-            bytes,
-            unsent: self.clone(),
+            memory,
         })
     }
-}
 
-impl Drop for Letter {
-    fn drop(&mut self) {
-        self.unsent.0.fetch_sub(self.bytes, Relaxed);
+    /// The most bytes that may wait in one mailbox now. Messages may take half of the account, and
+    /// one mailbox as much as is left of that. So those that are furthest behind are closed first.
+    /// `None`: nothing is left.
+    fn most_behind(&self) -> Option<usize> {
+        let account = self.memory.account();
+        let others = account.used_for(Use::Messages) - self.memory.bytes();
+        Some((account.limit() / 2).checked_sub(others)?.min(MAX_BEHIND))
     }
 }
 
@@ -119,20 +113,15 @@ impl Mailbox {
     }
 
     pub(super) fn put(&self, delivery: Delivery) {
-        let is_crowded = delivery.letter.unsent.0.load(Relaxed) > MAX_UNSENT;
-        let limit = if is_crowded {
-            MAX_BEHIND_CROWDED
-        } else {
-            MAX_BEHIND
-        };
+        let limit = delivery.letter.most_behind();
         self.change(|state| {
             // The first does not count: one message may be longer than the limit.
             let first = match state.waiting.front() {
-                Some(Mail::Delivery(first)) if !is_crowded => first.letter.bytes,
+                Some(Mail::Delivery(first)) if limit.is_some() => first.letter.memory.bytes(),
                 _ => 0,
             };
-            state.is_closed |= state.bytes - first > limit;
-            state.bytes += delivery.letter.bytes;
+            state.is_closed |= state.bytes - first > limit.unwrap_or(0);
+            state.bytes += delivery.letter.memory.bytes();
             state.waiting.push_back(Mail::Delivery(delivery));
         });
     }
@@ -174,7 +163,7 @@ impl Mailbox {
             match state.waiting.pop_front() {
                 Some(mail) if state.holds(&mail) => break state.waiting.push_front(mail),
                 Some(Mail::Delivery(delivery)) => {
-                    state.bytes -= delivery.letter.bytes;
+                    state.bytes -= delivery.letter.memory.bytes();
                     return Some(delivery);
                 }
                 Some(Mail::Receipt(receipt)) => _ = receipt.send(()),

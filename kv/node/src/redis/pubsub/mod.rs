@@ -52,8 +52,8 @@ impl Drop for Announced {
 
 impl Hub {
     /// For a server that may use `memory` bytes.
-    pub(super) fn new(memory: u64) -> Arc<Hub> {
-        Hub::with(Registry::new(memory))
+    pub(super) fn new(memory: u64, account: &world::account::Account) -> Arc<Hub> {
+        Hub::with(Registry::new(memory, account))
     }
 
     /// One for the events of this server alone, of which no shard hears.

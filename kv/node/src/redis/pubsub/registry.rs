@@ -4,7 +4,7 @@
 //! exactly those that `PUBLISH` has counted it for.
 
 use super::announcements::{Announcements, NOTIFICATIONS};
-use super::mailbox::{Delivery, Mailbox, Unsent};
+use super::mailbox::{Delivery, Letter, Mailbox};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::{Filter, Kind, Message, matching, ordered};
@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::oneshot;
+use world::account::Account;
 use world::clock::{Duration, Instant, now};
 
 /// Most [weight](Registry::weight) of one subscription. The least that a server takes of all.
@@ -85,15 +86,16 @@ pub(in crate::redis) struct Registry {
     heard: BTreeMap<ShardId, u64>,
     /// The number of shards of the cluster.
     shards: u32,
-    messages: Unsent,
+    account: Account,
     /// Its subscribers get only the events of this server.
     is_local: bool,
 }
 
 impl Registry {
     /// For a server that may use `memory` bytes.
-    pub(super) fn new(memory: u64) -> Registry {
+    pub(super) fn new(memory: u64, account: &Account) -> Registry {
         Registry {
+            account: account.clone(),
             room: (memory / 32).min(MAX_HELD as u64) as usize,
             ..Registry::default()
         }
@@ -388,7 +390,7 @@ impl Registry {
         message.channel = message.name();
         let heard = self.heard.get(&shard).copied().unwrap_or(0);
         let (channel, sharded) = (message.channel.clone(), message.sharded);
-        let letter = self.messages.keep(message, Some(subject));
+        let letter = Letter::new(&self.account, message, Some(subject));
         for (filter, members) in matching(&self.filters, &channel, sharded) {
             // Clients of Sentinel would take their passwords to any address that a publisher names.
             if filter.kind == Kind::Channel && filter.name == crate::redis::names::SWITCH {
@@ -425,7 +427,8 @@ impl Registry {
     /// Sends those an event, which every user may read.
     pub(in crate::redis) fn tell_listeners(&self, channel: &'static [u8], payload: Bytes) {
         let (channel, sharded) = (Bytes::from(channel), false);
-        let letter = self.messages.keep(
+        let letter = Letter::new(
+            &self.account,
             Message {
                 channel,
                 payload,

@@ -70,7 +70,7 @@ pub(crate) struct LightRuns {
 impl Default for LightRuns {
     fn default() -> LightRuns {
         LightRuns {
-            runs: Arc::new(Runs::new(0)),
+            runs: Arc::new(Runs::new(0, &Default::default())),
             sources: Mutex::default(),
         }
     }

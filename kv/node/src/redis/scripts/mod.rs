@@ -149,10 +149,10 @@ impl Caller {
 
 impl Scripts {
     /// For a server that may use `memory` bytes.
-    pub(super) fn new(memory: u64) -> Scripts {
+    pub(super) fn new(memory: u64, account: &world::account::Account) -> Scripts {
         Scripts {
             cache: Cache::new(memory),
-            runs: Arc::new(Runs::new(memory)),
+            runs: Arc::new(Runs::new(memory, account)),
             pace: Default::default(),
         }
     }

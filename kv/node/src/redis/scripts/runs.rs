@@ -1,7 +1,7 @@
 //! The scripts that run on a server at the moment: their memory, and how they are killed.
 //!
 //! Lua cannot wait for memory. So a program begins with little, of which every thread has its own.
-//! If it needs more, it takes the next size from a pool, and runs again.
+//! If it needs more, it charges the next size to the account, and runs again.
 
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
@@ -10,7 +10,8 @@ use kv_redis::table::Killed;
 use kv_script::{Limits, MAX_MEMORY};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+use world::account::{Account, Charge, Use};
 use world::clock::{Duration, Instant, now};
 use world::sync::lock;
 
@@ -18,8 +19,10 @@ use world::sync::lock;
 pub(super) const LEAST_MEMORY: usize = 2 << 20;
 /// Those, and the bytes of its second run.
 const SMALL: [usize; 2] = [LEAST_MEMORY, 16 << 20];
-/// Most bytes of the pool: the largest size for each thread.
-const MAX_POOL: u64 = 8 * MAX_MEMORY as u64;
+/// Time between two tries of a program to get its memory.
+const RETRY: Duration = Duration::from_millis(5);
+/// Most bytes of a program with a large input.
+const LARGEST: u64 = 8 * MAX_MEMORY as u64;
 /// A script that has run for less is not killed. It is somebody's ordinary work.
 const BUSY: Duration = Duration::from_millis(10);
 
@@ -28,9 +31,7 @@ pub(super) struct Runs {
     sizes: [usize; 3],
     /// The most that it gets for a large input.
     largest: usize,
-    /// Bytes of the pool that are free.
-    free: Mutex<usize>,
-    freed: Condvar,
+    account: Account,
     running: Mutex<Vec<Running>>,
 }
 
@@ -41,27 +42,14 @@ struct Running {
     killed: Arc<AtomicBool>,
 }
 
-/// Bytes of the pool, until this is dropped.
-pub(super) struct Taken<'a>(&'a Runs, usize);
-
-impl Drop for Taken<'_> {
-    fn drop(&mut self) {
-        if self.1 > 0 {
-            *lock(&self.0.free) += self.1;
-            self.0.freed.notify_all();
-        }
-    }
-}
-
 impl Runs {
-    /// For a server that may use `memory` bytes, of which scripts get a quarter.
-    pub(super) fn new(memory: u64) -> Runs {
-        let pool = (memory / 4).clamp(SMALL[1] as u64, MAX_POOL) as usize;
+    /// For a server that may use `memory` bytes, of which one script gets up to a quarter.
+    pub(super) fn new(memory: u64, account: &Account) -> Runs {
+        let largest = (memory / 4).clamp(SMALL[1] as u64, LARGEST) as usize;
         Runs {
-            sizes: [SMALL[0], SMALL[1], pool.min(MAX_MEMORY)],
-            largest: pool,
-            free: Mutex::new(pool),
-            freed: Condvar::new(),
+            sizes: [SMALL[0], SMALL[1], largest.min(MAX_MEMORY)],
+            largest,
+            account: account.clone(),
             running: Mutex::default(),
         }
     }
@@ -76,20 +64,16 @@ impl Runs {
     }
 
     /// Blocks until a program may use `bytes`. `None`: its deadline has come first.
-    pub(super) fn take(&self, bytes: usize, deadline: Instant) -> Option<Taken<'_>> {
-        if bytes == SMALL[0] {
-            return Some(Taken(self, 0));
+    pub(super) fn take(&self, bytes: usize, deadline: Instant) -> Option<Charge> {
+        let mut memory = self.account.charge(Use::Scripts);
+        while bytes > SMALL[0] && !memory.try_grow_or_overdraw(bytes) {
+            if now() >= deadline {
+                return None;
+            }
+            // In the simulation no two programs overlap, so the overdraft is always free.
+            std::thread::park_timeout(RETRY);
         }
-        let mut free = lock(&self.free);
-        if *free < bytes {
-            let left = deadline.saturating_duration_since(now());
-            let waited = self
-                .freed
-                .wait_timeout_while(free, left, |free| *free < bytes);
-            free = waited.unwrap_or_else(PoisonError::into_inner).0;
-        }
-        *free = free.checked_sub(bytes)?;
-        Some(Taken(self, bytes))
+        Some(memory)
     }
 
     /// Runs a script of a user, which can be killed meanwhile.

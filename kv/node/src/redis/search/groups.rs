@@ -3,6 +3,7 @@
 
 use super::Index;
 use crate::redis::store::Store;
+use crate::server::service::search::check_size;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
@@ -12,8 +13,10 @@ use kv_search::messages::{Answer, Ask, Counts, Status, Task, Told};
 use kv_search::{Command, Request, Rounds, Run, shown};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use world::account::Use;
 use world::clock::{Duration, timeout};
 use world::codec::{decode, encode};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The most time that a search may ask for.
 const LONGEST: Duration = Duration::from_secs(120);
@@ -155,7 +158,7 @@ impl<'a> Groups<'a> {
         let counts = self.count(request.scored_words()).await?;
         let id = *self.search.insert(world::random::random_u64());
         let mut rounds = Rounds::new(request, sent, counts, id);
-        let mut memory = self.store.search_memory().share();
+        let mut memory = self.store.account().charge(Use::Listings);
         loop {
             let look = Task::Look(rounds.look().clone().into());
             let (all, is_whole) = self.round(look).await?;
@@ -166,7 +169,8 @@ impl<'a> Groups<'a> {
             }));
             let is_whole = is_whole && seen.len() == groups;
             let is_over = rounds.take(seen, is_whole);
-            memory.resize(rounds.size())?;
+            check_size(rounds.size(), self.store.capacity().read)?;
+            self.store.hold_listing(&mut memory, rounds.size()).await?;
             if is_over {
                 return Ok(rounds);
             }
@@ -188,7 +192,14 @@ pub(super) async fn search(
         .map(|own| store.anew(own));
     let mut groups = Groups::new(longer.as_ref().unwrap_or(store), index);
     let time = own.unwrap_or(store.timeout());
-    let found = timeout(time, groups.find(request, (command, args))).await;
+    let found = timeout(time, async {
+        let (store, class) = (groups.store, xxh3_64(&index.encoded) | 1);
+        let permit = store.told(store.context().admit_search(class).await)?;
+        let rounds = groups.find(request, (command, args)).await?;
+        permit.finish(1);
+        Ok(rounds)
+    });
+    let found = found.await;
     match (found, groups.backfill.take()) {
         (Ok(Ok(rounds)), _) => Ok(rounds),
         (_, Some(status)) => Err(store.unavailable(&format!(

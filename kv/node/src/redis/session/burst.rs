@@ -6,7 +6,7 @@
 
 use super::login::check_command;
 use super::requests::{Left, Requests};
-use super::{SPACED, Session};
+use super::{SPACED, Session, TINY};
 use crate::access;
 use crate::redis::levels::Levels;
 use crate::redis::scripts::Task;
@@ -122,10 +122,10 @@ impl Session {
         (self.burst.requests.len(), self.burst.requests.bytes)
     }
 
-    /// Of one that is open: the number of the commands whose replies may have values.
-    pub(in crate::redis) fn gathered_values(&self) -> usize {
+    /// Of one that is open: the number of its scripts, whose replies have to be kept.
+    pub(in crate::redis) fn gathered_scripts(&self) -> usize {
         match &self.burst.state {
-            State::Open(open) => open.burst.with_values(),
+            State::Open(open) => open.burst.scripts(),
             _ => 0,
         }
     }
@@ -333,11 +333,13 @@ impl Session {
     }
 
     /// Ends that burst at a moment. `put` gets the replies to its first requests, whose errors are
-    /// not counted yet. Returns the other requests.
+    /// not counted yet. Returns the other requests. `has_room` tells whether a read's reply of so
+    /// many bytes may be kept too. Otherwise the read is repeated, like one with a long reply.
     pub(in crate::redis) fn answer_burst(
         &mut self,
         mut results: Results,
         at: Instant,
+        mut has_room: impl FnMut(usize) -> bool,
         mut put: impl FnMut(Cow<'static, Reply>, Option<Pop>),
     ) -> Vec<Left> {
         let Burst {
@@ -355,7 +357,13 @@ impl Session {
         {
             last = requests.last_from(first);
             let reply = match came {
-                Came::Reply(reply) => Cow::Owned(reply),
+                Came::Reply(reply) => match if first > 0 { reply.size() } else { 0 } {
+                    bytes if bytes > TINY && !has_room(bytes) => {
+                        (stop, long) = (Some(Stop::Long), Some(bytes));
+                        break;
+                    }
+                    _ => Cow::Owned(reply),
+                },
                 Came::Written(outcomes) => reply_to(outcomes, last > first),
                 Came::Failed(failure) => {
                     Cow::Owned(relay.as_deref().unwrap_or(store).refusal(failure))

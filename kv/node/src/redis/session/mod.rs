@@ -25,7 +25,7 @@ pub(super) use piped::Slot;
 pub(super) use reads::Reads;
 pub(super) use requests::Left;
 
-pub(super) use stages::{Begun, Done, LongRead, Phase, Piped, Script, Shown};
+pub(super) use stages::{Begun, Done, LongRead, Phase, Piped, Script, Shown, TINY};
 
 use super::acl::Denial;
 use super::clients::Client;
@@ -51,9 +51,10 @@ use kv_redis::{Protocol, Reply, Words};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use subscriber::Subscriber;
-use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::sync::Notify;
 use transaction::{Transaction, Watch};
 use user::Login;
+use world::account::{Account, Charge};
 use world::clock::{Instant, now, unix_ms};
 use world::random::random_u64;
 use world::sync::lock;
@@ -215,7 +216,7 @@ impl Session {
         let (doubts, rights) = (self.doubts.clone(), self.rights.clone());
         let mut store = (keys.within(&self.timeouts, doubts, rights)).after(self.tried);
         store.keep_waiting(self.kept_waiting);
-        store
+        store.for_client(self.from)
     }
 
     /// The same for a write.
@@ -239,7 +240,7 @@ impl Session {
         &mut self,
         done: Done,
         at: Instant,
-    ) -> Option<(Shown, Option<OwnedSemaphorePermit>)> {
+    ) -> Option<(Shown, Option<Box<Charge>>)> {
         if done.counted {
             self.timeouts.replied(at);
         }
@@ -267,12 +268,12 @@ impl Session {
         let skipped = self.skip > 0;
         self.skip = self.skip.saturating_sub(1);
         (!skipped && !self.mute || matches!(shown, Shown::Pushes(_)))
-            .then_some((shown, done.permit))
+            .then_some((shown, done.memory))
     }
 
-    /// Whether others wait until a long value is sent.
-    pub(super) fn is_contended(&self) -> bool {
-        self.port.values.available_permits() == 0
+    /// The memory of its server.
+    pub(super) fn account(&self) -> &Account {
+        self.port.store.account()
     }
 
     /// Whether a request changes how replies are sent: those before it must have been.

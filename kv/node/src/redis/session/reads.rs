@@ -4,12 +4,13 @@ use super::{Done, LongRead, Session};
 use crate::redis::store::{Store, Tried, Unread};
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
-use tokio::sync::OwnedSemaphorePermit;
+use std::collections::VecDeque;
+use world::account::Charge;
 use world::net::BoxFuture;
 
 /// Reads that were begun one after the other. There is at least one.
 pub(in crate::redis) struct Reads {
-    all: Vec<Read>,
+    all: VecDeque<Read>,
     read_only: bool,
     /// An attempt to serve them together has come to little, and so would the next.
     has_failed: bool,
@@ -19,14 +20,14 @@ pub(in crate::redis) struct Reads {
 
 impl Reads {
     pub(in crate::redis) fn push(&mut self, read: Read) {
-        self.all.push(read);
+        self.all.push_back(read);
     }
 }
 
 impl Session {
     pub(in crate::redis) fn reads(&self, first: Read, tried: Option<Tried>) -> Reads {
         Reads {
-            all: vec![first],
+            all: [first].into(),
             read_only: self.read_only,
             has_failed: false,
             tried,
@@ -42,36 +43,43 @@ impl Session {
         let (store, read_only) = (self.store().after(tried), reads.read_only);
         Box::pin(async move {
             let together = kv_engine::Reads {
-                reads: &reads.all,
+                reads: reads.all.make_contiguous(),
                 read_only,
                 has_failed: &mut reads.has_failed,
             };
-            let mut found = match tried {
+            let found = match tried {
                 Some(tried) => Vec::from_iter(tried.long.map(Unread::Long).map(Err)),
                 None => store.read_some(together).await,
             };
             if found.is_empty() {
-                let first = reads.all.remove(0);
+                let first = reads.all.pop_front().expect("there is at least one");
                 // Boxed, or the future of every GET would be larger.
                 let done = Box::pin(read_alone(&store, first, read_only)).await;
                 return (vec![done], (!reads.all.is_empty()).then_some(reads));
             }
-            // A long one takes effect when it is repeated, so no short one may follow it.
-            let is_long = |found: &&Result<Reply, Unread>| matches!(found, Err(Unread::Long(_)));
-            let short = found.iter().take_while(|found| !is_long(found)).count();
-            found.truncate(short + found[short..].iter().take_while(is_long).count());
-            let first = reads.all.drain(..found.len()).zip(found);
-            let done = first.map(|(read, found)| Done::read(found, read, read_only));
-            (done.collect(), (!reads.all.is_empty()).then_some(reads))
+            let mut done = Vec::<Done>::with_capacity(found.len());
+            for found in found {
+                // A long one takes effect when it is repeated, so no short one may follow it.
+                let is_behind_long = done.last().is_some_and(Done::is_unread);
+                if is_behind_long && !matches!(found, Err(Unread::Long(_))) {
+                    break;
+                }
+                let read = reads.all.pop_front().expect("one answer for each read");
+                done.push(match done.is_empty() {
+                    true => Done::read(found, read, read_only),
+                    false => Done::read_if_room(found, (read, read_only), store.account()),
+                });
+            }
+            (done, (!reads.all.is_empty()).then_some(reads))
         })
     }
 
-    /// Repeats a read whose reply is long. If that has become longer, it comes with memory of
-    /// the pool, or `Err` has its bytes.
+    /// Repeats a read whose reply is long. If that has become longer, it comes with a charge,
+    /// or `Err` has its bytes.
     pub(in crate::redis) async fn repeat(
         &self,
         long: &LongRead,
-    ) -> Result<(Reply, Option<OwnedSemaphorePermit>), usize> {
+    ) -> Result<(Reply, Option<Box<Charge>>), usize> {
         world::mark!("read: a long one is repeated");
         let (read, mut store) = (long.read.clone(), self.store());
         if long.is_of_collection() || long.bytes > kv_redis::MAX_VALUE {
@@ -92,7 +100,7 @@ async fn read_alone(store: &Store, read: Read, read_only: bool) -> Done {
     let room = store.room(Threshold::LongReply.get());
     let found = store.read(read.clone(), read_only, &room).await;
     Done {
-        permit: found.is_ok().then(|| room.take()).flatten(),
+        memory: found.is_ok().then(|| room.take()).flatten(),
         ..Done::read(found, read, read_only)
     }
 }

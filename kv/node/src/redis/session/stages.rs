@@ -8,10 +8,12 @@ use kv_engine::pops::Pop;
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
 use kv_wire::api::Op;
-use tokio::sync::OwnedSemaphorePermit;
+use world::account::{Account, Charge, Need, Use};
 use world::clock::{Duration, Instant};
 use world::net::BoxFuture;
 
+/// A reply of up to so many bytes is covered by what its command has in its connection's memory.
+pub(in crate::redis) const TINY: usize = 512;
 /// Most bytes that are kept free for the growth of a long reply, besides a share of its own.
 const MAX_SLACK: usize = 2 << 20;
 
@@ -76,8 +78,8 @@ pub(in crate::redis) struct Done {
     pub(in crate::redis) ready: Option<Instant>,
     /// How long it was blocked.
     pub(super) waited: Duration,
-    /// Held until the reply is written: it may carry a long value.
-    pub(super) permit: Option<OwnedSemaphorePermit>,
+    /// The memory of a reply above [`TINY`], until that is in the outbox.
+    pub(super) memory: Option<Box<Charge>>,
     /// The pop whose reply it is.
     pub(in crate::redis) pop: Option<Pop>,
 }
@@ -149,6 +151,37 @@ impl Done {
         self.reply.reply().map_or(0, Reply::size)
     }
 
+    /// Charges a reply that has to be kept, whether or not there is room.
+    pub(in crate::redis) fn charge(&mut self, account: &Account) {
+        if self.memory.is_none()
+            && let bytes = self.size()
+            && bytes > TINY
+        {
+            let memory = self.memory.insert(account.charge(Use::Replies).into());
+            memory.set(bytes);
+        }
+    }
+
+    /// That of a read behind the first of a pipeline. Without room for its reply, it is repeated.
+    pub(super) fn read_if_room(
+        found: Result<Reply, Unread>,
+        (read, read_only): (Read, bool),
+        account: &Account,
+    ) -> Done {
+        let bytes = found.as_ref().map_or(0, Reply::size);
+        if bytes <= TINY {
+            return Done::read(found, read, read_only);
+        }
+        let mut memory = account.charge(Use::Replies);
+        match memory.try_grow(bytes, Need::Spare) {
+            true => Done {
+                memory: Some(memory.into()),
+                ..Done::read(found, read, read_only)
+            },
+            false => Done::read(Err(Unread::Long(bytes)), read, read_only),
+        }
+    }
+
     /// Whether it is a read that has yet to be repeated.
     pub(in crate::redis) fn is_unread(&self) -> bool {
         matches!(self.reply, Shown::Long(_))
@@ -161,7 +194,7 @@ impl Done {
             counted: false,
             ready: None,
             waited: Duration::ZERO,
-            permit: None,
+            memory: None,
             pop: None,
         }
     }

@@ -172,7 +172,7 @@ impl Session {
         let (most, bytes) = match (self.port.relay.sends_steps(), self.port.store.level()) {
             (false, _) => (MAX_BATCH, 0),
             (true, ..=3) => (MAX_QUEUED, 0),
-            (true, _) => (MAX_QUEUED, self.port.limits.longest_backlog()),
+            (true, _) => (MAX_QUEUED, self.port.limits.large_memory),
         };
         let step = step.and_then(|step| {
             if transaction.is_within(most) || transaction.memory() <= bytes {

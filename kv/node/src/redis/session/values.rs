@@ -1,6 +1,7 @@
 //! Writes that may return a long value. A write cannot be repeated when there is memory for its
-//! reply, so it takes one of the port's few permits first. Without one, it may still run under
-//! locks, and is taken back if its reply then finds no [room](kv_engine::Room).
+//! reply, so it takes one of the port's few permits first, while unread replies leave room. Without
+//! one, it may still run under locks, and is taken back if its reply then finds no
+//! [room](kv_engine::Room).
 
 use super::{Begun, Done, Phase, Session};
 use crate::redis::port::Port;
@@ -9,7 +10,8 @@ use kv_engine::timeouts::Place;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::SemaphorePermit;
+use world::account::Charge;
 use world::clock::{Duration, timeout};
 use world::net::Limited;
 
@@ -25,13 +27,13 @@ impl Session {
     ) -> Begun {
         let (port, store) = (self.port.clone(), self.store_for(&ops));
         let command = async move {
-            let (reply, permit) = match carry_out(&port, &store, ops).await {
-                Ok((outcomes, permit)) => (reply(outcomes), permit),
+            let (reply, memory) = match carry_out(&port, &store, ops).await {
+                Ok((outcomes, memory)) => (reply(outcomes), memory),
                 Err(error) => (error, None),
             };
             Done {
                 counted: true,
-                permit,
+                memory,
                 ..Done::reply(reply)
             }
         };
@@ -43,11 +45,13 @@ async fn carry_out(
     port: &Port,
     store: &Store,
     ops: Vec<Op>,
-) -> Result<(Vec<Outcome>, Option<OwnedSemaphorePermit>), Reply> {
-    let mut permit = port.values.clone().try_acquire_owned().ok();
+) -> Result<(Vec<Outcome>, Option<Box<Charge>>), Reply> {
+    let has_room = || !store.account().has_many_replies();
+    let mut permit = port.values.try_acquire().ok().filter(|_| has_room());
     if permit.is_none() && store.sends_steps() {
-        if !store.told(store.context().spans_groups(&ops).await)? {
+        if has_room() && !store.told(store.context().spans_groups(&ops).await)? {
             permit = await_permit(port, PATIENCE.min(store.timeout() / 4)).await;
+            permit.take_if(|_| !has_room());
         }
         if permit.is_none() {
             world::mark!("write: it has no memory for a long reply, and tries without");
@@ -63,13 +67,16 @@ async fn carry_out(
             allowed.ran_out();
             store.unavailable("too many commands that change keys and return values are under way")
         })?);
+        store.await_readers(&allowed).await?;
     }
-    Ok((store.write(ops).await?, permit))
+    let outcomes = store.write(ops).await?;
+    drop(permit);
+    Ok((outcomes, None))
 }
 
-async fn await_permit(port: &Port, time: Duration) -> Option<OwnedSemaphorePermit> {
+async fn await_permit(port: &Port, time: Duration) -> Option<SemaphorePermit<'_>> {
     port.pressure.note(Limited::Value);
-    let permit = timeout(time, port.values.clone().acquire_owned()).await;
+    let permit = timeout(time, port.values.acquire()).await;
     // The semaphore is never closed.
     permit.ok()?.ok()
 }

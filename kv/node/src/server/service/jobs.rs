@@ -4,6 +4,7 @@ use super::KvService;
 use crate::server::served::Served;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_engine::SenderTimes;
 use kv_machine::command::Command;
 use kv_machine::query::Query;
 use kv_wire::api::Response;
@@ -22,7 +23,7 @@ impl KvService {
         &self,
         shard: ShardId,
         jobs: Arc<Jobs>,
-        ages: Vec<u64>,
+        times: SenderTimes,
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
@@ -42,7 +43,7 @@ impl KvService {
             refusal => return refusal.into(),
         }
         // The round goes on, and the next copy of the request waits for it.
-        let report = match timeout(deadline / 2, home.carry_out(shard, jobs, ages)).await {
+        let report = match timeout(deadline / 2, home.carry_out(shard, jobs, times)).await {
             Err(_) => return Response::Unknown.into(),
             Ok(Some(report)) if report.has_done() => {
                 return Response::Stepped(Stepped::Report(report.into())).into();

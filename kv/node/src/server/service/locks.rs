@@ -8,6 +8,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use kv_engine::SenderTimes;
 use kv_machine::command::Command;
 use kv_machine::line::Intent;
 use kv_machine::query::{Answer, Query};
@@ -255,8 +256,15 @@ impl KvService {
             Call::AwaitTime(unix_ms) => self.await_time(unix_ms, deadline).await.into(),
             Call::Queue(queue) => self.poll_line(queue, deadline).await,
             Call::NumberedQueue(poll) => self.poll_line_numbered(poll, deadline).await,
-            Call::Jobs(jobs) => self.take_jobs(shard, jobs, vec![], deadline, watch).await,
-            Call::AgedJobs(jobs, ages) => self.take_jobs(shard, jobs, ages, deadline, watch).await,
+            Call::Jobs(jobs) => {
+                self.take_jobs(shard, jobs, SenderTimes::default(), deadline, watch)
+                    .await
+            }
+            Call::AgedJobs(jobs, ages, left_ms) => {
+                let left = Some(Duration::from_millis(left_ms.into()));
+                self.take_jobs(shard, jobs, SenderTimes { ages, left }, deadline, watch)
+                    .await
+            }
             Call::Blocks(asked) => Served::of_read(
                 self.read(Query::Blocks(shard, asked.into()), deadline, watch)
                     .await,

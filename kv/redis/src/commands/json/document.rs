@@ -18,6 +18,17 @@ const COPY_WORK: u64 = 16;
 /// Most bytes of a text in a reply.
 pub(super) const MAX_REPLY: usize = 8 * MAX_BYTES;
 
+/// The parsed form of a text of up to so many bytes is not worth announcing.
+const SHORT_TEXT: usize = 8 << 10;
+
+/// About the memory of a parsed text, at most. Lists grow by doubling, from four places.
+fn parsed_bytes(text: &[u8]) -> usize {
+    let count = |bytes: [u8; 2]| text.iter().filter(|byte| bytes.contains(byte)).count();
+    let (value, member) = (size_of::<Value<'_>>(), size_of::<(String, Value<'_>)>());
+    let places = 2 * value * count([b',', b':']) + 4 * member * count([b'[', b'{']);
+    places.min(4 * member * kv_json::MAX_VALUES)
+}
+
 impl From<Error> for Reply {
     fn from(Error(text): Error) -> Reply {
         Reply::error(text)
@@ -74,6 +85,9 @@ impl<'a> Cx<'a> {
 
     pub(super) fn parse<'t>(&self, text: &'t [u8]) -> Run<Value<'t>> {
         self.db.spend(PARSE_WORK * text.len() as u64)?;
+        if text.len() > SHORT_TEXT {
+            self.db.allocate(parsed_bytes(text))?;
+        }
         Ok(Value::parse(text)?)
     }
 

@@ -79,6 +79,14 @@ impl Keyspace for Scratch<'_> {
             .ok_or_else(|| TOO_MUCH.to_owned())
     }
 
+    fn allocate(&mut self, bytes: usize) -> Result<(), String> {
+        if self.heap.is_some_and(|heap| bytes > heap) {
+            self.lacking_heap = self.lacking_heap.max(bytes);
+            return Err("its memory is not granted yet".to_owned());
+        }
+        Ok(())
+    }
+
     fn roam(&mut self) -> Result<(), String> {
         Ok(())
     }

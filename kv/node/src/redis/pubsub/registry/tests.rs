@@ -53,7 +53,7 @@ fn a_subscriber_gets_the_messages_between_its_two_changes() {
 
 #[test]
 fn a_connection_that_leaks_channels_meets_its_own_limit_and_leaves_in_short_calls() {
-    let mut registry = Registry::new(512 << 20);
+    let mut registry = Registry::new(512 << 20, &Default::default());
     let [leaking, other] = [(); 2].map(|()| registry.mailbox());
     let (long, mut all) = (|n: usize| channel(format!("{n:0992}")), Vec::new());
     while registry.join(&leaking, long(all.len()), 1).is_ok() {

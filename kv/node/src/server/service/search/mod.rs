@@ -1,15 +1,15 @@
 //! Indexes at the leader of a group: its part of each search, and the indexer that keeps their
 //! entries up. [`kv_search::messages`] has what it is asked.
 
+mod admission;
 mod census;
 mod entries;
 mod gate;
 pub(in crate::server) mod indexer;
-mod memory;
 mod part;
 mod scan;
 
-pub(crate) use memory::Memory;
+pub(crate) use admission::check_size;
 
 use super::KvService;
 use crate::server::served::Served;
@@ -57,7 +57,8 @@ pub(crate) struct Searcher {
     parts: Mutex<BTreeMap<u64, Known>>,
     entries: Entries,
     pub(super) gate: Gate,
-    pub(crate) memory: Arc<Memory>,
+    /// How long the last long scan has taken.
+    last_scan: Mutex<Duration>,
     long_scans: Semaphore,
     installing: tokio::sync::Mutex<()>,
 }
@@ -94,13 +95,13 @@ struct Asked<'a> {
 }
 
 impl Searcher {
-    /// Its searches have so many bytes of memory together.
+    /// One of its searches may have so many bytes of memory.
     pub(in crate::server) fn new(memory: usize) -> Searcher {
         Searcher {
             parts: Mutex::default(),
             entries: Entries::new(memory / 8),
             gate: Gate::default(),
-            memory: Memory::new(memory),
+            last_scan: Mutex::default(),
             long_scans: Semaphore::new(LONG_SCANS),
             installing: tokio::sync::Mutex::default(),
         }

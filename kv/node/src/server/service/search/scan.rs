@@ -1,7 +1,7 @@
 //! Finds the matches of a search in one group, and follows their changes.
 
+use super::admission::{Turn, hold};
 use super::entries::LIGHT;
-use super::memory::Share;
 use super::{Asked, Stop};
 use bytes::Bytes;
 use kv_machine::inquiry::{Cursor, Found, Inquiry};
@@ -12,6 +12,7 @@ use kv_search::{Entry, Matches, Plan, Request, Run, Verdict};
 use kv_thresholds::Threshold;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use world::account::{Charge, Use};
 
 /// Terms times documents that are judged on the server's own thread.
 const LIGHT_TERMS: usize = 16 << 10;
@@ -40,7 +41,8 @@ pub(super) struct Scan {
     pub(super) is_written: bool,
     /// It has seen something of a later state than the changes that it has taken.
     pub(super) is_ahead: bool,
-    memory: Share,
+    memory: Charge,
+    turn: Turn,
 }
 
 impl Scan {
@@ -61,7 +63,8 @@ impl Scan {
             until: None,
             is_written: true,
             is_ahead: false,
-            memory: asked.service.searcher.memory.share(),
+            memory: asked.service.usage.account().charge(Use::Searches),
+            turn: Turn::None,
         }
     }
 
@@ -75,6 +78,7 @@ impl Scan {
             let is_long = cursor != Cursor::default();
             let turns = &asked.service.searcher.long_scans;
             let _turn = if is_long {
+                self.turn.take(asked).await?;
                 Some(turns.acquire().await)
             } else {
                 None
@@ -89,6 +93,7 @@ impl Scan {
                 return Err(Stop::Told(Told::Working));
             }
         }
+        self.turn.finish(asked);
         Ok(true)
     }
 
@@ -163,7 +168,7 @@ impl Scan {
                 Judged::Unread(version) => _ = self.unread.insert(key, version),
             }
         }
-        Ok(self.memory.resize(self.matches.size())?)
+        hold(asked, &mut self.memory, self.matches.size()).await
     }
 }
 

@@ -1,0 +1,127 @@
+//! The work that a server has refused lately, and the memory that it has charged to clients.
+
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::time::Duration;
+use world::account::{Account, Use};
+use world::admission::{Gate, Work};
+use world::clock::Instant;
+use world::net::Usage;
+
+/// A refusal is reported for this long, and at most one period of samples longer.
+const LATELY: Duration = Duration::from_secs(60);
+
+/// The state of a server's admission control and of its account of memory. Kinds of work and uses
+/// of memory go by their names in metrics, so that a later release can add some.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overload {
+    /// The commands of each kind of work that were refused in the last minute.
+    pub refused: Vec<(String, u64)>,
+    /// The commands that wait for admission.
+    pub waiting: u64,
+    /// The bytes that are charged for each use.
+    pub charged: Vec<(String, u64)>,
+    /// The bytes that the account can cover.
+    pub limit: u64,
+    /// For how long every sample has found work that waits for memory, milliseconds.
+    pub memory_wait_ms: u64,
+}
+
+impl Overload {
+    /// The refused commands of all kinds.
+    pub fn all_refused(&self) -> u64 {
+        (self.refused.iter()).fold(0, |sum, (_, count)| sum.saturating_add(*count))
+    }
+
+    /// The charged bytes of all uses.
+    pub fn all_charged(&self) -> u64 {
+        (self.charged.iter()).fold(0, |sum, (_, bytes)| sum.saturating_add(*bytes))
+    }
+}
+
+/// The refused commands of each kind of work since the start.
+type Totals = [u64; Work::ALL.len()];
+
+/// Samples a gate and an account, which keep no history.
+pub(super) struct Meter {
+    gate: Gate,
+    account: Account,
+    refusals: Refusals,
+    memory_waits_since: Option<Instant>,
+}
+
+impl Meter {
+    pub(super) fn new(usage: &Usage) -> Meter {
+        Meter {
+            gate: usage.gate().clone(),
+            account: usage.account().clone(),
+            refusals: Refusals::default(),
+            memory_waits_since: None,
+        }
+    }
+
+    pub(super) fn sample(&mut self, now: Instant) {
+        self.refusals.push(self.totals(), now);
+        let since = self.memory_waits_since.unwrap_or(now);
+        self.memory_waits_since = (self.account.waiting() > 0).then_some(since);
+    }
+
+    pub(super) fn read(&self, now: Instant) -> Overload {
+        let refused = Work::ALL.iter().zip(self.refusals.lately(self.totals()));
+        let waiting = Work::ALL.map(|(work, _)| self.gate.counts(work).waiting);
+        let charged = Use::ALL.map(|(of, name)| (name.into(), self.account.used_for(of) as u64));
+        let waited = now.saturating_duration_since(self.memory_waits_since.unwrap_or(now));
+        Overload {
+            refused: refused.map(|(of, count)| (of.1.into(), count)).collect(),
+            waiting: waiting.iter().sum(),
+            charged: charged.into(),
+            limit: self.account.limit() as u64,
+            memory_wait_ms: waited.as_millis() as u64,
+        }
+    }
+
+    fn totals(&self) -> Totals {
+        Work::ALL.map(|(work, _)| self.gate.counts(work).refused)
+    }
+}
+
+/// The totals of the last minute.
+#[derive(Default)]
+struct Refusals {
+    /// The newest sample that is older.
+    before: Totals,
+    /// Oldest first.
+    samples: VecDeque<(Instant, Totals)>,
+}
+
+impl Refusals {
+    fn push(&mut self, totals: Totals, now: Instant) {
+        self.samples.push_back((now, totals));
+        while let Some(&(then, totals)) = self.samples.front()
+            && then + LATELY <= now
+        {
+            self.before = totals;
+            self.samples.pop_front();
+        }
+    }
+
+    fn lately(&self, totals: Totals) -> Totals {
+        std::array::from_fn(|kind| totals[kind] - self.before[kind])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_reported_at_once_and_for_a_minute() {
+        let (mut refusals, start) = (Refusals::default(), world::clock::now());
+        let all = |count| [count; Work::ALL.len()];
+        assert_eq!(refusals.lately(all(5)), all(5));
+        for (second, total, lately) in [(0, 5, 5), (58, 7, 7), (60, 7, 2), (118, 7, 0)] {
+            refusals.push(all(total), start + Duration::from_secs(second));
+            assert_eq!(refusals.lately(all(total)), all(lately), "at {second} s");
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! What the engine asks of [admission control](world::admission).
+//!
+//! A shared entry or query asks once for all its commands, and a run of jobs before its first
+//! attempt. The later steps of a transaction never ask, or two servers could wait for each other.
+
+use crate::failure::Failure;
+use kv_thresholds::Threshold;
+use world::admission::{Class, Refusal, Request, Work};
+use world::clock::{Duration, Instant, now};
+
+/// Admitted work should take the timeout divided by this.
+pub(crate) const TARGET: u32 = 8;
+
+/// The request of so many commands that have time until `deadline`. `timeout` is that of an
+/// ordinary command. Half of their time is for waiting, so that they can finish in the rest.
+pub(crate) fn request(
+    class: Class,
+    commands: usize,
+    timeout: Duration,
+    deadline: Instant,
+) -> Request {
+    let least = match class.0 {
+        Work::Reads | Work::Writes => Threshold::AdmittedCommands.get(),
+        Work::Transactions => Threshold::AdmittedJobs.get(),
+        Work::Computations => Threshold::AdmittedJobs.get() / 2,
+        Work::Searches => Threshold::AdmittedJobs.get() / 4,
+    };
+    Request {
+        class,
+        flow: 0,
+        commands,
+        weight: commands,
+        least,
+        target: timeout / TARGET,
+        patience: deadline.saturating_duration_since(now()) / 2,
+        deadline,
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Failure {
+        Failure::unavailable(refusal)
+    }
+}

@@ -1,0 +1,89 @@
+use super::*;
+use crate::clock::Duration;
+use crate::rng::Rng;
+use crate::testing::block_on_test;
+
+const MIB: usize = 1 << 20;
+
+fn grows(charge: &mut Charge, bytes: usize) -> bool {
+    let cx = &mut Context::from_waker(Waker::noop());
+    charge.poll_grow(bytes, Need::Necessary, cx).is_ready()
+}
+
+#[test]
+fn a_flood_of_one_size_leaves_room_for_smaller_charges() {
+    let account = Account::new(64 * MIB);
+    let (mut all, mut sums) = (Vec::new(), Vec::new());
+    for (bytes, need) in [
+        (MIB, Need::Spare),
+        (4 * MIB, Need::Necessary),
+        (MIB, Need::Necessary),
+        (SMALL, Need::Necessary),
+    ] {
+        let new = || Some(account.charge(Use::Requests));
+        let grown = |mut charge: Charge| charge.try_grow(bytes, need).then_some(charge);
+        all.extend(std::iter::from_fn(new).map_while(grown));
+        sums.push(account.used() / MIB);
+    }
+    assert_eq!(sums, [32, 48, 56, 64]);
+    all.clear();
+    assert_eq!((account.used(), account.0.covered.load(SeqCst)), (0, 0));
+}
+
+#[test]
+fn one_charge_of_a_use_overdraws_at_a_time_and_blocks_no_other() {
+    block_on_test(async {
+        let account = Account::new(8 * MIB);
+        let [mut first, mut second, mut small] =
+            [Use::Transactions; 3].map(|of| account.charge(of));
+        assert!(grows(&mut first, 100 * MIB) && first.is_overdrawn());
+        assert!(
+            !second
+                .grow(100 * MIB, now() + Duration::from_millis(5))
+                .await
+        );
+        assert_eq!(account.waiting(), 0);
+        assert!(!grows(&mut second, 100 * MIB) && grows(&mut small, MIB));
+        assert!(account.charge(Use::Scripts).try_grow_or_overdraw(100 * MIB));
+        first.set(MIB);
+        assert!(!first.is_overdrawn() && grows(&mut second, 100 * MIB));
+        assert_eq!(account.used_for(Use::Transactions), 102 * MIB);
+    });
+}
+
+#[test]
+fn those_who_wait_are_served_in_their_order() {
+    block_on_test(async {
+        let account = Account::new(8 * MIB);
+        let [mut holder, mut large, mut first, mut second] =
+            [Use::Requests; 4].map(|of| account.charge(of));
+        assert!(grows(&mut holder, 6 * MIB) && grows(&mut large, 9 * MIB));
+        assert!(!grows(&mut first, 2 * MIB));
+        assert!(!grows(&mut second, MIB), "there is room, but it is second");
+        holder.set(4 * MIB);
+        assert!(!grows(&mut second, MIB) && grows(&mut first, 2 * MIB) && grows(&mut second, MIB));
+    });
+}
+
+/// Tasks hold memory while they wait for more, which would be a deadlock without the overdraft.
+#[test]
+fn all_work_ends_within_the_limit_and_one_overdraft() {
+    block_on_test(async {
+        let account = Account::new(8 * MIB);
+        let work = |seed| {
+            let (mut charge, mut rng) = (account.charge(Use::Transactions), Rng::new(seed));
+            crate::sync::spawn(async move {
+                for _ in 0..8 {
+                    let bytes = charge.bytes() + rng.index(2 * MIB);
+                    assert!(charge.grow(bytes, now() + Duration::from_secs(60)).await);
+                    assert!(charge.account().used() <= (8 + 16) * MIB);
+                    tokio::task::yield_now().await;
+                }
+            })
+        };
+        for task in Vec::from_iter((0..200).map(work)) {
+            task.await.expect("no panic");
+        }
+        assert_eq!((account.used(), account.waiting()), (0, 0));
+    });
+}

@@ -1,0 +1,133 @@
+//! More is asked of a server than it can do: what it admits finishes, the rest is refused, and
+//! those who only wait take nothing from the others.
+
+use super::counts::{first_proxy, on};
+use super::*;
+use kv_thresholds::Threshold;
+use world::clock::now;
+use world::disk::SimDiskOptions;
+
+const SECOND: Duration = Duration::from_secs(1);
+/// The charge of the connection that asks for `INFO`.
+const OWN_CHARGE: u64 = 4 << 10;
+
+/// A number in the reply to `INFO`.
+async fn info(redis: &mut Connection, name: &str) -> u64 {
+    let text = format!("{:?}", ask(redis, "info clients memory stats").await);
+    let (_, rest) = text.split_once(&format!("\\n{name}:")).expect(name);
+    let digits = rest.split('\\').next().unwrap_or_default();
+    digits.parse().expect("a number")
+}
+
+/// Writes and reads a value of 50 KB, and asserts that this takes no wait.
+async fn is_served_at_once(key: &str) {
+    let (mut redis, value, began) = (proxy(1).await, "x".repeat(50_000), now());
+    let reply = ask(&mut redis, &format!("set {key} {value};get {key}")).await;
+    assert!(reply == Reply::bulk(value) && began.elapsed() < SECOND / 2);
+}
+
+#[simulated::test]
+async fn thousands_of_blocked_clients_have_no_charge_and_those_that_hang_up_take_no_job() {
+    const WORKERS: usize = 2000;
+    Threshold::AccountBytes.lower(1 << 20);
+    on(1, |_| async move {
+        let block = |_, mut redis: Connection| async move {
+            let pop = commands("brpop jobs 0");
+            redis.send(&pop).await.expect("it is open");
+            redis
+        };
+        let (mut workers, mut redis) = (crowd(WORKERS, first_proxy, block).await, proxy(1).await);
+        sleep(SECOND).await;
+        assert_eq!(info(&mut redis, "blocked_clients").await, WORKERS as u64);
+        assert!(info(&mut redis, "charged_memory").await <= OWN_CHARGE);
+        is_served_at_once("page").await;
+
+        workers.truncate(WORKERS / 2);
+        sleep(SECOND / 10).await;
+        ask(&mut redis, &format!("lpush jobs{}", " job".repeat(WORKERS))).await;
+        for worker in &mut workers {
+            assert!(matches!(worker.reply().await, Ok(Reply::Array(_))));
+        }
+        sleep(SECOND).await;
+        let left = ask(&mut redis, "llen jobs").await;
+        assert_eq!(left, Reply::count(WORKERS / 2));
+    })
+    .await;
+}
+
+#[simulated::test]
+async fn a_flood_for_a_group_that_is_down_leaves_room_for_the_other() {
+    Threshold::AccountBytes.lower(4 << 20);
+    on(2, |cluster| async move {
+        let mut keys = two_keys(&cluster).await;
+        if cluster.config().await.shards[0] != Some(1) {
+            keys.reverse();
+        }
+        let ([near, far], down) = (keys, cluster.group(2));
+        is_served_at_once(&near).await;
+        let script = format!("eval return(redis.call('strlen',KEYS[1])) 1 {near}");
+        let mut redis = proxy(1).await;
+        ask(&mut redis, &script).await;
+        sleep(SECOND).await;
+        down.iter().for_each(|key| cluster.nodes.pause(*key));
+        let flood = |n: usize, mut redis: Connection| {
+            let line = match n % 2 {
+                0 => vec![format!("get {far}"); 200].join(";"),
+                _ => format!("multi;incr {{{near}}}{n};incr {far};exec"),
+            };
+            async move {
+                redis.send(&commands(&line)).await.expect("it is open");
+                redis
+            }
+        };
+        let waiting = crowd(200, first_proxy, flood).await;
+        sleep(SECOND / 2).await;
+        is_served_at_once(&near).await;
+        let began = now();
+        assert_eq!(ask(&mut redis, &script).await, Reply::Integer(50_000));
+        // It may wait half a second for the library of scripts, which can be in either group.
+        assert!(began.elapsed() < SECOND);
+        down.iter().for_each(|key| cluster.nodes.resume(*key));
+        drop(waiting);
+    })
+    .await;
+}
+
+/// Slow disks let only some dozens of transactions a second through.
+#[simulated::test]
+async fn under_overload_each_transaction_takes_effect_or_is_refused_in_time() {
+    Threshold::AdmittedJobs.lower(8);
+    on(2, |cluster| async move {
+        for key in [cluster.group(1), cluster.group(2)].concat() {
+            let (disk, least) = (cluster.nodes.disk(key), Duration::from_millis(60));
+            disk.set_options(SimDiskOptions {
+                latency: (least, least * 5 / 4),
+                ..disk.options()
+            });
+        }
+        let [one, other] = two_keys(&cluster).await;
+        let client = |n, mut redis: Connection| {
+            let line = format!("multi;incr {{{one}}}{n};incr {{{other}}}{n};strlen {one};exec");
+            let check = format!("exists {{{one}}}{n} {{{other}}}{n}");
+            async move {
+                let reply = redis.exchange(&commands(&line), 5 * SECOND).await.pop();
+                let is_done = matches!(reply, Some(Ok(Reply::Array(_))));
+                let is_refused = format!("{reply:?}").contains("UNAVAILABLE");
+                assert!(is_done || is_refused, "{reply:?}");
+                sleep(5 * SECOND).await;
+                assert_eq!(
+                    ask(&mut redis, &check).await,
+                    Reply::count(2 * usize::from(is_done))
+                );
+                is_done
+            }
+        };
+        let all = crowd(1500, first_proxy, client).await;
+        let (done, mut redis) = (all.iter().filter(|is| **is).count(), proxy(1).await);
+        let refused = info(&mut redis, "refused_transactions").await as usize;
+        assert!(done >= 16 && refused > 0, "{done} done, {refused} refused");
+        assert_eq!(info(&mut redis, "waiting_transactions").await, 0);
+        assert!(info(&mut redis, "charged_memory").await <= OWN_CHARGE);
+    })
+    .await;
+}
