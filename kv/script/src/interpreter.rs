@@ -13,6 +13,8 @@ use std::sync::Arc;
 
 /// An interpreter that has more bytes after a run is not used again.
 const KEPT_BYTES: usize = 8 << 20;
+/// If a run leaves more bytes behind, they are collected at once. Nobody is charged for them.
+const GARBAGE_BYTES: usize = 1 << 20;
 
 /// What a script's commands reach.
 pub trait Host {
@@ -168,6 +170,7 @@ fn with_chunk<T>(
         .map_or_else(Interpreter::new, Ok)
         .map_err(|error| error.to_string())?;
     limits::begin(&own.lua, limits).map_err(|error| error.to_string())?;
+    let before = own.lua.used_memory();
     let result = match own.compile(code).and_then(|chunk| work(&own, chunk)) {
         Err(Error::SyntaxError { message, .. }) => {
             let what = if code.name.is_some() {
@@ -182,7 +185,8 @@ fn with_chunk<T>(
         other => other.map(Ok).map_err(|error| cause(&own.lua, &error)),
     };
     let stopped = limits::stopped(&own.lua);
-    if own.lua.used_memory() <= KEPT_BYTES {
+    let has_grown = own.lua.used_memory() > before + GARBAGE_BYTES;
+    if own.lua.used_memory() <= KEPT_BYTES && (!has_grown || own.lua.gc_collect().is_ok()) {
         IDLE.set(Some(own));
     }
     stopped.map_or(result, Err)

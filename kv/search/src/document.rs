@@ -224,6 +224,8 @@ impl Row {
     /// A name that it has keeps its value.
     pub(crate) fn add(&mut self, name: &Bytes, value: Option<Value>) {
         if let Some(value) = value.filter(|_| self.get(name).is_none()) {
+            // Most rows have one value, and the first push would make room for four.
+            self.0.reserve_exact(usize::from(self.0.is_empty()));
             self.0.push((name.clone(), value));
         }
     }

@@ -46,6 +46,9 @@ const MAX_RECEIVED: usize = 8;
 /// than memory are read from disk, and a whole batch of such reads could take longer than an
 /// election timeout.
 const TURN: Duration = Duration::from_millis(2);
+/// After other tasks have had the thread for longer, a turn is as long as theirs, up to this.
+/// Otherwise thousands of connections with new commands would keep the admitted ones from ending.
+const LONGEST_TURN: Duration = Duration::from_millis(50);
 
 pub(crate) struct Applier<M> {
     shared: Arc<Shared>,
@@ -81,19 +84,20 @@ pub(crate) struct Applier<M> {
     time_ms: u64,
 }
 
-/// Since when this task has had its thread.
+/// Until when this task may keep its thread.
 struct Turn(Instant);
 
 impl Turn {
     fn begin() -> Turn {
-        Turn(now())
+        Turn(now() + TURN)
     }
 
     /// Lets other tasks run if the turn was long enough.
     async fn share(&mut self) {
-        if self.0.elapsed() >= TURN {
+        let yielded = now();
+        if yielded >= self.0 {
             tokio::task::yield_now().await;
-            self.0 = now();
+            self.0 = now() + yielded.elapsed().clamp(TURN, LONGEST_TURN);
         }
     }
 }

@@ -36,6 +36,9 @@ const LARGE: (u64, u64) = (7, 512 << 20);
 /// The part of the memory for the [account](world::account), and the most bytes of that.
 const ACCOUNT: (u64, u64) = (4, 4 << 30);
 
+/// The part of the memory that is left for the account's overdrafts, and the least bytes of that.
+const ABOVE_WATERMARK: (u64, u64) = (4, 56 << 20);
+
 /// Bytes that a queue of frames holds beside the longest frame, so that heartbeats pass.
 const BESIDE_A_FRAME: usize = 2 << 20;
 
@@ -60,6 +63,7 @@ impl Options {
         limits.memory = connections.unwrap_or(share as usize);
         limits.large_memory = (memory / LARGE.0).min(LARGE.1) as usize;
         limits.account = (memory / ACCOUNT.0).min(ACCOUNT.1) as usize;
+        limits.watermark = memory - (memory / ABOVE_WATERMARK.0).max(ABOVE_WATERMARK.1);
         let clients = usize::try_from(memory / PER_CLIENT).unwrap_or(usize::MAX);
         limits.max_connections = limits.max_connections.min(clients);
         self.max_reply_bytes = limits.reply_budget();

@@ -14,8 +14,12 @@
 //! Work holds memory while it waits for more, and one command may need more than the whole account.
 //! So each [`Use`] has one *overdraft*: whoever waits gets either room or that, first come, first
 //! served. Its holder waits for no memory, and gives it up as soon as the account covers it.
+//!
+//! Charges are estimates, and the allocator keeps more than is in use. So the account covers only
+//! small charges while the process is above its *watermark*, and larger ones take turns.
 
 use crate::clock::{Instant, now, timeout};
+use crate::memory::Watermark;
 use crate::sync::lock;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -90,6 +94,7 @@ pub struct Account(Arc<Shared>);
 
 struct Shared {
     limit: usize,
+    watermark: Watermark,
     covered: AtomicUsize,
     /// All charged bytes, covered or not.
     by_use: [AtomicUsize; Use::ALL.len()],
@@ -115,8 +120,14 @@ impl std::fmt::Debug for Account {
 impl Account {
     /// An empty one that covers `limit` bytes.
     pub fn new(limit: usize) -> Account {
+        Account::with_watermark(limit, u64::MAX)
+    }
+
+    /// One that covers only small charges while the process has `watermark` bytes or more.
+    pub fn with_watermark(limit: usize, watermark: u64) -> Account {
         Account(Arc::new(Shared {
             limit,
+            watermark: Watermark::new(watermark),
             covered: AtomicUsize::new(0),
             by_use: Default::default(),
             overdrafts: Use::ALL.map(|_| Arc::new(Semaphore::new(1))),
@@ -343,7 +354,9 @@ impl Charge {
     /// Whether the account covers `bytes` of it, after taking what is missing. It then needs no
     /// overdraft.
     fn cover(&mut self, bytes: usize, tier: usize) -> bool {
-        let is_covered = bytes <= self.covered || self.account.take(bytes - self.covered, tier);
+        let is_covered = bytes <= self.covered
+            || (bytes <= SMALL || !self.account.0.watermark.is_reached())
+                && self.account.take(bytes - self.covered, tier);
         if is_covered {
             (self.covered, self.overdraft) = (self.covered.max(bytes), None);
         }

@@ -10,6 +10,19 @@ fn grows(charge: &mut Charge, bytes: usize) -> bool {
     charge.poll_grow(bytes, Need::Necessary, cx).is_ready()
 }
 
+#[cfg(all(target_os = "linux", not(madsim)))]
+#[test]
+fn above_the_watermark_large_charges_take_turns_and_small_ones_do_not() {
+    let account = Account::with_watermark(64 * MIB, 1);
+    let [mut first, mut second, mut small] = [Use::Requests; 3].map(|of| account.charge(of));
+    block_on_test(async {
+        assert!(grows(&mut first, MIB) && first.is_overdrawn());
+        assert!(!grows(&mut second, MIB) && grows(&mut small, SMALL));
+        drop(first);
+        assert!(grows(&mut second, MIB));
+    });
+}
+
 #[test]
 fn a_flood_of_one_size_leaves_room_for_smaller_charges() {
     let account = Account::new(64 * MIB);

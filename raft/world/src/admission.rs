@@ -6,6 +6,8 @@
 //! long, however much is offered, and the limit doubles with each round trip while work is quicker.
 //!
 //! The rest waits, and has had no effect yet. Flows take turns, and each is served in its order.
+//! While more waits than can be served in time, the newest of a flow goes first (adaptive LIFO).
+//! Some of it will be refused in any order, and so the admitted work has all of its time left.
 
 use crate::clock::{Duration, Instant, now, timeout};
 use crate::log_backoff::LogBackoff;
@@ -61,7 +63,7 @@ pub struct Request {
     pub target: Duration,
     /// It is refused after so long if its class finishes other work meanwhile.
     pub patience: Duration,
-    /// It waits until then if its class finishes nothing, as during a failover.
+    /// It waits until a target before then if its class finishes nothing, as during a failover.
     pub deadline: Instant,
 }
 
@@ -118,8 +120,12 @@ struct Queue {
     finished_at: Instant,
     /// The weight and the task of each waiter.
     waiting: BTreeMap<Place, (usize, Waker)>,
+    /// The sum of their weights.
+    waiting_weight: usize,
     /// The flow that was served last.
     last_flow: u64,
+    /// When work was last refused as [`Refusal::Overloaded`], and the patience that it had.
+    refused: Option<(Instant, Duration)>,
 }
 
 impl Queue {
@@ -138,16 +144,38 @@ impl Queue {
         self.admitted == 0 && self.waiting.is_empty() && self.recently_finished() == 0.0
     }
 
+    /// Whether it refuses work, and could not serve all its waiters within their patience.
+    fn is_overloaded(&self) -> bool {
+        self.refused.is_some_and(|(at, patience)| {
+            let served = self.recently_finished() * patience.div_duration_f64(self.target);
+            at.elapsed() < patience && self.waiting_weight as f64 > served
+        })
+    }
+
+    fn next_waiter(&self) -> Option<Place> {
+        let later = self.waiting.range((self.last_flow, u64::MAX)..);
+        let (&oldest, _) = later.chain(&self.waiting).next()?;
+        if !self.is_overloaded() {
+            return Some(oldest);
+        }
+        let mut flow = self.waiting.range(oldest..=(oldest.0, u64::MAX));
+        flow.next_back().map(|(newest, _)| *newest)
+    }
+
+    fn remove_waiter(&mut self, place: Place) -> Option<(usize, Waker)> {
+        let waiter = self.waiting.remove(&place)?;
+        self.waiting_weight -= waiter.0;
+        Some(waiter)
+    }
+
     fn admit_waiters(&mut self) {
-        while !self.waiting.is_empty() && self.has_room() {
-            let later = self.waiting.range((self.last_flow, u64::MAX)..);
-            let next = later.chain(&self.waiting).map(|(place, _)| *place).next();
-            if let Some((place, (weight, task))) =
-                next.and_then(|at| self.waiting.remove_entry(&at))
-            {
-                (self.admitted, self.last_flow) = (self.admitted + weight, place.0);
-                task.wake();
-            }
+        while !self.waiting.is_empty()
+            && self.has_room()
+            && let Some(place) = self.next_waiter()
+            && let Some((weight, task)) = self.remove_waiter(place)
+        {
+            (self.admitted, self.last_flow) = (self.admitted + weight, place.0);
+            task.wake();
         }
     }
 }
@@ -183,7 +211,9 @@ impl Gate {
             finished: 0.0,
             finished_at: now(),
             waiting: BTreeMap::new(),
+            waiting_weight: 0,
             last_flow: 0,
+            refused: None,
         });
         let counts = &mut state.counts[request.class.0 as usize];
         let place = (!queue.waiting.is_empty() || !queue.has_room()).then(|| {
@@ -194,6 +224,7 @@ impl Gate {
         match place {
             Some(place) => {
                 queue.waiting.insert(place, (weight, Waker::noop().clone()));
+                queue.waiting_weight += weight;
                 counts.waiting += commands;
             }
             None => {
@@ -239,7 +270,9 @@ impl Permit {
         } else if self.refuse_if_overloaded(since) {
             return Err(Refusal::Overloaded);
         }
-        let admitted = timeout(left(), poll_fn(|cx| self.poll(cx))).await;
+        // Work that began with less than its target would hardly finish.
+        let rest = left().saturating_sub(request.target);
+        let admitted = timeout(rest, poll_fn(|cx| self.poll(cx))).await;
         admitted.map_err(|_| Refusal::Stalled)
     }
 
@@ -261,10 +294,11 @@ impl Permit {
     /// finished just before an outage shows no overload.
     fn refuse_if_overloaded(&self, since: Instant) -> bool {
         let mut state = lock(&self.gate.0);
-        let is_moving = |queue: &Queue| queue.finished_at >= since + since.elapsed() / 2;
-        if !state.queues.get(&self.class).is_some_and(is_moving) {
+        let is_moving = |queue: &&mut Queue| queue.finished_at >= since + since.elapsed() / 2;
+        let Some(queue) = state.queues.get_mut(&self.class).filter(is_moving) else {
             return false;
-        }
+        };
+        queue.refused = Some((now(), since.elapsed()));
         let (work, name) = Work::ALL[self.class.0 as usize];
         state.counts[work as usize].refused += self.commands;
         let (refused, is_due) = (
@@ -288,7 +322,7 @@ impl Drop for Permit {
         let Some(queue) = state.queues.get_mut(&self.class) else {
             return;
         };
-        if (self.place).is_none_or(|place| queue.waiting.remove(&place).is_none()) {
+        if (self.place).is_none_or(|place| queue.remove_waiter(place).is_none()) {
             queue.admitted -= self.weight;
         }
         if self.finished > 0 {

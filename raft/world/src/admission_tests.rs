@@ -22,6 +22,7 @@ fn request(groups: u64, flow: u64) -> Request {
 #[derive(Default)]
 struct Seen {
     took: Vec<Duration>,
+    waited: Vec<Duration>,
     refused: u64,
 }
 
@@ -34,6 +35,7 @@ async fn offer(gate: &Gate, flows: &[u64], cost: Duration) -> BTreeMap<u64, Seen
         let (gate, flow, free, seen) = (gate.clone(), *flow, free.clone(), seen.clone());
         spawn(async move {
             while now() < end {
+                let asked = now();
                 let Ok(permit) = gate.enter(request(1, flow)).await else {
                     lock(&seen).entry(flow).or_default().refused += 1;
                     continue;
@@ -43,7 +45,9 @@ async fn offer(gate: &Gate, flows: &[u64], cost: Duration) -> BTreeMap<u64, Seen
                 sleep_until(done + Duration::from_millis(20)).await;
                 permit.finish(1);
                 let mut seen = lock(&seen);
-                seen.entry(flow).or_default().took.push(began.elapsed());
+                let own = seen.entry(flow).or_default();
+                own.took.push(began.elapsed());
+                own.waited.push(began - asked);
             }
         })
     };
@@ -59,7 +63,7 @@ fn admitted_work_takes_about_the_target_and_the_server_stays_busy() {
         for (clients, is_overloaded) in [(100, false), (300, false), (3000, true)] {
             let gate = Gate::default();
             let seen = offer(&gate, &vec![1; clients], Duration::from_millis(5)).await;
-            let (Seen { took, refused }, counts) = (&seen[&1], gate.counts(Work::Transactions));
+            let (Seen { took, refused, .. }, counts) = (&seen[&1], gate.counts(Work::Transactions));
             assert!(took.len() > 1950, "{} of {clients}", took.len());
             assert!(took.iter().all(|time| *time < TIMEOUT / 6), "{clients}");
             assert_eq!(*refused > 0, is_overloaded);
@@ -74,6 +78,16 @@ fn admitted_work_takes_about_the_target_and_the_server_stays_busy() {
                 }
             );
         }
+    });
+}
+
+#[test]
+fn under_overload_most_admitted_work_has_most_of_its_time_left() {
+    block_on_test(async {
+        let seen = offer(&Gate::default(), &[1; 3000], Duration::from_millis(5)).await;
+        let waited = &seen[&1].waited;
+        let fresh = waited.iter().filter(|time| **time < TIMEOUT / 4).count();
+        assert!(fresh > waited.len() / 2, "{fresh} of {}", waited.len());
     });
 }
 

@@ -192,7 +192,15 @@ impl Carrier for Sender {
                 answer = self.send_numbered(home, Revocable { step: step.clone(), wanted }, left) => answer,
             },
         };
-        permit.finish(if answer.is_ok() { request.weight } else { 0 });
+        // An entry ends early after writes that have had much to do. The rest is offered again.
+        permit.finish(match &answer {
+            Ok(Stepped::Shared(all)) => {
+                let done = |(written, obstacle): &Ran| written.len().max(obstacle.is_none().into());
+                request.weight * all.iter().map(done).sum::<usize>() / request.commands
+            }
+            Ok(_) => request.weight,
+            Err(_) => 0,
+        });
         let (results, late) = match answer {
             Ok(Stepped::Shared(all)) => (all, None),
             Ok(Stepped::Ran(written, obstacle)) => (divide((written, obstacle), &lengths), None),

@@ -109,6 +109,8 @@ pub struct Limits {
     pub memory: usize,
     /// The size of the server's [account](crate::account), which covers its stream ports.
     pub account: usize,
+    /// The size of the process from which on that covers only small charges.
+    pub watermark: u64,
     /// Bytes that a stream port reads at least from a client that takes no replies meanwhile. A
     /// request or a reply may have as many.
     pub large_memory: usize,
@@ -138,6 +140,7 @@ impl Default for Limits {
             reserve: 512,
             memory: DEFAULT_MEMORY,
             account: crate::account::DEFAULT_BYTES,
+            watermark: u64::MAX,
             large_memory: 64 << 20,
             frame_timeout: Duration::from_secs(10),
             hello_timeout: Duration::from_secs(5),

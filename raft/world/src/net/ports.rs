@@ -56,7 +56,7 @@ impl Ports {
         let pressure = Pressure::default();
         Ports {
             budget: Budget::new(&limits, pressure.clone()),
-            account: Account::new(limits.account),
+            account: Account::with_watermark(limits.account, limits.watermark),
             gate: Gate::default(),
             pressure,
             limits,

@@ -35,7 +35,8 @@ fn refused(why: impl Display) -> Stop {
 /// Lets the charge of a search have so many bytes.
 pub(super) async fn hold(asked: &Asked<'_>, memory: &mut Charge, bytes: usize) -> Result<(), Stop> {
     check_size(bytes, asked.service.capacity.read)?;
-    let deadline = now() + asked.left() / 2;
+    // The nodes of a B-tree are about two thirds full.
+    let (bytes, deadline) = (bytes + bytes / 2, now() + asked.left() / 2);
     if bytes > SMALL && !memory.grow(bytes, deadline).await {
         return Err(refused(
             "the server is overloaded: other searches have held the memory it needs",
