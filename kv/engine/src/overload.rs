@@ -11,6 +11,12 @@ use world::clock::{Duration, Instant, now};
 /// Admitted work should take the timeout divided by this.
 pub(crate) const TARGET: u32 = 8;
 
+/// The weight of a script that a leader runs in a query. So the lowest limit admits as many of them
+/// as of scripts that need locks.
+pub(crate) fn script_weight() -> usize {
+    (Threshold::AdmittedCommands.get() / Threshold::AdmittedJobs.get()).max(1)
+}
+
 /// The request of so many commands that have time until `deadline`. `timeout` is that of an
 /// ordinary command. Half of their time is for waiting, so that they can finish in the rest.
 pub(crate) fn request(

@@ -19,7 +19,7 @@ use kv_wire::txn::Call;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::oneshot;
-use world::admission::{Refusal, Work};
+use world::admission::{Refusal, Request, Work};
 use world::clock::now;
 
 /// A shared query has the time of a command divided by this. The rest is for asking alone.
@@ -126,7 +126,14 @@ impl Carrier for Sender {
         }
         let count = items.iter().map(|item| item.questions.len()).sum();
         let (class, timeout) = (to.class(Work::Reads), self.cluster.timeout() * PART);
-        let asked = overload::request(class, count, timeout, now() + timeout / 2);
+        let weight = |question: &Question| match question {
+            Question::Programs(scripts) => scripts.len() * overload::script_weight(),
+            _ => 1,
+        };
+        let asked = Request {
+            weight: (items.iter().flat_map(|item| &item.questions).map(weight)).sum(),
+            ..overload::request(class, count, timeout, now() + timeout / 2)
+        };
         let permit = match self.cluster.gate().enter(asked).await {
             Ok(permit) => permit,
             Err(Refusal::Stalled) => return,
@@ -157,7 +164,7 @@ impl Carrier for Sender {
         };
         // Those who are not told ask alone.
         if let Some(Stepped::Answered(answers)) = answer {
-            permit.finish(answers.len());
+            permit.finish(asked.weight * answers.len() / count.max(1));
             let mut answers = answers.into_iter();
             for (count, done) in owners {
                 let _ = done.send(Ok(answers.by_ref().take(count).collect()));

@@ -322,7 +322,11 @@ impl Served<'_> {
             } else if self.is_leaving() {
                 now() + CHECK_LEAVING
             } else if self.is_under_way() && !self.session.is_blocked() {
-                now() + departure::LOOK
+                // The end of the stream wakes a connection that reads, and thousands may wait.
+                match self.is_drained && self.inbox.silent().is_some() && self.outbox.is_empty() {
+                    true => now() + SLOW_CONTENDED,
+                    false => now() + departure::LOOK,
+                }
             } else if self.session.is_blocked() && self.is_drained && self.outbox.is_empty() {
                 return;
             } else if !self.is_idle() || self.starved || self.held() > FLOOR {
