@@ -15,7 +15,7 @@ fn grows(charge: &mut Charge, bytes: usize) -> bool {
 fn above_the_watermark_large_charges_take_turns_and_small_ones_do_not() {
     let account = Account::with_watermark(64 * MIB, 1);
     let [mut first, mut second, mut small] = [Use::Requests; 3].map(|of| account.charge(of));
-    block_on_test(async {
+    block_on_test(async move {
         assert!(grows(&mut first, MIB) && first.is_overdrawn());
         assert!(!grows(&mut second, MIB) && grows(&mut small, SMALL));
         drop(first);
