@@ -39,6 +39,7 @@ pub use unlocked::Fits;
 use crate::answer::RouteError;
 use crate::failure::Failure;
 use crate::local::LocalServer;
+use crate::overload;
 use crate::pops;
 use crate::priority::{Priority, TicketClock};
 use crate::router::Router;
@@ -105,6 +106,8 @@ impl Settings {
 pub struct Cluster {
     inner: Arc<Inner>,
     timeout: Duration,
+    /// Its [margin](Cluster::margin) under overload.
+    margin_ms: u32,
     /// The priority of the command that it works for, if it works for one.
     priority: Option<Priority>,
     /// The pops of the transaction that it coordinates, if that has any.
@@ -169,6 +172,7 @@ impl Cluster {
         Cluster {
             inner,
             timeout,
+            margin_ms: 0,
             priority: None,
             pops: None,
         }
@@ -178,6 +182,14 @@ impl Cluster {
     pub fn with_timeout(&self, timeout: Duration) -> Cluster {
         Cluster {
             timeout,
+            ..self.clone()
+        }
+    }
+
+    /// A clone for clients' commands, which have its timeout.
+    pub(crate) fn for_commands(&self) -> Cluster {
+        Cluster {
+            margin_ms: (self.timeout / overload::MARGIN).as_millis() as u32,
             ..self.clone()
         }
     }
@@ -213,6 +225,15 @@ impl Cluster {
     /// The limits on the work that its process has under way.
     pub(crate) fn gate(&self) -> &Gate {
         &self.inner.gate
+    }
+
+    /// The time before its deadline in which a write is not sent for the first time. While other
+    /// work waits, answers are slow, and such a write would end in `UNKNOWN`.
+    pub(crate) fn margin(&self) -> Duration {
+        match overload::has_waiters(self.gate(), self.account()) {
+            true => Duration::from_millis(self.margin_ms.into()),
+            false => Duration::ZERO,
+        }
     }
 
     /// The client of the controllers.

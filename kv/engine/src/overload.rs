@@ -5,11 +5,20 @@
 
 use crate::failure::Failure;
 use kv_thresholds::Threshold;
-use world::admission::{Class, Refusal, Request, Work};
+use world::account::Account;
+use world::admission::{Class, Gate, Refusal, Request, Work};
 use world::clock::{Duration, Instant, now};
 
 /// Admitted work should take the timeout divided by this.
 pub(crate) const TARGET: u32 = 8;
+
+/// The margin of a write is the timeout divided by this. It is less than a pipeline's spare time.
+pub(crate) const MARGIN: u32 = 10;
+
+/// Whether any work waits for admission or for memory.
+pub(crate) fn has_waiters(gate: &Gate, account: &Account) -> bool {
+    account.waiting() > 0 || (Work::ALL.iter()).any(|(work, _)| gate.counts(*work).waiting > 0)
+}
 
 /// The weight of a script that a leader runs in a query. So the lowest limit admits as many of them
 /// as of scripts that need locks.

@@ -44,12 +44,22 @@ const WITHDRAWN: u8 = 3;
 /// Takes over the result of a write that is withdrawn.
 pub type OnWithdrawal<D> = Box<dyn FnOnce(oneshot::Receiver<WriteResult<D>>) + Send + Sync>;
 
+/// The time that a write has.
+#[derive(Clone, Copy)]
+pub struct WriteTime {
+    /// When its caller has begun to wait.
+    pub began: Instant,
+    /// Later it is sent only if an earlier attempt may have had an effect.
+    pub latest_start: Instant,
+    /// When its caller gives up. After a stall of the process, the stream may run before it.
+    pub deadline: Instant,
+}
+
 /// The stream's half.
 pub struct Pending<D = Vec<Outcome>> {
     state: Arc<AtomicU8>,
     reply: oneshot::Sender<WriteResult<D>>,
-    /// When the caller gives up. After a stall of the process, the stream may run before it.
-    deadline: Instant,
+    time: WriteTime,
 }
 
 /// The caller's half. Dropping it gives up.
@@ -61,17 +71,14 @@ pub struct Waiter<D = Vec<Outcome>> {
 }
 
 /// Creates both halves for one write.
-pub fn pair<D>(
-    deadline: Instant,
-    on_withdrawal: Option<OnWithdrawal<D>>,
-) -> (Pending<D>, Waiter<D>) {
+pub fn pair<D>(time: WriteTime, on_withdrawal: Option<OnWithdrawal<D>>) -> (Pending<D>, Waiter<D>) {
     let state = Arc::new(AtomicU8::new(WAITING));
     let (sender, receiver) = oneshot::channel();
     (
         Pending {
             state: state.clone(),
             reply: sender,
-            deadline,
+            time,
         },
         Waiter {
             state,
@@ -83,8 +90,8 @@ pub fn pair<D>(
 
 impl<D> WriteHandle<D> for Pending<D> {
     fn start(&self) -> bool {
-        if now() > self.deadline {
-            return false;
+        if now() > self.time.latest_start {
+            return now() <= self.time.deadline && self.state.load(SeqCst) == SENT;
         }
         match self.state.compare_exchange(WAITING, SENT, SeqCst, SeqCst) {
             Ok(_) => true,
@@ -147,4 +154,27 @@ impl<D> Drop for Waiter<D> {
             take_over(reply);
         }
     }
+}
+
+#[test]
+fn after_its_latest_start_a_write_is_sent_only_if_it_was_sent_before() {
+    use world::clock::{Duration, sleep};
+    world::testing::block_on_test(async {
+        let second = Duration::from_secs(1);
+        let time = WriteTime {
+            began: now(),
+            latest_start: now() + second,
+            deadline: now() + 3 * second,
+        };
+        let [(early, sent), (late, unsent)] = [(); 2].map(|()| pair::<()>(time, None));
+        assert!(early.start());
+        sleep(2 * second).await;
+        assert!(early.start() && !late.start());
+        sleep(2 * second).await;
+        assert!(!early.start());
+        assert!(matches!(
+            (sent.give_up(), unsent.give_up()),
+            (Err(true), Err(false))
+        ));
+    });
 }

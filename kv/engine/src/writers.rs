@@ -7,13 +7,13 @@ use crate::driver::{self, Message, SharedErrors};
 use crate::failure::Failure;
 use crate::router::Router;
 use crate::stream::Payload;
-use crate::write_handle::{self, OnWithdrawal, WriteResult};
+use crate::write_handle::{self, OnWithdrawal, WriteResult, WriteTime};
 use kv_wire::step::Lane;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-use world::clock::{Instant, now};
+use world::clock::now;
 use world::sync::lock;
 
 /// The tasks of a client and its clones, one for each session.
@@ -36,18 +36,17 @@ impl<P: Payload> Writers<P> {
         }
     }
 
-    /// Executes a write before `deadline`. `timeout` is the time of the whole call, for errors.
+    /// Executes a write.
     pub async fn write(
         &self,
         lane: Lane,
         ops: Arc<P>,
-        deadline: Instant,
-        timeout: Duration,
+        time: WriteTime,
         on_withdrawal: Option<OnWithdrawal<P::Done>>,
     ) -> WriteResult<P::Done> {
         let writer = self.writer(lane);
-        let (held, mut waiting) = write_handle::pair(deadline, on_withdrawal);
-        let mut left = deadline.saturating_duration_since(now());
+        let (held, mut waiting) = write_handle::pair(time, on_withdrawal);
+        let mut left = time.deadline.saturating_duration_since(now());
         if world::perhaps!("write: its time runs out") {
             left /= 500 + world::random::random_u64() as u32 % 4000;
         }
@@ -58,7 +57,8 @@ impl<P: Payload> Writers<P> {
             }
         })
         .await;
-        let closed = answer.is_ok() && now() <= deadline;
+        let closed = answer.is_ok() && now() <= time.latest_start;
+        let timeout = time.deadline - time.began;
         let result = answer.ok().flatten().unwrap_or_else(|| {
             let unanswered = |sent| Err(writer.unanswered(sent, closed, timeout));
             waiting.give_up().unwrap_or_else(unanswered)

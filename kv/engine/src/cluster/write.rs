@@ -8,7 +8,7 @@ use super::older::Needs;
 use crate::failure::Failure;
 use crate::router::Novelty;
 use crate::stream::{Parcels, Revocable};
-use crate::write_handle::OnWithdrawal;
+use crate::write_handle::{OnWithdrawal, WriteTime};
 use crate::{older, pops};
 use ctrler_client::config::ShardId;
 use kv_wire::api::{Op, Outcome};
@@ -34,7 +34,7 @@ impl Cluster {
         shard: ShardId,
         step: Revocable,
     ) -> Result<Stepped, Failure> {
-        let (steps, deadline) = (&self.inner.steps, now() + self.timeout);
+        let (steps, time) = (&self.inner.steps, self.write_time());
         let needs = Needs::from(&*step.step);
         let (lane, release) = (Lane::Steps(shard), self.release_if_late(shard, &step.step));
         let note = pops::concern(&step.step, self.pops.as_ref()).then(|| {
@@ -42,10 +42,19 @@ impl Cluster {
             move |stepped: &Stepped| pops::note_step(&step, computed.as_ref(), stepped)
         });
         let if_late = release.or_else(|| Some(self.note_if_late(note.clone()?)));
-        let write = steps.write(lane, step.into(), deadline, self.timeout, if_late);
+        let write = steps.write(lane, step.into(), time, if_late);
         let stepped = self.adapted(shard, needs, write).await?;
         note.inspect(|note| note(&stepped));
         Ok(stepped)
+    }
+
+    fn write_time(&self) -> WriteTime {
+        let (began, margin) = (now(), self.margin());
+        WriteTime {
+            began,
+            latest_start: began + self.timeout.saturating_sub(margin),
+            deadline: began + self.timeout,
+        }
     }
 
     /// What takes in the result of a request with pops, if that comes after its caller has given
@@ -76,7 +85,7 @@ impl Cluster {
 
     /// Lets their home carry out jobs.
     pub(crate) async fn send_jobs(&self, lane: Lane, jobs: Parcels) -> Result<Report, Failure> {
-        let (writers, deadline) = (&self.inner.jobs, now() + self.timeout);
+        let (writers, time) = (&self.inner.jobs, self.write_time());
         // An empty one only settles a session, which every group can do.
         let needs = match jobs.all.is_empty() {
             true => Needs::Nothing,
@@ -87,7 +96,7 @@ impl Cluster {
             move |report: &Report| pops::note_fates(all.iter().map(Option::as_ref), report)
         });
         let if_late = note.clone().map(|note| self.note_if_late(note));
-        let write = writers.write(lane, jobs.into(), deadline, self.timeout, if_late);
+        let write = writers.write(lane, jobs.into(), time, if_late);
         let report = self.adapted(lane.shard(), needs, write).await?;
         note.inspect(|note| note(&report));
         Ok(report)
@@ -100,12 +109,8 @@ impl Cluster {
         shard: ShardId,
         ops: Arc<Vec<Op>>,
     ) -> Result<Vec<Outcome>, Failure> {
-        let (writers, deadline) = (&self.inner.writers, now() + self.timeout);
-        older::written(
-            writers
-                .write(Lane::Writes(shard), ops, deadline, self.timeout, None)
-                .await?,
-        )
+        let (writers, time) = (&self.inner.writers, self.write_time());
+        older::written(writers.write(Lane::Writes(shard), ops, time, None).await?)
     }
 
     /// The same, or under locks if that is too much for one entry.

@@ -26,7 +26,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
-use world::admission::{Request, Work};
+use world::admission::{Refusal, Request, Work};
 use world::clock::{Duration, Instant, now, timeout};
 use world::sync::lock;
 
@@ -147,6 +147,12 @@ impl Carrier for Sender {
         };
         let is_revocable = class != TimeClass::Usual;
         items.retain(|item| !item.owner.done.is_closed());
+        // The entry has the time of its most hurried owner.
+        let margin = self.cluster.margin();
+        let is_late = |item: &mut Item| !margin.is_zero() && item.owner.deadline < now() + margin;
+        for item in items.extract_if(.., is_late) {
+            item.owner.tell(Err(Refusal::Overloaded.into()));
+        }
         if items.is_empty() {
             return;
         }
