@@ -21,6 +21,7 @@ pub mod overview;
 pub mod served;
 pub mod survey;
 pub mod table;
+pub mod text;
 pub mod upgrade;
 
 pub use backup::archive;

@@ -1,6 +1,7 @@
-//! Plain text for people: aligned columns, ranges of numbers, sizes.
+//! Plain text for people: aligned columns, ranges of numbers, sizes, times.
 
 use std::io::Write;
+use std::time::Duration;
 
 /// Rows of cells, printed with each column as wide as its widest cell.
 pub struct Table(Vec<Vec<String>>);
@@ -118,6 +119,20 @@ pub fn shown_bytes(bytes: &[u8]) -> String {
 /// The same for the beginning of a key or an argument, in an error.
 pub fn shown_start(word: &[u8]) -> String {
     shown_bytes(&word[..word.len().min(60)])
+}
+
+/// "1.5 ms", "12 s", "3 hours", "40 days".
+pub fn time(time: Duration) -> String {
+    let seconds = time.as_secs_f64();
+    match seconds {
+        ..0.01 => format!("{:.1} ms", seconds * 1e3),
+        ..1.0 => format!("{:.0} ms", seconds * 1e3),
+        ..10.0 => format!("{seconds:.1} s"),
+        ..120.0 => format!("{seconds:.0} s"),
+        ..7_200.0 => format!("{:.0} minutes", seconds / 60.0),
+        ..172_800.0 => format!("{:.0} hours", seconds / 3_600.0),
+        _ => format!("{:.0} days", seconds / 86_400.0),
+    }
 }
 
 /// "12 B", "3.4 MiB".

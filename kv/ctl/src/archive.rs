@@ -10,13 +10,13 @@ pub use journal::Journal;
 
 use super::args::Common;
 use super::backup::destination::Destination;
-use super::backup::{Screen, contents, summary};
+use super::backup::{Screen, contents, restore, summary};
 use super::table::count;
 use super::{CLOSE_TIMEOUT, Failure, Io, exit, reach, temporary};
-use args::{ArchiveCommand, At, Place};
-use kv_admin::archive::{self, Archive, ArchiveOptions, Key, Store, moment};
+use args::{ArchiveCommand, Place};
+use kv_admin::archive::{self, Archive, ArchiveOptions, Index, Key, Store, moment};
 use kv_admin::backup::manifest::Manifest;
-use kv_admin::backup::{BackupError, BackupOptions, Progress};
+use kv_admin::backup::{BackupError, BackupOptions, Progress, Selection};
 use kv_client::Client;
 use serde_json::json;
 use std::io::Read;
@@ -35,6 +35,7 @@ pub async fn run(
     remote: Option<&dyn Store>,
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
+    temporary::remove_abandoned(&std::env::temp_dir());
     let shutdown = startup::shutdown(false).map_err(Failure::no)?;
     // The work is dropped, and so its temporary files are removed.
     let message = tokio::select! {
@@ -60,7 +61,13 @@ async fn dispatch(
     let key = place.map(key).transpose()?.flatten();
     let directory = Directory::new(place.map_or("", |place| &place.url));
     let (store, deadline) = (remote.unwrap_or(&directory), common.deadline());
-    let open = || Archive::open(store, key.clone(), deadline);
+    let open = async |io: &mut Io<'_>| {
+        let archive = Archive::open(store, key.clone(), deadline).await?;
+        if let Some(damage) = archive.label_damage() {
+            io.note(format_args!("warning: {damage}"));
+        }
+        Ok::<_, Failure>(archive)
+    };
     let connect = async || {
         let client = super::client(&common)?;
         reach::controllers(&client, &common).await?;
@@ -83,12 +90,26 @@ async fn dispatch(
             }
             keep_archiving(&connect().await?, (store, key), deadline, &with.own, io).await
         }
-        ArchiveCommand::List(with) => list::list(&open().await?, &with.own, io).await,
-        ArchiveCommand::Verify(with) => verify(&open().await?, with.own.json.json, io).await,
+        ArchiveCommand::List(with) => list::list(&open(io).await?, &with.own, io).await,
+        ArchiveCommand::Verify(with) => verify(&open(io).await?, with.own.json.json, io).await,
         ArchiveCommand::Extract(with) => {
-            let (archive, args) = (open().await?, &with.own);
+            let (archive, args) = (open(io).await?, &with.own);
+            if std::path::absolute(&args.dir)?.starts_with(std::path::absolute(&args.place.url)?) {
+                return Err(usage(
+                    "a backup is not encrypted: expected a directory outside of the archive",
+                ));
+            }
+            let cut = archive::find(&archive, args.at.ms()).await?;
             let destination = Destination::open(&args.dir).map_err(BackupError::from)?;
-            let manifest = extract(&archive, args.at, &destination.disk, io).await;
+            let unfinished = Unfinished(&destination);
+            let manifest = extract(
+                &archive,
+                (&cut, &Selection::default()),
+                &destination.disk,
+                io,
+            )
+            .await;
+            std::mem::forget(unfinished);
             let manifest = manifest.inspect_err(|_| destination.remove_if_unused())?;
             match args.json.json {
                 true => io.done(summary(&args.dir, &manifest)),
@@ -102,11 +123,12 @@ async fn dispatch(
             Ok(())
         }
         ArchiveCommand::Restore(with) => {
-            let (archive, client) = (open().await?, connect().await?);
-            let restored = restore(&archive, &client, deadline, &with.own, io).await;
+            let (archive, client) = (open(io).await?, connect().await?);
+            let restored = extract_and_restore(&archive, &client, deadline, &with.own, io).await;
             client.close(CLOSE_TIMEOUT).await;
             restored
         }
+        ArchiveCommand::Prune(with) => prune(&open(io).await?, &with.own, io).await,
         ArchiveCommand::Stop(with) => {
             archive::stop(connect().await?.ctrlers(), deadline).await?;
             match with.own.json {
@@ -115,6 +137,45 @@ async fn dispatch(
             }
             Ok(())
         }
+    }
+}
+
+/// Removes the keys of an extraction that is interrupted, since they are not encrypted.
+struct Unfinished<'a>(&'a Destination);
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        let _ = archive::discard_unfinished(&self.0.disk);
+        self.0.remove_if_unused();
+    }
+}
+
+async fn prune(archive: &Archive<'_>, args: &args::Prune, io: &mut Io<'_>) -> Result<(), Failure> {
+    let screen = Screen::new(io);
+    let report = |step| match step {
+        Progress::Retention(line) => screen.show(Progress::Note(line)),
+        step => screen.show(step),
+    };
+    let pruned = archive::prune(archive, args.keep, &report).await;
+    drop(screen);
+    let pruned = pruned?;
+    match (args.json.json, pruned.objects) {
+        (true, objects) => io.done(json!({ "removed_objects": objects })),
+        (false, 0) if !pruned.is_held => io.done(format_args!(
+            "removed nothing: no intact full copy but the first is older than {}, and each moment \
+             needs the one before it",
+            kv_admin::table::time(pruned.keep)
+        )),
+        (false, objects) => io.done(format_args!("removed {}", count(objects, "object"))),
+    }
+    match pruned.is_held {
+        false => Ok(()),
+        true => Err(Failure {
+            message: "older cuts stay, because a restore or a verification reads them. The lease \
+                      of one that was killed lapses within five minutes"
+                .to_owned(),
+            code: exit::UNAVAILABLE,
+        }),
     }
 }
 
@@ -218,30 +279,35 @@ async fn verify(archive: &Archive<'_>, is_json: bool, io: &mut Io<'_>) -> Result
 
 async fn extract(
     archive: &Archive<'_>,
-    at: At,
+    wanted: (&Index, &Selection),
     disk: &Disk,
     io: &mut Io<'_>,
 ) -> Result<Manifest, BackupError> {
     let (aside, screen) = (scratch()?, Screen::new(io));
     let show = |step| screen.show(step);
-    archive::extract((archive, &Directory::new(&aside.0)), at.ms(), disk, &show).await
+    archive::extract((archive, &Directory::new(&aside.0)), wanted, disk, &show).await
 }
 
-async fn restore(
+async fn extract_and_restore(
     archive: &Archive<'_>,
     client: &Client,
     deadline: Duration,
     args: &args::Restore,
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
-    // Whoever may not restore hears it before the long part.
-    client.ctrlers().users(deadline).await?;
+    let cut = archive::find(archive, args.at.ms()).await?;
+    let options = restore::options(&args.how, deadline);
+    kv_admin::backup::check_target(client, &cut.manifest, &options).await?;
     let backup = scratch()?;
     let disk = Disk::real(&backup.0).map_err(BackupError::from)?;
-    let at = moment::format(extract(archive, args.at, &disk, io).await?.time_ms);
+    extract(archive, (&cut, &options.selection), &disk, io).await?;
     // `latest` or `10m ago` would be another cut by then.
-    io.note(format_args!(
-        "restoring the cut at {at}; if this is interrupted, repeat it with --at {at}"
-    ));
-    super::backup::restore(client, deadline, (&backup.0, &args.how), io).await
+    let at = moment::format(cut.time_ms());
+    io.note(match options.is_dry {
+        true => format!("this is the cut --at {at}"),
+        false => {
+            format!("restoring the cut at {at}; if this is interrupted, repeat it with --at {at}")
+        }
+    });
+    restore::restore(client, deadline, (&backup.0, &args.how), io).await
 }

@@ -265,7 +265,7 @@ pub enum Command {
                       kvctl backup verify monday"
     )]
     Backup(With<Backup>),
-    /// Fill an empty cluster from a backup, or bring some keys back with --prefix
+    /// Fill an empty cluster from a backup, or bring some keys back
     ///
     /// The cluster may have any number of groups and shards. The backup is verified first. A
     /// restore that was interrupted is completed by the same command.

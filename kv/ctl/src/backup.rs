@@ -1,20 +1,19 @@
-//! `backup`, `backup verify` and `restore`.
+//! `backup` and `backup verify`.
 
 pub(crate) mod destination;
+pub(crate) mod restore;
 mod rotation;
 pub(crate) mod utc;
 
 pub use super::args::backup as args;
 
-use super::data::bytes;
 use super::table::{count, size};
 use super::{Failure, Io, exit};
-use args::{Backup, Restoring, Verify};
-use bytes::Bytes;
+use args::{Backup, Verify};
 use destination::Destination;
 use indicatif::{ProgressBar, ProgressStyle};
 use kv_admin::backup::manifest::Manifest;
-use kv_admin::backup::{self, BackupError, BackupOptions, Progress, RestoreOptions};
+use kv_admin::backup::{self, BackupError, BackupOptions, Progress};
 use kv_client::Client;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -36,6 +35,12 @@ impl<'a, 'b> Screen<'a, 'b> {
         let bar = ProgressBar::no_length().with_style(style.progress_chars("=> "));
         let io = Mutex::new(io);
         Screen { bar, io }
+    }
+
+    /// Prints a line of the result.
+    fn print(&self, line: impl std::fmt::Display) {
+        self.bar
+            .suspend(|| drop(writeln!(lock(&self.io).out, "{line}")));
     }
 
     pub(crate) fn show(&self, progress: Progress) {
@@ -115,66 +120,6 @@ pub(super) async fn verify(args: &Verify, io: &mut Io<'_>) -> Result<(), Failure
         io.out,
         "the backup in {dir} is intact: {contents}"
     )?)
-}
-
-/// `restore DIR`
-pub(super) async fn restore(
-    client: &Client,
-    deadline: Duration,
-    (dir, args): (&Path, &Restoring),
-    io: &mut Io<'_>,
-) -> Result<(), Failure> {
-    let disk = existing_directory(dir)?;
-    let options = RestoreOptions {
-        deadline,
-        prefix: args
-            .prefix
-            .as_deref()
-            .map(bytes)
-            .map(Bytes::copy_from_slice),
-        keep_existing: args.keep_existing,
-        rate: args.rate.limit(),
-    };
-    let screen = Screen::new(io);
-    let restored = backup::restore(client, &disk, &options, &|step| screen.show(step)).await;
-    drop(screen);
-    let backup::Restored {
-        manifest,
-        keys,
-        users,
-    } = restored?;
-    if args.json.json {
-        io.done(json!({
-            "id": format!("{:032x}", manifest.id),
-            "time_ms": manifest.time_ms,
-            "restored": keys.stored,
-            "expired": keys.expired,
-            "kept": keys.kept,
-            "users": users,
-        }));
-        return Ok(());
-    }
-    let mut line = format!(
-        "restored {} as of {}",
-        count(keys.stored as usize, "key"),
-        utc::readable(manifest.time_ms)
-    );
-    for (number, why) in [
-        (keys.expired, "expired since"),
-        (keys.kept, "kept as found"),
-    ] {
-        if number > 0 {
-            line += &format!("; {number} {why}");
-        }
-    }
-    if users > 0 {
-        line += &format!(
-            "\nadded {}; clients must log in here as they did there",
-            count(users, "user")
-        );
-    }
-    io.done(line);
-    Ok(())
 }
 
 pub(crate) fn existing_directory(dir: &Path) -> Result<Disk, BackupError> {

@@ -276,7 +276,7 @@ async fn dispatch(
         Command::Backup(with) => backup::back_up(&client, common.deadline(), &with.own, io).await,
         Command::Restore(with) => {
             let what = (&*with.own.dir, &with.own.how);
-            backup::restore(&client, common.deadline(), what, io).await
+            backup::restore::restore(&client, common.deadline(), what, io).await
         }
         Command::Query(with) => query::query(&client, common.deadline(), &with.own, io).await,
         Command::Status(with) => status::status(&client, &common, &with.own, io).await,

@@ -6,12 +6,15 @@ use clap::Args;
 use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
-use world::net::credentials::{Credentials, DENIED, Login, install};
+use std::time::Duration;
+use world::net::credentials::{Credentials, DENIED, Login, install, renew};
 use world::net::tls::{Files, Mode, Tls};
 use world::net::trust::{self, Secret};
 
 /// Longest password, in bytes.
 const MAX_PASSWORD: usize = 1024;
+/// Time between two looks at the files of certificates and of the password.
+const RELOAD: Duration = Duration::from_secs(1);
 
 /// The flags of every command for a cluster with TLS or users.
 #[derive(Args, Clone, Debug, Default)]
@@ -43,15 +46,38 @@ pub struct LoginFlags {
 }
 
 impl LoginFlags {
-    /// Reads the files. From now on all connections of this process use them.
+    /// Reads the files. From now on all connections of this process use them, and follow their
+    /// renewals: an archiver runs for months.
     pub fn install(&self) -> Result<(), Failure> {
         let read = self.tls().and_then(|tls| Ok((tls, self.login()?)));
         let (tls, login) = read.map_err(|message| Failure {
             message,
             code: exit::USAGE,
         })?;
-        install(Credentials { tls, login });
+        install(Credentials {
+            tls: tls.clone(),
+            login,
+        });
+        if tls.is_some() || self.password_file.is_some() {
+            let (flags, thread) = (self.clone(), std::thread::Builder::new());
+            thread.spawn(move || flags.follow_renewals(tls.as_ref()))?;
+        }
         Ok(())
+    }
+
+    /// A file that cannot be used changes nothing: it may be half written.
+    fn follow_renewals(&self, tls: Option<&Tls>) {
+        loop {
+            std::thread::park_timeout(RELOAD);
+            if let Some(tls) = tls {
+                let _ = tls.reload(|_| Ok(()));
+            }
+            if self.password_file.as_deref().is_some_and(Path::is_file)
+                && let Ok(login) = self.login()
+            {
+                renew(login);
+            }
+        }
     }
 
     fn tls(&self) -> Result<Option<Tls>, String> {
@@ -102,14 +128,14 @@ pub fn password_in(path: &Path) -> Result<Bytes, String> {
 /// The password that `source` has.
 pub(super) fn password_from(source: impl Read) -> Result<Bytes, String> {
     let mut text = Vec::new();
-    let read = source.take(2 * MAX_PASSWORD as u64).read_to_end(&mut text);
+    let read = source.take(4 * MAX_PASSWORD as u64).read_to_end(&mut text);
     read.map_err(|error| error.to_string())?;
     password(&text)
 }
 
-/// A password without what editors add: a byte order mark, and line ends after it.
+/// A password without what editors add: an encoding with a byte order mark, and line ends after it.
 pub(super) fn password(text: &[u8]) -> Result<Bytes, String> {
-    let mut text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
+    let mut text = &*kv_admin::text::decoded(text);
     while let [rest @ .., b'\r' | b'\n'] = text {
         text = rest;
     }

@@ -186,7 +186,7 @@ groups:
           runbook: "Run `kvctl backup DIR`, and find out why the scheduled one did not."
 
       - alert: HoldfastArchiveOld
-        expr: time() - max by (job) (holdfast_archive_timestamp_seconds) > 300
+        expr: abs(time() - max by (job) (holdfast_archive_timestamp_seconds)) > 300
         for: 1m
         labels: { severity: warning }
         annotations:

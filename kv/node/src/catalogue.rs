@@ -6,9 +6,6 @@ use kv_redis::parse::{self, Clock};
 use kv_redis::{Op, Read, Reply, database};
 use std::collections::BTreeMap;
 
-/// Most bytes of all names and definitions. A flush copies them.
-pub(crate) const MAX_BYTES: usize = 4 << 20;
-
 pub(crate) fn key() -> Bytes {
     database::key(database::CODE, &database::INDEXES.into())
 }

@@ -48,6 +48,8 @@ use kv_redis::Reply;
 
 /// Most indexes of a cluster.
 pub const MAX_INDEXES: usize = 1024;
+/// Most bytes of the names and definitions of all indexes. A flush copies them.
+pub const MAX_CATALOGUE_BYTES: usize = 4 << 20;
 /// Most fields of an index, and most prefixes.
 pub const MAX_FIELDS: usize = 1024;
 /// Most bytes of an encoded definition.

@@ -130,3 +130,149 @@ fn up_archives_and_shows_it_until_another_archiver_takes_over_and_is_stopped() {
     let verified = run(dir.path(), &up.ctrlers, &["verify"]).ok();
     assert!(verified.contains("intact"), "{verified}");
 }
+
+/// Archives until a cut is stored.
+fn archive_once(dir: &Path, up: &Up) {
+    fs::write(dir.join("key"), "0".repeat(64)).expect("written");
+    let mut archiver = Running::start(command(dir, &up.ctrlers, &["run", "--every=200ms"]));
+    archiver.says("archiving: cut");
+    let newest = || up.status()["archive"]["newest_ms"].as_u64();
+    until("the cluster knows of the cut", PATIENCE, newest);
+    archiver.signal("TERM");
+    assert_eq!(archiver.ends().code, Some(0));
+}
+
+#[test]
+fn a_restore_into_a_running_cluster_changes_only_what_was_asked_for() {
+    let _turn = turn();
+    let (dir, up) = (TempDir::new(), Up::start(1, 1, 1));
+    let mut redis = Redis::connect(proxy(&up, 1, 1));
+    let load = |name: &str, value: u32| {
+        let source = format!(
+            "#!lua name={name}\nredis.register_function('{name}', function() return {value} end)"
+        );
+        let command = format!("function load replace {source:?}").replace("\\'", "'");
+        assert_eq!(Redis::connect(proxy(&up, 1, 1)).ask(&command), name);
+    };
+    load("price", 1);
+    load("gone", 1);
+    redis.pipeline(&[
+        "ft.create books schema a tag",
+        "mset a 1 ab 1 b 1",
+        "copy a a db 3",
+    ]);
+    archive_once(dir.path(), &up);
+    load("price", 2);
+    load("tax", 3);
+    redis.pipeline(&[
+        "function delete gone",
+        "ft.dropindex books",
+        "ft.create orders schema a tag",
+    ]);
+    redis.pipeline(&["flushall", "mset a 2 ab 2"]);
+
+    let restore = |flags: &[&str]| {
+        run(
+            dir.path(),
+            &up.ctrlers,
+            &[&["restore", "--at=latest"], flags].concat(),
+        )
+    };
+    let mut state = || {
+        redis
+            .pipeline(&["mget a ab b", "select 3", "get a", "select 0"])
+            .join(" ")
+    };
+    restore(&[]).fails(1, "expected an empty one");
+    let plan = restore(&["--prefix=", "--dry-run"]).ok();
+    for line in [
+        "overwrite db0 ab\n",
+        "create    db3 a\n",
+        "library gone: would be added",
+    ] {
+        assert!(plan.contains(line), "{plan}");
+    }
+    assert_eq!(state(), "[2 2 nil] OK nil OK");
+    restore(&["--key=a", "--db=3"]).ok();
+    assert_eq!(state(), "[2 2 nil] OK 1 OK");
+    restore(&["--key=a", "--key=typo"]).fails(1, "such as typo");
+    assert_eq!(state(), "[2 2 nil] OK 1 OK");
+    restore(&["--key=a"]).ok();
+    assert_eq!(state(), "[1 2 nil] OK 1 OK");
+    let said = restore(&["--prefix="]).ok();
+    assert_eq!(state(), "[1 1 1] OK 1 OK");
+    for line in [
+        "library gone: added",
+        "library price: kept",
+        "index books: added",
+    ] {
+        assert!(said.contains(line), "{said}");
+    }
+    let code = redis.pipeline(&["fcall price 0", "fcall tax 0", "fcall gone 0", "ft._list"]);
+    assert_eq!(code, ["2", "3", "1", "[books orders]"]);
+}
+
+#[test]
+fn a_restore_that_is_ended_leaves_no_copy_beyond_the_next_command() {
+    let _turn = turn();
+    let (dir, up, scratch) = (untar("archive-1"), Up::start(1, 1, 1), TempDir::new());
+    let in_scratch = |args: &[&str]| {
+        let mut command = command(dir.path(), &up.ctrlers, args);
+        command.env("TMPDIR", scratch.path());
+        command
+    };
+    let left = || fs::read_dir(scratch.path()).expect("a directory").count();
+    for (name, stays) in [("TERM", 0), ("HUP", 0), ("KILL", 1)] {
+        let slowly = ["restore", "--at", CUTS[0], "--prefix=", "--rate=100"];
+        let mut restore = Running::start(in_scratch(&slowly));
+        restore.says("restoring the cut");
+        restore.signal(name);
+        assert!(restore.ends().code != Some(0) && left() == stays, "{name}");
+    }
+    say(in_scratch(&["list"]), b"").ok();
+    assert_eq!(left(), 0);
+}
+
+#[test]
+fn a_clone_of_a_cluster_does_not_write_into_the_archive() {
+    let _turn = turn();
+    let (dir, mut up) = (TempDir::new(), Up::start(1, 1, 1));
+    let (data, clone) = (up.data(), dir.path().join("clone"));
+    up.kill_all();
+    let copied = Command::new("cp").arg("-a").args([&data, &clone]).status();
+    assert!(copied.expect("cp runs").success());
+    up.again();
+    archive_once(dir.path(), &up);
+    up.kill_all();
+    fs::remove_dir_all(&data).expect("removed");
+    fs::rename(&clone, &data).expect("renamed");
+    up.again();
+    let cuts = || {
+        fs::read_dir(dir.path().join("archive/cuts"))
+            .expect("cuts")
+            .count()
+    };
+    let before = cuts();
+    run(dir.path(), &up.ctrlers, &["run"]).fails(1, "which this cluster has not made");
+    assert_eq!(cuts(), before);
+}
+
+#[test]
+fn an_empty_cluster_gets_the_settings_of_the_archived_one() {
+    let _turn = turn();
+    let (dir, old, new) = (TempDir::new(), Up::start(1, 1, 1), Up::start(1, 1, 1));
+    old.kvctl(&["autopilot", "dry", "--replace-after=17m"]).ok();
+    Redis::connect(proxy(&old, 1, 1)).ask("config set notify-keyspace-events xE");
+    archive_once(dir.path(), &old);
+    run(dir.path(), &new.ctrlers, &["restore", "--at=latest"]).ok();
+    let events = Redis::connect(proxy(&new, 1, 1)).ask("config get notify-keyspace-events");
+    assert_eq!(events, "[notify-keyspace-events xE]");
+    let headline = |up: &Up| {
+        up.kvctl(&["autopilot", "status"])
+            .ok()
+            .lines()
+            .next()
+            .map(str::to_owned)
+    };
+    assert!(headline(&new).is_some_and(|line| line.contains("17") && Some(line) == headline(&old)));
+}

@@ -380,7 +380,8 @@ fn a_backup_needs_an_admin_and_brings_the_users_along() {
     with_client(&new.ctrlers, async move |client| {
         let options = RestoreOptions {
             deadline: LONG,
-            prefix: None,
+            selection: Default::default(),
+            is_dry: false,
             keep_existing: false,
             rate: None,
         };

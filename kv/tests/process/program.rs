@@ -131,6 +131,11 @@ impl Running {
         });
     }
 
+    /// Sends it a signal, such as "TERM".
+    pub fn signal(&self, name: &str) {
+        processes::signal(name, &[self.child.id()]);
+    }
+
     /// Waits for its end, at most 20 s.
     pub fn ends(mut self) -> Said {
         let since = Instant::now();

@@ -2,7 +2,7 @@
 
 use crate::cluster::{kv_args, kvctl, peers};
 use crate::machine::{Ports, TempDir, turn, until};
-use crate::program::{CTRLER, KV, Server, say};
+use crate::program::{CTRLER, KV, KVCTL, Running, Server, bare, say};
 use crate::secured::{PATIENCE, Secured, Visitor, files};
 use std::fs;
 
@@ -70,6 +70,12 @@ fn a_running_cluster_turns_tls_on_and_renews_its_certificates() {
     }
     ctl(&["get", "k"]).fails(1, "takes only connections with TLS");
 
+    let (mut archiver, archive) = (bare(KVCTL), dir.path().join("archive"));
+    archiver.args(["--ctrlers", &ctrler, &ca, "archive", "run", "--plain"]);
+    archiver.arg("--every=200ms").arg(&archive);
+    let mut archiver = Running::start(archiver);
+    archiver.says("archiving: cut");
+
     // A file that is wrong changes nothing. Then all get another authority, without a restart.
     let (crt, key) = (file("m1.crt"), file("m1.key"));
     let good = fs::read(&crt).expect("a certificate");
@@ -96,6 +102,15 @@ fn a_running_cluster_turns_tls_on_and_renews_its_certificates() {
     assert_eq!(ctl(&["get", "k", &ca]).ok(), "xxxxxxxx\n");
     let trusts_old = ctl(&["get", "k", "--tls-ca", old.to_str().expect("a path")]);
     trusts_old.fails(1, "is of another authority");
+
+    // The archiver has to connect again, and so needs the new authority.
+    servers.iter_mut().for_each(|server| _ = server.stop());
+    servers.iter_mut().for_each(Server::start);
+    let cuts = || fs::read_dir(archive.join("cuts")).expect("cuts").count();
+    let under_way = cuts() + 1;
+    until("the archiver goes on", PATIENCE, || {
+        (cuts() > under_way).then_some(())
+    });
 
     // A server does not start with another's certificate.
     servers[1].stop();

@@ -182,8 +182,8 @@ table! {
     ObjectBytes = 4 << 20, least 64;
     /// Bytes of the cuts since a base that are not worth another base.
     ChainBytes = 16 << 20, least 1;
-    /// Cuts that are merged at a time. Each has one object in memory.
-    MergedCuts = 64, least 2;
+    /// Most cuts that are merged at a time, however small they are.
+    MergedCuts = 1024, least 2;
 
     // Scripts.
 

@@ -1,7 +1,7 @@
 //! An archiver, and the check that each of its cuts equals a full read of its state (I61).
 //!
 //! That read is an ordinary backup, which shares no code with differences. The recorder judges it
-//! with the history (I33).
+//! with the history (I33). No cut may be removed while a moment within the retention needs it.
 
 use super::backups::Shelf;
 use super::bucket::Bucket;
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use kv_admin::archive::{self, Archive, ArchiveOptions, Index, Key, Verified};
 use kv_admin::backup::manifest::Manifest;
 use kv_admin::backup::part::PartFile;
-use kv_admin::backup::{BackupError, Progress, copy_cut};
+use kv_admin::backup::{BackupError, Progress, Selection, copy_cut};
 use kv_machine::record::{Record, Value};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -45,6 +45,8 @@ struct Seen {
     stored: BTreeMap<u64, u128>,
     /// The last one that was compared.
     checked: Option<Index>,
+    /// The shortest retention that an archiver was given.
+    keep: Option<Duration>,
 }
 
 /// The records of each key of a backup, with long strings in one piece, and without what may differ
@@ -124,12 +126,40 @@ impl Vault {
         panic!("I61: no cut is stored");
     }
 
+    /// A way that only reads, so that the checks hold no lease against retention.
+    fn reading(&self) -> Bucket {
+        let store = self.bucket.sound();
+        lock(&store.faults).adds_nothing = true;
+        store
+    }
+
+    /// Checks the cuts that were removed since the last call, by the simulation's own time.
+    fn check_retention(&self) {
+        let seen = lock(&self.seen);
+        let keep = seen.keep.unwrap_or(Duration::from_secs(7 * 86_400));
+        for (name, at_us) in lock(&self.bucket.deleted).drain(..) {
+            let number = name
+                .strip_prefix("cuts/")
+                .and_then(|n| n.parse::<u64>().ok());
+            // A cut stands for all moments until the next.
+            if let Some(next) = number.and_then(|number| seen.stored.get(&(number + 1))) {
+                let age = Duration::from_micros(at_us - seen.moments[next]);
+                assert!(
+                    age >= keep,
+                    "I61: {name} is removed after {age:?} of {keep:?}"
+                );
+                world::mark!("campaign: retention has removed a cut in time");
+            }
+        }
+    }
+
     /// Runs `kvctl archive extract`.
     pub async fn extract(&self, at_ms: Option<u64>) -> Result<(Disk, Manifest), BackupError> {
         let (store, aside, Shelf { disk, .. }) =
-            (self.bucket.sound(), Bucket::default(), Shelf::default());
+            (self.reading(), Bucket::default(), Shelf::default());
         let archive = Archive::open(&store, key(), Duration::ZERO).await?;
-        let extracted = archive::extract((&archive, &aside), at_ms, &disk, &drop).await;
+        let (cut, all) = (archive::find(&archive, at_ms).await?, Selection::default());
+        let extracted = archive::extract((&archive, &aside), (&cut, &all), &disk, &drop).await;
         if extracted.is_ok() {
             assert_eq!(aside.names(""), [""; 0], "I61: temporary objects stay");
         } else {
@@ -140,7 +170,8 @@ impl Vault {
 
     /// Runs `kvctl archive verify`.
     pub async fn verify(&self) -> Result<Verified, BackupError> {
-        let (store, aside) = (self.bucket.sound(), Bucket::default());
+        self.check_retention();
+        let (store, aside) = (self.reading(), Bucket::default());
         let archive = Archive::open(&store, key(), Duration::ZERO).await?;
         archive::verify((&archive, &aside), &drop).await
     }
@@ -185,7 +216,7 @@ impl KvCluster {
     /// must be on a machine.
     ///
     /// # Panics
-    /// When a cut differs from a full read, or two have one number.
+    /// When a cut differs from a full read, two have one number, or one is removed early.
     pub async fn archive(
         &self,
         vault: &Vault,
@@ -193,6 +224,8 @@ impl KvCluster {
         recorder: &Recorder,
     ) -> BackupError {
         let (newest, is_stored) = (Mutex::new(None), Notify::new());
+        let shortest = lock(&vault.seen).keep.into_iter().chain(options.keep).min();
+        lock(&vault.seen).keep = shortest;
         let note = |progress: Progress| match progress {
             Progress::AllHold(id) => drop(lock(&vault.seen).moments.insert(id, now_us())),
             Progress::Archived(cut) => {
@@ -202,6 +235,7 @@ impl KvCluster {
                     "I61: the archive is forked at cut {}",
                     cut.number
                 );
+                vault.check_retention();
                 *lock(&newest) = Some(*cut);
                 is_stored.notify_one();
             }

@@ -6,6 +6,7 @@ use kv_admin::archive::Store;
 use kv_admin::backup::BackupError;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::time::sleep;
 use world::Boxed;
 use world::random::random_u64;
@@ -16,6 +17,8 @@ use world::sync::lock;
 pub struct Bucket {
     /// By their names.
     pub objects: Arc<Mutex<BTreeMap<String, Bytes>>>,
+    /// The names of the objects that were deleted, each with the time of that, microseconds.
+    pub deleted: Arc<Mutex<Vec<(String, u64)>>>,
     /// How this way behaves, and its clones.
     pub faults: Arc<Mutex<Faults>>,
 }
@@ -30,6 +33,12 @@ pub struct Faults {
     pub stalls: Option<&'static str>,
     /// It ignores that an object is only to be created.
     pub overwrites: bool,
+    /// It adds no object, as if it were full, or its credentials were for reading.
+    pub adds_nothing: bool,
+    /// It deletes no object.
+    pub deletes_nothing: bool,
+    /// Each call takes so much longer.
+    pub delay: Duration,
     late: Vec<(String, Bytes)>,
 }
 
@@ -38,6 +47,7 @@ impl Bucket {
     pub fn sound(&self) -> Bucket {
         Bucket {
             objects: self.objects.clone(),
+            deleted: self.deleted.clone(),
             faults: Arc::default(),
         }
     }
@@ -51,7 +61,8 @@ impl Bucket {
 
     /// Takes the time of a call, and may fail it.
     async fn call(&self) -> Result<(), BackupError> {
-        sleep(between(1, 8)).await;
+        let delay = lock(&self.faults).delay;
+        sleep(between(1, 8) + delay).await;
         let mut faults = lock(&self.faults);
         if let Some((name, bytes)) = faults.late.pop_if(|_| random_u64().is_multiple_of(8)) {
             lock(&self.objects).entry(name).or_insert(bytes);
@@ -79,6 +90,9 @@ impl Store for Bucket {
             let called = self.call().await;
             let (mut faults, mut objects) = (lock(&self.faults), lock(&self.objects));
             let is_new = faults.overwrites || !objects.contains_key(name);
+            if is_new && faults.adds_nothing {
+                return Err(BackupError::Unavailable("the store is full".to_owned()));
+            }
             match (&called, random_u64() % 3) {
                 (Err(_), _) if faults.percent == 100 => {}
                 (Ok(()), _) | (_, 0) if is_new => drop(objects.insert(name.to_owned(), bytes)),
@@ -112,7 +126,11 @@ impl Store for Bucket {
     fn delete<'a>(&'a self, name: &'a str) -> Boxed<'a, Result<(), BackupError>> {
         Box::pin(async move {
             self.call().await?;
-            lock(&self.objects).remove(name);
+            if lock(&self.faults).deletes_nothing {
+                return Err(BackupError::Unavailable("deleting is denied".to_owned()));
+            } else if lock(&self.objects).remove(name).is_some() {
+                lock(&self.deleted).push((name.to_owned(), super::trace::now_us()));
+            }
             Ok(())
         })
     }

@@ -116,7 +116,8 @@ async fn a_follower_refuses_the_restored_backup_of_a_cluster_that_followed() {
         );
         let options = RestoreOptions {
             deadline: PATIENCE,
-            prefix: None,
+            selection: Default::default(),
+            is_dry: false,
             keep_existing: false,
             rate: None,
         };

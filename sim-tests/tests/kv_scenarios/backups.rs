@@ -341,7 +341,8 @@ async fn a_restore_goes_on_while_shards_move_and_a_leader_dies() {
     let restore = cluster.nodes.run(async move {
         let options = RestoreOptions {
             deadline: OPTIONS.deadline,
-            prefix: None,
+            selection: Default::default(),
+            is_dry: false,
             keep_existing: false,
             rate: NonZeroU64::new(50_000),
         };

@@ -1,6 +1,8 @@
 //! Cuts of an archive while keys of all shapes change. Each is compared with a full read (I61).
 
 mod chains;
+mod readers;
+mod retention;
 
 use super::*;
 use kv_admin::archive::{ArchiveOptions, Index};
@@ -19,7 +21,7 @@ const OPTIONS: ArchiveOptions = ArchiveOptions {
         rate: None,
     },
     every: Duration::from_secs(2),
-    keep: Duration::from_secs(3600),
+    keep: None,
     begins_whole: false,
 };
 
@@ -34,6 +36,15 @@ fn start(cluster: &KvCluster, vault: &Vault, options: ArchiveOptions) -> JoinHan
     let (at, vault) = (cluster.clone(), vault.clone());
     let archiver = async move { at.archive(&vault, options, &Recorder::default()).await };
     cluster.nodes.client_node().launch(archiver)
+}
+
+fn keeping(seconds: u64) -> ArchiveOptions {
+    let keep = Some(Duration::from_secs(seconds));
+    ArchiveOptions { keep, ..OPTIONS }
+}
+
+fn is_refused<T>(result: Result<T, BackupError>, words: &str) -> bool {
+    result.is_err_and(|error| error.to_string().contains(words))
 }
 
 impl Archived {

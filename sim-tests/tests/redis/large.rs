@@ -52,7 +52,8 @@ async fn back_up_and_restore(cluster: &KvCluster, between: impl Future) {
     assert_eq!(ask(&mut proxy(1).await, "flushall").await, Reply::ok());
     let options = RestoreOptions {
         deadline: BACKUP.deadline,
-        prefix: None,
+        selection: Default::default(),
+        is_dry: false,
         keep_existing: false,
         rate: None,
     };

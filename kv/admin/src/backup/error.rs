@@ -1,6 +1,8 @@
 //! Why a backup, its verification or a restore has failed.
 
 use ctrler_client::ClientError;
+use kv_engine::Failure;
+use kv_machine::archive::Stamp;
 use std::path::PathBuf;
 
 /// Why a backup, its verification or a restore has failed.
@@ -27,9 +29,33 @@ pub enum BackupError {
     /// A restore has failed after it may have stored keys.
     #[error("the restore is not complete; repeat the command to complete it: {0}")]
     Incomplete(Box<BackupError>),
-    /// The groups have heard from the archiver with this number.
+    /// An archiver cannot use its store, and no wait will change that.
+    #[error("{0}")]
+    Unusable(String),
+    /// The groups have heard from the archiver with this stamp.
     #[error("another archiver has taken over, or archiving was stopped")]
-    Superseded(u128),
+    Superseded(Stamp),
+}
+
+impl BackupError {
+    /// `None` in place of damage.
+    pub(super) fn unless_damaged<T>(
+        read: Result<T, BackupError>,
+    ) -> Result<Option<T>, BackupError> {
+        match read {
+            Err(BackupError::Damaged { .. }) => Ok(None),
+            read => read.map(Some),
+        }
+    }
+}
+
+impl From<Failure> for BackupError {
+    fn from(error: Failure) -> BackupError {
+        match error.is_final() {
+            true => BackupError::Refused(error.to_string()),
+            false => BackupError::Unavailable(error.to_string()),
+        }
+    }
 }
 
 impl From<ClientError> for BackupError {

@@ -185,7 +185,7 @@ impl<'a> Groups<'a> {
                 return Err(BackupError::Refused(format!("group {group}: {reason}")));
             }
             Ok(Response::Stepped(Stepped::Superseded(by))) => {
-                return Err(BackupError::Superseded(by.archiver));
+                return Err(BackupError::Superseded(by));
             }
             Ok(Response::Stepped(Stepped::Busy)) => "it is busy".to_owned(),
             Ok(Response::Stepped(stepped)) => return Ok(stepped),

@@ -21,11 +21,7 @@ pub(super) async fn make_cut(
     let since = now();
     loop {
         let id = world::random::random_u128();
-        let hold = Step::Hold {
-            id,
-            unix_ms: 1,
-            limit_ms: limit.as_millis() as u64,
-        };
+        let hold = backup_hold(id, limit);
         let reason = match attempt_cut(groups, (id, &hold), limit, report).await {
             Err(BackupError::Unavailable(reason)) => reason,
             result => return result.map(|cut| cut.manifest),
@@ -39,6 +35,15 @@ pub(super) async fn make_cut(
         // Writes get more time than holds, and two backups do not meet again.
         let part = (world::random::random_u64() % 100) as u32;
         sleep(limit + limit * part / 100).await;
+    }
+}
+
+/// The step that lets a group hold for the backup `id`.
+pub(super) fn backup_hold(id: u128, limit: Duration) -> Step {
+    Step::Hold {
+        id,
+        unix_ms: 1,
+        limit_ms: limit.as_millis() as u64,
     }
 }
 
@@ -164,6 +169,7 @@ async fn describe(
         pins: config.pins.iter().filter_map(owner).collect(),
         notify_keyspace_events: super::settings::notifications(groups).await?,
         eviction: super::settings::eviction(groups).await?,
+        autopilot: super::settings::autopilot(groups).await?,
     };
     let time_ms = holds.values().map(|held| held.unix_ms).max();
     let versions = copies.values().map(|(_, copy)| copy.version);

@@ -2,6 +2,7 @@
 
 use crate::backup::manifest::{Manifest, hexadecimal};
 use ctrler_client::config::ShardId;
+use kv_machine::archive::Stamp;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
@@ -12,6 +13,8 @@ pub(super) const BLOCK: u64 = 256;
 const NOTABLE: usize = 10;
 /// Two cuts that are further apart have a gap between them, unless their interval is nearly that.
 const GAP_MS: u64 = 300_000;
+/// A cut that is at most so much earlier than the last is dated after it: clocks differ a little.
+const SKEW_MS: u64 = 5_000;
 
 /// A cut of the cluster, and the edits that lead to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,8 +36,50 @@ pub struct Index {
     pub every_ms: u64,
     /// The largest falls of the number of keys in its block so far.
     pub falls: Vec<Stride>,
-    /// The longest gaps there.
+    /// The longest gaps there, and where the clocks went back.
     pub gaps: Vec<Stride>,
+    /// The retention of the archive, milliseconds. Release 0.5.0 stores none of these fields.
+    #[serde(default)]
+    pub keep_ms: Option<u64>,
+    /// See [`Index::run_ms`].
+    #[serde(default)]
+    pub run_ms: Option<u64>,
+    /// The number of the first cut since the cluster's clocks last went back, or 0.
+    #[serde(default)]
+    pub rising_since: u64,
+    /// The stamp of its hold. `None`: that was a backup's.
+    #[serde(default)]
+    pub stamp: Option<SavedStamp>,
+    /// The sum of [`name_hash`] over the objects with the edits of all cuts up to this one.
+    #[serde(default)]
+    pub names_sum: Option<u32>,
+}
+
+/// A [`Stamp`] in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedStamp {
+    /// See [`Stamp::archiver`].
+    #[serde(with = "hexadecimal")]
+    pub archiver: u128,
+    /// See [`Stamp::step`].
+    pub step: u64,
+}
+
+impl From<Stamp> for SavedStamp {
+    fn from(Stamp { archiver, step }: Stamp) -> SavedStamp {
+        SavedStamp { archiver, step }
+    }
+}
+
+impl From<SavedStamp> for Stamp {
+    fn from(SavedStamp { archiver, step }: SavedStamp) -> Stamp {
+        Stamp { archiver, step }
+    }
+}
+
+/// What the name of an object adds to [`Index::names_sum`].
+pub fn name_hash(name: &str) -> u32 {
+    xxhash_rust::xxh3::xxh3_64(name.as_bytes()) as u32
 }
 
 /// The objects with some edits.
@@ -81,14 +126,26 @@ impl Stride {
     }
 
     fn length_ms(&self) -> u64 {
-        self.after.time_ms.saturating_sub(self.before.time_ms)
+        self.after.time_ms.abs_diff(self.before.time_ms)
     }
 }
 
 impl Index {
-    /// Its time of day, milliseconds since 1970. It rises from cut to cut.
+    /// Its time of day, milliseconds since 1970. It rises from cut to cut, unless the cluster's
+    /// clocks have gone back.
     pub fn time_ms(&self) -> u64 {
         self.manifest.time_ms
+    }
+
+    /// The time for which archivers had run when it was made, milliseconds. Where that is not
+    /// stored, it is what the cuts so far have taken at least.
+    pub fn run_ms(&self) -> u64 {
+        (self.run_ms).unwrap_or(self.number.saturating_mul(self.every_ms))
+    }
+
+    /// Whether a later time is at most a few intervals after it.
+    pub(super) fn is_close_to(&self, time_ms: u64) -> bool {
+        time_ms.saturating_sub(self.time_ms()) <= 3 * self.every_ms
     }
 
     /// What lists show of it.
@@ -107,12 +164,17 @@ impl Index {
 
     /// Whether it stands for a later time, before which no other cut was made.
     pub(super) fn covers(&self, time_ms: u64) -> bool {
-        time_ms.saturating_sub(self.time_ms()) <= GAP_MS.max(3 * self.every_ms)
+        time_ms.saturating_sub(self.time_ms()) <= GAP_MS || self.is_close_to(time_ms)
     }
 
     /// Takes in what is notable up to `last`, and from there to this cut.
     pub(super) fn follow(&mut self, last: &Index, flushed: bool) {
-        self.manifest.time_ms = self.time_ms().max(last.time_ms() + 1);
+        let has_gone_back = self.time_ms() + SKEW_MS < last.time_ms();
+        (self.rising_since, self.manifest.time_ms) = match has_gone_back {
+            true => (self.number, self.time_ms()),
+            false => (last.rising_since, self.time_ms().max(last.time_ms() + 1)),
+        };
+        self.names_sum = (self.names_sum).map(|own| own.wrapping_add(last.names_sum.unwrap_or(0)));
         self.chain_bytes += last.chain_bytes;
         if last.number / BLOCK == self.number / BLOCK {
             (self.falls, self.gaps) = (last.falls.clone(), last.gaps.clone());
@@ -127,7 +189,7 @@ impl Index {
         self.falls.sort_by_key(|stride| Reverse(stride.fall()));
         self.falls.truncate(NOTABLE);
         self.gaps
-            .extend((!last.covers(self.time_ms())).then_some(stride));
+            .extend((has_gone_back || !last.covers(self.time_ms())).then_some(stride));
         self.gaps.sort_by_key(|stride| Reverse(stride.length_ms()));
         self.gaps.truncate(NOTABLE);
     }

@@ -57,6 +57,22 @@ pub struct Settings {
     /// By the number of the database.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub eviction: BTreeMap<u8, Eviction>,
+    /// `None`: they were never changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autopilot: Option<Autopilot>,
+}
+
+/// The settings of the autopilot, as the flags of `kvctl autopilot` name them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Autopilot {
+    /// What it may do.
+    pub mode: ctrler::autopilot::Mode,
+    /// For how long a member may be absent, milliseconds.
+    pub replace_after_ms: u64,
+    /// Spares form a group when the quotas are nearly used up.
+    pub grow: bool,
+    /// Spares beyond this number form groups.
+    pub keep_spares: Option<u32>,
 }
 
 /// The settings of Redis for one database.

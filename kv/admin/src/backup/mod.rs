@@ -18,9 +18,11 @@
 //! | [`wire`] | the messages |
 //! | `hold`, `copy`, `take` | the two halves of a backup, and its directory |
 //! | `kept` | reads from whichever member has the state of a cut |
+//! | `restore`, `selection`, `code`, `load` | a restore, its keys, and what it merges by name |
 //! | [`archive`] | a cut every few seconds, stored as its difference from the last |
 
 pub mod archive;
+mod code;
 mod committed;
 mod copy;
 pub mod cut;
@@ -35,18 +37,21 @@ mod overwritten;
 pub mod part;
 mod progress;
 mod restore;
+mod selection;
 mod settings;
 mod take;
 mod throttle;
 pub mod users;
 mod verify;
 
+pub use code::{Code, Fate, Merged};
 pub use copy::copy_cut;
 pub use error::BackupError;
 pub use groups::history;
 pub use kv_machine::backup::History;
 pub use kv_machine::wire::backups as wire;
 pub use progress::{Progress, Report};
-pub use restore::{RestoreOptions, Restored, restore};
+pub use restore::{RestoreOptions, Restored, check_target, restore};
+pub use selection::Selection;
 pub use take::{BackupOptions, Taken, take, take_aside};
 pub use verify::verify;

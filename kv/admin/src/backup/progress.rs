@@ -1,6 +1,7 @@
 //! What a backup, its verification or a restore reports while it runs.
 
 use super::index::Index;
+use bytes::Bytes;
 use std::time::Duration;
 
 /// A step forward.
@@ -22,6 +23,15 @@ pub enum Progress {
     Archived(Box<Index>),
     /// It has stored a base.
     Based(Box<Index>),
+    /// What the retention of an archive is, or what it removes.
+    Retention(String),
+    /// A dry run has found a key that a restore would store.
+    Planned {
+        /// The key, with its database.
+        key: Bytes,
+        /// The cluster has one of this name, which would be overwritten.
+        exists: bool,
+    },
 }
 
 /// Takes the [`Progress`].

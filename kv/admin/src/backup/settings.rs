@@ -1,15 +1,20 @@
-//! The settings that the shards keep: `notify-keyspace-events`, and the sizes of databases.
+//! The settings of a cluster: `notify-keyspace-events`, the sizes of databases, and the autopilot.
 
 use super::BackupError;
 use super::groups::Groups;
-use super::manifest::{Eviction, Settings};
+use super::manifest::{Autopilot, Eviction, Settings};
+use ctrler::autopilot::{self, Order, Tuning};
 use kv_client::Client;
 use kv_client::feed::{Call, FeedReply, FeedRequest, Setting};
 use kv_redis::channels::Classes;
 use kv_redis::database;
 use kv_redis::eviction::{Limit, Policy};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use world::net::Hello;
+
+/// The feature level that has the autopilot.
+const AUTOPILOT_LEVEL: u32 = 4;
 
 struct Shards<'a>(&'a Client);
 
@@ -26,15 +31,8 @@ impl<'a> Shards<'a> {
 
     /// Sends a call to the first `shards`.
     async fn ask(&self, call: Call, shards: u32) -> Result<Vec<FeedReply>, BackupError> {
-        let told = self
-            .0
-            .cluster()
-            .ask_feeds(FeedRequest::new(call, 0..shards))
-            .await;
-        told.map_err(|error| match error {
-            error if error.is_final() => BackupError::Refused(error.to_string()),
-            error => BackupError::Unavailable(error.to_string()),
-        })
+        let request = FeedRequest::new(call, 0..shards);
+        Ok(self.0.cluster().ask_feeds(request).await?)
     }
 
     /// The newest among the first `shards`.
@@ -90,7 +88,23 @@ pub(super) async fn eviction(groups: &Groups<'_>) -> Result<BTreeMap<u8, Evictio
     Ok(all)
 }
 
-/// Sets those that the backup has.
+/// Those of the autopilot, unless they are the defaults.
+pub(super) async fn autopilot(groups: &Groups<'_>) -> Result<Option<Autopilot>, BackupError> {
+    if groups.ctrlers.level(groups.deadline).await? < Some(AUTOPILOT_LEVEL) {
+        return Ok(None);
+    }
+    let overview = autopilot::overview(groups.ctrlers, 0, groups.deadline).await?;
+    let settings = overview.map(|overview| overview.settings);
+    let changed = settings.filter(|own| *own != autopilot::Settings::default());
+    Ok(changed.map(|own| Autopilot {
+        mode: own.mode,
+        replace_after_ms: own.replace_after.as_millis() as u64,
+        grow: own.grows,
+        keep_spares: own.keeps,
+    }))
+}
+
+/// Sets those that the backup has. An autopilot that has had an order keeps its settings.
 pub(super) async fn restore(groups: &Groups<'_>, saved: &Settings) -> Result<(), BackupError> {
     let (shards, total) = (Shards::of(groups)?, groups.shards);
     let letters = &saved.notify_keyspace_events;
@@ -121,6 +135,18 @@ pub(super) async fn restore(groups: &Groups<'_>, saved: &Settings) -> Result<(),
             policy,
         };
         shards.ask(Call::SetLimit(database, limit), total).await?;
+    }
+    if let Some(saved) = saved.autopilot
+        && groups.ctrlers.level(groups.deadline).await? >= Some(AUTOPILOT_LEVEL)
+    {
+        let tuning = Tuning {
+            mode: saved.mode,
+            replace_after: Some(Duration::from_millis(saved.replace_after_ms)),
+            grows: Some(saved.grow),
+            keeps: Some(saved.keep_spares),
+            if_unset: true,
+        };
+        autopilot::order(groups.ctrlers, Order::Tune(tuning), groups.deadline).await?;
     }
     Ok(())
 }

@@ -10,16 +10,22 @@ use world::disk::Disk;
 /// Checks every byte of the backup in the directory `disk`, and returns its manifest. Changes
 /// nothing.
 pub fn verify<'a>(disk: &'a Disk, report: Report<'a>) -> Boxed<'a, Result<Manifest, BackupError>> {
-    Box::pin(check_all(disk, report))
+    Box::pin(async move { check_all(disk, &mut |_| Ok(()), report).await })
 }
 
-async fn check_all(disk: &Disk, report: Report<'_>) -> Result<Manifest, BackupError> {
+/// The same, and hands each record to `visit`.
+pub(super) async fn check_all(
+    disk: &Disk,
+    visit: &mut (dyn FnMut(&Record) -> Result<(), BackupError> + Send),
+    report: Report<'_>,
+) -> Result<Manifest, BackupError> {
     let directory = disk.clone();
     let manifest = disk.job(move || finished_manifest(&directory)).await?;
     report(Progress::Stage("verifying", manifest.totals().bytes));
     for part in &manifest.parts {
         let mut blocks = Blocks::open(disk, manifest.id, part).await?;
         while let Some(records) = blocks.next_records().await? {
+            records.iter().try_for_each(&mut *visit)?;
             let bytes = records.iter().map(Record::bytes).sum::<usize>();
             report(Progress::Bytes(bytes as u64));
         }
@@ -27,7 +33,7 @@ async fn check_all(disk: &Disk, report: Report<'_>) -> Result<Manifest, BackupEr
     Ok(manifest)
 }
 
-fn finished_manifest(disk: &Disk) -> Result<Manifest, BackupError> {
+pub(super) fn finished_manifest(disk: &Disk) -> Result<Manifest, BackupError> {
     if let Some(manifest) = Manifest::read(disk, FINISHED)? {
         return Ok(manifest);
     }

@@ -189,8 +189,25 @@ fn backup(survey: &Survey, expected: Expectations) -> Option<Finding> {
 }
 
 fn archive(survey: &Survey) -> Option<Finding> {
-    let problem = match survey.archive()?.newest.map(|newest| survey.age(newest)) {
-        Some(age) if age <= MAX_ARCHIVE_AGE => return None,
+    let known = survey.archive()?;
+    let lead_ms = known
+        .newest
+        .map_or(0, |newest| newest.saturating_sub(survey.unix_ms as u64));
+    let problem = match known.newest.map(|newest| survey.age(newest)) {
+        Some(_) if Duration::from_millis(lead_ms) > MAX_ARCHIVE_AGE => format!(
+            "the newest cut of the archive is dated {} ahead, so a clock is wrong, or was wrong \
+             when the archiver stopped.",
+            time(Duration::from_millis(lead_ms))
+        ),
+        Some(age) if age <= MAX_ARCHIVE_AGE => {
+            let problem = "the archiver cannot remove old cuts, so its store will fill.";
+            let mend = (
+                "Let it list and delete objects. Its output names the error, and so does:",
+                "kvctl archive prune ARCHIVE --key-file FILE",
+            );
+            let fails = crate::archive::retention_fails(known.stamp.1);
+            return fails.then(|| Finding::new(Check::Archive, problem, mend));
+        }
         Some(age) => format!(
             "the newest moment that the archive can restore is {} old.",
             time(age)

@@ -480,6 +480,12 @@ fn an_archive_is_expected_every_five_minutes_and_counts_as_a_backup() {
     );
     only((Archive, Warning), "nothing yet", archived(None, true));
     silent(archived(None, false));
+    only((Archive, Warning), "ahead", archived(Some(-301), true));
+    only((Archive, Warning), "cannot remove old cuts", |survey| {
+        archived(Some(1), true)(survey);
+        let known = survey.report_mut(1, 1).archive.as_mut();
+        known.expect("it is archived").stamp.1 = (7 << 32) + 1;
+    });
 }
 
 /// Lets a member of group 1 report refused commands, and a wait for memory.

@@ -1,7 +1,7 @@
 //! The wording that findings share.
 
 use crate::survey::{Group, Server};
-use std::time::Duration;
+pub use crate::table::time;
 
 /// Most items that a sentence names. It counts the others.
 const MAX_NAMED: usize = 3;
@@ -26,20 +26,6 @@ pub(super) fn subject(servers: &[(&Group, &Server)], [one, several]: [&str; 2]) 
     }
     let addresses = list(servers.iter().map(|(_, server)| server.address.clone()));
     format!("{} servers ({addresses}) {several}", servers.len())
-}
-
-/// "1.5 ms", "12 s", "3 hours", "40 days".
-pub fn time(time: Duration) -> String {
-    let seconds = time.as_secs_f64();
-    match seconds {
-        ..0.01 => format!("{:.1} ms", seconds * 1e3),
-        ..1.0 => format!("{:.0} ms", seconds * 1e3),
-        ..10.0 => format!("{seconds:.1} s"),
-        ..120.0 => format!("{seconds:.0} s"),
-        ..7_200.0 => format!("{:.0} minutes", seconds / 60.0),
-        ..172_800.0 => format!("{:.0} hours", seconds / 3_600.0),
-        _ => format!("{:.0} days", seconds / 86_400.0),
-    }
 }
 
 /// The command that puts a new server in the place of a member.

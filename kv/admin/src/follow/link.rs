@@ -26,6 +26,11 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub trait Dial: Send + Sync {
     /// Connects to `HOST:PORT`, or to the path of a socket.
     fn dial<'a>(&'a self, address: &'a str) -> Boxed<'a, io::Result<Box<dyn Stream>>>;
+
+    /// The password as it is now, if it may have changed since the [`Login`] was made.
+    fn password(&self) -> Option<String> {
+        None
+    }
 }
 
 /// Who logs in at the source. No error repeats a password.
@@ -125,11 +130,9 @@ impl Link {
             stream.map_err(|error| Stop::Unavailable(format!("the source {address}: {error}")))?;
         let mut link = Link::new(address, stream, patience);
         link.renamed = renamed.clone();
+        let password = dial.password().or_else(|| login.password.clone());
         // A server that needs no password refuses any, and works all the same.
-        for (user, password) in [
-            (&login.user, &login.password),
-            (&None, &login.sentinel_password),
-        ] {
+        for (user, password) in [(&login.user, &password), (&None, &login.sentinel_password)] {
             let Some(password) = password else { continue };
             let words = user
                 .iter()

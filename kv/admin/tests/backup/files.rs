@@ -49,6 +49,7 @@ fn written() -> (Disk, Manifest) {
         hold_us: 3,
         version: 258,
         settings: Settings {
+            autopilot: None,
             notify_keyspace_events: String::new(),
             eviction: Default::default(),
             shards: 1,

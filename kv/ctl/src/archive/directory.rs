@@ -8,7 +8,7 @@ use kv_admin::archive::{MAX_OBJECT, Store};
 use kv_admin::backup::BackupError;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use world::Boxed;
@@ -70,8 +70,19 @@ fn make(dir: &Path) -> io::Result<()> {
 
 fn create(root: &Path, path: &Path, bytes: &[u8]) -> io::Result<bool> {
     let (temporaries, folder) = (root.join(TEMPORARY), path.parent().unwrap_or(root));
-    make(&temporaries)?;
-    make(folder)?;
+    // Without a temporary file, for which a full disk has no room.
+    if path.exists() {
+        return File::open(folder)?.sync_all().map(|()| false);
+    }
+    for new in [&temporaries, folder]
+        .into_iter()
+        .filter(|dir| !dir.exists())
+    {
+        make(new)?;
+        // Root may read the archive of another user, who must then be able to list the leases.
+        let owner = fs::metadata(root)?;
+        let _ = std::os::unix::fs::chown(new, Some(owner.uid()), Some(owner.gid()));
+    }
     for entry in fs::read_dir(&temporaries)?.flatten() {
         let written = entry.metadata().and_then(|file| file.modified());
         let is_old = written.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED));

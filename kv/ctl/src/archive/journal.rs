@@ -52,6 +52,7 @@ impl Journal {
                 let time = moment::format(cut.time_ms());
                 format!("archiving: cut {} has {keys}, as of {time}", cut.number)
             }
+            Progress::Retention(line) => return Some(line),
             Progress::Based(base) => {
                 format!(
                     "stored a base of cut {}: {}",

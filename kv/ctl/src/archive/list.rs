@@ -41,10 +41,7 @@ pub(super) async fn list(
 
 fn print(mut listing: Listing, io: &mut Io<'_>) -> std::io::Result<()> {
     if listing.spans.is_empty() {
-        return writeln!(
-            io.out,
-            "nothing can be restored yet: the first cut is not complete"
-        );
+        return writeln!(io.out, "nothing can be restored: no full copy is complete");
     }
     let time = |point: Point| moment::format(point.time_ms);
     let mut spans = Table::new(&["CAN BE RESTORED FROM", "TO", "CUTS", "KEYS AT THE END"]);
@@ -54,12 +51,14 @@ fn print(mut listing: Listing, io: &mut Io<'_>) -> std::io::Result<()> {
     }
     spans.print(io.out, "")?;
     for gap in listing.gaps {
-        writeln!(
-            io.out,
-            "no cut between {} and {}",
-            time(gap.before),
-            time(gap.after)
-        )?;
+        let (before, after) = (time(gap.before), time(gap.after));
+        match gap.after.time_ms < gap.before.time_ms {
+            true => writeln!(
+                io.out,
+                "the cluster's clocks went back from {before} to {after}"
+            )?,
+            false => writeln!(io.out, "no cut between {before} and {after}")?,
+        }
     }
     if listing.falls.is_empty() {
         return writeln!(io.out, "\nThe number of keys has not fallen.");

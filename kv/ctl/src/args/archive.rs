@@ -17,7 +17,7 @@ pub enum ArchiveCommand {
     /// Store what has changed every ten seconds, until Ctrl-C
     ///
     /// It goes on where the archive ends, and outlasts failures of the cluster and of the store. If
-    /// a second archiver is started, the first exits with 1.
+    /// a second archiver is started and can store cuts, the first exits with 1.
     #[command(after_help = "Examples:\n  openssl rand -hex 32 > archive.key\n  \
                       kvctl archive run s3://bucket/prod --key-file archive.key\n  \
                       kvctl archive run /mnt/archive --plain --keep 30d")]
@@ -34,14 +34,18 @@ pub enum ArchiveCommand {
     ///
     /// Needs no cluster.
     Extract(With<Extract>),
-    /// Fill an empty cluster as of one moment, or bring some keys back with --prefix
+    /// Fill an empty cluster as of one moment, or bring some keys back
     ///
-    /// It extracts the moment into TMPDIR first, so nothing is written unless all of it is intact.
+    /// It extracts those keys into TMPDIR first, so nothing is written unless all are intact.
     #[command(
         after_help = "Examples:\n  kvctl archive restore s3://bucket/prod --at 2027-01-05T09:14:00Z\n  \
                       kvctl archive restore /mnt/archive --at '10m ago' --prefix '' --keep-existing"
     )]
     Restore(With<Restore>),
+    /// Remove the cuts that are older than the retention, also from a store that is full
+    ///
+    /// Ages count from the newest cut. Needs no cluster, and does not change the retention.
+    Prune(With<Prune>),
     /// Tell the cluster that it is no longer archived; the archive stays as it is
     ///
     /// An archiver that runs exits, and `doctor` and the alert no longer expect new cuts.
@@ -57,6 +61,7 @@ impl ArchiveCommand {
             ArchiveCommand::Verify(with) => with.common.over(before),
             ArchiveCommand::Extract(with) => with.common.over(before),
             ArchiveCommand::Restore(with) => with.common.over(before),
+            ArchiveCommand::Prune(with) => with.common.over(before),
             ArchiveCommand::Stop(with) => with.common.over(before),
         }
     }
@@ -69,6 +74,7 @@ impl ArchiveCommand {
             ArchiveCommand::Verify(with) => Some(&with.own.place),
             ArchiveCommand::Extract(with) => Some(&with.own.place),
             ArchiveCommand::Restore(with) => Some(&with.own.place),
+            ArchiveCommand::Prune(with) => Some(&with.own.place),
             ArchiveCommand::Stop(_) => None,
         }
     }
@@ -91,8 +97,14 @@ pub struct Place {
 impl Place {
     /// Whether it is no directory.
     pub fn is_remote(&self) -> bool {
-        self.url.contains("://")
+        is_remote(&self.url)
     }
+}
+
+/// Whether the place of an archive is meant as a URL. A mistyped one must not become a directory.
+pub fn is_remote(place: &str) -> bool {
+    let scheme = place.split_once(':').map(|(it, _)| it.to_lowercase());
+    place.contains("://") || matches!(scheme.as_deref(), Some("s3" | "gs" | "az"))
 }
 
 /// `archive run`
@@ -104,9 +116,9 @@ pub struct Run {
     /// Time between two cuts
     #[arg(long, env = "KV_ARCHIVE_EVERY", default_value = "10s", value_name = "TIME", value_parser = parse_every)]
     pub every: Duration,
-    /// For how long each moment can be restored
-    #[arg(long, env = "KV_ARCHIVE_KEEP", default_value = "7d", value_name = "TIME", value_parser = parse_keep)]
-    pub keep: Duration,
+    /// For how long each moment can be restored; the archive stores it [default: as stored, or 7d]
+    #[arg(long, env = "KV_ARCHIVE_KEEP", value_name = "TIME", value_parser = parse_keep)]
+    pub keep: Option<Duration>,
     /// Let writes go on after this time, up to 2s; then there is no cut in this interval
     #[arg(long, env = "KV_ARCHIVE_MAX_HOLD", default_value = "200ms", value_name = "TIME", value_parser = parse_hold)]
     pub max_hold: Duration,
@@ -144,6 +156,20 @@ pub struct Verify {
     /// The archive.
     #[command(flatten)]
     pub place: Place,
+    /// The output format.
+    #[command(flatten)]
+    pub json: Json,
+}
+
+/// `archive prune`
+#[derive(Args, Clone, Debug)]
+pub struct Prune {
+    /// The archive.
+    #[command(flatten)]
+    pub place: Place,
+    /// Keep the moments of this time [default: the retention that the archive has stored]
+    #[arg(long, value_name = "TIME", value_parser = parse_keep)]
+    pub keep: Option<Duration>,
     /// The output format.
     #[command(flatten)]
     pub json: Json,
@@ -226,4 +252,13 @@ fn parse_at(text: &str) -> Result<u64, String> {
         "latest" => Ok(u64::MAX),
         _ => parse_moment(text).map_err(|why| why + ", or latest"),
     }
+}
+
+#[test]
+fn a_mistyped_url_is_no_directory() {
+    let places = ["s3://b/p", "s3:/b/p", "GS:b", "ftp://b", "./s3:/b", "at:9"];
+    assert_eq!(
+        places.map(is_remote),
+        [true, true, true, true, false, false]
+    );
 }

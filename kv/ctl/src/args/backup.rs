@@ -2,7 +2,7 @@
 
 use super::Json;
 use crate::values::parse_time;
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use kv_machine::backup::MAX_HOLD_MS;
 use startup::{parse_size, within};
 use std::ffi::OsString;
@@ -64,13 +64,23 @@ pub struct Restore {
 
 /// The flags of a restore.
 #[derive(Args, Clone, Debug)]
+#[command(group = ArgGroup::new("selection").multiple(true))]
 pub struct Restoring {
     /// Restore only the keys that begin with this, any bytes, into a cluster that may be in use
-    #[arg(long)]
+    #[arg(long, group = "selection")]
     pub prefix: Option<OsString>,
-    /// With --prefix: leave keys that exist as they are
-    #[arg(long, requires = "prefix")]
+    /// Restore only this key; it may be given several times, and with --prefix
+    #[arg(long = "key", value_name = "KEY", group = "selection")]
+    pub keys: Vec<OsString>,
+    /// Restore only keys of this database [default: all]
+    #[arg(long, value_name = "N", group = "selection", value_parser = within(0..=15u8))]
+    pub db: Option<u8>,
+    /// With --prefix, --key or --db: leave keys that exist as they are
+    #[arg(long, requires = "selection")]
     pub keep_existing: bool,
+    /// Change nothing, and print what would be created and overwritten
+    #[arg(long)]
+    pub dry_run: bool,
     /// The limit of the speed.
     #[command(flatten)]
     pub rate: Rate,

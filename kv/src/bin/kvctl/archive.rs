@@ -5,7 +5,7 @@ use crate::secure::quoted;
 use ctrler_client::Client;
 use kv::backup::archive::{self, ArchiveOptions, Key};
 use kv::backup::{BackupError, BackupOptions};
-use kv::ctl::archive::{Directory, Journal, key_in};
+use kv::ctl::archive::{Directory, Journal, args::is_remote, key_in};
 use kv::ctl::plan::Up;
 use kv::ctl::{Failure, exit};
 use std::ffi::OsStr;
@@ -31,7 +31,7 @@ const OPTIONS: ArchiveOptions = ArchiveOptions {
         rate: NonZeroU64::new(64 << 20),
     },
     every: Duration::from_secs(10),
-    keep: Duration::from_secs(7 * 86_400),
+    keep: None,
     begins_whole: false,
 };
 
@@ -74,7 +74,7 @@ impl Archiving {
         let Some(dir) = up.archive.clone().or(last_dir) else {
             return Ok(None);
         };
-        if dir.to_string_lossy().contains("://") {
+        if is_remote(&dir.to_string_lossy()) {
             let message =
                 "--archive takes a directory; `kvctl archive run` takes the others".into();
             let code = exit::USAGE;

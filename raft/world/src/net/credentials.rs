@@ -5,11 +5,12 @@
 
 use super::WayBack;
 use super::tls::{Certificate, Tls};
+use crate::sync::lock;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock};
 
 /// Begins the reason of every refusal that is about TLS or a login.
 pub const DENIED: &str = "access denied: ";
@@ -78,11 +79,17 @@ impl Origin {
 }
 
 static INSTALLED: OnceLock<Credentials> = OnceLock::new();
+static RENEWED: Mutex<Option<Login>> = Mutex::new(None);
 
 /// Sets the credentials of this process, before it binds a port or dials. Only the first call
 /// counts.
 pub fn install(credentials: Credentials) {
     let _ = INSTALLED.set(credentials);
+}
+
+/// Replaces the login of this process for its further connections.
+pub fn renew(login: Login) {
+    *lock(&RENEWED) = Some(login);
 }
 
 /// The certificates of this process.
@@ -96,7 +103,7 @@ impl Credentials {
         if let Some(installed) = INSTALLED.get() {
             self.tls = self.tls.or_else(|| installed.tls.clone());
             if self.login == Login::Nobody {
-                self.login = installed.login.clone();
+                self.login = (lock(&RENEWED).as_ref().unwrap_or(&installed.login)).clone();
             }
         }
         self

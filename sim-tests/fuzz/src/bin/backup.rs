@@ -103,6 +103,7 @@ fn seeds() -> Vec<Vec<u8>> {
         hold_us: 900,
         version: 5,
         settings: Settings {
+            autopilot: None,
             shards: 16,
             pins: [(3, GROUP)].into(),
             notify_keyspace_events: "KEA".into(),

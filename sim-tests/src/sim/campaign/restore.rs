@@ -7,7 +7,7 @@ use crate::sim::cuts::Cut;
 use crate::sim::{KvCluster, Recorder};
 use bytes::Bytes;
 use kv_admin::archive::ArchiveOptions;
-use kv_admin::backup::{BackupOptions, RestoreOptions, restore};
+use kv_admin::backup::{BackupOptions, RestoreOptions, Selection, restore};
 use kv_machine::record::{Record, Value};
 use kv_redis::{Kind, Protocol, Reply, database};
 use std::collections::BTreeMap;
@@ -34,7 +34,11 @@ pub(super) async fn is_exact(cluster: &KvCluster, recorder: &Recorder) {
     }
     let options = RestoreOptions {
         deadline: BACKUP.deadline,
-        prefix: random_u64().is_multiple_of(2).then(Bytes::new),
+        selection: Selection {
+            prefix: random_u64().is_multiple_of(2).then(Bytes::new),
+            ..Selection::default()
+        },
+        is_dry: false,
         keep_existing: false,
         rate: None,
     };
@@ -59,7 +63,7 @@ pub(super) async fn archive_goes_on(cluster: &KvCluster, vault: &Vault) {
         backup: BACKUP,
         // A cut is checked only if that ends before the next one.
         every: Duration::from_secs(20),
-        keep: Duration::from_secs(86_400),
+        keep: None,
         begins_whole: false,
     };
     let unjudged = Recorder::default();

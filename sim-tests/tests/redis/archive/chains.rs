@@ -5,10 +5,6 @@ use kv_admin::archive::{self, Archive};
 use sim_tests::sim::archives::key;
 use world::sync::lock;
 
-fn is_refused<T>(result: Result<T, BackupError>, words: &str) -> bool {
-    result.is_err_and(|error| error.to_string().contains(words))
-}
-
 #[simulated::test]
 async fn an_archiver_that_wakes_up_forks_nothing_and_ends() {
     let mut archived = Archived::with(OPTIONS).await;
@@ -38,6 +34,39 @@ async fn an_archiver_that_wakes_up_forks_nothing_and_ends() {
         Ok(BackupError::Superseded(_))
     ));
     archived.cluster.nodes.finish().await;
+}
+
+#[simulated::test]
+async fn a_second_archiver_that_cannot_store_a_cut_ends_nobody() {
+    let archived = Archived::with(OPTIONS).await;
+    let Archived { cluster, vault, .. } = &archived;
+    let mut hasty = OPTIONS;
+    hasty.backup.max_hold = Duration::from_millis(1);
+    let (read_only, elsewhere) = (vault.apart(), Vault::default());
+    lock(&read_only.bucket.faults).adds_nothing = true;
+    lock(&elsewhere.bucket.faults).stalls = Some("cuts/");
+    // Only a change ends a hold that is over.
+    let mut redis = cluster.redis(RedisPort::Proxy);
+    let writer = cluster.nodes.client_node().launch(async move {
+        loop {
+            redis
+                .pipeline(b"k", &commands("mset a 1 b 1 c 1 d 1"))
+                .await;
+        }
+    });
+    for (way, options) in [
+        (read_only, OPTIONS),
+        (elsewhere, OPTIONS),
+        (vault.apart(), hasty),
+    ] {
+        let second = start(cluster, &way, options);
+        sleep(2 * OPTIONS.every).await;
+        vault.next_cut().await;
+        assert!(!archived.archiver.is_finished() && !second.is_finished());
+        second.abort();
+    }
+    writer.abort();
+    archived.finish().await;
 }
 
 #[simulated::test]
@@ -72,7 +101,7 @@ async fn a_store_that_is_down_stops_no_write_and_the_chain_goes_on() {
 #[simulated::test]
 async fn retention_keeps_every_moment_of_its_time_and_little_more() {
     let keep = Duration::from_secs(10);
-    let archived = Archived::with(ArchiveOptions { keep, ..OPTIONS }).await;
+    let archived = Archived::with(keeping(keep.as_secs())).await;
     let (vault, mut times) = (&archived.vault, Vec::new());
     for n in 0..12 {
         times.push(archived.after(&format!("set k {n}")).await.1.time_ms());
@@ -147,17 +176,22 @@ async fn cuts_that_do_not_lead_to_the_next_base_fail_verification() {
     let Archived { cluster, vault, .. } = &archived;
     archived.after("set forgotten 1").await;
     archived.after("set b 1").await;
+    archived.after("set b 2").await;
     archived.archiver.abort();
     // A later base of the same cluster is as if a cut had missed a deletion.
     say(cluster, RedisPort::Proxy, "del forgotten").await;
-    let (other, keep) = (Vault::default(), Duration::from_secs(5));
-    let archiver = start(cluster, &other, ArchiveOptions { keep, ..OPTIONS });
-    while other.next_cut().await.number < 5 {}
+    let other = Vault::default();
+    let archiver = start(cluster, &other, keeping(5));
+    while other.bucket.names("bases/").len() < 2 {
+        other.next_cut().await;
+    }
     archiver.abort();
     let mut based = lock(&other.bucket.objects).clone();
-    based.retain(|name, _| name.starts_with("data/") || name == "bases/000000000004");
+    let base = &other.bucket.names("bases/")[1];
+    based.retain(|name, _| name.starts_with("data/") || name == base);
     lock(&vault.bucket.objects).extend(based);
-    lock(&vault.bucket.objects).remove("cuts/000000000005");
+    let last = base.replace("bases/", "cuts/");
+    lock(&vault.bucket.objects).retain(|name, _| !name.starts_with("cuts/") || *name <= last);
     let verified = vault.verify().await;
     assert!(is_refused(verified, "something else under the key"));
     cluster.nodes.finish().await;

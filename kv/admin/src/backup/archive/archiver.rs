@@ -1,15 +1,16 @@
 //! The archiver: one loop makes the cuts, and another the bases and the retention.
 
-use super::chain::{Chain, Known};
-use super::objects::{BASES, CUTS};
+use super::chain::Chain;
+use super::leases::Leases;
+use super::objects::BASES;
+use super::retention::{Retention, Times};
 use super::shard::{Kept, Source};
-use super::{Archive, Index, Key, Store, difference, retention, stream};
-use crate::backup::groups::{ATTEMPT, Groups};
-use crate::backup::hold::attempt_cut;
+use super::{Archive, Index, Key, Store, difference, stamps, stream};
+use crate::backup::groups::Groups;
+use crate::backup::index::name_hash;
 use crate::backup::throttle::Throttle;
 use crate::backup::{BackupError, BackupOptions, Progress, Report};
 use ctrler_client::Client;
-use futures_util::future::join_all;
 use kv_machine::archive::Stamp;
 use kv_machine::backup::Step;
 use kv_thresholds::Threshold;
@@ -18,8 +19,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 use world::Boxed;
-use world::clock::{now, sleep, sleep_until, timeout};
-use world::random::{random_u64, random_u128};
+use world::clock::{sleep, timeout};
 use world::sync::lock;
 
 /// The feature level that an archive needs.
@@ -30,7 +30,7 @@ const BASE_EVERY: Duration = Duration::from_secs(86_400);
 const BASE_SHARE: u64 = 4;
 /// After so many intervals the chain is read from the store again, which somebody may have emptied.
 /// Retention has the same period, and a base that has failed waits as long.
-const REVIEW: u32 = 30;
+pub(super) const REVIEW: u32 = 30;
 
 /// How a cluster is archived.
 #[derive(Clone, Copy, Debug)]
@@ -39,14 +39,15 @@ pub struct ArchiveOptions {
     pub backup: BackupOptions,
     /// The time from one cut to the next.
     pub every: Duration,
-    /// For how long each moment can be restored.
-    pub keep: Duration,
+    /// For how long each moment can be restored from now on. `None`: as the archive has stored.
+    pub keep: Option<Duration>,
     /// The first cut is a full copy, so it needs nothing that is stored.
     pub begins_whole: bool,
 }
 
 /// Archives a cluster until the future is dropped. It ends by itself only if it cannot begin, or
-/// with [`BackupError::Superseded`]. Other failures are reported as notes, and tried again.
+/// with [`BackupError::Superseded`] or [`BackupError::Unusable`]. Other failures are reported as
+/// notes, and tried again.
 pub fn run<'a>(
     ctrlers: &'a Client,
     (store, key): (&'a dyn Store, Option<Key>),
@@ -62,12 +63,12 @@ pub fn run<'a>(
             options,
             report,
             shared: Mutex::default(),
-            base_due: Notify::new(),
+            work_due: Notify::new(),
         };
         tokio::select! {
             biased;
             error = archiver.make_cuts() => Err(error),
-            never = archiver.keep_house() => match never {},
+            never = archiver.make_bases_and_trim() => match never {},
         }
     })
 }
@@ -76,7 +77,10 @@ pub fn run<'a>(
 /// and an archiver that runs ends.
 pub fn stop(ctrlers: &Client, deadline: Duration) -> Boxed<'_, Result<(), BackupError>> {
     Box::pin(async move {
-        let (groups, mut stamp) = (find(ctrlers, deadline).await?, stamp_above(0));
+        let (groups, mut stamp) = (
+            find(ctrlers, deadline).await?,
+            stamps::above(Stamp::default()),
+        );
         loop {
             let over = Step::Archived {
                 stamp,
@@ -84,7 +88,7 @@ pub fn stop(ctrlers: &Client, deadline: Duration) -> Boxed<'_, Result<(), Backup
                 keep: Vec::new(),
             };
             match groups.step_everywhere(&over).await {
-                Err(BackupError::Superseded(other)) => stamp = stamp_above(other),
+                Err(BackupError::Superseded(other)) => stamp = stamps::above(other),
                 result => return result,
             }
         }
@@ -101,175 +105,49 @@ async fn find(ctrlers: &Client, deadline: Duration) -> Result<Groups<'_>, Backup
     }
 }
 
-/// The first stamp of an archiver that takes over from this one. With the time in it, the first
-/// guess is usually high enough.
-fn stamp_above(archiver: u128) -> Stamp {
-    let (theirs, unix_ms) = (
-        (archiver >> 64) as u64,
-        world::clock::unix_ms().max(0) as u64,
-    );
-    let archiver = u128::from(theirs.saturating_add(1).max(unix_ms)) << 64;
-    Stamp {
-        archiver: archiver | u128::from(random_u64()),
-        step: 0,
-    }
-}
-
-struct Archiver<'a> {
-    groups: &'a Groups<'a>,
-    archive: Archive<'a>,
+pub(super) struct Archiver<'a> {
+    pub(super) groups: &'a Groups<'a>,
+    pub(super) archive: Archive<'a>,
     throttle: Throttle,
-    options: ArchiveOptions,
-    report: Report<'a>,
-    shared: Mutex<Shared>,
-    base_due: Notify,
+    pub(super) options: ArchiveOptions,
+    pub(super) report: Report<'a>,
+    pub(super) shared: Mutex<Shared>,
+    /// Wakes the loop of bases and retention.
+    work_due: Notify,
 }
 
 /// What both loops use.
 #[derive(Default)]
-struct Shared {
+pub(super) struct Shared {
     /// The cut that a base is being made of.
     basing: Option<(Index, Arc<Kept>)>,
     /// The base that was made last, until the chain has it.
     made: Option<Index>,
-    /// The time of the newest cut that this archiver has stored.
-    newest_ms: u64,
-}
-
-/// What the loop of cuts remembers.
-struct Progression {
-    stamp: Stamp,
-    /// All groups have taken the stamp once. From then on, a higher one ends the archiver.
-    has_taken_over: bool,
-    /// The store has been found fit. From then on, no failure of it ends the archiver.
-    has_begun: bool,
-    /// `None`: it is to be read from the store.
-    chain: Option<Chain>,
-    known: Known,
-    /// No cut may follow a stored one yet.
-    needs_whole: bool,
-    /// The last cut that was made.
-    kept: Option<Arc<Kept>>,
+    /// The moment from which ages count, and the retention. `None`: the archive may be a clone's.
+    age: Option<(Times, Duration)>,
+    /// The last attempt to remove old cuts has failed.
+    pub(super) retention_fails: bool,
 }
 
 impl Archiver<'_> {
-    async fn make_cuts(&self) -> BackupError {
-        let mut own = Progression {
-            stamp: stamp_above(0),
-            has_taken_over: false,
-            has_begun: false,
-            chain: None,
-            known: Known::new(),
-            needs_whole: self.options.begins_whole,
-            kept: None,
-        };
-        let mut round = 0;
-        loop {
-            // One attempt at a hold, however it ends: a slow group must not keep pausing all.
-            let due = now() + self.options.every;
-            round = (round + 1) % REVIEW;
-            own.chain.take_if(|_| round == 0);
-            match self.make_cut(&mut own).await {
-                Ok(()) => {}
-                Err(BackupError::Superseded(other)) if !own.has_taken_over => {
-                    own.stamp = stamp_above(other);
-                }
-                Err(error @ BackupError::Superseded(_)) => return error,
-                Err(error) if !own.has_begun && !matches!(error, BackupError::Unavailable(_)) => {
-                    return error;
-                }
-                Err(error) => (self.report)(Progress::Note(format!("no cut is stored: {error}"))),
-            }
-            sleep_until(due).await;
+    /// Lets ages count from a moment. Retention runs at once after the first, as the store may be
+    /// full.
+    pub(super) fn set_age(&self, now: Times, keep: Duration) {
+        if lock(&self.shared).age.replace((now, keep)).is_none() {
+            self.work_due.notify_one();
         }
     }
 
-    async fn make_cut(&self, own: &mut Progression) -> Result<(), BackupError> {
-        // While the store is down this fails, and so no writer waits for a hold.
-        let mut chain = match own.chain.take() {
-            Some(chain) => chain,
-            None => Chain::load(&self.archive, &mut own.known, self.report).await?,
-        };
-        chain.base.take_if(|_| own.needs_whole);
-        own.has_begun = true;
-        let new = match self.hold(own, &chain).await {
-            Ok(new) => Arc::new(new),
-            Err(error) => {
-                own.chain = Some(chain);
-                return Err(error);
-            }
-        };
-        own.kept = match chain.parent() {
-            Some(parent) => self.kept(parent, own.kept.take()).await,
-            None => None,
-        };
-        let index = self.store_cut(&chain, own.kept.as_deref(), &new).await?;
-        own.needs_whole = false;
-        (self.report)(Progress::Archived(index.clone().into()));
-        let keep = self.plan_base(&mut chain, &index, &new);
-        let newest_ms = Some(index.time_ms());
-        (chain.number, chain.last) = (index.number, Some(index));
-        (own.chain, own.kept) = (Some(chain), Some(new));
-        own.stamp.step += 1;
-        let stored = &Step::Archived {
-            stamp: own.stamp,
-            newest_ms,
-            keep,
-        };
-        // A group that misses it hears of the next cut.
-        let tell = |group| self.groups.try_step(group, stored, ATTEMPT);
-        let mut answers = join_all(self.groups.all().into_iter().map(tell))
-            .await
-            .into_iter();
-        let refusal = answers.find(|answer| matches!(answer, Err(BackupError::Superseded(_))));
-        refusal.transpose().map(drop)
-    }
-
     /// The states that members go on keeping beside that of `cut`.
-    fn keep(&self, cut: Option<&Index>) -> Vec<u128> {
+    pub(super) fn states_to_keep(&self, cut: Option<&Index>) -> Vec<u128> {
         let shared = lock(&self.shared);
         let base = shared.basing.as_ref().map(|(index, _)| index);
         Vec::from_iter(cut.into_iter().chain(base).map(|index| index.manifest.id))
     }
 
-    async fn hold(&self, own: &mut Progression, chain: &Chain) -> Result<Kept, BackupError> {
-        let (id, limit) = (random_u128(), self.options.backup.max_hold);
-        own.stamp.step += 1;
-        let hold = Step::Cut {
-            id,
-            unix_ms: 0,
-            limit_ms: limit.as_millis() as u64,
-            stamp: own.stamp,
-            keep: self.keep(chain.parent()),
-        };
-        let mut cut = attempt_cut(self.groups, (id, &hold), limit, self.report).await?;
-        if cut.all_parts.is_empty() {
-            return Err(BackupError::Unavailable("no group has a shard".to_owned()));
-        }
-        own.has_taken_over = true;
-        cut.manifest.parts = cut.all_parts;
-        Kept::read(self.groups, cut.manifest).await
-    }
-
-    /// The states of a stored cut. `None`: it is not known which transactions it has completed.
-    async fn kept(&self, index: &Index, known: Option<Arc<Kept>>) -> Option<Arc<Kept>> {
-        let manifest = &index.manifest;
-        if let Some(known) = known.filter(|known| known.manifest.id == manifest.id) {
-            return Some(known);
-        }
-        for part in &manifest.parts {
-            self.groups.keeps(manifest.id, part).await.then_some(())?;
-        }
-        world::mark!("archive: an archiver goes on from a stored cut");
-        Kept::read(self.groups, manifest.clone())
-            .await
-            .ok()
-            .map(Arc::new)
-    }
-
     /// Stores the edits from `old` to `new`. Returns their index, which follows no other yet, and
     /// whether a shard was flushed.
-    async fn write(
+    pub(super) async fn write(
         &self,
         number: u64,
         old: Option<&Kept>,
@@ -288,7 +166,9 @@ impl Archiver<'_> {
         };
         let fill =
             |writer| -> Boxed<'_, _> { Box::pin(difference::write(source, old, new, writer)) };
-        let (data, written) = stream::write(&self.archive, number, fill).await?;
+        let (data, written) =
+            stream::write(&self.archive, (number, Threshold::ObjectBytes.get()), fill).await?;
+        let hashes = data.names().map(|name| name_hash(&name));
         let index = Index {
             number,
             parent: old.map_or(0, |old| old.manifest.id),
@@ -299,28 +179,16 @@ impl Archiver<'_> {
             every_ms: self.options.every.as_millis() as u64,
             falls: Vec::new(),
             gaps: Vec::new(),
+            keep_ms: None,
+            run_ms: None,
+            rising_since: 0,
+            stamp: None,
+            names_sum: Some(hashes.fold(0, u32::wrapping_add)),
         };
         Ok((index, written.has_flush))
     }
 
-    async fn store_cut(
-        &self,
-        chain: &Chain,
-        old: Option<&Kept>,
-        new: &Kept,
-    ) -> Result<Index, BackupError> {
-        let (mut index, has_flush) = self.write(chain.number + 1, old, new).await?;
-        if let Some(last) = &chain.last {
-            index.follow(last, has_flush);
-        }
-        self.archive.add_index(CUTS, &index).await?;
-        if index.is_whole() {
-            self.add_base(index.clone()).await?;
-        }
-        Ok(index)
-    }
-
-    async fn add_base(&self, base: Index) -> Result<(), BackupError> {
+    pub(super) async fn add_base(&self, base: Index) -> Result<(), BackupError> {
         self.archive.add_index(BASES, &base).await?;
         (self.report)(Progress::Based(base.clone().into()));
         let made = &mut lock(&self.shared).made;
@@ -331,49 +199,51 @@ impl Archiver<'_> {
     }
 
     /// Hands a cut that was just stored to the other loop, if a base is due. Returns what to keep.
-    fn plan_base(&self, chain: &mut Chain, cut: &Index, kept: &Arc<Kept>) -> Vec<u128> {
+    pub(super) fn plan_base(&self, chain: &mut Chain, cut: &Index, kept: &Arc<Kept>) -> Vec<u128> {
         let mut shared = lock(&self.shared);
-        shared.newest_ms = cut.time_ms();
         let is_newer = |made: &Index| chain.base.as_ref().is_none_or(|b| b.number < made.number);
         if let Some(made) = shared.made.take().filter(is_newer) {
             chain.base = Some(made);
         }
         let is_due = chain.base.as_ref().is_some_and(|base| {
-            let age = Duration::from_millis(cut.time_ms().saturating_sub(base.time_ms()));
+            let by_clock = cut.time_ms().saturating_sub(base.time_ms());
+            let age_ms = by_clock.max(cut.run_ms().saturating_sub(base.run_ms()));
+            let every_ms = (BASE_EVERY.as_millis() as u64).min(cut.keep_ms.unwrap_or(u64::MAX));
             let bytes = cut.chain_bytes.saturating_sub(base.chain_bytes);
             let most = (BASE_SHARE * base.data.bytes).max(Threshold::ChainBytes.get() as u64);
-            age >= BASE_EVERY.min(self.options.keep) || bytes >= most
+            age_ms >= every_ms || bytes >= most
         });
         if is_due && shared.basing.is_none() {
             shared.basing = Some((cut.clone(), kept.clone()));
-            self.base_due.notify_one();
+            self.work_due.notify_one();
         }
         drop(shared);
-        self.keep(Some(cut))
+        self.states_to_keep(Some(cut))
     }
 
-    async fn keep_house(&self) -> Infallible {
-        let (period, mut trimmed) = (self.options.every * REVIEW, 0);
+    async fn make_bases_and_trim(&self) -> Infallible {
+        let period = self.options.every * REVIEW;
+        let mut retention = Retention::new(Leases::Watched(Default::default()));
         loop {
-            let _ = timeout(period, self.base_due.notified()).await;
-            let basing = lock(&self.shared).basing.clone();
+            let _ = timeout(period, self.work_due.notified()).await;
+            let (basing, mut pause) = (lock(&self.shared).basing.clone(), Duration::ZERO);
             if let Some((cut, kept)) = basing {
                 let stored = self.store_base(cut, &kept).await;
                 lock(&self.shared).basing = None;
                 if let Err(error) = stored {
                     (self.report)(Progress::Note(format!("no base is stored: {error}")));
-                    sleep(period).await;
-                    continue;
+                    pause = period;
                 }
             }
-            // The cluster's time counts. So nothing goes while no cut comes.
-            let (newest_ms, keep) = (lock(&self.shared).newest_ms, self.options.keep);
-            let Some(since_ms) = newest_ms.checked_sub(keep.as_millis() as u64) else {
+            let Some(age) = lock(&self.shared).age else {
                 continue;
             };
-            if let Err(error) = retention::trim(&self.archive, since_ms, &mut trimmed).await {
+            let trimmed = retention.trim(&self.archive, age, self.report).await;
+            lock(&self.shared).retention_fails = trimmed.is_err();
+            if let Err(error) = trimmed {
                 (self.report)(Progress::Note(format!("old cuts stay for now: {error}")));
             }
+            sleep(pause).await;
         }
     }
 

@@ -1,6 +1,7 @@
 //! Finds the place at which an archiver goes on.
 
 use super::objects::{BASES, CUTS, DATA};
+use super::timeline::Timeline;
 use super::{Archive, Data, Index};
 use crate::backup::{BackupError, Progress, Report};
 use futures_util::StreamExt;
@@ -14,9 +15,10 @@ pub(super) type Known = BTreeMap<u64, Data>;
 pub(super) struct Chain {
     /// The highest number that is taken.
     pub(super) number: u64,
-    /// The newest cut, if it can be read.
-    pub(super) last: Option<Index>,
-    /// The base that it rests on. `None`: it cannot be restored, so the next cut must be whole.
+    /// The newest cut that can be read.
+    pub(super) newest: Option<Index>,
+    /// The base that the last cut rests on. `None`: that cannot be restored, so the next cut must
+    /// be whole.
     pub(super) base: Option<Index>,
 }
 
@@ -34,7 +36,7 @@ impl Chain {
             known.clear();
             return Ok(Chain::default());
         }
-        let last = readable(archive.index(CUTS, number).await)?;
+        let last = BackupError::unless_damaged(archive.index(CUTS, number).await)?;
         let mut base = match &last {
             // Its archiver has ended between the two indexes.
             Some(last) if last.is_whole() && number > first => {
@@ -42,7 +44,7 @@ impl Chain {
                 Some(last.clone())
             }
             Some(_) if cuts.len() as u64 == number - first => {
-                readable(archive.index(BASES, first).await)?
+                BackupError::unless_damaged(archive.index(BASES, first).await)?
             }
             _ => None,
         };
@@ -57,19 +59,24 @@ impl Chain {
                         stored whole; `kvctl archive verify` names them";
             report(Progress::Note(note.to_owned()));
         }
-        Ok(Chain { number, last, base })
+        let newest = match last {
+            Some(last) => Some(last),
+            None => {
+                let timeline = Timeline::of(archive).await?;
+                let readable = timeline.last_readable(&timeline.numbers).await?;
+                readable.map(|(_, index)| index)
+            }
+        };
+        Ok(Chain {
+            number,
+            newest,
+            base,
+        })
     }
 
     /// The cut that the next one can follow.
     pub(super) fn parent(&self) -> Option<&Index> {
-        self.last.as_ref().filter(|_| self.base.is_some())
-    }
-}
-
-fn readable(read: Result<Index, BackupError>) -> Result<Option<Index>, BackupError> {
-    match read {
-        Err(BackupError::Damaged { .. }) => Ok(None),
-        read => read.map(Some),
+        self.newest.as_ref().filter(|_| self.base.is_some())
     }
 }
 
@@ -85,13 +92,13 @@ async fn has_all_edits(
     let unread = numbers.filter(|number| !known.contains_key(number));
     let mut indexes = archive.indexes(CUTS, unread.collect());
     while let Some(read) = indexes.next().await {
-        let Some(index) = readable(read)? else {
+        let Some(index) = BackupError::unless_damaged(read)? else {
             return Ok(false);
         };
         known.insert(index.number, index.data);
     }
     let listed = archive.names(DATA, base.number).await?.into_iter();
     let listed = BTreeSet::from_iter(listed.map(|(_, name)| name));
-    let is_listed = |data: &Data| (0..data.objects).all(|piece| listed.contains(&data.name(piece)));
+    let is_listed = |data: &Data| data.names().all(|name| listed.contains(&name));
     Ok(is_listed(&base.data) && known.values().all(is_listed))
 }

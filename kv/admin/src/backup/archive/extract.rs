@@ -1,113 +1,150 @@
 //! Makes an ordinary backup of one moment of an archive.
 
-use super::merge::{Layer, Merge, Merger, check_link};
-use super::objects::{BASES, CUTS};
+use super::complete::with_nearest;
+use super::leases::while_reading;
+use super::merge::{Merge, Merger, Route};
 use super::{Archive, Index, Store, moment};
 use crate::backup::manifest::{Manifest, Part, UNFINISHED};
 use crate::backup::part::{PartFile, with_file};
 use crate::backup::take::{claim, seal};
-use crate::backup::{BackupError, Progress, Report};
-use futures_util::StreamExt;
+use crate::backup::{BackupError, Progress, Report, Selection};
+use crate::table::size;
 use kv_client::api::MAX_VALUE;
 use kv_client::slot;
 use kv_machine::record::{BATCH_BYTES, BATCH_RECORDS, Record, Value};
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use world::Boxed;
 use world::disk::Disk;
 
-/// Writes the newest cut that is not later than `at_ms`, or else the newest of all, into the empty
-/// directory `disk`. After a failure the directory has no keys. `aside` takes temporary objects.
+/// Writes some keys of a cut that was [found](super::find) into the empty directory `disk`. After a
+/// failure the directory has no keys. `aside` takes temporary objects.
 pub fn extract<'a>(
     (archive, aside): (&'a Archive<'a>, &'a dyn Store),
-    at_ms: Option<u64>,
+    (cut, selection): (&'a Index, &'a Selection),
     disk: &'a Disk,
     report: Report<'a>,
 ) -> Boxed<'a, Result<Manifest, BackupError>> {
     Box::pin(async move {
         let directory = disk.clone();
         let (_lock, _) = disk.job(move || claim(&directory)).await?;
-        let (index, layers) = choose(archive, at_ms, report).await?;
-        let bytes = layers.iter().map(|layer| layer.data.bytes).sum();
-        report(Progress::Stage("merging", bytes));
         let merger = Merger {
             archive,
             aside: &archive.aside(aside),
-            shards: index.manifest.settings.shards,
+            selection,
             report,
         };
-        let mut merge = merger.merge(layers).await?;
-        let written = write(&mut merge, index.manifest, disk).await;
-        if written.is_err() {
-            let directory = disk.clone();
-            let _ = disk.job(move || clear(&directory)).await;
-        }
-        merger.close(merge).await?;
-        written
+        // Damage may lead it to any older base.
+        let work = Box::pin(from_any_base(&merger, cut, disk));
+        while_reading(archive, &AtomicU64::new(0), report, work).await
     })
 }
 
-/// The cut for a time, and the layers that lead to it.
-async fn choose(
-    archive: &Archive<'_>,
-    at_ms: Option<u64>,
-    report: Report<'_>,
-) -> Result<(Index, Vec<Layer>), BackupError> {
-    let until_ms = at_ms.unwrap_or(u64::MAX);
-    let refused = |why: String| {
-        let at = at_ms.map_or("any moment".to_owned(), moment::format);
-        Err(BackupError::Refused(format!(
-            "the archive cannot restore {at}: {why}"
-        )))
-    };
-    let mut bases = archive.numbers(BASES, 0).await?;
-    bases.reverse();
-    let (mut bases, mut oldest_ms, mut damage) = (archive.indexes(BASES, bases), None, None);
-    let mut last = loop {
-        match (bases.next().await, oldest_ms) {
-            (Some(Ok(base)), _) if base.time_ms() <= until_ms => break base,
-            (Some(Ok(base)), _) => oldest_ms = Some(base.time_ms()),
-            // An older base and more cuts lead to the same.
-            (Some(Err(error @ BackupError::Damaged { .. })), _) => damage = Some(error),
-            (Some(Err(error)), _) => return Err(error),
-            (None, Some(ms)) => {
-                let why = format!("its oldest moment is {}", moment::format(ms));
-                return damage.map_or(refused(why), Err);
-            }
-            (None, None) => {
-                return damage.map_or(refused("its first cut is not complete".to_owned()), Err);
+/// Why a route has not led to a backup.
+enum Failed {
+    /// An older base may do.
+    Base(BackupError),
+    /// Every route needs the cut of this number.
+    Cut(u64, BackupError),
+    Other(BackupError),
+}
+
+/// Tries the bases before a cut, the newest first.
+async fn from_any_base(
+    merger: &Merger<'_>,
+    cut: &Index,
+    disk: &Disk,
+) -> Result<Manifest, BackupError> {
+    let (archive, mut damage) = (merger.archive, None);
+    let (mut bases, _) = archive.bases_and_cuts().await?;
+    bases.retain(|base| *base <= cut.number);
+    for &base in bases.iter().rev() {
+        if let Some((_, error)) = &damage {
+            let note = format!("warning: {error}; an older base is tried");
+            (merger.report)(Progress::Note(note));
+        }
+        match from_base(merger, (base, cut.number), disk).await {
+            Ok(manifest) => return Ok(manifest),
+            Err(Failed::Other(error)) => return Err(error),
+            Err(_) if archive.has_removed(base).await? => break,
+            Err(Failed::Base(error)) => damage = Some((base, error)),
+            Err(Failed::Cut(number, error)) => {
+                damage = Some((number, error));
+                break;
             }
         }
+    }
+    match damage {
+        Some((number, error)) => Err(with_nearest(archive, error, number).await),
+        None => Err(BackupError::Refused(format!(
+            "the archive cannot restore {}: retention has just removed it",
+            moment::format(cut.time_ms())
+        ))),
+    }
+}
+
+async fn from_base(
+    merger: &Merger<'_>,
+    (base, until): (u64, u64),
+    disk: &Disk,
+) -> Result<Manifest, Failed> {
+    let (archive, is_damage) = (merger.archive, |error: &_| {
+        matches!(error, BackupError::Damaged { .. })
+    });
+    let mut route = match archive.base(base).await {
+        Ok(index) => Route::of(index),
+        Err(error) if is_damage(&error) => return Err(Failed::Base(error)),
+        Err(error) => return Err(Failed::Other(error)),
     };
-    if let Some(error) = damage {
-        report(Progress::Note(format!("{error}; an older base is used")));
+    let base_data = route.last.data;
+    match route.extend(archive, until).await {
+        Ok(()) => route.shorten(),
+        Err(error) if is_damage(&error) => return Err(Failed::Cut(route.last.number + 1, error)),
+        Err(error) => return Err(Failed::Other(error)),
     }
-    let newest = archive.numbers(CUTS, last.number).await?.pop().unwrap_or(0);
-    let mut cuts = archive.indexes(CUTS, (last.number + 1..=newest).collect());
-    let mut layers = vec![Layer::of(&last)];
-    while last.time_ms() < until_ms {
-        let before = moment::format(last.time_ms());
-        let next = match cuts.next().await {
-            None if at_ms.is_none() => break,
-            None => return refused(format!("its newest moment is {before}")),
-            Some(next) => next.and_then(|next| check_link(archive, &last, &next).map(|()| next)),
-        };
-        let next = next.map_err(|error| match error {
-            BackupError::Damaged { path, reason } => BackupError::Damaged {
-                path,
-                reason: format!("{reason}. The last moment before it is {before}"),
-            },
-            error => error,
-        })?;
-        if next.time_ms() > until_ms && last.covers(until_ms) {
-            break;
-        } else if next.time_ms() > until_ms {
-            let after = moment::format(next.time_ms());
-            return refused(format!("it has no cut between {before} and {after}"));
+    let written = async {
+        if merger.selection.has_all() {
+            check_room(disk, route.backup_bytes()).await?;
         }
-        layers.push(Layer::of(&next));
-        last = next;
+        (merger.report)(Progress::Stage("merging", route.bytes()));
+        let mut merge = merger.merge(&route).await?;
+        write(&mut merge, route.last.manifest.clone(), disk).await
+    };
+    let error = match written.await {
+        Ok(manifest) => return Ok(manifest),
+        Err(error) => error,
+    };
+    let directory = disk.clone();
+    let _ = disk.job(move || clear(&directory)).await;
+    let _ = merger.discard_runs().await;
+    let mut all = route.layers.iter().map(|layer| layer.data);
+    Err(match all.find(|data| archive.is_damage_of(&error, *data)) {
+        Some(data) if data == base_data => Failed::Base(error),
+        Some(data) => Failed::Cut(data.number, error),
+        None => Failed::Other(error),
+    })
+}
+
+/// Fails if a backup of about so many bytes clearly does not fit.
+async fn check_room(disk: &Disk, bytes: u64) -> Result<(), BackupError> {
+    let directory = disk.clone();
+    match disk.job(move || directory.free()).await? {
+        free if free >= bytes - bytes / 8 => Ok(()),
+        free => Err(BackupError::Refused(format!(
+            "{} has {} free, and the backup of that moment needs about {}",
+            disk.path("").display(),
+            size(free),
+            size(bytes)
+        ))),
     }
-    Ok((last, layers))
+}
+
+/// Removes the keys of an extraction that was interrupted. Blocks.
+pub fn discard_unfinished(disk: &Disk) -> std::io::Result<()> {
+    match disk.exists(UNFINISHED)? {
+        true => clear(disk),
+        false => Ok(()),
+    }
 }
 
 /// Removes what an unfinished backup has.

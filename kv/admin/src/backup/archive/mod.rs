@@ -18,30 +18,42 @@
 //! | `store`, `seal`, `objects` | the four operations, encryption, and the names of objects |
 //! | [`Index`], `stream` | what a cut says of itself, and its edits |
 //! | `pending`, `shard`, `difference` | the edits between two cuts of a cluster |
-//! | `archiver`, `chain`, `retention` | the writer, where it goes on, what it removes |
-//! | `merge`, `list`, `extract`, `verify` | reading, which needs no cluster |
+//! | `archiver`, `cuts`, `chain` | the writer, its loop of cuts, and where it goes on |
+//! | `stamps`, `origin`, `takeover` | which archiver writes, and whose cuts it may follow |
+//! | `retention`, `leases` | what is removed, and how readers keep it from that |
+//! | `timeline`, `merge`, `list`, `extract`, `verify` | reading, which needs no cluster |
 
 mod archiver;
 mod chain;
+mod complete;
+mod cuts;
 mod difference;
 mod extract;
+mod leases;
 mod list;
 mod merge;
 pub mod moment;
 mod objects;
+mod origin;
 mod pending;
 mod retention;
 mod seal;
 mod shard;
+mod stamps;
 mod store;
 mod stream;
+mod takeover;
+mod timeline;
 mod verify;
 
-pub use crate::backup::index::{Data, Index, Point, Stride};
+pub use crate::backup::index::{Data, Index, Point, SavedStamp, Stride};
 pub use archiver::{ArchiveOptions, run, stop};
-pub use extract::extract;
+pub use extract::{discard_unfinished, extract};
 pub use list::{Listing, list, list_cuts};
 pub use objects::Archive;
+pub use retention::{Pruned, prune};
 pub use seal::Key;
+pub use stamps::retention_fails;
 pub use store::{MAX_OBJECT, Store};
+pub use timeline::find;
 pub use verify::{Verified, verify};

@@ -4,6 +4,7 @@
 //!  archive                    empty; its envelope names cluster and key
 //!  cuts/NUMBER, bases/NUMBER  indexes
 //!  data/NUMBER-ID-PIECE       edits
+//!  readers/NUMBER-TIME-ID     leases
 //! ```
 
 use super::seal::{Seal, Unopened, cluster_of};
@@ -12,6 +13,7 @@ use crate::backup::BackupError;
 use crate::backup::part::COMPRESSION;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use std::path::PathBuf;
 use std::time::Duration;
 use world::Boxed;
 use world::clock::Retry;
@@ -20,17 +22,25 @@ const LABEL: &str = "archive";
 pub(super) const CUTS: &str = "cuts";
 pub(super) const BASES: &str = "bases";
 pub(super) const DATA: &str = "data";
+pub(super) const READERS: &str = "readers";
 /// Pause before a call to the store is repeated.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Most short calls that are under way at a time.
 const CALLS: usize = 32;
+/// A store that has answered once is waited for so many times as long: a restore must finish.
+const LONGER: u32 = 30;
+/// For how long a call is repeated that the work can do without.
+const BRIEF: Duration = Duration::from_secs(3);
 
 /// An archive in a store.
+#[derive(Clone)]
 pub struct Archive<'a> {
     store: &'a dyn Store,
     seal: Seal,
-    /// For how long a call is repeated.
+    /// For how long a call is repeated after its first failure.
     patience: Duration,
+    /// Its label is damaged, and a base has said whose it is.
+    has_bad_label: bool,
 }
 
 /// The digits keep names in the order of their numbers.
@@ -42,25 +52,30 @@ impl Data {
     pub(super) fn name(&self, piece: u64) -> String {
         format!("{}-{:032x}-{piece}", name(DATA, self.number), self.id)
     }
+
+    /// Those of all its objects.
+    pub(super) fn names(self) -> impl Iterator<Item = String> {
+        (0..self.objects).map(move |piece| self.name(piece))
+    }
 }
 
 impl<'a> Archive<'a> {
     /// Opens the archive in a store, and checks the key. A call to the store that fails is repeated
-    /// for `patience`.
+    /// for `patience`, and for longer once the archive is open.
     pub async fn open(
         store: &'a dyn Store,
         key: Option<Key>,
         patience: Duration,
     ) -> Result<Archive<'a>, BackupError> {
         let mut archive = Archive::of(store, (0, key), patience);
-        let Some((name, object)) = archive.label().await? else {
+        let Some(owner) = archive.owner().await? else {
             return Err(BackupError::Refused(format!(
                 "{} has no archive: expected the place of `kvctl archive run`",
                 store.url()
             )));
         };
-        archive.seal.cluster = cluster_of(&object).map_err(|why| archive.unopened(&name, why))?;
-        archive.unseal(&name, &object)?;
+        (archive.seal.cluster, archive.has_bad_label) = owner;
+        archive.patience = patience.saturating_mul(LONGER);
         Ok(archive)
     }
 
@@ -75,13 +90,42 @@ impl<'a> Archive<'a> {
             store,
             seal,
             patience,
+            has_bad_label: false,
+        }
+    }
+
+    /// The same, for calls that are repeated only briefly.
+    pub(super) fn briefly(&self) -> Archive<'a> {
+        let patience = self.patience.min(BRIEF);
+        Archive {
+            patience,
+            ..self.clone()
+        }
+    }
+
+    /// An [open](Archive::open) one, for work that can as well be begun again.
+    pub(super) fn with_first_patience(&self) -> Archive<'a> {
+        Archive {
+            patience: self.patience / LONGER,
+            ..self.clone()
+        }
+    }
+
+    /// The same, for calls that are not repeated.
+    pub(super) fn once(&self) -> Archive<'a> {
+        let patience = Duration::ZERO;
+        Archive {
+            patience,
+            ..self.clone()
         }
     }
 
     /// One for temporary objects, with the same key.
     pub(super) fn aside(&self, store: &'a dyn Store) -> Archive<'a> {
-        let Seal { cluster, key } = self.seal.clone();
-        Archive::of(store, (cluster, key), self.patience)
+        Archive {
+            store,
+            ..self.once()
+        }
     }
 
     /// The id of its cluster.
@@ -89,56 +133,110 @@ impl<'a> Archive<'a> {
         self.seal.cluster
     }
 
-    /// An object that says whose archive it is. Any base does if the label is lost.
-    async fn label(&self) -> Result<Option<(String, Bytes)>, BackupError> {
-        let mut name = LABEL.to_owned();
-        let mut found = self.patiently(|| self.store.get(LABEL)).await?;
-        if found.is_none()
-            && let Some(base) = self.numbers(BASES, 0).await?.pop()
-        {
-            name = self::name(BASES, base);
-            found = self.patiently(|| self.store.get(&name)).await?;
-        }
-        Ok(found.map(|object| (name, object)))
+    /// What people call it.
+    pub(super) fn url(&self) -> String {
+        self.store.url()
     }
 
-    /// Begins the archive unless it exists. Fails if it is another's, or if the store overwrites.
-    pub(super) async fn claim(&self) -> Result<(), BackupError> {
-        let check = async || match self.label().await? {
-            Some((name, object)) => self.unseal(&name, &object).map(drop),
-            None => Ok(()),
+    /// The damage of its label, which no restore needs.
+    pub fn label_damage(&self) -> Option<BackupError> {
+        let why = "it was changed. No cut needs it, and an archiver replaces it";
+        self.has_bad_label.then(|| self.damaged(LABEL, why))
+    }
+
+    /// The cluster that an object names, if the key opens it. `None`: there is no such object.
+    async fn owner_of(&self, name: &str) -> Result<Option<u128>, BackupError> {
+        let Some(object) = self.patiently(|| self.store.get(name)).await? else {
+            return Ok(None);
         };
-        check().await?;
+        let mut own = self.clone();
+        own.seal.cluster = cluster_of(&object).map_err(|why| self.unopened(name, why))?;
+        own.unseal(name, &object).map(|_| Some(own.seal.cluster))
+    }
+
+    /// The cluster whose archive it is, and whether the label is damaged. The newest bases say it
+    /// if the label does not.
+    async fn owner(&self) -> Result<Option<(u128, bool)>, BackupError> {
+        let mut failure = match self.owner_of(LABEL).await {
+            Ok(Some(cluster)) => return Ok(Some((cluster, false))),
+            Err(error @ BackupError::Unavailable(_)) => return Err(error),
+            other => other.err(),
+        };
+        let is_damaged = failure.is_some();
+        for base in self.numbers(BASES, 0).await?.into_iter().rev().take(2) {
+            match self.owner_of(&name(BASES, base)).await {
+                Ok(Some(cluster)) => return Ok(Some((cluster, is_damaged))),
+                Err(error @ BackupError::Unavailable(_)) => return Err(error),
+                other => failure = failure.or(other.err()),
+            }
+        }
+        failure.map_or(Ok(None), Err)
+    }
+
+    /// Begins the archive unless it exists, and replaces a damaged label. Fails if it is another's,
+    /// or if the store overwrites.
+    pub(super) async fn claim(&self) -> Result<(), BackupError> {
+        let check = async || match self.owner().await? {
+            Some((other, _)) if other != self.seal.cluster => Err(BackupError::Unusable(format!(
+                "{} is of the cluster {other:032x}, not of {:032x}: each cluster needs an archive \
+                 of its own",
+                self.url(),
+                self.seal.cluster
+            ))),
+            owner => Ok(owner.is_some_and(|(_, is_damaged)| is_damaged)),
+        };
+        if check().await? {
+            let _ = self.once().delete(vec![LABEL.to_owned()]).await;
+        }
         if self.create(LABEL, &[]).await? && self.create(LABEL, &[]).await? {
-            self.delete(vec![LABEL.to_owned()]).await?;
-            return Err(BackupError::Refused(format!(
+            let _ = self.briefly().delete(vec![LABEL.to_owned()]).await;
+            return Err(BackupError::Unusable(format!(
                 "{} overwrites an object that is only to be created, so two archivers could fork \
                  the archive: expected a store with conditional writes",
-                self.store.url()
+                self.url()
             )));
         }
         // Another archiver may have begun at the same time.
-        check().await
+        check().await.map(drop)
     }
 
+    /// The time of the first attempt does not count, so a call that has hung is repeated too.
     async fn patiently<'b, T>(
         &self,
         call: impl Fn() -> Boxed<'b, Result<T, BackupError>>,
     ) -> Result<T, BackupError> {
-        let retry = Retry::every(PAUSE).within(self.patience);
+        let mut retry = None;
         loop {
             let result = call().await;
+            let retry = retry.get_or_insert_with(|| Retry::every(PAUSE).within(self.patience));
             if !matches!(result, Err(BackupError::Unavailable(_))) || !retry.again().await {
                 return result;
             }
         }
     }
 
+    fn path(&self, name: &str) -> PathBuf {
+        format!("{}/{name}", self.url()).into()
+    }
+
     pub(super) fn damaged(&self, name: &str, reason: impl Into<String>) -> BackupError {
         BackupError::Damaged {
-            path: format!("{}/{name}", self.store.url()).into(),
+            path: self.path(name),
             reason: reason.into(),
         }
+    }
+
+    /// Whether an error is the damage of one of some edits' objects.
+    pub(super) fn is_damage_of(&self, error: &BackupError, data: Data) -> bool {
+        let BackupError::Damaged { path, .. } = error else {
+            return false;
+        };
+        data.names().any(|name| self.path(&name) == *path)
+    }
+
+    /// Whether retention has removed the base of this number.
+    pub(super) async fn has_removed(&self, base: u64) -> Result<bool, BackupError> {
+        Ok(self.numbers(BASES, 0).await?.first() > Some(&base))
     }
 
     fn unopened(&self, name: &str, why: Unopened) -> BackupError {
@@ -208,13 +306,63 @@ impl<'a> Archive<'a> {
         index.map_err(|error| self.damaged(&name, error.to_string()))
     }
 
+    /// The index of a cut, or else that of its base, which has the same times.
+    pub(super) async fn cut(&self, number: u64) -> Result<Index, BackupError> {
+        match self.index(CUTS, number).await {
+            Err(error @ BackupError::Damaged { .. }) => {
+                BackupError::unless_damaged(self.index(BASES, number).await)?.ok_or(error)
+            }
+            read => read,
+        }
+    }
+
+    /// The index of a base, or else that of its cut, if that has every shard whole.
+    pub(super) async fn base(&self, number: u64) -> Result<Index, BackupError> {
+        match self.index(BASES, number).await {
+            Err(error @ BackupError::Damaged { .. }) => self.whole_cut(number).await?.ok_or(error),
+            read => read,
+        }
+    }
+
+    /// The index of a cut that can be read and needs no other.
+    pub(super) async fn whole_cut(&self, number: u64) -> Result<Option<Index>, BackupError> {
+        Ok(BackupError::unless_damaged(self.index(CUTS, number).await)?.filter(Index::is_whole))
+    }
+
+    /// The numbers of the bases, and those of the cuts from the first base on. A first cut that is
+    /// whole counts as a base, also if the index of that is lost.
+    pub(super) async fn bases_and_cuts(&self) -> Result<(Vec<u64>, Vec<u64>), BackupError> {
+        let (mut bases, mut cuts) = (self.numbers(BASES, 0).await?, self.numbers(CUTS, 0).await?);
+        let oldest = bases.first().copied().unwrap_or(u64::MAX);
+        match cuts.first().copied().filter(|first| *first < oldest) {
+            Some(first) if self.whole_cut(first).await?.is_some() => bases.insert(0, first),
+            _ => cuts.retain(|number| *number >= oldest),
+        }
+        Ok((bases, cuts))
+    }
+
+    /// Whether all objects of some edits can be read.
+    pub(super) async fn is_intact(&self, data: Data) -> Result<bool, BackupError> {
+        for name in data.names() {
+            if BackupError::unless_damaged(self.read(&name).await)?.is_none() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// The indexes with these numbers, in their order.
     pub(super) fn indexes<'b>(
         &'b self,
         folder: &'b str,
         numbers: Vec<u64>,
     ) -> impl Stream<Item = Result<Index, BackupError>> + Send + Unpin + 'b {
-        let read = move |number| -> Boxed<'b, _> { Box::pin(self.index(folder, number)) };
+        let read = move |number| -> Boxed<'b, _> {
+            match folder {
+                BASES => Box::pin(self.base(number)),
+                _ => Box::pin(self.index(folder, number)),
+            }
+        };
         stream::iter(numbers).map(read).buffered(CALLS)
     }
 
@@ -247,7 +395,7 @@ impl<'a> Archive<'a> {
             let (number, rest) = found.split_at_checked(12)?;
             let number = number.parse().ok().filter(|number| *number >= first)?;
             let is_own = match folder {
-                DATA => rest.starts_with('-') && !rest.contains(['.', '/', ' ']),
+                DATA | READERS => rest.starts_with('-') && !rest.contains(['.', '/', ' ']),
                 _ => rest.is_empty(),
             };
             is_own.then(|| (number, format!("{folder}/{found}")))
@@ -273,7 +421,6 @@ impl<'a> Archive<'a> {
 
     /// Removes edits that no index names.
     pub(super) async fn discard(&self, data: &Data) -> Result<(), BackupError> {
-        let names = (0..data.objects).map(|piece| data.name(piece));
-        self.delete(names.collect()).await
+        self.delete(data.names().collect()).await
     }
 }

@@ -12,6 +12,8 @@ use bytes::{Buf, BufMut};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use xxhash_rust::xxh3::Xxh3;
 
 const MAGIC: &[u8; 8] = b"HOLDFAST";
@@ -26,25 +28,54 @@ const LEAST_SECRET: usize = 24;
 
 /// The secret of an archive.
 #[derive(Clone)]
-pub struct Key(Vec<u8>);
+pub struct Key {
+    /// The text of its file, and then the bytes of that file if those differ. Release 0.5.0 has
+    /// sealed archives with the second.
+    secrets: Vec<Secret>,
+    /// The place of the one that has opened an object last. New objects are sealed with it.
+    in_use: Arc<AtomicUsize>,
+}
+
+#[derive(Clone, PartialEq)]
+struct Secret(Vec<u8>);
 
 impl Key {
-    /// The key in a file with these bytes. What editors add does not count: a byte order mark, and
-    /// white space at both ends.
+    /// The key in a file with these bytes. What editors and shells add does not count: an encoding
+    /// with a byte order mark, and white space at both ends.
     ///
     /// # Errors
     /// It is too short.
     pub fn new(file: &[u8]) -> Result<Key, String> {
-        let secret = file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file);
-        match secret.trim_ascii() {
-            secret if secret.len() >= LEAST_SECRET => Ok(Key(secret.to_vec())),
-            _ => Err(format!(
+        let bytes = file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file);
+        let both = [&crate::text::decoded(file)[..], bytes].map(|all| all.trim_ascii().to_vec());
+        let mut secrets = Vec::from(both.map(Secret));
+        secrets.dedup();
+        secrets.retain(|secret| secret.0.len() >= LEAST_SECRET);
+        match secrets.is_empty() {
+            false => Ok(Key {
+                secrets,
+                in_use: Arc::default(),
+            }),
+            true => Err(format!(
                 "expected a key of at least {LEAST_SECRET} random characters, as `openssl rand \
                  -hex 32` prints one"
             )),
         }
     }
 
+    fn secret(&self) -> &Secret {
+        &self.secrets[self.in_use.load(Relaxed)]
+    }
+
+    /// Takes the secret with this id into use. `None`: it has none.
+    fn select(&self, id: u64) -> Option<&Secret> {
+        let place = self.secrets.iter().position(|secret| secret.id() == id)?;
+        self.in_use.store(place, Relaxed);
+        Some(&self.secrets[place])
+    }
+}
+
+impl Secret {
     /// Tells a wrong key from damage. It is never 0.
     fn id(&self) -> u64 {
         let signed = hmac::sign(
@@ -102,11 +133,12 @@ impl Seal {
         object.put_slice(MAGIC);
         object.put_u8(FORMAT);
         object.put_u128(self.cluster);
-        object.put_u64(self.key.as_ref().map_or(0, Key::id));
+        let secret = self.key.as_ref().map(Key::secret);
+        object.put_u64(secret.map_or(0, Secret::id));
         (0..SALT / 8).for_each(|_| object.put_u64(world::random::random_u64()));
         let covered = [&object, name.as_bytes()].concat();
         object.put_slice(content);
-        let Some(key) = &self.key else {
+        let Some(key) = secret else {
             object.put_slice(&checksum(&covered, content));
             return object;
         };
@@ -121,7 +153,9 @@ impl Seal {
         let cluster = cluster_of(object)?;
         let (header, rest) = object.split_at(HEADER);
         let other = |what: &str| Err(Unopened::Other(what.to_owned()));
-        match ((&header[25..]).get_u64(), &self.key) {
+        let id = (&header[25..]).get_u64();
+        let secret = self.key.as_ref().and_then(|key| key.select(id));
+        match (id, &self.key) {
             _ if cluster != self.cluster => {
                 return other(&format!(
                     "is of the cluster {cluster:032x}, not of {:032x}: each cluster needs an \
@@ -132,12 +166,12 @@ impl Seal {
             (1.., None) => return other("is encrypted: expected its key in --key-file"),
             // Otherwise whoever may write to the store could replace the whole archive.
             (0, Some(_)) => return other("is not encrypted: expected --plain, and no key"),
-            (id, Some(key)) if id != key.id() => return other("is encrypted with another key"),
+            (_, Some(_)) if secret.is_none() => return other("is encrypted with another key"),
             _ => {}
         }
         let (covered, mut content) = ([header, name.as_bytes()].concat(), rest.to_vec());
         let len = rest.len() - TAG;
-        let is_intact = match &self.key {
+        let is_intact = match secret {
             None => rest[len..] == checksum(&covered, &rest[..len]),
             Some(key) => {
                 let (cipher, nonce) = key.cipher(&header[HEADER - SALT..]);
@@ -193,8 +227,31 @@ mod tests {
     }
 
     #[test]
+    fn a_file_in_utf_16_is_its_text_and_opens_what_its_bytes_have_sealed() {
+        let text = "0123456789abcdef01234567";
+        let marked = format!("\u{feff}{text}\r\n");
+        let file = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+        let with = |key| Seal {
+            cluster: 1,
+            key: Some(key),
+        };
+        let (own, of_text) = (with(Key::new(&file).unwrap()), Key::new(text.as_bytes()));
+        assert!(
+            with(of_text.unwrap())
+                .open("a", &own.close("a", b""))
+                .is_ok()
+        );
+        let of_bytes = with(Key {
+            secrets: vec![Secret(file)],
+            in_use: Arc::default(),
+        });
+        assert!(own.open("a", &of_bytes.close("a", b"")).is_ok());
+        assert!(of_bytes.open("b", &own.close("b", b"")).is_ok());
+    }
+
+    #[test]
     fn an_editor_does_not_change_a_key() {
-        let id = |text: &str| Key::new(text.as_bytes()).map(|key| key.id());
+        let id = |text: &str| Key::new(text.as_bytes()).map(|key| key.secret().id());
         let text = "0123456789abcdef01234567";
         assert_eq!(id(&format!("\u{feff}{text} \r\n")), Ok(id(text).unwrap()));
         assert!(id(&text[1..]).is_err());

@@ -9,11 +9,10 @@
 
 use super::{Archive, Data};
 use crate::backup::part::{decode_record, encode_record};
-use crate::backup::{BackupError, Progress, Report};
+use crate::backup::{BackupError, Progress, Report, Selection};
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_machine::archive::Edit;
-use kv_thresholds::Threshold;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::mpsc;
 use world::Boxed;
@@ -28,6 +27,8 @@ const UPLOADS: usize = 4;
 /// Takes edits, and waits while the store is behind.
 pub(super) struct Writer {
     objects: mpsc::Sender<Vec<u8>>,
+    /// The bytes of edits at which an object ends.
+    object_bytes: usize,
     plain: Vec<u8>,
     /// A drop that the next edit may take along.
     dropped: Option<Bytes>,
@@ -40,7 +41,7 @@ impl Writer {
                 Edit::Put(record) if record.key == key => {
                     self.plain.put_u8(REPLACE);
                     encode_record(&mut self.plain, record);
-                    return self.send_from(Threshold::ObjectBytes.get()).await;
+                    return self.send_from(self.object_bytes).await;
                 }
                 _ => self.put_key(&[DROP], &key),
             }
@@ -55,7 +56,7 @@ impl Writer {
                 encode_record(&mut self.plain, &record);
             }
         }
-        self.send_from(Threshold::ObjectBytes.get()).await;
+        self.send_from(self.object_bytes).await;
     }
 
     fn put_key(&mut self, before: &[u8], key: &[u8]) {
@@ -84,12 +85,13 @@ impl Writer {
 /// removed if the store allows it.
 pub(super) async fn write<'a, T>(
     archive: &'a Archive<'a>,
-    number: u64,
+    (number, object_bytes): (u64, usize),
     fill: impl FnOnce(Writer) -> Boxed<'a, Result<T, BackupError>>,
 ) -> Result<(Data, T), BackupError> {
     let ((objects, mut queue), count) = (mpsc::channel(1), AtomicU64::new(0));
     let writer = Writer {
         objects,
+        object_bytes,
         plain: Vec::new(),
         dropped: None,
     };
@@ -123,7 +125,7 @@ pub(super) async fn write<'a, T>(
 pub(super) struct Reader<'a> {
     archive: &'a Archive<'a>,
     data: Data,
-    report: Report<'a>,
+    source: Source<'a>,
     /// Objects that are read.
     pieces: u64,
     plain: Bytes,
@@ -131,16 +133,63 @@ pub(super) struct Reader<'a> {
     held: Option<Edit>,
 }
 
+/// Where the objects of a reader are.
+#[derive(Clone, Copy)]
+pub(super) enum Source<'a> {
+    /// In the archive. Only the edits of some keys are kept, and the bytes are reported.
+    Archive(&'a Selection, Report<'a>),
+    /// Among the temporary objects. Each is removed when it is read.
+    Temporary,
+}
+
 impl<'a> Reader<'a> {
-    pub(super) fn new(archive: &'a Archive<'a>, data: Data, report: Report<'a>) -> Reader<'a> {
+    pub(super) fn new(archive: &'a Archive<'a>, data: Data, source: Source<'a>) -> Reader<'a> {
         Reader {
             archive,
             data,
-            report,
+            source,
             pieces: 0,
             plain: Bytes::new(),
             held: None,
         }
+    }
+
+    /// Whether it has yet to fetch an object.
+    pub(super) fn has_more_objects(&self) -> bool {
+        self.pieces < self.data.objects
+    }
+
+    /// The bytes of its present object that are not read yet.
+    pub(super) fn bytes(&self) -> usize {
+        self.plain.len() + self.held.as_ref().map_or(0, Edit::bytes)
+    }
+
+    async fn fetch(&mut self) -> Result<(), BackupError> {
+        let name = self.data.name(self.pieces);
+        let (plain, stored) = self.archive.read(&name).await?;
+        (self.plain, self.pieces) = (plain, self.pieces + 1);
+        let Source::Archive(selection, report) = self.source else {
+            return self.archive.delete(vec![name]).await;
+        };
+        report(Progress::Bytes(stored));
+        if !selection.has_all() {
+            let mut selected = Vec::new();
+            while !self.plain.is_empty() {
+                let before = self.plain.clone();
+                if selection.contains(self.next_edit()?.key()) {
+                    selected.extend_from_slice(&before[..before.len() - self.plain.len()]);
+                }
+            }
+            (self.plain, self.held) = (selected.into(), None);
+        }
+        Ok(())
+    }
+
+    fn next_edit(&mut self) -> Result<Edit, BackupError> {
+        self.decode().ok_or_else(|| {
+            let name = self.data.name(self.pieces - 1);
+            (self.archive).damaged(&name, "it has an edit that this build does not know")
+        })
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Edit>, BackupError> {
@@ -148,19 +197,14 @@ impl<'a> Reader<'a> {
             return Ok(self.held.take());
         }
         while self.plain.is_empty() {
-            if self.pieces == self.data.objects {
+            if !self.has_more_objects() {
+                // An empty slice would keep its object in memory.
+                self.plain = Bytes::new();
                 return Ok(None);
             }
-            let name = self.data.name(self.pieces);
-            let (plain, stored) = Box::pin(self.archive.read(&name)).await?;
-            (self.plain, self.pieces) = (plain, self.pieces + 1);
-            (self.report)(Progress::Bytes(stored));
+            Box::pin(self.fetch()).await?;
         }
-        let edit = self.decode().ok_or_else(|| {
-            let name = self.data.name(self.pieces - 1);
-            (self.archive).damaged(&name, "it has an edit that this build does not know")
-        });
-        edit.map(Some)
+        self.next_edit().map(Some)
     }
 
     fn decode(&mut self) -> Option<Edit> {

@@ -2,12 +2,13 @@
 //! alone would pass a cut that has forgotten a deletion.
 
 use super::difference::is_same;
-use super::merge::{Layer, Merger, check_link};
+use super::leases::while_reading;
+use super::merge::{Merge, Merger, Route};
 use super::objects::{BASES, CUTS, name};
-use super::{Archive, Index, Store};
-use crate::backup::{BackupError, Progress, Report};
-use crate::table::shown_start;
-use futures_util::TryStreamExt;
+use super::{Archive, Store};
+use crate::backup::{BackupError, Progress, Report, Selection};
+use crate::table::{count, shown_start};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use world::Boxed;
 
 /// An archive that is intact.
@@ -28,77 +29,93 @@ pub fn verify<'a>(
     report: Report<'a>,
 ) -> Boxed<'a, Result<Verified, BackupError>> {
     Box::pin(async move {
-        let bases = archive.numbers(BASES, 0).await?;
-        let (Some(&first), Some(&newest)) = (bases.first(), bases.last()) else {
-            let why = "the archive has nothing to restore: its first cut is not complete";
-            return Err(BackupError::Refused(why.to_owned()));
+        let merger = Merger {
+            archive,
+            aside: &archive.aside(aside),
+            selection: &Selection::default(),
+            report,
         };
-        let last = archive.numbers(CUTS, newest).await?.pop().unwrap_or(newest);
-        let mut verified = Verified {
-            cuts: last - first + 1,
-            bases: bases.len() as u64,
-            times_ms: (u64::MAX, 0),
-        };
-        let (aside, mut fault) = (&archive.aside(aside), None);
-        for (at, &base) in bases.iter().enumerate() {
-            let next = bases.get(at + 1).copied();
-            match check_chain(
-                (archive, aside),
-                (base, next.unwrap_or(last)),
-                next.is_some(),
-                report,
-            )
-            .await
-            {
-                Ok((from, to)) => verified.times_ms = (from.min(verified.times_ms.0), to),
-                Err(error @ BackupError::Damaged { .. }) => {
-                    let earlier = fault.replace(error).map(|error| error.to_string());
-                    earlier
-                        .into_iter()
-                        .for_each(|note| report(Progress::Note(note)));
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        fault.map_or(Ok(verified), Err)
+        let needed = &AtomicU64::new(0);
+        while_reading(
+            archive,
+            needed,
+            report,
+            Box::pin(check_all(&merger, needed)),
+        )
+        .await
     })
+}
+
+/// `needed` gets the number of the base that is being checked.
+async fn check_all(merger: &Merger<'_>, needed: &AtomicU64) -> Result<Verified, BackupError> {
+    let archive = merger.archive;
+    let bases = archive.numbers(BASES, 0).await?;
+    let Some(&newest) = bases.last() else {
+        let why = "the archive has nothing to restore: its first cut is not complete";
+        return Err(BackupError::Refused(why.to_owned()));
+    };
+    let cuts = archive.numbers(CUTS, 0).await?;
+    let last = cuts.last().map_or(newest, |last| newest.max(*last));
+    if let older @ 1.. = cuts.partition_point(|number| *number < bases[0]) {
+        (merger.report)(Progress::Note(format!(
+            "warning: {} before the first base are not verified. Retention is removing them, or the \
+             index of their base is lost",
+            count(older, "cut")
+        )));
+    }
+    let (mut verified, mut fault) = (Verified::default(), archive.label_damage());
+    for (at, &base) in bases.iter().enumerate() {
+        needed.store(base, Relaxed);
+        let next = bases.get(at + 1).copied();
+        match check_chain(merger, (base, next.unwrap_or(last)), next.is_some()).await {
+            Ok((from, to)) => {
+                let from = if verified.bases == 0 {
+                    from
+                } else {
+                    verified.times_ms.0
+                };
+                verified.cuts += next.unwrap_or(last + 1) - base;
+                (verified.bases, verified.times_ms) = (verified.bases + 1, (from, to));
+            }
+            Err(error @ BackupError::Damaged { .. }) => {
+                merger.discard_runs().await?;
+                if !archive.has_removed(base).await?
+                    && let Some(earlier) = fault.replace(error)
+                {
+                    (merger.report)(Progress::Note(earlier.to_string()));
+                }
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    match fault {
+        None if verified.bases == 0 => Err(BackupError::Unavailable(
+            "retention has removed all that was to be verified".to_owned(),
+        )),
+        fault => fault.map_or(Ok(verified), Err),
+    }
 }
 
 /// Merges a base and the cuts up to `last`, which `has_base` or is the newest. Returns their times.
 async fn check_chain(
-    (archive, aside): (&Archive<'_>, &Archive<'_>),
+    merger: &Merger<'_>,
     (first, last): (u64, u64),
     has_base: bool,
-    report: Report<'_>,
 ) -> Result<(u64, u64), BackupError> {
-    let mut cut = archive.index(BASES, first).await?;
-    let (from_ms, mut layers) = (cut.time_ms(), vec![Layer::of(&cut)]);
-    let mut cuts = archive.indexes(CUTS, (first + 1..=last).collect());
-    while let Some(next) = cuts.try_next().await? {
-        check_link(archive, &cut, &next)?;
-        layers.push(Layer::of(&next));
-        cut = next;
-    }
-    let base: Option<Index> = match has_base {
-        true => Some(archive.index(BASES, last).await?),
+    let archive = merger.archive;
+    let mut route = Route::of(archive.index(BASES, first).await?);
+    route.extend(archive, last).await?;
+    let base = match has_base {
+        true => Some(Route::of(archive.index(BASES, last).await?)),
         false => None,
     };
-    let next_layers = Vec::from_iter(base.iter().map(Layer::of));
-    let bytes = layers
-        .iter()
-        .chain(&next_layers)
-        .map(|layer| layer.data.bytes);
-    report(Progress::Stage("verifying", bytes.sum()));
-    let merger = Merger {
-        archive,
-        aside,
-        shards: cut.manifest.settings.shards,
-        report,
+    let bytes = route.bytes() + base.as_ref().map_or(0, Route::bytes);
+    (merger.report)(Progress::Stage("verifying", bytes));
+    let mut merged = merger.merge(&route).await?;
+    let mut full = match &base {
+        Some(base) => merger.merge(base).await?,
+        None => Merge::default(),
     };
-    let (mut merged, mut full) = (
-        merger.merge(layers).await?,
-        merger.merge(next_layers).await?,
-    );
     loop {
         let key = match (merged.next_record().await?, full.next_record().await?) {
             (None, None) => break,
@@ -114,6 +131,5 @@ async fn check_chain(
             format!("the cuts since base {first} lead to something else under the key {key}");
         return Err(archive.damaged(&name(BASES, last), reason));
     }
-    merger.close(merged).await?;
-    Ok((from_ms, cut.time_ms()))
+    Ok((route.from_ms, route.last.time_ms()))
 }

@@ -30,6 +30,8 @@ pub(crate) struct Login {
     pub tls: Option<TlsConnector>,
     /// Of one request.
     pub timeout: Duration,
+    /// Its files are read again for each connection, so that they can be renewed.
+    files: Option<RedisAccess>,
 }
 
 impl Login {
@@ -61,6 +63,7 @@ impl Login {
         let tls =
             tls.map_err(|error| usage(&format!("the certificates for the Redis: {error}")))?;
         (login.tls, login.timeout) = (tls.map(Into::into), timeout);
+        login.files = Some(args.clone());
         Ok(login)
     }
 
@@ -88,9 +91,19 @@ impl Dial for Login {
                 .rsplit_once(':')
                 .map_or(address, |(host, _)| host)
                 .trim_matches(['[', ']']);
+            let renewed = self
+                .files
+                .as_ref()
+                .and_then(|files| tls::config(files).ok());
+            let tls = renewed.map_or_else(|| tls.clone(), TlsConnector::from);
             let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
             Ok(Box::new(tls.connect(name, socket).await.map_err(tls::explained)?) as _)
         })
+    }
+
+    fn password(&self) -> Option<String> {
+        let path = self.files.as_ref()?.redis_password_file.as_deref();
+        Some(first_line(&read(path.filter(|path| path.is_file())?).ok()?))
     }
 }
 
@@ -143,9 +156,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 pub(crate) fn first_line(bytes: &[u8]) -> String {
-    let text = String::from_utf8_lossy(bytes);
-    let line = text.trim_start_matches('\u{feff}').lines().next();
-    line.unwrap_or_default().to_owned()
+    let text = String::from_utf8_lossy(&kv_admin::text::decoded(bytes)).into_owned();
+    text.lines().next().unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]

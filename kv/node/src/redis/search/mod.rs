@@ -10,7 +10,7 @@ use ctrler_client::users::Right;
 use groups::Groups;
 use kv_redis::table::{self, Search};
 use kv_redis::{Op, Protocol, Reply};
-use kv_search::{Command, Definition, MAX_INDEXES, Run, shown};
+use kv_search::{Command, Definition, MAX_CATALOGUE_BYTES, MAX_INDEXES, Run, shown};
 use std::sync::Arc;
 use world::clock::{Duration, timeout};
 
@@ -134,11 +134,11 @@ impl Call {
         self.check(Right::Write, &definition)?;
         let (encoded, all) = (definition.to_bytes(), self.all().await?);
         let bytes: usize = all.iter().map(|(name, own)| name.len() + own.len()).sum();
-        let is_full = all.len() >= MAX_INDEXES || bytes + encoded.len() > catalogue::MAX_BYTES;
+        let is_full = all.len() >= MAX_INDEXES || bytes + encoded.len() > MAX_CATALOGUE_BYTES;
         if name.len() > MAX_NAME || is_full && !all.contains_key(name) {
             return Err(Reply::error(format_args!(
                 "a cluster has at most {MAX_INDEXES} indexes, with names of {MAX_NAME} bytes, and {} MiB of definitions",
-                catalogue::MAX_BYTES >> 20
+                MAX_CATALOGUE_BYTES >> 20
             )));
         } else if write(&self.store, catalogue::op("hsetnx", &[name, &encoded])).await? == 0 {
             return exactly("Index already exists");

@@ -33,7 +33,7 @@ impl Nemesis {
                 rate: None,
             },
             every: ms(every_ms),
-            keep: ms(keep_ms),
+            keep: Some(ms(keep_ms)),
         };
         let (since, vault) = (world::clock::now(), self.vault.apart());
         world::sync::lock(&vault.bucket.faults).percent = percent;

@@ -1,0 +1,126 @@
+//! History is removed only by its retention, whatever clocks and operators do.
+
+use super::*;
+use kv_admin::archive::{self, Archive};
+use sim_tests::sim::archives::key;
+use world::sync::lock;
+
+const DAY_MS: i64 = 86_400_000;
+
+#[simulated::test]
+async fn a_jump_of_all_clocks_removes_no_cut_and_spoils_no_later_time() {
+    let archived = Archived::with(keeping(600)).await;
+    let Archived { cluster, vault, .. } = &archived;
+    let set_clocks = |ms| {
+        let members = [1, 2].into_iter().flat_map(|group| cluster.group(group));
+        members.for_each(|key| cluster.nodes.time_of_day(key, ms));
+    };
+    let mut cuts = vec![archived.after("set k 0").await.1];
+    for direction in [1, -1] {
+        set_clocks(direction * DAY_MS * (1 + random_u64() % 60) as i64);
+        let wrong = archived.after("set k wrong").await.1;
+        assert!(wrong.time_ms().abs_diff(cuts[0].time_ms()) > DAY_MS as u64 / 2);
+        set_clocks(0);
+        cuts.push(archived.after("set k right").await.1);
+    }
+    // Until retention has had its turn.
+    sleep(31 * OPTIONS.every).await;
+    for cut in &cuts {
+        assert!(cut.time_ms().abs_diff(cuts[0].time_ms()) < 600_000);
+        let (_, found) = vault
+            .extract(Some(cut.time_ms() + 1))
+            .await
+            .expect("it is kept");
+        assert_eq!(found.id, cut.manifest.id);
+    }
+    archived.finish().await;
+}
+
+#[simulated::test]
+async fn the_retention_stays_until_an_archiver_is_given_another() {
+    let mut archived = Archived::with(keeping(40 * 86_400)).await;
+    for (options, days) in [(OPTIONS, 40), (keeping(86_400), 1), (OPTIONS, 1)] {
+        archived.archiver.abort();
+        archived.archiver = start(&archived.cluster, &archived.vault, options);
+        let stored = archived.vault.next_cut().await.keep_ms;
+        assert_eq!(stored, Some(days * DAY_MS as u64));
+    }
+    archived.finish().await;
+}
+
+#[simulated::test]
+async fn old_cuts_leave_a_full_store_by_a_shorter_retention_or_by_pruning() {
+    Threshold::ChainBytes.lower(1);
+    let archived = Archived::with(OPTIONS).await;
+    let Archived { cluster, vault, .. } = &archived;
+    let bases = || vault.bucket.names("bases/").len();
+    while bases() < 4 {
+        archived.after(&format!("set k {}", noise(1, 1000))).await;
+    }
+    archived.archiver.abort();
+    let (before, store) = (bases(), vault.bucket.sound());
+    lock(&store.faults).adds_nothing = true;
+    let archive = Archive::open(&store, key(), Duration::ZERO).await;
+    let archive = archive.expect("an archive");
+    let by_itself = archive::prune(&archive, None, &drop).await;
+    assert_eq!(by_itself.expect("it is pruned").objects, 0);
+
+    let (copy, short) = (Vault::default(), keeping(1));
+    *lock(&copy.bucket.objects) = lock(&store.objects).clone();
+    lock(&copy.bucket.faults).adds_nothing = true;
+    let archiver = start(cluster, &copy, short);
+    sleep(2 * OPTIONS.every).await;
+    archiver.abort();
+    archive::prune(&archive, short.keep, &drop)
+        .await
+        .expect("it is pruned");
+    for vault in [&copy, vault] {
+        assert!(vault.bucket.names("bases/").len() < before - 1);
+        vault.extract(None).await.expect("the newest cut stays");
+    }
+    cluster.nodes.finish().await;
+}
+
+#[simulated::test]
+async fn the_cluster_hears_that_retention_fails_and_that_it_works_again() {
+    let archived = Archived::with(keeping(4)).await;
+    for is_denied in [true, false] {
+        lock(&archived.vault.bucket.faults).deletes_nothing = is_denied;
+        sleep(10 * OPTIONS.every).await;
+        let stamp = archived.vault.next_cut().await.stamp.expect("a stamp");
+        assert_eq!(archive::retention_fails(stamp.step), is_denied);
+    }
+    archived.finish().await;
+}
+
+#[simulated::test]
+async fn a_damaged_base_keeps_the_older_ones_and_a_first_cut_stands_in_for_its_lost_base() {
+    Threshold::ChainBytes.lower(1);
+    let archived = Archived::with(OPTIONS).await;
+    let Archived { cluster, vault, .. } = &archived;
+    let (store, first) = (&vault.bucket, archived.after("set k 0").await.1);
+    while store.names("bases/").len() < 2 {
+        archived.after(&format!("set k {}", noise(1, 1000))).await;
+    }
+    vault.next_cut().await;
+    archived.archiver.abort();
+    let archive = Archive::open(store, key(), Duration::ZERO).await;
+    let archive = archive.expect("an archive");
+    let prune = async |keep| archive::prune(&archive, keep, &drop).await.expect("an end");
+
+    let (intact, bases) = (lock(&store.objects).clone(), store.names("bases/"));
+    for base in &bases[1..] {
+        for name in store.names(&base.replace("bases", "data")) {
+            lock(&store.objects).insert(name, "damaged".into());
+        }
+    }
+    assert_eq!(prune(Some(Duration::from_millis(1))).await.objects, 0);
+
+    *lock(&store.objects) = intact;
+    lock(&store.objects).remove(&bases[0]);
+    assert_eq!(prune(None).await.objects, 0);
+    let found = vault.extract(Some(first.time_ms())).await;
+    assert_eq!(found.expect("its edits exist").1.id, first.manifest.id);
+    assert!(prune(Some(Duration::from_millis(1))).await.objects > 0);
+    cluster.nodes.finish().await;
+}
