@@ -1,6 +1,8 @@
 //! `kvctl archive` for a cloud. `kvctl` becomes this program, with the same arguments.
 
 mod bucket;
+mod connect;
+mod errors;
 
 use bucket::Bucket;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
