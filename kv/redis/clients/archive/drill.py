@@ -97,6 +97,8 @@ def drill(cluster: Cluster, spare: Cluster, archive: Archive, args: argparse.Nam
     for _ in range(args.rounds):
         cause_faults(cluster, archive, flags, max(args.every, 1))
     time.sleep(max(3 * args.every, 3))
+    # A call that hangs delays a cut by 10 s, and a cut makes several calls.
+    slack = args.every + (40 if args.faults else 5)
     age = json.loads(done(cluster, "status", "--json"))["archive"]["age_ms"] / 1000
     accident = time.time()
     connect(cluster).flushall()
@@ -106,10 +108,10 @@ def drill(cluster: Cluster, spare: Cluster, archive: Archive, args: argparse.Nam
     print(done(cluster, "archive", "list", archive.url), end="")
     falls = json.loads(done(cluster, "archive", "list", archive.url, "--json"))["falls"]
     before = min(fall["before"]["time_ms"] for fall in falls if fall["flushed"]) / 1000
-    assert accident - args.every - 5 <= before <= accident + 1, (before, accident)
+    assert accident - slack <= before <= accident + 1, (before, accident)
     lost = accident - restore(spare, archive, accident)
     print(f"the restore balances, and lacks {lost:.1f} s; `status` had shown an age of {age:.1f} s")
-    assert -1 <= lost <= args.every + 5 and age <= args.every + 5
+    assert -1 <= lost <= slack and age <= slack
     # Retention would take the oldest of these meanwhile.
     archive.kill_archiver()
     cuts = json.loads(done(cluster, "archive", "list", archive.url, "--json", "--from=1d ago"))["cuts"]
@@ -127,6 +129,7 @@ def main() -> None:
     parser.add_argument("--kvctl", type=Path, required=True)
     parser.add_argument("--port", type=int, default=23000)
     parser.add_argument("--s3", action="store_true", help="archive into SeaweedFS, which is killed too")
+    parser.add_argument("--faults", type=int, default=0, help="percent of the calls to S3 that fail, are lost or are slow")
     parser.add_argument("--every", type=float, default=10, help="seconds; the accident is three times that after the faults")
     parser.add_argument("--keep", default="7d")
     parser.add_argument("--rounds", type=int, default=1, help="of all faults")
@@ -134,7 +137,7 @@ def main() -> None:
     parser.add_argument("--extracts", type=int, default=5, help="so many of the last cuts are restored too")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as work_dir, contextlib.ExitStack() as running:
-        archive = Archive(work_dir, args.port + 500 if args.s3 else None)
+        archive = Archive(work_dir, args.port + 500 if args.s3 else None, args.faults)
         running.callback(archive.kill_server)
         cluster = Cluster(args.kvctl, args.port, f"{work_dir}/old", groups=2, shards=8)
         running.callback(cluster.stop)
@@ -142,7 +145,7 @@ def main() -> None:
         running.callback(spare.stop)
         running.callback(archive.kill_archiver)
         drill(cluster, spare, archive, args)
-    print("passed")
+    print("passed", *([dict(archive.proxy.calls)] if archive.proxy else []))
 
 
 if __name__ == "__main__":

@@ -10,13 +10,16 @@ import time
 from pathlib import Path
 from typing import Any
 
+from proxy import Proxy
 from up import Cluster
 
 
 class Archive:
     """An encrypted archive in a directory, or in a SeaweedFS on loopback."""
 
-    def __init__(self, directory: str, s3_port: int | None) -> None:
+    def __init__(self, directory: str, s3_port: int | None, percent: int = 0) -> None:
+        """So many percent of the calls to S3 go wrong."""
+        self.proxy = Proxy(s3_port, percent) if s3_port else None
         self.directory, self.port = Path(directory), s3_port
         self.url = "s3://holdfast/some/prefix" if s3_port else f"{directory}/archive"
         self.server: subprocess.Popen[bytes] | None = None
@@ -31,7 +34,7 @@ class Archive:
             AWS_ACCESS_KEY_ID="holdfast",
             AWS_SECRET_ACCESS_KEY=secrets.token_hex(16),
             AWS_REGION="us-east-1",
-            AWS_ENDPOINT_URL=f"http://127.0.0.1:{s3_port or 1}",
+            AWS_ENDPOINT_URL=f"http://127.0.0.1:{self.proxy.server_port if self.proxy else 1}",
         )
         if s3_port:
             self.start_server()
