@@ -131,3 +131,18 @@ async fn under_overload_each_transaction_takes_effect_or_is_refused_in_time() {
     })
     .await;
 }
+
+#[simulated::test]
+async fn a_reply_beyond_one_frame_comes_through_any_server() {
+    on(2, |_| async move {
+        let value = "x".repeat(4 << 20);
+        for n in 0..3 {
+            ask(&mut proxy(1).await, &format!("set {{a}}{n} {value}")).await;
+        }
+        for group in [1, 2] {
+            let reply = ask(&mut proxy(group).await, "mget {a}0 {a}1 {a}2").await;
+            assert!(reply == Reply::Array(vec![Reply::bulk(value.clone()); 3]));
+        }
+    })
+    .await;
+}

@@ -29,7 +29,7 @@ pub enum Port {
 
 impl<'a> Context<'a> {
     /// The replica that carries out all of this caller's commands.
-    fn own(self) -> Option<&'a dyn OwnGroup> {
+    pub(super) fn own(self) -> Option<&'a dyn OwnGroup> {
         (self.engine.own.as_deref()).filter(|_| !self.has_sessions())
     }
 

@@ -10,10 +10,14 @@ use crate::room::Room;
 use crate::route::{Kind, Route, Shape, Span, Stop, View};
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
-use kv_wire::api::{Op, Outcome};
+use kv_wire::api::{MAX_VALUE, Op, Outcome};
 use kv_wire::capacity::are_many;
 use kv_wire::slot;
 use std::sync::Arc;
+
+/// Most bytes of a reply that fit into one frame from another server. A coordinator fetches a
+/// longer one in pieces.
+const MAX_ANSWER: usize = MAX_VALUE + (1 << 20);
 
 /// One command that changes nothing.
 pub struct Read<'a> {
@@ -96,8 +100,19 @@ impl Task for Reading<'_> {
         match route {
             Route::Alone => {
                 let slot = one_slot(read.key_list())?;
-                let replies = context.read_in(slot, vec![read.clone()], *read_only, room.own);
-                replies.await?.pop().ok_or_else(no_reply)
+                let limit = match context.own() {
+                    Some(_) => room.own,
+                    None => room.own.min(MAX_ANSWER),
+                };
+                let replies = context.read_in(slot, vec![read.clone()], *read_only, limit);
+                match replies.await {
+                    Err(Failure::ReplyTooLong(bytes))
+                        if bytes <= room.own as u64 && limit < room.own =>
+                    {
+                        Err(Stop::Heavy.into())
+                    }
+                    replies => replies?.pop().ok_or_else(no_reply),
+                }
             }
             Route::Parts => Box::pin(context.read_in_parts(read, room.own)).await,
             _ => Box::pin(self.coordinate(route)).await,
