@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::time::Duration;
-use world::account::{Account, Use};
+use world::account::{Account, MEMORY, Use};
 use world::admission::{Gate, Work};
 use world::clock::Instant;
 use world::net::Usage;
@@ -15,7 +15,8 @@ const LATELY: Duration = Duration::from_secs(60);
 /// of memory go by their names in metrics, so that a later release can add some.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overload {
-    /// The commands of each kind of work that were refused in the last minute.
+    /// The commands of each kind of work that were refused in the last minute, and under
+    /// [`MEMORY`] those that found none.
     pub refused: Vec<(String, u64)>,
     /// The commands that wait for admission.
     pub waiting: u64,
@@ -39,8 +40,8 @@ impl Overload {
     }
 }
 
-/// The refused commands of each kind of work since the start.
-type Totals = [u64; Work::ALL.len()];
+/// The refused commands of each kind of work since the start, and then those for lack of memory.
+type Totals = [u64; Work::ALL.len() + 1];
 
 /// Samples a gate and an account, which keep no history.
 pub(super) struct Meter {
@@ -67,12 +68,13 @@ impl Meter {
     }
 
     pub(super) fn read(&self, now: Instant) -> Overload {
-        let refused = Work::ALL.iter().zip(self.refusals.lately(self.totals()));
+        let names = Work::ALL.iter().map(|(_, name)| *name).chain([MEMORY]);
+        let refused = names.zip(self.refusals.lately(self.totals()));
         let waiting = Work::ALL.map(|(work, _)| self.gate.counts(work).waiting);
         let charged = Use::ALL.map(|(of, name)| (name.into(), self.account.used_for(of) as u64));
         let waited = now.saturating_duration_since(self.memory_waits_since.unwrap_or(now));
         Overload {
-            refused: refused.map(|(of, count)| (of.1.into(), count)).collect(),
+            refused: refused.map(|(name, count)| (name.into(), count)).collect(),
             waiting: waiting.iter().sum(),
             charged: charged.into(),
             limit: self.account.limit() as u64,
@@ -81,7 +83,10 @@ impl Meter {
     }
 
     fn totals(&self) -> Totals {
-        Work::ALL.map(|(work, _)| self.gate.counts(work).refused)
+        std::array::from_fn(|place| match Work::ALL.get(place) {
+            Some((work, _)) => self.gate.counts(*work).refused,
+            None => self.account.refused(),
+        })
     }
 }
 
@@ -117,7 +122,7 @@ mod tests {
     #[test]
     fn a_refusal_is_reported_at_once_and_for_a_minute() {
         let (mut refusals, start) = (Refusals::default(), world::clock::now());
-        let all = |count| [count; Work::ALL.len()];
+        let all = |count| [count; Work::ALL.len() + 1];
         assert_eq!(refusals.lately(all(5)), all(5));
         for (second, total, lately) in [(0, 5, 5), (58, 7, 7), (60, 7, 2), (118, 7, 0)] {
             refusals.push(all(total), start + Duration::from_secs(second));

@@ -106,8 +106,8 @@ impl Settings {
 pub struct Cluster {
     inner: Arc<Inner>,
     timeout: Duration,
-    /// Its [margin](Cluster::margin) under overload.
-    margin_ms: u32,
+    /// The timeout of an ordinary command, or 0 if it does not work for clients.
+    command_ms: u32,
     /// The priority of the command that it works for, if it works for one.
     priority: Option<Priority>,
     /// The pops of the transaction that it coordinates, if that has any.
@@ -172,7 +172,7 @@ impl Cluster {
         Cluster {
             inner,
             timeout,
-            margin_ms: 0,
+            command_ms: 0,
             priority: None,
             pops: None,
         }
@@ -186,10 +186,11 @@ impl Cluster {
         }
     }
 
-    /// A clone for clients' commands, which have its timeout.
-    pub(crate) fn for_commands(&self) -> Cluster {
+    /// A clone with which a server carries out clients' commands of this timeout.
+    pub fn for_commands(&self, timeout: Duration) -> Cluster {
         Cluster {
-            margin_ms: (self.timeout / overload::MARGIN).as_millis() as u32,
+            timeout,
+            command_ms: timeout.as_millis().try_into().unwrap_or(u32::MAX),
             ..self.clone()
         }
     }
@@ -227,13 +228,10 @@ impl Cluster {
         &self.inner.gate
     }
 
-    /// The time before its deadline in which a write is not sent for the first time. While other
-    /// work waits, answers are slow, and such a write would end in `UNKNOWN`.
+    /// The [margin](overload::margin) of a write that is sent now.
     pub(crate) fn margin(&self) -> Duration {
-        match overload::has_waiters(self.gate(), self.account()) {
-            true => Duration::from_millis(self.margin_ms.into()),
-            false => Duration::ZERO,
-        }
+        let timeout = Duration::from_millis(self.command_ms.into());
+        overload::margin(self.gate(), self.account(), timeout)
     }
 
     /// The client of the controllers.

@@ -97,7 +97,6 @@ impl<I: Iterator<Item = Arc<dyn Job>> + Send> Work for Programs<I> {
 impl Engine {
     /// The timeout of `cluster` is that of a command. `own` is the group of its server, if any.
     pub fn new(cluster: Cluster, own: Option<Arc<dyn OwnGroup>>) -> Arc<Engine> {
-        let cluster = cluster.for_commands();
         let entries = Entries::new(own.clone(), cluster.clone());
         let queries = Queries::new(own.clone(), &cluster);
         Arc::new(Engine {

@@ -12,12 +12,18 @@ use world::clock::{Duration, Instant, now};
 /// Admitted work should take the timeout divided by this.
 pub(crate) const TARGET: u32 = 8;
 
-/// The margin of a write is the timeout divided by this. It is less than a pipeline's spare time.
-pub(crate) const MARGIN: u32 = 10;
-
-/// Whether any work waits for admission or for memory.
-pub(crate) fn has_waiters(gate: &Gate, account: &Account) -> bool {
-    account.waiting() > 0 || (Work::ALL.iter()).any(|(work, _)| gate.counts(*work).waiting > 0)
+/// The time before its deadline in which a write is not sent for the first time. Under overload,
+/// answers are slow, and it would end in `UNKNOWN`. `timeout` is that of an ordinary command.
+pub(crate) fn margin(gate: &Gate, account: &Account, timeout: Duration) -> Duration {
+    let waits = |(work, _): &(Work, _)| gate.counts(*work).waiting > 0;
+    if gate.is_refusing() {
+        timeout / 4
+    } else if account.waiting() > 0 || Work::ALL.iter().any(waits) {
+        // Less than the spare time of a pipeline, since they may wait for one group that is down.
+        timeout / 10
+    } else {
+        Duration::ZERO
+    }
 }
 
 /// The weight of a script that a leader runs in a query. So the lowest limit admits as many of them

@@ -1,7 +1,7 @@
 //! The metrics of admission control, and of the account of memory.
 
 use super::sheet::Sheet;
-use world::account::Use;
+use world::account::{MEMORY, Use};
 use world::admission::Work;
 use world::net::Usage;
 
@@ -25,8 +25,9 @@ pub(super) fn add(sheet: &mut Sheet, usage: &Usage) {
     for (labels, counts) in &all {
         refused.whole(labels, counts.refused);
     }
-
     let account = usage.account();
+    refused.whole(&[("work", MEMORY)], account.refused());
+
     let charged = sheet.gauge("holdfast_charged_memory_bytes", "Memory held for clients.");
     for (of, name) in Use::ALL {
         charged.whole(&[("use", name)], account.used_for(of));

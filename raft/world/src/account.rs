@@ -24,7 +24,7 @@ use crate::sync::lock;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
@@ -33,6 +33,8 @@ use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 pub const DEFAULT_BYTES: usize = 512 << 20;
 /// Most bytes of a charge that may fill the account.
 pub const SMALL: usize = 128 << 10;
+/// The name under which [`Account::refused`] stands beside the kinds of work in metrics.
+pub const MEMORY: &str = "memory";
 const MEDIUM: usize = 2 << 20;
 /// The ceilings, in eighths of the account.
 const CEILINGS: [usize; 4] = [8, 7, 6, 4];
@@ -99,6 +101,7 @@ struct Shared {
     /// All charged bytes, covered or not.
     by_use: [AtomicUsize; Use::ALL.len()],
     overdrafts: [Arc<Semaphore>; Use::ALL.len()],
+    refused: AtomicU64,
     /// The length of each of the queues, which is read without their lock.
     waiting: [AtomicUsize; CEILINGS.len()],
     /// For each ceiling, the charges that wait, by the numbers of their arrival.
@@ -131,6 +134,7 @@ impl Account {
             covered: AtomicUsize::new(0),
             by_use: Default::default(),
             overdrafts: Use::ALL.map(|_| Arc::new(Semaphore::new(1))),
+            refused: AtomicU64::new(0),
             waiting: Default::default(),
             queues: Mutex::default(),
         }))
@@ -167,6 +171,16 @@ impl Account {
     /// The number of the charges that wait.
     pub fn waiting(&self) -> usize {
         self.0.waiting.iter().map(|count| count.load(SeqCst)).sum()
+    }
+
+    /// Counts a command that has waited for memory in vain.
+    pub fn note_refusal(&self) {
+        self.0.refused.fetch_add(1, SeqCst);
+    }
+
+    /// The number of the commands that were refused for lack of memory since the start.
+    pub fn refused(&self) -> u64 {
+        self.0.refused.load(SeqCst)
     }
 
     /// Whether replies that nobody has taken have three quarters of it, which no single one has. A
@@ -300,7 +314,12 @@ impl Charge {
     /// Grows to at least `bytes` if there is room at once. It overtakes nobody of its ceiling.
     pub fn try_grow(&mut self, bytes: usize, need: Need) -> bool {
         let tier = need.tier(bytes);
-        let has_grown = bytes <= self.bytes
+        // A pipeline must not use again what was recorded without room: it adds to that each time.
+        let own = match need {
+            Need::Necessary => self.bytes,
+            Need::Spare => self.covered,
+        };
+        let has_grown = bytes <= own
             || self.account.0.waiting[tier].load(SeqCst) == 0 && self.cover(bytes, tier)
             || self.is_overdrawn() && need == Need::Necessary;
         if has_grown {
@@ -321,7 +340,7 @@ impl Charge {
     /// Grows to at least `bytes` when there is room, or with the overdraft.
     pub fn poll_grow(&mut self, bytes: usize, need: Need, cx: &mut Context<'_>) -> Poll<()> {
         let tier = need.tier(bytes);
-        if !self.try_grow(bytes, need) && !self.is_overdrawn() {
+        if bytes > self.bytes && !self.try_grow(bytes, need) && !self.is_overdrawn() {
             let mut wait = match self.wait.take() {
                 Some(wait) if wait.tier == tier => wait,
                 _ => Wait::new(&self.account, self.of, tier).into(),

@@ -44,6 +44,15 @@ fn a_flood_of_one_size_leaves_room_for_smaller_charges() {
 }
 
 #[test]
+fn memory_that_was_recorded_without_room_is_not_used_for_spare_work() {
+    let account = Account::new(8 * MIB);
+    let [mut pipeline, mut others @ ..] = [Use::Requests; 8].map(|of| account.charge(of));
+    others.iter_mut().for_each(|other| other.set(MIB));
+    pipeline.set(SMALL);
+    assert!(!pipeline.try_grow(SMALL, Need::Spare) && pipeline.try_grow(SMALL, Need::Necessary));
+}
+
+#[test]
 fn one_charge_of_a_use_overdraws_at_a_time_and_blocks_no_other() {
     block_on_test(async {
         let account = Account::new(8 * MIB);

@@ -186,6 +186,18 @@ impl Gate {
         lock(&self.0).counts[work as usize]
     }
 
+    /// Counts commands that were admitted, and then refused because too little time was left.
+    pub fn note_refusal(&self, work: Work, commands: usize) {
+        lock(&self.0).counts[work as usize].refused += commands as u64;
+    }
+
+    /// Whether it has lately refused work as [`Refusal::Overloaded`].
+    pub fn is_refusing(&self) -> bool {
+        let is_recent = |(at, patience): (Instant, Duration)| at.elapsed() < patience;
+        let state = lock(&self.0);
+        (state.queues.values()).any(|queue| queue.refused.is_some_and(is_recent))
+    }
+
     /// Waits until work may begin.
     ///
     /// # Errors

@@ -67,6 +67,9 @@ fn admitted_work_takes_about_the_target_and_the_server_stays_busy() {
             assert!(took.len() > 1950, "{} of {clients}", took.len());
             assert!(took.iter().all(|time| *time < TIMEOUT / 6), "{clients}");
             assert_eq!(*refused > 0, is_overloaded);
+            assert_eq!(gate.is_refusing(), is_overloaded);
+            sleep(TIMEOUT).await;
+            assert!(!gate.is_refusing());
             let (admitted, refused) = (took.len() as u64, *refused);
             let waiting = 0;
             assert_eq!(

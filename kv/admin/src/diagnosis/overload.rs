@@ -6,7 +6,7 @@ use crate::survey::{Group, Server, Survey};
 use crate::table::{count, size};
 use ctrler::report::Overload;
 use std::collections::BTreeMap;
-use world::account::Use;
+use world::account::{MEMORY, Use};
 use world::admission::Work;
 
 /// Shorter waits for memory are how a server slows a burst down.
@@ -46,6 +46,17 @@ fn by_largest(
 
 fn refuses((name, (servers, counts)): (&str, Shares)) -> Finding {
     let refused = counts.into_iter().fold(0, u64::saturating_add);
+    if name == MEMORY {
+        let problem = format!(
+            "{} short of memory for clients, and refused {} in the last minute.",
+            subject(&servers, ["is", "are"]),
+            count(refused as usize, "command")
+        );
+        let remedy = "Send fewer large commands at once; INFO memory shows what holds the memory. \
+                      Or spread the clients over more servers, or raise this flag:";
+        let finding = Finding::new(Check::Overload, &problem, (remedy, MORE_MEMORY));
+        return finding.critical_if(true).about(servers);
+    }
     let problem = format!(
         "{} overloaded by {name}, and refused {} of that kind in the last minute.",
         subject(&servers, ["is", "are"]),
@@ -54,7 +65,7 @@ fn refuses((name, (servers, counts)): (&str, Shares)) -> Finding {
     let remedy = match named(&Work::ALL, name) {
         Some(Work::Transactions) => {
             "Give keys that are used together a common {tag}, so that one group can run their \
-             transactions and scripts. Or spread the clients over more servers, or add a group:"
+             transactions and scripts, and shorten slow scripts. Or spread the clients over more servers, or add a group:"
         }
         Some(Work::Computations) => {
             "Make scripts and transactions compute and fetch less; SLOWLOG GET shows the slow \

@@ -511,6 +511,10 @@ fn overload_is_named_by_the_work_that_is_refused_most() {
     });
     assert!(found.remedy.contains("common {tag}"), "{found:?}");
     assert_eq!((found.group, found.servers.len()), (Some(1), 2));
+    let words = "is short of memory for clients, and refused 9 commands";
+    only((Overload, Critical), words, |s| {
+        overload(s, 1, &[("reads", 1), ("memory", 9)], 0)
+    });
     only((Overload, Critical), "is overloaded by later work", |s| {
         overload(s, 1, &[("later work", 1)], 0)
     });

@@ -25,7 +25,8 @@ pub(super) struct Memory {
     heap: usize,
 }
 
-fn late() -> Failure {
+fn late(account: &Account) -> Failure {
+    account.note_refusal();
     Failure::unavailable("the server is overloaded: other commands have held the memory it needs")
 }
 
@@ -120,7 +121,7 @@ impl Memory {
         let deadline = end_of_wait(patience);
         while self.waits_for_readers(needed) {
             if now() + LOOK >= deadline {
-                return Err(late());
+                return Err(late(self.charge.account()));
             }
             sleep(LOOK).await;
         }
@@ -147,7 +148,9 @@ impl Memory {
         }
         let has_grown = Box::pin(self.charge.grow(bytes, end_of_wait(patience))).await;
         patience.progress();
-        has_grown.then_some(()).ok_or_else(late)
+        has_grown
+            .then_some(())
+            .ok_or_else(|| late(self.charge.account()))
     }
 }
 

@@ -37,6 +37,8 @@ impl Run<'_> {
             Box::pin(self.be_admitted(Work::Computations, self.first_slot())).await?;
         }
         if self.was_queued && now() + self.timeout() / 4 > self.deadline {
+            let gate = self.jobs.rounds.transactor.cluster.gate();
+            gate.note_refusal(Work::Transactions, self.plans.len());
             self.is_refused = true;
             return Err(Refusal::Overloaded.into());
         }

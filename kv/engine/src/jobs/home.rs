@@ -55,7 +55,7 @@ impl HomeQueue {
         cluster: &Cluster,
         decode: impl Fn(&Bytes) -> Option<Arc<dyn Job>> + Send + Sync + 'static,
     ) -> HomeQueue {
-        let cluster = cluster.with_timeout(TIMEOUT).for_commands();
+        let cluster = cluster.for_commands(TIMEOUT);
         HomeQueue(Arc::new(Inner {
             rounds: Rounds::new(Transactor {
                 entries: Entries::new(None, cluster.clone()),

@@ -151,6 +151,8 @@ impl Carrier for Sender {
         let margin = self.cluster.margin();
         let is_late = |item: &mut Item| !margin.is_zero() && item.owner.deadline < now() + margin;
         for item in items.extract_if(.., is_late) {
+            let commands = item.share.writes().len().max(1);
+            self.cluster.gate().note_refusal(Work::Writes, commands);
             item.owner.tell(Err(Refusal::Overloaded.into()));
         }
         if items.is_empty() {

@@ -23,6 +23,7 @@ pub(super) fn memory_lines(account: &Account) -> Vec<String> {
         format!("charged_memory:{}", account.used()),
         format!("charged_memory_limit:{}", account.limit()),
         format!("waiting_charges:{}", account.waiting()),
+        format!("refused_charges:{}", account.refused()),
     ];
     let line = |(of, name)| format!("charged_memory_{name}:{}", account.used_for(of));
     lines.extend(Use::ALL.map(line));

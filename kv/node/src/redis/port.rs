@@ -58,7 +58,7 @@ impl Shared {
         options: &RedisOptions,
     ) -> Arc<Shared> {
         let memory = options.memory.unwrap_or(u64::MAX).min(16 << 30);
-        let cluster = cluster.with_timeout(options.timeout.unwrap_or(TIMEOUT));
+        let cluster = cluster.for_commands(options.timeout.unwrap_or(TIMEOUT));
         let own = Replica::new(service.clone(), topology.clone());
         Arc::new(Shared {
             hub,

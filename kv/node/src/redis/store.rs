@@ -213,6 +213,12 @@ impl Store {
         self.refusal(Failure::unavailable(reason))
     }
 
+    /// Refuses a command that has waited for memory in vain.
+    pub(super) fn no_memory(&self) -> Reply {
+        self.account().note_refusal();
+        self.unavailable(NO_MEMORY)
+    }
+
     /// A failure in the words of this port.
     pub(super) fn refusal(&self, failure: Failure) -> Reply {
         refusal::reply(failure, self.port.kind)
@@ -413,7 +419,7 @@ impl Store {
         let allowed = self.allow(Place::Memory)?;
         if !memory.grow(2 * bytes, now() + allowed.left()).await {
             allowed.ran_out();
-            return Err(self.unavailable(NO_MEMORY));
+            return Err(self.no_memory());
         }
         self.await_readers(&allowed).await
     }
@@ -423,7 +429,7 @@ impl Store {
         while self.account().has_many_replies() {
             if allowed.left() <= LOOK {
                 allowed.ran_out();
-                return Err(self.unavailable(NO_MEMORY));
+                return Err(self.no_memory());
             }
             sleep(LOOK).await;
         }

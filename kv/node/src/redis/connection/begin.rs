@@ -15,7 +15,7 @@ use world::net::FLOOR;
 impl Served<'_> {
     /// Whether another command may be begun. One at a time always may, whatever others hold.
     fn has_room(&mut self) -> bool {
-        // A burst asks for its memory when it is sent.
+        // A burst asks for its own memory.
         if self.session.is_gathering() {
             return true;
         }

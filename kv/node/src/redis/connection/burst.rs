@@ -13,6 +13,10 @@ use std::task::{Context, Poll};
 use world::clock::{Instant, now};
 use world::net::FLOOR;
 
+/// An open burst asks for the memory of so many commands at a time. A parsed command takes many
+/// times its bytes, so without memory the rest stays in the inbox.
+const CHARGED_AHEAD: usize = 16;
+
 impl Served<'_> {
     /// Offers a request to the burst. Returns it if it is to be begun by itself, and now.
     pub(super) fn gather(&mut self, mut request: Request) -> Option<Request> {
@@ -25,7 +29,14 @@ impl Served<'_> {
             _ => Joined::No,
         };
         match joined {
-            Joined::Yes => self.inbox.reuse(request.words.unwrap_or_default()),
+            Joined::Yes => {
+                self.inbox.reuse(request.words.unwrap_or_default());
+                if self.session.burst_size().0.is_multiple_of(CHARGED_AHEAD)
+                    && !(self.memory).try_hold(self.held() + CHARGED_AHEAD * COMMAND_BYTES)
+                {
+                    self.send_burst();
+                }
+            }
             Joined::Next => {
                 self.ahead.put_back(request, &self.session);
                 self.send_burst();

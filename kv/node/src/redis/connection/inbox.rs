@@ -221,18 +221,17 @@ impl Inbox {
         Ok(filled)
     }
 
-    /// Reads into the backlog. Its first piece needs no grant, so that a client that sends nothing
-    /// asks for no memory.
+    /// Reads into the backlog. Its first piece is short and needs no grant, so that a client that
+    /// sends nothing asks for no memory.
     pub(super) fn read_ahead(
         &mut self,
         socket: &mut Stream,
         memory: &mut Memory,
         cx: &mut Context<'_>,
     ) -> io::Result<Filled> {
-        let next = if self.backlog.is_empty() {
-            0
-        } else {
-            READ_BYTES
+        let (next, most) = match self.backlog.is_empty() {
+            true => (0, SMALL_READ),
+            false => (READ_BYTES, READ_BYTES),
         };
         match memory.poll_backlog(self.backlog_bytes + next, cx) {
             Poll::Ready(true) => {}
@@ -246,8 +245,8 @@ impl Inbox {
             }
             bytes.len()
         };
-        let read = poll_read(socket, READ_BYTES, cx, keep)?;
-        Ok(self.note(read, READ_BYTES))
+        let read = poll_read(socket, most, cx, keep)?;
+        Ok(self.note(read, most))
     }
 
     /// Reads and forgets: a client may not take its replies before it has sent everything.

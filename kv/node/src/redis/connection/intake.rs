@@ -77,8 +77,8 @@ impl Served<'_> {
     /// Refuses the request that has waited for memory in vain. Between requests that can only be an
     /// open transaction, of which nothing more may be executed.
     pub(super) fn refuse_for_lack_of_memory(&mut self) {
+        let refusal = self.port.store.no_memory();
         if self.inbox.drop_request() {
-            let refusal = self.port.store.unavailable(NO_MEMORY);
             self.ahead.push(Request::too_large(refusal), &self.session);
         } else {
             self.refuse(NO_MEMORY);

@@ -3,7 +3,6 @@
 
 use super::{Served, outbox};
 use crate::redis::session::{LongRead, Shown};
-use crate::redis::store::NO_MEMORY;
 use kv_redis::Reply;
 use std::task::{Context, Poll};
 
@@ -28,7 +27,7 @@ impl Served<'_> {
                 Poll::Ready(fits) => fits,
                 Poll::Pending if self.repeats() && self.has_waited_for_memory() => {
                     self.long = None;
-                    self.put(&self.port.store.unavailable(NO_MEMORY));
+                    self.put(&self.port.store.no_memory());
                     return Poll::Ready(None);
                 }
                 Poll::Pending => return Poll::Pending,

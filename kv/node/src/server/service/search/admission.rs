@@ -38,6 +38,7 @@ pub(super) async fn hold(asked: &Asked<'_>, memory: &mut Charge, bytes: usize) -
     // The nodes of a B-tree are about two thirds full.
     let (bytes, deadline) = (bytes + bytes / 2, now() + asked.left() / 2);
     if bytes > SMALL && !memory.grow(bytes, deadline).await {
+        memory.account().note_refusal();
         return Err(refused(
             "the server is overloaded: other searches have held the memory it needs",
         ));
