@@ -166,10 +166,10 @@ fn a_restore_into_a_running_cluster_changes_only_what_was_asked_for() {
     load("tax", 3);
     redis.pipeline(&[
         "function delete gone",
-        "ft.dropindex books",
+        "flushall",
+        "mset a 2 ab 2",
         "ft.create orders schema a tag",
     ]);
-    redis.pipeline(&["flushall", "mset a 2 ab 2"]);
 
     let restore = |flags: &[&str]| {
         run(

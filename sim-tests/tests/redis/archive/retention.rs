@@ -108,7 +108,8 @@ async fn a_damaged_base_keeps_the_older_ones_and_a_first_cut_stands_in_for_its_l
     let archive = archive.expect("an archive");
     let prune = async |keep| archive::prune(&archive, keep, &drop).await.expect("an end");
 
-    let (intact, bases) = (lock(&store.objects).clone(), store.names("bases/"));
+    let bases = store.names("bases/");
+    let intact = lock(&store.objects).clone();
     for base in &bases[1..] {
         for name in store.names(&base.replace("bases", "data")) {
             lock(&store.objects).insert(name, "damaged".into());
