@@ -11,6 +11,7 @@
 
 use crate::clock::{Duration, Instant, now, timeout};
 use crate::log_backoff::LogBackoff;
+use crate::run_queue::RunQueue;
 use crate::sync::lock;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -91,7 +92,11 @@ pub struct Counts {
 
 /// The limits of one server. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Gate(Arc<Mutex<State>>);
+pub struct Gate {
+    state: Arc<Mutex<State>>,
+    /// The connections that share a thread with Raft.
+    pub(crate) run_queue: RunQueue,
+}
 
 #[derive(Default)]
 struct State {
@@ -183,18 +188,24 @@ impl Queue {
 impl Gate {
     /// What has come of the commands of one kind.
     pub fn counts(&self, work: Work) -> Counts {
-        lock(&self.0).counts[work as usize]
+        lock(&self.state).counts[work as usize]
     }
 
     /// Counts commands that were admitted, and then refused because too little time was left.
     pub fn note_refusal(&self, work: Work, commands: usize) {
-        lock(&self.0).counts[work as usize].refused += commands as u64;
+        lock(&self.state).counts[work as usize].refused += commands as u64;
+    }
+
+    /// Whether work waits to be admitted, or connections for the processor.
+    pub fn has_waiters(&self) -> bool {
+        let counts = lock(&self.state).counts;
+        counts.iter().any(|counts| counts.waiting > 0) || self.run_queue.is_crowded()
     }
 
     /// Whether it has lately refused work as [`Refusal::Overloaded`].
     pub fn is_refusing(&self) -> bool {
         let is_recent = |(at, patience): (Instant, Duration)| at.elapsed() < patience;
-        let state = lock(&self.0);
+        let state = lock(&self.state);
         (state.queues.values()).any(|queue| queue.refused.is_some_and(is_recent))
     }
 
@@ -212,7 +223,7 @@ impl Gate {
     }
 
     fn line_up(&self, request: &Request) -> Permit {
-        let state = &mut *lock(&self.0);
+        let state = &mut *lock(&self.state);
         if !state.queues.contains_key(&request.class) {
             state.queues.retain(|_, queue| !queue.is_unused());
         }
@@ -289,7 +300,7 @@ impl Permit {
     }
 
     fn poll(&mut self, cx: &Context<'_>) -> Poll<()> {
-        let state = &mut *lock(&self.gate.0);
+        let state = &mut *lock(&self.gate.state);
         let queue = state.queues.get_mut(&self.class).zip(self.place);
         if let Some((_, task)) = queue.and_then(|(queue, place)| queue.waiting.get_mut(&place)) {
             task.clone_from(cx.waker());
@@ -305,7 +316,7 @@ impl Permit {
     /// Whether its class has finished work in the second half of its wait. Work that has only
     /// finished just before an outage shows no overload.
     fn refuse_if_overloaded(&self, since: Instant) -> bool {
-        let mut state = lock(&self.gate.0);
+        let mut state = lock(&self.gate.state);
         let is_moving = |queue: &&mut Queue| queue.finished_at >= since + since.elapsed() / 2;
         let Some(queue) = state.queues.get_mut(&self.class).filter(is_moving) else {
             return false;
@@ -327,7 +338,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let state = &mut *lock(&self.gate.0);
+        let state = &mut *lock(&self.gate.state);
         if self.place.is_some() {
             state.counts[self.class.0 as usize].waiting -= self.commands;
         }

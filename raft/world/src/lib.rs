@@ -138,6 +138,7 @@ pub mod panic;
 pub mod process;
 pub mod random;
 pub mod rng;
+mod run_queue;
 pub mod signal;
 pub mod sync;
 pub mod testing;

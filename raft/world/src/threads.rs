@@ -4,6 +4,7 @@
 //! The simulation has one thread, so there all run on that.
 
 use crate::net::socket::Socket;
+use crate::run_queue::RunQueue;
 use std::io;
 use tokio::task::AbortHandle;
 
@@ -50,13 +51,18 @@ impl Threads {
         })
     }
 
-    /// Serves a socket on the thread whose turn it is.
-    pub(crate) fn serve<F>(&self, socket: Socket, serve: impl FnOnce(Socket) -> F) -> AbortHandle
+    /// Serves a socket on the thread whose turn it is. Without threads, it is served in `queue`.
+    pub(crate) fn serve<F>(
+        &self,
+        socket: Socket,
+        queue: &RunQueue,
+        serve: impl FnOnce(Socket) -> F,
+    ) -> AbortHandle
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let Some(turn) = self.turns.fetch_add(1, Relaxed).checked_rem(self.all.len()) else {
-            return crate::sync::spawn(serve(socket)).abort_handle();
+            return crate::sync::spawn(queue.run(serve(socket))).abort_handle();
         };
         let _entered = self.all[turn].0.enter();
         // A socket that cannot be moved is closed, as one that cannot be accepted.
@@ -78,10 +84,15 @@ impl Threads {
         Ok(Threads {})
     }
 
-    pub(crate) fn serve<F>(&self, socket: Socket, serve: impl FnOnce(Socket) -> F) -> AbortHandle
+    pub(crate) fn serve<F>(
+        &self,
+        socket: Socket,
+        queue: &RunQueue,
+        serve: impl FnOnce(Socket) -> F,
+    ) -> AbortHandle
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        crate::sync::spawn(serve(socket)).abort_handle()
+        crate::sync::spawn(queue.run(serve(socket))).abort_handle()
     }
 }

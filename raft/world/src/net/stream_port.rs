@@ -181,16 +181,19 @@ impl StreamPort {
                 ports: ports.clone(),
             })
         };
+        let queue = &ports.gate.run_queue;
         let tcp = ports.accept(&self.listener, self.addr, |socket, peer, slot| {
-            self.threads
-                .serve(socket, |socket| start(Arrived::Tcp(socket), peer, slot))
+            self.threads.serve(socket, queue, |socket| {
+                start(Arrived::Tcp(socket), peer, slot)
+            })
         });
         #[cfg(not(madsim))]
         if let Some(unix) = &self.unix {
             let peer = SocketAddr::from(([127, 0, 0, 1], 0));
             let next = || async { Ok((Arrived::Unix(unix.accept().await?), peer)) };
-            let start =
-                |socket, peer, slot| crate::sync::spawn(start(socket, peer, slot)).abort_handle();
+            let start = |socket, peer, slot| {
+                crate::sync::spawn(queue.run(start(socket, peer, slot))).abort_handle()
+            };
             tokio::join!(tcp, ports.admit(next, self.addr, start));
             return;
         }
