@@ -231,7 +231,8 @@ impl Cluster {
     /// The [margin](overload::margin) of a write that is sent now.
     pub(crate) fn margin(&self) -> Duration {
         let timeout = Duration::from_millis(self.command_ms.into());
-        overload::margin(self.gate(), self.account(), timeout)
+        let needed = self.inner.router.latency.needed();
+        overload::margin(self.gate(), self.account(), timeout, needed)
     }
 
     /// The client of the controllers.

@@ -4,7 +4,7 @@
 use crate::answer::{Answer, RouteError};
 use crate::router::{self, Route, Router};
 use crate::stream::{Attempt, Payload, Sending, Step, Stream};
-use crate::write_handle::Pending;
+use crate::write_handle::{Pending, WriteHandle};
 use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -14,6 +14,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
+use world::admission::Refusal;
 use world::clock::{Instant, now};
 use world::net::BoxFuture;
 use world::sync::lock;
@@ -67,7 +68,8 @@ impl RecentErrors {
 enum Call {
     /// The epoch in which a session was requested.
     Open(u64),
-    Write(Attempt),
+    /// An attempt, and when it was sent.
+    Write(Attempt, Instant),
     Close(oneshot::Sender<()>),
 }
 
@@ -144,6 +146,10 @@ async fn ready<F: Future + Unpin>(mut future: F) -> Option<F::Output> {
 impl<P: Payload> Task<P> {
     fn message(&mut self, message: Message<P>) {
         match message {
+            Message::Write(_, handle) if handle.is_late(self.router.latency.needed()) => {
+                world::mark!("client: a write has waited too long for those before it");
+                handle.finish(Err(Refusal::Overloaded.into()));
+            }
             Message::Write(ops, handle) => {
                 if self.stream.is_idle()
                     && self.stream.session().is_some()
@@ -200,7 +206,7 @@ impl<P: Payload> Task<P> {
                 acked,
             };
             let request = ops.request(self.shard, seq);
-            self.call(Call::Write(attempt), route.clone(), request);
+            self.call(Call::Write(attempt, now()), route.clone(), request);
         }
     }
 
@@ -223,7 +229,7 @@ impl<P: Payload> Task<P> {
         // Failures lengthen an attempt, and the next caller would find one that only settles a
         // withdrawn write still under way.
         let failures = match call {
-            Call::Write(_) if self.stream.is_idle() => 0,
+            Call::Write(..) if self.stream.is_idle() => 0,
             _ => self.stream.failures(),
         };
         self.calls.push(Box::pin(async move {
@@ -234,7 +240,12 @@ impl<P: Payload> Task<P> {
 
     fn answered(&mut self, (call, route, answer): Answered) {
         let error = match call {
-            Call::Write(attempt) => self.stream.answer(attempt, answer),
+            Call::Write(attempt, sent) => {
+                if !matches!(answer, Answer::RouteError(_)) {
+                    self.router.latency.note(sent.elapsed());
+                }
+                self.stream.answer(attempt, answer)
+            }
             Call::Open(epoch) => self.stream.opened(epoch, answer),
             Call::Close(done) => {
                 let _ = done.send(());

@@ -13,16 +13,21 @@ use world::clock::{Duration, Instant, now};
 pub(crate) const TARGET: u32 = 8;
 
 /// The time before its deadline in which a write is not sent for the first time. Under overload,
-/// answers are slow, and it would end in `UNKNOWN`. `timeout` is that of an ordinary command.
-pub(crate) fn margin(gate: &Gate, account: &Account, timeout: Duration) -> Duration {
-    let waits = |(work, _): &(Work, _)| gate.counts(*work).waiting > 0;
+/// answers are slow, and it would end in `UNKNOWN`. `timeout` is that of an ordinary command, and
+/// `needed` the time that recent writes suggest.
+pub(crate) fn margin(
+    gate: &Gate,
+    account: &Account,
+    timeout: Duration,
+    needed: Duration,
+) -> Duration {
     if gate.is_refusing() {
         timeout / 4
-    } else if account.waiting() > 0 || Work::ALL.iter().any(waits) {
+    } else if account.waiting() > 0 || gate.has_waiters() {
         // Less than the spare time of a pipeline, since they may wait for one group that is down.
         timeout / 10
     } else {
-        Duration::ZERO
+        needed.min(timeout / 10)
     }
 }
 

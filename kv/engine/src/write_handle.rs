@@ -12,7 +12,7 @@ use kv_wire::api::Outcome;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 use tokio::sync::oneshot;
-use world::clock::{Instant, now};
+use world::clock::{Duration, Instant, now};
 
 /// The stream's view of a caller.
 pub trait WriteHandle<D = Vec<Outcome>> {
@@ -88,6 +88,15 @@ pub fn pair<D>(time: WriteTime, on_withdrawal: Option<OnWithdrawal<D>>) -> (Pend
     )
 }
 
+impl<D> Pending<D> {
+    /// Whether it has waited for half of its time, and has less left than it is expected to take.
+    /// It would then end with an unknown outcome, and keep others waiting that could still succeed.
+    pub(crate) fn is_late(&self, expected: Duration) -> bool {
+        let left = self.time.deadline.saturating_duration_since(now());
+        left < expected.min(self.time.began.elapsed())
+    }
+}
+
 impl<D> WriteHandle<D> for Pending<D> {
     fn start(&self) -> bool {
         if now() > self.time.latest_start {
@@ -158,7 +167,7 @@ impl<D> Drop for Waiter<D> {
 
 #[test]
 fn after_its_latest_start_a_write_is_sent_only_if_it_was_sent_before() {
-    use world::clock::{Duration, sleep};
+    use world::clock::sleep;
     world::testing::block_on_test(async {
         let second = Duration::from_secs(1);
         let time = WriteTime {

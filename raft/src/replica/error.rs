@@ -64,7 +64,7 @@ pub enum ProposeError {
         /// The leader, if this node knows it.
         leader: Option<NodeId>,
     },
-    /// Too many commands were waiting until the deadline. The command was certainly not appended.
+    /// Too many commands were waiting for half of its time. The command was certainly not appended.
     #[error("busy: too many commands are waiting")]
     Busy,
     /// A disk of the group is nearly full, and the command may make the state grow. It was

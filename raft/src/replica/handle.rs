@@ -158,7 +158,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Waits until a command of `size` bytes is admitted and the Raft task has its event. Returns
-    /// what is left of `deadline`.
+    /// what is left of `deadline`. It waits for half of that, to be applied in the rest.
     async fn wait_in_line(
         &self,
         admission: &Admission,
@@ -172,7 +172,7 @@ impl<M: Machine> Replica<M> {
             let asked = self.shared.raft.ask(event(admitted)?).await;
             asked.then_some(()).ok_or(ProposeError::Stopped)
         });
-        let Ok(entered) = timeout(deadline, enter).await else {
+        let Ok(entered) = timeout(deadline / 2, enter).await else {
             world::mark!("propose: no room until the deadline");
             return Err(ProposeError::Busy);
         };

@@ -3,6 +3,7 @@
 
 use super::counts::{first_proxy, on};
 use super::*;
+use kv_client::WriteError;
 use kv_thresholds::Threshold;
 use world::clock::now;
 use world::disk::SimDiskOptions;
@@ -24,6 +25,16 @@ async fn is_served_at_once(key: &str) {
     let (mut redis, value, began) = (proxy(1).await, "x".repeat(50_000), now());
     let reply = ask(&mut redis, &format!("set {key} {value};get {key}")).await;
     assert!(reply == Reply::bulk(value) && began.elapsed() < SECOND / 2);
+}
+
+fn slow_down_disks(cluster: &KvCluster) {
+    for key in (1..=cluster.groups()).flat_map(|group| cluster.group(group)) {
+        let (disk, least) = (cluster.nodes.disk(key), Duration::from_millis(60));
+        disk.set_options(SimDiskOptions {
+            latency: (least, least * 5 / 4),
+            ..disk.options()
+        });
+    }
 }
 
 #[simulated::test]
@@ -98,13 +109,7 @@ async fn a_flood_for_a_group_that_is_down_leaves_room_for_the_other() {
 async fn under_overload_each_transaction_takes_effect_or_is_refused_in_time() {
     Threshold::AdmittedJobs.lower(8);
     on(2, |cluster| async move {
-        for key in [cluster.group(1), cluster.group(2)].concat() {
-            let (disk, least) = (cluster.nodes.disk(key), Duration::from_millis(60));
-            disk.set_options(SimDiskOptions {
-                latency: (least, least * 5 / 4),
-                ..disk.options()
-            });
-        }
+        slow_down_disks(&cluster);
         let [one, other] = two_keys(&cluster).await;
         let client = |n, mut redis: Connection| {
             let line = format!("multi;incr {{{one}}}{n};incr {{{other}}}{n};strlen {one};exec");
@@ -128,6 +133,58 @@ async fn under_overload_each_transaction_takes_effect_or_is_refused_in_time() {
         assert!(done >= 16 && refused > 0, "{done} done, {refused} refused");
         assert_eq!(info(&mut redis, "waiting_transactions").await, 0);
         assert!(info(&mut redis, "charged_memory").await <= OWN_CHARGE);
+    })
+    .await;
+}
+
+/// A round has two jobs here, so many rounds wait for each other at the locks.
+#[simulated::test]
+async fn under_overload_each_transaction_on_hot_keys_takes_effect_or_is_refused_in_time() {
+    Threshold::BatchScripts.lower(2);
+    on(2, |cluster| async move {
+        let [one, other] = two_keys(&cluster).await;
+        slow_down_disks(&cluster);
+        let address = |n| redis_address(RedisPort::Proxy, 1 + n as u64 % 2, 1 + n as u64 % 3);
+        let client = |_, mut redis: Connection| {
+            let script = "redis.call('incr',KEYS[1])\treturn(redis.call('incr',KEYS[2]))";
+            let line = format!("eval {script} 2 {one} {other}");
+            async move {
+                let reply = redis.exchange(&commands(&line), 5 * SECOND).await.pop();
+                let is_done = matches!(reply, Some(Ok(Reply::Integer(_))));
+                let is_refused = format!("{reply:?}").contains("UNAVAILABLE");
+                assert!(is_done || is_refused, "{reply:?}");
+                is_done
+            }
+        };
+        let all = crowd(180, address, client).await;
+        let done = all.iter().filter(|is| **is).count();
+        assert!((4..all.len()).contains(&done), "{done} are done");
+        sleep(10 * SECOND).await;
+        let count = ask(&mut proxy(1).await, &format!("get {one}")).await;
+        assert_eq!(number(&count), done as i64);
+    })
+    .await;
+}
+
+#[simulated::test]
+async fn a_flood_of_the_rust_client_takes_effect_or_is_refused_in_time() {
+    on(1, |cluster| async move {
+        let client = cluster.client_within(2 * SECOND);
+        client.put(b"count", b"0").await.expect("it is idle");
+        slow_down_disks(&cluster);
+        let increment = |_| {
+            let client = client.clone();
+            world::sync::spawn(async move { client.increment(b"count", 1).await })
+        };
+        let (all, mut done) = (Vec::from_iter((0..8000).map(increment)), 0);
+        for one in all {
+            match one.await.expect("a client panicked") {
+                Ok(_) => done += 1,
+                Err(error) => assert!(matches!(error, WriteError::Unavailable(_)), "{error}"),
+            }
+        }
+        assert!((256..8000).contains(&done), "{done} are done");
+        assert_eq!(client.increment(b"count", 0).await, Ok(done));
     })
     .await;
 }

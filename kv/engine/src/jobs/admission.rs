@@ -20,6 +20,11 @@ impl Run<'_> {
             flow,
             ..overload::request(class, jobs, cluster.timeout(), self.deadline)
         };
+        // Reports renew notes, and are rare under overload. Without notes, the jobs on a hot key
+        // would go to several homes, whose rounds wait for each other.
+        if self.has_met && cluster.gate().has_waiters() {
+            self.jobs.notes.renew(&self.plans[0].keys);
+        }
         let began = now();
         let permit = cluster.gate().enter(request).await;
         self.was_queued |= began.elapsed() > request.target;
@@ -36,9 +41,16 @@ impl Run<'_> {
             self.plans.truncate(1);
             Box::pin(self.be_admitted(Work::Computations, self.first_slot())).await?;
         }
-        if self.was_queued && now() + self.timeout() / 4 > self.deadline {
-            let gate = self.jobs.rounds.transactor.cluster.gate();
-            gate.note_refusal(Work::Transactions, self.plans.len());
+        let cluster = &self.jobs.rounds.transactor.cluster;
+        let least = match route {
+            // A home that leaves a job out needs a further entry to say so.
+            Route::Home => Some(self.timeout() / 4 + cluster.margin() / 2),
+            _ => self.was_queued.then(|| self.timeout() / 4),
+        };
+        if least.is_some_and(|least| now() + least > self.deadline) {
+            cluster
+                .gate()
+                .note_refusal(Work::Transactions, self.plans.len());
             self.is_refused = true;
             return Err(Refusal::Overloaded.into());
         }

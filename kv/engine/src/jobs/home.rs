@@ -148,12 +148,14 @@ impl Inner {
         let (lane, deadline) = (Lane::Home(Home { shard, locks }), now() + cluster.timeout());
         let mut report = pin!(self.rounds.submit(lane, bundle, deadline));
         // Jobs that began later might commit after their sender has answered UNKNOWN.
-        let patience = times.left.map(|left| left - (left / 2).min(TIMEOUT / 4));
-        if let Ok(report) = timeout(patience.unwrap_or(TIMEOUT), &mut report).await {
+        let left = times.left.unwrap_or(2 * TIMEOUT);
+        let reserve = (left / 2).min(TIMEOUT / 4);
+        if let Ok(report) = timeout(left - reserve, &mut report).await {
             return report.ok();
         }
         world::mark!("jobs: their home leaves out those whose time is nearly over");
         drop(alive);
-        report.await.ok()
+        // A round that has run them commits soon. One that waits for locks would answer too late.
+        timeout(reserve / 2, report).await.ok()?.ok()
     }
 }

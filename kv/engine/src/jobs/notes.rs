@@ -61,6 +61,16 @@ impl Notes {
         each.map(|(home, _)| *home).reduce(joined)
     }
 
+    /// Lets the notes that these keys have hold anew.
+    pub(super) fn renew(&self, keys: &[Bytes]) {
+        let (mut all, now) = (lock(&self.all), now());
+        for key in keys {
+            if let Some((_, end)) = all.get_mut(&hash(key)) {
+                *end = now + NOTED;
+            }
+        }
+    }
+
     /// Takes in what the home in a shard says of keys. It knows nothing of a lower one.
     pub(super) fn set(&self, keys: &[Bytes], said_by: ShardId, home: Option<Home>) {
         self.set_hashed(keys.iter().map(hash), said_by, home);

@@ -9,6 +9,7 @@ mod addresses;
 mod configuration;
 mod former_owner;
 mod group;
+mod latency;
 mod novelties;
 mod recover;
 mod timing;
@@ -65,6 +66,7 @@ pub struct Router {
     /// Notified when the configuration, a group's addresses or a shard's former owner becomes
     /// known.
     changed: Notify,
+    pub(crate) latency: latency::WriteLatency,
 }
 
 #[derive(Default)]
@@ -131,6 +133,7 @@ impl Router {
             local,
             state: Mutex::default(),
             changed: Notify::new(),
+            latency: Default::default(),
         })
     }
 

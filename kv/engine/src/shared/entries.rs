@@ -149,7 +149,7 @@ impl Carrier for Sender {
         items.retain(|item| !item.owner.done.is_closed());
         // The entry has the time of its most hurried owner.
         let margin = self.cluster.margin();
-        let is_late = |item: &mut Item| !margin.is_zero() && item.owner.deadline < now() + margin;
+        let is_late = |item: &mut Item| item.owner.deadline < now() + margin;
         for item in items.extract_if(.., is_late) {
             let commands = item.share.writes().len().max(1);
             self.cluster.gate().note_refusal(Work::Writes, commands);

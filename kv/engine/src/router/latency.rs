@@ -1,0 +1,36 @@
+//! How long writes have lately taken.
+
+use std::sync::Mutex;
+use world::clock::{Duration, Instant, now};
+use world::sync::lock;
+
+/// A slow write counts less and less, and after so long not at all.
+const MEMORY: Duration = Duration::from_secs(2);
+/// A write needs up to so many round trips: for the writes in flight, for those that wait in its
+/// stream, for itself, and one to spare.
+const ROUND_TRIPS: u32 = 4;
+
+/// The peak of the round trips, and when that was.
+#[derive(Default)]
+pub(crate) struct WriteLatency(Mutex<Option<(Duration, Instant)>>);
+
+fn decayed(peak: Option<(Duration, Instant)>) -> Duration {
+    peak.map_or(Duration::ZERO, |(peak, at)| {
+        peak.mul_f64(MEMORY.saturating_sub(at.elapsed()).div_duration_f64(MEMORY))
+    })
+}
+
+impl WriteLatency {
+    /// Takes in the time of an attempt that has not failed.
+    pub(crate) fn note(&self, round_trip: Duration) {
+        let mut peak = lock(&self.0);
+        if round_trip > decayed(*peak) {
+            *peak = Some((round_trip, now()));
+        }
+    }
+
+    /// The time that a write should have left when it joins a stream.
+    pub(crate) fn needed(&self) -> Duration {
+        ROUND_TRIPS * decayed(*lock(&self.0))
+    }
+}
