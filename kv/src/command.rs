@@ -2,14 +2,14 @@
 //! processes.
 
 use crate::http;
-use crate::redis::RedisOptions;
-use crate::server::{self, ServerOptions};
 use crate::subject::{Seen, Subject};
 use clap::Parser;
 use ctrler::server::Watch;
 use ctrler_client::{Client, level};
 use kv_client::api::{CHANNEL, KvStatus, Request, Response};
 use kv_machine::level_1::LEVEL_1;
+use kv_node::redis::RedisOptions;
+use kv_node::server::{self, ServerOptions};
 use raft::identity::SPARE;
 use raft::replica::Options;
 use startup::{Addresses, Peers};
@@ -181,7 +181,7 @@ async fn start(args: Args) -> Result<(), String> {
     if args.health || args.ready {
         let (answer, protocol) =
             startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
-        return match kv_client::status_wire::from_bytes(&answer, protocol) {
+        return match kv_wire::status_wire::from_bytes(&answer, protocol) {
             _ if !args.ready => Ok(()),
             _ if is_spare && ctrler::command::is_waiting(&listen).await => {
                 is_not_missed(&peers.0[&id], args.ctrlers.0).await

@@ -30,11 +30,11 @@
 //!
 //! 1. The client hashes the key to its shard, finds the owner in its cached configuration, and
 //!    gives the write the next number of its session for that shard.
-//! 2. [`server`] checks the limits and proposes [`Command::Write`](machine::command::Command). A
+//! 2. [`kv_node::server`] checks the limits and proposes [`Command::Write`](kv_machine::command::Command). A
 //!    member that does not lead names the leader instead.
 //! 3. The leader stamps the command with the log time and replicates it. It is committed when a
 //!    majority has synced it.
-//! 4. Every member applies it ([`machine`]): is the shard served here? Has the session executed
+//! 4. Every member applies it ([`kv_machine`]): is the shard served here? Has the session executed
 //!    this number before? If it is new, the machine changes the rows and stores the reply, in one
 //!    step.
 //! 5. The member that proposed the command sends the reply. If none arrives, or the shard is not
@@ -73,11 +73,11 @@
 //! If B does not answer, A asks the controllers for B's record: B may have left the cluster and
 //! been shut down since. When the last group leaves, its shards are `Held`: kept, and not served. A
 //! group enters configuration *n*+1 when all its migrations for configuration *n* are complete.
-//! [`machine`] has the states, [`mover`] the tasks.
+//! [`kv_machine`] has the states, [`kv_node::mover`] the tasks.
 //!
 //! # Redis
 //!
-//! [`redis`] serves the same keys on two more ports. The cluster port redirects clients to the
+//! [`kv_node::redis`] serves the same keys on two more ports. The cluster port redirects clients to the
 //! owner of a key. The proxy port accepts every key, and forwards commands with the exactly-once
 //! client.
 //!
@@ -102,13 +102,13 @@
 //!
 //! # The state machine alone
 //!
-//! [`KvMachine`](machine::KvMachine) needs no server. Here one group owns the only shard:
+//! [`KvMachine`](kv_machine::KvMachine) needs no server. Here one group owns the only shard:
 //!
 //! ```
-//! use kv::machine::KvMachine;
-//! use kv::machine::command::{Command, Enter};
-//! use kv::machine::query::{Answer, Query};
-//! use kv::machine::state::Run;
+//! use kv_machine::KvMachine;
+//! use kv_machine::command::{Command, Enter};
+//! use kv_machine::query::{Answer, Query};
+//! use kv_machine::state::Run;
 //! use kv_client::api::{Op, Response};
 //! use raft::store::Rows;
 //! use raft::{LogPosition, TypedMachine};
@@ -138,22 +138,20 @@
 //!
 //! # Where to read on
 //!
-//! This package has the programs and their HTTP port. The other modules are re-exported from
-//! [`kv_machine`], [`kv_node`], [`kv_admin`] and [`kv_ctl`].
+//! This package has the programs and their HTTP port.
 //!
 //! | Module | Start with |
 //! |---|---|
-//! | [`machine`] | its floors; [`machine::keys`] for the layout of the rows |
-//! | [`mover`] | [`mover::plan`], the decisions as pure functions |
-//! | [`server`] | [`server::run`], which starts everything |
-//! | [`backup`] | the cut over all groups, the files of a backup, and restores |
-//! | [`diagnosis`] | the checks of `kvctl doctor` and of the page |
-//! | [`upgrade`] | [`upgrade::finish`], which raises the level of a cluster |
+//! | [`kv_machine`] | its floors; [`kv_machine::keys`] for the layout of the rows |
+//! | [`kv_node::mover`] | [`kv_node::mover::plan`], the decisions as pure functions |
+//! | [`kv_node::server`] | [`kv_node::server::run`], which starts everything |
+//! | [`kv_admin::backup`] | the cut over all groups, the files of a backup, and restores |
+//! | [`kv_admin::diagnosis`] | the checks of `kvctl doctor` and of the page |
+//! | [`kv_admin::upgrade`] | [`kv_admin::upgrade::finish`], which raises the level of a cluster |
 //! | [`http`], [`controller`] | probes and metrics of both programs; the program `ctrler` |
-//! | [`redis`], [`ctl`], [`command`] | the Redis ports, `kvctl`, the flags of `kv` |
+//! | [`kv_node::redis`], [`kv_ctl`], [`command`] | the Redis ports, `kvctl`, the flags of `kv` |
 //!
-//! The client is the crate [`kv_client`]; [`client`], [`api`] and [`slot`] are its deprecated
-//! forms. The manual is in `kv/docs`, and `interfaces.md` there says what is stable.
+//! The client is the crate [`kv_client`]. The manual is in `kv/docs`, and `interfaces.md` there says what is stable.
 
 pub mod command;
 pub mod controller;
@@ -161,18 +159,3 @@ pub mod http;
 mod metrics;
 mod page;
 mod subject;
-
-pub use kv_admin::{backup, diagnosis, upgrade};
-pub use kv_ctl as ctl;
-pub use kv_machine as machine;
-pub use kv_node::{mover, redis, server};
-
-// What programs for release df87bec use. Nothing else in this crate does.
-#[deprecated(since = "0.3.0", note = "use `kv_client::api`")]
-#[allow(deprecated, reason = "the deprecated forms use one another")]
-pub mod api;
-#[deprecated(since = "0.3.0", note = "use the package `kv-client`")]
-#[allow(deprecated, reason = "the deprecated forms use one another")]
-pub mod client;
-#[deprecated(since = "0.3.0", note = "use `kv_client::slot`")]
-pub mod slot;

@@ -1,7 +1,8 @@
 //! The trace of a real cluster tells who holds a key, and who waits for it.
 
 use bytes::Bytes;
-use kv_client::{Op, txn};
+use kv_client::Op;
+use kv_wire::txn;
 use sim_tests::report::keys::explain;
 use sim_tests::sim::nodes::Launch;
 use sim_tests::sim::redis::command;

@@ -98,10 +98,6 @@ fn the_tree_keeps_its_rules() {
     let mut wrong = Vec::new();
     for path in found {
         let name = path.strip_prefix(root).unwrap_or(&path).to_string_lossy();
-        // Programs of earlier releases stay as they were.
-        if name.starts_with("kv/tests/released/") {
-            continue;
-        }
         let text = fs::read_to_string(&path).expect("sources are text");
         let mut complain = |line: usize, what: String| wrong.push(format!("{name}:{line}: {what}"));
         source(&name, &text, &mut complain);

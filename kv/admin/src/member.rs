@@ -76,7 +76,7 @@ async fn ask_if(
         .call(CHANNEL, encode(request), deadline)
         .await
         .map_err(|e| e.to_string())?;
-    let answer = kv_client::status_wire::from_bytes(&body, link.peer_protocol());
+    let answer = kv_wire::status_wire::from_bytes(&body, link.peer_protocol());
     answer.ok_or_else(|| format!("{server}: unreadable answer"))
 }
 

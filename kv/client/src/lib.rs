@@ -134,26 +134,10 @@ pub use client::{
     TimeToLive, Transaction, Watch, Watched,
 };
 pub use error::{BuildError, ReadError, WatchError, WriteError};
-#[doc(hidden)]
-pub use kv_engine::{
-    Computation as Job, Fanout, Fits, LONG_RUN, Novelty, Reader, answer, local, older, route,
-    stream, write_handle,
-};
 #[doc(inline)]
 pub use kv_wire::feed::{Event, TransactionId};
 #[doc(inline)]
 pub use kv_wire::{Op, Outcome, ShardSize, api, slot};
-#[doc(hidden)]
-pub use kv_wire::{
-    activity, capacity, execute, feed, per_shard, question, round, status_wire, step,
-};
-
-#[doc(hidden)]
-pub mod txn {
-    pub use kv_engine::locking;
-    pub use kv_wire::line::{NumberedQueue, Ticket};
-    pub use kv_wire::txn::*;
-}
 
 /// Certificates for [`ClientBuilder::tls`].
 pub mod tls {

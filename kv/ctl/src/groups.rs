@@ -384,7 +384,7 @@ pub(super) async fn ask_leader(
                 Ok(Response::Busy) => reason = format!("{server} is busy with an earlier change"),
                 Ok(Response::Unknown) => reason = format!("{server} does not lead any more"),
                 Ok(Response::Malformed(why)) => {
-                    reason = format!("{server}: {}", kv_client::older::refusal(&why))
+                    reason = format!("{server}: {}", kv_engine::older::refusal(&why))
                 }
                 Ok(answer) => return Ok(answer),
                 Err(why) => reason = why,

@@ -7,11 +7,11 @@
 mod tests;
 mod view;
 
-use crate::diagnosis::{Expectations, diagnose};
 use base64::Engine;
 use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::config::GroupId;
+use kv_admin::diagnosis::{Expectations, diagnose};
 use kv_admin::survey::{Index, Keys, Surveyor};
 use serde_json::Value;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! A survey as the JSON that the page's script draws. Times of latencies are in microseconds.
 
-use crate::diagnosis::Finding;
 use ctrler::report::{Activity, Latencies, PERIOD};
 use ctrler_client::config::GroupId;
+use kv_admin::diagnosis::Finding;
 use kv_admin::overview::{autopilot_json, per_second};
 use kv_admin::survey::{Group, Move, Phase, Server, Survey, Timeline};
 use kv_admin::table::ranges;

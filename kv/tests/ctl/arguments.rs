@@ -1,8 +1,8 @@
 //! The command line of `kvctl`: what is accepted, and what an error says was expected.
 
 use clap::{CommandFactory, FromArgMatches, Parser};
-use kv::ctl::args::{Command, Common, DEFAULT_CTRLERS, GroupSpec, MemberCommand};
-use kv::ctl::data::read_stdin;
+use kv_ctl::args::{Command, Common, DEFAULT_CTRLERS, GroupSpec, MemberCommand};
+use kv_ctl::data::read_stdin;
 
 #[derive(Parser)]
 #[command(name = "kvctl")]

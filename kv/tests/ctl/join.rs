@@ -111,7 +111,7 @@ async fn join_surely(
     let client = ctrler_client::Client::new(vec![address], Arc::new(Hello::client));
     let groups = [1, 2].map(|id| (id, member(id, servers).1.group));
     let question = Duration::from_millis(300);
-    let outcome = kv::ctl::groups::join_surely(&client, groups.into(), question, |_| {}).await;
+    let outcome = kv_ctl::groups::join_surely(&client, groups.into(), question, |_| {}).await;
     let asked = service.asked.lock().unwrap().values().cloned().collect();
     (outcome.map_err(|failure| failure.message), asked)
 }

@@ -1,7 +1,6 @@
 //! `kvctl` and the deprecated client without a cluster, and what the manual says of commands.
 
 mod arguments;
-mod deprecated;
 mod join;
 mod manual;
 mod plan;

@@ -1,8 +1,8 @@
 //! The manual names every command of `kvctl` and of the ports for clients of Redis.
 
 use clap::{Subcommand, ValueEnum};
-use kv::ctl::args::Command;
-use kv::diagnosis::Check;
+use kv_admin::diagnosis::Check;
+use kv_ctl::args::Command;
 use std::collections::BTreeSet;
 
 const KVCTL: &str = include_str!("../../docs/kvctl.md");

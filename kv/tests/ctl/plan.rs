@@ -1,7 +1,7 @@
 //! The layout of a cluster of `kvctl up`, and what a directory keeps of it.
 
-use kv::ctl::args::DEFAULT_CTRLERS;
-use kv::ctl::plan::{Plan, Up};
+use kv_ctl::args::DEFAULT_CTRLERS;
+use kv_ctl::plan::{Plan, Up};
 use std::path::PathBuf;
 
 /// The flags of `up` in a directory "dir", with these changes.

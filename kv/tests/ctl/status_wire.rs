@@ -63,7 +63,7 @@ fn golden_bytes_of_a_controller() {
 
 #[test]
 fn golden_bytes_of_a_kv_server() {
-    use kv_client::status_wire::{from_bytes, to_bytes};
+    use kv_wire::status_wire::{from_bytes, to_bytes};
     let page = KvStatus {
         replica: replica(),
         config: 13,

@@ -1,6 +1,6 @@
 //! `transfer --balance`: which groups get new leaders.
 
-use kv::ctl::transfer::{Led, plan};
+use kv_ctl::transfer::{Led, plan};
 use std::collections::BTreeMap;
 use world::rng::Rng;
 

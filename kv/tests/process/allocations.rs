@@ -5,8 +5,8 @@ use crate::cluster::{Members, Up};
 use crate::connections::PATIENCE;
 use crate::machine::until;
 use crate::redis::{Redis, proxy};
-use kv::redis::RedisOptions;
-use kv::server::ServerOptions;
+use kv_node::redis::RedisOptions;
+use kv_node::server::ServerOptions;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use std::alloc::System;
 use std::io::{Read, Write};
@@ -106,7 +106,8 @@ pub fn a_command_among_many_allocates_a_few_times() {
     let runtime = runtime.expect("a runtime");
     let handle = runtime.handle().clone();
     let leader = std::thread::spawn(move || {
-        let server = async { kv::server::run(options, disk, async { drop(stops.await) }).await };
+        let server =
+            async { kv_node::server::run(options, disk, async { drop(stops.await) }).await };
         runtime.block_on(server).expect("it ends in order");
     });
     members.servers[1..].iter_mut().for_each(|one| one.start());

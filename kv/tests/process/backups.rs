@@ -5,7 +5,7 @@ use crate::machine::{TempDir, signal, text_of, turn, until};
 use crate::program::{KVCTL, Running, bare};
 use crate::redis::{Redis, proxy};
 use futures_util::future::join_all;
-use kv::backup::{Progress, RestoreOptions};
+use kv_admin::backup::{Progress, RestoreOptions};
 use kv_client::Client;
 use kv_client::api::{Op, Request, Response};
 use kv_redis::Reply;
@@ -206,7 +206,7 @@ fn pipelines_of_both_ports_keep_their_order_through_holds() {
 /// Sends a request to the only server, as a client does that names no cluster.
 fn ask(up: &Up, request: Request) -> Response {
     let server = format!("127.0.0.1:{}", up.ports.base + 11);
-    let asked = async move { kv::ctl::ask(&server, &request, None, LONG).await };
+    let asked = async move { kv_ctl::ask(&server, &request, None, LONG).await };
     block_on_test(asked).expect("an answer")
 }
 
@@ -294,7 +294,7 @@ fn an_interrupted_backup_and_an_interrupted_restore_are_completed() {
     let _turn = turn();
     let (old, new, dir) = (Up::start(1, 1, 1), Up::start(1, 1, 1), TempDir::new());
     let history = |up: &Up| {
-        let asked = async |client: Client| kv::backup::history(client.ctrlers(), LONG).await;
+        let asked = async |client: Client| kv_admin::backup::history(client.ctrlers(), LONG).await;
         with_client(&up.ctrlers, asked).expect("a group answers")
     };
     fill(&old, 0..60, 20_000);
@@ -394,7 +394,7 @@ fn a_backup_needs_an_admin_and_brings_the_users_along() {
         tokio::select! {
             biased;
             () = at_users.notified() => {}
-            ended = kv::backup::restore(&client, &disk, &options, &report) => panic!("{ended:?}"),
+            ended = kv_admin::backup::restore(&client, &disk, &options, &report) => panic!("{ended:?}"),
         }
     });
     new.kvctl(&["doctor", "--ignore=sync,disk,link"]).ok();

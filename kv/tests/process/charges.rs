@@ -7,8 +7,8 @@ use crate::connections::PATIENCE;
 use crate::machine::until;
 use crate::pipelines::send;
 use crate::redis::{Redis, proxy};
-use kv::redis::RedisOptions;
-use kv::server::ServerOptions;
+use kv_node::redis::RedisOptions;
+use kv_node::server::ServerOptions;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 use tokio::runtime::Builder;
@@ -86,7 +86,7 @@ pub fn a_server_holds_little_that_it_has_not_charged() {
     let (running, stops) = tokio::sync::oneshot::channel::<()>();
     let server = std::thread::spawn(move || {
         let runtime = Builder::new_current_thread().enable_all().build();
-        let server = kv::server::run(options, disk, async { drop(stops.await) });
+        let server = kv_node::server::run(options, disk, async { drop(stops.await) });
         let ended = runtime.expect("a runtime").block_on(server);
         ended.expect("it ends in order");
     });

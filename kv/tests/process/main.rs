@@ -31,7 +31,6 @@ mod connections;
 mod ctrler_files;
 mod damage;
 mod departures;
-mod deprecated_client;
 mod doctor;
 mod feeds;
 mod first_page;

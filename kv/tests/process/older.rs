@@ -1,7 +1,7 @@
 //! Servers that pose as those of the release before. No flag makes the programs do that, so they
 //! run on threads of the test.
 
-use kv::ctl::plan::Plan;
+use kv_ctl::plan::Plan;
 use raft::replica::Options;
 use std::path::Path;
 use std::thread::JoinHandle;
@@ -35,13 +35,13 @@ impl Older {
                 };
                 return ctrler::server::run(options, disk, shutdown).await;
             }
-            let options = kv::server::ServerOptions {
+            let options = kv_node::server::ServerOptions {
                 replica,
                 listen,
                 ctrlers,
                 redis: Default::default(),
             };
-            kv::server::run(options, disk, shutdown).await
+            kv_node::server::run(options, disk, shutdown).await
         };
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()

@@ -4,9 +4,9 @@ use crate::golden::{Contents, Golden, Key, PATIENCE, Session, value};
 use crate::machine::{turn, until};
 use crate::redis::Redis;
 use bytes::Bytes;
-use kv::machine::command::LEVEL;
 use kv_client::api::{Request, Response};
 use kv_client::{Client, Op, Outcome, TimeToLive};
+use kv_machine::command::LEVEL;
 use raft_api::Seq;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -275,7 +275,7 @@ fn append(servers: &[String], session: &Session, seq: u64) -> Vec<Outcome> {
     };
     let ask = |server: &String| {
         let (server, request) = (server.clone(), request.clone());
-        match block_on_test(async move { kv::ctl::ask(&server, &request, None, PATIENCE).await }) {
+        match block_on_test(async move { kv_ctl::ask(&server, &request, None, PATIENCE).await }) {
             Ok(Response::Written(outcomes)) => Some(outcomes),
             Ok(Response::Refused(why)) => panic!("{}: {why}", shown(&session.key)),
             _ => None,

@@ -4,7 +4,7 @@ use crate::cluster::{Up, kvctl};
 use crate::program::Said;
 use base64::Engine;
 use bytes::Bytes;
-use kv::ctl::certs::{Authority, Holder, Validity};
+use kv_ctl::certs::{Authority, Holder, Validity};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::io::{BufRead, BufReader, Read, Write};

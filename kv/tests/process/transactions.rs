@@ -3,9 +3,9 @@
 use crate::cluster::{Up, kvctl};
 use crate::machine::{signal, turn, until};
 use crate::redis::{Redis, proxy};
-use kv_client::step::{Step, Stepped};
-use kv_client::txn::claims;
 use kv_client::{Client, Op};
+use kv_wire::step::{Step, Stepped};
+use kv_wire::txn::claims;
 use std::time::Duration;
 use world::testing::block_on_test;
 

@@ -4,9 +4,9 @@ use crate::cluster::{Up, kvctl};
 use crate::machine::{Ports, TempDir, signal, turn, until};
 use crate::older::{Older, options};
 use crate::program::{KVCTL, Server, bare, say};
-use kv::ctl::plan::Plan;
-use kv::machine::KvMachine;
-use kv::machine::command::{Command, LEVEL};
+use kv_ctl::plan::Plan;
+use kv_machine::KvMachine;
+use kv_machine::command::{Command, LEVEL};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -314,10 +314,10 @@ fn a_client_of_the_first_release_gets_the_status_in_its_layout() {
     assert_eq!(ctrler_client::status_wire::to_bytes(page, (1, 1)), reply);
 
     let reply = ask(up.ports.base + 11, &[5]);
-    let page = kv_client::status_wire::from_bytes(&reply, Some((1, 1)));
+    let page = kv_wire::status_wire::from_bytes(&reply, Some((1, 1)));
     let Some(kv_client::api::Response::Status(page)) = page else {
         panic!("{page:?}");
     };
     assert_eq!((page.config, page.shards.len()), (1, 10));
-    assert_eq!(kv_client::status_wire::to_bytes(page, (1, 1)), reply);
+    assert_eq!(kv_wire::status_wire::to_bytes(page, (1, 1)), reply);
 }

@@ -1,6 +1,6 @@
 //! A client's wait is judged by the faults of that time.
 
-use kv_client::txn::{Fact, TxnId};
+use kv_wire::txn::{Fact, TxnId};
 use sim_tests::sim::Key;
 use sim_tests::sim::conditions::progress::{self, Ahead};
 use sim_tests::sim::conditions::{

@@ -205,7 +205,7 @@ async fn holds_are_short_and_no_pipeline_notices_them() {
 
 #[simulated::test]
 async fn a_backup_of_release_0_3_gets_no_hold_beside_slices() {
-    use kv_client::step::{Step as Own, Stepped as Done};
+    use kv_wire::step::{Step as Own, Stepped as Done};
     let cluster = cluster().await;
     let config = cluster.config().await;
     let shard = kv_client::slot::shard(b"k", config.shards.len() as u32);
@@ -215,7 +215,7 @@ async fn a_backup_of_release_0_3_gets_no_hold_beside_slices() {
         cluster.clone(),
     );
     let test = async move {
-        let (client, mut claim) = (at.client(), kv_client::txn::Claim::default());
+        let (client, mut claim) = (at.client(), kv_wire::txn::Claim::default());
         claim.keys.insert("k".into(), false);
         let Ok(Done::Granted(id, _)) = client
             .cluster()

@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use kv_admin::backup::BackupOptions;
-use kv_client::step::{Step, Stepped};
-use kv_client::txn::{TxnId, claims};
 use kv_client::{Client, Op, WriteError};
+use kv_wire::step::{Step, Stepped};
+use kv_wire::txn::{TxnId, claims};
 use sim_tests::campaign::crowd::{Crowd, Habit};
 use sim_tests::history::End;
 use sim_tests::keyspace::Kind;

@@ -1,9 +1,9 @@
 //! Upgrades from the previous release: forward, back, and forward for good.
 
 use kv_admin::upgrade::{Finished, UpgradeError};
-use kv_client::step::{Step, Stepped};
-use kv_client::txn::{Call, Claim, Notice};
 use kv_machine::command::LEVEL;
+use kv_wire::step::{Step, Stepped};
+use kv_wire::txn::{Call, Claim, Notice};
 use sim_tests::sim::faults::between;
 use sim_tests::sim::kv_cluster::small;
 use sim_tests::sim::nodes::Launch;

@@ -123,7 +123,7 @@ async fn after_a_silent_member(cluster: KvCluster) {
         let early = worker(&cluster, &format!("blpop {key} 1"), 60_000).await;
         assert_eq!(early.await.unwrap(), Some(Reply::NullArray));
         // The request at the group outlasts its waiter.
-        sleep(kv_client::feed::HOLD).await;
+        sleep(kv_wire::feed::HOLD).await;
         // It still answers pings, or the link would give it up.
         network::black_hole(0, Some(((1, node), Vanish::Heard)));
         sleep(Duration::from_secs(5)).await;

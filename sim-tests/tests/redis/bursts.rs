@@ -3,7 +3,7 @@
 use super::counts::{cost, on};
 use super::sharing::lock;
 use super::*;
-use kv_client::txn::{Call, Notice};
+use kv_wire::txn::{Call, Notice};
 use world::clock::now;
 use world::observe::sink::hits;
 use world::rng::Rng;

@@ -2,8 +2,8 @@
 
 use super::*;
 use kv_client::api::{Request, Response};
-use kv_client::feed::{Call as Asked, FeedReply, FeedRequest, Topic};
 use kv_client::{WatchError, Watched};
+use kv_wire::feed::{Call as Asked, FeedReply, FeedRequest, Topic};
 use sim_tests::sim::nodes::Launch;
 use tokio::time::timeout;
 

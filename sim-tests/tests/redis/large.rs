@@ -8,10 +8,10 @@ use super::counts::{cost, on};
 use super::sharing::lock;
 use super::*;
 use kv_admin::backup::{BackupOptions, RestoreOptions};
-use kv_client::step::Stepped;
-use kv_client::txn::{Call, Notice};
 use kv_client::{Event, Op};
 use kv_thresholds::Threshold;
+use kv_wire::step::Stepped;
+use kv_wire::txn::{Call, Notice};
 use sim_tests::sim::Recorder;
 use sim_tests::sim::backups::Shelf;
 use sim_tests::sim::nodes::Launch;
@@ -362,11 +362,11 @@ async fn a_scan_waits_for_the_locks_of_its_own_database_only() {
         let shard = kv_client::slot::shard(b"{t}", KvOptions::default().shards);
         ask(&mut redis, "select 1;set {t}small v").await;
         let (id, began) = (lock(&cluster, shard, "{t}a").await, now());
-        let mut claim = kv_client::txn::Claim::default();
+        let mut claim = kv_wire::txn::Claim::default();
         claim
             .keys
             .insert(kv_redis::database::key(2, &"{t}b".into()), false);
-        let more = kv_client::step::Step::LockMore(id, claim);
+        let more = kv_wire::step::Step::LockMore(id, claim);
         cluster
             .client()
             .cluster()

@@ -3,8 +3,8 @@
 use super::counts::on;
 use super::*;
 use kv_client::Op;
-use kv_client::txn::scratch::Scratch;
-use kv_client::txn::{Claim, Claims};
+use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::{Claim, Claims};
 use world::clock::timeout;
 use world::net::Kind;
 use world::net::inject::{Verdict, set_judge};

@@ -1,8 +1,8 @@
 //! A transaction over two groups waits for a lock in between. It still happens at one moment.
 
 use super::*;
-use kv_client::step::{Step, Stepped};
-use kv_client::txn::{Call, Claim, Notice};
+use kv_wire::step::{Step, Stepped};
+use kv_wire::txn::{Call, Claim, Notice};
 use sim_tests::sim::nodes::Launch;
 use tokio::task::JoinHandle;
 use world::clock::unix_ms;

@@ -3,8 +3,8 @@
 use super::counts::{cost, on};
 use super::sharing::lock;
 use super::*;
-use kv_client::step::{Step, Stepped};
-use kv_client::txn::{Call, Claim, Notice};
+use kv_wire::step::{Step, Stepped};
+use kv_wire::txn::{Call, Claim, Notice};
 use world::clock::now;
 use world::observe::sink::hits;
 use world::random::random_u64;

@@ -2,7 +2,7 @@
 
 use super::*;
 use kv_client::Watched;
-use kv_client::txn::{Call, Notice};
+use kv_wire::txn::{Call, Notice};
 use world::net::inject::{Verdict, set_judge};
 
 fn digest(source: &str) -> String {

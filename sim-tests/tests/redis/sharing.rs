@@ -1,8 +1,8 @@
 //! Connections that share an entry or a query: none is held up by another, or hears another's fate.
 
 use super::*;
-use kv_client::step::{Step, Stepped};
-use kv_client::txn::{Call, Claim, Notice, TxnId};
+use kv_wire::step::{Step, Stepped};
+use kv_wire::txn::{Call, Claim, Notice, TxnId};
 use world::clock::now;
 
 fn far_proxy(_: usize) -> String {

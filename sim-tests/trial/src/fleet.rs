@@ -2,10 +2,10 @@
 
 use super::server::{Process, client, start};
 use ctrler_client::config::Group;
-use kv::ctl::groups::{find, join_surely};
-use kv::ctl::plan::{Plan, Up};
 use kv_admin::survey::{Survey, Surveyor};
 use kv_client::Client;
+use kv_ctl::groups::{find, join_surely};
+use kv_ctl::plan::{Plan, Up};
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::PathBuf;

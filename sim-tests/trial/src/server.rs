@@ -1,8 +1,8 @@
 //! Runs one controller and one group as child processes.
 
-use kv::ctl::args::GroupSpec;
-use kv::ctl::groups::{find, join_surely};
 use kv_client::Client;
+use kv_ctl::args::GroupSpec;
+use kv_ctl::groups::{find, join_surely};
 pub use processes::Process;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -136,7 +136,7 @@ impl Cluster {
             group: 1,
             servers: self.servers.clone(),
         };
-        let failed = |failure: kv::ctl::Failure| failure.message;
+        let failed = |failure: kv_ctl::Failure| failure.message;
         let found = find(&spec, None, PATIENCE).await.map_err(failed)?;
         let group = ctrler_client::config::Group {
             servers: spec.servers,

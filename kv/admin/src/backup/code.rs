@@ -4,14 +4,14 @@
 
 use super::BackupError;
 use bytes::Bytes;
-use kv_client::txn::claims;
-use kv_client::txn::scratch::Scratch;
 use kv_client::{Client, Op};
 use kv_machine::record::{Record, Value};
 use kv_redis::parse::{self, Clock};
 use kv_redis::{KeyspaceMut, Patch, Reply, database};
 use kv_script::stored::{Function, MAX_BYTES, is_library, library_field};
 use kv_thresholds::Threshold;
+use kv_wire::txn::claims;
+use kv_wire::txn::scratch::Scratch;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use world::codec::decode;

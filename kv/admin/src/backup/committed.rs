@@ -3,10 +3,10 @@
 use super::overwritten::Overwritten;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::txn::{Change, Overwrite};
 use kv_machine::keys::Place;
 use kv_machine::record::{BATCH_BYTES, BATCH_RECORDS, Batch, Expiry, Mark, Record, Value, WHOLE};
 use kv_machine::txn::Unfinished;
+use kv_wire::txn::{Change, Overwrite};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::RangeBounds;
@@ -199,7 +199,7 @@ fn records(key: &Bytes, change: &Change, version: u64, unix_ms: u64) -> Keys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kv_client::txn::{Part, TxnId};
+    use kv_wire::txn::{Part, TxnId};
 
     #[test]
     fn a_slice_counts_if_its_home_or_its_shard_knows_of_the_commit() {

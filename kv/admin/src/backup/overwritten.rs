@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use kv_client::api::MAX_VALUE;
-use kv_client::txn::Overwrite;
 use kv_machine::record::{Record, Value};
 use kv_machine::value::{PIECE_BYTES, pieces, span};
+use kv_wire::txn::Overwrite;
 use std::collections::BTreeMap;
 
 /// All changes of one string.

@@ -8,11 +8,11 @@ use super::steps::{Step, Work};
 use crate::foreign::libraries::{self, Libraries};
 use crate::foreign::reason;
 use bytes::Bytes;
-use kv_client::txn::claims;
-use kv_client::txn::scratch::Scratch;
 use kv_client::{Client, Op, Outcome};
 use kv_redis::commands::keys::swap;
 use kv_redis::{Kind, Reply, Write, database};
+use kv_wire::txn::claims;
+use kv_wire::txn::scratch::Scratch;
 use std::collections::BTreeSet;
 
 pub(super) struct Batch {

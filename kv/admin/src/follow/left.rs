@@ -11,10 +11,10 @@ use crate::table::shown_start;
 use bytes::Bytes;
 use kv_client::Client;
 use kv_client::api::check_key;
-use kv_client::txn::Claims;
-use kv_client::txn::scratch::Scratch;
 use kv_redis::parse::{self, Clock};
 use kv_redis::{Op, Reply, Write, database, number, table};
+use kv_wire::txn::Claims;
+use kv_wire::txn::scratch::Scratch;
 use std::collections::BTreeSet;
 
 /// What a command does with a key.

@@ -11,11 +11,11 @@
 use super::notice::Stop;
 use super::source::{Mark, Slots};
 use bytes::Bytes;
-use kv_client::feed::{Call, FeedReply, FeedRequest, Pause};
-use kv_client::txn::Claims;
-use kv_client::txn::scratch::Scratch;
 use kv_client::{Client, slot};
 use kv_redis::{Keyspace, KeyspaceMut, database};
+use kv_wire::feed::{Call, FeedReply, FeedRequest, Pause};
+use kv_wire::txn::Claims;
+use kv_wire::txn::scratch::Scratch;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

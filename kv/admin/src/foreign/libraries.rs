@@ -4,11 +4,11 @@
 use super::reason;
 use crate::table::shown_bytes;
 use bytes::Bytes;
-use kv_client::txn::scratch::Scratch;
 use kv_redis::parse::{self, Clock};
 use kv_redis::{KeyspaceMut, Reply, database, dump};
 use kv_script::stored::{Function, MAX_BYTES, function_field, is_library, library_field};
 use kv_script::{Code, Limits, MAX_MEMORY};
+use kv_wire::txn::scratch::Scratch;
 use std::collections::BTreeMap;
 use world::codec::{decode, encode};
 

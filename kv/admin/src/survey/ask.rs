@@ -6,7 +6,7 @@ use ctrler::report::{self, Report};
 use ctrler_client::config::GroupId;
 use ctrler_client::level::{self, Build};
 use ctrler_client::{api as ctrler_api, status_wire as ctrler_wire};
-use kv_client::{api as kv_api, status_wire as kv_wire};
+use kv_client::api as kv_api;
 use raft_api::Members;
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,7 +99,7 @@ async fn status(link: &Link, group: GroupId, deadline: Duration) -> Result<Answe
     }
     let request = encode(&kv_api::Request::Status);
     let body = call(link, kv_api::CHANNEL, request, deadline).await?;
-    match kv_wire::from_bytes(&body, link.peer_protocol()) {
+    match kv_wire::status_wire::from_bytes(&body, link.peer_protocol()) {
         Some(kv_api::Response::Status(page)) => Ok(Answer {
             shards: page.shards,
             config: page.config,

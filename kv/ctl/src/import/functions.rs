@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use kv_admin::foreign::libraries::{self, Edit, Libraries};
-use kv_client::txn::claims;
-use kv_client::txn::scratch::Scratch;
 use kv_client::{Client, Op, WriteError};
+use kv_wire::txn::claims;
+use kv_wire::txn::scratch::Scratch;
 use std::sync::Arc;
 
 /// Returns their number. Without a client, they count as written.

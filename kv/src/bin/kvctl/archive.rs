@@ -3,11 +3,11 @@
 use crate::output::say;
 use crate::secure::quoted;
 use ctrler_client::Client;
-use kv::backup::archive::{self, ArchiveOptions, Key};
-use kv::backup::{BackupError, BackupOptions};
-use kv::ctl::archive::{Directory, Journal, args::is_remote, key_in};
-use kv::ctl::plan::Up;
-use kv::ctl::{Failure, exit};
+use kv_admin::backup::archive::{self, ArchiveOptions, Key};
+use kv_admin::backup::{BackupError, BackupOptions};
+use kv_ctl::archive::{Directory, Journal, args::is_remote, key_in};
+use kv_ctl::plan::Up;
+use kv_ctl::{Failure, exit};
 use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::num::NonZeroU64;
@@ -85,7 +85,7 @@ impl Archiving {
             Some(path) => path,
             None => {
                 let own = up.data.join("archive.key");
-                kv::ctl::users::generated(&own).map_err(Failure::no)?;
+                kv_ctl::users::generated(&own).map_err(Failure::no)?;
                 own
             }
         };

@@ -1,6 +1,6 @@
 //! One server of `up` as a child process: its start, its log, its restarts and its stop.
 
-use kv::ctl::plan::Server;
+use kv_ctl::plan::Server;
 use std::io::{self, PipeReader, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;

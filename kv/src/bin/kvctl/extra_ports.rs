@@ -2,7 +2,7 @@
 //! whose port is taken runs without it.
 
 use crate::output::say;
-use kv::ctl::plan::Server;
+use kv_ctl::plan::Server;
 use std::collections::BTreeSet;
 use tokio::net::TcpListener;
 

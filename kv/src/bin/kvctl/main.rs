@@ -11,16 +11,16 @@ mod upgrade;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
-use kv::ctl::args::archive::ArchiveCommand;
-use kv::ctl::args::{Command, Common};
-use kv::ctl::batch::read_batch;
-use kv::ctl::certs::CertsCommand;
-use kv::ctl::data::read_stdin;
-use kv::ctl::downgrade::Downgrade;
-use kv::ctl::login::LoginFlags;
-use kv::ctl::plan::Up;
-use kv::ctl::recover::Recover;
-use kv::ctl::{Failure, Io};
+use kv_ctl::args::archive::ArchiveCommand;
+use kv_ctl::args::{Command, Common};
+use kv_ctl::batch::read_batch;
+use kv_ctl::certs::CertsCommand;
+use kv_ctl::data::read_stdin;
+use kv_ctl::downgrade::Downgrade;
+use kv_ctl::login::LoginFlags;
+use kv_ctl::plan::Up;
+use kv_ctl::recover::Recover;
+use kv_ctl::{Failure, Io};
 use startup::without_empty_variables;
 use std::ffi::OsString;
 use std::io::Write;
@@ -233,25 +233,25 @@ async fn work(cli: Cli) -> Result<(), Failure> {
             cli.login.install()?;
             read_stdin(&mut command.values(), &mut std::io::stdin())?;
             if let Command::Txn(with) = &mut command {
-                with.own.script = kv::ctl::txn::read(&mut std::io::stdin(), &mut io)?;
+                with.own.script = kv_ctl::txn::read(&mut std::io::stdin(), &mut io)?;
             }
             let batch = match command {
                 Command::Batch(_) => read_batch(&mut std::io::stdin(), &mut io)?,
                 _ => Vec::new(),
             };
-            kv::ctl::run(&cli.common, &command, batch, &mut io).await
+            kv_ctl::run(&cli.common, &command, batch, &mut io).await
         }
         Task::Archive(command) if command.place().is_some_and(|place| place.is_remote()) => {
             Err(archive::hand_over())
         }
         Task::Archive(command) => {
             cli.login.install()?;
-            kv::ctl::archive::run(&cli.common, &command, None, &mut io).await
+            kv_ctl::archive::run(&cli.common, &command, None, &mut io).await
         }
         Task::Up(up) => up::up(&up).await,
-        Task::Certs(command) => kv::ctl::certs::run(&command, &mut io),
-        Task::Recover(flags) => kv::ctl::recover::recover(&flags, &mut io).await,
-        Task::Downgrade(flags) => kv::ctl::downgrade::downgrade(&flags, &mut io),
+        Task::Certs(command) => kv_ctl::certs::run(&command, &mut io),
+        Task::Recover(flags) => kv_ctl::recover::recover(&flags, &mut io).await,
+        Task::Downgrade(flags) => kv_ctl::downgrade::downgrade(&flags, &mut io),
         Task::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut command(), "kvctl", &mut script);

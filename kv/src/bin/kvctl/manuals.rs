@@ -2,7 +2,7 @@
 
 use clap::{Command, CommandFactory};
 use clap_mangen::Man;
-use kv::ctl::Failure;
+use kv_ctl::Failure;
 use std::io;
 use std::path::Path;
 

@@ -9,9 +9,9 @@ use ctrler::autopilot::{self, Mode, Order, Tuning};
 use ctrler_client::config::{Group, GroupId};
 use ctrler_client::{Client, ClientError};
 use futures_util::future::{Fuse, FutureExt};
-use kv::ctl::Failure;
-use kv::ctl::groups::{find, join_surely, leader_status};
-use kv::ctl::plan::{Plan, Server, Up};
+use kv_ctl::Failure;
+use kv_ctl::groups::{find, join_surely, leader_status};
+use kv_ctl::plan::{Plan, Server, Up};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -276,7 +276,7 @@ fn show(servers: &[Server], pids: &BTreeMap<usize, u32>, dir: &Disk) {
 /// Prints how to use the cluster.
 fn say_how(plan: &Plan, secure: Option<&Secure>) {
     let ctrlers = plan.ctrlers().join(",");
-    let set = match ctrlers == kv::ctl::args::DEFAULT_CTRLERS {
+    let set = match ctrlers == kv_ctl::args::DEFAULT_CTRLERS {
         true => String::new(),
         false => format!("  export KV_CTRLERS={ctrlers}\n"),
     };

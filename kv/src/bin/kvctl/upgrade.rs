@@ -3,9 +3,9 @@
 
 use crate::output::say;
 use ctrler_client::Client;
-use kv::ctl::Failure;
-use kv::ctl::plan::Plan;
-use kv::upgrade::{self, UpgradeError};
+use kv_admin::upgrade::{self, UpgradeError};
+use kv_ctl::Failure;
+use kv_ctl::plan::Plan;
 use std::path::Path;
 use std::time::Duration;
 use world::clock::{now, sleep};
@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Fails if a server would refuse its directory.
 pub async fn check(plan: &Plan, data: &Path) -> Result<(), Failure> {
-    kv::ctl::directories::check_directories(plan, data)
+    kv_ctl::directories::check_directories(plan, data)
         .await
         .map_err(|lines| {
             Failure::no(format!(

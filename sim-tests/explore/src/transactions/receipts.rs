@@ -13,12 +13,12 @@ use super::groups::{Groups, Message, SHARDS, Seen, StateId, key};
 use super::letter;
 use crate::search::{self, Limits, Model, Report, Spent};
 use kv_client::api::{Op, Outcome, Response};
-use kv_client::round::{self, Fate, Receipt};
-use kv_client::step::{Ending, Step, Stepped};
-use kv_client::txn::claims;
-use kv_client::txn::scratch::Scratch;
 use kv_machine::command::Command;
 use kv_machine::query::{Answer, Query};
+use kv_wire::round::{self, Fate, Receipt};
+use kv_wire::step::{Ending, Step, Stepped};
+use kv_wire::txn::claims;
+use kv_wire::txn::scratch::Scratch;
 use raft::session::Seq;
 use std::collections::BTreeSet;
 

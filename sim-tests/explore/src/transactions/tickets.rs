@@ -11,9 +11,10 @@
 
 use super::groups::key;
 use crate::search::{self, Limits, Model, Report, Spent};
-use kv_client::txn::locking::{Locking, Next};
-use kv_client::txn::{Claim, Ticket, TxnId};
+use kv_engine::locking::{Locking, Next};
 use kv_machine::line::{Intent, Places, Wish};
+use kv_wire::line::Ticket;
+use kv_wire::txn::{Claim, TxnId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

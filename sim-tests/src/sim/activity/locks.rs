@@ -4,8 +4,8 @@ use super::describe::{names, notice, priority};
 use super::log::Log;
 use crate::campaign::span::{Kind, Span};
 use bytes::Bytes;
-use kv_client::activity::{Noticed, Queued};
-use kv_client::txn::{Fact, TxnId};
+use kv_wire::activity::{Noticed, Queued};
+use kv_wire::txn::{Fact, TxnId};
 use madsim::task::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 

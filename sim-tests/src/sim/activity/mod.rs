@@ -9,7 +9,7 @@ mod log;
 pub use commands::Commands;
 
 use crate::campaign::span::{Kind, Span};
-use kv_client::activity::Activity;
+use kv_wire::activity::Activity;
 use locks::Locks;
 use log::Log;
 use madsim::task::NodeId;

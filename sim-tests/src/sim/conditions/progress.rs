@@ -10,7 +10,7 @@ use super::{CALM, us};
 use crate::sim::trace::now_us;
 use bytes::Bytes;
 use kv_client::TransactionId;
-use kv_client::txn::Fact;
+use kv_wire::txn::Fact;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

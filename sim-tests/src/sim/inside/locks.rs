@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::TransactionId;
-use kv_client::txn::{Fact, Reading};
+use kv_wire::txn::{Fact, Reading};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
@@ -180,7 +180,7 @@ impl Ledger {
 
 #[test]
 fn each_rule_is_broken_by_a_story() {
-    use kv_client::txn::{Change, Part, TxnId};
+    use kv_wire::txn::{Change, Part, TxnId};
     let id = |version| TxnId {
         home: 0,
         version,

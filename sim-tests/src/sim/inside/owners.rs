@@ -4,7 +4,7 @@
 //! case, and are meant for dead servers. So what is still there after [`GRACE`] was left to those.
 
 use bytes::Bytes;
-use kv_client::txn::{Fact, TxnId};
+use kv_wire::txn::{Fact, TxnId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Half of the shortest of those timeouts (µs).

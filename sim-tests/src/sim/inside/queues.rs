@@ -5,8 +5,8 @@
 //! nobody. Reads and plain writes take no locks, and are not judged.
 
 use bytes::Bytes;
-use kv_client::activity::Queued;
-use kv_client::txn::Ticket;
+use kv_wire::activity::Queued;
+use kv_wire::line::Ticket;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Place {

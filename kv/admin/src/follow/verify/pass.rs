@@ -14,10 +14,10 @@ use crate::foreign::commands::known_database;
 use crate::foreign::libraries::{self, Libraries};
 use bytes::Bytes;
 use kv_client::api::check_key;
-use kv_client::txn::scratch::Scratch;
-use kv_client::txn::{Claims, claims};
 use kv_client::{Client, Op, Outcome, slot};
 use kv_redis::{Keyspace, Read, Reply, database, dump};
+use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::{Claims, claims};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

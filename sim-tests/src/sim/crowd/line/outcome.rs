@@ -8,7 +8,7 @@ use crate::sim::crowd::scene::{Scene, User};
 use crate::sim::crowd::words::{Names, strings};
 use crate::sim::redis::{Failure, judge};
 use crate::sim::trace::now_us;
-use kv_client::older::TOO_NEW;
+use kv_engine::older::TOO_NEW;
 use kv_redis::Reply;
 
 /// The error for a long reply that a session has not kept.
