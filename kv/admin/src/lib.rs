@@ -21,7 +21,6 @@ pub mod overview;
 pub mod served;
 pub mod survey;
 pub mod table;
-pub mod text;
 pub mod upgrade;
 
 pub use backup::archive;

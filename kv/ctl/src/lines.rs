@@ -2,8 +2,8 @@
 
 use super::data::{shown_bytes, usage};
 use super::{Failure, Io};
-use std::borrow::Cow;
 use std::io::Read;
+use world::text::{self, NoText};
 
 /// The form of a line in which keys and values can be any text.
 const JSON_FORM: &str = r#"write the line as JSON, as in ["put","a key","a value"]"#;
@@ -65,7 +65,12 @@ impl<L> Parsed<L> {
 
 /// Parses the operations of a batch, one per line. Errors name the line.
 fn parse<L: Line>(bytes: &[u8]) -> Result<Parsed<L>, String> {
-    let text = decode(bytes)?;
+    let text = text::decode(bytes).map_err(|NoText(line)| {
+        format!(
+            "line {line}: a batch is UTF-8 text: save it as that, or use `kvctl put KEY -` for \
+             other bytes"
+        )
+    })?;
     let mut parsed = Parsed {
         ops: Vec::new(),
         quoted: Vec::new(),
@@ -88,32 +93,6 @@ fn parse<L: Line>(bytes: &[u8]) -> Result<Parsed<L>, String> {
         parsed.ops.push(op);
     }
     Ok(parsed)
-}
-
-/// The text in UTF-8, or in UTF-16 with a byte order mark, which Windows PowerShell writes.
-fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
-    let other =
-        || "save the batch as UTF-8: it looks like UTF-32, or like incomplete UTF-16".into();
-    let unit: fn([u8; 2]) -> u16 = match bytes {
-        [0xff, 0xfe, 0, 0, ..] => return Err(other()),
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        [0, ..] | [_, 0, ..] => return Err(other()),
-        _ => {
-            return str::from_utf8(bytes).map(Cow::from).map_err(|error| {
-                let line = bytes[..error.valid_up_to()].split(|b| *b == b'\n').count();
-                format!(
-                    "line {line}: a batch is UTF-8 text: save it as that, or use `kvctl put KEY -` for \
-                     other bytes"
-                )
-            });
-        }
-    };
-    let pairs = bytes.chunks(2).map(|pair| pair.try_into().map(unit));
-    let units: Vec<u16> = pairs.collect::<Result<_, _>>().map_err(|_| other())?;
-    String::from_utf16(&units)
-        .map(Cow::from)
-        .map_err(|_| other())
 }
 
 /// A line that is an array of strings, perhaps with a comment behind it.

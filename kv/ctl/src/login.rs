@@ -135,7 +135,7 @@ pub(super) fn password_from(source: impl Read) -> Result<Bytes, String> {
 
 /// A password without what editors add: an encoding with a byte order mark, and line ends after it.
 pub(super) fn password(text: &[u8]) -> Result<Bytes, String> {
-    let mut text = &*kv_admin::text::decoded(text);
+    let mut text = &*world::text::or_bytes(text);
     while let [rest @ .., b'\r' | b'\n'] = text {
         text = rest;
     }

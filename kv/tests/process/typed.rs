@@ -41,8 +41,8 @@ fn a_batch_is_read_however_it_was_saved() {
         (b"put {a}x room #1", "as JSON"),
         (b"# one\r\nput {a}x # no value", "line 2"),
         (b"put {a}x 1\nput {a}y \xe4", "line 2: a batch is UTF-8"),
-        (b"p\0u\0t\0 \0a\0 \0b\0", "save the batch as UTF-8"),
-        (b"\xff\xfep\0u", "save the batch as UTF-8"),
+        (b"p\0u\0t\0 \0a\0 \0b\0", "line 1"),
+        (b"\xff\xfep\0u", "line 1: a batch is UTF-8"),
     ] {
         batch(wrong).fails(2, says);
     }

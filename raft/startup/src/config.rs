@@ -67,26 +67,8 @@ fn read(path: &Path) -> Result<String, String> {
     if bytes.len() as u64 > MAX_FILE {
         return Err(format!("expected at most {MAX_FILE} bytes of TOML"));
     }
-    let text = decode(&bytes)?;
+    let text = world::text::decode(&bytes).map_err(|error| error.to_string())?;
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
-}
-
-/// The text in UTF-8, or in UTF-16 with a byte order mark, which Windows PowerShell writes.
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    let other = || "expected UTF-8 text: save the file as that".to_owned();
-    let unit: fn([u8; 2]) -> u16 = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, ..] | [_, 0, ..] => return Err(other()),
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => {
-            let wrong = |at| format!("line {}: {}", line_of(bytes, at), other());
-            let text = str::from_utf8(bytes).map_err(|error| wrong(error.valid_up_to()))?;
-            return Ok(text.trim_start_matches('\u{feff}').to_owned());
-        }
-    };
-    let pairs = bytes[2..].chunks(2).map(|pair| pair.try_into().map(unit));
-    let units: Vec<u16> = pairs.collect::<Result<_, _>>().map_err(|_| other())?;
-    String::from_utf16(&units).map_err(|_| other())
 }
 
 fn line_of(text: &[u8], offset: usize) -> usize {

@@ -40,6 +40,7 @@
 //! | [`memory`], [`files`], [`signal`] | the process's memory, open files, termination signals |
 //! | [`process`] | its processor time and its open files, for metrics |
 //! | [`sync`], [`fair_gate`] | locks; waiting first come, first served |
+//! | [`text`] | the text of files that people have saved |
 //! | [`threads`] | further threads for connections |
 //! | [`log_backoff`] | warnings about a lasting condition at growing intervals |
 //! | [`panic`](mod@panic) | turns the panics of foreign code into errors |
@@ -142,6 +143,7 @@ mod run_queue;
 pub mod signal;
 pub mod sync;
 pub mod testing;
+pub mod text;
 pub mod threads;
 
 pub use observe::{Event, Site, observe};

@@ -161,7 +161,7 @@ fn read(
     let text = std::fs::read(path)
         .map_err(|error| Failure::no(format!("cannot read {}: {error}", path.display())))?;
     *files += 1;
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
+    let text = world::text::or_bytes(&text);
     for (line, number) in text
         .split(|byte| *byte == b'\n')
         .map(<[u8]>::trim_ascii)

@@ -27,7 +27,7 @@ impl Source {
             code: exit::NO,
         };
         let unreadable = |line, error| stop(line, format!("cannot read the input: {error}"));
-        let mut input = Input::new(self.bytes).map_err(|error| unreadable(None, error))?;
+        let mut input = Input::new(self.bytes);
         let (mut format, mut selected) = (None, 0);
         loop {
             let number = input.line;

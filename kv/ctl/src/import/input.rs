@@ -1,6 +1,7 @@
 //! The bytes of a file as editors and shells save it: lines with their numbers, and counted bytes.
 
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use encoding_rs_io::DecodeReaderBytesBuilder;
+use std::io::{self, BufRead, BufReader, Read};
 
 /// The byte order mark in UTF-8.
 const MARK: &[u8] = b"\xef\xbb\xbf";
@@ -23,30 +24,13 @@ pub(super) struct Line {
 }
 
 impl Input {
-    /// Fails for a file whose first bytes show that it is something else than text.
-    pub fn new(mut source: impl Read + 'static) -> io::Result<Input> {
-        let mut first = Vec::new();
-        source.by_ref().take(6).read_to_end(&mut first)?;
-        let unit: Option<fn([u8; 2]) -> u16> = match first[..] {
-            [0xff, 0xfe, 0, 0, ..] | [0, ..] | [_, 0, ..] => {
-                return Err(invalid(
-                    "it looks like UTF-32, or UTF-16 without a byte order mark: save it as UTF-8",
-                ));
-            }
-            [0xff, 0xfe, ..] => Some(u16::from_le_bytes),
-            [0xfe, 0xff, ..] => Some(u16::from_be_bytes),
-            _ => None,
-        };
-        let source = Cursor::new(first).chain(source);
-        let source: Box<dyn Read> = match unit {
-            None => Box::new(source),
-            Some(unit) => Box::new(Utf16 {
-                source: BufReader::with_capacity(BUFFER, source),
-                unit,
-            }),
-        };
-        let reader = BufReader::with_capacity(BUFFER, source);
-        Ok(Input { reader, line: 1 })
+    /// A byte order mark of UTF-16 makes it read that as UTF-8. Other bytes stay as they are.
+    pub fn new(source: impl Read + 'static) -> Input {
+        let source = DecodeReaderBytesBuilder::new()
+            .utf8_passthru(true)
+            .build(source);
+        let reader = BufReader::with_capacity(BUFFER, Box::new(source) as Box<dyn Read>);
+        Input { reader, line: 1 }
     }
 
     /// The next line, of which at most `limit` bytes are kept. `None` at the end of the file.
@@ -92,46 +76,5 @@ impl Input {
             .read_to_end(&mut bytes)?;
         self.line += bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
         Ok(bytes)
-    }
-}
-
-fn invalid(why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
-}
-
-/// Reads UTF-16, which Windows PowerShell writes, as UTF-8. A buffer has at least four bytes.
-struct Utf16<R> {
-    source: BufReader<R>,
-    unit: fn([u8; 2]) -> u16,
-}
-
-impl<R: Read> Utf16<R> {
-    fn unit(&mut self) -> io::Result<u16> {
-        let mut pair = [0; 2];
-        match self.source.read_exact(&mut pair) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                Err(invalid("the UTF-16 text ends within a character"))
-            }
-            read => read.map(|()| (self.unit)(pair)),
-        }
-    }
-}
-
-impl<R: Read> Read for Utf16<R> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let mut filled = 0;
-        while out.len() - filled >= 4 && !self.source.fill_buf()?.is_empty() {
-            let first = self.unit()?;
-            let second = (0xd800..0xdc00).contains(&first).then(|| self.unit());
-            let units = [first].into_iter().chain(second.transpose()?);
-            let decoded = char::decode_utf16(units).next().and_then(Result::ok);
-            let character = decoded.ok_or_else(|| invalid("the UTF-16 text is damaged"))?;
-            filled += character.encode_utf8(&mut out[filled..]).len();
-            // So an error belongs to the line in which it is.
-            if character == '\n' {
-                break;
-            }
-        }
-        Ok(filled)
     }
 }

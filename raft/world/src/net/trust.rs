@@ -70,13 +70,13 @@ impl Secret {
     /// # Errors
     /// What the line should be.
     pub fn parse(file: &[u8]) -> Result<Secret, String> {
-        let text = str::from_utf8(file).unwrap_or_default();
-        let line = text.trim_start_matches('\u{feff}').trim().lines().next();
+        let text = crate::text::decode(file).unwrap_or_default();
+        let line = text.trim().lines().next();
         let line = line.unwrap_or_default().trim();
         match (SHORTEST..=LONGEST).contains(&line.len()) {
             true => Ok(Secret(line.to_owned())),
             false => Err(format!(
-                "expected a line of UTF-8 text with {SHORTEST} to {LONGEST} characters, such as \
+                "expected a line of text with {SHORTEST} to {LONGEST} characters, such as \
                  `openssl rand -hex 32` prints"
             )),
         }
@@ -190,6 +190,9 @@ mod tests {
         ] {
             assert_eq!(Secret::parse(file.as_bytes()), Ok(Secret(TEXT.into())));
         }
+        let marked = format!("\u{feff}{TEXT}\r\n");
+        let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(Secret::parse(&utf16), Ok(Secret(TEXT.into())));
         for wrong in [&b""[..], &TEXT.as_bytes()[1..], &[0xff; 40]] {
             assert!(Secret::parse(wrong).is_err());
         }

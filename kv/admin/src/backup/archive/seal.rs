@@ -46,8 +46,9 @@ impl Key {
     /// # Errors
     /// It is too short.
     pub fn new(file: &[u8]) -> Result<Key, String> {
+        // 0.5.0 has sealed archives with these bytes, also those of a file in UTF-16.
         let bytes = file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file);
-        let both = [&crate::text::decoded(file)[..], bytes].map(|all| all.trim_ascii().to_vec());
+        let both = [&world::text::or_bytes(file)[..], bytes].map(|all| all.trim_ascii().to_vec());
         let mut secrets = Vec::from(both.map(Secret));
         secrets.dedup();
         secrets.retain(|secret| secret.0.len() >= LEAST_SECRET);

@@ -135,7 +135,6 @@ fn what_cannot_be_skipped_ends_the_reading() {
         ),
         (b"SELECT 16\nSET a b", "0 to 15"),
         (b"[\n{\"key\":\"a\",\"value\":\"b\"}\n]", "jq -c"),
-        (b"\xff\xfe{\0\x00\xd8", "UTF-16"),
     ] {
         let (items, result) = read_from(text, 1, true);
         assert_eq!(items, []);

@@ -156,7 +156,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 pub(crate) fn first_line(bytes: &[u8]) -> String {
-    let text = String::from_utf8_lossy(&kv_admin::text::decoded(bytes)).into_owned();
+    let text = String::from_utf8_lossy(&world::text::or_bytes(bytes)).into_owned();
     text.lines().next().unwrap_or_default().to_owned()
 }
 

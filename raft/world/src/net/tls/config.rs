@@ -41,7 +41,7 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     let mut text = Vec::new();
     let read = File::open(path).and_then(|file| file.take(MAX_FILE).read_to_end(&mut text));
     read.map_err(at(path))?;
-    Ok(text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text).to_vec())
+    Ok(crate::text::or_bytes(&text))
 }
 
 fn at<E: std::fmt::Display>(path: &Path) -> impl Fn(E) -> String {
