@@ -42,15 +42,15 @@ struct Doubt {
 /// The strings and scores of a reply, in their order.
 fn texts(reply: &Reply) -> Vec<Bytes> {
     match reply {
-        Reply::Array(all) => all.iter().flat_map(texts).collect(),
+        Reply::Array(all) | Reply::Set(all) => all.iter().flat_map(texts).collect(),
         Reply::Bulk(text) => vec![text.clone()],
         Reply::Double(score) => vec![score.clone().into()],
         _ => Vec::new(),
     }
 }
 
-/// The write with which a server may put back what a pop of a list or a sorted set has taken for
-/// nobody. It belongs to no connection, so it may come at any time.
+/// The write with which a server may put back what a pop has taken for nobody. It belongs to no
+/// connection, so it may come at any time.
 fn return_of(pop: &Unit, replies: &[Reply]) -> Option<Doubt> {
     let (Wrapping::Plain, [command], [reply]) = (&pop.wrapping, &pop.commands[..], replies) else {
         return None;
@@ -62,6 +62,7 @@ fn return_of(pop: &Unit, replies: &[Reply]) -> Option<Doubt> {
         b"rpop" => (&["rpush"], false),
         b"lmpop" if is_left => (&["lpush"], true),
         b"lmpop" => (&["rpush"], true),
+        b"spop" => (&["sadd"], false),
         b"zpopmin" | b"zpopmax" => (&["zadd", "nx"], false),
         b"zmpop" => (&["zadd", "nx"], true),
         _ => return None,
@@ -347,6 +348,8 @@ mod tests {
         for (story, is_right) in [
             ("rpush l a b=2;lpop l=?;llen l=1;llen l=2", true),
             ("rpush l a b=2;lpop l=?;llen l=1;llen l=3", false),
+            ("sadd s a b=2;spop s 9=?;scard s=0;scard s=2", true),
+            ("sadd s a b=2;spop s 9=?;scard s=0;scard s=1", false),
             ("zadd z 1 a=1;zpopmin z=?;zcard z=0;zcount z 1 1=1", true),
             ("rpush l a b=2;lpop l=?;llen l=1;llen l=2;llen l=1", false),
         ] {
