@@ -30,8 +30,9 @@
 //!
 //! 1. The client hashes the key to its shard, finds the owner in its cached configuration, and
 //!    gives the write the next number of its session for that shard.
-//! 2. [`kv_node::server`] checks the limits and proposes [`Command::Write`](kv_machine::command::Command). A
-//!    member that does not lead names the leader instead.
+//! 2. [`kv_node::server`] checks the limits and proposes
+//!    [`Command::Write`](kv_machine::command::Command). A member that does not lead names the
+//!    leader instead.
 //! 3. The leader stamps the command with the log time and replicates it. It is committed when a
 //!    majority has synced it.
 //! 4. Every member applies it ([`kv_machine`]): is the shard served here? Has the session executed
@@ -77,9 +78,9 @@
 //!
 //! # Redis
 //!
-//! [`kv_node::redis`] serves the same keys on two more ports. The cluster port redirects clients to the
-//! owner of a key. The proxy port accepts every key, and forwards commands with the exactly-once
-//! client.
+//! [`kv_node::redis`] serves the same keys on two more ports. The cluster port redirects clients to
+//! the owner of a key. The proxy port accepts every key, and forwards commands with the
+//! exactly-once client.
 //!
 //! # Invariants
 //!
@@ -151,7 +152,8 @@
 //! | [`http`], [`controller`] | probes and metrics of both programs; the program `ctrler` |
 //! | [`kv_node::redis`], [`kv_ctl`], [`command`] | the Redis ports, `kvctl`, the flags of `kv` |
 //!
-//! The client is the crate [`kv_client`]. The manual is in `kv/docs`, and `interfaces.md` there says what is stable.
+//! The client is the crate [`kv_client`]. The manual is in `kv/docs`, and `interfaces.md` there
+//! says what is stable.
 
 pub mod command;
 pub mod controller;
