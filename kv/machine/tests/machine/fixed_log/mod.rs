@@ -1,10 +1,11 @@
-//! A fixed log with every logged command of a release does what it did there: in 0.3.0 at feature
-//! level 3, in 0.4.0 at level 4, and in 0.5.0 at level 5.
+//! A fixed log with every logged command of a release does what it did there: in 0.2.0 at feature
+//! level 2, in 0.3.0 at level 3, in 0.4.0 at level 4, and in 0.5.0 at level 5.
 //!
 //! `level-N.bin` has the entries as that release encoded them. `level-N.txt` has a line for each:
 //! the digests of all rows and of the reply on that release, the entry's level, and the beginnings
-//! of its command and its reply. Both were recorded from [`source`], and never change. If a test
-//! here fails, the change needs a new level: see `kv/docs/adding-a-command.md`.
+//! of its command and its reply. Both were recorded from [`source`], and never change. The log of
+//! level 2 has those commands of level 3's that 0.2.0 could log, with what 0.2.0 made of them. If
+//! a test here fails, the change needs a new level: see `kv/docs/adding-a-command.md`.
 
 mod groups;
 mod source;
@@ -25,7 +26,12 @@ struct Log {
     lines: &'static str,
 }
 
-const LOGS: [Log; 3] = [
+const LOGS: [Log; 4] = [
+    Log {
+        level: 2,
+        entries: include_bytes!("level-2.bin"),
+        lines: include_str!("level-2.txt"),
+    },
     Log {
         level: 3,
         entries: include_bytes!("level-3.bin"),
