@@ -21,6 +21,11 @@ use tokio::sync::oneshot;
 use world::clock::{Duration, now, timeout};
 use world::sync::{lock, spawn};
 
+/// The microseconds that are added to the age of a job for its way to the home: enough for another
+/// zone. Without them it would seem newer than the commands that began with it, and its round would
+/// wait for each of those that still waits for the job's own place in the sender's admission limit.
+const TRANSIT_US: u64 = 5000;
+
 /// The sessions whose last request is remembered.
 const SESSIONS: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
 
@@ -130,7 +135,8 @@ impl Inner {
             Slot {
                 fate: job.as_ref().err().cloned(),
                 plan: job.map_or_else(|_| none(), |job| learned.plan(job, shards)),
-                priority: cluster.priority_by_age(ages.next().unwrap_or(0)),
+                priority: cluster
+                    .priority_by_age(ages.next().map_or(0, |age| age.saturating_add(TRANSIT_US))),
                 follows: *follows,
             }
         };
