@@ -131,15 +131,13 @@ pub async fn read(
     deadline: Duration,
 ) -> Result<Fates, ClientError> {
     let request = Request::Fates(num);
-    let fates = ctrlers.call_leader((CHANNEL, &request), false, deadline);
-    Ok(fates.await?.unwrap_or_default())
+    (ctrlers.call_leader((CHANNEL, &request), false, deadline)).await
 }
 
 /// Takes a step.
 pub async fn take(ctrlers: &Client, step: Step, deadline: Duration) -> Result<(), ClientError> {
     let request = Request::Step(step);
-    let done = ctrlers.call_leader((CHANNEL, &request), true, deadline);
-    done.await?.ok_or_else(ctrler_client::leader::older_build)
+    (ctrlers.call_leader((CHANNEL, &request), true, deadline)).await
 }
 
 #[cfg(test)]

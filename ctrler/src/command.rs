@@ -131,9 +131,8 @@ pub async fn start(
     let tls = args.tls.install()?;
     args.access.install(&args.data, tls.as_ref());
     if args.health || args.ready {
-        let (answer, protocol) =
-            startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
-        return match ctrler_client::status_wire::from_bytes(&answer, protocol) {
+        let answer = startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
+        return match world::codec::decode(&answer) {
             _ if !args.ready || group != 0 && is_waiting(&listen).await => Ok(()),
             Some(Response::Status(page)) => startup::ready(&page),
             _ => Err(format!(
@@ -174,6 +173,6 @@ pub async fn is_waiting(listen: &str) -> bool {
     let answer = startup::health(listen, report::CHANNEL, report::Request::Sight.to_bytes()).await;
     let answer = answer
         .ok()
-        .and_then(|(body, _)| report::Response::from_bytes(&body));
+        .and_then(|body| report::Response::from_bytes(&body));
     matches!(answer, Some(report::Response::Sight(sight)) if sight.is_empty)
 }

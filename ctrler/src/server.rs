@@ -21,7 +21,7 @@ use bytes::Bytes;
 use ctrler_client::Client;
 use ctrler_client::api::{CHANNEL, Request, Response};
 use ctrler_client::finder::Finder;
-use ctrler_client::status_wire;
+use ctrler_client::level::LOWEST_SERVED;
 use guarded::Guarded;
 use raft::measure::Stopwatch;
 use raft::replica::{
@@ -42,8 +42,8 @@ const MAX_DEADLINE: Duration = Duration::from_secs(60);
 /// Options of a controller.
 #[derive(Clone)]
 pub struct ServerOptions {
-    /// Options of its replica. The group must be 0. With the level of an older build, from 2 on,
-    /// the controller tells the others that it knows no higher one.
+    /// Options of its replica. The group must be 0. With the level of an older build, the
+    /// controller tells the others that it knows no higher one.
     pub replica: Options,
     /// The address to listen on.
     pub listen: String,
@@ -120,7 +120,7 @@ async fn start(
         .await
         .map_err(|error| Fatal::Other(error.to_string()))?;
     let reads = match options.replica.level {
-        older @ 2..LEVEL => older,
+        older @ LOWEST_SERVED..LEVEL => older,
         _ => LEVEL,
     };
     let own = Options {
@@ -171,7 +171,7 @@ async fn start(
         inner,
         desk: desk.clone(),
     }));
-    let mut bootstrap = Box::pin(bootstrap::run(replica.clone(), options.shards, reads));
+    let mut bootstrap = Box::pin(bootstrap::run(replica.clone(), options.shards));
     let mut bootstrapped = false;
     let ended = loop {
         tokio::select! {
@@ -251,7 +251,7 @@ impl Service for CtrlerService {
         if channel == raft::replica::CHANNEL {
             return self.replica.call(peer, deadline, body);
         }
-        let (service, protocol) = (self.clone(), peer.protocol);
+        let service = self.clone();
         Box::pin(async move {
             if channel == ctrler_client::level::CHANNEL {
                 let deadline = deadline.min(MAX_DEADLINE);
@@ -270,7 +270,7 @@ impl Service for CtrlerService {
             match decode::<Request>(&body) {
                 Some(request) => {
                     let deadline = deadline.min(MAX_DEADLINE);
-                    service.measured(request, body, protocol, deadline).await
+                    service.measured(request, body, deadline).await
                 }
                 None => response(&Response::Malformed(
                     "a request that this version does not know".into(),
@@ -281,16 +281,9 @@ impl Service for CtrlerService {
 }
 
 impl CtrlerService {
-    /// `protocol`: the versions that the caller speaks.
-    async fn serve(
-        &self,
-        request: Request,
-        body: Bytes,
-        protocol: (u16, u16),
-        deadline: Duration,
-    ) -> Bytes {
+    async fn serve(&self, request: Request, body: Bytes, deadline: Duration) -> Bytes {
         match request {
-            Request::Status => status_wire::to_bytes(self.replica.status(), protocol),
+            Request::Status => response(&Response::Status(self.replica.status())),
             Request::Query(Some(_)) | Request::Next { .. } => {
                 // A configuration never changes, so any controller that has it may answer.
                 match self.replica.inspect(body.clone()).await {

@@ -4,11 +4,9 @@
 use crate::common::{group, join};
 use bytes::Bytes;
 use ctrler_client::api::{CHANNEL, Change, Request, Response};
-use ctrler_client::config::Config;
 use ctrler_client::users::{Users, wire};
 use ctrler_client::{Client, ClientError};
 use raft::session::{Refusal, Seq};
-use raft_api::{Member, MemberKind, Members};
 use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -310,51 +308,6 @@ fn hints_are_followed_and_remembered() {
     });
 }
 
-/// A controller that leads, or answers first, may be the last to hear of a change, or be removed.
-#[test]
-fn all_controllers_are_asked_who_they_are() {
-    run(async {
-        let members = |index, committed, address: &str| Members {
-            node: 1,
-            leader: Some(1),
-            index,
-            committed,
-            members: vec![Member {
-                node: 1,
-                disk: 1,
-                address: Some(address.into()),
-                kind: MemberKind::Voter,
-                behind: None,
-                silent_ms: None,
-            }],
-        };
-        let answers = [
-            members(5, true, "old:1"),
-            members(9, false, "uncommitted:1"),
-            members(7, true, "new:1"),
-        ];
-        let mut servers = Vec::new();
-        for found in answers {
-            let server = fake(0, move |request| {
-                Some(match request {
-                    Request::Members => Response::Members(found.clone()),
-                    _ => Response::Record(None),
-                })
-            });
-            servers.push(server.await);
-        }
-        let given: Vec<&str> = servers.iter().map(String::as_str).collect();
-        let client = client(&given);
-        assert_eq!(client.record(1, LONG).await, Ok(None));
-        let asked = async {
-            while client.controllers() != ["new:1"] {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        tokio::time::timeout(LONG, asked).await.expect("it asks");
-    });
-}
-
 #[test]
 fn a_server_of_another_group_or_cluster_is_refused() {
     run(async {
@@ -371,33 +324,6 @@ fn a_server_of_another_group_or_cluster_is_refused() {
         let pages = client(&[&server, "127.0.0.1:9"]).status(SOON).await;
         assert_eq!(pages.len(), 2);
         assert!(pages.iter().all(|(_, page)| page.is_err()));
-    });
-}
-
-/// Older controllers do not know the request `Next`. The client asks them for the following
-/// configuration at once.
-#[test]
-fn older_controllers_are_asked_for_the_next_configuration() {
-    run(async {
-        let heard = Heard::default();
-        let heard_there = heard.clone();
-        let server = fake(0, move |request| {
-            heard_there.note(request);
-            Some(match request {
-                Request::Query(Some(num)) => Response::Config(Config {
-                    num: *num,
-                    ..Config::default()
-                }),
-                _ => Response::Malformed("a request that this version does not know".into()),
-            })
-        })
-        .await;
-        let next = client(&[&server]).next(3, 5, SOON).await;
-        assert_eq!(next.map(|config| config.num), Ok(6));
-        let mut asked = heard.0.lock().unwrap().clone();
-        asked.retain(|request| *request != Request::Members);
-        let next = Request::Next { group: 3, after: 5 };
-        assert_eq!(asked, [next, Request::Query(Some(6))]);
     });
 }
 
@@ -429,20 +355,40 @@ async fn parrot(answer: Bytes) -> String {
 }
 
 #[test]
-fn a_cluster_is_without_users_only_if_no_newer_controller_answers() {
+fn an_unreadable_reply_never_means_that_the_cluster_has_no_users() {
     run(async {
         let mut users = Users::default();
         users.change = 7;
-        let older = parrot(encode(&Response::Malformed("channel 5".into()))).await;
-        let newer = parrot(wire::Response::Users(users.clone()).to_bytes()).await;
-        let busy = parrot(wire::Response::Busy.to_bytes()).await;
-        let unknown = parrot(Bytes::from_static(&[1, 0])).await;
-        let ask = async |servers: &[&str], wait| client(servers).watch_users(None, wait).await;
-        assert_eq!(ask(&[&older], LONG).await, Ok(None));
-        for order in [[&older[..], &newer], [&newer, &older]] {
-            assert_eq!(ask(&order, LONG).await, Ok(Some(users.clone())));
+        let other = parrot(encode(&Response::Malformed("channel 5".into()))).await;
+        let known = parrot(wire::Response::Users(users.clone()).to_bytes()).await;
+        for order in [[&other[..], &known], [&known, &other]] {
+            assert_eq!(client(&order).users(LONG).await, Ok(users.clone()));
         }
-        assert!(ask(&[&busy, &older], SOON).await.is_err());
-        assert!(ask(&[&unknown], SOON).await.is_err());
+        let unread = client(&[&other]).users(SOON).await;
+        assert!(
+            matches!(unread, Err(ClientError::Unavailable(_))),
+            "{unread:?}"
+        );
+    });
+}
+
+/// The first attempt may have been executed, so the refusal of the second proves nothing.
+#[test]
+fn a_refusal_after_an_attempt_in_doubt_is_an_unknown_outcome() {
+    use ctrler_client::leader::Refusal;
+    run(async {
+        let doubtful = parrot(Refusal::Unknown.to_bytes()).await;
+        let refusing = parrot(Refusal::Invalid("no".into()).to_bytes()).await;
+        let order = async |servers: &[&str]| {
+            client(servers)
+                .call_leader::<()>((9, &()), true, LONG)
+                .await
+        };
+        assert_eq!(
+            order(&[&refusing]).await,
+            Err(ClientError::Invalid("no".into()))
+        );
+        let both = order(&[&doubtful, &refusing]).await;
+        assert!(matches!(both, Err(ClientError::Unknown(_))), "{both:?}");
     });
 }

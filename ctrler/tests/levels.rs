@@ -1,11 +1,12 @@
-//! The level of the cluster: where it begins, and that only a request raises it.
+//! The level of the cluster: where it begins, and that only a request raises it beyond the lowest
+//! one that is served.
 
 use crate::common::StateMachine;
 use crate::server::{Controllers, LONG};
 use ctrler::machine::{ClusterInfo, Command, CommandV1, Controller, LEVEL};
 use ctrler_client::ClientError;
 use ctrler_client::api;
-use ctrler_client::level::{Build, Request, Response};
+use ctrler_client::level::{Build, LOWEST_SERVED, Request, Response};
 use raft::machine::Machine;
 use raft::replica::{Options, Replica};
 use raft::store::StoreError;
@@ -38,9 +39,9 @@ fn the_level_rises_on_request_and_only_when_all_controllers_read_it() {
     block_on_test(async {
         let mut all = Controllers::prepare().await;
         for id in 1..=3 {
-            all.run_as(id, 2);
+            all.run_as(id, LEVEL - 1);
         }
-        comes_to(&all, 2).await;
+        comes_to(&all, LEVEL - 1).await;
         for id in 1..=2 {
             all.stop(id).await;
             all.run(id);
@@ -54,9 +55,9 @@ fn the_level_rises_on_request_and_only_when_all_controllers_read_it() {
 
         all.stop(3).await;
         all.run(3);
-        assert_eq!(all.client(&[3]).level(LONG).await, Ok(Some(2)));
+        assert_eq!(all.client(&[3]).level(LONG).await, Ok(Some(LEVEL - 1)));
         sleep(A_WHILE).await;
-        assert_eq!(client.level(LONG).await, Ok(Some(2)));
+        assert_eq!(client.level(LONG).await, Ok(Some(LEVEL - 1)));
         // A client that knows one controller is led to the leader, and may repeat the request.
         for id in 1..=3 {
             assert_eq!(all.client(&[id]).raise_level(LEVEL, LONG).await, Ok(LEVEL));
@@ -68,7 +69,7 @@ fn the_level_rises_on_request_and_only_when_all_controllers_read_it() {
 }
 
 #[test]
-fn a_cluster_of_the_first_release_stays_at_its_level() {
+fn a_cluster_of_the_first_release_rises_to_the_lowest_served_level_and_no_further() {
     block_on_test(async {
         let mut all = Controllers::prepare().await;
         all.peers.retain(|id, _| *id == 1);
@@ -87,8 +88,9 @@ fn a_cluster_of_the_first_release_stays_at_its_level() {
         all.run(1);
         let client = all.client(&[1]);
         assert_eq!(client.cluster(LONG).await, Ok((7, 10, 0)));
+        assert_eq!(client.level(LONG).await, Ok(Some(LOWEST_SERVED)));
         sleep(A_WHILE).await;
-        assert_eq!(client.level(LONG).await, Ok(Some(1)));
+        assert_eq!(client.level(LONG).await, Ok(Some(LOWEST_SERVED)));
         assert_eq!(client.raise_level(LEVEL, LONG).await, Ok(LEVEL));
     });
 }

@@ -90,12 +90,6 @@ fn golden_bytes_of_overload() {
 }
 
 #[test]
-fn the_answer_of_an_older_build_is_no_report() {
-    let older = ctrler_client::api::Response::Malformed("channel 6".into());
-    assert_eq!(Response::from_bytes(&encode(&older)), None);
-}
-
-#[test]
 fn a_quantile_is_of_all_histograms_that_were_added() {
     let (mut all, mut other) = (Latencies::default(), Latencies::default());
     assert_eq!(all.quantile(0.5), None);

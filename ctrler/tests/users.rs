@@ -4,13 +4,11 @@ use crate::common::StateMachine;
 use crate::server::{Controllers, LONG};
 use ctrler::machine::{Command, CommandV1};
 use ctrler_client::users::patch::{News, Patch};
-use ctrler_client::users::wire::{CHANNEL, Request, Response, UNKNOWN_REQUEST};
 use ctrler_client::users::{Grant, Right, User, Users};
 use ctrler_client::{Client, ClientError};
 use raft::machine::Machine;
 use std::sync::Arc;
-use std::time::Duration;
-use world::net::{BoxFuture, Hello, Limits, Link, Server, Service};
+use world::net::Hello;
 use world::testing::block_on_test;
 
 const HASH: &str =
@@ -131,65 +129,23 @@ fn a_server_gets_the_users_that_differ_unless_it_has_missed_too_many() {
     });
 }
 
-/// Stands before a controller, and knows only the requests of 0.4.0.
-struct WholeTables(Link);
-
-impl Service for WholeTables {
-    fn welcome(&self, _: &Hello) -> Result<Hello, String> {
-        Ok(Hello {
-            group: Some(0),
-            node: 1,
-            ..Hello::client()
-        })
-    }
-
-    fn mail(&self, _: &Hello, _: u8, _: bytes::Bytes) {}
-
-    fn call(
-        &self,
-        _: &Hello,
-        _: u8,
-        limit: Duration,
-        body: bytes::Bytes,
-    ) -> BoxFuture<bytes::Bytes> {
-        let link = self.0.clone();
-        Box::pin(async move {
-            match Request::from_bytes(&body) {
-                Some(Request::Watch(_) | Request::Replace { .. }) => {
-                    let answer = link.call(CHANNEL, body, limit).await;
-                    answer.unwrap_or(Response::Unknown.to_bytes())
-                }
-                _ => Response::Invalid(UNKNOWN_REQUEST.into()).to_bytes(),
-            }
-        })
-    }
-}
-
 #[test]
-fn at_level_4_and_with_older_controllers_tables_are_whole_and_have_a_thousand_users() {
+fn at_level_4_tables_are_whole_and_have_a_thousand_users() {
     block_on_test(async {
         let mut all = Controllers::prepare().await;
-        let unused = all.peers[&2].clone();
         all.peers.retain(|id, _| *id == 1);
         all.run_as(1, 4);
-        let (own, any) = (Arc::new(Hello::server), Arc::new(|_: &Hello| Ok(())));
-        let link = Link::new(&all.peers[&1], Limits::default(), own, any);
-        let older = Server::bind(&unused, Limits::default()).await.unwrap();
-        let clients = [all.peers[&1].clone(), unused];
-        tokio::spawn(older.serve(Arc::new(WholeTables(link))));
-        let clients = clients.map(|address| operator(vec![address]));
-        while clients[0].level(LONG).await != Ok(Some(4)) {}
-        for client in clients {
-            let before = fill(&client, 1000).await.unwrap();
-            let refused = set(&client, "more", Some(Right::Read)).await.unwrap_err();
-            assert!(
-                refused
-                    .to_string()
-                    .contains("1001 users need feature level 5")
-            );
-            set(&client, "site1", None).await.unwrap();
-            let news = client.follow_users(Some(before.change), LONG).await;
-            assert!(matches!(news, Ok(Some(News::Table(users))) if users.by_name.len() == 999));
-        }
+        let client = operator(vec![all.peers[&1].clone()]);
+        while client.level(LONG).await != Ok(Some(4)) {}
+        let before = fill(&client, 1000).await.unwrap();
+        let refused = set(&client, "more", Some(Right::Read)).await.unwrap_err();
+        assert!(
+            refused
+                .to_string()
+                .contains("1001 users need feature level 5")
+        );
+        set(&client, "site1", None).await.unwrap();
+        let news = client.follow_users(Some(before.change), LONG).await;
+        assert!(matches!(news, Ok(Some(News::Table(users))) if users.by_name.len() == 999));
     });
 }

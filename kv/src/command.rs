@@ -179,9 +179,8 @@ async fn start(args: Args) -> Result<(), String> {
     let tls = args.tls.install()?;
     args.access.install(&args.data, tls.as_ref());
     if args.health || args.ready {
-        let (answer, protocol) =
-            startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
-        return match kv_wire::status_wire::from_bytes(&answer, protocol) {
+        let answer = startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
+        return match world::codec::decode(&answer) {
             _ if !args.ready => Ok(()),
             _ if is_spare && ctrler::command::is_waiting(&listen).await => {
                 is_not_missed(&peers.0[&id], args.ctrlers.0).await
@@ -257,7 +256,7 @@ async fn start(args: Args) -> Result<(), String> {
 /// Checks that a member is not converting rows of level 1, during which its group serves nothing.
 async fn is_converted(listen: &str) -> Result<(), String> {
     let request = level::Request::Build.to_bytes();
-    let (answer, _) = startup::health(listen, level::CHANNEL, request).await?;
+    let answer = startup::health(listen, level::CHANNEL, request).await?;
     match level::Response::from_bytes(&answer) {
         Some(level::Response::Build(build)) if build.level == Some(LEVEL_1) => {
             Err("still converting its data from feature level 1".to_owned())
@@ -271,7 +270,7 @@ async fn is_converted(listen: &str) -> Result<(), String> {
 async fn is_not_missed(address: &str, ctrlers: Vec<String>) -> Result<(), String> {
     let client = Client::new(ctrlers, Arc::new(Hello::server));
     let overview = ctrler::autopilot::overview(&client, 0, READY_DEADLINE).await;
-    let mut missing = (overview.into_iter().flatten()).flat_map(|it| it.outlook.missing);
+    let mut missing = overview.into_iter().flat_map(|it| it.outlook.missing);
     match missing.find(|(_, own, _)| own == address) {
         Some((group, ..)) => Err(format!(
             "group {group} misses its member at {address}, and this directory is empty"

@@ -144,7 +144,7 @@
 //! | Module | Start with |
 //! |---|---|
 //! | [`kv_machine`] | its floors; [`kv_machine::keys`] for the layout of the rows |
-//! | [`kv_node::mover`] | [`kv_node::mover::plan`], the decisions as pure functions |
+//! | [`kv_node::mover`] | [`kv_machine::plan`], the decisions as pure functions |
 //! | [`kv_node::server`] | [`kv_node::server::run`], which starts everything |
 //! | [`kv_admin::backup`] | the cut over all groups, the files of a backup, and restores |
 //! | [`kv_admin::diagnosis`] | the checks of `kvctl doctor` and of the page |

@@ -1,7 +1,8 @@
-//! The state files of earlier releases: their conversion, and the way back.
+//! The state files of earlier releases, and their conversion. The directory `former` has such a
+//! state, with the rows of [`expected_rows`].
 
 use crate::store_common::*;
-use raft::store::{Opened, Store, StoreError, downgrade};
+use raft::store::{Opened, Store};
 use world::disk::SimDisk;
 use world::testing::block_on_test;
 
@@ -9,28 +10,31 @@ const STATE: &str = "state-1.redb";
 /// Where redb's header is in that file.
 const HEADER: usize = 3 * 4096;
 
-/// A disk with runs at index 6, and their rows.
-async fn runs(seed: u64) -> (SimDisk, Content) {
-    let sim = sim_disk("a", seed);
-    let mut store = receiver(&sim).await;
+/// The rows of the stored state, which covers index 6.
+async fn expected_rows() -> Content {
+    let mut store = receiver(&sim_disk("b", 1)).await;
     (0..20).for_each(|n| store.rows_mut().put(&[n], &[n; 1000]).unwrap());
     store.rows_mut().delete(b"own").unwrap();
     step(&mut store);
     let rows = content(store.rows());
     store.close().await.unwrap();
-    (sim, rows)
+    rows
 }
 
-fn go_back(sim: &SimDisk) -> Result<bool, StoreError> {
-    downgrade(&sim.disk(), |_| Ok(()))
-}
-
-/// The same in the former format.
+/// A disk with that state, and its rows.
 async fn former(seed: u64) -> (SimDisk, Content) {
-    let (sim, rows) = runs(seed).await;
-    assert!(go_back(&sim).unwrap() && !go_back(&sim).unwrap());
-    assert_eq!(state_files(&sim), [STATE]);
-    (sim, rows)
+    let (sim, packed) = (
+        sim_disk("a", seed),
+        include_bytes!("former/state-1.redb.lz4"),
+    );
+    let state = lz4_flex::block::decompress_size_prepended(packed).unwrap();
+    for (name, bytes) in [
+        (STATE, &state[..]),
+        ("CURRENT", include_bytes!("former/CURRENT")),
+    ] {
+        sim.disk().write_atomic(name, bytes).unwrap();
+    }
+    (sim, expected_rows().await)
 }
 
 async fn has_all(sim: &SimDisk, rows: &Content) {
@@ -40,22 +44,15 @@ async fn has_all(sim: &SimDisk, rows: &Content) {
 }
 
 #[test]
-fn a_power_failure_inside_either_conversion_loses_nothing() {
-    for (seed, back) in seeds(4).flat_map(|seed| [(seed, false), (seed, true)]) {
+fn a_power_failure_inside_the_conversion_loses_nothing() {
+    for seed in seeds(4) {
         block_on_test(async move {
-            let (sim, rows) = if back {
-                runs(seed).await
-            } else {
-                former(seed).await
-            };
+            let (sim, rows) = former(seed).await;
             let before = sim.image();
             for nth in 1.. {
                 sim.restore(&before);
                 sim.crash_at(nth);
-                let is_done = match back {
-                    true => go_back(&sim).is_ok(),
-                    false => Store::open(&sim.disk(), options()).await.is_ok(),
-                };
+                let is_done = Store::open(&sim.disk(), options()).await.is_ok();
                 let crashed = sim.crashed();
                 sim.clear_faults();
                 sim.power_fail();
@@ -70,15 +67,9 @@ fn a_power_failure_inside_either_conversion_loses_nothing() {
 }
 
 #[test]
-fn without_space_either_conversion_is_refused_and_the_state_stays() {
+fn without_space_the_conversion_is_refused_and_the_state_stays() {
     block_on_test(async {
-        let (sim, rows) = runs(1).await;
-        let files = state_files(&sim);
-        leave(&sim, 15_000);
-        assert!(go_back(&sim).is_err());
-        assert_eq!(state_files(&sim), files);
-        leave(&sim, 1 << 30);
-        assert!(go_back(&sim).unwrap());
+        let (sim, rows) = former(1).await;
         leave(&sim, 15_000);
         let error = Store::open(&sim.disk(), options()).await.err().unwrap();
         assert!(

@@ -47,21 +47,6 @@ pub enum Request {
     Membership(GroupId),
 }
 
-impl Request {
-    /// True when older controllers may not know the request, and the client can use another one
-    /// instead, or do without.
-    pub fn has_older_form(&self) -> bool {
-        matches!(
-            self,
-            Request::Next { .. }
-                | Request::Members
-                | Request::Membership(_)
-                | Request::ChangeMembers(MemberChange::RemoveLearner(_))
-                | Request::Write(_, Change::Addresses { .. })
-        )
-    }
-}
-
 /// A change of the controllers' state. `kv/docs/shards.md` explains each.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
@@ -86,7 +71,7 @@ pub enum Change {
     /// Removes the pin of a shard. The shard may move at once, for balance. Makes no configuration
     /// if it is not pinned.
     Unpin(ShardId),
-    /// Where the members of a group are reached. Needs feature level 2.
+    /// Where the members of a group are reached.
     Addresses {
         /// The group.
         group: GroupId,

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
-use world::codec::encode;
+use world::codec::{decode, encode};
 use world::net::{CallError, Hello};
 
 /// Most changes of one client in progress. Above it, a change fails with
@@ -85,8 +85,6 @@ impl Client {
     ) -> Result<Config, ClientError> {
         match self.read(Request::Next { group, after }, deadline).await? {
             Response::Config(config) => Ok(config),
-            // Older controllers do not know this request.
-            Response::Malformed(_) => self.query(Some(after + 1), deadline).await,
             other => Err(unexpected(other)),
         }
     }
@@ -103,25 +101,18 @@ impl Client {
         }
     }
 
-    /// The feature level of the cluster, read linearizably. `None` when only controllers answer
-    /// whose release cannot say it; those know no level above 2.
+    /// The feature level of the cluster, read linearizably. The result is always `Some`.
     pub async fn level(&self, deadline: Duration) -> Result<Option<u32>, ClientError> {
-        self.conn.level(&level::Request::Level, deadline).await
+        Ok(Some(
+            self.conn.level(&level::Request::Level, deadline).await?,
+        ))
     }
 
     /// Raises the level of the cluster to at least `to`, for good, and returns the level. The
     /// controllers check their own builds, but not those of the groups: `kvctl upgrade finish`
     /// does. To repeat it is safe.
     pub async fn raise_level(&self, to: u32, deadline: Duration) -> Result<u32, ClientError> {
-        let level = self
-            .conn
-            .level(&level::Request::Raise(to), deadline)
-            .await?;
-        level.ok_or_else(|| {
-            ClientError::Invalid(format!(
-                "a controller runs an older build: expected builds that read level {to}"
-            ))
-        })
+        self.conn.level(&level::Request::Raise(to), deadline).await
     }
 
     /// Adds groups. Returns the number of the new configuration.
@@ -196,7 +187,7 @@ impl Client {
     }
 
     /// From which membership of a group the addresses in its record are. `None` when the group has
-    /// reported none, or when the controllers are of a version that does not say so.
+    /// reported none.
     pub async fn membership(
         &self,
         group: GroupId,
@@ -204,7 +195,6 @@ impl Client {
     ) -> Result<Option<MembershipIndex>, ClientError> {
         match self.read(Request::Membership(group), deadline).await? {
             Response::Membership(at) => Ok(at),
-            Response::Malformed(_) => Ok(None),
             other => Err(unexpected(other)),
         }
     }
@@ -260,12 +250,7 @@ impl Client {
         change: MemberChange,
         deadline: Duration,
     ) -> Result<u64, ClientError> {
-        let older = change.older();
-        let mut answer = self.read(Request::ChangeMembers(change), deadline).await?;
-        if let (Response::Malformed(_), Some(older)) = (&answer, older) {
-            answer = self.read(Request::ChangeMembers(older), deadline).await?;
-        }
-        match answer {
+        match self.read(Request::ChangeMembers(change), deadline).await? {
             Response::Member(node) => Ok(node),
             other => Err(unexpected(other)),
         }
@@ -289,15 +274,14 @@ impl Client {
         self.conn.servers()
     }
 
-    /// For Holdfast's own programs: see [`crate::leader`]. `None`: a controller is of a release
-    /// without the channel.
+    /// For Holdfast's own programs: see [`crate::leader`].
     #[doc(hidden)]
     pub async fn call_leader<T: serde::de::DeserializeOwned>(
         &self,
         (channel, request): (u8, &impl serde::Serialize),
         changes: bool,
         deadline: Duration,
-    ) -> Result<Option<T>, ClientError> {
+    ) -> Result<T, ClientError> {
         let call = (channel, world::codec::encode_versioned(request));
         let answer = self.conn.call_leader(call, changes, deadline).await?;
         self.conn.learn();
@@ -323,8 +307,8 @@ impl Client {
             pages.push((
                 server,
                 world::sync::spawn(async move {
-                    match conn.status(&asked, deadline).await {
-                        Ok(reply) => match reply {
+                    match conn.ask(&asked, encode(&Request::Status), deadline).await {
+                        Ok(reply) => match decode(&reply) {
                             Some(Response::Status(status)) => Ok(status),
                             Some(other) => Err(unexpected(other).to_string()),
                             None => Err("an answer that this version does not know".into()),

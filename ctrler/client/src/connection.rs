@@ -1,18 +1,16 @@
 //! Sends one request to the controllers until one of them answers it. Tries them in turn, follows
 //! hints to the leader, and records whether an attempt may have been executed without an answer.
 
-mod leader;
-mod level;
-mod users;
+mod channels;
 
 use crate::api::{CHANNEL, Request, Response};
+use crate::error::ClientError;
 use crate::finder::Finder;
 use bytes::Bytes;
 use raft_api::Members;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use world::Boxed;
 use world::clock::{Instant, now};
 use world::codec::{decode, encode};
 use world::net::credentials::DENIED;
@@ -27,6 +25,10 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 /// Most links to addresses that are known only from hints. Above it, all of those are dropped.
 const MAX_HINTED: usize = 16;
 
+/// What is said of a controller that does not know a request, or whose reply cannot be read.
+const OTHER_VERSION: &str =
+    "is of another version: upgrade all servers, then run `kvctl upgrade finish`";
+
 /// Why a request has no final answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
@@ -34,6 +36,42 @@ pub(crate) struct Failure {
     pub in_doubt: bool,
     /// The last attempt's failure.
     pub reason: String,
+}
+
+impl From<Failure> for ClientError {
+    fn from(Failure { in_doubt, reason }: Failure) -> ClientError {
+        match in_doubt {
+            true => ClientError::Unknown(reason),
+            false => ClientError::Unavailable(reason),
+        }
+    }
+}
+
+/// An encoded request, and how it is repeated.
+struct Call {
+    channel: u8,
+    body: Bytes,
+    /// Longest wait for one server's answer.
+    attempt: Duration,
+    /// It may change something, so an attempt without an answer leaves its outcome in doubt.
+    changes: bool,
+}
+
+/// What one controller's reply means for a call.
+enum Verdict<T> {
+    /// The result, whatever became of earlier attempts.
+    Final(T),
+    /// The result, unless an earlier attempt is in doubt: that may have been executed before this
+    /// one was refused for the given reason.
+    Refused(T, String),
+    /// Nothing happened. The leader's address, if the controller knows it.
+    NotLeader(Option<String>),
+    /// Nothing happened.
+    Busy,
+    /// The controller does not know the request. Nothing happened.
+    OtherVersion,
+    /// The request may have been executed.
+    Unknown,
 }
 
 /// Connections to the controllers.
@@ -107,98 +145,79 @@ impl ControllerConn {
         link.call(CHANNEL, body, deadline).await
     }
 
-    /// Asks one server for its status, once. `None`: the answer cannot be read.
-    pub async fn status(
+    /// Sends a call until a controller gives its result, or the deadline passes. `judge` reads each
+    /// reply, and returns `None` if it cannot.
+    async fn repeat<T>(
         &self,
-        server: &str,
+        call: Call,
         deadline: Duration,
-    ) -> Result<Option<Response>, CallError> {
-        let link = self.link(server);
-        let reply = link
-            .call(CHANNEL, encode(&Request::Status), deadline)
-            .await?;
-        Ok(crate::status_wire::from_bytes(&reply, link.peer_protocol()))
-    }
-
-    /// Sends a request until a server answers it, or the deadline passes. Other servers are asked
-    /// after "not the leader", "busy" and "unknown". The answer "malformed" is returned only if the
-    /// request has an older form that the caller can use instead.
-    pub fn send<'a>(
-        &'a self,
-        request: &'a Request,
-        deadline: Duration,
-    ) -> Boxed<'a, Result<Response, Failure>> {
-        Box::pin(async move {
-            let until = now() + deadline;
-            let body: Bytes = encode(request);
-            let mut failure = Failure {
-                in_doubt: false,
-                reason: "no time was left to ask".into(),
-            };
-            if self.servers().is_empty() {
-                failure.reason = "no controllers are given".into();
-                return Err(failure);
+        judge: impl Fn(&[u8]) -> Option<Verdict<T>>,
+    ) -> Result<T, Failure> {
+        let until = now() + deadline;
+        let (mut in_doubt, mut reason) = (false, "no time was left to ask".to_owned());
+        if self.servers().is_empty() {
+            let reason = "no controllers are given".into();
+            return Err(Failure { in_doubt, reason });
+        }
+        for failures in 1.. {
+            let left = until.saturating_duration_since(now());
+            if left.is_zero() {
+                break;
             }
-            for failures in 1.. {
-                let left = until.saturating_duration_since(now());
-                if left.is_zero() {
+            let (server, mut leader) = (self.next(), None);
+            let link = self.link(&server);
+            let reply = link.call(call.channel, call.body.clone(), left.min(call.attempt));
+            reason = match reply.await.map(|reply| judge(&reply)) {
+                Ok(Some(Verdict::Refused(_, why))) if in_doubt => {
+                    reason = format!("{reason} and then refused: {why}");
                     break;
                 }
-                let server = self.next();
-                let answer = self.ask(&server, body.clone(), left.min(ATTEMPT)).await;
-                let mut leader = None;
-                match answer.map(|reply| decode::<Response>(&reply)) {
-                    Ok(Some(response)) => {
-                        let Some(reason) = retry_reason(&server, &response) else {
-                            return self.answered(&server, response, failure);
-                        };
-                        failure.reason = reason;
-                        match response {
-                            Response::Malformed(_) if request.has_older_form() => {
-                                return Ok(response);
-                            }
-                            Response::Unknown => failure.in_doubt = true,
-                            Response::NotLeader(named) => {
-                                leader = named.map(|(_, address)| address)
-                            }
-                            _ => {}
-                        }
-                    }
-                    Ok(None) => {
-                        failure.in_doubt = true;
-                        failure.reason =
-                            format!("{server} gave an answer that this version does not know");
-                    }
-                    Err(error) => {
-                        failure.in_doubt |= matches!(error, CallError::NoAnswer { .. });
-                        // A login is refused slowly: the last attempt may be too short to hear it.
-                        let is_silent =
-                            matches!(error, CallError::NotSent { .. }) && now() >= until;
-                        if !(is_silent && failure.reason.contains(DENIED)) {
-                            failure.reason = error.to_string();
-                        }
-                        if matches!(error, CallError::TooLarge { .. }) {
-                            break;
-                        }
-                    }
+                Ok(Some(Verdict::Final(result) | Verdict::Refused(result, _))) => {
+                    self.served_by(&server);
+                    return Ok(result);
                 }
-                let leader = leader.filter(|address| *address != server);
-                // A new hint is followed at once. Only every other one, because two servers may
-                // name each other.
-                let at_once = leader.is_some() && failures % 2 == 1;
-                self.not_served_by(&server, leader);
-                if !at_once {
-                    self.pause(failures, until).await;
+                Ok(Some(Verdict::NotLeader(named))) => {
+                    leader = named.filter(|address| *address != server);
+                    format!("{server} does not lead")
                 }
+                Ok(Some(Verdict::Busy)) => format!("{server} is busy or not ready"),
+                Ok(Some(Verdict::OtherVersion)) => format!("{server} {OTHER_VERSION}"),
+                Ok(Some(Verdict::Unknown)) => {
+                    in_doubt |= call.changes;
+                    format!("{server} could not say whether it was committed")
+                }
+                Ok(None) => {
+                    in_doubt |= call.changes;
+                    format!("{server} {OTHER_VERSION}")
+                }
+                Err(error @ CallError::TooLarge { .. }) => {
+                    reason = error.to_string();
+                    break;
+                }
+                // A login is refused slowly: the last attempt may be too short to hear it.
+                Err(CallError::NotSent { .. }) if now() >= until && reason.contains(DENIED) => {
+                    reason
+                }
+                Err(error) => {
+                    in_doubt |= call.changes && matches!(error, CallError::NoAnswer { .. });
+                    error.to_string()
+                }
+            };
+            // A new hint is followed at once. Only every other one, because two servers may name
+            // each other.
+            let at_once = leader.is_some() && failures % 2 == 1;
+            self.not_served_by(&server, leader);
+            if !at_once {
+                self.pause(failures, until).await;
             }
-            Err(failure)
-        })
+        }
+        Err(Failure { in_doubt, reason })
     }
 
     /// Pauses after this number of failed attempts, at most until `until`.
     async fn pause(&self, failures: u32, until: Instant) {
         // Until somebody has let it in, more connections would only repeat a refused login.
-        let is_connected = || self.known().links.values().any(|it| it.peer().is_some());
+        let is_connected = || self.known().links.values().any(|it| it.is_connected());
         if failures > 1 && (self.finder.cluster().is_some() || is_connected()) {
             self.finder.search();
         }
@@ -206,28 +225,6 @@ impl ControllerConn {
         let pause = (MIN_PAUSE * (1 << rounds.min(8))).min(MAX_PAUSE);
         let left = until.saturating_duration_since(now());
         world::clock::sleep(pause.min(left)).await;
-    }
-
-    /// The final answer, after the earlier attempts in `failure`. Most answers remove the doubt
-    /// about those: they concern the same number of the same session. A refusal does not, because
-    /// an earlier attempt may have been executed before the session refused this one.
-    fn answered(
-        &self,
-        server: &str,
-        response: Response,
-        failure: Failure,
-    ) -> Result<Response, Failure> {
-        self.served_by(server);
-        let why = match response {
-            Response::Refused(refusal) if failure.in_doubt => refusal.to_string(),
-            Response::Full(why) if failure.in_doubt => why,
-            Response::Invalid(why) if failure.in_doubt && why.starts_with(DENIED) => why,
-            response => return Ok(response),
-        };
-        Err(Failure {
-            in_doubt: true,
-            reason: format!("{} and then refused: {why}", failure.reason),
-        })
     }
 
     /// The server to ask: the presumed leader, or the next in turn.
@@ -275,48 +272,12 @@ impl ControllerConn {
         if known.links.len() >= servers.len() + MAX_HINTED {
             known.links.retain(|address, _| servers.contains(address));
         }
-        let own = self.hello.clone();
-        let check = move |peer: &Hello| check(&own(), peer);
-        let link = Link::new(
-            server,
-            Limits::default(),
-            self.hello.clone(),
-            Arc::new(check),
-        );
+        let link = crate::group::link(server, 0, Limits::default(), self.hello.clone());
         known.links.insert(server.to_string(), link.clone());
         link
     }
 
     fn known(&self) -> std::sync::MutexGuard<'_, Known> {
         lock(&self.known)
-    }
-}
-
-/// Why another server must be asked after this answer. `None` when the answer is final.
-fn retry_reason(server: &str, response: &Response) -> Option<String> {
-    match response {
-        Response::NotLeader(_) => Some(format!("{server} does not lead")),
-        Response::Busy => Some(format!("{server} is busy or not ready")),
-        Response::Unknown => Some(format!("{server} could not say whether it was committed")),
-        Response::Malformed(reason) => Some(format!(
-            "{server} is of another version: {reason}; upgrade all servers, then run `kvctl upgrade finish`"
-        )),
-        _ => None,
-    }
-}
-
-/// Accepts a controller, and only one of the same cluster if both sides know theirs.
-fn check(own: &Hello, peer: &Hello) -> Result<(), String> {
-    if peer.group != Some(0) {
-        return Err(match peer.group {
-            Some(group) => format!("this is a server of group {group}, expected a controller"),
-            None => "this is a client, expected a controller".into(),
-        });
-    }
-    match (own.cluster, peer.cluster) {
-        (Some(own), Some(peer)) if own != peer => Err(format!(
-            "the controller belongs to cluster {peer:032x}, we to {own:032x}"
-        )),
-        _ => Ok(()),
     }
 }

@@ -16,8 +16,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The channel of every server's port that takes [`Request`]s.
 pub const CHANNEL: u8 = 10;
-/// Builds that read this feature level have the channel.
-pub const LEVEL: u32 = 5;
 /// Most groups of one [`Request::Probe`]. Further ones count as not reached.
 pub const MAX_PROBED: usize = 8;
 

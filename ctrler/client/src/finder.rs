@@ -9,14 +9,13 @@ pub use probe::Witness;
 
 use crate::config::{Config, Group, GroupId};
 use crate::directory::{self, Directory, Location, Request, Response, distinct};
-use crate::{api, level};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use world::clock::{Instant, now, sleep};
-use world::codec::{decode, decode_versioned, encode, encode_versioned};
+use world::codec::{decode_versioned, encode_versioned};
 use world::net::{Hello, HelloSource, Limits, Link};
 use world::sync::{lock, spawn};
 
@@ -54,8 +53,6 @@ struct State {
     /// The servers with which groups have joined, by the newest configuration. They stand in
     /// until the directory has a group.
     joined: BTreeMap<GroupId, Group>,
-    /// Some server has had a directory. Until then, those of `joined` are taken for older builds.
-    is_understood: bool,
     /// The last [`SAMPLE`] servers that were named as leaders, and not known then.
     named: VecDeque<String>,
     /// The controller that is asked while nothing fails.
@@ -74,8 +71,7 @@ struct State {
 /// What a server has answered.
 struct Heard {
     group: GroupId,
-    /// `None`: its build has no directory.
-    response: Option<Response>,
+    response: Response,
 }
 
 impl Finder {
@@ -118,8 +114,7 @@ impl Finder {
         self.state().directory.groups.get(&group).cloned()
     }
 
-    /// Where to look for a group: where the directory has it, then at these other addresses. A
-    /// group of older builds is in no directory, and only the controllers' record follows it.
+    /// Where to look for a group: where the directory has it, then at these other addresses.
     pub fn addresses(&self, group: GroupId, others: &[String]) -> Vec<String> {
         let state = self.state();
         let known = state.directory.groups.get(&group).into_iter();
@@ -255,7 +250,7 @@ impl Finder {
         let state = &mut *self.state();
         let (groups, joined) = (&state.directory.groups, state.joined.iter());
         let mut all = Vec::from_iter(groups.range(1..).flat_map(|(_, at)| at.voters.values()));
-        let unlocated = joined.filter(|(id, _)| state.is_understood && !groups.contains_key(id));
+        let unlocated = joined.filter(|(id, _)| !groups.contains_key(id));
         all.extend(unlocated.flat_map(|(_, joined)| &joined.servers));
         all.extend(&state.named);
         let next = all.iter().cycle().skip(state.sampled % all.len().max(1));
@@ -269,14 +264,6 @@ impl Finder {
         let Some(Heard { group, response }) = self.ask(server, &self.offer(), ANSWER).await else {
             return false;
         };
-        let Some(response) = response else {
-            // One older controller may be the last to hear of a change, so none becomes a partner.
-            if group == 0 {
-                self.ask_older_controller(server).await;
-            }
-            return false;
-        };
-        self.state().is_understood = true;
         if let Some(theirs) = response.directory.filter(|_| self.believes(server, group)) {
             let digest = theirs.digest();
             self.merge(theirs);
@@ -321,38 +308,12 @@ impl Finder {
         state.directory.cluster.is_some() || group == 0 || state.own.as_ref().is_some_and(is_peer)
     }
 
-    /// Controllers of 0.4.0 and before say only who they are.
-    async fn ask_older_controller(&self, server: &str) {
-        let link = self.link(server);
-        let answer = link.call(api::CHANNEL, encode(&api::Request::Members), ANSWER);
-        if let Some(api::Response::Members(known)) = answer.await.ok().and_then(|it| decode(&it))
-            && let Some(peer) = link.peer()
-        {
-            self.merge(Directory::of(
-                peer.cluster,
-                0,
-                Location::of(peer.era, &known),
-            ));
-        }
-    }
-
     /// `None`: no server of this cluster answers there in time.
     async fn ask(&self, server: &str, request: &Request, deadline: Duration) -> Option<Heard> {
         let link = self.link(server);
-        // An older server would log the unknown channel as a denial. Its hello tells its build, and
-        // this request is one that all may send.
-        if link.peer().is_none_or(|peer| peer.level < directory::LEVEL) {
-            let greeting = link.call(level::CHANNEL, level::Request::Build.to_bytes(), ANSWER);
-            greeting.await.ok()?;
-        }
-        let peer = link.peer()?;
-        let response = if peer.level >= directory::LEVEL {
-            let answer = link.call(directory::CHANNEL, encode_versioned(request), deadline);
-            Some(decode_versioned(&answer.await.ok()?)?)
-        } else {
-            None
-        };
-        peer.group.map(|group| Heard { group, response })
+        let answer = link.call(directory::CHANNEL, encode_versioned(request), deadline);
+        let response = decode_versioned(&answer.await.ok()?)?;
+        link.peer()?.group.map(|group| Heard { group, response })
     }
 
     fn link(&self, server: &str) -> Link {

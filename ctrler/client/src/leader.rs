@@ -29,11 +29,3 @@ impl<T: Serialize> Reply<T> {
 
 /// A reply other than [`Reply::Done`], whose bytes are the same for any request.
 pub type Refusal = Reply<()>;
-
-/// The error of a call that a controller did not know.
-pub fn older_build() -> crate::ClientError {
-    crate::ClientError::Invalid(
-        "a controller runs an older build: upgrade all servers, then run `kvctl upgrade finish`"
-            .into(),
-    )
-}

@@ -1,8 +1,9 @@
 //! Builds and feature levels, on channel [`CHANNEL`] of every server.
 //!
-//! The level of a cluster is that of its controllers, and its groups follow it. Only an operator
-//! raises it. [`build`] asks one server what it runs; [`Client::level`](crate::Client::level) and
-//! [`Client::raise_level`](crate::Client::raise_level) read and raise the level of the cluster.
+//! The level of a cluster is that of its controllers, and its groups follow it. Beyond
+//! [`LOWEST_SERVED`], only an operator raises it. [`build`] asks one server what it runs;
+//! [`Client::level`](crate::Client::level) and [`Client::raise_level`](crate::Client::raise_level)
+//! read and raise the level of the cluster.
 //!
 //! Messages are encoded with postcard: the order of variants and fields is the wire format.
 
@@ -17,6 +18,10 @@ use world::sync::lock;
 /// The channel of a server's port, a controller's or a group's, that takes [`Request`]s.
 pub const CHANNEL: u8 = 4;
 
+/// The lowest level at which clients are served. The leader of a group that is below it raises the
+/// group by itself, and so does that of the controllers.
+pub const LOWEST_SERVED: u32 = 4;
+
 /// The first lookup of a server's name may take this many times as long as a request to it.
 const LOOKUP_DEADLINES: u32 = 3;
 
@@ -24,12 +29,11 @@ const LOOKUP_DEADLINES: u32 = 3;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Build {
-    /// The version of its program. `None`: a release before this channel.
+    /// The version of its program. Every server names one.
     pub version: Option<String>,
     /// The highest feature level that it reads.
     pub reads: u32,
-    /// The level of its state, as far as it has applied the log. `None`: it does not say, or has no
-    /// state yet.
+    /// The level of its state, as far as it has applied the log. `None`: it has no state yet.
     pub level: Option<u32>,
 }
 
@@ -40,15 +44,6 @@ impl Build {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             reads,
             level,
-        }
-    }
-
-    /// A release before this channel, whose hello names `reads`.
-    pub fn older(reads: u32) -> Build {
-        Build {
-            version: None,
-            reads,
-            level: None,
         }
     }
 }
@@ -130,7 +125,7 @@ pub async fn build(
     let build = match Response::from_bytes(&answer) {
         Some(Response::Build(build)) => build,
         Some(_) => return Err(format!("{address}: the server is busy")),
-        None => Build::older(peer.level),
+        None => return Err(format!("{address}: the answer cannot be read")),
     };
     Ok((peer, build))
 }

@@ -17,13 +17,13 @@ mod error;
 #[doc(hidden)]
 pub mod finder;
 #[doc(hidden)]
+pub mod group;
+#[doc(hidden)]
 pub mod leader;
 pub mod level;
 #[doc(hidden)]
 pub mod report;
 mod session;
-#[doc(hidden)]
-pub mod status_wire;
 pub mod users;
 
 pub use client::{Client, MAX_WAITING};

@@ -76,7 +76,6 @@ impl Session {
                 }
                 // The number was not used.
                 Ok(Response::Full(reason)) => return Err(ClientError::Full(reason)),
-                Ok(other @ Response::Malformed(_)) => return Err(unexpected(other)),
                 // No attempt had an effect, and none will: session ids are never reused. If an
                 // attempt were in doubt, this would be a `Failure`.
                 Ok(Response::Refused(Refusal::SessionExpired | Refusal::Gap(_))) => {
@@ -86,18 +85,9 @@ impl Session {
                     self.open = None;
                     return Err(ClientError::Unknown(unexpected(other).to_string()));
                 }
-                Err(Failure {
-                    in_doubt: true,
-                    reason,
-                }) => {
-                    self.open = None;
-                    return Err(ClientError::Unknown(reason));
-                }
-                Err(Failure {
-                    in_doubt: false,
-                    reason,
-                }) => {
-                    return Err(ClientError::Unavailable(reason));
+                Err(failure) => {
+                    self.open.take_if(|_| failure.in_doubt);
+                    return Err(failure.into());
                 }
             }
         }

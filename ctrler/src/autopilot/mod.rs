@@ -56,12 +56,12 @@ impl Request {
     }
 }
 
-/// Reads the overview with so many of the last entries. `None`: the controllers have no autopilot.
+/// Reads the overview with so many of the last entries.
 pub async fn overview(
     ctrlers: &Client,
     entries: u32,
     deadline: Duration,
-) -> Result<Option<Overview>, ClientError> {
+) -> Result<Overview, ClientError> {
     let request = Request::Overview(entries);
     (ctrlers.call_leader((CHANNEL, &request), false, deadline)).await
 }
@@ -69,6 +69,5 @@ pub async fn overview(
 /// Gives an order. It is carried out at most once.
 pub async fn order(ctrlers: &Client, order: Order, deadline: Duration) -> Result<(), ClientError> {
     let request = Request::Order(world::random::random_u64(), order);
-    let done = ctrlers.call_leader((CHANNEL, &request), true, deadline);
-    done.await?.ok_or_else(ctrler_client::leader::older_build)
+    (ctrlers.call_leader((CHANNEL, &request), true, deadline)).await
 }

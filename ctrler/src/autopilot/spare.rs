@@ -130,7 +130,7 @@ impl<'a> Spare<'a> {
             if has_news && answer.is_ok() {
                 own.later.controllers = found;
             }
-            match answer.and_then(|it| it.ok_or_else(ctrler_client::leader::older_build)) {
+            match answer {
                 Ok(Assignment::Wait) if has_news => {}
                 Ok(Assignment::Wait) => continue,
                 Ok(Assignment::Member(group)) => own.group = group,

@@ -49,7 +49,7 @@ impl RoundTrips {
     }
 }
 
-/// Any answer counts, also that of an older build which does not know the channel.
+/// Any answer counts.
 async fn measure(address: String, hello: HelloSource) -> Result<u64, String> {
     let link = Link::new(
         &address,

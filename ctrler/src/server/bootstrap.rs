@@ -14,25 +14,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Time for one attempt to bootstrap the cluster.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// The command that bootstraps a cluster whose controllers all read the level `common`, where this
-/// one `reads` more or the same. `None`: that level is not known yet.
-fn first_command(common: u32, reads: u32, info: ClusterInfo) -> Option<CommandV1> {
-    match common {
-        0 => None,
-        // The first two releases read no command that names the first level.
-        _ if common < reads.min(3) => Some(CommandV1::Bootstrap(info)),
-        _ => Some(CommandV1::BootstrapAt(info, common)),
-    }
-}
-
 /// Waits until the cluster is bootstrapped, and stores its id on this server's disk. The leader
-/// proposes the first command.
-pub(super) async fn run(
-    replica: Replica<Controller>,
-    shards: u32,
-    reads: u32,
-) -> Result<(), Fatal> {
-    let (cluster, fixed) = until_known(&replica, shards, reads).await;
+/// proposes the first command, or raises an old cluster to the lowest level that is served.
+pub(super) async fn run(replica: Replica<Controller>, shards: u32) -> Result<(), Fatal> {
+    let (cluster, fixed) = until_known(&replica, shards).await;
     // The default has differed between releases, and nobody has asked for it.
     if fixed != shards && shards != ctrler_client::config::DEFAULT_SHARDS {
         warn!(
@@ -42,11 +27,13 @@ pub(super) async fn run(
         );
     }
     info!(cluster = %format_args!("{cluster:032x}"), shards = fixed, "cluster known");
-    replica.set_cluster(cluster).await.map_err(Fatal::Other)
+    replica.set_cluster(cluster).await.map_err(Fatal::Other)?;
+    super::level::rise_to_lowest_served(&replica).await;
+    Ok(())
 }
 
 /// The cluster's id and number of shards, once it has them.
-async fn until_known(replica: &Replica<Controller>, shards: u32, reads: u32) -> (u128, u32) {
+async fn until_known(replica: &Replica<Controller>, shards: u32) -> (u128, u32) {
     let query = encode(&Request::Cluster);
     let mut waits = LogBackoff::default();
     loop {
@@ -70,7 +57,8 @@ async fn until_known(replica: &Replica<Controller>, shards: u32, reads: u32) -> 
         if leads {
             let cluster = world::random::random_u128();
             let info = ClusterInfo { cluster, shards };
-            match first_command(replica.common_level(), reads, info) {
+            let common = Some(replica.common_level()).filter(|level| *level > 0);
+            match common.map(|level| CommandV1::BootstrapAt(info, level)) {
                 Some(command) => match replica.propose(Command::encode(command), DEADLINE).await {
                     Ok(reply) => match decode(&reply) {
                         Some(Response::Invalid(reason)) => warn!(reason, "bootstrap refused"),
@@ -86,22 +74,5 @@ async fn until_known(replica: &Replica<Controller>, shards: u32, reads: u32) -> 
         }
         // Without a pause, a log that refuses proposals at once would make this a busy loop.
         sleep(PAUSE).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_first_command_is_one_that_all_controllers_read() {
-        let (cluster, shards) = (7, 10);
-        let info = ClusterInfo { cluster, shards };
-        let first = |common| first_command(common, 4, info);
-        assert_eq!(first(0), None);
-        assert_eq!(first(1), Some(CommandV1::Bootstrap(info)));
-        assert_eq!(first(2), Some(CommandV1::Bootstrap(info)));
-        assert_eq!(first(3), Some(CommandV1::BootstrapAt(info, 3)));
-        assert_eq!(first(4), Some(CommandV1::BootstrapAt(info, 4)));
     }
 }

@@ -36,20 +36,13 @@ pub(crate) async fn read<T: DeserializeOwned>(
     reply.and_then(|reply| decode(&reply)).ok_or(Reply::Busy)
 }
 
-/// Commits a command of level 4, or of one that the cluster has, whose reply is a `Result<bool,
-/// String>`.
+/// Commits a command of a level that the cluster has, whose reply is a `Result<bool, String>`.
 pub(crate) async fn commit(
     replica: &Replica<Controller>,
     command: CommandV1,
 ) -> Result<(), Refusal> {
     check_leader(replica)?;
-    // An older controller could not read it, and would stop.
-    if let level @ ..4 = level::applied(replica).await.ok_or(Reply::Busy)? {
-        return Err(Reply::Invalid(format!(
-            "that needs feature level 4, and the cluster has {level}: upgrade all servers, then \
-             run `kvctl upgrade finish`"
-        )));
-    }
+    level::served(replica).await.ok_or(Reply::Busy)?;
     match replica.propose(Command::encode(command), DEADLINE).await {
         Ok(reply) => match decode::<Result<bool, String>>(&reply) {
             Some(Ok(true)) => Ok(()),

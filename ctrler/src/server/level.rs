@@ -3,11 +3,29 @@
 use crate::machine::{Command, CommandV1, Controller, LEVEL_QUERY};
 use bytes::Bytes;
 use ctrler_client::api;
-use ctrler_client::level::{Build, Request, Response};
+use ctrler_client::level::{Build, LOWEST_SERVED, Request, Response};
 use raft::replica::{ProposeError, Replica};
 use std::time::Duration;
 use tracing::info;
+use world::clock::sleep;
 use world::codec::decode;
+
+/// How often a controller below [`LOWEST_SERVED`] looks whether it leads.
+const POLL: Duration = Duration::from_millis(50);
+/// Time limit for the command that raises it.
+const PROPOSE: Duration = Duration::from_secs(2);
+
+/// Raises the cluster to [`LOWEST_SERVED`] while this controller leads, and returns when it is
+/// there. It asks nobody: every program that may be a member reads that level, and a member that is
+/// gone for good must not keep the cluster from serving.
+pub(super) async fn rise_to_lowest_served(replica: &Replica<Controller>) {
+    while served(replica).await.is_none() {
+        if replica.is_leader() {
+            propose(replica, LOWEST_SERVED, PROPOSE).await;
+        }
+        sleep(POLL).await;
+    }
+}
 
 /// Answers a call. `reads`: the highest level that this controller reads.
 pub(super) async fn answer(
@@ -21,6 +39,7 @@ pub(super) async fn answer(
         Some(Request::Level) => {
             let reply = replica.read(Bytes::from_static(LEVEL_QUERY), deadline);
             let level = reply.await.ok().and_then(|reply| level_in(&reply));
+            let level = level.filter(|level| *level >= LOWEST_SERVED);
             level.map_or(Response::Busy, Response::Level)
         }
         Some(Request::Raise(to)) => raise(replica, to, deadline).await,
@@ -32,6 +51,11 @@ pub(super) async fn answer(
 pub(super) async fn applied(replica: &Replica<Controller>) -> Option<u32> {
     let reply = replica.inspect(Bytes::from_static(LEVEL_QUERY)).await;
     level_in(&reply.ok()?)
+}
+
+/// The applied level, if clients are served at it.
+pub(super) async fn served(replica: &Replica<Controller>) -> Option<u32> {
+    applied(replica).await.filter(|at| *at >= LOWEST_SERVED)
 }
 
 fn level_in(reply: &[u8]) -> Option<u32> {
@@ -57,10 +81,14 @@ async fn raise(replica: &Replica<Controller>, to: u32, deadline: Duration) -> Re
         }
         _ => {}
     }
+    propose(replica, to, deadline).await
+}
+
+async fn propose(replica: &Replica<Controller>, to: u32, deadline: Duration) -> Response {
     let command = Command::encode(CommandV1::Level(to));
     match replica.propose(command, deadline).await.map(|r| decode(&r)) {
         Ok(Some(api::Response::Done(_))) => {
-            info!(from = level, to, "the level of the cluster is raised");
+            info!(to, "the level of the cluster is raised");
             Response::Level(to)
         }
         // Another request has raised it, and the next attempt says how far.

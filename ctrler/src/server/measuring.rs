@@ -13,13 +13,12 @@ impl CtrlerService {
         mut self,
         request: Request,
         body: Bytes,
-        protocol: (u16, u16),
         deadline: Duration,
     ) -> Bytes {
         let measures = self.replica.measures();
         let operation = Operation::begin(measures, Some(Port::Native), kind(&request), None);
         self.watch = operation.watch().clone();
-        let reply = self.serve(request, body, protocol, deadline).await;
+        let reply = self.serve(request, body, deadline).await;
         operation.end(outcome(&reply));
         reply
     }

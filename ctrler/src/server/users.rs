@@ -2,11 +2,11 @@
 
 use super::level;
 use crate::access::{Guard, audit, password};
-use crate::machine::users::{Judged, PATCH_LEVEL, Query, USERS_LEVEL};
+use crate::machine::users::{Judged, PATCH_LEVEL, Query};
 use crate::machine::{Command, CommandV1, Controller};
 use ctrler_client::Client;
 use ctrler_client::users::patch::{News, Patch};
-use ctrler_client::users::wire::{HOLD, Request, Response, UNKNOWN_REQUEST};
+use ctrler_client::users::wire::{HOLD, Request, Response};
 use ctrler_client::users::{MAX_USERS_BEFORE_PATCHES, Users};
 use raft::replica::{ProposeError, Replica};
 use std::time::Duration;
@@ -34,7 +34,9 @@ pub(super) async fn answer(
             ..Patch::between(&present, &users)
         }),
         Some(Request::Change(patch)) => Ok(patch),
-        _ => Err(Response::Invalid(UNKNOWN_REQUEST.into())),
+        _ => Err(Response::Invalid(
+            "a request that this version does not know".into(),
+        )),
     };
     let changed = async { change(&replica, by, patch?, deadline).await };
     changed.await.unwrap_or_else(|refusal| refusal)
@@ -103,8 +105,8 @@ async fn change(
     let (before, count) = judged.ok_or(Response::Busy)??;
     let hashes = || patch.users().flat_map(|(_, user)| password::all_of(user));
     (hashes().try_for_each(password::check)).map_err(Response::Invalid)?;
-    let level = level::applied(replica).await.ok_or(Response::Busy)?;
-    check_level(level, &patch, count).map_err(Response::Invalid)?;
+    let level = level::served(replica).await.ok_or(Response::Busy)?;
+    check_level(level, count).map_err(Response::Invalid)?;
 
     let mut after = before.clone();
     patch.apply(&mut after);
@@ -128,15 +130,10 @@ async fn change(
 
 /// Checks that older builds, which may run at this level, can work with the `count` users that a
 /// patch leaves.
-fn check_level(level: u32, patch: &Patch, count: usize) -> Result<(), String> {
-    let has_rules = patch.users().any(|(_, user)| user.rules().is_some());
-    let (what, needed) = match count > MAX_USERS_BEFORE_PATCHES {
-        true => (format!("{count} users"), PATCH_LEVEL),
-        false => ("users".to_owned(), USERS_LEVEL + u32::from(has_rules)),
-    };
-    match level < needed {
+fn check_level(level: u32, count: usize) -> Result<(), String> {
+    match level < PATCH_LEVEL && count > MAX_USERS_BEFORE_PATCHES {
         true => Err(format!(
-            "{what} need feature level {needed}, and the cluster has {level}: upgrade all servers, \
+            "{count} users need feature level {PATCH_LEVEL}, and the cluster has {level}: upgrade all servers, \
              then run `kvctl upgrade finish`"
         )),
         false => Ok(()),

@@ -9,8 +9,6 @@
 //! | [`upgrade`] | raises the feature level |
 //! | [`survey`], [`diagnosis`] | asks all servers how they are, and judges the answers |
 //! | [`overview`], [`served`], [`table`] | text for people, and JSON |
-//!
-//! The package `kv` re-exports what is meant for others.
 
 pub mod backup;
 pub mod diagnosis;
@@ -24,4 +22,4 @@ pub mod table;
 pub mod upgrade;
 
 pub use backup::archive;
-pub use member::{advise, ask, ask_member, unexpected};
+pub use member::{advise, ask, unexpected};

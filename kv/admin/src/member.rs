@@ -1,11 +1,10 @@
 //! Asks one member of a group, and reads its answer.
 
-use ctrler_client::config::GroupId;
 use kv_client::api::{CHANNEL, Request, Response};
 use raft_api::{Member, MemberKind, ReplicaStatus};
 use std::sync::Arc;
 use std::time::Duration;
-use world::codec::encode;
+use world::codec::{decode, encode};
 use world::net::{Hello, Limits, Link};
 
 /// The first lookup of a member's name may take this many times as long as a request to it.
@@ -21,7 +20,7 @@ pub fn unexpected(answer: &Response) -> String {
     }
 }
 
-/// Sends one request to one kv server.
+/// Sends one request to a kv server of any group, which need not have joined a cluster.
 ///
 /// With `cluster`, a server of another cluster refuses. A controller, which could not read the
 /// request, is recognised by its hello.
@@ -29,26 +28,6 @@ pub async fn ask(
     server: &str,
     request: &Request,
     cluster: Option<u128>,
-    deadline: Duration,
-) -> Result<Response, String> {
-    ask_if(server, request, (cluster, None), deadline).await
-}
-
-/// Sends one request to one kv server, unless that is of another cluster or group. An address may
-/// have passed to such a server.
-pub async fn ask_member(
-    server: &str,
-    request: &Request,
-    (cluster, group): (u128, GroupId),
-    deadline: Duration,
-) -> Result<Response, String> {
-    ask_if(server, request, (Some(cluster), Some(group)), deadline).await
-}
-
-async fn ask_if(
-    server: &str,
-    request: &Request,
-    (cluster, group): (Option<u128>, Option<GroupId>),
     deadline: Duration,
 ) -> Result<Response, String> {
     let hello = move || Hello {
@@ -59,15 +38,8 @@ async fn ask_if(
         server,
         Limits::default(),
         Arc::new(hello),
-        Arc::new(move |hello: &Hello| match (hello.group, group) {
-            (Some(0), _) => Err("a controller, not a member of a replica group".into()),
-            (found, Some(group)) if found != Some(group) => {
-                Err(format!("expected a member of group {group}"))
-            }
-            // A server that has joined no cluster takes every caller.
-            (_, Some(group)) if hello.cluster != cluster => {
-                Err(format!("its group {group} has not joined this cluster"))
-            }
+        Arc::new(|hello: &Hello| match hello.group {
+            Some(0) => Err("a controller, not a member of a replica group".into()),
             _ => Ok(()),
         }),
     );
@@ -76,8 +48,7 @@ async fn ask_if(
         .call(CHANNEL, encode(request), deadline)
         .await
         .map_err(|e| e.to_string())?;
-    let answer = kv_wire::status_wire::from_bytes(&body, link.peer_protocol());
-    answer.ok_or_else(|| format!("{server}: unreadable answer"))
+    decode(&body).ok_or_else(|| format!("{server}: unreadable answer"))
 }
 
 /// Names the command for a server that was started with `--join` and has lost its directory since.

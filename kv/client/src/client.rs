@@ -310,8 +310,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// See [`WriteError`]. [`WriteError::Invalid`] also when the keys are on different shards below
-    /// feature level 3; keys with a common `{tag}` never are.
+    /// See [`WriteError`].
     pub async fn batch(&self, ops: Vec<Op>) -> Result<Vec<Outcome>, WriteError> {
         limits::large_write(&ops, self.cluster.capacity()).map_err(WriteError::Invalid)?;
         if ops.is_empty() {

@@ -94,8 +94,8 @@
 //! | their keys and values together | [320 MiB](api::MAX_LARGE_BYTES) |
 //!
 //! One log entry takes a value of [8 MiB](api::MAX_VALUE), [1024](api::MAX_BATCH) operations and
-//! [8 MiB + 64 KiB](api::MAX_BATCH_BYTES) in all. Below feature level 4 those are the limits. A
-//! larger write locks its keys and takes many entries. Its timeout applies to each of them.
+//! [8 MiB + 64 KiB](api::MAX_BATCH_BYTES) in all. A larger write locks its keys and takes many
+//! entries. Its timeout applies to each of them.
 //!
 //! Keys with a common `{tag}` are on the same shard, as in Redis Cluster: a batch of
 //! `{user7}:name` and `{user7}:mail` costs one log entry, and takes no locks. See [`slot`].

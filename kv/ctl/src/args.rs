@@ -147,7 +147,7 @@ pub enum Command {
     #[command(
         after_help = "Each line is one write:\n  put KEY VALUE\n  append KEY VALUE\n  delete KEY\n  cas KEY OLD NEW\n\
         Write keys and values with spaces as a JSON array: [\"put\",\"a key\",\"a value\"]. In the plain form \
-        quotes are stored. Empty lines and comments, which begin with #, are skipped.\n\nBelow feature level 3 all keys must be on one shard. Keys with the same {tag} are. If a cas finds another value, \
+        quotes are stored. Empty lines and comments, which begin with #, are skipped.\n\nIf a cas finds another value, \
         nothing is changed and the exit code is 1.\n\n\
         Example:\n  printf 'put {bob}a 1\\nput {bob}b 2\\n' | kvctl batch"
     )]

@@ -20,9 +20,7 @@ const POLL: Duration = Duration::from_millis(500);
 pub(crate) const RECENT: u32 = 5;
 
 async fn look(client: &Client, entries: u32) -> Result<Overview, ClientError> {
-    let overview = autopilot::overview(client.ctrlers(), entries, client.timeout());
-    let older = "a controller runs an older build, which has no autopilot";
-    (overview.await?).ok_or_else(|| ClientError::Invalid(older.into()))
+    autopilot::overview(client.ctrlers(), entries, client.timeout()).await
 }
 
 async fn give(client: &Client, order: Order) -> Result<(), Failure> {
@@ -65,18 +63,7 @@ pub(super) async fn run(
         AutopilotCommand::Off(with) => (Order::Tune(Tuning::default()), with.own.json),
         AutopilotCommand::Confirm(with) => (Order::Confirm, with.own.json),
     };
-    let is_optional = matches!(&order, Order::Tune(tuning) if tuning.if_unset);
-    match autopilot::order(client.ctrlers(), order, client.timeout()).await {
-        // A script that runs at every deployment must not fail during an upgrade.
-        Err(ClientError::Invalid(why)) if is_optional && why.contains("kvctl upgrade finish") => {
-            io.note(format_args!("the autopilot stays off: {why}"));
-            if json {
-                io.done(format_args!("{:#}", autopilot_json(&Overview::default())));
-            }
-            return Ok(());
-        }
-        given => given?,
-    }
+    give(client, order).await?;
     // The order is carried out, whatever becomes of this.
     match (look(client, 0).await, json) {
         (Ok(overview), true) => io.done(format_args!("{:#}", autopilot_json(&overview))),

@@ -132,7 +132,7 @@ pub(super) async fn mget(client: &Client, args: &Mget, io: &mut Io<'_>) -> Resul
         .await
     {
         Ok(Reply::Array(values)) => values,
-        // Below level 3, or beyond the limits of a transaction.
+        // Beyond the limits of a transaction, the keys are read one by one.
         Err(failure) if !failure.is_final() => return Err(ReadError::from(failure).into()),
         _ => Vec::new(),
     };

@@ -4,7 +4,6 @@ use super::args::{GroupSpec, Join, Move, Unpin};
 use super::table::count;
 use super::{Failure, Io, ask, unexpected};
 use ctrler_client::config::{Group, GroupId, Record};
-use kv_admin::ask_member;
 use kv_client::Client;
 use kv_client::api::{KvStatus, Request, Response};
 use serde_json::json;
@@ -309,9 +308,8 @@ impl Found {
         }
         if !self.silent.is_empty() {
             io.note(format_args!(
-                "warning: group {group} takes the cluster's feature level only when its leader has \
-                 heard all members. Until then, shards with collections stay at their old groups, and \
-                 transactions over its keys are refused: start or replace that member"
+                "warning: group {group} takes the newest feature level only when its leader has \
+                 heard all members: start or replace that member"
             ));
         }
         Ok(())
@@ -353,52 +351,6 @@ pub(super) async fn unpin(
         )),
     }
     Ok(())
-}
-
-/// Sends a request to one member of a group after the other, until the leader answers it. What the
-/// leader refuses is a failure.
-pub(super) async fn ask_leader(
-    client: &Client,
-    group: GroupId,
-    request: &Request,
-    deadline: Duration,
-) -> Result<Response, Failure> {
-    let Some(record) = client.ctrlers().record(group, deadline).await? else {
-        return Err(Failure::no(format!("group {group} never joined")));
-    };
-    let expected = (client.ctrlers().cluster(deadline).await?.0, group);
-    let retry = Retry::every(POLL).within(deadline);
-    let mut reason = "it has no members".to_owned();
-    loop {
-        for server in &record.group.servers {
-            let left = retry.left().min(MEMBER_DEADLINE);
-            let mut answer = ask_member(server, request, expected, left).await;
-            if let (Ok(Response::Malformed(_)), Request::ChangeMembers(change)) = (&answer, request)
-                && let Some(older) = change.older()
-            {
-                answer = ask_member(server, &Request::ChangeMembers(older), expected, left).await;
-            }
-            match answer {
-                Ok(Response::Invalid(why)) => return Err(Failure::no(why)),
-                Ok(Response::NotLeader(_)) => reason = format!("{server} does not lead"),
-                Ok(Response::Busy) => reason = format!("{server} is busy with an earlier change"),
-                Ok(Response::Unknown) => reason = format!("{server} does not lead any more"),
-                Ok(Response::Malformed(why)) => {
-                    reason = format!("{server}: {}", kv_engine::older::refusal(&why))
-                }
-                Ok(answer) => return Ok(answer),
-                Err(why) => reason = why,
-            }
-        }
-        // Without any time, another round would only hide the reason.
-        if !retry.again().await || retry.left().is_zero() {
-            break;
-        }
-    }
-    Err(Failure {
-        message: format!("no leader of group {group} answered: {reason}"),
-        code: super::exit::UNAVAILABLE,
-    })
 }
 
 /// "group 2", "groups 2, 5".

@@ -14,7 +14,6 @@ pub mod data;
 #[doc(hidden)]
 pub mod directories;
 pub mod doctor;
-pub mod downgrade;
 mod export;
 mod follow;
 pub mod groups;
@@ -42,11 +41,10 @@ mod watch;
 
 #[cfg(fuzzing)]
 pub use import::imported;
-pub use kv_admin::{ask, served};
 use world::Boxed;
 
 use args::{Command, Common};
-use kv_admin::{table, unexpected};
+use kv_admin::{ask, table, unexpected};
 use kv_client::api::Op;
 use kv_client::{BuildError, Client, ReadError, WriteError};
 use startup::wildcard_hint;

@@ -1,13 +1,15 @@
 //! `member`: who belongs to a group, and changes of that.
 
 mod report;
+mod requests;
+
+pub(super) use requests::Joined;
 
 use super::args::{MemberCommand, Wait, With};
-use super::groups::{MEMBER_DEADLINE, POLL, ask_leader};
+use super::groups::{MEMBER_DEADLINE, POLL};
 use super::table::Table;
 use super::{Failure, Io, exit, unexpected};
 use ctrler_client::config::GroupId;
-use kv_admin::ask_member;
 use kv_client::Client;
 use kv_client::api::{Request, Response};
 use raft_api::{Goal, Member, MemberChange, MemberKind, Members};
@@ -73,19 +75,8 @@ pub(super) struct Group<'a> {
 }
 
 impl Group<'_> {
-    /// The addresses of its members by the controllers' record.
-    async fn recorded(&self) -> Result<Vec<String>, Failure> {
-        let record = self.client.ctrlers().record(self.group, self.deadline);
-        match record.await? {
-            Some(record) => Ok(record.group.servers),
-            None => Err(Failure::no(format!("group {} never joined", self.group))),
-        }
-    }
-
-    /// The cluster and the group that a server must be of.
-    async fn expected(&self) -> Result<(u128, GroupId), Failure> {
-        let (cluster, ..) = self.client.ctrlers().cluster(self.deadline).await?;
-        Ok((cluster, self.group))
+    async fn joined(&self) -> Result<Joined, Failure> {
+        Joined::find(self.client, self.group, self.deadline).await
     }
 
     /// The members, as the leader knows them, or else one that answers.
@@ -94,15 +85,12 @@ impl Group<'_> {
             let limit = MEMBER_DEADLINE.min(self.deadline);
             return Ok(self.client.ctrlers().members(limit).await?);
         }
-        let servers = self.recorded().await?;
-        let expected = self.expected().await?;
-        let asked = servers.iter().map(|server| {
-            let limit = MEMBER_DEADLINE.min(self.deadline);
-            ask_member(server, &Request::Members, expected, limit)
-        });
+        let joined = self.joined().await?;
+        let servers = &joined.recorded;
+        let asked = servers.iter().map(|at| joined.ask(at, &Request::Members));
         let answers = futures_util::future::join_all(asked).await;
         let answers = answers.into_iter().filter_map(|answer| match answer {
-            Ok(Response::Members(members)) => Some(members),
+            Some(Response::Members(members)) => Some(members),
             _ => None,
         });
         Members::best(answers).ok_or_else(|| Failure {
@@ -131,7 +119,7 @@ impl Group<'_> {
             ctrlers.change_members(asked, self.deadline).await?
         } else {
             let request = Request::ChangeMembers(asked);
-            match ask_leader(self.client, self.group, &request, self.deadline).await? {
+            match self.joined().await?.ask_leader(&request).await? {
                 Response::Member(node) => node,
                 other => return Err(Failure::no(unexpected(&other))),
             }
@@ -188,11 +176,8 @@ impl Group<'_> {
             .members
             .iter()
             .find(|member| member.node == node && self.group > 0)?;
-        let limit = MEMBER_DEADLINE.min(self.deadline);
-        let expected = self.expected().await.ok()?;
-        let Ok(Response::Status(status)) =
-            ask_member(member.address.as_ref()?, &Request::Status, expected, limit).await
-        else {
+        let (joined, address) = (self.joined().await.ok()?, member.address.as_ref()?);
+        let Response::Status(status) = joined.ask(address, &Request::Status).await? else {
             return None;
         };
         let goal = *goal.get_or_insert(status.replica.commit);
@@ -206,7 +191,7 @@ impl Group<'_> {
         if self.group == 0 {
             return None;
         }
-        let recorded: BTreeSet<String> = match self.recorded().await {
+        let recorded: BTreeSet<String> = match self.joined().await.map(|joined| joined.recorded) {
             Ok(recorded) => recorded.into_iter().collect(),
             Err(failure) => {
                 return Some(format!("waiting for the controllers: {}", failure.message));

@@ -2,8 +2,7 @@
 //! machines.
 
 use super::args::Transfer;
-use super::groups::ask_leader;
-use super::members::{Group, RECENT_MS};
+use super::members::{Group, Joined, RECENT_MS};
 use super::{Failure, Io, exit, unexpected};
 use ctrler_client::config::GroupId;
 use kv_client::Client;
@@ -41,7 +40,8 @@ async fn hand_over(
     if group == 0 {
         return Ok(client.ctrlers().transfer(to, deadline).await?);
     }
-    match ask_leader(client, group, &Request::Transfer { to }, deadline).await? {
+    let joined = Joined::find(client, group, deadline).await?;
+    match joined.ask_leader(&Request::Transfer { to }).await? {
         Response::Leader(leader) => Ok(leader),
         other => Err(Failure::no(unexpected(&other))),
     }

@@ -1,7 +1,6 @@
 //! Classifies the result of one attempt by what it means for the caller.
 
 use crate::failure::Failure;
-use crate::older;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_wire::api::{Outcome, Response};
@@ -152,7 +151,7 @@ impl From<Response> for Answer {
             Response::Keys { keys, next } => return Answer::Keys { keys, next },
             Response::Session(id) => return Answer::Session(id),
             Response::Closed => return Answer::Closed,
-            Response::Invalid(reason) => return Answer::Invalid(older::failure(reason)),
+            Response::Invalid(reason) => return Answer::Invalid(Failure::of_invalid(reason)),
             Response::Full(reason) => return Answer::Full(reason),
             Response::Refused(Refusal::Busy) => {
                 RouteError::Busy("the shard cannot hold another session")
@@ -163,7 +162,7 @@ impl From<Response> for Answer {
             Response::NotLeader(hint) => RouteError::NotLeader(hint),
             Response::Busy => RouteError::Busy("the server is busy"),
             Response::Unknown => RouteError::Unknown,
-            Response::Malformed(reason) => return Answer::Invalid(older::malformed(&reason)),
+            Response::Malformed(reason) => return Answer::Invalid(Failure::too_new(&reason)),
             other @ (Response::Identity { .. }
             | Response::Status(_)
             | Response::Doors { .. }

@@ -13,7 +13,6 @@ mod locked;
 mod looks;
 mod memory;
 mod moments;
-mod older;
 mod patience;
 mod places;
 mod priority;

@@ -6,7 +6,6 @@
 mod burst;
 mod calls;
 mod doubts;
-mod older;
 mod parts;
 mod port;
 mod read;

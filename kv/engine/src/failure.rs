@@ -1,8 +1,10 @@
 //! Why work has no result. The errors of the Rust client and of the Redis ports are made of this.
 
 use crate::route::Stop;
-use kv_wire::execute::HEAVY;
+use kv_wire::Outcome;
+use kv_wire::execute::{HEAVY, LONG_VALUE, is_heavy};
 use kv_wire::step::{Lane, Obstacle};
+use kv_wire::too_new::{self, TOO_NEW};
 
 /// Why work has no result. All but `Unknown` and `InPart` say that it has had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,6 +65,29 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// What a server's reason for an invalid request means. Nothing else reads those words.
+    pub fn of_invalid(reason: String) -> Failure {
+        match reason {
+            _ if reason.starts_with(TOO_NEW) => Failure::TooNew(reason),
+            _ if reason.starts_with(LONG_VALUE) => Failure::ValueTooLong(reason),
+            _ if reason == HEAVY => Failure::TooHeavy,
+            _ => Failure::Invalid(reason),
+        }
+    }
+
+    /// A [`Failure::TooNew`] that names the way to the higher level.
+    pub fn too_new(reason: &str) -> Failure {
+        Failure::TooNew(too_new::refusal(reason))
+    }
+
+    /// The outcomes of a write that is no step, unless they say that it was too much work.
+    pub fn unless_heavy(outcomes: Vec<Outcome>) -> Result<Vec<Outcome>, Failure> {
+        match is_heavy(&outcomes) {
+            true => Err(Failure::TooHeavy),
+            false => Ok(outcomes),
+        }
+    }
+
     /// A [`Failure::Unavailable`].
     pub fn unavailable(reason: impl ToString) -> Failure {
         Failure::Unavailable(reason.to_string())

@@ -6,14 +6,13 @@
 //!    ▼ what it has left                     ▼
 //!  Engine::execute ─▶ route ─┬─ Shared ───▶ shared: one entry or query for many callers ─┐
 //!                      ▲     ├─ Job ──────▶ jobs: an attempt, or else a round at a home ─┤
-//!                      │     └─ Alone, Unlocked, Staged, Older, Parts ───────────────────┤
+//!                      │     └─ Alone, Unlocked, Staged, Parts ──────────────────────────┤
 //!                      │                                                                 ▼
 //!                      └─ a Failure that another route may overcome ◀── Cluster: sessions, leaders
 //! ```
 //!
 //! [`Engine`] knows callers: their time, and the order of their writes. [`Cluster`] knows groups:
-//! it finds their leaders, numbers requests, and coordinates transactions. [`older`] is the adapter
-//! for groups of earlier releases.
+//! it finds their leaders, numbers requests, and coordinates transactions.
 
 pub mod answer;
 mod cluster;
@@ -26,7 +25,6 @@ mod job;
 mod jobs;
 pub mod local;
 pub mod locking;
-pub mod older;
 mod overload;
 pub mod pops;
 mod priority;
@@ -52,4 +50,3 @@ pub use job::{Allowance, Done, Job, Plain};
 pub use jobs::{HomeQueue, SenderTimes};
 pub use priority::Priority;
 pub use room::Room;
-pub use router::Novelty;

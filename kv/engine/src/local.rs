@@ -4,11 +4,11 @@
 //! may be tried here and repeated at another member, and takes effect once.
 
 use crate::failure::Failure;
-use crate::older;
 use crate::timeouts::Allowed;
 use ctrler_client::config::GroupId;
 use ctrler_client::config::ShardId;
 use ctrler_client::finder::Finder;
+use ctrler_client::level::LOWEST_SERVED;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::api::{Request, Response};
 use kv_wire::question::Questions;
@@ -28,9 +28,9 @@ pub trait LocalServer: Send + Sync {
         None
     }
 
-    /// The feature level of its group, as far as it knows.
+    /// The feature level of the cluster, as far as this server knows it.
     fn level(&self) -> u32 {
-        0
+        LOWEST_SERVED
     }
 
     /// Answers a request as its port would. Writes keep the order in which their futures are first
@@ -54,9 +54,6 @@ pub trait OwnGroup: Send + Sync {
     /// The id of the replica's group.
     fn group(&self) -> GroupId;
 
-    /// Its feature level.
-    fn level(&self) -> u32;
-
     /// The cluster's number of shards, or 0 if it has never joined.
     fn shards(&self) -> u32;
 
@@ -74,13 +71,8 @@ pub trait OwnGroup: Send + Sync {
     /// The answers of this member, whether it leads or not.
     fn answer(&self, questions: Questions, time: Duration) -> Boxed<'_, Response>;
 
-    /// `repeats`: after a refusal that may pass, it waits and proposes the write again.
-    fn write(
-        &self,
-        at: Target,
-        ops: Vec<Op>,
-        repeats: bool,
-    ) -> Boxed<'_, Result<Vec<Outcome>, Failure>>;
+    /// Proposes a write. After a refusal that may pass, it waits and proposes it again.
+    fn write(&self, at: Target, ops: Vec<Op>) -> Boxed<'_, Result<Vec<Outcome>, Failure>>;
 
     /// The answer to a read or a scan. `read_only`: any member may give it, else only the leader.
     fn read(
@@ -98,8 +90,8 @@ impl From<Response> for Failure {
             Response::Busy => Failure::Busy,
             Response::Long(bytes) => Failure::ReplyTooLong(bytes),
             Response::Full(reason) => Failure::Full(reason),
-            Response::Invalid(reason) => older::failure(reason),
-            Response::Malformed(reason) => older::malformed(&reason),
+            Response::Invalid(reason) => Failure::of_invalid(reason),
+            Response::Malformed(reason) => Failure::too_new(&reason),
             Response::Unknown => {
                 Failure::unknown("the leader changed, or did not commit it in time")
             }

@@ -13,8 +13,6 @@ pub enum Route {
     Shared,
     /// In a request of its own.
     Alone,
-    /// As a write of feature level 2, which has neither steps nor locks.
-    Older,
     /// In a request of its own, while it is first in the line for its keys.
     InTurn,
     /// It only reads, and looks twice: it counts if its keys have not changed in between.
@@ -80,8 +78,6 @@ pub struct Shape {
     pub kind: Kind,
     /// Where its keys are.
     pub span: Span,
-    /// Level 2 has no form of it.
-    pub needs_steps: bool,
     /// It is too large for one entry, or others would wait too long for that.
     pub is_large: bool,
     /// It is a transaction that changes nothing.
@@ -94,7 +90,6 @@ impl Shape {
         Shape {
             kind,
             span,
-            needs_steps: true,
             is_large: false,
             only_reads: false,
         }
@@ -108,8 +103,6 @@ impl Shape {
 /// What its sender knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct View {
-    /// The feature level that the group seems to have.
-    pub level: u32,
     /// It sends through sessions, and so to any group. The cluster port has none.
     pub has_sessions: bool,
     /// It can share an entry or a home with others, and has the time to fall back from that.
@@ -163,23 +156,21 @@ impl From<Obstacle> for Stop {
 
 /// The first route.
 pub fn route(work: Shape, view: View) -> Route {
-    let is_older = view.level < 3 && (!view.has_sessions || !work.needs_steps);
-    let is_staged_read = work.is_large && view.level >= 4 && view.has_sessions;
-    let may_look = view.level >= 3 && view.has_sessions && !view.has_met;
+    let is_staged_read = work.is_large && view.has_sessions;
+    let may_look = view.has_sessions && !view.has_met;
     match (work.kind, work.span) {
         (Kind::Script | Kind::Job, _) if work.is_large => Route::Staged,
         (Kind::Script | Kind::Job, _) if view.has_met => round(view),
-        (Kind::Script, Span::Shard | Span::Group) if view.level >= 4 => Route::Leader,
+        (Kind::Script, Span::Shard | Span::Group) => Route::Leader,
         (Kind::Script | Kind::Job, _) => Route::Attempt,
         (Kind::Versions, _) if view.has_sessions => Route::Parts,
         (_, Span::Shard) if work.is_read() && !is_staged_read => Route::Alone,
         _ if work.is_read() => coordinated_read(work, view),
         (_, Span::Groups) if work.only_reads && may_look => Route::Unlocked,
-        _ if work.is_large && view.level >= 3 => Route::Staged,
+        _ if work.is_large => Route::Staged,
         (Kind::Program, _) | (_, Span::Groups) => Route::Job,
         _ if view.has_met => Route::Job,
-        (_, Span::Shard) if is_older => Route::Older,
-        (Kind::Write | Kind::Delete, _) if view.shares && view.level >= 3 => Route::Shared,
+        (Kind::Write | Kind::Delete, _) if view.shares => Route::Shared,
         _ => Route::Alone,
     }
 }
@@ -205,14 +196,13 @@ fn round(view: View) -> Route {
 /// What follows the stop of a route. `None`: its sender gets an error.
 pub fn next(tried: Route, stop: Stop, work: Shape, view: View) -> Option<Route> {
     use Route::{
-        Alone, Aside, Attempt, Heavy, Home, InTurn, Job, Leader, Older, Parts, Round, Shared,
-        Staged, Unlocked,
+        Alone, Aside, Attempt, Heavy, Home, InTurn, Job, Leader, Parts, Round, Shared, Staged,
+        Unlocked,
     };
     let is_divisible = matches!(work.kind, Kind::Delete | Kind::DivisibleRead) && view.has_sessions;
     Some(match (tried, stop) {
         // A coordinator has higher limits than a member.
-        (Alone, Stop::Heavy) if work.is_read() => coordinated_read(work, view),
-        (Alone, Stop::Limit) if work.is_read() && view.level >= 4 => coordinated_read(work, view),
+        (Alone, Stop::Heavy | Stop::Limit) if work.is_read() => coordinated_read(work, view),
         (Unlocked, Stop::Changed) if work.is_read() => Job,
         // A read may have a longer reply than a write.
         (Job, _) if work.is_read() => Staged,
@@ -225,8 +215,7 @@ pub fn next(tried: Route, stop: Stop, work: Shape, view: View) -> Option<Route> 
         (Shared, Stop::Locked(_)) if view.has_sessions => Job,
         (Shared, _) => Alone,
         (Alone, Stop::Locked(_)) if !view.has_rounds => InTurn,
-        (Alone, Stop::TooNew) if work.span == Span::Shard => Older,
-        (Alone | InTurn | Older, Stop::Locked(_) | Stop::Split | Stop::Heavy) => Job,
+        (Alone | InTurn, Stop::Locked(_) | Stop::Split | Stop::Heavy) => Job,
         (Leader | Attempt, Stop::Locked(_) | Stop::Met | Stop::Changed) => round(view),
         (Leader, _) => Attempt,
         (Home | Round | Aside(_), Stop::Blocked(shard)) => Aside(shard),
@@ -237,13 +226,8 @@ pub fn next(tried: Route, stop: Stop, work: Shape, view: View) -> Option<Route> 
         (_, Stop::Free) => return None,
         (Home, _) => Round,
         (Round | Aside(_) | Heavy, _) => Staged,
-        (Staged, Stop::TooNew)
-            if !matches!(work.kind, Kind::Program | Kind::Script | Kind::Job) =>
-        {
-            Alone
-        }
-        (Alone | Job | Staged, Stop::TooNew | Stop::Limit) if is_divisible => Parts,
-        (Alone | InTurn | Older | Job | Attempt | Staged | Parts, _) => return None,
+        (Alone | Job | Staged, Stop::Limit) if is_divisible => Parts,
+        (Alone | InTurn | Job | Attempt | Staged | Parts, _) => return None,
     })
 }
 

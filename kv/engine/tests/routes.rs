@@ -190,21 +190,12 @@ fn a_write_of_the_rust_client_that_has_met_a_lock_takes_none_itself() {
 }
 
 #[test]
-fn a_write_reaches_a_group_of_level_2_in_the_older_form() {
+fn a_write_above_the_level_of_its_group_is_refused() {
     block_on_test(async {
-        let written = ("write", Some(Response::Written(vec![DONE])));
-        let script = [
-            too_new("shared"),
-            filler(),
-            too_new("run"),
-            filler(),
-            written,
-        ];
+        let script = [too_new("shared"), filler(), too_new("run"), filler()];
         let world = World::start().await;
-        assert_eq!(
-            world.execute(Write(put(KEYS[0])), script).await,
-            Ok(vec![DONE])
-        );
+        let refused = world.execute(Write(put(KEYS[0])), script).await;
+        assert!(matches!(refused, Err(Failure::TooNew(_))), "{refused:?}");
     });
 }
 
@@ -251,21 +242,6 @@ fn a_read_across_groups_counts_when_two_looks_agree() {
         let looks = [1, 2, 1, 2].map(look).into();
         let reply = read(&World::start().await, exists_both(), looks).await;
         assert_eq!(reply, Ok(Reply::Integer(0)));
-    });
-}
-
-#[test]
-fn below_level_3_only_a_divisible_read_spans_groups() {
-    block_on_test(async {
-        let (world, refusals) = (World::start().await, vec![too_new("look"); 2]);
-        let part = ("read", Some(Response::Replies(vec![Reply::Integer(1)])));
-        let script = [refusals.clone(), vec![part; 2]].concat();
-        assert_eq!(
-            read(&world, exists_both(), script).await,
-            Ok(Reply::Integer(2))
-        );
-        let both = kv_redis::Read::Versions(KEYS.map(Bytes::from).into());
-        assert_eq!(read(&world, both, refusals).await, Err(Failure::CrossSlot));
     });
 }
 

@@ -44,9 +44,10 @@ pub mod keyspace {
     pub use crate::formats::target::Target;
 }
 
+pub use dispatch::upgrade::rise_to_lowest_served;
+
 /// Groups of feature level 1, which the first release began.
 pub mod level_1 {
-    pub use crate::dispatch::upgrade::upgrade;
     pub use crate::formats::level_1::LEVEL_1;
 }
 

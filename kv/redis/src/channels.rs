@@ -2,12 +2,13 @@
 //!
 //! Logs and rows contain these types, so variants are only appended.
 
-use crate::{database, glob};
+use crate::database;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
+use world::glob;
 
 /// With a database, `__:` and a key behind it, the channel that tells what happens to that key.
 pub const KEYSPACE: &[u8] = b"__keyspace@";

@@ -23,7 +23,6 @@ mod lookup;
 pub mod memory;
 mod model;
 pub mod number;
-mod older;
 mod only_strings;
 pub mod parse;
 pub mod patterns;
@@ -43,7 +42,6 @@ pub use kind::Kind;
 pub use limits::size_seen;
 pub use op::{Op, Read, Write};
 pub use reply::{Protocol, Reply};
-pub use world::glob;
 
 /// Longest value in one log entry or one answer, and below feature level 4 of a key, bytes.
 pub const MAX_VALUE: usize = 8 << 20;

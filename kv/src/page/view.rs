@@ -148,7 +148,7 @@ fn server(server: &Server, leads: bool, leader: Option<&Server>) -> Value {
         "free": status.map(|status| status.free_bytes).filter(|free| *free < u64::MAX),
         "memory": report.and_then(|report| report.memory),
         "uptime_ms": report.map(|report| report.uptime_ms),
-        "build": server.build().map(|build| build.version.as_deref().unwrap_or("older")),
+        "build": server.build().and_then(|build| build.version.as_deref()),
     })
 }
 

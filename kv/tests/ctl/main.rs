@@ -4,5 +4,4 @@ mod arguments;
 mod join;
 mod manual;
 mod plan;
-mod status_wire;
 mod transfer;

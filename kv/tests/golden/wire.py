@@ -10,8 +10,8 @@ from collections.abc import Sequence
 HELLO, REQUEST, REPLY = 1, 3, 4
 # Variants of `Request`, `Response` and `Stepped`.
 STEP, STEPPED, GRANTED, DONE = 12, 21, 2, 4
-# A client that speaks version 1 of the protocol, and says nothing else of itself.
-CLIENT = bytes([0, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0])
+# A client that speaks versions 1 to 4 of the protocol, and says nothing else of itself.
+CLIENT = bytes([0, 1, 4, 0, 0, 0, 0, 0, 0, 0, 0])
 HEAD = struct.Struct("<BBBBIQI")
 SECONDS = 30
 

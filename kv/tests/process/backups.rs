@@ -206,7 +206,7 @@ fn pipelines_of_both_ports_keep_their_order_through_holds() {
 /// Sends a request to the only server, as a client does that names no cluster.
 fn ask(up: &Up, request: Request) -> Response {
     let server = format!("127.0.0.1:{}", up.ports.base + 11);
-    let asked = async move { kv_ctl::ask(&server, &request, None, LONG).await };
+    let asked = async move { kv_admin::ask(&server, &request, None, LONG).await };
     block_on_test(asked).expect("an answer")
 }
 

@@ -338,7 +338,7 @@ pub fn page(address: &str) -> Option<kv_client::api::KvStatus> {
     use kv_client::api::{Request, Response};
     let address = address.to_string();
     let answer = world::testing::block_on_test(async move {
-        kv_ctl::ask(&address, &Request::Status, None, Duration::from_secs(2)).await
+        kv_admin::ask(&address, &Request::Status, None, Duration::from_secs(2)).await
     });
     match answer {
         Ok(Response::Status(page)) => Some(*page),

@@ -5,15 +5,11 @@ use crate::cluster::{Members, Up, kv_args, kvctl, peers};
 use crate::machine::{Ports, TempDir, turn, until};
 use crate::older::Older;
 use crate::program::{CTRLER, KV, Server};
-use bytes::Bytes;
-use kv_client::api::Response;
 use kv_ctl::plan::Plan;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::time::Duration;
-use world::net::{BoxFuture, Hello, Limits, Link, Service};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// What the machine that runs the tests may be guilty of.
@@ -292,78 +288,6 @@ fn an_older_build_is_named() {
         .ok();
     let words = format!("({address}) runs an older build");
     finds(&up.ctrlers, &[], [("build", &words)]);
-}
-
-/// Stands before a member, and answers on the later channels as the release before them does.
-struct Earlier(Link);
-
-impl Service for Earlier {
-    fn welcome(&self, _: &Hello) -> Result<Hello, String> {
-        Ok(Hello {
-            group: Some(2),
-            node: 1,
-            level: 2,
-            ..Hello::client()
-        })
-    }
-
-    fn mail(&self, _: &Hello, _: u8, _: Bytes) {}
-
-    fn call(&self, _: &Hello, channel: u8, deadline: Duration, body: Bytes) -> BoxFuture<Bytes> {
-        let member = self.0.clone();
-        Box::pin(async move {
-            let answer = match channel {
-                ..4 => member
-                    .call(channel, body, deadline)
-                    .await
-                    .map_err(|_| Response::Busy),
-                _ => Err(Response::Malformed(format!("channel {channel}"))),
-            };
-            answer.unwrap_or_else(|response| world::codec::encode(&response))
-        })
-    }
-}
-
-#[test]
-fn a_server_that_makes_no_reports_is_only_old() {
-    let _turn = turn();
-    let up = Up::start(1, 1, 1);
-    let [address, listen] = [41, 42].map(|n| format!("127.0.0.1:{}", up.ports.base + n));
-    let flags = kv_args(2, 1, &format!("1={address}"), &up.ctrlers, &listen);
-    let mut member = Server::new(up.dir.path(), "kv-2-1", KV, flags);
-    member.start();
-    let (_runs, ended) = tokio::sync::oneshot::channel::<()>();
-    let front = address.clone();
-    let serve = async move {
-        let any = Arc::new(|_: &Hello| Ok(()));
-        let member = Link::new(listen, Limits::default(), Arc::new(Hello::operator), any);
-        let port = world::net::Server::bind(&front, Limits::default()).await;
-        tokio::spawn(port.expect("its port").serve(Arc::new(Earlier(member))));
-        let _ = ended.await;
-    };
-    std::thread::spawn(move || world::testing::block_on_test(serve));
-    up.kvctl(&["join", "--timeout=60", &format!("2={address}")])
-        .ok();
-    up.settled();
-
-    let text = until("it is the only finding", PATIENCE, || {
-        let said = up.kvctl(&["doctor", OF_MACHINE]);
-        eprintln!("{said:?}");
-        String::from_utf8(said.out)
-            .ok()
-            .filter(|text| text.ends_with("1 finding (3 servers examined)\n"))
-    });
-    let begins = format!("warning [build]\n  Node 1 of group 2 ({address}) runs an older build");
-    assert!(
-        text.starts_with(&begins) && text.contains("\n      kvctl upgrade finish\n"),
-        "{text}"
-    );
-    let status = up.status();
-    let member = &status["groups"][1]["members"][0];
-    assert!(
-        member["role"] == "leader" && member["tls"].is_null(),
-        "{status}"
-    );
 }
 
 #[test]

@@ -97,6 +97,11 @@ pub struct Golden {
 impl Golden {
     /// Unpacks the archive of a level, and starts all servers.
     pub fn start(level: u16) -> Golden {
+        Golden::start_without(level, &[])
+    }
+
+    /// The same without the servers of these names, which are gone for good.
+    pub fn start_without(level: u16, gone: &[&str]) -> Golden {
         // The directories record the addresses. These ports are below those of other tests, and
         // another run of this test waits for the last one.
         let base = 11_500 + 100 * level;
@@ -111,6 +116,9 @@ impl Golden {
             _dir: dir,
             _claim: claim,
         };
+        golden
+            .servers
+            .retain(|it| !gone.contains(&it.name.as_str()));
         golden.servers.iter_mut().for_each(Server::start);
         golden
     }
@@ -119,23 +127,6 @@ impl Golden {
     pub fn crash(&mut self) {
         self.servers.iter_mut().for_each(Server::kill);
         self.servers.iter_mut().for_each(Server::start);
-    }
-
-    /// Stops all servers, runs `kvctl downgrade` on each directory, and starts them again. Returns
-    /// for each the exit code, and whether it had a state file of the former format then.
-    pub fn downgrade(&mut self) -> Vec<(Option<i32>, bool)> {
-        let run = |server: &Server| {
-            let data = server.data.display().to_string();
-            kvctl("127.0.0.1:1", &["downgrade", "--data", &data], b"").code
-        };
-        assert_eq!(run(&self.servers[0]), Some(1), "its server runs");
-        for server in &mut self.servers {
-            server.stop();
-        }
-        let outcome = |server: &Server| (run(server), server.data.join("state-1.redb").exists());
-        let outcomes = self.servers.iter().map(outcome).collect();
-        self.servers.iter_mut().for_each(Server::start);
-        outcomes
     }
 
     /// Of the members of a group; 0: the controllers.

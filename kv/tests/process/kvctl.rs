@@ -158,7 +158,7 @@ fn addresses_of_the_wrong_kind(up: &Up) {
     up.kvctl(&["join", "--timeout", "1", &format!("2={}", up.ctrlers)])
         .fails(3, "a controller, not a member");
     let said = kvctl(&member, &["put", "k", "v"], b"");
-    said.fails(3, "this is a server of group 1, expected a controller");
+    said.fails(3, "expected a controller, found a member of group 1");
     assert!(said.took < Duration::from_secs(5), "{said:?}");
 }
 

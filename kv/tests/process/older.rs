@@ -8,7 +8,10 @@ use std::thread::JoinHandle;
 use tokio::sync::oneshot;
 use world::disk::Disk;
 
-/// A server that reads levels up to 2. Stopped when dropped.
+/// The feature level of the release before.
+pub const PREVIOUS: u32 = kv_machine::command::LEVEL - 1;
+
+/// A server that reads levels up to [`PREVIOUS`]. Stopped when dropped.
 pub struct Older(Option<(oneshot::Sender<()>, JoinHandle<()>)>);
 
 impl Older {
@@ -16,7 +19,7 @@ impl Older {
     pub fn start(plan: &Plan, name: &str, data: &Path) -> Older {
         let (ctrlers, shards) = (plan.ctrlers(), plan.shards);
         let replica = Options {
-            level: 2,
+            level: PREVIOUS,
             ..options(plan, name)
         };
         let listen = replica.peers[&replica.node].clone();

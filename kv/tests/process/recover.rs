@@ -31,7 +31,7 @@ fn read_at(server: &str, shard: u32, key: &str) -> Option<Response> {
             key: key.into(),
         };
         let limit = Duration::from_secs(1);
-        kv_ctl::ask(&server, &request, None, limit).await.ok()
+        kv_admin::ask(&server, &request, None, limit).await.ok()
     })
 }
 

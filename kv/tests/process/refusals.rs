@@ -7,7 +7,7 @@ use ctrler_client::api as ctrler;
 use ctrler_client::config::Group;
 use kv_client::api::{self, GROUP_CHANNEL};
 use kv_ctl::certs::{Authority, Holder, Validity};
-use kv_node::mover::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
+use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use raft_api::Seq;
 use rcgen::{CertificateParams, Issuer, KeyPair};
 use tokio::runtime::Runtime;

@@ -4,6 +4,7 @@ use crate::golden::{Contents, Golden, Key, PATIENCE, Session, value};
 use crate::machine::{turn, until};
 use crate::redis::Redis;
 use bytes::Bytes;
+use ctrler_client::level::LOWEST_SERVED;
 use kv_client::api::{Request, Response};
 use kv_client::{Client, Op, Outcome, TimeToLive};
 use kv_machine::command::LEVEL;
@@ -28,28 +29,36 @@ fn directories_of_level_2_open_and_reach_the_newest_level() {
 #[test]
 fn directories_of_level_3_open_and_reach_the_newest_level() {
     let _turn = turn();
-    upgrade_with_features(3, |golden| {
-        let on = ["autopilot", "on", "--if-unset", "--json"];
-        golden.kvctl(&on[..2]).fails(1, "needs feature level 4");
-        let said: Value = serde_json::from_str(&golden.kvctl(&on).ok()).expect("JSON");
-        assert_eq!(said["mode"], "off");
-    });
+    upgrade_with_features(3);
 }
 
 #[test]
 fn directories_of_level_4_open_and_reach_the_newest_level() {
     let _turn = turn();
-    upgrade_with_features(4, |_| {});
+    upgrade_with_features(4);
 }
 
 #[test]
 fn directories_of_level_5_open_and_reach_the_newest_level() {
     let _turn = turn();
-    upgrade_with_features(5, |_| {});
+    upgrade_with_features(5);
 }
 
-/// `at_old_level` runs before the upgrade is finished.
-fn upgrade_with_features(level: u16, at_old_level: impl FnOnce(&Golden)) {
+/// The leaders raise the level without asking their members, and finish the move and the
+/// transactions that the release had begun.
+#[test]
+fn directories_of_every_level_open_while_a_controller_and_a_member_are_gone() {
+    for level in 1..=5 {
+        let _turn = turn();
+        let mut golden = Golden::start_without(level, &["ctrler-3", "kv-1-3"]);
+        settle(&mut golden, [1, 2, 1, 1]);
+        has_keys(client(&golden), golden.proxy(), &golden.contents);
+        continue_sessions(&mut golden, 2);
+        is_at(&mut golden, LOWEST_SERVED.max(level.into()));
+    }
+}
+
+fn upgrade_with_features(level: u16) {
     let mut golden = Golden::start(level);
     let mut features = golden.contents.features.clone().expect("level 3 or above");
     // The move that the release had begun. Its transactions end by themselves too.
@@ -58,9 +67,7 @@ fn upgrade_with_features(level: u16, at_old_level: impl FnOnce(&Golden)) {
     features.watch.resumes(&golden);
     continue_sessions(&mut golden, 2);
     features.writes.check(golden.proxy());
-    let status = golden.status_when("a level", |status| status["level"].is_u64());
-    assert_eq!(status["level"], level, "the level has changed by itself");
-    at_old_level(&golden);
+    is_at(&mut golden, LOWEST_SERVED.max(level.into()));
 
     finish_upgrade(&golden);
     append_to_long_values(&mut golden);
@@ -70,9 +77,7 @@ fn upgrade_with_features(level: u16, at_old_level: impl FnOnce(&Golden)) {
     is_whole(&mut golden);
     features.watch.resumes(&golden);
     continue_sessions(&mut golden, 3);
-    let status = golden.status_when("a level", |status| status["level"].is_u64());
-    assert_eq!(status["level"], LEVEL, "the level is lost");
-    assert_eq!(at_level_3(&golden), [0, 1, 2, 3], "the level is lost");
+    is_at(&mut golden, LEVEL);
 }
 
 fn upgrade(level: u16) {
@@ -81,27 +86,13 @@ fn upgrade(level: u16) {
     settle(&mut golden, [1, 2, 1, 1]);
     is_whole(&mut golden);
     continue_sessions(&mut golden, 2);
-    assert_eq!(at_level_3(&golden), [0; 0], "the level has risen by itself");
     golden.crash();
     settle(&mut golden, [1, 2, 1, 1]);
     is_whole(&mut golden);
-    assert_eq!(
-        at_level_3(&golden),
-        [0; 0],
-        "the level has risen at a start"
-    );
-
-    if level == 2 {
-        assert_eq!(golden.downgrade(), [(Some(0), true); 7]);
-        settle(&mut golden, [1, 2, 1, 1]);
-        is_whole(&mut golden);
-    }
+    is_at(&mut golden, LOWEST_SERVED);
 
     finish_upgrade(&golden);
     golden.kvctl(&["upgrade", "finish"]).ok();
-    until("level 3", PATIENCE, || {
-        (at_level_3(&golden) == [0, 1, 2, 3]).then_some(())
-    });
     continue_sessions(&mut golden, 3);
     append_to_long_values(&mut golden);
     golden.kvctl(&["move", "0", "2"]).ok();
@@ -109,8 +100,7 @@ fn upgrade(level: u16) {
     settle(&mut golden, [2, 2, 1, 1]);
     is_whole(&mut golden);
     continue_sessions(&mut golden, 4);
-    assert_eq!(at_level_3(&golden), [0, 1, 2, 3], "the level is lost");
-    assert_eq!(golden.downgrade(), [(Some(1), false); 7]);
+    is_at(&mut golden, LEVEL);
 }
 
 fn finish_upgrade(golden: &Golden) {
@@ -275,7 +265,7 @@ fn append(servers: &[String], session: &Session, seq: u64) -> Vec<Outcome> {
     };
     let ask = |server: &String| {
         let (server, request) = (server.clone(), request.clone());
-        match block_on_test(async move { kv_ctl::ask(&server, &request, None, PATIENCE).await }) {
+        match block_on_test(async move { kv_admin::ask(&server, &request, None, PATIENCE).await }) {
             Ok(Response::Written(outcomes)) => Some(outcomes),
             Ok(Response::Refused(why)) => panic!("{}: {why}", shown(&session.key)),
             _ => None,
@@ -299,22 +289,13 @@ fn append_to_long_values(golden: &mut Golden) {
     });
 }
 
-/// From level 3 on, WATCH notices that an absent key was set and deleted again. The shards for
-/// which it does.
-fn at_level_3(golden: &Golden) -> Vec<u32> {
-    let [mut watcher, mut other] = [(); 2].map(|()| Redis::connect(golden.proxy()));
-    let notices = |&shard: &u32| {
-        let mut keys = (0..).map(|n| format!("watched-{n}"));
-        let key = keys.find(|key| kv_client::slot::shard(key.as_bytes(), 4) == shard);
-        let key = key.expect("a key of each shard");
-        let (set, delete) = (format!("set {key} 1"), format!("del {key}"));
-        assert_eq!(watcher.ask(&format!("watch {key}")), "OK");
-        assert_eq!(other.pipeline(&[&set, &delete]), ["OK", "1"]);
-        match watcher.pipeline(&["multi", &delete, "exec"])[2].as_str() {
-            "nil" => true,
-            "[0]" => false,
-            reply => panic!("{reply}"),
-        }
-    };
-    (0..4).filter(notices).collect()
+/// Checks the level of the cluster, and of each member that answers.
+fn is_at(golden: &mut Golden, level: u32) {
+    let status = golden.status_when("a level", |status| status["level"].is_u64());
+    assert_eq!(status["level"], level);
+    let members = list(&status["groups"])
+        .iter()
+        .flat_map(|group| list(&group["members"]));
+    let levels = BTreeSet::from_iter(members.filter_map(|member| member["level"].as_u64()));
+    assert_eq!(levels, [level.into()].into(), "{status:#}");
 }

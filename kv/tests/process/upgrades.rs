@@ -2,7 +2,7 @@
 
 use crate::cluster::{Up, kvctl};
 use crate::machine::{Ports, TempDir, signal, turn, until};
-use crate::older::{Older, options};
+use crate::older::{Older, PREVIOUS, options};
 use crate::program::{KVCTL, Server, bare, say};
 use kv_ctl::plan::Plan;
 use kv_machine::KvMachine;
@@ -11,10 +11,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 use world::disk::Disk;
-use world::net::{Hello, Limits, Link};
 use world::testing::block_on_test;
 
 const PATIENT: Duration = Duration::from_secs(30);
@@ -108,10 +106,10 @@ fn only_finish_raises_the_level_and_only_when_all_servers_are_new() {
         mixed.as_newer(name);
     }
     assert_eq!(
-        mixed.shows(1, 2, [LEVEL, LEVEL, 2])["upgrade_finish_due"],
+        mixed.shows(1, PREVIOUS, [LEVEL, LEVEL, PREVIOUS])["upgrade_finish_due"],
         false
     );
-    let third = format!("node 3 of group 1 at {}", mixed.plan.groups()[0].servers[2]);
+    let third = format!("node 3 of group 1 ({})", mixed.plan.groups()[0].servers[2]);
     let finish = ["upgrade", "finish"];
     let older = format!("{third} runs an older build");
     mixed.kvctl(&finish).fails(1, &older);
@@ -124,25 +122,27 @@ fn only_finish_raises_the_level_and_only_when_all_servers_are_new() {
         mixed.as_newer(name);
     }
     join(&mixed.plan, 2);
-    mixed.shows(2, 2, [LEVEL; 3]);
+    mixed.shows(2, PREVIOUS, [LEVEL; 3]);
     std::thread::sleep(Duration::from_secs(1));
-    let status = mixed.shows(1, 2, [LEVEL; 3]);
-    assert_eq!(status["level"], 2);
+    let status = mixed.shows(1, PREVIOUS, [LEVEL; 3]);
+    assert_eq!(status["level"], PREVIOUS);
     assert_eq!(status["upgrade_finish_due"], true);
     assert_eq!(status["ctrlers"][0]["build"], env!("CARGO_PKG_VERSION"));
     let text = mixed.kvctl(&["status"]).ok();
     assert!(
-        text.contains("feature level 2: run `kvctl upgrade finish`"),
+        text.contains(&format!(
+            "feature level {PREVIOUS}: run `kvctl upgrade finish`"
+        )),
         "{text}"
     );
-    let levels = format!(", level 2, reads levels up to {LEVEL}\n");
+    let levels = format!(", level {PREVIOUS}, reads levels up to {LEVEL}\n");
     assert!(text.contains(&levels), "{text}");
     assert!(text.lines().all(|line| line.len() <= 100), "{text}");
 
     let said = mixed.kvctl(&finish).ok();
     assert_eq!(
         said,
-        format!("the cluster has risen from feature level 2 to {LEVEL}\n")
+        format!("the cluster has risen from feature level {PREVIOUS} to {LEVEL}\n")
     );
     let status: Value = serde_json::from_str(&mixed.kvctl(&["status", "--json"]).ok()).unwrap();
     for (group, member) in [0, 1].into_iter().flat_map(|g| [0, 1, 2].map(|m| (g, m))) {
@@ -172,11 +172,11 @@ fn a_group_that_joins_takes_the_level_of_the_cluster_as_its_members_allow() {
     for name in ["ctrler-1", "kv-1-1", "kv-1-2", "kv-1-3", "kv-2-1", "kv-2-2"] {
         mixed.as_newer(name);
     }
-    mixed.shows(1, 2, [LEVEL; 3]);
+    mixed.shows(1, PREVIOUS, [LEVEL; 3]);
     mixed.kvctl(&["upgrade", "finish"]).ok();
     mixed.as_older("kv-2-3");
     join(&mixed.plan, 2);
-    mixed.shows(2, 2, [LEVEL, LEVEL, 2]);
+    mixed.shows(2, PREVIOUS, [LEVEL, LEVEL, PREVIOUS]);
     let finish = mixed.kvctl(&["upgrade", "finish"]);
     finish.fails(1, "node 3 of group 2");
     mixed.as_newer("kv-2-3");
@@ -206,7 +206,7 @@ fn up_finishes_an_upgrade_before_it_is_ready() {
 
     up.again();
     let said = up.said();
-    let upgraded = format!("upgraded from feature level 2 to {LEVEL}\n\nready\n");
+    let upgraded = format!("upgraded from feature level {PREVIOUS} to {LEVEL}\n\nready\n");
     assert!(said.contains(&upgraded), "{said}");
     assert_eq!(up.status()["groups"][0]["members"][0]["level"], LEVEL);
     assert_eq!(up.kvctl(&["get", "k"]).ok(), "v\n");
@@ -286,38 +286,4 @@ fn up_changes_no_directory_if_it_has_to_refuse_one() {
         "kv-2-1: state: it is at feature level {}",
         LEVEL + 1
     ));
-}
-
-#[test]
-fn a_client_of_the_first_release_gets_the_status_in_its_layout() {
-    let _turn = turn();
-    let up = Up::start(1, 1, 1);
-    let ask = |port: u16, request: &'static [u8]| {
-        let protocol = (1, 1);
-        let hello = Arc::new(move || Hello {
-            protocol,
-            ..Hello::client()
-        });
-        block_on_test(async move {
-            let address = format!("127.0.0.1:{port}");
-            let link = Link::new(address, Limits::default(), hello, Arc::new(|_| Ok(())));
-            link.call(1, request.into(), PATIENT)
-                .await
-                .expect("a reply")
-        })
-    };
-    let reply = ask(up.ports.base, &[6]);
-    let page = ctrler_client::status_wire::from_bytes(&reply, Some((1, 1)));
-    let Some(ctrler_client::api::Response::Status(page)) = page else {
-        panic!("{page:?}");
-    };
-    assert_eq!(ctrler_client::status_wire::to_bytes(page, (1, 1)), reply);
-
-    let reply = ask(up.ports.base + 11, &[5]);
-    let page = kv_wire::status_wire::from_bytes(&reply, Some((1, 1)));
-    let Some(kv_client::api::Response::Status(page)) = page else {
-        panic!("{page:?}");
-    };
-    assert_eq!((page.config, page.shards.len()), (1, 10));
-    assert_eq!(kv_wire::status_wire::to_bytes(page, (1, 1)), reply);
 }

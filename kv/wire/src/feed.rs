@@ -230,7 +230,7 @@ pub enum Call {
     /// Raises it. Level 4.
     SetPause(Pause),
     /// Like Pull. A mark stands for the positions of all shards of the last call, so one shard is
-    /// enough to name. Release 0.3.0 does not know it.
+    /// enough to name.
     Follow(Topic, Option<Mark>),
 }
 

@@ -11,7 +11,6 @@ pub mod feed;
 pub mod limits;
 pub mod line;
 mod obstacle;
-pub mod older;
 mod op;
 pub mod per_shard;
 pub mod program;
@@ -20,8 +19,8 @@ pub mod read_only;
 pub mod round;
 mod shard_size;
 pub mod slot;
-pub mod status_wire;
 pub mod step;
+pub mod too_new;
 pub mod txn;
 
 pub use api::{Op, Outcome};

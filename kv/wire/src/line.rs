@@ -1,5 +1,4 @@
-//! How a transaction waits for its keys in the line of a group's leader. Releases up to 0.4.0 know
-//! only [`Call::Wait`](crate::txn::Call::Wait), and answer `Malformed`.
+//! How a transaction waits for its keys in the line of a group's leader.
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;

@@ -1,5 +1,5 @@
 //! What one server asks a group's leader for all its connections at once: reads, scripts, and the
-//! changes of awaited keys. Release 0.3.0 knows none of it, and answers `Malformed`.
+//! changes of awaited keys.
 
 use crate::limits::bounded;
 use crate::obstacle::Obstacle;

@@ -11,7 +11,7 @@ pub struct ShardSize {
     pub shard: ShardId,
     /// Number of its keys.
     pub keys: u64,
-    /// Number of those with a time to live. A group of feature level 2 may count too few.
+    /// Number of those with a time to live.
     pub expiring: u64,
     /// The database whose keys are counted.
     #[doc(hidden)]
@@ -19,17 +19,6 @@ pub struct ShardSize {
 }
 
 impl ShardSize {
-    /// That of a shard of feature level 2, which has one database and tells only its keys.
-    #[doc(hidden)]
-    pub fn of_keys(shard: ShardId, keys: u64) -> ShardSize {
-        ShardSize {
-            shard,
-            keys,
-            expiring: 0,
-            database: 0,
-        }
-    }
-
     /// Reads the replies to [`Read::Sizes`].
     #[doc(hidden)]
     pub fn from_replies(replies: &[Reply]) -> Option<Vec<ShardSize>> {

@@ -2,14 +2,11 @@
 //! client's writes take effect exactly once. Clients depend on this package instead of on the
 //! server.
 
-mod first_status;
 mod health;
 mod members;
 mod session;
 mod status;
 
-#[doc(hidden)]
-pub use first_status::FirstStatus;
 pub use health::{Ailment, Health};
 pub use members::{Member, MemberChange, MemberKind, Members};
 pub use raft_protocol::Goal;

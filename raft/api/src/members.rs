@@ -72,13 +72,3 @@ pub enum MemberChange {
     /// Removes a member unless it has got a vote meanwhile.
     RemoveLearner(NodeId),
 }
-
-impl MemberChange {
-    /// What is asked of a server of 0.3.0 or before, if that differs.
-    pub fn older(&self) -> Option<MemberChange> {
-        match *self {
-            MemberChange::RemoveLearner(node) => Some(MemberChange::Remove(node)),
-            _ => None,
-        }
-    }
-}

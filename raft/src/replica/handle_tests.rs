@@ -58,7 +58,7 @@ fn append(entries: impl IntoIterator<Item = Body>) -> Bytes {
         commit: 0,
         entries: entries.collect(),
     };
-    encode_messages(&[append], Default::default(), PROTOCOL.1)
+    encode_messages(&[append], Default::default())
 }
 
 /// Sends a batch of messages again and again. Returns how many were accepted.

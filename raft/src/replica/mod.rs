@@ -66,7 +66,5 @@ pub const CHANNEL: u8 = 0;
 #[cfg(fuzzing)]
 pub fn decodes(body: &[u8]) -> bool {
     use net::wire::{Answer, Call, decode, decode_messages};
-    decode_messages(body, world::net::PROTOCOL.1).is_ok()
-        | decode::<Call>(body).is_ok()
-        | decode::<Answer>(body).is_ok()
+    decode_messages(body).is_ok() | decode::<Call>(body).is_ok() | decode::<Answer>(body).is_ok()
 }

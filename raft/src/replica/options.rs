@@ -5,7 +5,7 @@ use crate::store::StoreOptions;
 use raft_protocol::{NodeId, Settings};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use world::net::{Limits, PROTOCOL};
+use world::net::Limits;
 
 /// The settings of a replica. [`Options::new`] has the defaults, and [`Options::fit`] changes them
 /// for the memory of a machine.
@@ -33,10 +33,6 @@ pub struct Options {
     pub store: StoreOptions,
     /// Limits of network connections.
     pub limits: Limits,
-    /// Lowest and highest protocol version to use with other members. Both must be within
-    /// [`PROTOCOL`]. A narrower range makes this build behave as an older one, for tests of rolling
-    /// upgrades.
-    pub protocol: (u16, u16),
     /// Highest feature level that the state machine supports.
     pub level: u32,
     /// Bytes of entries that stay in the log on disk after the state covers them, so that followers
@@ -98,7 +94,6 @@ impl Options {
             log: LogOptions::default(),
             store: StoreOptions::in_turn(node),
             limits: Limits::default(),
-            protocol: PROTOCOL,
             level: 1,
             keep_log_bytes: 16 << 20,
             max_kept_log_bytes: 16 << 30,
@@ -121,6 +116,11 @@ impl Options {
     /// left for what surrounds it.
     pub fn max_command(&self) -> usize {
         self.limits.max_frame.saturating_sub(64 << 10)
+    }
+
+    /// The level that the program of every other member must support: that of the previous release.
+    pub fn least_peer_level(&self) -> u32 {
+        self.level.saturating_sub(1)
     }
 
     pub(super) fn settings(&self) -> Settings {

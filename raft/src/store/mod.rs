@@ -104,7 +104,6 @@ pub use engine::{Done, Opened, Store};
 pub use error::StoreError;
 pub use family::{FAMILY_LEN, FAMILY_TAG, Family};
 pub(crate) use files::{leftovers, remove_state};
-pub use former::downgrade;
 pub(crate) use former::former_stamp;
 pub use hot::ShortValue;
 pub use install::{Install, Installed};

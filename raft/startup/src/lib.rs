@@ -180,13 +180,8 @@ async fn stdin_ended() {
 
 /// Asks the server that listens on `listen` on this machine for its status, for a health check.
 ///
-/// `channel` and `status` are the protocol and the encoded request. Returns the encoded answer, and
-/// the versions of the protocol that the server speaks, on which its layout depends.
-pub async fn health(
-    listen: &str,
-    channel: u8,
-    status: Bytes,
-) -> Result<(Bytes, Option<(u16, u16)>), String> {
+/// `channel` and `status` are the protocol and the encoded request. Returns the encoded answer.
+pub async fn health(listen: &str, channel: u8, status: Bytes) -> Result<Bytes, String> {
     let mut errors = Vec::new();
     let hello = || {
         let mut hello = Hello::operator();
@@ -202,7 +197,7 @@ pub async fn health(
         );
         let began = world::clock::now();
         match link.call(channel, status.clone(), HEALTH_DEADLINE).await {
-            Ok(answer) => return Ok((answer, link.peer_protocol())),
+            Ok(answer) => return Ok(answer),
             Err(error) => errors.push(error.to_string()),
         }
         // A server is there, and hangs.

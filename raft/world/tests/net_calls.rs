@@ -73,33 +73,23 @@ fn mail_arrives_in_order_and_is_dropped_without_a_connection() {
 }
 
 #[test]
-fn mail_comes_back_on_its_connection_unless_the_link_is_older() {
+fn mail_comes_back_on_its_connection() {
     block_on_test(async {
         let server = serve(Limits::default()).await;
         let (sink, mut back) = tokio::sync::mpsc::unbounded_channel();
-        let links = [3, 4].map(|highest| {
-            let own = move || world::net::Hello {
-                protocol: (1, highest),
-                ..hello(1)
-            };
-            let (own, check) = (
-                std::sync::Arc::new(own),
-                std::sync::Arc::new(|_: &_| Ok(())),
-            );
-            world::net::Link::new(server.addr.to_string(), Limits::default(), own, check)
-        });
-        for (link, n) in links.iter().zip([3, 4]) {
-            let sink = sink.clone();
-            link.take_mail(std::sync::Arc::new(move |peer, channel, body| {
-                let _ = sink.send((peer.node, channel, body));
-            }));
-            link.keep();
-            until("it connects", || link.peer().is_some()).await;
-            assert!(link.mail(BACK, bytes(n)));
-            assert_eq!(link.call(ECHO, bytes(n), 5 * SECOND).await, Ok(bytes(n)));
-        }
+        let (own, check) = (
+            std::sync::Arc::new(|| hello(1)),
+            std::sync::Arc::new(|_: &_| Ok(())),
+        );
+        let link = world::net::Link::new(server.addr.to_string(), Limits::default(), own, check);
+        link.take_mail(std::sync::Arc::new(move |peer, channel, body| {
+            let _ = sink.send((peer.node, channel, body));
+        }));
+        link.keep();
+        until("it connects", || link.is_connected()).await;
+        assert!(link.mail(BACK, bytes(4)));
         assert_eq!(back.recv().await, Some((100, BACK, bytes(4))));
-        assert_eq!(server.service.seen.lock().unwrap().mail, [bytes(3)]);
+        assert!(server.service.seen.lock().unwrap().mail.is_empty());
     });
 }
 

@@ -249,6 +249,12 @@ fn protocols_without_overlap_are_refused_naming_both_ranges() {
             reason.contains(&format!("{lowest} to {highest}")) && reason.contains("5 to 6"),
             "{reason}"
         );
+        // A program of release 0.3.0 is told what to do.
+        let refused = link_of((1, 3)).call(ECHO, bytes(1), SECOND).await;
+        let Err(CallError::Refused { reason, .. }) = refused else {
+            panic!("{refused:?}")
+        };
+        assert!(reason.contains("stopping all its servers"), "{reason}");
         assert_eq!(
             link_of((0, 6)).call(ECHO, bytes(1), SECOND).await,
             Ok(bytes(1))

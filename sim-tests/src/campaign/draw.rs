@@ -127,9 +127,9 @@ impl Drawing {
         options.answered_ms > 0 || options.no_snapshots || has_further_servers
     }
 
-    /// Whether every group will take collections. One that joins while a member is away does not,
-    /// before that is back.
-    fn takes_collections(&self) -> bool {
+    /// Whether every group will take the newest level. One that joins while a member is away does
+    /// not, before that is back.
+    fn takes_newest_level(&self) -> bool {
         let is_damage = |event: &Event| event.fault.family() == "damage";
         let may_stay_away = self.options.core_only || self.events.iter().any(is_damage);
         self.options.joined == self.options.groups || !may_stay_away
@@ -152,7 +152,7 @@ impl Drawing {
     /// Their model is of the newest level, and knows of no flush by others.
     fn soloists(&mut self) {
         let options = &self.options;
-        let is_new = !options.previous_release && !options.old_member && self.takes_collections();
+        let is_new = !options.previous_release && self.takes_newest_level();
         let is_crowded = options.focus == CROWDED;
         let stays_old = is_crowded && options.joined < options.groups;
         if !is_new || stays_old || self.is_exact() || options.crowd.has(Habit::FlushAll) {
@@ -206,10 +206,7 @@ impl Drawing {
                 .theme
                 .is_some_and(|of| of.thresholds.contains(threshold))
                 || *threshold == Threshold::ScriptBytes && self.options.crowd.has(Habit::Library);
-            // A shard that has a string with pages never moves to a group below level 4.
-            let has_older = self.options.old_member || self.options.begins_below(4);
-            let is_barred = self.is_exact() || has_older && *threshold == Threshold::PagedString;
-            if self.draw.percent(if is_own { 70 } else { share }) && !is_barred {
+            if self.draw.percent(if is_own { 70 } else { share }) && !self.is_exact() {
                 let name = format!("{threshold:?}");
                 self.options.thresholds.insert(name, value);
             }

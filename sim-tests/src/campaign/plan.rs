@@ -56,13 +56,11 @@ pub struct Options {
     /// Most bytes of a chunk of a snapshot or of a moving shard, with small limits; 0: it follows
     /// the length of the values.
     pub chunk_bytes: usize,
-    /// The first member of each group speaks only the oldest protocol, as during an upgrade.
-    pub old_member: bool,
     /// The first group begins with the directories of the first release, and converts them.
     pub first_release: bool,
     /// All servers begin with the previous release. The liveness phase finishes the upgrade.
     pub previous_release: bool,
-    /// The feature level of that release.
+    /// The feature level of the cluster then. It is 4 if the upgrade to that release is unfinished.
     pub previous_level: u32,
     /// No time of day is off by a minute. Otherwise that of one member of each group is.
     pub right_clocks: bool,
@@ -186,11 +184,6 @@ pub struct Spare {
 }
 
 impl Options {
-    /// Whether the cluster begins below this feature level.
-    pub fn begins_below(&self, level: u32) -> bool {
-        self.previous_release && self.previous_level < level
-    }
-
     /// The spare at a place.
     pub fn spare(&self, (group, node): (u64, u64)) -> Option<Spare> {
         (group == SPARES).then(|| self.spares.get(node as usize - 1).copied())?
@@ -252,10 +245,9 @@ impl Default for Options {
             small_limits: true,
             append_bytes: 1 << 20,
             chunk_bytes: 0,
-            old_member: false,
             first_release: false,
             previous_release: false,
-            previous_level: 2,
+            previous_level: 5,
             right_clocks: false,
             skew_ms: 0,
             head_start_ms: 0,

@@ -92,12 +92,10 @@ impl KvCluster {
     pub async fn overview(&self) -> Overview {
         let cluster = self.clone();
         let read = async move { autopilot::overview(&cluster.controller(), 1000, LONG).await };
-        let overview = self
-            .nodes
+        self.nodes
             .at_desk(read)
             .await
-            .expect("the controllers answer");
-        overview.expect("they have an autopilot")
+            .expect("the controllers answer")
     }
 
     /// The actions of the decisions that have taken effect, the oldest first.

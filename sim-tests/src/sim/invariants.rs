@@ -64,9 +64,9 @@
 //! - I31: mild faults are hardly felt. A plan that has no others promises that every operation is
 //!   answered in time, or that no member needs a snapshot. Checked by the campaign, during the
 //!   faults.
-//! - I32: the level of the cluster rises only when an operator asks and no server is older, that of
-//!   a group follows it, and no member comes to a level that its build does not read. Checked by
-//!   `levels`, whenever a level rises.
+//! - I32: the level of the cluster rises above 4 only when an operator asks and no server is older,
+//!   that of a group follows it, and no member comes to a level that its build does not read.
+//!   Checked by `levels`, whenever a level rises.
 //! - I33: a backup that has succeeded equals one moment of the history, and a restore brings back
 //!   what it has. Checked by [`super::cuts`] and `campaign::restore`, at the end.
 //! - I34 to I37 are not in use. I39 and I40 judge transactions, watches and subscribers.
@@ -75,7 +75,7 @@
 //! - I39: all that clients see of keys, queues, deadlines and the time has one order, which keeps
 //!   that of each connection. Checked by [`crate::keyspace`], at the end, with the backups.
 //! - I40: in that order, watchers and subscribers get each change and message once. Checked
-//!   likewise. While the level rises to 4, messages have no order (`kv/docs/defects.md`).
+//!   likewise.
 //! - I41: during the run, shards are served, locks end, workers wake, and watchers and subscribers
 //!   hear, in the times that [`super::conditions`] states. Checked while a client waits.
 //! - I42: a user changes nothing without the right. Checked by [`super::crowd`], at every reply.

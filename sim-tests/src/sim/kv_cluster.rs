@@ -6,7 +6,7 @@ use crate::campaign::plan::SPARES;
 use ctrler_client::config::{Config, ConfigNum, Group, GroupId, ShardId};
 use kv_client::Client;
 use kv_client::api;
-use kv_machine::command::LEAST_LEVEL;
+use kv_machine::command::LEVEL;
 use kv_node::redis::RedisOptions;
 use raft::replica::Options;
 use std::collections::BTreeMap;
@@ -18,9 +18,8 @@ use world::disk::SimDiskOptions;
 use world::net::{Hello, Limits, Link};
 use world::sync::lock;
 
-/// The highest feature level that the previous release reads. It stands for the oldest one that
-/// runs beside this build, which differs most from it.
-pub const PREVIOUS: u32 = LEAST_LEVEL;
+/// The highest feature level that the previous release reads.
+pub const PREVIOUS: u32 = LEVEL - 1;
 /// The Sentinel port of every kv server.
 pub const SENTINEL_PORT: u16 = 26379;
 /// The port of every server.
@@ -109,7 +108,7 @@ impl KvOptions {
             let mut replica = replica.clone();
             let installed = lock(&setup.builds).get(&(group, place)).copied();
             if let Some(level) = installed {
-                (replica.level, replica.protocol) = (level, world::net::PROTOCOL);
+                replica.level = level;
             }
             let own = setup.address(group, place);
             replica.peers.insert(replica.node, own);

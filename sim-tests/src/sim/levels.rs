@@ -1,7 +1,8 @@
-//! I32: a feature level rises only on an operator's word, and when nobody is left behind by it.
+//! I32: beyond the lowest one that is served, a feature level rises only on an operator's word, and
+//! when nobody is left behind by it.
 
 use super::trace;
-use kv_machine::command::LEAST_LEVEL;
+use ctrler_client::level::LOWEST_SERVED;
 use std::collections::{BTreeMap, BTreeSet};
 use world::{Event, Site};
 
@@ -40,13 +41,13 @@ impl Levels {
                     "I32: {group}/{node} comes to level {level}, and its build reads {reads}"
                 );
                 if group == 0 && level > self.cluster {
-                    if !first {
+                    if !first && level > LOWEST_SERVED.into() {
                         self.may_rise(level);
                     }
                     self.cluster = level;
                 }
                 assert!(
-                    level <= self.cluster.max(LEAST_LEVEL.into()),
+                    level <= self.cluster.max(LOWEST_SERVED.into()),
                     "I32: group {group} comes to level {level} in a cluster of level {}",
                     self.cluster
                 );

@@ -21,7 +21,6 @@ mod inside;
 pub mod invariants;
 pub mod kv_cluster;
 pub mod ledger;
-pub mod level_history;
 mod levels;
 mod members;
 pub mod nodes;

@@ -3,7 +3,6 @@
 
 use super::crowd::Rounds;
 use super::cuts::{self, Cut};
-use super::level_history::LevelHistory;
 use super::trace::now_us;
 use crate::history::{Answer, Call, History, Operation, short};
 use crate::linear;
@@ -21,8 +20,6 @@ pub struct Recorder {
     history: Arc<Mutex<History>>,
     errors: Arc<Mutex<Vec<String>>>,
     backups: Arc<Mutex<Vec<Cut>>>,
-    /// When the groups were at which feature level.
-    pub levels: LevelHistory,
     /// The histories of a crowd.
     pub rounds: Rounds,
 }
@@ -163,7 +160,7 @@ impl Recorder {
                 }
             }
         }
-        self.rounds.judge(&lock(&self.backups), &self.levels);
+        self.rounds.judge(&lock(&self.backups));
         cuts::judge(&history, &lock(&self.backups));
         drop(history);
         self.judge_tokens();

@@ -18,14 +18,14 @@ fn level(group: u64, level: u64) -> Reported {
     )
 }
 
-/// A cluster of level 2, with a group whose second member reads this level.
+/// A cluster of level 4, with a group whose second member reads this level.
 fn cluster(reads: u64) -> Vec<Reported> {
     vec![
         at(
             0,
             1,
             Event::Level {
-                level: 2,
+                level: 4,
                 first: true,
             },
         ),
@@ -36,11 +36,11 @@ fn cluster(reads: u64) -> Vec<Reported> {
 
 #[test]
 fn i32_a_level_rises_on_request_and_leaves_nobody_behind() {
-    let finish = || [at(0, 0, Event::Finish), level(0, 3)];
-    holds(with(with(cluster(3), finish()), [level(1, 3)]));
-    breaks("I32", with(cluster(3), [level(0, 3)]));
-    breaks("I32", with(cluster(3), [level(1, 3)]));
-    breaks("I32", with(cluster(2), finish()));
-    let goes_back = [at(1, 1, Event::Build { reads: 2 }), level(1, 3)];
-    breaks("I32", with(with(cluster(3), finish()), goes_back));
+    let finish = || [at(0, 0, Event::Finish), level(0, 5)];
+    holds(with(with(cluster(5), finish()), [level(1, 5)]));
+    breaks("I32", with(cluster(5), [level(0, 5)]));
+    breaks("I32", with(cluster(5), [level(1, 5)]));
+    breaks("I32", with(cluster(4), finish()));
+    let goes_back = [at(1, 1, Event::Build { reads: 4 }), level(1, 5)];
+    breaks("I32", with(with(cluster(5), finish()), goes_back));
 }

@@ -204,54 +204,6 @@ async fn holds_are_short_and_no_pipeline_notices_them() {
 }
 
 #[simulated::test]
-async fn a_backup_of_release_0_3_gets_no_hold_beside_slices() {
-    use kv_wire::step::{Step as Own, Stepped as Done};
-    let cluster = cluster().await;
-    let config = cluster.config().await;
-    let shard = kv_client::slot::shard(b"k", config.shards.len() as u32);
-    let group = config.shards[shard as usize].expect("an owner");
-    let (address, at) = (
-        cluster.address(group, cluster.leader(group).await),
-        cluster.clone(),
-    );
-    let test = async move {
-        let (client, mut claim) = (at.client(), kv_wire::txn::Claim::default());
-        claim.keys.insert("k".into(), false);
-        let Ok(Done::Granted(id, _)) = client
-            .cluster()
-            .step(shard, Own::Begin(1, claim).into())
-            .await
-        else {
-            panic!("no lock");
-        };
-        let (slices, adds) = (vec![(shard, Default::default())], true);
-        let staged = client
-            .cluster()
-            .step(shard, Own::Stage { id, slices, adds }.into());
-        assert_eq!(staged.await, Ok(Done::Done));
-        let (hello, check) = (Arc::new(Hello::operator), Arc::new(|_: &Hello| Ok(())));
-        let link = Link::new(address, Limits::default(), hello, check);
-        for (id, unix_ms, is_held) in [(1, 0, false), (2, 1, true)] {
-            let limit_ms = 200;
-            let hold = Request::Step(Step::Hold {
-                id,
-                unix_ms,
-                limit_ms,
-            });
-            let answer = link.call(CHANNEL, hold.to_bytes(), OPTIONS.deadline).await;
-            let Some(Response::Stepped(stepped)) =
-                Response::from_bytes(&answer.expect("an answer"))
-            else {
-                panic!("no step");
-            };
-            assert_eq!(matches!(stepped, Stepped::Held(_)), is_held, "{stepped:?}");
-        }
-    };
-    cluster.nodes.run(test).await;
-    cluster.nodes.finish().await;
-}
-
-#[simulated::test]
 async fn a_leader_or_the_backup_may_die_in_the_hold() {
     let cluster = cluster().await;
     let load = busy(&cluster);

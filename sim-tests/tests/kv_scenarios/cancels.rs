@@ -158,11 +158,10 @@ async fn a_move_of_level_4_is_forgotten_once_its_groups_have_settled_past_it() {
         groups: 2,
         replicas: 1,
         shards: 1,
-        previous_release: true,
+        adjust: std::sync::Arc::new(|replica| replica.level = 4),
         ..KvOptions::default()
     };
     let cluster = KvCluster::with_groups(options, &[1]).await;
-    upgrade(&cluster, 4).await;
     cluster.move_shard(0, 1).await;
     cluster.join(&[2]).await;
     cluster.settled().await;

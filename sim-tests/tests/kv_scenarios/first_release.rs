@@ -1,6 +1,7 @@
 //! Groups of the first release, whose rows are converted when this build starts.
 
-use kv_machine::command::LEVEL;
+use ctrler_client::level::LOWEST_SERVED;
+use kv_machine::command::{LEAST_LEVEL, LEVEL};
 use raft::replica::Options;
 use sim_tests::sim::first_release::Keys;
 use sim_tests::sim::kv_cluster::small;
@@ -8,6 +9,8 @@ use sim_tests::sim::nodes::eventually;
 use sim_tests::sim::{KvCluster, KvOptions};
 use std::sync::Arc;
 use std::time::Duration;
+
+const LONG: Duration = Duration::from_secs(60);
 
 async fn old_cluster(adjust: fn(&mut Options)) -> (KvCluster, Keys) {
     let cluster = KvCluster::new(KvOptions {
@@ -34,7 +37,35 @@ async fn a_group_is_converted_through_power_failures() {
     cluster.are_whole(&mut keys).await;
     cluster.agreed(1).await;
     let follows = || async { cluster.level(1, 1).await == Some(LEVEL) };
-    eventually("the level of the cluster", Duration::from_secs(60), follows).await;
+    eventually("the level of the cluster", LONG, follows).await;
+    cluster.nodes.finish().await;
+}
+
+/// The leader raises the level without the dead member, whatever a power failure interrupts. That
+/// member's state is at level 1 when it comes back, and it takes the leader that it needs.
+#[simulated::test]
+async fn a_group_rises_through_power_failures_while_a_member_is_dead() {
+    let (cluster, mut keys) = old_cluster(small).await;
+    let start_two = || (1..=2).for_each(|node| cluster.nodes.start(cluster.key(1, node)));
+    start_two();
+    // The first step leads to level 2, and the second to the lowest one that is served.
+    for level in [LEAST_LEVEL, LOWEST_SERVED] {
+        let began = world::clock::now();
+        while cluster.level(1, 1).await.max(cluster.level(1, 2).await) < Some(level) {
+            assert!(
+                began.elapsed() < LONG,
+                "the group stays below level {level}"
+            );
+        }
+        cluster.kill_group(1);
+        start_two();
+    }
+    cluster.are_whole(&mut keys).await;
+    cluster.nodes.start(cluster.key(1, 3));
+    cluster.agreed(1).await;
+    let follows = || async { cluster.level(1, 3).await == Some(LEVEL) };
+    eventually("the level of the cluster", LONG, follows).await;
+    cluster.are_whole(&mut keys).await;
     cluster.nodes.finish().await;
 }
 

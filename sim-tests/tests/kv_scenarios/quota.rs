@@ -233,14 +233,6 @@ async fn at_the_quota_keys_are_renamed_and_messages_sent() {
 }
 
 #[simulated::test]
-async fn a_group_of_level_3_keeps_to_its_quota_and_goes_on() {
-    let (cluster, [one, other]) = full_groups(3).await;
-    assert!(is_refused(&cluster, &format!("rename {one} {other}")).await);
-    assert!(!is_refused(&cluster, &format!("del {one} {other}")).await);
-    cluster.nodes.finish().await;
-}
-
-#[simulated::test]
 async fn a_full_group_evicts_from_its_cache_before_it_refuses_anybody() {
     let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
     (1..=3).for_each(|node| resize(&cluster, 1, node, DISK));

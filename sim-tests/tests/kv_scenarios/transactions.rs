@@ -60,8 +60,8 @@ async fn among(fault: impl AsyncFn(&KvCluster, &Recorder)) {
         shards: SHARDS,
         ..Doubts::default()
     };
-    let (rounds, levels) = (recorder.rounds.clone(), recorder.levels.clone());
-    let running = crowd::start(&cluster, &crowd, doubts, rounds, levels).await;
+    let rounds = recorder.rounds.clone();
+    let running = crowd::start(&cluster, &crowd, doubts, rounds).await;
     let since = world::clock::now();
     while !running.has_ended() {
         assert!(since.elapsed().as_secs() < 300, "the crowd does not end");

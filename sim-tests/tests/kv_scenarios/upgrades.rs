@@ -68,19 +68,33 @@ async fn every_server_can_go_back_until_the_upgrade_is_finished() {
     back_and_forth(cluster().await, PREVIOUS).await;
 }
 
-#[simulated::test]
-async fn a_cluster_of_level_3_can_go_back_until_the_upgrade_is_finished() {
-    back_and_forth(cluster_of_level(3).await, 3).await;
-}
-
+/// Its servers run the previous release, but nobody has finished that upgrade.
 #[simulated::test]
 async fn a_cluster_of_level_4_can_go_back_until_the_upgrade_is_finished() {
-    back_and_forth(cluster_of_level(4).await, 4).await;
+    let cluster = cluster_of_level(4).await;
+    roll(&cluster, &[0, 1, 2], PREVIOUS).await;
+    back_and_forth(cluster, 4).await;
 }
 
+/// The others go on without the new server, and it joins them once they are upgraded too.
 #[simulated::test]
-async fn a_cluster_of_level_5_can_go_back_until_the_upgrade_is_finished() {
-    back_and_forth(cluster_of_level(5).await, 5).await;
+async fn a_member_takes_nothing_from_peers_that_are_older_than_the_previous_release() {
+    let cluster = cluster_of_level(4).await;
+    restart(&cluster, (1, 1), LEVEL).await;
+    let load = Load::start(&cluster, Mix::default());
+    load.recorder().progress(50).await;
+    sleep(Duration::from_secs(3)).await;
+    let leader = async || cluster.status(1, 1).await.and_then(|it| it.replica.leader);
+    assert_eq!(leader().await, None);
+    for node in [2, 3] {
+        restart(&cluster, (1, node), LEVEL).await;
+    }
+    eventually("it has a leader", LONG, || async {
+        leader().await.is_some()
+    })
+    .await;
+    load.finish().await;
+    cluster.nodes.finish().await;
 }
 
 async fn cluster_of_level(level: u32) -> KvCluster {
@@ -100,7 +114,7 @@ async fn cluster_of_level(level: u32) -> KvCluster {
 /// Upgrades a cluster of the level `from` under load, with one way back in between.
 async fn back_and_forth(cluster: KvCluster, from: u32) {
     let load = Load::start(&cluster, Mix::default());
-    for (shard, reads) in [(0, LEVEL), (9, from), (1, LEVEL)] {
+    for (shard, reads) in [(0, LEVEL), (9, PREVIOUS), (1, LEVEL)] {
         roll(&cluster, &[0, 1], reads).await;
         // Between groups of different builds.
         cluster.move_shard(shard, 2 - u64::from(shard) / 5).await;
@@ -170,12 +184,13 @@ async fn a_group_that_joins_takes_the_level_of_the_cluster_as_far_as_its_members
     cluster.nodes.finish().await;
 }
 
-/// Group 3 joins while it has never heard of one member, so it stays at level 2. Transactions lock
-/// keys of all shards meanwhile, also between the look at a shard and its freeze.
-async fn joins_with_a_member_away(level: u32) {
+/// Group 3 joins while it has never heard of one member, so it stays at the level of the previous
+/// release. Transactions lock keys of all shards meanwhile,
+/// also between the look at a shard and its freeze.
+#[simulated::test]
+async fn no_shard_stays_frozen_for_a_group_that_stays_behind() {
     let options = KvOptions {
         groups: 3,
-        adjust: Arc::new(move |replica| replica.level = level),
         ..KvOptions::default()
     };
     let cluster = KvCluster::with_groups(options, &[1, 2]).await;
@@ -217,16 +232,6 @@ async fn joins_with_a_member_away(level: u32) {
     sleep(Duration::from_secs(10)).await;
     writers.iter().for_each(|writer| writer.abort());
     cluster.settled().await;
-    assert_eq!(cluster.level(3, 1).await, Some(2));
+    assert_eq!(cluster.level(3, 1).await, Some(PREVIOUS));
     cluster.nodes.finish().await;
-}
-
-#[simulated::test]
-async fn no_shard_stays_frozen_for_a_group_that_stays_behind() {
-    joins_with_a_member_away(LEVEL).await;
-}
-
-#[simulated::test]
-async fn nor_does_a_shard_of_a_group_of_level_3() {
-    joins_with_a_member_away(3).await;
 }

@@ -16,4 +16,3 @@ mod known_bugs;
 mod persistence;
 mod snapshots;
 mod stops;
-mod versions;

@@ -108,12 +108,6 @@ async fn a_new_wait_does_not_begin_at_a_silent_former_leader() {
     after_a_silent_member(groups(2).await).await;
 }
 
-/// Each key has a request of its own there.
-#[simulated::test]
-async fn a_new_wait_does_not_either_at_level_3() {
-    after_a_silent_member(at_level(3, 2).await).await;
-}
-
 async fn after_a_silent_member(cluster: KvCluster) {
     let key = cluster.key_of(a_shard(&cluster).await, 0);
     let key = String::from_utf8(key).expect("text");

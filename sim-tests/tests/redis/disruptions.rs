@@ -17,11 +17,6 @@ async fn a_pipeline_keeps_its_order_in_several_runs() {
     pipelines_through_changes_of_leader(groups(1).await).await;
 }
 
-#[simulated::test]
-async fn a_pipeline_keeps_its_order_at_level_2() {
-    pipelines_through_changes_of_leader(at_level(2, 1).await).await;
-}
-
 /// Clients send pipelines of writes and reads while leaders die. What was acknowledged is there
 /// once, in the order in which it was sent, and a read sees all writes before it in its pipeline.
 async fn pipelines_through_changes_of_leader(cluster: KvCluster) {

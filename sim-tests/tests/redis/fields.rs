@@ -59,33 +59,6 @@ assert_eq!(timed(&mut redis).await, "");
 }
 
 #[simulated::test]
-async fn a_group_of_level_3_takes_none_not_even_from_a_script() {
-    let cluster = at_level(3, 2).await;
-    cluster
-        .nodes
-        .run(async move {
-            let mut redis = proxy(1).await;
-            ask(&mut redis, "hset h a 1").await;
-            for line in [
-                "hexpire h 100 fields 1 a",
-                "eval return(redis.call('hexpire','h',100,'fields',1,'a')) 1 h",
-            ] {
-                let reply = ask(&mut redis, line).await;
-                assert!(
-                    matches!(&reply, Reply::Error(text) if text.contains("upgrade finish")),
-                    "{reply:?}"
-                );
-            }
-            assert_eq!(
-                ask(&mut redis, "object encoding h").await,
-                Reply::bulk("listpack")
-            );
-        })
-        .await;
-    cluster.nodes.finish().await;
-}
-
-#[simulated::test]
 async fn swapdb_exchanges_keys_of_every_kind_with_their_deadlines() {
     on(2, |_| async move {
         let mut redis = proxy(1).await;

@@ -331,31 +331,6 @@ async fn a_script_scans_in_pages_that_lua_can_unpack_and_sees_its_own_keys() {
 }
 
 #[simulated::test]
-async fn groups_of_level_3_take_what_fits_an_entry_and_name_their_limit() {
-    tiny_slices();
-    Threshold::StringBlock.lower(16);
-    let cluster = at_level(3, 2).await;
-    let test = async {
-        let mut redis = proxy(1).await;
-        assert_eq!(ask(&mut redis, &mset(60, usize::MAX)).await, Reply::ok());
-        let append: String = (0..60).map(|n| format!("append k{n} x;")).collect();
-        let lengths = ask(&mut redis, &format!("multi;{append}exec")).await;
-        assert_eq!(lengths, Reply::Array(vec![Reply::Integer(21); 60]));
-        let refusal = ask(&mut redis, &mset(17_000, 1)).await;
-        assert!(
-            matches!(&refusal, Reply::Error(why) if why.contains("16384")),
-            "{refusal:?}"
-        );
-        assert_eq!(
-            ask(&mut redis, &format!("del{}", keys(17_000))).await,
-            Reply::Integer(60)
-        );
-    };
-    cluster.nodes.run(test).await;
-    cluster.nodes.finish().await;
-}
-
-#[simulated::test]
 async fn a_scan_waits_for_the_locks_of_its_own_database_only() {
     on(1, |cluster| async move {
         let mut redis = proxy(1).await;

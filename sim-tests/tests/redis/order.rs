@@ -139,37 +139,6 @@ async fn reads_do_not_overtake_each_other() {
     cluster.nodes.finish().await;
 }
 
-/// Its server sends writes of strings in one session, and those of collections in another.
-#[simulated::test]
-async fn a_server_of_level_2_keeps_the_order_of_writes_to_a_newer_group() {
-    let options = KvOptions {
-        groups: 2,
-        adjust: Arc::new(|replica| {
-            if replica.group == 2 {
-                replica.level = 2;
-            }
-        }),
-        ..KvOptions::default()
-    };
-    let cluster = KvCluster::with_groups(options, &[1, 2]).await;
-    cluster.settled().await;
-    let key = cluster.key_of(a_shard(&cluster).await, 0);
-    let key = String::from_utf8(key).expect("text");
-    let test = async move {
-        let mut redis = proxy(2).await;
-        for _ in 0..20 {
-            let lines = format!("rpush {key} a;set {key} b;del {key};rpush {key} c;del {key}");
-            let (one, ok) = (|| Reply::Integer(1), Reply::ok());
-            assert_eq!(
-                pipe(&mut redis, &lines).await,
-                [one(), ok, one(), one(), one()]
-            );
-        }
-    };
-    cluster.nodes.run(test).await;
-    cluster.nodes.finish().await;
-}
-
 #[simulated::test]
 async fn the_messages_of_one_publisher_arrive_in_their_order_whatever_their_channels() {
     super::counts::on(2, |_| async move {

@@ -141,10 +141,9 @@ async fn a_late_answer_does_not_bring_a_flushed_script_back() {
 }
 
 /// The first script waits for a lock and the others for that one, so they share a transaction.
-/// Level 4 would also notice the deletion alone.
 #[simulated::test]
 async fn a_watch_notices_a_key_that_one_script_creates_and_the_next_deletes() {
-    let cluster = at_level(3, 1).await;
+    let cluster = groups(1).await;
     let c = cluster.clone();
     let test = async move {
         let (mut watching, mut scripts) = (proxy(1).await, Vec::new());

@@ -1,4 +1,4 @@
-//! Keys and the passing of time: outages, wrong clocks, short leaderships, groups of level 2.
+//! Keys and the passing of time: outages, wrong clocks, short leaderships, groups of two levels.
 
 use super::{PORTS, a_shard, another_leader, groups, say};
 use kv_redis::Reply;
@@ -153,14 +153,14 @@ async fn short_leaderships_add_up() {
     cluster.nodes.finish().await;
 }
 
-/// A member of group 2 knows only level 2, so that group stays there.
+/// Two members of group 2 run the previous release, so that group stays at its level.
 #[simulated::test]
 async fn commands_and_shards_pass_between_groups_of_two_levels() {
     let options = KvOptions {
         groups: 2,
         adjust: Arc::new(|replica| {
             if replica.group == 2 && replica.node != 1 {
-                replica.level = 2;
+                replica.level = sim_tests::sim::upgrades::PREVIOUS;
             }
         }),
         ..KvOptions::default()
@@ -186,11 +186,7 @@ async fn commands_and_shards_pass_between_groups_of_two_levels() {
         );
         sleep(SECOND / 3).await;
         let moment = say(&cluster, port, &format!("pexpiretime {key}")).await;
-        assert_eq!(
-            moment == Reply::Integer(at),
-            owner == 1,
-            "{moment:?} in group {owner}"
-        );
+        assert_eq!(moment, Reply::Integer(at), "in group {owner}");
         assert_eq!(
             say(&cluster, RedisPort::Proxy, "dbsize").await,
             Reply::Integer(1)

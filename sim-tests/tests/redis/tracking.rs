@@ -259,7 +259,7 @@ async fn a_broadcast_does_not_overtake_a_reply_that_may_have_the_old_value() {
 
 /// Its own group has not joined, and so has a lower level than the cluster.
 #[simulated::test]
-async fn a_new_server_tracks_as_soon_as_it_has_heard_from_the_controllers() {
+async fn a_new_server_tracks_before_it_has_heard_from_the_controllers() {
     let options = KvOptions {
         groups: 2,
         ..KvOptions::default()
@@ -273,9 +273,6 @@ async fn a_new_server_tracks_as_soon_as_it_has_heard_from_the_controllers() {
     };
     cluster.kill_group(0);
     cluster.nodes.restart(cluster.key(2, 1));
-    let early = cluster.nodes.run(turn_on()).await;
-    assert!(matches!(early, Err(Failure::Refused(_))), "{early:?}");
-    cluster.start_group(0);
     assert_eq!(cluster.nodes.run(turn_on()).await.ok(), Some(Reply::ok()));
     cluster.nodes.finish().await;
 }

@@ -4,45 +4,22 @@ use super::Client;
 use crate::error::ClientError;
 use crate::users::Users;
 use crate::users::patch::{News, Patch};
-use crate::users::wire::{Request, Response, UNKNOWN_REQUEST};
+use crate::users::wire::{Request, Response};
 use std::time::Duration;
 use world::clock::{Instant, now};
-
-/// The refusal of a change by controllers of a release without users.
-const OLDER: &str = "a controller runs an older build, which knows no users: upgrade all servers, \
-                     then run `kvctl upgrade finish`";
 
 fn left(until: Instant) -> Duration {
     until.saturating_duration_since(now())
 }
 
-/// Whether this is the answer of a controller that knows only whole tables.
-fn is_unknown<T>(answer: &Result<T, ClientError>) -> bool {
-    matches!(answer, Err(ClientError::Invalid(why)) if why == UNKNOWN_REQUEST)
-}
-
 impl Client {
     /// All users, with the hashes of their passwords. Linearizable. Needs the right `admin`.
     pub async fn users(&self, deadline: Duration) -> Result<Users, ClientError> {
-        let users = self.watch_users(None, deadline).await?;
-        Ok(users.unwrap_or_default())
+        self.table(&Request::Watch(None), deadline).await
     }
 
-    /// For Holdfast's own servers: the users, as soon as they are not those of the change `known`.
-    /// `None`: they still are, or the controllers are of a release without users.
-    #[doc(hidden)]
-    pub async fn watch_users(
-        &self,
-        known: Option<u128>,
-        deadline: Duration,
-    ) -> Result<Option<Users>, ClientError> {
-        match self.conn.users(&Request::Watch(known), deadline).await? {
-            Some(Response::Users(users)) => Ok(Some(users)),
-            _ => Ok(None),
-        }
-    }
-
-    /// Like [`Client::watch_users`], but only the users that differ, if the controllers know which.
+    /// For Holdfast's own servers: the users, or those that differ, as soon as they are not those
+    /// of the change `known`. `None`: they still are.
     #[doc(hidden)]
     pub async fn follow_users(
         &self,
@@ -50,10 +27,9 @@ impl Client {
         deadline: Duration,
     ) -> Result<Option<News>, ClientError> {
         let request = known.map_or(Request::Watch(None), Request::Follow);
-        let older = Request::Watch(known);
-        Ok(match self.ask_users(&request, &older, deadline).await? {
-            Some(Response::Users(users)) => Some(News::Table(users)),
-            Some(Response::Patch(patch)) => Some(News::Patch(patch)),
+        Ok(match self.conn.users(&request, deadline).await? {
+            Response::Users(users) => Some(News::Table(users)),
+            Response::Patch(patch) => Some(News::Patch(patch)),
             _ => None,
         })
     }
@@ -65,30 +41,22 @@ impl Client {
         names: &[String],
         deadline: Duration,
     ) -> Result<Users, ClientError> {
-        let (request, older) = (Request::Excerpt(names.to_vec()), Request::Watch(None));
-        match self.ask_users(&request, &older, deadline).await? {
-            Some(Response::Users(users)) => Ok(users),
-            _ => Ok(Users::default()),
-        }
+        self.table(&Request::Excerpt(names.to_vec()), deadline)
+            .await
     }
 
-    /// Sends a request that reads, or the `older` one to controllers that do not know it.
-    async fn ask_users(
-        &self,
-        request: &Request,
-        older: &Request,
-        deadline: Duration,
-    ) -> Result<Option<Response>, ClientError> {
-        let until = now() + deadline;
-        match self.conn.users(request, deadline).await {
-            answer if is_unknown(&answer) => self.conn.users(older, left(until)).await,
-            answer => answer,
+    async fn table(&self, request: &Request, deadline: Duration) -> Result<Users, ClientError> {
+        match self.conn.users(request, deadline).await? {
+            Response::Users(users) => Ok(users),
+            _ => Err(ClientError::Unavailable(
+                "the controllers have not told the users".into(),
+            )),
         }
     }
 
     /// Changes the users as `change` does, at most once, and returns them. If somebody else changes
     /// them meanwhile, `change` is called again with theirs. Its error becomes
-    /// [`ClientError::Invalid`]. Needs the right `admin`, and feature level 3.
+    /// [`ClientError::Invalid`]. Needs the right `admin`.
     pub async fn change_users(
         &self,
         mut change: impl FnMut(&mut Users) -> Result<(), String>,
@@ -130,26 +98,10 @@ impl Client {
                 return Ok(before);
             }
             users.change = world::random::random_u128();
-            match self.patch(Patch::between(&before, &users), until).await? {
-                Some(Response::Replaced) => return Ok(users),
-                Some(_) => {}
-                None => return Err(ClientError::Invalid(OLDER.into())),
+            let request = Request::Change(Patch::between(&before, &users));
+            if self.conn.users(&request, left(until)).await? == Response::Replaced {
+                return Ok(users);
             }
         }
-    }
-
-    async fn patch(&self, patch: Patch, until: Instant) -> Result<Option<Response>, ClientError> {
-        let request = Request::Change(patch.clone());
-        let answer = self.conn.users(&request, left(until)).await;
-        if !is_unknown(&answer) {
-            return answer;
-        }
-        let (after, mut users) = (patch.after, self.users(left(until)).await?);
-        if users.change != after {
-            return Ok(Some(Response::Outdated));
-        }
-        patch.apply(&mut users);
-        let request = Request::Replace { after, users };
-        self.conn.users(&request, left(until)).await
     }
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 pub struct Witness {
     /// Its own group.
     pub group: GroupId,
-    /// Those that it could use. An older build names none.
+    /// Those that it could use.
     pub reached: BTreeSet<GroupId>,
 }
 
@@ -46,7 +46,7 @@ impl Finder {
         let asked = members.iter().map(|at| self.ask(at, &nothing, ANSWER));
         let mut answers = FuturesUnordered::from_iter(asked);
         while let Some(heard) = answers.next().await {
-            if heard.is_some_and(|heard| heard.group == group && heard.may_have_leader()) {
+            if heard.is_some_and(|heard| heard.group == group && heard.response.has_leader) {
                 return true;
             }
         }
@@ -62,15 +62,11 @@ impl Finder {
         let heard = join_all(asked).await.into_iter().flatten();
         let witness = |Heard { group, response }| Witness {
             group,
-            reached: response.unwrap_or_default().reached,
+            reached: response.reached,
         };
-        heard.filter(Heard::may_have_leader).map(witness).collect()
-    }
-}
-
-impl Heard {
-    /// An older build does not say.
-    fn may_have_leader(&self) -> bool {
-        self.response.as_ref().is_none_or(|said| said.has_leader)
+        heard
+            .filter(|heard| heard.response.has_leader)
+            .map(witness)
+            .collect()
     }
 }

@@ -14,9 +14,6 @@ pub const CHANNEL: u8 = 5;
 /// Longest time for which a controller keeps a [`Request::Watch`] waiting.
 pub const HOLD: Duration = Duration::from_secs(5);
 
-/// The text of [`Response::Invalid`] for a request of a later release.
-pub const UNKNOWN_REQUEST: &str = "a request that this version does not know";
-
 /// A request on [`CHANNEL`]. Only servers and admins may send one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

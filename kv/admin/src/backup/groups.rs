@@ -5,20 +5,17 @@ use super::cut::{Records, participants};
 use super::wire::{CHANNEL, Request, Response, Standing};
 use ctrler_client::Client;
 use ctrler_client::config::GroupId;
+use ctrler_client::group::{Call, GroupClient, Lane};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use kv_machine::backup::{History, Step, Stepped};
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 use world::Boxed;
 use world::clock::{Retry, now};
-use world::net::{Hello, Limits, Link};
 use world::sync::lock;
 
-/// The feature level that backups and restores need.
-const LEVEL: u32 = 3;
 /// Time limit for a question that a member answers from its memory.
 pub(super) const LOOK: Duration = Duration::from_secs(2);
 /// Time limit for the first attempt at anything else. It doubles with each attempt.
@@ -37,15 +34,8 @@ pub(super) struct Groups<'a> {
     pub(super) deadline: Duration,
     /// A client of all shards, once one is needed.
     pub(super) client: OnceLock<kv_client::Client>,
-    known: Mutex<Known>,
-}
-
-/// It has an entry for each server of the cluster at most.
-#[derive(Default)]
-struct Known {
-    records: Records,
-    links: BTreeMap<(GroupId, String), Link>,
-    leaders: BTreeMap<GroupId, String>,
+    members: GroupClient,
+    records: Mutex<Records>,
 }
 
 impl<'a> Groups<'a> {
@@ -58,60 +48,32 @@ impl<'a> Groups<'a> {
             shards,
             deadline,
             client: OnceLock::new(),
-            known: Mutex::default(),
+            members: GroupClient::of_operator(ctrlers.finder(), cluster),
+            records: Mutex::default(),
         };
         groups.refresh(deadline).await?;
         Ok(groups)
     }
 
-    /// Fails unless the cluster is at a feature level that has backups.
-    pub(super) async fn check_level(&self) -> Result<(), BackupError> {
-        match self.ctrlers.level(self.deadline).await? {
-            Some(LEVEL..) => Ok(()),
-            _ => Err(BackupError::Refused(format!(
-                "backups and restores need feature level {LEVEL}: run `kvctl upgrade finish`"
-            ))),
-        }
-    }
-
     /// Reads the records of all groups anew.
     pub(super) async fn refresh(&self, deadline: Duration) -> Result<Records, BackupError> {
         let records = self.ctrlers.records(deadline).await?;
-        lock(&self.known).records.clone_from(&records);
+        lock(&self.records).clone_from(&records);
         Ok(records)
     }
 
     /// The groups that may have data, by the records that were read last.
     pub(super) fn all(&self) -> Vec<GroupId> {
-        participants(&lock(&self.known).records)
+        participants(&lock(&self.records))
     }
 
     /// The addresses of a group's members. That of its leader, if it is known, is the last.
     pub(super) fn members(&self, group: GroupId) -> Vec<String> {
-        let known = lock(&self.known);
-        let record = known.records.get(&group);
-        let recorded = record.map_or(&[][..], |record| &record.group.servers);
-        let mut servers = self.ctrlers.finder().addresses(group, recorded);
-        servers.sort_by_key(|server| known.leaders.get(&group) == Some(server));
+        let records = lock(&self.records);
+        let recorded = records.get(&group).map_or(&[][..], |it| &it.group.servers);
+        let mut servers = self.members.members(group, recorded);
+        servers.reverse();
         servers
-    }
-
-    fn link(&self, group: GroupId, server: &str) -> Link {
-        let cluster = Some(self.cluster);
-        let connect = || {
-            let hello = move || Hello {
-                cluster,
-                ..Hello::operator()
-            };
-            let check = move |peer: &Hello| match peer.group == Some(group) {
-                true => Ok(()),
-                false => Err(format!("expected a member of group {group}")),
-            };
-            Link::new(server, Limits::default(), Arc::new(hello), Arc::new(check))
-        };
-        let mut known = lock(&self.known);
-        let link = known.links.entry((group, server.to_owned()));
-        link.or_insert_with(connect).clone()
     }
 
     /// Sends one request to one member.
@@ -121,16 +83,20 @@ impl<'a> Groups<'a> {
         request: &Request,
         limit: Duration,
     ) -> Result<Response, String> {
-        let link = self.link(group, server);
-        let answer = link.call(CHANNEL, request.to_bytes(), limit).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        Response::from_bytes(&answer).ok_or_else(|| format!("{server} runs an older build"))
+        let call = Call {
+            channel: CHANNEL,
+            body: request.to_bytes(),
+            lane: Lane::Talk,
+            limit,
+        };
+        let answer = self.members.ask(group, server, &call).await?;
+        Response::from_bytes(&answer).ok_or_else(|| format!("{server} is of another version"))
     }
 
     /// Asks all members of a group who leads it. Returns the first that says it does, or else the
     /// last that answers.
     async fn look(&self, group: GroupId) -> Result<(String, Standing), String> {
-        let uid = lock(&self.known).records.get(&group).map(|r| r.group.uid);
+        let uid = lock(&self.records).get(&group).map(|r| r.group.uid);
         let ask = |server: String| async move {
             let answer = self.ask_member((group, &server), &Request::Look, LOOK);
             (answer.await, server)
@@ -140,7 +106,7 @@ impl<'a> Groups<'a> {
         while let Some((answer, server)) = answers.next().await {
             found = match answer {
                 Ok(Response::Standing(standing)) if standing.uid == uid && standing.leads => {
-                    lock(&self.known).leaders.insert(group, server.clone());
+                    self.members.set_leader(group, Some(&server));
                     return Ok((server, standing));
                 }
                 Ok(Response::Standing(standing)) if standing.uid == uid => Ok((server, standing)),
@@ -168,8 +134,7 @@ impl<'a> Groups<'a> {
         step: &Step,
         limit: Duration,
     ) -> Result<Stepped, BackupError> {
-        let known = lock(&self.known).leaders.get(&group).cloned();
-        let leader = match known {
+        let leader = match self.members.leader(group) {
             Some(leader) => leader,
             None => {
                 (self
@@ -193,7 +158,7 @@ impl<'a> Groups<'a> {
             Ok(_) => "its leader has changed, or did not commit in time".to_owned(),
             Err(reason) => reason,
         };
-        lock(&self.known).leaders.remove(&group);
+        self.members.set_leader(group, None);
         Err(BackupError::Unavailable(format!("group {group}: {reason}")))
     }
 

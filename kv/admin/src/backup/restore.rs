@@ -110,7 +110,6 @@ impl Target {
         manifest: &Manifest,
         selection: &Selection,
     ) -> Result<Target, BackupError> {
-        groups.check_level().await?;
         // Whoever may not restore is refused here, before anything has changed.
         let mut users = groups.ctrlers.users(groups.deadline).await?;
         let config = groups.ctrlers.query(None, groups.deadline).await?;

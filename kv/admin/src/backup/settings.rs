@@ -13,9 +13,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use world::net::Hello;
 
-/// The feature level that has the autopilot.
-const AUTOPILOT_LEVEL: u32 = 4;
-
 struct Shards<'a>(&'a Client);
 
 impl<'a> Shards<'a> {
@@ -68,9 +65,6 @@ pub(super) async fn notifications(groups: &Groups<'_>) -> Result<String, BackupE
 /// The databases that have a size or a policy.
 pub(super) async fn eviction(groups: &Groups<'_>) -> Result<BTreeMap<u8, Eviction>, BackupError> {
     let mut all = BTreeMap::new();
-    if groups.ctrlers.level(groups.deadline).await? < Some(4) {
-        return Ok(all);
-    }
     let shards = Shards::of(groups)?;
     for database in 0..database::COUNT {
         let limit @ Limit { bytes, policy, .. } = shards.limit(database, 1).await?;
@@ -90,12 +84,8 @@ pub(super) async fn eviction(groups: &Groups<'_>) -> Result<BTreeMap<u8, Evictio
 
 /// Those of the autopilot, unless they are the defaults.
 pub(super) async fn autopilot(groups: &Groups<'_>) -> Result<Option<Autopilot>, BackupError> {
-    if groups.ctrlers.level(groups.deadline).await? < Some(AUTOPILOT_LEVEL) {
-        return Ok(None);
-    }
     let overview = autopilot::overview(groups.ctrlers, 0, groups.deadline).await?;
-    let settings = overview.map(|overview| overview.settings);
-    let changed = settings.filter(|own| *own != autopilot::Settings::default());
+    let changed = Some(overview.settings).filter(|own| *own != autopilot::Settings::default());
     Ok(changed.map(|own| Autopilot {
         mode: own.mode,
         replace_after_ms: own.replace_after.as_millis() as u64,
@@ -136,9 +126,7 @@ pub(super) async fn restore(groups: &Groups<'_>, saved: &Settings) -> Result<(),
         };
         shards.ask(Call::SetLimit(database, limit), total).await?;
     }
-    if let Some(saved) = saved.autopilot
-        && groups.ctrlers.level(groups.deadline).await? >= Some(AUTOPILOT_LEVEL)
-    {
+    if let Some(saved) = saved.autopilot {
         let tuning = Tuning {
             mode: saved.mode,
             replace_after: Some(Duration::from_millis(saved.replace_after_ms)),

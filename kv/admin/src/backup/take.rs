@@ -73,7 +73,6 @@ async fn begin_or_continue(
     let directory = disk.clone();
     let (_lock, unfinished) = disk.job(move || claim(&directory)).await?;
     let groups = Groups::find(ctrlers, options.deadline).await?;
-    groups.check_level().await?;
     let (mut manifest, mut cuts) = match unfinished {
         Some(manifest) if manifest.cluster == groups.cluster => (manifest, 0),
         Some(_) => {

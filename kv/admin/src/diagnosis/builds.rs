@@ -22,18 +22,15 @@ fn behind(survey: &Survey, group: &Group) -> Option<Finding> {
         .filter(|server| server.said().is_none());
     let silent: Vec<_> = silent.map(|server| (group, server)).collect();
     let (_, first) = silent.first().filter(|_| group.id > 0 && own < cluster)?;
-    let effect = match own {
-        ..3 => "It takes no shards with collections, and no transactions over several groups",
-        _ => "It lacks what the later levels bring",
-    };
     let problem = format!(
-        "{} stays at feature level {own}, below the cluster's {cluster}, because {} not answer. {effect}.",
+        "{} stays at feature level {own}, below the cluster's {cluster}, because {} not answer. It lacks what \
+         the later levels bring.",
         group.name(),
         subject(&silent, ["does", "do"])
     );
     let remedy = "Start it. Or start another server with --join, and let it take the place:";
     let finding = Finding::new(Check::Build, &problem, (remedy, replace(group, first)));
-    Some(finding.critical_if(own < 3).about(silent))
+    Some(finding.about(silent))
 }
 
 fn upgrade(survey: &Survey) -> Option<Finding> {
@@ -42,16 +39,7 @@ fn upgrade(survey: &Survey) -> Option<Finding> {
     let is_older = |(_, s): &(_, &Server)| s.build().is_some_and(|b| age(b) < age(newest));
     let older: Vec<_> = survey.servers().filter(is_older).collect();
     let reads = newest.reads;
-    let Some(version) = &newest.version else {
-        let problem = "the servers run an earlier release than this program. They do not report \
-                       their clocks, syncs and links, so these were not checked.";
-        let remedy = "Restart them one by one with the new programs, and then:";
-        return Some(Finding::new(
-            Check::Build,
-            problem,
-            (remedy, "kvctl upgrade finish"),
-        ));
-    };
+    let version = newest.version.as_ref()?;
     if !older.is_empty() {
         let problem = format!(
             "{} an older build than the others, which run {version} and read feature level {reads}.",

@@ -262,7 +262,8 @@ fn older_builds_and_an_unfinished_upgrade_are_reported() {
         "(10.0.1.2:7000) runs an older build",
         |s| {
             let answer = s.answer_mut(1, 2);
-            (answer.build, answer.report, answer.clock) = (Some(BuildFacts::older(2)), None, None);
+            (answer.build, answer.report, answer.clock) =
+                (Some(BuildFacts::own(2, None)), None, None);
         },
     );
     only((Build, Warning), "8 servers", |s| {

@@ -2,9 +2,10 @@
 
 use super::notice::Stop;
 pub(super) use super::words::{command, elements, text};
+use crate::foreign::resp::{Next, Reader};
 use crate::table::shown_bytes;
-use bytes::{Buf, Bytes, BytesMut};
-use kv_redis::{Protocol, Reply, number};
+use bytes::{Bytes, BytesMut};
+use kv_redis::{Protocol, Reply};
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
@@ -14,8 +15,11 @@ use world::clock::timeout;
 
 /// Bytes that one read asks for.
 const READ: usize = 256 << 10;
-/// Most bytes of a line, and the deepest array.
-const LIMITS: (usize, usize) = (64 << 10, 8);
+/// Most bytes of a line.
+const MAX_LINE: usize = 64 << 10;
+/// What may help if a server is silent, or closes the connection, before its first reply.
+const TLS_HINT: &str =
+    "; a port with TLS needs rediss://, and may need --redis-ca and --redis-cert";
 
 /// A connected socket.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -101,24 +105,17 @@ pub struct Link {
     pub(super) buffer: BytesMut,
     /// The longest silence while an answer is awaited.
     pub(super) patience: Duration,
-    /// The server knows passwords, and has taken none of the login.
-    pub(super) is_unknown: bool,
+    /// The passwords that it has sent, which no error may repeat.
+    passwords: Vec<String>,
+    has_replied: bool,
+    /// The error with which the server has refused the last `AUTH`.
+    pub refused_login: Option<String>,
 }
 
 impl Link {
-    /// One that has not logged in. `patience`: the longest silence while an answer is awaited.
-    pub fn new(address: &str, stream: Box<dyn Stream>, patience: Duration) -> Link {
-        Link {
-            address: address.into(),
-            stream,
-            renamed: Renamed::default(),
-            buffer: BytesMut::new(),
-            patience,
-            is_unknown: false,
-        }
-    }
-
-    pub(super) async fn open(
+    /// Connects, and logs in. A refused login is no error yet, because a server that needs no
+    /// password refuses any. `patience`: the longest silence while an answer is awaited.
+    pub async fn open(
         dial: &dyn Dial,
         address: &str,
         (login, renamed): (&Login, &Renamed),
@@ -128,24 +125,75 @@ impl Link {
         let stream = stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let stream =
             stream.map_err(|error| Stop::Unavailable(format!("the source {address}: {error}")))?;
-        let mut link = Link::new(address, stream, patience);
-        link.renamed = renamed.clone();
+        let mut link = Link {
+            address: address.into(),
+            stream,
+            renamed: renamed.clone(),
+            buffer: BytesMut::new(),
+            patience,
+            passwords: Vec::new(),
+            has_replied: false,
+            refused_login: None,
+        };
         let password = dial.password().or_else(|| login.password.clone());
-        // A server that needs no password refuses any, and works all the same.
         for (user, password) in [(&login.user, &password), (&None, &login.sentinel_password)] {
             let Some(password) = password else { continue };
-            let words = user
-                .iter()
-                .chain([password])
-                .map(|word| word.clone().into());
-            let reply = link.exchange(&[command("AUTH", words)]).await?.remove(0);
-            link.is_unknown =
-                matches!(&reply, Reply::Error(error) if error.starts_with("WRONGPASS"));
-            if reply == Reply::ok() {
+            link.passwords.push(password.clone());
+            link.refused_login = link.log_in(user.as_ref(), password).await?;
+            // Redis 5 has no users.
+            let lacks_users = |error: &String| error.contains("wrong number of arguments");
+            if user.is_some() && link.refused_login.as_ref().is_some_and(lacks_users) {
+                link.refused_login = link.log_in(None, password).await?;
+            }
+            if link.refused_login.is_none() {
                 break;
             }
         }
         Ok(link)
+    }
+
+    /// Returns the server's error, if it refuses.
+    async fn log_in(
+        &mut self,
+        user: Option<&String>,
+        password: &String,
+    ) -> Result<Option<String>, Stop> {
+        let words = user
+            .into_iter()
+            .chain([password])
+            .map(|word| word.clone().into());
+        Ok(
+            match self.exchange(&[command("AUTH", words)]).await?.remove(0) {
+                Reply::Error(error) => Some(error),
+                _ => None,
+            },
+        )
+    }
+
+    /// Whether the server knows passwords, and has taken none of the login.
+    pub(super) fn has_wrong_password(&self) -> bool {
+        (self.refused_login.as_ref()).is_some_and(|error| error.starts_with("WRONGPASS"))
+    }
+
+    /// An error reply as text for people. A server that does not know `AUTH` repeats the password.
+    pub fn shown(&self, error: &str) -> String {
+        let said = error
+            .split(", with args")
+            .next()
+            .unwrap_or(error)
+            .to_owned();
+        let passwords = self.passwords.iter().filter(|it| !it.is_empty());
+        shown_bytes(
+            passwords
+                .fold(said, |said, it| said.replace(it, "…"))
+                .as_bytes(),
+        )
+    }
+
+    /// The connection has ended, or is silent.
+    fn broken(&self, why: impl std::fmt::Display) -> Stop {
+        let hint = if self.has_replied { "" } else { TLS_HINT };
+        self.trouble(format_args!("{why}{hint}"))
     }
 
     pub(super) fn trouble(&self, why: impl std::fmt::Display) -> Stop {
@@ -158,13 +206,7 @@ impl Link {
 
     /// What an error reply means.
     pub(super) fn judge(&self, error: &str) -> Stop {
-        let said = shown_bytes(
-            error
-                .split(", with args")
-                .next()
-                .unwrap_or(error)
-                .as_bytes(),
-        );
+        let said = self.shown(error);
         match error.split(' ').next() {
             Some("NOAUTH") => self.refusal("the user or the password is missing, or wrong"),
             Some("ERR") if error.contains("max number of clients") => self.trouble(said),
@@ -186,7 +228,7 @@ impl Link {
         let sent = sent
             .await
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        sent.map_err(|error| self.trouble(error))
+        sent.map_err(|error| self.broken(error))
     }
 
     /// Adds to the buffer what arrives within some time. Returns whether anything has.
@@ -197,15 +239,15 @@ impl Link {
         match timeout(time, self.stream.read_buf(&mut self.buffer)).await {
             Err(_) => Ok(false),
             Ok(Ok(1..)) => Ok(true),
-            Ok(Ok(0)) => Err(self.trouble("it has closed the connection")),
-            Ok(Err(error)) => Err(self.trouble(error)),
+            Ok(Ok(0)) => Err(self.broken("it has closed the connection")),
+            Ok(Err(error)) => Err(self.broken(error)),
         }
     }
 
     pub(super) async fn fill(&mut self) -> Result<(), Stop> {
         match self.fill_within(self.patience).await? {
             true => Ok(()),
-            false => Err(self.trouble(format_args!("it is silent for {:?}", self.patience))),
+            false => Err(self.broken(format_args!("it is silent for {:?}", self.patience))),
         }
     }
 
@@ -219,7 +261,7 @@ impl Link {
                         return Ok(String::from_utf8_lossy(line).into());
                     }
                 }
-                None if self.buffer.len() > LIMITS.0 => return Err(self.garbled()),
+                None if self.buffer.len() > MAX_LINE => return Err(self.garbled()),
                 None => self.fill().await?,
             }
         }
@@ -230,42 +272,22 @@ impl Link {
     }
 
     async fn reply(&mut self) -> Result<Reply, Stop> {
-        // The arrays that are begun, each with its length.
-        let mut open = Vec::<(Vec<Reply>, usize)>::new();
+        let (mut reader, mut next) = (Reader::of_reply(), Next::Line);
         loop {
-            let line = self.line().await?;
-            let (kind, rest) = line.split_at_checked(1).ok_or_else(|| self.garbled())?;
-            let mut reply = match (kind, number::integer(rest.as_bytes())) {
-                ("+", _) => Reply::Simple(rest.into()),
-                ("-", _) => Reply::Error(rest.into()),
-                (":", Some(number)) => Reply::Integer(number),
-                ("$" | "*", Some(-1)) => Reply::Null,
-                ("$", Some(len @ 0..)) => {
-                    while self.buffer.len() < len as usize + 2 {
+            let read = match next {
+                Next::Done(reply) => {
+                    self.has_replied = true;
+                    return Ok(reply);
+                }
+                Next::Line => reader.line(self.line().await?.as_bytes(), b"\r\n"),
+                Next::String(length) => {
+                    while self.buffer.len() < length {
                         self.fill().await?;
                     }
-                    let bytes = self.buffer.split_to(len as usize).freeze();
-                    self.buffer.advance(2);
-                    Reply::Bulk(bytes)
+                    reader.string(self.buffer.split_to(length).freeze())
                 }
-                ("*", Some(0)) => Reply::Array(Vec::new()),
-                ("*", Some(len @ 1..)) if open.len() < LIMITS.1 => {
-                    open.push((Vec::new(), len as usize));
-                    continue;
-                }
-                _ => return Err(self.garbled()),
             };
-            loop {
-                let Some((mut all, len)) = open.pop() else {
-                    return Ok(reply);
-                };
-                all.push(reply);
-                if all.len() < len {
-                    open.push((all, len));
-                    break;
-                }
-                reply = Reply::Array(all);
-            }
+            next = read.map_err(|_| self.garbled())?;
         }
     }
 

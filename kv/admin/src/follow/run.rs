@@ -77,12 +77,6 @@ impl Copier<'_> {
     /// Returns the plan, and the number under which it owns the lanes.
     async fn begin(&self) -> Result<(Plan, u64), Stop> {
         let client = self.client;
-        let level = client.ctrlers().level(client.timeout()).await;
-        if level.map_err(|error| Stop::Unavailable(error.to_string()))? < Some(4) {
-            return Err(Stop::Refused(
-                "to follow needs feature level 4: run `kvctl upgrade finish`".into(),
-            ));
-        }
         let found = persist(self.tell, || state::plan(client)).await?;
         let slots = match &found {
             Some(Plan {

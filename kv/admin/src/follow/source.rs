@@ -227,7 +227,7 @@ impl<'a> Finder<'a> {
             .as_str()
         {
             "sentinel" => self.named_by_sentinel(at).await.map(Role::Names),
-            _ if self.links[at].is_unknown => Err(self.links[at].judge("NOAUTH")),
+            _ if self.links[at].has_wrong_password() => Err(self.links[at].judge("NOAUTH")),
             // Their commands have lifetimes, which would count from the wrong moment.
             _ if version
                 .split('.')

@@ -5,6 +5,7 @@ mod accepted;
 pub mod commands;
 pub mod libraries;
 pub mod rdb;
+pub mod resp;
 
 use crate::table::{shown_bytes, shown_start};
 use kv_redis::Reply;

@@ -3,16 +3,15 @@
 use super::Answer;
 use bytes::Bytes;
 use ctrler::report::{self, Report};
+use ctrler_client::api as ctrler_api;
 use ctrler_client::config::GroupId;
 use ctrler_client::level::{self, Build};
-use ctrler_client::{api as ctrler_api, status_wire as ctrler_wire};
 use kv_client::api as kv_api;
 use raft_api::Members;
-use std::sync::Arc;
 use std::time::Duration;
 use world::clock::{now, unix_ms};
 use world::codec::{decode, encode};
-use world::net::{CallError, Hello, HelloSource, Limits, Link};
+use world::net::{CallError, HelloSource, Limits, Link};
 
 /// Time limit for one answer of a server.
 pub(super) const DEADLINE: Duration = Duration::from_secs(2);
@@ -44,13 +43,7 @@ pub(super) async fn ask(
     hello: HelloSource,
     questions: Questions,
 ) -> Result<Heard, String> {
-    let check = move |peer: &Hello| match peer.group {
-        Some(found) if found == group => Ok(()),
-        Some(0) => Err("a controller answers there".to_owned()),
-        Some(found) => Err(format!("a member of group {found} answers there")),
-        None => Err("what answers there is no server".to_owned()),
-    };
-    let link = Link::new(address, Limits::default(), hello, Arc::new(check));
+    let link = ctrler_client::group::link(address, group, Limits::default(), hello);
     let deadline = questions.deadline;
     link.look_up(deadline * LOOKUP_DEADLINES).await;
     let mut answer = status(&link, group, deadline).await?;
@@ -80,6 +73,7 @@ async fn status(link: &Link, group: GroupId, deadline: Duration) -> Result<Answe
     let unreadable = || "it is busy, or of a build whose answer cannot be read".to_owned();
     let bare = |status| Answer {
         status,
+        disk: link.peer().map(|peer| peer.disk),
         shards: Vec::new(),
         config: 0,
         sweeping: 0,
@@ -92,14 +86,14 @@ async fn status(link: &Link, group: GroupId, deadline: Duration) -> Result<Answe
     if group == 0 {
         let request = encode(&ctrler_api::Request::Status);
         let body = call(link, ctrler_api::CHANNEL, request, deadline).await?;
-        return match ctrler_wire::from_bytes(&body, link.peer_protocol()) {
+        return match decode(&body) {
             Some(ctrler_api::Response::Status(status)) => Ok(bare(status)),
             _ => Err(unreadable()),
         };
     }
     let request = encode(&kv_api::Request::Status);
     let body = call(link, kv_api::CHANNEL, request, deadline).await?;
-    match kv_wire::status_wire::from_bytes(&body, link.peer_protocol()) {
+    match decode(&body) {
         Some(kv_api::Response::Status(page)) => Ok(Answer {
             shards: page.shards,
             config: page.config,
@@ -139,8 +133,7 @@ async fn build(link: &Link, deadline: Duration) -> Option<Build> {
     let body = call(link, level::CHANNEL, request, deadline).await;
     match level::Response::from_bytes(&body.ok()?) {
         Some(level::Response::Build(build)) => Some(build),
-        Some(_) => None,
-        None => Some(Build::older(link.peer()?.level)),
+        _ => None,
     }
 }
 

@@ -24,6 +24,7 @@ pub fn healthy(groups: u64, shards: u32) -> Survey {
     let group = |id| Group {
         id,
         left: false,
+        is_complete: true,
         servers: (1..=3).map(|node| server(id, node, &owners)).collect(),
     };
     Survey {
@@ -96,6 +97,7 @@ fn server(group: GroupId, node: u64, owners: &[Option<GroupId>]) -> Server {
         address,
         answer: Ok(Answer {
             status,
+            disk: Some(node.into()),
             shards: shards.collect(),
             config: u64::from(group > 0),
             sweeping: 0,

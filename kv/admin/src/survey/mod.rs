@@ -46,7 +46,7 @@ pub struct Survey {
     pub moves: Vec<Move>,
     /// For how long the surveyor has seen none of them advance.
     pub moves_still: Duration,
-    /// What the autopilot does. `None`: the controllers have none, or do not say.
+    /// What the autopilot does. `None`: the controllers do not say.
     pub autopilot: Option<Overview>,
 }
 
@@ -59,6 +59,8 @@ pub struct Group {
     pub left: bool,
     /// Its members, learners included.
     pub servers: Vec<Server>,
+    /// Its leader has named the members. Otherwise there may be more.
+    pub is_complete: bool,
 }
 
 /// A member of a group.
@@ -77,6 +79,8 @@ pub struct Server {
 pub struct Answer {
     /// The state of its replica.
     pub status: ReplicaStatus,
+    /// The id of its data directory, unless its connection has ended at once.
+    pub disk: Option<u128>,
     /// A controller has none.
     pub shards: Vec<ShardStatus>,
     /// The configuration that its group is in; 0 for a controller.
@@ -89,7 +93,7 @@ pub struct Answer {
     pub redis_proxy: Option<String>,
     /// Its release and levels, if it says them.
     pub build: Option<Build>,
-    /// `None`: its build makes no reports, or this one came too late.
+    /// `None`: it came too late.
     pub report: Option<Report>,
     /// The least and the most milliseconds by which its clock is ahead of the surveyor's.
     pub clock: Option<(i64, i64)>,

@@ -147,7 +147,7 @@ impl Surveyor {
             level: level.ok().flatten(),
             groups,
             moves,
-            autopilot: autopilot.ok().flatten(),
+            autopilot: autopilot.ok(),
             moves_still: now().saturating_duration_since(self.progress.1),
         }
     }
@@ -242,7 +242,17 @@ impl Surveyor {
         let addresses = servers.iter().map(|s| s.address.clone());
         self.known.insert(id, addresses.collect());
         let left = self.records.get(&id).is_some_and(|r| r.left.is_some());
-        Group { id, left, servers }
+        let mut accounts = answers
+            .values()
+            .flatten()
+            .filter_map(|it| it.members.as_ref());
+        let is_complete = accounts.any(|account| account.leader == Some(account.node));
+        Group {
+            id,
+            left,
+            servers,
+            is_complete,
+        }
     }
 }
 

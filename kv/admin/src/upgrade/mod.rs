@@ -2,12 +2,12 @@
 //! waits until the groups have followed. `kvctl upgrade finish`, `kvctl up` and the simulation call
 //! it.
 
-mod survey;
+mod obstacles;
 
+use crate::survey::{Survey, Surveyor};
 use ctrler_client::{Client, ClientError};
 use kv_machine::command::LEVEL;
 use std::time::Duration;
-use survey::Survey;
 use world::Boxed;
 use world::clock::Retry;
 
@@ -67,17 +67,16 @@ pub fn finish(ctrlers: &Client, deadline: Duration) -> Boxed<'_, Result<Finished
 }
 
 async fn raise_and_wait(ctrlers: &Client, deadline: Duration) -> Result<Finished, UpgradeError> {
-    let mut survey = Survey::take(ctrlers, deadline).await?;
-    let to = survey.newest().max(LEVEL);
-    // Older controllers do not say their level, and are obstacles themselves.
-    let from = survey.level.unwrap_or(0);
+    let from = ctrlers.level(deadline).await?.unwrap_or_default();
+    let mut survey = take_survey(ctrlers, deadline).await?;
+    let to = obstacles::newest(&survey).max(LEVEL);
     let obstacles = match from < to {
-        true => survey.obstacles(to),
+        true => obstacles::to_raising(&survey, to),
         // The step is taken. A silent member does not undo it, but an older one holds its group.
-        false => survey.older(to),
+        false => obstacles::older_servers(&survey, to),
     };
     if !obstacles.is_empty() {
-        let converts = survey.converts();
+        let converts = survey.groups.iter().any(|group| group.converts());
         return Err(UpgradeError::Refused {
             to,
             obstacles,
@@ -89,7 +88,7 @@ async fn raise_and_wait(ctrlers: &Client, deadline: Duration) -> Result<Finished
     }
     let retry = Retry::every(POLL).within(deadline);
     loop {
-        let behind = survey.behind(to);
+        let behind = obstacles::groups_behind(&survey, to);
         if behind.is_empty() {
             return Ok(Finished { from, to });
         }
@@ -97,9 +96,18 @@ async fn raise_and_wait(ctrlers: &Client, deadline: Duration) -> Result<Finished
             return Err(UpgradeError::Behind { to, behind });
         }
         // After an error, the last look stands.
-        if let Ok(next) = Survey::take(ctrlers, deadline).await {
+        if let Ok(next) = take_survey(ctrlers, deadline).await {
             survey = next;
         }
+    }
+}
+
+/// Fails unless the controllers have said which groups there are.
+async fn take_survey(ctrlers: &Client, deadline: Duration) -> Result<Survey, ClientError> {
+    let survey = Surveyor::glance(ctrlers, &ctrlers.seeds(), 0, deadline).await;
+    match survey.config_error {
+        Some(why) => Err(ClientError::Unavailable(why)),
+        None => Ok(survey),
     }
 }
 

@@ -18,9 +18,9 @@ impl Client {
         Ok(sizes)
     }
 
-    /// Deletes all keys of a shard, in one write. At feature level 2, and beside keys of Redis's
-    /// other databases, which stay, it takes steps. The timeout applies to each of them, and keys
-    /// that are set meanwhile may stay.
+    /// Deletes all keys of a shard, in one write. Beside keys of Redis's other databases, which
+    /// stay, it takes steps. The timeout applies to each of them, and keys that are set meanwhile
+    /// may stay.
     ///
     /// # Errors
     ///

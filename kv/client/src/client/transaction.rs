@@ -197,7 +197,7 @@ fn stands(outcomes: Vec<Outcome>) -> Result<bool, WriteError> {
 }
 
 impl Client {
-    /// Reads and writes any keys as if nothing else happened meanwhile. Needs feature level 3.
+    /// Reads and writes any keys as if nothing else happened meanwhile.
     ///
     /// The closure runs again when a key that it has read has changed, so it should have no other
     /// effects. A run that is discarded may see values of different moments. The result is that of

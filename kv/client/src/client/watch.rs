@@ -87,7 +87,7 @@ pub struct Watch {
 }
 
 impl Client {
-    /// Follows the changes of a key or of a prefix. Needs feature level 3.
+    /// Follows the changes of a key or of a prefix.
     ///
     /// The watch yields every change that takes effect after this call has returned, once, also
     /// when connections break, leaders change and shards move. Those of one key

@@ -224,7 +224,7 @@ fn a_server_of_another_cluster_is_sent_nothing() {
         let Err(WriteError::Unavailable(why)) = &put else {
             panic!("{put:?}");
         };
-        assert!(why.contains("it belongs to cluster"), "{why}");
+        assert!(why.contains("found one of cluster"), "{why}");
         assert_eq!(world.group(1).opened, 0, "no session was asked for");
     });
 }

@@ -5,7 +5,7 @@ use crate::data::put_bytes;
 use bytes::{Bytes, BytesMut};
 use kv_client::{Client, ReadError};
 use kv_redis::collection::Content;
-use kv_redis::{Read, database, dump};
+use kv_redis::{database, dump};
 use serde_json::{Map, Value};
 
 /// The sources of the libraries.
@@ -24,11 +24,6 @@ pub(super) async fn indexes(client: &Client) -> Result<Vec<Bytes>, ReadError> {
 /// The fields of a hash in the hidden database.
 async fn fields(client: &Client, name: &'static str) -> Result<Vec<(Bytes, Bytes)>, ReadError> {
     let key = database::key(database::CODE, &name.into());
-    let probe = (client.cluster()).read(vec![Read::Length(key.clone())], u64::MAX);
-    // A group below level 3 has no such database.
-    if let Err(kv_engine::Failure::TooNew(_)) = probe.await {
-        return Ok(Vec::new());
-    }
     let found = payload(client, &key).await?;
     match found.map(|found| dump::read_collection(&found, usize::MAX)) {
         None => Ok(Vec::new()),

@@ -1,16 +1,15 @@
-//! Commands of Redis in a file, in RESP or as typed. Stricter than the parser of the ports, which
-//! like Redis does not look at the end of an argument: a wrong length would change values unseen.
+//! Commands of Redis in a file, in RESP or as typed.
 
 use super::input::{Input, Line};
 use super::record::{Change, MAX_PAYLOAD, Record, limited, until};
 use crate::data::shown_bytes;
 use bytes::Bytes;
-use kv_client::api::{MAX_KEY, MAX_LARGE_KEYS, MAX_STRING};
+use kv_admin::foreign::resp::{self, Damage, Next, Reader};
+use kv_client::api::{MAX_KEY, MAX_STRING};
+use kv_redis::Reply;
 use kv_redis::number::integer;
 use kv_redis::op::Lifetime;
 
-/// Arguments of one command. More are an error.
-const MAX_ARGUMENTS: usize = 4 * MAX_LARGE_KEYS;
 /// Bytes of one command's arguments: a longest key and value, and options. More are an error.
 const MAX_COMMAND: usize = MAX_KEY + MAX_STRING + 1024;
 /// Bytes of the line that has a length.
@@ -24,43 +23,44 @@ const KNOWN: &str = "SET, SETEX, PSETEX, MSET, DEL, UNLINK, EXPIRE, PEXPIRE, EXP
 /// Reads the arguments of the array that begins with `head`. After an error, the beginning of the
 /// next command is not known.
 pub(super) fn read_array(head: &Line, input: &mut Input) -> Result<Vec<Bytes>, String> {
-    let count = length(head, b'*').filter(|count| (1..=MAX_ARGUMENTS).contains(count));
-    let count =
-        count.ok_or_else(|| format!("expected * and a number from 1 to {MAX_ARGUMENTS}"))?;
     let cut = || "the file ends within this command".to_owned();
-    let (mut words, mut room) = (Vec::new(), MAX_COMMAND);
-    for _ in 0..count {
-        let at = input.line;
-        let line = input
-            .read_line(MAX_LENGTH_LINE)
-            .map_err(|e| e.to_string())?;
-        let line = line.filter(|line| !line.end.is_empty()).ok_or_else(cut)?;
-        let length = length(&line, b'$')
-            .ok_or_else(|| format!("expected $ and the length of an argument in line {at}"))?;
-        room = room.checked_sub(length).ok_or_else(|| {
-            format!("the command is too long: the limit of a value is {MAX_STRING} bytes")
-        })?;
-        let whole = length + line.end.len();
-        let mut word = input.read_bytes(whole).map_err(|e| e.to_string())?;
-        if word.len() < whole {
-            return Err(cut());
-        } else if !word.ends_with(line.end) {
-            return Err(format!(
-                "the argument after line {at} does not have {length} bytes. Does the length count \
-                 characters, or were the file's line ends changed?"
-            ));
-        }
-        word.truncate(length);
-        if words.is_empty() && word.eq_ignore_ascii_case(b"restore") {
-            room += MAX_PAYLOAD;
-        }
-        words.push(word.into());
+    let (mut reader, mut at) = (Reader::of_command(MAX_COMMAND), input.line - 1);
+    let mut next = reader.line(&head.text, head.end);
+    loop {
+        next = match next.map_err(|damage| explain(damage, at))? {
+            Next::Done(command) => return Ok(resp::words(command)),
+            Next::Line => {
+                if matches!(reader.words(), [Reply::Bulk(name)] if name.eq_ignore_ascii_case(b"restore"))
+                {
+                    reader.room += MAX_PAYLOAD;
+                }
+                at = input.line;
+                let line = input
+                    .read_line(MAX_LENGTH_LINE)
+                    .map_err(|e| e.to_string())?;
+                let line = line.filter(|line| !line.end.is_empty()).ok_or_else(cut)?;
+                reader.line(&line.text, line.end)
+            }
+            Next::String(length) => match input.read_bytes(length).map_err(|e| e.to_string())? {
+                bytes if bytes.len() < length => return Err(cut()),
+                bytes => reader.string(bytes.into()),
+            },
+        };
     }
-    Ok(words)
 }
 
-fn length(line: &Line, mark: u8) -> Option<usize> {
-    integer(line.text.strip_prefix(&[mark])?)?.try_into().ok()
+/// `at`: the number of the last line with a length.
+fn explain(damage: Damage, at: u64) -> String {
+    match damage {
+        Damage::Expected(mark) => format!("expected {mark} and a length in line {at}"),
+        Damage::TooLong => {
+            format!("the command is too long: the limit of a value is {MAX_STRING} bytes")
+        }
+        Damage::WrongLength(length) => format!(
+            "the argument after line {at} does not have {length} bytes. Does the length count \
+             characters, or were the file's line ends changed?"
+        ),
+    }
 }
 
 /// The database that a command selects.

@@ -81,7 +81,7 @@ impl Builds {
 fn describe(build: &Build) -> String {
     let reads = build.reads;
     match (&build.version, build.level) {
-        (None, _) => format!("an older build, reads levels up to {reads}"),
+        (None, _) => format!("reads levels up to {reads}"),
         (Some(version), Some(level)) if level == reads => format!("build {version}, level {level}"),
         (Some(version), Some(level)) => {
             format!("build {version}, level {level}, reads levels up to {reads}")
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn finish_is_due_when_all_servers_answer_and_read_a_higher_level() {
-        let (new, old) = (Some(Build::own(3, Some(2))), Some(Build::older(2)));
+        let (new, old) = (Some(Build::own(3, Some(2))), Some(Build::own(2, Some(2))));
         let due = "feature level 2: run `kvctl upgrade finish`; all servers read level 3";
         let later = "when all servers run and read level 3, run `kvctl upgrade finish`";
         for (level, other, line) in [
@@ -129,13 +129,13 @@ mod tests {
 
     #[test]
     fn members_of_one_build_and_level_share_a_line() {
-        let (new, old) = (Some(Build::own(3, Some(2))), Some(Build::older(2)));
+        let (new, old) = (Some(Build::own(3, Some(2))), Some(Build::own(2, Some(2))));
         let builds = builds(Some(2), &[new.clone(), old, new]);
         let version = env!("CARGO_PKG_VERSION");
         assert_eq!(
             builds.lines([(1, "a"), (2, "b"), (3, "c"), (4, "d")].into_iter()),
             [
-                "node 2: an older build, reads levels up to 2".to_owned(),
+                format!("node 2: build {version}, level 2"),
                 format!("nodes 1, 3: build {version}, level 2, reads levels up to 3"),
             ]
         );

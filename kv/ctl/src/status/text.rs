@@ -1,11 +1,11 @@
 //! The text of `status`: a headline, the configuration, and a table of members per group.
 
 use super::{Picture, exposure, report, role};
-use crate::served::headline;
 use crate::table::{Table, count, folded, ranges, shards, shown_bytes, shown_start, size};
 use crate::{Io, autopilot, query};
 use ctrler::autopilot::{Mode, Overview};
 use kv_admin::archive::moment;
+use kv_admin::served::headline;
 use kv_admin::survey::{Answer, Group, Index, Server};
 use kv_client::api::{ShardState, ShardStatus};
 use raft::replica::ReplicaStatus;

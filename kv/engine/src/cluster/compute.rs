@@ -197,7 +197,7 @@ impl Cluster {
                 for (answer, (_, fetch)) in join_all(calls).await.into_iter().zip(pages) {
                     match answer {
                         Ok(Stepped::Pages(pages)) => fetched += clean.supply(fetch, pages),
-                        Ok(Stepped::Over) | Err(Failure::TooNew(_)) => return Ok(Computed::Stale),
+                        Ok(Stepped::Over) => return Ok(Computed::Stale),
                         other => return Err(unexpected(&other?)),
                     }
                 }
@@ -229,7 +229,7 @@ impl Cluster {
             Patience::new(cluster.timeout),
             Threshold::ShortValues.get() as u64,
         );
-        let (mut new, mut scratch) = (claims.clone(), self.scratch(Fetching::Blocks));
+        let (mut new, mut scratch) = (claims.clone(), self.scratch());
         let search = async {
             let shards = cluster.shards().await.ok()?;
             for _ in 0..Threshold::FewSearches.get() {
@@ -317,7 +317,7 @@ impl Cluster {
         let mut searches = 0;
         let attempts = async {
             let shards = self.shards().await?;
-            let (mut widened, mut earlier) = (None, self.scratch(Fetching::Blocks));
+            let (mut widened, mut earlier) = (None, self.scratch());
             loop {
                 let (mut clean, mut memory) = match widened.take() {
                     // A job that finds new keys at each new time of day would never end.

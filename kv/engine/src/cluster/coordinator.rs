@@ -21,7 +21,6 @@ use super::places::QueuePlaces;
 use super::strides::Strides;
 use crate::failure::Failure;
 use crate::locking::{Locking, Next};
-use crate::older;
 use crate::route::Stop;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -59,8 +58,6 @@ enum Way {
     Usual,
     /// Its steps have the weight of a slice, so a shard with many keys takes several.
     Sliced,
-    /// One of its groups is below level 4, so it has the limits of one entry.
-    Whole,
 }
 
 /// The coordinator of one transaction. If it is dropped, its locks and its places are given up.
@@ -111,7 +108,7 @@ impl<'a> Coordinator<'a> {
             _ => QueuePlaces::new(cluster, cluster.priority(), secret).into(),
         };
         world::check!(
-            cluster.priority.is_some() || cluster.local_level() == 0,
+            cluster.priority.is_some() || cluster.inner.router.server().is_none(),
             "a server's transaction has the priority with which its command has begun"
         );
         let keys = || claims.values().flat_map(|claim| claim.keys.keys());
@@ -154,7 +151,7 @@ impl<'a> Coordinator<'a> {
     async fn attempts(&mut self) -> Result<Loaded, Failure> {
         let Some(first) = self.claims.keys().next() else {
             let memory = Memory::new(self.cluster.account());
-            return Ok((self.cluster.scratch(Fetching::Blocks), memory));
+            return Ok((self.cluster.scratch(), memory));
         };
         if matches!(&self.waits, Waits::AsRound(seat) if seat.home > Some(*first)) {
             return Err(Stop::Split.into());
@@ -192,11 +189,7 @@ impl<'a> Coordinator<'a> {
                     }
                 }
                 // The values in one shard are more than one entry may replace.
-                Some(limit)
-                    if limit.stop() == Some(Stop::Limit)
-                        && self.way != Way::Whole
-                        && !self.is_bulky =>
-                {
+                Some(limit) if limit.stop() == Some(Stop::Limit) && !self.is_bulky => {
                     (self.way, self.is_bulky) = (Way::Sliced, true);
                 }
                 Some(error) => return Err(error),
@@ -267,10 +260,9 @@ impl<'a> Coordinator<'a> {
             return Ok(None);
         }
         world::mark!("txn: all its keys are locked");
-        let fetching = match self.way {
-            Way::Whole => Fetching::Whole,
-            _ if self.is_eager => Fetching::Values,
-            _ => Fetching::Blocks,
+        let fetching = match self.is_eager {
+            true => Fetching::Values,
+            false => Fetching::Blocks,
         };
         // A second copy of many keys costs more than another look at them, which few need.
         let hand_over = |(shard, look): (&ShardId, &mut Look)| {
@@ -324,11 +316,8 @@ impl<'a> Coordinator<'a> {
                 self.locking.include(shard);
             }
             drop(keys);
-            // Its other locks and its copy are those of the way that it has taken so far.
-            let (was_whole, way) = (self.way == Way::Whole, self.choose_way().await);
-            if let Some(id) = self.locking.id()
-                && way.is_ok()
-                && was_whole == (self.way == Way::Whole)
+            if self.choose_way().await.is_ok()
+                && let Some(id) = self.locking.id()
                 && self.lock_further(id, more).await == Ok(true)
                 && let Next::Compute(id) = self.locking.next()
                 && let Ok(Some(loaded)) = self.load(id).await
@@ -354,9 +343,8 @@ impl<'a> Coordinator<'a> {
             let steps = self.steps(&wanted, wanted.iter().copied());
             let sent = BTreeSet::from_iter(steps.iter().flatten().copied());
             wanted.retain(|shard| !sent.contains(shard));
-            if !self.list_locks(LOOSE_IN_A_SEARCH).await?
-                || !self.lock_all(steps, Locker::Widen(id)).await?
-            {
+            self.list_locks(LOOSE_IN_A_SEARCH).await?;
+            if !self.lock_all(steps, Locker::Widen(id)).await? {
                 return Ok(false);
             }
         }
@@ -410,7 +398,7 @@ fn out_of_time() -> Failure {
 fn refusal(answer: Stepped) -> Failure {
     match answer {
         Stepped::Full(reason) => Failure::Full(reason),
-        Stepped::Invalid(reason) => older::failure(reason),
+        Stepped::Invalid(reason) => Failure::of_invalid(reason),
         Stepped::Nothing => {
             Failure::Invalid("a group has too little --memory to lock so many keys".into())
         }

@@ -112,9 +112,9 @@ impl Cluster {
                 ..PlaceRequest::new(keys.clone())
             };
             match places.poll(&left(), shard, request).await {
-                Ok(Some(status)) if status.standing.is_turn => break,
-                Ok(Some(status)) if !status.standing.is_overtaken => {}
-                Ok(_) => break left().await_keys(shard, keys, None).await?,
+                Ok(status) if status.standing.is_turn => break,
+                Ok(status) if !status.standing.is_overtaken => {}
+                Ok(_) => break left().await_keys(shard, keys).await?,
                 Err(_) => return Err(still_locked(shard)),
             }
         }
@@ -126,33 +126,18 @@ impl Cluster {
     pub(crate) async fn until_sent(&self, channels: Vec<(ShardId, Bytes)>) {
         // If a group stays down, time must be left to tell of the commit.
         let cluster = self.with_timeout(self.timeout * 3 / 4);
-        let free = |(shard, channel)| cluster.await_keys(shard, vec![channel], None);
+        let free = |(shard, channel)| cluster.await_keys(shard, vec![channel]);
         join_all(channels.into_iter().map(free)).await;
     }
 
-    /// Waits until keys of a shard are free. With its secret, a transaction waits to lock them.
-    pub(super) fn await_keys(
-        &self,
-        shard: ShardId,
-        keys: Vec<Bytes>,
-        secret: Option<u64>,
-    ) -> Boxed<'_, Result<(), Failure>> {
-        self.await_turn(shard, keys, secret, Patience::new(self.timeout))
-    }
-
-    /// The same in the time of a transaction. See [`Call::Wait`].
-    pub(super) fn await_turn(
-        &self,
-        shard: ShardId,
-        keys: Vec<Bytes>,
-        secret: Option<u64>,
-        patience: Arc<Patience>,
-    ) -> Boxed<'_, Result<(), Failure>> {
+    /// Waits until keys of a shard are free. See [`Call::Wait`].
+    fn await_keys(&self, shard: ShardId, keys: Vec<Bytes>) -> Boxed<'_, Result<(), Failure>> {
         Box::pin(async move {
+            let patience = Patience::new(self.timeout);
             let wait = Call::Wait {
                 keys,
-                ticket: secret.unwrap_or_else(random_u64),
-                locks: secret.is_some(),
+                ticket: random_u64(),
+                locks: false,
             };
             loop {
                 let cluster = self.until(patience.deadline());

@@ -5,7 +5,6 @@ use super::memory::Memory;
 use super::patience::Patience;
 use crate::answer::Answer;
 use crate::failure::Failure;
-use crate::older;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -22,9 +21,6 @@ use std::collections::BTreeMap;
 use world::Boxed;
 use world::clock::now;
 
-/// The least feature level whose behaviour a coordinator's commands have.
-const LEVEL: u32 = 4;
-
 /// Bytes of values that come with the look at each of many keys, and save a second one.
 const ROOM_PER_KEY: u64 = 128;
 
@@ -38,8 +34,6 @@ pub(super) enum Fetching {
     Blocks,
     /// All that fit into an answer, if they are not too many.
     Values,
-    /// All, since its changes are for groups of level 3.
-    Whole,
 }
 
 /// Whether the keys of a claim are too many for one request.
@@ -94,20 +88,12 @@ impl Cluster {
                 let call = Box::new(call.clone());
                 Request::Txn { shard, call }
             };
-            let ask = async {
-                match self.ask_where(group, |_| shard, request).await?.0 {
-                    Answer::Stepped(Stepped::Invalid(reason)) => Err(older::failure(reason)),
-                    Answer::Stepped(stepped) => Ok(stepped),
-                    other => Err(unexpected(&other)),
-                }
-            };
-            self.adapted(shard, (&call).into(), ask).await
+            match self.ask_where(group, |_| shard, request).await?.0 {
+                Answer::Stepped(Stepped::Invalid(reason)) => Err(Failure::of_invalid(reason)),
+                Answer::Stepped(stepped) => Ok(stepped),
+                other => Err(unexpected(&other)),
+            }
         })
-    }
-
-    /// The next request about `key` goes where `other` would send it.
-    pub fn route_like(&self, other: &Cluster, key: &[u8]) {
-        self.inner.router.learn_from(&other.inner.router, key);
     }
 
     /// See [`Call::Look`]. `None`: the holder has lost its locks. Many keys take several requests,
@@ -265,13 +251,10 @@ impl Cluster {
         }
     }
 
-    /// An empty copy. Its commands behave as they do in the entries of the server's own group.
-    pub(super) fn scratch(&self, fetching: Fetching) -> Scratch<'static> {
-        let mut scratch = Scratch::new(self.inner.router.local_level().max(LEVEL));
-        scratch.is_whole = fetching == Fetching::Whole;
-        if !scratch.is_whole {
-            scratch.capacity = self.capacity();
-        }
+    /// An empty copy. Its commands behave as they do at the level of the cluster.
+    pub(super) fn scratch(&self) -> Scratch<'static> {
+        let mut scratch = Scratch::new(self.level());
+        scratch.capacity = self.capacity();
         scratch
     }
 
@@ -285,17 +268,16 @@ impl Cluster {
         patience: &'a Patience,
     ) -> Boxed<'a, Result<Option<Loaded>, Failure>> {
         Box::pin(async move {
-            let mut scratch = self.scratch(fetching);
+            let mut scratch = self.scratch();
             let bytes = |longest| needed(claims, &looks, |found| lacks_value(found, longest));
             let longest = match fetching {
-                Fetching::Whole => usize::MAX,
                 Fetching::Values if bytes(MAX_VALUE) <= MAX_FOUND_BYTES as u64 => MAX_VALUE,
                 Fetching::Values | Fetching::Blocks => Threshold::StringBlock.get(),
             };
             let lacking = bytes(longest);
             let (most, mut memory) = (scratch.capacity.read, Memory::new(self.account()));
             if lacking > most as u64 {
-                let why = values_above(most, lacking as usize, LEVEL);
+                let why = values_above(most, lacking as usize, self.level());
                 return Err(Failure::Invalid(why));
             }
             memory.load(lacking as usize, patience).await?;

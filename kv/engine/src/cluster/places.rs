@@ -110,14 +110,13 @@ impl QueuePlaces {
         (state.groups.values_mut()).for_each(|place| place.confirmed = None);
     }
 
-    /// Takes or keeps the place in the group of a shard, in the time of `cluster`. `None`: its
-    /// leader takes no tickets.
+    /// Takes or keeps the place in the group of a shard, in the time of `cluster`.
     pub(crate) async fn poll(
         &self,
         cluster: &Cluster,
         shard: ShardId,
         request: PlaceRequest,
-    ) -> Result<Option<PlaceStatus>, Failure> {
+    ) -> Result<PlaceStatus, Failure> {
         let (keys, last) = (request.keys.clone(), Mutex::new(None));
         let attempt = |group| {
             let confirmed = None;
@@ -201,15 +200,13 @@ async fn send(
     shard: ShardId,
     request: NumberedQueue,
     attempt: impl Fn(GroupId) + Send + Sync,
-) -> Result<Option<PlaceStatus>, Failure> {
+) -> Result<PlaceStatus, Failure> {
     let call = cluster.call_where(group, shard, Call::NumberedQueue(request), attempt);
-    let (standing, blocked) = match call.await {
-        Ok(Stepped::Waiting(standing, blocked)) => (*standing, blocked),
-        Ok(Stepped::Standing(standing)) => ((*standing).clone(), standing.lasting),
-        Ok(other) => return Err(unexpected(&other)),
-        Err(Failure::TooNew(_)) => return Ok(None),
-        Err(failure) => return Err(failure),
+    let (standing, blocked) = match call.await? {
+        Stepped::Waiting(standing, blocked) => (*standing, blocked),
+        Stepped::Standing(standing) => ((*standing).clone(), standing.lasting),
+        other => return Err(unexpected(&other)),
     };
     cluster.inner.tickets.hear(standing.highest);
-    Ok(Some(PlaceStatus { standing, blocked }))
+    Ok(PlaceStatus { standing, blocked })
 }

@@ -10,7 +10,7 @@
 use super::Cluster;
 use super::fanout::{Attempt, Fanout};
 use crate::failure::Failure;
-use crate::router::{Novelty, Route};
+use crate::router::Route;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::{Either, select};
 use kv_wire::feed::{Call, Entry, FeedReply, FeedRequest, Mark, Position, Topic};
@@ -49,8 +49,6 @@ struct Pull {
     renewed: Instant,
     /// It stands for the positions of all these shards.
     mark: Option<Mark>,
-    /// The last attempt was a [`Call::Follow`], which release 0.3.0 refuses.
-    follows: bool,
     /// The attempt whose answer counts.
     attempt: Option<u64>,
 }
@@ -115,7 +113,6 @@ impl Reader {
             }
             if pull.attempt.is_none() {
                 let request = self.next_pull(&pull);
-                pull.follows = matches!(request.call, Call::Follow(..));
                 pull.attempt = Some(self.pulls.send_to(Ok(pull.route.clone()), request, 0));
             }
             self.groups.insert(group, pull);
@@ -138,9 +135,8 @@ impl Reader {
 
     fn next_pull(&self, pull: &Pull) -> FeedRequest {
         let (topic, shards) = (self.topic.clone(), pull.shards.iter());
-        let has_marks = (self.pulls.router).may_have(pull.route.group, Novelty::Questions);
         match pull.mark {
-            _ if !has_marks || shards.len() == 1 => self.request(Call::Pull(topic), shards),
+            _ if shards.len() == 1 => self.request(Call::Pull(topic), shards),
             None => self.request(Call::Follow(topic, None), shards),
             mark => self.request(Call::Follow(topic, mark), shards.take(1)),
         }
@@ -168,7 +164,6 @@ impl Reader {
                 shards: BTreeSet::new(),
                 renewed: now(),
                 mark: None,
-                follows: false,
                 attempt: None,
             });
             pull.shards.insert(shard);
@@ -201,10 +196,6 @@ impl Reader {
                 let told = |(shard, entries)| (shard, FeedReply::Entries(entries));
                 attempt.told = std::mem::take(found).into_iter().map(told).collect();
                 attempt.rest.clear();
-            }
-            (_, Some(Failure::TooNew(_))) if pull.follows => {
-                (self.pulls.router).lacks(pull.route.group, Novelty::Questions);
-                return Ok(Vec::new());
             }
             ([], _) => attempt.rest.clone_from(&pull.shards),
             _ => {}

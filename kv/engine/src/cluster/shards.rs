@@ -3,15 +3,14 @@
 use super::Cluster;
 use crate::answer::{Answer, RouteError};
 use crate::failure::Failure;
-use crate::router::Route;
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
 use kv_redis::{Read, Reply};
 use kv_wire::ShardSize;
-use kv_wire::api::{MAX_BATCH, Op, Outcome, Request, Response, ScanFilter, ShardState};
+use kv_wire::api::{MAX_BATCH, Op, Outcome, Request, ScanFilter};
 use kv_wire::step::{Step, Stepped};
 use std::collections::BTreeMap;
-use world::clock::{now, timeout};
+use world::clock::now;
 
 impl Cluster {
     /// For each of these shards, the size of database 0 and of each other one that has keys. It
@@ -60,30 +59,14 @@ impl Cluster {
         };
         let sizes = match self.ask_where(None, |_| shard, request).await? {
             (Answer::Replies(replies), _) => ShardSize::from_replies(&replies),
-            // The answer to the older form. If no status follows, the caller asks again.
-            (Answer::Keys { .. }, route) => {
-                Some(self.sizes_in_status(&route).await.unwrap_or_default())
-            }
             _ => None,
         };
         let unreadable = || RouteError::Unreadable("unexpected answer about sizes".into());
         sizes.ok_or_else(|| Failure::Unavailable(unreadable().to_string()))
     }
 
-    async fn sizes_in_status(&self, route: &Route) -> Option<Vec<ShardSize>> {
-        let answer = timeout(self.timeout, route.call(Request::Status, 0)).await;
-        let Ok(Ok(Response::Status(status))) = answer else {
-            return None;
-        };
-        let served = status.shards.iter().filter(|status| {
-            matches!(status.state, ShardState::Serving | ShardState::Leaving) && !status.frozen
-        });
-        let sizes = served.map(|status| ShardSize::of_keys(status.shard, status.keys));
-        Some(sizes.collect())
-    }
-
-    /// Deletes the keys of a shard in one database, or in all. At feature level 2, and beside keys
-    /// that stay, it takes steps, each with the timeout.
+    /// Deletes the keys of a shard in one database, or in all. Beside keys that stay, it takes
+    /// steps, each with the timeout.
     pub async fn flush_database(
         &self,
         shard: ShardId,
@@ -97,7 +80,6 @@ impl Cluster {
         if let [Outcome::TooLarge(reason)] = &outcomes[..] {
             return Err(Failure::Invalid(reason.clone()));
         }
-        // The older form has no operations.
         if outcomes != [Outcome::Reply(Reply::ok())] {
             let partly = |error| {
                 let why = format!("some keys may be left: {error}");
@@ -122,13 +104,9 @@ impl Cluster {
     ) -> Result<Vec<ShardId>, Failure> {
         if let Some(&home) = shards.first() {
             let step = Step::Flush(shards.iter().copied().collect(), database);
-            match self.step(home, step.into()).await {
-                Ok(Stepped::Confirmed(done)) => {
-                    let mut done = done.into_iter();
-                    shards.retain(|_| done.next() != Some(true));
-                }
-                Ok(_) | Err(Failure::TooNew(_)) => {}
-                Err(failure) => return Err(failure),
+            if let Stepped::Confirmed(done) = self.step(home, step.into()).await? {
+                let mut done = done.into_iter();
+                shards.retain(|_| done.next() != Some(true));
             }
         }
         Ok(shards)

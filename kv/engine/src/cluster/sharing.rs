@@ -3,6 +3,7 @@
 use super::Cluster;
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
+use ctrler_client::level::LOWEST_SERVED;
 use futures_util::future::join_all;
 use kv_wire::slot;
 use kv_wire::step::Stepped;
@@ -35,9 +36,10 @@ impl Cluster {
             .unwrap_or(shard)
     }
 
-    /// The feature level of the server in whose process it runs, or 0.
-    pub(crate) fn local_level(&self) -> u32 {
-        self.inner.router.local_level()
+    /// The feature level of the cluster, by which all routes go. A client outside of a server does
+    /// not follow it, and relies on the lowest one.
+    pub(crate) fn level(&self) -> u32 {
+        (self.inner.router.server()).map_or(LOWEST_SERVED, |server| server.level())
     }
 
     /// Whether the cluster seems to have no further group.

@@ -5,7 +5,6 @@ use super::compute::{Computation, Computed, Options, erased, restored};
 use super::looks::{Fetching, Looks, needed};
 use super::patience::Patience;
 use crate::failure::Failure;
-use crate::router::Novelty;
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome, check_read};
@@ -19,7 +18,7 @@ use world::sync::apart;
 pub type Fits = Arc<dyn Fn(usize) -> bool + Send + Sync>;
 
 impl Cluster {
-    /// One read of keys in any shards, whose reply may have `limit` bytes. Feature level 3.
+    /// One read of keys in any shards, whose reply may have `limit` bytes.
     pub fn read_across(&self, read: Read, limit: u64) -> Boxed<'_, Result<Reply, Failure>> {
         self.read_fitting(read, Arc::new(move |bytes| bytes as u64 <= limit))
     }
@@ -109,13 +108,9 @@ impl Cluster {
         patience: &Patience,
     ) -> Result<Option<T>, Failure> {
         let cluster = || self.until(patience.deadline());
-        let is_new = claims
-            .keys()
-            .all(|shard| self.may_have(*shard, Novelty::Level4));
-        let fetching = if is_new && !is_eager {
-            Fetching::Blocks
-        } else {
-            Fetching::Values
+        let fetching = match is_eager {
+            true => Fetching::Values,
+            false => Fetching::Blocks,
         };
         let room = Threshold::ShortValues.get() as u64;
         let (first, is_one_moment) = cluster().look_per_group(claims, room).await?;

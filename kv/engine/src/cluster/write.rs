@@ -4,12 +4,10 @@ use super::Cluster;
 use super::cleanup::Cleanup;
 use super::compute::Options;
 use super::line::Waits;
-use super::older::Needs;
 use crate::failure::Failure;
-use crate::router::Novelty;
+use crate::pops;
 use crate::stream::{Parcels, Revocable};
 use crate::write_handle::{OnWithdrawal, WriteTime};
-use crate::{older, pops};
 use ctrler_client::config::ShardId;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::capacity::Size;
@@ -35,15 +33,13 @@ impl Cluster {
         step: Revocable,
     ) -> Result<Stepped, Failure> {
         let (steps, time) = (&self.inner.steps, self.write_time());
-        let needs = Needs::from(&*step.step);
         let (lane, release) = (Lane::Steps(shard), self.release_if_late(shard, &step.step));
         let note = pops::concern(&step.step, self.pops.as_ref()).then(|| {
             let (step, computed) = (step.step.clone(), self.pops.clone());
             move |stepped: &Stepped| pops::note_step(&step, computed.as_ref(), stepped)
         });
         let if_late = release.or_else(|| Some(self.note_if_late(note.clone()?)));
-        let write = steps.write(lane, step.into(), time, if_late);
-        let stepped = self.adapted(shard, needs, write).await?;
+        let stepped = steps.write(lane, step.into(), time, if_late).await?;
         note.inspect(|note| note(&stepped));
         Ok(stepped)
     }
@@ -86,31 +82,24 @@ impl Cluster {
     /// Lets their home carry out jobs.
     pub(crate) async fn send_jobs(&self, lane: Lane, jobs: Parcels) -> Result<Report, Failure> {
         let (writers, time) = (&self.inner.jobs, self.write_time());
-        // An empty one only settles a session, which every group can do.
-        let needs = match jobs.all.is_empty() {
-            true => Needs::Nothing,
-            false => Needs::Novelty(Novelty::Rounds),
-        };
         let note = jobs.pops.iter().any(Option::is_some).then(|| {
             let all = jobs.pops.clone();
             move |report: &Report| pops::note_fates(all.iter().map(Option::as_ref), report)
         });
         let if_late = note.clone().map(|note| self.note_if_late(note));
-        let write = writers.write(lane, jobs.into(), time, if_late);
-        let report = self.adapted(lane.shard(), needs, write).await?;
+        let report = writers.write(lane, jobs.into(), time, if_late).await?;
         note.inspect(|note| note(&report));
         Ok(report)
     }
 
-    /// A write that is no step, and so works at every level. It waits at a lock, and later ones to
-    /// its shard wait behind it.
+    /// A write that is no step. It waits at a lock, and later ones to its shard wait behind it.
     pub(crate) async fn write_plain(
         &self,
         shard: ShardId,
         ops: Arc<Vec<Op>>,
     ) -> Result<Vec<Outcome>, Failure> {
         let (writers, time) = (&self.inner.writers, self.write_time());
-        older::written(writers.write(Lane::Writes(shard), ops, time, None).await?)
+        Failure::unless_heavy(writers.write(Lane::Writes(shard), ops, time, None).await?)
     }
 
     /// The same, or under locks if that is too much for one entry.

@@ -102,7 +102,7 @@ impl Context<'_> {
             return Joined::No;
         };
         let shard = slot::shard_of(slot, shards);
-        if !self.aim(burst, shard, || self.queried_with(shard, read_only)) {
+        if !self.aim(burst, shard, || self.shared_with(shard, read_only)) {
             return Joined::No;
         }
         burst.reads.push(Question::Read(shard, read));
@@ -119,7 +119,6 @@ impl Context<'_> {
             return Joined::No;
         };
         let view = View {
-            level: self.level(),
             has_sessions: self.has_sessions(),
             shares: true,
             has_rounds: true,
@@ -151,7 +150,8 @@ impl Context<'_> {
             return Joined::No;
         };
         for shard in keys.iter().map(|key| slot::shard(key, shards)) {
-            let may_run = |_: &_| self.is_settled() && jobs.has_leader(shard);
+            let may_run =
+                |_: &_| self.is_settled() && self.engine.cluster.group_of(shard).is_some();
             if !self.aim(burst, shard, || {
                 self.shared_with(shard, false).filter(may_run)
             }) {

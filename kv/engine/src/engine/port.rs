@@ -4,8 +4,6 @@ use super::Context;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::local::{OwnGroup, Target};
-use crate::route::Route;
-use crate::router::Novelty;
 use crate::shared::To;
 use crate::timeouts::LEAST_TIME;
 use crate::timeouts::{Allowed, Place};
@@ -33,26 +31,9 @@ impl<'a> Context<'a> {
         (self.engine.own.as_deref()).filter(|_| !self.has_sessions())
     }
 
-    pub(super) fn has_sessions(self) -> bool {
+    /// Whether the commands of this caller go in sessions, and so to any group.
+    pub fn has_sessions(self) -> bool {
         self.caller.port != Port::Cluster
-    }
-
-    /// The feature level of this server's group, or 0.
-    pub(super) fn own_level(self) -> u32 {
-        self.engine.own.as_ref().map_or(0, |own| own.level())
-    }
-
-    /// Whether single writes are sent as steps. This server's level is only a guess at that of a
-    /// key's group, and either way works at both. The level of a group that has never joined says
-    /// nothing, so it takes the way that keeps a pipeline's order.
-    pub fn sends_steps(self) -> bool {
-        let own = self.engine.own.as_deref();
-        self.has_sessions() && own.is_none_or(|own| own.level() >= 3 || own.shards() == 0)
-    }
-
-    /// The level that the group of a key seems to have.
-    pub(super) fn level(self) -> u32 {
-        self.own_level().max(if self.sends_steps() { 3 } else { 0 })
     }
 
     /// The number of shards. The cluster port serves without controllers.
@@ -93,29 +74,6 @@ impl<'a> Context<'a> {
         (allowed.left() >= least).then_some((to, allowed))
     }
 
-    /// Where a read of a shard may share a query.
-    pub(super) fn queried_with(self, shard: ShardId, read_only: bool) -> Option<(To, Allowed)> {
-        let has_queries = || self.engine.cluster.may_have(shard, Novelty::Questions);
-        self.shared_with(shard, read_only)
-            .filter(|(to, _)| *to == To::Here || has_queries())
-    }
-
-    /// The failure of a command with these keys. Redis clients know the rule that holds below level
-    /// 3: the keys must be in one slot. Beside a group of level 4, the command is too new.
-    pub(super) fn failure_of<'k>(
-        self,
-        failure: Failure,
-        keys: impl IntoIterator<Item = &'k Bytes>,
-    ) -> Failure {
-        let knows_slots = self.caller.port != Port::Library && self.level() < 4;
-        match failure {
-            Failure::TooNew(_) if knows_slots && keys.into_iter().nth(1).is_some() => {
-                Failure::CrossSlot
-            }
-            other => other,
-        }
-    }
-
     fn target(self, slot: u32, shard: ShardId) -> Result<Target, Failure> {
         let allowed = self.allow(Place::Shard(shard))?;
         Ok(Target {
@@ -125,27 +83,19 @@ impl<'a> Context<'a> {
         })
     }
 
-    /// [`Route::Alone`] or [`Route::Older`] for a write of these shards, the lowest first.
-    /// `repeats`: see [`OwnGroup::write`].
+    /// [`Route::Alone`](crate::route::Route::Alone) for a write of these shards, the lowest first.
     pub(super) async fn write_alone(
         self,
-        route: Route,
         named: &[ShardId],
         ops: Vec<Op>,
-        repeats: bool,
     ) -> Result<Vec<Outcome>, Failure> {
         let home = named[0];
         if let Some(own) = self.own() {
             let slot = one_slot(ops.iter().flat_map(Op::key_list))?;
-            return own.write(self.target(slot, home)?, ops, repeats).await;
+            return own.write(self.target(slot, home)?, ops).await;
         }
         self.settle().await?;
-        let write = |cluster: Cluster| async move {
-            match route {
-                Route::Older => cluster.write_plain(home, ops.into()).await,
-                _ => cluster.write_alone(home, ops).await,
-            }
-        };
+        let write = |cluster: Cluster| async move { cluster.write_alone(home, ops).await };
         self.call(named, write).await
     }
 

@@ -32,8 +32,6 @@ pub struct Read<'a> {
 struct Reading<'a> {
     context: Context<'a>,
     work: Read<'a>,
-    /// A coordinator has tried it.
-    was_across: bool,
 }
 
 impl Work for Read<'_> {
@@ -62,14 +60,8 @@ impl Work for Read<'_> {
         let mut task = Reading {
             context,
             work: self,
-            was_across: false,
         };
-        match drive(shape, &mut task).await {
-            Err(failure) if task.was_across => {
-                Err(context.failure_of(failure, task.work.read.key_list()))
-            }
-            reply => reply,
-        }
+        drive(shape, &mut task).await
     }
 }
 
@@ -78,7 +70,6 @@ impl Task for Reading<'_> {
 
     fn view(&self) -> View {
         View {
-            level: self.context.level(),
             has_sessions: self.context.has_sessions(),
             shares: false,
             has_rounds: true,
@@ -87,7 +78,6 @@ impl Task for Reading<'_> {
     }
 
     async fn attempt(&mut self, route: Route) -> Result<Reply, Failure> {
-        self.was_across = !matches!(route, Route::Alone | Route::Parts);
         let (
             context,
             Read {

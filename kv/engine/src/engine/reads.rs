@@ -57,7 +57,7 @@ impl Work for Reads<'_> {
         let run = runs.next().unwrap_or_default();
         let is_spread =
             !*self.has_failed && runs.nth(MANY_RUNS * Threshold::FewRuns.get()).is_some();
-        match (run.first()).and_then(|home| context.queried_with(*home, self.read_only)) {
+        match (run.first()).and_then(|home| context.shared_with(*home, self.read_only)) {
             Some((to, _)) if !is_spread => self.share(context, to, run).await,
             _ if *self.has_failed || self.reads.len() == 1 => Vec::new(),
             _ => Box::pin(self.at_one_moment(context)).await,
@@ -138,7 +138,7 @@ impl Context<'_> {
     /// Like `EXISTS` of one key, but a locked key may count as one that exists.
     pub async fn probe(self, key: &Bytes, read_only: bool) -> Result<Reply, Failure> {
         let shard = slot::shard(key, self.shards().await?);
-        if let Some((to, _)) = self.queried_with(shard, read_only) {
+        if let Some((to, _)) = self.shared_with(shard, read_only) {
             let question = Question::Probe(shard, key.clone());
             if let Answered::Reply(reply) =
                 self.engine.queries.ask_one((to, shard), question).await?

@@ -27,7 +27,7 @@ impl Context<'_> {
         filter: ScanFilter,
     ) -> Option<(Vec<Bytes>, Option<u64>)> {
         let (first, last) = (*shards.first()?, *shards.last()?);
-        let to = (self.queried_with(first, false)?.0, first);
+        let to = (self.shared_with(first, false)?.0, first);
         let question = Question::Scan(first..=last, from, count, filter);
         match self.engine.queries.ask_one(to, question).await.ok()? {
             Answered::Keys(keys, next) => Some((keys, next)),

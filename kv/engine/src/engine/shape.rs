@@ -33,8 +33,9 @@ impl Context<'_> {
     fn is_large(self, ops: &[Op]) -> bool {
         match Size::of(ops) {
             Size::Small => false,
-            Size::Slow => self.own_level() >= 4,
-            Size::Large => self.own_level() >= 4 || self.sends_steps(),
+            // The Rust client sends one entry wherever that is allowed.
+            Size::Slow => self.caller.port != Port::Library,
+            Size::Large => true,
         }
     }
 
@@ -76,9 +77,6 @@ impl Context<'_> {
         let shape = Shape {
             kind,
             span,
-            needs_steps: span != Span::Shard
-                || are_spread(keys())
-                || ops.iter().any(|op| op.words().is_some()),
             is_large,
             only_reads: span == Span::Groups && ops.iter().all(reads),
         };

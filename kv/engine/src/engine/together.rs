@@ -73,8 +73,7 @@ impl Context<'_> {
             let (Reply::Array(before), Reply::Array(after)) = (replies.pop()?, again.pop()?) else {
                 return None;
             };
-            // Below level 3 an absent key has no version.
-            let is_same = |(before, after): (Reply, Reply)| before == after && after != Reply::Null;
+            let is_same = |(before, after): (Reply, Reply)| before == after;
             let mut same = before.into_iter().zip(after).map(is_same);
             for ((place, read), reply) in part.reads.iter().zip(replies) {
                 let keys = read.key_list().len();

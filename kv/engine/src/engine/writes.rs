@@ -31,17 +31,15 @@ pub struct Write(pub Vec<Op>);
 pub struct Tentative(pub Vec<Op>, pub Arc<Room>);
 
 /// Consecutive writes on their way.
-pub(super) struct Writing<'a> {
-    pub(super) context: Context<'a>,
+struct Writing<'a> {
+    context: Context<'a>,
     /// Those without a result.
-    pub(super) rest: VecDeque<Batch>,
+    rest: VecDeque<Batch>,
     done: Vec<Outcomes>,
     /// The cluster's number of shards.
     shards: u32,
     /// The lowest shard of the first, and what it is.
     first: (ShardId, Shape),
-    /// It has been on no route yet.
-    is_fresh: bool,
     /// What has stopped it in its burst, or in the run of the write before it.
     stopped: Option<Stop>,
     /// That of a [`Tentative`].
@@ -98,14 +96,13 @@ async fn write_each(
         rest: all.into(),
         shards,
         first: (0, Shape::new(Kind::Write, Span::Shard)),
-        is_fresh: true,
         stopped: context.caller.stopped,
         room,
         spread: None,
         has_met: false,
     };
     if writing.rest.len() > Threshold::FewRuns.get()
-        && context.sends_steps()
+        && context.has_sessions()
         && !context.engine.cluster.has_one_group()
     {
         Box::pin(writing.as_transaction()).await;
@@ -113,14 +110,12 @@ async fn write_each(
     while let Some(Batch(ops)) = writing.rest.front() {
         let result = match writing.shape_of(ops) {
             Ok(first) => {
-                (writing.first, writing.is_fresh, writing.has_met) = (first, true, false);
+                (writing.first, writing.has_met) = (first, false);
                 drive(first.1, &mut writing).await
             }
             Err(failure) => Err(failure),
         };
         if let Err(failure) = result {
-            let keys = writing.rest[0].0.iter().flat_map(Op::key_list);
-            let failure = context.failure_of(failure, keys.filter(|_| writing.room.is_none()));
             writing.end_first(Err(failure));
         }
     }
@@ -137,7 +132,6 @@ impl Task for Writing<'_> {
         // Without a session each refusal costs an entry, and the next write may get the same.
         let has_failed = !context.has_sessions() && self.done.last().is_some_and(Result::is_err);
         View {
-            level: context.level(),
             has_sessions: context.has_sessions(),
             shares: !has_failed && context.shared_with(home, false).is_some(),
             has_rounds: context.caller.port != Port::Library,
@@ -146,12 +140,10 @@ impl Task for Writing<'_> {
     }
 
     async fn attempt(&mut self, route: Route) -> Result<(), Failure> {
-        let (stopped, is_fresh) = (self.stopped.take(), std::mem::take(&mut self.is_fresh));
-        let result = match (route, stopped) {
+        let result = match (route, self.stopped.take()) {
             (Route::Shared, Some(stop)) => Err(stop.into()),
             (Route::Shared, None) => self.write_shared().await,
             // Boxed, or the future of every write would be as large as these.
-            (Route::Older, _) if is_fresh => Box::pin(self.write_older()).await,
             _ => Box::pin(self.write_first(route)).await,
         };
         if let Err(Failure::Stopped(stop @ (Stop::Locked(_) | Stop::Changed | Stop::Free))) = result
@@ -164,11 +156,11 @@ impl Task for Writing<'_> {
 
 impl Writing<'_> {
     /// See [`Context::shape_of`].
-    pub(super) fn shape_of(&self, ops: &[Op]) -> Result<(ShardId, Shape), Failure> {
+    fn shape_of(&self, ops: &[Op]) -> Result<(ShardId, Shape), Failure> {
         self.context.shape_of(ops, self.shards, self.room.is_some())
     }
 
-    pub(super) fn end_first(&mut self, result: Outcomes) {
+    fn end_first(&mut self, result: Outcomes) {
         self.rest.pop_front();
         self.done.push(result);
     }
@@ -237,7 +229,7 @@ impl Writing<'_> {
         let named = Vec::from_iter(BTreeSet::from_iter(
             few.map(|key| slot::shard(key, self.shards)),
         ));
-        if matches!(route, Route::Alone | Route::Older | Route::Job) {
+        if matches!(route, Route::Alone | Route::Job) {
             check_write(&ops).map_err(Failure::Invalid)?;
         }
         let all = match route {
@@ -262,7 +254,7 @@ impl Writing<'_> {
                 context.settle().await?;
                 context.as_jobs(self.jobs(ops), &named, self.has_met).await
             }
-            _ => vec![context.write_alone(route, &named, ops, true).await],
+            _ => vec![context.write_alone(&named, ops).await],
         };
         match &all[..] {
             [Err(failure)] => return Err(failure.clone()),
@@ -315,11 +307,8 @@ impl Writing<'_> {
         };
         let mut runs = Vec::from_iter(homes.iter().map(|home| context.destination(*home)));
         runs.dedup();
-        // A transaction takes two entries for each group, or below level 4 for each shard.
-        let parts = match context.own_level() >= 4 {
-            true => BTreeSet::from_iter(&runs).len(),
-            false => BTreeSet::from_iter(&homes).len(),
-        };
+        // A transaction takes two entries for each group.
+        let parts = BTreeSet::from_iter(&runs).len();
         if runs.len() <= Threshold::FewRuns.get().max(2 * parts) {
             return;
         }

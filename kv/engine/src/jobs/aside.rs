@@ -61,11 +61,11 @@ impl Rounds {
             };
             let blocked = match status {
                 // Only a round can lock in order, and so get ahead of those who overtake.
-                Ok(Some(status)) if status.standing.is_overtaken => status.standing.lasting,
-                Ok(Some(status)) => status.blocked,
+                Ok(status) if status.standing.is_overtaken => status.standing.lasting,
+                Ok(status) => status.blocked,
                 Err(Failure::Unavailable(_)) => continue,
                 // A round finds out what else is wrong.
-                Ok(None) | Err(_) => Vec::new(),
+                Err(_) => Vec::new(),
             };
             lock(&self.silent).remove(&cluster.group_of(shard));
             let free = self.peek(&track, |all| take_free(all, &BTreeSet::from_iter(blocked)));

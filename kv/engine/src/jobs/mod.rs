@@ -28,7 +28,6 @@ use crate::failure::Failure;
 use crate::job::Job;
 use crate::priority::Priority;
 use crate::route::{Kind, Route, Shape, Span, Stop, View};
-use crate::router::Novelty;
 use crate::shared::{Entries, Queries};
 use bundle::{Bundle, Slot};
 use bytes::Bytes;
@@ -113,11 +112,6 @@ impl Jobs {
     pub(crate) fn has_only(&self, job: &dyn Job, keys: &[Bytes]) -> bool {
         (job.kind() == Kind::Script && keys.len() <= UNADMITTED_KEYS && !job.is_large())
             && (!self.is_noted(keys) && !self.rounds.transactor.learned.knows(job))
-    }
-
-    /// Whether the leader of a shard's group runs scripts.
-    pub(crate) fn has_leader(&self, shard: ShardId) -> bool {
-        self.rounds.transactor.leader_of(shard).is_some()
     }
 
     /// Begins to commit effects. `None`: another job of this server is changing what they read.
@@ -211,19 +205,16 @@ impl Task for Run<'_> {
     type Done = Done;
 
     fn view(&self) -> View {
-        let transactor = &self.jobs.rounds.transactor;
-        let cluster = &transactor.cluster;
+        let cluster = &self.jobs.rounds.transactor.cluster;
         View {
-            level: 3 + u32::from(transactor.leader_of(self.home.shard).is_some()),
             has_sessions: true,
             // Without its receipt the outcome is unknown, so it needs the time to get that.
             shares: now() + cluster.timeout() / 4 <= self.deadline
                 && self.misses <= 2 * Threshold::WriteTries.get()
                 && self.plans[0].job.can_ship()
                 && self.jobs.long.of(&self.plans[0].keys).is_none()
-                && cluster.local_level() >= 5
-                && cluster.group_of(self.home.shard).is_some()
-                && cluster.may_have(self.home.shard, Novelty::Rounds),
+                && cluster.level() >= 5
+                && cluster.group_of(self.home.shard).is_some(),
             has_rounds: true,
             has_met: self.has_met,
         }

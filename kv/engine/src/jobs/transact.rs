@@ -7,11 +7,10 @@ use crate::job::Allowance;
 use crate::pops;
 use crate::priority::Priority;
 use crate::route::{Kind, Stop};
-use crate::router::Novelty;
 use crate::shared::{Entries, Queries, To, request};
 use crate::timeouts::LEAST_TIME;
 use bytes::Bytes;
-use ctrler_client::config::{GroupId, ShardId};
+use ctrler_client::config::ShardId;
 use kv_redis::{Keyspace, database};
 use kv_wire::api::Outcome;
 use kv_wire::execute::reply_bytes;
@@ -60,12 +59,6 @@ pub(crate) fn computed(answered: Answered, jobs: usize) -> Option<Result<Compute
 type Refuses = fn(&Scratch<'static>) -> bool;
 
 impl Transactor {
-    /// The group of a shard, if its leader runs jobs.
-    pub(super) fn leader_of(&self, shard: ShardId) -> Option<GroupId> {
-        let has = |novelty| self.cluster.may_have(shard, novelty);
-        (self.cluster.group_of(shard)).filter(|_| has(Novelty::Level4) && has(Novelty::Questions))
-    }
-
     /// Lets the leader of a shard's group run jobs on its rows. That is a read.
     pub(super) async fn at_leader(
         &self,
@@ -73,7 +66,7 @@ impl Transactor {
         plans: &[Arc<Plan>],
         deadline: Instant,
     ) -> Result<Computed, Failure> {
-        let to = To::Group(self.leader_of(shard).ok_or(Stop::Unshared)?);
+        let to = To::Group(self.cluster.group_of(shard).ok_or(Stop::Unshared)?);
         let left = deadline.saturating_duration_since(now());
         let answered = timeout(left / 2, self.ask_leader((to, shard), plans)).await;
         let ran = (answered.ok().transpose()?).and_then(|one| computed(one, plans.len()));
@@ -111,9 +104,7 @@ impl Transactor {
         effects: Box<Effects>,
         deadline: Instant,
     ) -> Result<(), Failure> {
-        let group = self
-            .leader_of(shard)
-            .filter(|_| now() + LEAST_TIME <= deadline);
+        let group = (self.cluster.group_of(shard)).filter(|_| now() + LEAST_TIME <= deadline);
         let to = (To::Group(group.ok_or(Stop::Unshared)?), shard);
         match self
             .entries

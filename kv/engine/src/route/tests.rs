@@ -22,17 +22,8 @@ const STOPS: [Stop; 9] = [
     Stop::Limit,
 ];
 
-fn work(kind: Kind, span: Span) -> Shape {
-    let needs_steps = span != Span::Shard;
-    Shape {
-        needs_steps,
-        ..Shape::new(kind, span)
-    }
-}
-
-fn view(level: u32, has_sessions: bool) -> View {
+fn view(has_sessions: bool) -> View {
     View {
-        level,
         has_sessions,
         shares: true,
         has_rounds: true,
@@ -44,39 +35,32 @@ fn view(level: u32, has_sessions: bool) -> View {
 fn each_kind_of_work_takes_its_cheapest_route() {
     use Kind::{Delete, Program, Read, Script, Versions, Write, WriteWithValue};
     use {Route::*, Span::*};
-    for (kind, span, level, expected) in [
-        (Read, Shard, 4, Alone),
-        (Read, Groups, 4, Unlocked),
-        (Versions, Groups, 4, Parts),
-        (Write, Shard, 4, Shared),
-        (Write, Group, 3, Shared),
-        (Write, Shard, 2, Older),
-        (Write, Group, 2, Alone),
-        (Write, Groups, 4, Job),
-        (WriteWithValue, Shard, 4, Alone),
-        (Delete, Group, 4, Shared),
-        (Script, Group, 4, Leader),
-        (Script, Shard, 3, Attempt),
-        (Script, Groups, 4, Attempt),
-        (Program, Shard, 4, Job),
+    for (kind, span, expected) in [
+        (Read, Shard, Alone),
+        (Read, Groups, Unlocked),
+        (Versions, Groups, Parts),
+        (Write, Shard, Shared),
+        (Write, Group, Shared),
+        (Write, Groups, Job),
+        (WriteWithValue, Shard, Alone),
+        (Delete, Group, Shared),
+        (Script, Group, Leader),
+        (Script, Groups, Attempt),
+        (Program, Shard, Job),
     ] {
-        let taken = route(work(kind, span), view(level, true));
-        assert_eq!(taken, expected, "{kind:?} in a {span:?} at level {level}");
+        let taken = route(Shape::new(kind, span), view(true));
+        assert_eq!(taken, expected, "{kind:?} in a {span:?}");
     }
 }
 
 #[test]
-fn large_work_is_staged_wherever_there_are_locks() {
-    for (kind, level) in KINDS
-        .into_iter()
-        .filter(|kind| !matches!(kind, Kind::Script | Kind::Job))
-        .flat_map(|kind| [2, 3, 4].map(|level| (kind, level)))
-    {
+fn large_work_is_staged() {
+    for kind in KINDS {
         let work = Shape {
             is_large: true,
-            ..work(kind, Span::Shard)
+            ..Shape::new(kind, Span::Shard)
         };
-        assert_eq!(route(work, view(level, true)) == Route::Staged, level > 2);
+        assert_eq!(route(work, view(true)), Route::Staged);
     }
 }
 
@@ -94,16 +78,14 @@ fn longest(tried: Route, work: Shape, view: View, depth: usize) -> usize {
 fn all_work_ends_after_a_few_routes() {
     for kind in KINDS.into_iter().chain(READS) {
         for span in [Span::Shard, Span::Group, Span::Groups] {
-            for view in (2..=kv_redis::level::NEWEST)
-                .flat_map(|level| [view(level, false), view(level, true)])
-            {
+            for view in [view(false), view(true)] {
                 for (is_large, only_reads) in
                     [(false, false), (false, true), (true, false), (true, true)]
                 {
                     let work = Shape {
                         is_large,
                         only_reads,
-                        ..work(kind, span)
+                        ..Shape::new(kind, span)
                     };
                     assert!(longest(route(work, view), work, view, 0) <= 7);
                 }
@@ -115,7 +97,7 @@ fn all_work_ends_after_a_few_routes() {
 #[test]
 fn only_del_mget_and_exists_give_up_being_atomic() {
     for kind in KINDS.into_iter().chain(READS) {
-        let (work, view) = (work(kind, Span::Groups), view(4, true));
+        let (work, view) = (Shape::new(kind, Span::Groups), view(true));
         let in_parts = next(Route::Staged, Stop::Limit, work, view) == Some(Route::Parts);
         assert_eq!(in_parts, matches!(kind, Kind::Delete | Kind::DivisibleRead));
     }
@@ -126,7 +108,7 @@ fn work_that_has_met_others_makes_no_attempt_of_its_own() {
     let met = |shares| View {
         has_met: true,
         shares,
-        ..view(5, true)
+        ..view(true)
     };
     for (kind, span, view, expected) in [
         (Kind::Write, Span::Shard, met(true), Route::Job),
@@ -135,6 +117,6 @@ fn work_that_has_met_others_makes_no_attempt_of_its_own() {
         (Kind::Script, Span::Group, met(true), Route::Home),
         (Kind::Job, Span::Groups, met(false), Route::Round),
     ] {
-        assert_eq!(route(work(kind, span), view), expected, "{kind:?}");
+        assert_eq!(route(Shape::new(kind, span), view), expected, "{kind:?}");
     }
 }

@@ -1,10 +1,9 @@
 //! Keeps the newest configuration: which group owns which shard.
 
+use super::Router;
 use super::timing::backoff;
-use super::{Route, Router};
 use ctrler_client::ClientError;
 use ctrler_client::config::{Config, ShardId};
-use kv_wire::slot;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,27 +73,6 @@ impl Router {
         let config = self.ctrlers.query(None, REFRESH_DEADLINE).await?;
         self.ctrlers.finder().first_asked().await;
         Ok(config)
-    }
-
-    /// Takes over another router's way to the shard of a key: its configuration, if that is newer,
-    /// and what it knows of the group that it asks.
-    pub fn learn_from(&self, other: &Router, key: &[u8]) {
-        let (Some(cluster), Some(config)) = (other.cluster.get(), other.config()) else {
-            return;
-        };
-        self.cluster.get_or_init(|| *cluster);
-        if self.config().is_none_or(|own| own.num < config.num) {
-            self.adopt(Config::clone(&config));
-            self.changed.notify_waiters();
-        }
-        let shard = slot::shard(key, config.shards.len() as u32);
-        let Ok(Route { group, .. }) = other.route(shard) else {
-            return;
-        };
-        let known = other.state().groups.get(&group).cloned();
-        let mut state = self.state();
-        state.groups.extend(known.map(|known| (group, known)));
-        state.hints.insert(shard, group);
     }
 
     /// Takes over a configuration. False when it is not newer than the known one.

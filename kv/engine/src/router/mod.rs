@@ -10,26 +10,24 @@ mod configuration;
 mod former_owner;
 mod group;
 mod latency;
-mod novelties;
+mod previous_release;
 mod recover;
 mod timing;
 
 use crate::answer::{Answer, RouteError};
 use crate::local::LocalServer;
-use crate::older;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use group::Group;
 use kv_wire::activity::Activity;
 use kv_wire::api::{CHANNEL, FORWARD_CHANNEL, Request, Response};
 use kv_wire::limits;
-pub use novelties::Novelty;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 pub(crate) use timing::MEMORY;
 use timing::attempt_deadline;
 use tokio::sync::Notify;
-use world::clock::{Duration, Instant, sleep, timeout};
+use world::clock::{Duration, sleep, timeout};
 use world::codec::encode;
 use world::net::{Hello, Limits, Link};
 use world::observe::up_to;
@@ -93,8 +91,6 @@ struct State {
     looking_up: BTreeSet<GroupId>,
     /// Why the last request to the controllers failed.
     error: Option<String>,
-    /// When groups have last refused something as too new.
-    refused: BTreeMap<(GroupId, Novelty), Instant>,
 }
 
 impl State {
@@ -210,15 +206,14 @@ impl Router {
         })
     }
 
-    /// The feature level of the server in whose process this client runs, or 0.
-    pub(crate) fn local_level(&self) -> u32 {
-        let local = self.local.as_ref().and_then(Weak::upgrade);
-        local.map_or(0, |local| local.level())
+    /// The server in whose process this client runs.
+    pub(crate) fn server(&self) -> Option<Arc<dyn LocalServer>> {
+        self.local.as_ref()?.upgrade()
     }
 
     /// The server in whose process this client runs, and its address, if it leads the group.
     fn local_leader(&self, group: GroupId) -> Option<(String, Arc<dyn LocalServer>)> {
-        let local = self.local.as_ref()?.upgrade()?;
+        let local = self.server()?;
         Some((local.leads(*self.cluster.get()?, group)?, local))
     }
 
@@ -233,32 +228,14 @@ impl Router {
             state.links.retain(|key, _| known.contains(key));
         }
         let key = (group, server.clone());
-        let made = || {
-            let cluster = self.cluster.clone();
-            let check = move |peer: &Hello| match (peer.group, cluster.get(), peer.cluster) {
-                (_, Some(ours), Some(theirs)) if *ours != theirs => Err(format!(
-                    "a server of cluster {ours:032x} was expected there, but it belongs to cluster \
-                     {theirs:032x}"
-                )),
-                (Some(found), ..) if found == group => Ok(()),
-                (found, ..) => Err(format!(
-                    "a member of group {group} was expected there, but it says {}",
-                    found.map_or("that it is a client".into(), |g| format!("group {g}")),
-                )),
-            };
-            Link::new(
-                server,
-                self.limits.clone(),
-                self.hello.clone(),
-                Arc::new(check),
-            )
-        };
+        let made =
+            || ctrler_client::group::link(&server, group, self.limits.clone(), self.hello.clone());
         state.links.entry(key).or_insert_with(made).clone()
     }
 
-    /// Sends a request, and its older form if the server does not take it.
+    /// Sends a request, and its form of the previous release if the server does not take it.
     pub(crate) async fn ask(&self, route: &Route, request: Request, failures: u32) -> Answer {
-        let older = older::request(&request);
+        let older = previous_release::form_of(&request);
         let mut result = route.call(request, failures).await;
         if let (Some(older), Ok(Response::Malformed(_))) = (older, &result) {
             result = route.call(older, failures).await;
@@ -319,14 +296,7 @@ impl Route {
         } else {
             CHANNEL
         };
-        match Answer::response(self.link.call(channel, body, deadline).await)? {
-            // The first release has no channel for that, and has done nothing.
-            Response::Malformed(reason) if self.forwarded && older::lacks_channel(&reason) => {
-                let error = RouteError::Busy("the server does not forward to its leader");
-                Err(Answer::RouteError(error))
-            }
-            response => Ok(response),
-        }
+        Answer::response(self.link.call(channel, body, deadline).await)
     }
 }
 

@@ -13,7 +13,6 @@ use crate::local::OwnGroup;
 use crate::overload;
 use crate::pops;
 use crate::route::Stop;
-use crate::router::Novelty;
 use crate::stream::Revocable;
 use crate::timeouts::LEAST_TIME;
 use ctrler_client::config::ShardId;
@@ -111,12 +110,7 @@ impl Carrier for Sender {
     type Destination = (To, TimeClass);
     type Item = Item;
 
-    fn fit(&self, (to, _): (To, TimeClass), items: &VecDeque<Item>) -> usize {
-        let runs = if self.has_level_4(to, items[0].shard) {
-            SHARED_RUNS
-        } else {
-            1
-        };
+    fn fit(&self, _: (To, TimeClass), items: &VecDeque<Item>) -> usize {
         let (mut writes, mut ops, mut pops, mut bytes) = (0, 0, 0, 0);
         let fits = |Item { share, .. }: &&Item| {
             let all = || share.writes().iter().flat_map(|write| &write.0);
@@ -128,8 +122,8 @@ impl Carrier for Sender {
                 .filter(|w| Words::returns_elements(w))
                 .count();
             bytes += share.bytes();
-            writes <= runs * MAX_RUN
-                && ops <= runs * MAX_BATCH
+            writes <= SHARED_RUNS * MAX_RUN
+                && ops <= SHARED_RUNS * MAX_BATCH
                 && pops <= SHARED_RUNS * Threshold::RunPops.get()
                 && bytes <= Threshold::SharedRunBytes.get()
         };
@@ -176,12 +170,8 @@ impl Carrier for Sender {
         if shares.len() > 1 {
             world::mark!("write: several connections share an entry");
         }
-        // Level 3 has only runs, which end at the first obstacle. Effects then have no result.
         let lengths: Vec<usize> = shares.iter().map(|share| share.writes().len()).collect();
-        let step = Arc::new(match self.has_level_4(to, home) {
-            true => Step::Shared(shares),
-            false => Step::Run(shares.iter().flat_map(Share::writes).cloned().collect()),
-        });
+        let step = Arc::new(Step::Shared(shares));
         let first = owners.iter().map(|owner| owner.deadline).min();
         let left = first.map_or(Duration::ZERO, |at| at.saturating_duration_since(now()));
         let revocable = owners.iter().filter(|_| is_revocable);
@@ -211,7 +201,6 @@ impl Carrier for Sender {
         });
         let (results, late) = match answer {
             Ok(Stepped::Shared(all)) => (all, None),
-            Ok(Stepped::Ran(written, obstacle)) => (divide((written, obstacle), &lengths), None),
             Err(unknown @ Failure::Unknown(..)) => {
                 let tell = |owner: Owner| owner.tell(Err(unknown.clone()));
                 return owners.into_iter().for_each(tell);
@@ -253,13 +242,6 @@ impl Sender {
         }
     }
 
-    fn has_level_4(&self, to: To, shard: ShardId) -> bool {
-        match to {
-            To::Here => self.own().level() >= 4,
-            To::Group(_) => self.cluster.may_have(shard, Novelty::Level4),
-        }
-    }
-
     /// Whether this server's group seems to have a shard. Nothing else on the cluster port keeps
     /// the configuration of the engine fresh.
     async fn is_own(&self, shard: ShardId) -> bool {
@@ -297,15 +279,4 @@ impl Sender {
         }
         answer
     }
-}
-
-/// The results of one run, for the runs of these lengths that it was made of.
-fn divide((written, mut obstacle): Ran, lengths: &[usize]) -> Vec<Ran> {
-    let mut written = written.into_iter();
-    let own = |length: &usize| {
-        let own: Vec<Written> = written.by_ref().take(*length).collect();
-        let obstacle = obstacle.take_if(|_| own.len() < *length);
-        (own, obstacle)
-    };
-    lengths.iter().map(own).collect()
 }

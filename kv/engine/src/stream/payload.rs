@@ -112,7 +112,6 @@ impl Payload for Revocable {
     }
 
     fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request {
-        // A group of level 2 refuses every step. Its session goes on if it takes the filler.
         if self.is_empty() {
             let ops = Vec::new();
             return Request::Write { shard, seq, ops };

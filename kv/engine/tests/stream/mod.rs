@@ -302,7 +302,7 @@ fn a_refusal_does_not_settle_a_write_that_has_another_attempt_in_flight() {
 
 #[test]
 fn a_write_that_is_too_new_is_refused_only_when_its_filler_has_its_number() {
-    let too_new = kv_engine::older::malformed("level");
+    let too_new = kv_engine::Failure::too_new("level");
     let executed = vec![Outcome::Written { len: 1 }];
     for (stored, result) in [
         (Vec::new(), Err(too_new.clone())),

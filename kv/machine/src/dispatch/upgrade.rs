@@ -1,39 +1,55 @@
-//! The task that has a group of level 1 converted.
+//! The task that brings a group to the lowest level at which it serves. A new group begins below
+//! it, and so does one of an old release. The rows of level 1 are converted on the way.
 
 use super::inspect::inspect;
 use super::machine::KvMachine;
-use crate::formats::command::{Command, LEAST_LEVEL};
+use crate::formats::command::{Ack, Command, LEAST_LEVEL};
 use crate::formats::level_1::LEVEL_1;
 use crate::formats::query::{Page, Query};
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::GroupId;
+use ctrler_client::level::LOWEST_SERVED;
 use kv_wire::api::ShardState;
 use raft::Replica;
+use raft::replica::Class;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
 use world::clock::{now, sleep};
 
-/// How often a member looks whether it has to convert.
+/// How often a member looks whether it leads.
 const POLL: Duration = Duration::from_millis(50);
 /// Time limit for one step.
 const STEP: Duration = Duration::from_secs(10);
 /// Interval of the reports of progress.
 const REPORT: Duration = Duration::from_secs(5);
 
-/// Proposes steps while this member leads, and reports the progress. Returns when the group is
-/// above level 1.
-pub async fn upgrade(group: GroupId, replica: Replica<KvMachine>, wakeup: Arc<Wakeup>) {
+/// Proposes the steps while this member leads, and reports the progress of a conversion. Returns
+/// when the group is at [`LOWEST_SERVED`] or above.
+///
+/// The leader asks nobody. Every program that may be a member reads that level, and a member that
+/// is gone for good must not keep the group from serving.
+pub async fn rise_to_lowest_served(
+    group: GroupId,
+    replica: Replica<KvMachine>,
+    wakeup: Arc<Wakeup>,
+) {
     let mut reported = None;
-    while wakeup.level() <= LEVEL_1 {
-        let is_due = reported.is_none_or(|at| now() >= at + REPORT);
-        if is_due && wakeup.level() == LEVEL_1 {
+    while let present @ ..LOWEST_SERVED = wakeup.level() {
+        if present == LEVEL_1 && reported.is_none_or(|at| now() >= at + REPORT) {
             report(group, &replica).await;
             reported = Some(now());
         }
-        let step = Command::Level { level: LEAST_LEVEL }.to_bytes();
-        let leads = wakeup.level() == LEVEL_1 && replica.is_leader();
-        if !leads || replica.propose_own(step, STEP).await.is_err() {
+        let level = match present {
+            LEVEL_1 => LEAST_LEVEL,
+            _ => LOWEST_SERVED,
+        };
+        // Before its bootstrap a group has no level, and refuses the command.
+        let has_advanced = present > 0 && replica.is_leader() && {
+            let step = replica.propose_typed(Command::Level { level }.to_bytes(), Class::Own, STEP);
+            step.await.is_ok_and(|reply| reply.into_ack() == Ack::Done)
+        };
+        if !has_advanced {
             sleep(POLL).await;
         }
     }

@@ -256,8 +256,6 @@ pub struct Backlog {
     pub records: usize,
     /// Its locked keys.
     pub locked: usize,
-    /// The slices that its shards keep.
-    pub slices: usize,
     /// Its oldest lock.
     pub oldest: Option<OldLock>,
 }

@@ -1,9 +1,11 @@
 //! Carries out the [cancellations](ctrler::cancel) that an operator has asked the controllers for.
 
-use super::{Mover, plan};
+use super::Mover;
 use ctrler::cancel::{self, Step};
+use ctrler_client::level::LOWEST_SERVED;
 use futures_util::future::join_all;
 use kv_machine::inspect::inspect;
+use kv_machine::plan;
 use kv_machine::query::{Page, PendingWork, Query};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +23,7 @@ impl Mover {
         loop {
             sleep(POLL).await;
             if self.replica.is_leader()
-                && self.wakeup.level() >= 4
+                && self.wakeup.level() >= LOWEST_SERVED
                 && self.pending_work().await.is_some_and(|work| !work.settled)
             {
                 self.cancel_moves().await;

@@ -6,10 +6,12 @@
 //! far the others were, because groups report late. But nobody was ahead of the newest
 //! configuration.
 
-use super::wire::MoveReply;
-use super::{Mover, plan};
+use super::Mover;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::command::{Ack, Command};
+use kv_machine::plan;
+use kv_machine::wire::moves::MoveReply;
 use std::time::Duration;
 use tracing::info;
 
@@ -53,8 +55,8 @@ impl Mover {
         };
         let Some(commands) = plan::missing(&pending_work, target) else {
             // Watchers may have seen entries that are lost, and whose ordinals will be used again.
-            return self.wakeup.level() < 3
-                || self.propose(Command::EndFeeds).await == Ok(Ack::Done);
+            return self.wakeup.level() >= LOWEST_SERVED
+                && self.propose(Command::EndFeeds).await == Ok(Ack::Done);
         };
         // The lost members may have kept a shard that would be frozen here.
         if !commands.is_empty() && !self.cancel_moves().await {

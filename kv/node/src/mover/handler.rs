@@ -1,28 +1,24 @@
 //! Answers the requests of other groups about migrations.
 
-use super::plan::{self, Step};
-use super::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
-use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use ctrler_client::config::{GroupId, ShardId};
+use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::KvMachine;
 use kv_machine::chunk::CHUNK_BYTES;
 use kv_machine::command::Command;
 use kv_machine::inspect::inspect;
+use kv_machine::plan::{self, Step};
 use kv_machine::query::{Answer, PendingWork, PullReply, Query};
 use kv_machine::rounds::{Delta, Next};
 use kv_machine::wakeup::Wakeup;
+use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use kv_thresholds::Threshold;
 use raft::Replica;
 use raft::protocol::NodeId;
 use raft::replica::ProposeError;
 use std::time::Duration;
-use world::clock::{sleep, timeout};
 
 /// Time limit for the command that a request may require.
 const PROPOSE: Duration = Duration::from_secs(2);
-/// Longest time for which the changes of the group wait for each step of a freeze.
-const CLOSED: Duration = Duration::from_secs(1);
-/// Pause between two looks meanwhile.
-const PAUSE: Duration = Duration::from_millis(1);
 
 /// What a member needs to answer requests of other groups.
 pub struct MoveHandler<'a> {
@@ -146,12 +142,17 @@ impl MoveHandler<'_> {
                     }
                     Err(command) => command,
                 };
-                match ask.request.is_copy() {
-                    true => self.propose(self.guarded(command, &ask.request)).await?,
-                    false => self.freeze_plain(*shard, ask.num, &query).await?,
-                }
+                let (shard, num) = (*shard, ask.num);
+                let command = match ask.request.is_copy() {
+                    _ if self.wakeup.level() < LOWEST_SERVED => return Ok(MoveReply::Busy),
+                    true => self.guarded(command, &ask.request),
+                    // The new owner cannot copy in rounds. The entry freezes the shard, unless that
+                    // has got what only rounds carry since the query was answered.
+                    false => Command::FreezePlain { shard, num },
+                };
+                self.propose(command).await?;
                 let reply: PullReply = self.query(&query).await?;
-                plan::pulled(reply, *shard, ask.num).map_err(|_| MoveReply::Busy)
+                plan::pulled(reply, shard, num).map_err(|_| MoveReply::Busy)
             }
             MoveRequest::Arrived { .. } => {
                 // Nothing is deleted because of this message: without TLS anybody can send it. It
@@ -186,43 +187,6 @@ impl MoveHandler<'_> {
                 level,
             },
         }
-    }
-
-    /// Freezes a shard for a new owner that cannot copy in rounds, unless it has got what only
-    /// rounds carry since `pull` was answered.
-    async fn freeze_plain(
-        &self,
-        shard: ShardId,
-        num: ConfigNum,
-        pull: &Query,
-    ) -> Result<(), MoveReply> {
-        if self.wakeup.level() >= 4 {
-            return self.propose(Command::FreezePlain { shard, num }).await;
-        }
-        // No entry of this level judges that. So none may come between the look and the freeze.
-        let (door, id) = (
-            self.wakeup.backup_pause(),
-            world::random::random_u64().into(),
-        );
-        let term = self.replica.leader().1;
-        if !self.replica.is_leader() || !door.close(id, CLOSED).await {
-            return Err(MoveReply::Busy);
-        }
-        let frozen = async {
-            // A change whose time ran out has left the door, and may still be committed.
-            let last = self.replica.status().last;
-            while self.replica.status().applied < last {
-                sleep(PAUSE).await;
-            }
-            let is_plain = self.query::<PullReply>(pull).await? == PullReply::Freeze;
-            match is_plain && self.replica.leader().1 == term && door.keep_closed(id, CLOSED) {
-                true => self.propose(Command::Freeze { shard, num }).await,
-                false => Ok(()),
-            }
-        };
-        let frozen = timeout(CLOSED, frozen).await;
-        door.open(id);
-        frozen.unwrap_or(Err(MoveReply::Busy))
     }
 
     /// Commits a command. It may be refused because an earlier one has done the same: the caller

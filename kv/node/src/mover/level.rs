@@ -1,7 +1,8 @@
-//! Raises the level of this group to that of the cluster, as far as the builds of all its members
-//! know it.
+//! Raises the level of this group to that of the cluster, as far as the programs of all its members
+//! read it.
 
 use super::Mover;
+use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::command::{Ack, Command};
 use std::time::Duration;
 use tracing::info;
@@ -11,14 +12,12 @@ use world::clock::sleep;
 const POLL: Duration = Duration::from_millis(250);
 /// Time limit for one request to the controllers.
 const CONTROL: Duration = Duration::from_secs(5);
-/// A group below this level rises by the conversion of its rows, not by a command alone.
-const FIRST_RAISED: u32 = 2;
 
 impl Mover {
     /// Follows the level of the cluster while this member leads. Never returns, and does nothing
-    /// once the group is at `reads`, the highest level that this member reads.
-    pub(crate) async fn follow_level(&self, reads: u32) {
-        while self.wakeup.level() < reads {
+    /// once the group is at the highest level that this member reads.
+    pub(crate) async fn follow_level(&self) {
+        while self.wakeup.level() < self.replica.reads_level() {
             sleep(POLL).await;
             // Before its first configuration, a group is not of this cluster.
             if self.replica.is_leader()
@@ -32,7 +31,7 @@ impl Mover {
     }
 
     fn may_rise(&self) -> bool {
-        (FIRST_RAISED..self.replica.common_level()).contains(&self.wakeup.level())
+        (LOWEST_SERVED..self.replica.readable_level()).contains(&self.wakeup.level())
     }
 
     /// Raises the level as far as the cluster and the members allow. Returns false if that has to
@@ -41,13 +40,10 @@ impl Mover {
         if !self.may_rise() {
             return true;
         }
-        let cluster = match self.ctrlers.level(CONTROL).await {
-            Ok(Some(level)) => level,
-            // Controllers that cannot say are at no level above this group's.
-            Ok(None) => return true,
-            Err(_) => return false,
+        let Ok(Some(cluster)) = self.ctrlers.level(CONTROL).await else {
+            return false;
         };
-        let level = cluster.min(self.replica.common_level());
+        let level = cluster.min(self.replica.readable_level());
         if level <= self.wakeup.level() {
             return true;
         }

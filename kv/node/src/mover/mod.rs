@@ -23,19 +23,17 @@ mod pull;
 mod quota;
 mod work;
 
-pub use kv_machine::plan;
-pub use kv_machine::wire::moves as wire;
 pub use peers::Peers;
 
 use ctrler_client::Client;
 use ctrler_client::config::{Group, GroupId};
+use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::KvMachine;
 use kv_machine::command::{Ack, Command};
 use kv_machine::inspect::inspect;
-use kv_machine::level_1::LEVEL_1;
+use kv_machine::plan::{self, MigrationTask};
 use kv_machine::query::{PendingWork, Query};
 use kv_machine::wakeup::Wakeup;
-use plan::MigrationTask;
 use raft::Replica;
 use raft::replica::Class;
 use std::collections::{BTreeMap, BTreeSet};
@@ -135,8 +133,9 @@ impl Mover {
     pub async fn run(self: Arc<Mover>) {
         let mut running = Running::default();
         loop {
-            // A group of level 1 is converted before it does anything else.
-            let pending_work = match self.replica.is_leader() && self.wakeup.level() != LEVEL_1 {
+            // After its bootstrap a group rises to the lowest level before it does anything else.
+            let is_rising = (1..LOWEST_SERVED).contains(&self.wakeup.level());
+            let pending_work = match self.replica.is_leader() && !is_rising {
                 true => self.pending_work().await,
                 false => None,
             };

@@ -1,16 +1,16 @@
 //! The migration task that fetches a shard, in rounds or in chunks of a frozen copy.
 
-use super::plan;
-use super::wire::{MoveReply, MoveRequest};
 use super::work::{Pause, Work};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use futures_util::future::join_all;
 use kv_machine::chunk::CHUNK_BYTES;
 use kv_machine::command::{Ack, Command};
 use kv_machine::inspect::inspect;
+use kv_machine::plan;
 use kv_machine::query::Query;
 use kv_machine::quota::Usage;
 use kv_machine::rounds::Position;
+use kv_machine::wire::moves::{MoveReply, MoveRequest};
 use std::sync::Arc;
 use tracing::{debug, info, warn};
 

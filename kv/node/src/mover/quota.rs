@@ -1,6 +1,7 @@
 //! Keeps the [quota](kv_machine::quota) of the group in step with the disks of its voters.
 
 use super::Mover;
+use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::command::Command;
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
@@ -22,7 +23,7 @@ impl Mover {
         loop {
             sleep(POLL).await;
             if self.replica.is_leader()
-                && self.wakeup.level() >= 3
+                && self.wakeup.level() >= LOWEST_SERVED
                 && let Some(Usage { quota, .. }) = inspect(&self.replica, Query::Usage).await
             {
                 let disks = disks(&quota.disks, self.replica.capacities());

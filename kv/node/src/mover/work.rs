@@ -2,12 +2,12 @@
 
 use super::Mover;
 use super::peers::bounded;
-use super::plan::{self, MigrationTask};
-use super::wire::{GroupRef, MoveReply, MoveRequest};
 use ctrler_client::ClientError;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use futures_util::future::join_all;
 use kv_machine::command::{Ack, Command};
+use kv_machine::plan::{self, MigrationTask};
+use kv_machine::wire::moves::{GroupRef, MoveReply, MoveRequest};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

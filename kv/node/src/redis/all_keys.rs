@@ -9,12 +9,13 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_redis::table::AllKeys;
-use kv_redis::{Reply, glob, number};
+use kv_redis::{Reply, number};
 use kv_wire::api::ScanFilter;
 use kv_wire::slot::shard_of;
 use kv_wire::{ShardSize, slot};
 use std::collections::{BTreeMap, BTreeSet};
 use world::account::Use;
+use world::glob;
 
 /// Keys that SCAN looks at when the client names no number.
 const SCAN_COUNT: i64 = 10;
@@ -361,9 +362,8 @@ async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
     // A shard that is empty now may be left out, so no earlier write may be on its way there.
     store.told(store.context().settle().await)?;
     let catalogue = slot::shard(&crate::catalogue::key(), store.shards().await?);
-    let has_indexes = !store.levels().is_below(LEVEL)
-        && database.unwrap_or(0) == 0
-        && shards.contains(&catalogue);
+    let has_indexes =
+        database.unwrap_or(0) == 0 && shards.contains(&catalogue) && store.has_level(LEVEL).await?;
     // A group that is down fails the command here, before it has changed anything.
     let mut sizes = store.sizes(shards.clone()).await?;
     if let Some(first) = sizes.first() {

@@ -1,8 +1,9 @@
 //! The COMMAND command: what the table of commands says.
 
 use bytes::Bytes;
+use kv_redis::Reply;
 use kv_redis::table::{self, COMMANDS, Command, KeySpec, Movable, Query};
-use kv_redis::{Reply, glob};
+use world::glob;
 
 /// Names that COMMAND INFO and DOCS take: a reply is some hundred times as long as a name. More are
 /// refused.

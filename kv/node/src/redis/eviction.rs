@@ -25,9 +25,6 @@ pub(super) fn shown(limit: Limit) -> [(&'static str, String); 2] {
 
 /// The limits in the first `shards`, each with the size of the database there.
 async fn ask(store: &Store, database: u8, shards: u32) -> Result<Vec<(Limit, u64)>, Reply> {
-    if store.level() < 4 {
-        return Ok(Vec::new());
-    }
     let all = store
         .ask_feeds(FeedRequest::new(Call::Limit(database), 0..shards))
         .await?;
@@ -142,15 +139,11 @@ impl Change {
             policy: self.policy.unwrap_or(old.policy),
             ..old
         };
-        if store.level() >= 5 && new.bytes > 0 {
+        if new.bytes > 0 && store.has_level(5).await? {
             new.stamp |= Limit::BINDING;
         }
         if new == old && all.iter().all(|(limit, _)| *limit == old) {
             return Ok(());
-        } else if store.level() < 4 {
-            return Err(Reply::error(kv_engine::older::refusal(
-                "eviction needs feature level 4",
-            )));
         }
         new.stamp = new.stamp.saturating_add(1);
         store

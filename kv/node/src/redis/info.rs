@@ -5,23 +5,18 @@ use super::store::{Kind, Store};
 use super::{all_keys, eviction, names, overload};
 use bytes::Bytes;
 use futures_util::future::try_join;
+use kv_redis::Reply;
 use kv_redis::eviction::Limit;
-use kv_redis::{Reply, glob};
 use kv_wire::feed::{Call, FeedReply, FeedRequest};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::{timeout, unix_ms};
+use world::glob;
 use world::{memory, process};
 
 /// The newest version of Redis whose commands are all here. Those from 8.0 on have modules.
-pub(super) fn redis_version(port: &Port) -> &'static str {
-    if port.store.level() < 4 {
-        "7.0.15"
-    } else {
-        "7.4.0"
-    }
-}
+pub(super) const REDIS_VERSION: &str = "7.4.0";
 
 /// How long INFO waits for the groups to count their keys.
 const KEYSPACE_WAIT: Duration = Duration::from_secs(1);
@@ -210,7 +205,7 @@ pub(super) async fn info(
 fn server(port: &Port) -> Vec<String> {
     let uptime = port.started.elapsed().as_secs();
     vec![
-        format!("redis_version:{}", redis_version(port)),
+        format!("redis_version:{REDIS_VERSION}"),
         "redis_git_sha1:00000000".into(),
         "redis_git_dirty:0".into(),
         format!("redis_mode:{}", port.mode()),
@@ -373,14 +368,12 @@ async fn keyspace(port: &Port) -> Vec<String> {
 /// The number of hashes whose fields have deadlines, in each database that has any.
 async fn timed_hashes(store: &Store) -> Result<BTreeMap<u8, u64>, Reply> {
     let mut all = BTreeMap::new();
-    if store.level() >= 4 {
-        let request = FeedRequest::new(Call::Timed, 0..store.shards().await?);
-        for told in store.ask_feeds(request).await? {
-            if let FeedReply::Timed(counts) = told {
-                counts
-                    .into_iter()
-                    .for_each(|(database, count)| *all.entry(database).or_default() += count);
-            }
+    let request = FeedRequest::new(Call::Timed, 0..store.shards().await?);
+    for told in store.ask_feeds(request).await? {
+        if let FeedReply::Timed(counts) = told {
+            counts
+                .into_iter()
+                .for_each(|(database, count)| *all.entry(database).or_default() += count);
         }
     }
     Ok(all)

@@ -116,17 +116,16 @@ impl RedisPorts {
         info!(redis, proxy, sentinel, io_threads, "Redis ports");
         lock(&service.standing).port = sentinel;
         let local = Arc::new(Local::new(service.clone()));
-        let connect = || Cluster::new(local.settings(ctrlers.clone(), &limits));
-        let (client, waiting) = (connect(), connect());
+        let client = Cluster::new(local.settings(ctrlers, &limits));
         let asking = ctrler_client::Client::with_finder(&service.finder, Arc::new(Hello::server));
         let acl = Acl::new(asking.clone());
         let tracking = Tracking::new(client.clone(), self.options.memory.unwrap_or(u64::MAX));
-        let topology = Topology::new(service.clone(), asking.clone(), limits);
+        let topology = Topology::new(service.clone(), asking, limits);
         let (running, hub) = (
             self.running,
             Hub::new(self.options.memory.unwrap_or(u64::MAX), client.account()),
         );
-        let waits = Waits::new(waiting, client.clone());
+        let waits = Waits::new(client.clone());
         let dismissal = Dismissal::new();
         let sentinel = Sentinel::new(
             &self.options,
@@ -146,7 +145,6 @@ impl RedisPorts {
                 .await
                 .0
         });
-        let following = Box::pin(shared.level.follow(&service, asking));
         let watching = Box::pin(cut_off::watch(&service, &dismissal));
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {
@@ -173,7 +171,6 @@ impl RedisPorts {
             () = run((Kind::Proxy, false), self.proxy) => return,
             () = run((Kind::Proxy, true), asked) => return,
             never = &mut reading => match never {},
-            never = following => match never {},
             never = watching => match never {},
             never = shared.stalls.run() => match never {},
             // Last, so that connections which the kernel has completed are accepted and not reset.

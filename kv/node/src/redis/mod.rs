@@ -24,7 +24,6 @@ mod eviction;
 mod fullness;
 mod info;
 mod instruments;
-mod levels;
 mod listeners;
 mod names;
 mod options;

@@ -4,9 +4,9 @@
 use super::topology::Topology;
 use crate::server::service::KvService;
 use ctrler_client::config::{GroupId, ShardId};
+use kv_engine::Failure;
 use kv_engine::local::{OwnGroup, Target};
 use kv_engine::timeouts::Allowed;
-use kv_engine::{Failure, older};
 use kv_machine::command::Command;
 use kv_wire::api::{Op, Outcome, Request, Response};
 use kv_wire::question::Questions;
@@ -57,10 +57,6 @@ impl OwnGroup for Replica {
         self.service.group
     }
 
-    fn level(&self) -> u32 {
-        self.service.wakeup.level()
-    }
-
     fn shards(&self) -> u32 {
         self.service.wakeup.shards()
     }
@@ -90,13 +86,8 @@ impl OwnGroup for Replica {
         Box::pin(self.service.answer_here(questions, time))
     }
 
-    fn write(
-        &self,
-        at: Target,
-        ops: Vec<Op>,
-        repeats: bool,
-    ) -> Boxed<'_, Result<Vec<Outcome>, Failure>> {
-        Box::pin(self.at(at).write(ops, repeats))
+    fn write(&self, at: Target, ops: Vec<Op>) -> Boxed<'_, Result<Vec<Outcome>, Failure>> {
+        Box::pin(self.at(at).write(ops))
     }
 
     fn read(
@@ -127,7 +118,7 @@ enum Next {
 }
 
 impl Attempts<'_> {
-    async fn write(self, ops: Vec<Op>, repeats: bool) -> Result<Vec<Outcome>, Failure> {
+    async fn write(self, ops: Vec<Op>) -> Result<Vec<Outcome>, Failure> {
         let (shard, allowed) = (self.shard, &self.allowed);
         let grows = ops.iter().any(Op::stores);
         let command = Command::Execute { shard, ops };
@@ -135,15 +126,15 @@ impl Attempts<'_> {
         loop {
             let next = match self
                 .service
-                .execute(&command, (grows, repeats), allowed.left())
+                .execute(&command, (grows, true), allowed.left())
                 .await
             {
-                Response::Written(outcomes) => return older::written(outcomes),
+                Response::Written(outcomes) => return Failure::unless_heavy(outcomes),
                 other => self.next(other, started).await,
             };
             match next {
                 Next::Refuse(failure) => return Err(failure),
-                Next::Wait(_) if repeats && !gives_up(started, allowed) => sleep(PAUSE).await,
+                Next::Wait(_) if !gives_up(started, allowed) => sleep(PAUSE).await,
                 Next::Wait(failure) => return Err(failure),
             }
         }

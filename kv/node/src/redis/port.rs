@@ -4,7 +4,6 @@ use super::acl::Acl;
 use super::clients::Clients;
 use super::fullness::Fullness;
 use super::instruments::Instruments;
-use super::levels::ClusterLevel;
 use super::options::RedisOptions;
 use super::own_group::Replica;
 use super::pubsub::Hub;
@@ -46,7 +45,6 @@ pub(super) struct Shared {
     pub(super) acl: Acl,
     pub(super) scripts: Scripts,
     pub(super) fullness: Fullness,
-    pub(super) level: Arc<ClusterLevel>,
     pub(super) engine: Arc<Engine>,
 }
 
@@ -71,7 +69,6 @@ impl Shared {
             acl,
             scripts: Scripts::new(memory, cluster.account()),
             fullness: Fullness::default(),
-            level: Arc::default(),
             engine: Engine::new(cluster, Some(Arc::new(own))),
         })
     }
@@ -122,10 +119,7 @@ impl Port {
         let idle = options.idle_timeout.unwrap_or_default();
         let instruments = Arc::new(Instruments::new(measured, service.replica.clone(), idle));
         let timeout = options.timeout.unwrap_or(TIMEOUT);
-        let store = |kind| {
-            let (engine, level) = (shared.engine.clone(), shared.level.clone());
-            Store::new(kind, service.clone(), engine, level, timeout)
-        };
+        let store = |kind| Store::new(kind, service.clone(), shared.engine.clone(), timeout);
         Arc::new(Port {
             kind,
             is_sentinel,
@@ -213,7 +207,7 @@ impl Port {
 
     /// Begins to follow an operation of a client, if it is a pop.
     pub(super) fn follow_pop(&self, op: &mut kv_redis::Op) -> Option<kv_engine::pops::Pop> {
-        self.shared.returns.follow(op, self.store.levels().cluster)
+        self.shared.returns.follow(op, self.store.level())
     }
 
     /// Their lines.

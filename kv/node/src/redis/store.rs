@@ -9,7 +9,6 @@ pub(super) use keys::{Outcomes, Unread, only_reply};
 pub(super) use kind::Kind;
 pub(super) use refusal::{cross_slot, in_part, is_temporary};
 
-use super::levels::{ClusterLevel, Levels};
 use crate::server::service::KvService;
 use ctrler::access::{Guard, Rights};
 use ctrler_client::config::ShardId;
@@ -19,7 +18,7 @@ use kv_engine::{Caller, Context, Doubts, Engine, Failure, Port, Room};
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use kv_wire::ShardSize;
-use kv_wire::api::{MAX_KEY, MAX_STRING, MAX_VALUE, Op, Outcome};
+use kv_wire::api::{MAX_KEY, MAX_STRING, Op, Outcome};
 use kv_wire::capacity::Capacity;
 use kv_wire::feed::{Call, FeedReply, FeedRequest};
 use kv_wire::read_only::{self, READ_ONLY};
@@ -59,7 +58,6 @@ struct Behind {
     kind: Kind,
     service: KvService,
     engine: Arc<Engine>,
-    level: Arc<ClusterLevel>,
 }
 
 impl Store {
@@ -67,14 +65,12 @@ impl Store {
         kind: Kind,
         service: KvService,
         engine: Arc<Engine>,
-        level: Arc<ClusterLevel>,
         timeout: Duration,
     ) -> Store {
         let port = Behind {
             kind,
             service,
             engine,
-            level,
         };
         let caller = Caller {
             port: match kind {
@@ -319,7 +315,7 @@ impl Store {
 
     /// The refusal of a write of several steps, if a shard follows a Redis.
     pub(super) async fn check_writable(&self, shard: ShardId) -> Result<(), Reply> {
-        if self.levels().cluster < read_only::LEVEL {
+        if self.level() < read_only::LEVEL {
             return Ok(());
         }
         match self
@@ -358,27 +354,18 @@ impl Store {
         }
     }
 
-    /// The feature level of this server's group.
+    /// The feature level of the cluster, as far as this server knows it.
     pub(super) fn level(&self) -> u32 {
-        self.port.service.wakeup.level()
+        self.port.service.level.get()
     }
 
-    /// That, and the level of the cluster.
-    pub(super) fn levels(&self) -> Levels {
-        self.port.level.beside(self.level())
-    }
-
-    /// Whether the controllers have told the latter.
-    pub(super) fn knows_cluster_level(&self) -> bool {
-        self.port.level.is_known()
-    }
-
-    /// The level of the cluster. Below `wanted`, it is not only that of this member.
-    pub(super) async fn cluster_level(&self, wanted: u32) -> Result<u32, Reply> {
-        if self.levels().cluster < wanted {
-            self.in_time(self.port.level.until_known()).await?;
+    /// Whether the cluster has a level. A server that has just started may have to wait for the
+    /// controllers to find that out.
+    pub(super) async fn has_level(&self, wanted: u32) -> Result<bool, Reply> {
+        if self.level() < wanted {
+            self.in_time(self.port.service.level.until_known()).await?;
         }
-        Ok(self.levels().cluster)
+        Ok(self.level() >= wanted)
     }
 
     /// The limits of a transaction.
@@ -388,10 +375,7 @@ impl Store {
 
     /// Bytes of the longest string that a client can send.
     pub(super) fn longest_string(&self) -> usize {
-        match self.level() {
-            ..=3 => MAX_VALUE,
-            _ => MAX_STRING.min(self.capacity().bytes - MAX_KEY),
-        }
+        MAX_STRING.min(self.capacity().bytes - MAX_KEY)
     }
 
     /// The memory of the server.
@@ -434,11 +418,6 @@ impl Store {
             sleep(LOOK).await;
         }
         Ok(())
-    }
-
-    /// See [`Context::sends_steps`].
-    pub(super) fn sends_steps(&self) -> bool {
-        self.context().sends_steps()
     }
 
     /// For a reply that may have `own` bytes, and more while the account has room.

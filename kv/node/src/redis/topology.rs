@@ -330,12 +330,12 @@ impl Topology {
     }
 
     fn link(&self, group: GroupId, server: &str) -> Link {
-        let hello: HelloSource = Arc::new(Hello::server);
-        let check = move |peer: &Hello| match peer.group == Some(group) {
-            true => Ok(()),
-            false => Err(format!("expected a member of group {group}")),
-        };
-        let link = || Link::new(server, self.limits.clone(), hello, Arc::new(check));
+        let replica = self.service.replica.clone();
+        let hello: HelloSource = Arc::new(move || Hello {
+            cluster: replica.identity().cluster,
+            ..Hello::server()
+        });
+        let link = || ctrler_client::group::link(server, group, self.limits.clone(), hello);
         let links = &mut lock(&self.state).links;
         links
             .entry((group, server.to_owned()))

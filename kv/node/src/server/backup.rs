@@ -1,6 +1,7 @@
 //! Answers the requests of backups, restores and the archiver.
 
 use bytes::Bytes;
+use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::KvMachine;
 use kv_machine::archive::Wanted;
 use kv_machine::backup::{Load, MAX_HOLD_MS, Step, Stepped};
@@ -9,7 +10,6 @@ use kv_machine::inspect::inspect;
 use kv_machine::kept::KeptState;
 use kv_machine::query::{PendingWork, Query};
 use kv_machine::reply::Reply;
-use kv_machine::txn::Backlog;
 use kv_machine::wakeup::Wakeup;
 use kv_machine::wire::backups::{Request, Response, Standing};
 use raft::Replica;
@@ -108,10 +108,9 @@ impl BackupService {
         if !self.replica.is_leader() || self.replica.is_catching_up() {
             return Response::NotNow;
         }
-        if self.wakeup.level() < step.level() {
+        if self.wakeup.level() < step.level().max(LOWEST_SERVED) {
             return Response::Level(self.wakeup.level());
         }
-        let is_older = matches!(step, Step::Hold { unix_ms: 0, .. });
         if let Step::Hold { unix_ms, .. }
         | Step::Cut { unix_ms, .. }
         | Step::Load(Load { unix_ms, .. }) = &mut step
@@ -127,10 +126,7 @@ impl BackupService {
                 if !door.close(id, limit).await || !door.keep_closed(id, limit) {
                     return Response::Stepped(Stepped::Busy);
                 }
-                let response = match is_older && self.has_slices().await {
-                    true => Response::Stepped(Stepped::Busy),
-                    false => self.commit(step, Class::Own, deadline).await,
-                };
+                let response = self.commit(step, Class::Own, deadline).await;
                 match response {
                     Response::Stepped(Stepped::Held(_)) => {
                         door.keep_closed(id, limit);
@@ -165,12 +161,6 @@ impl BackupService {
                 self.commit(step, Class::Growing, left).await
             }
         }
-    }
-
-    /// A backup of release 0.3.0 could not read them, and tries again later.
-    async fn has_slices(&self) -> bool {
-        let backlog: Option<Backlog> = inspect(&self.replica, Query::Backlog(None)).await;
-        backlog.is_none_or(|backlog| backlog.slices > 0)
     }
 
     async fn commit(&self, step: Step, class: Class, deadline: Duration) -> Response {

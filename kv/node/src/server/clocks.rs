@@ -15,9 +15,6 @@ use world::clock::sleep;
 pub(super) const LEVEL: u32 = 6;
 /// Time between two looks of a leader at the clocks.
 const LOOK: Duration = Duration::from_millis(100);
-/// After so many looks, a leader that commits begins its term without the clocks of a majority.
-/// That adds no outage, but the group must serve whatever its members report.
-const MOST_LOOKS: u32 = 20;
 /// Time limit for one command.
 const PROPOSE: Duration = Duration::from_secs(1);
 
@@ -28,18 +25,14 @@ pub(super) fn are_awaited(replica: &Replica<KvMachine>, wakeup: &Wakeup) -> bool
 
 /// Runs until the future is dropped. Does nothing on a member that does not lead.
 pub(super) async fn run(replica: &Replica<KvMachine>, wakeup: &Wakeup) -> Infallible {
-    let (mut logged, mut looks) = (Readings::default(), 0);
+    let mut logged = Readings::default();
     loop {
         if !replica.is_elected() {
             replica.next_election().await;
         }
-        looks = match replica.is_leader() && are_awaited(replica, wakeup) {
-            true => looks + 1,
-            false => 0,
-        };
         if let Some(readings) = replica.clock_offsets().map(Readings)
             && wakeup.level() >= LEVEL
-            && (readings.has_majority() || looks > MOST_LOOKS)
+            && readings.has_majority()
             && (are_awaited(replica, wakeup) || readings.differ_from(&logged))
         {
             if are_awaited(replica, wakeup) {

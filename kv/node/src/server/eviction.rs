@@ -149,7 +149,7 @@ async fn tell_reads(service: &KvService) -> Infallible {
             .leader()
             .0
             .filter(|leader| *leader != replica.identity().node);
-        if let Some(leader) = leader.filter(|_| !reads.is_empty() && wakeup.level() >= peers::LEVEL)
+        if let Some(leader) = leader.filter(|_| !reads.is_empty())
             && let Some(address) = replica.address(leader)
         {
             let (link, used) = (

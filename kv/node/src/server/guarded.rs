@@ -5,13 +5,13 @@
 
 use super::service::KvService;
 use crate::access;
-use crate::mover::wire::{MoveCall, MoveReply};
 use bytes::Bytes;
 use ctrler::access::{Guard, Refusal, Rights, audit, sessions};
 use ctrler::{autopilot, report};
 use ctrler_client::users::Right;
 use ctrler_client::{directory, level};
 use kv_machine::wire::backups as backup;
+use kv_machine::wire::moves::{MoveCall, MoveReply};
 use kv_wire::api::{CHANNEL, FORWARD_CHANNEL, GROUP_CHANNEL, Request, Response};
 use std::future::ready;
 use std::time::Duration;

@@ -70,7 +70,7 @@ impl LocalServer for Local {
     }
 
     fn level(&self) -> u32 {
-        self.service.wakeup.level()
+        self.service.level.get()
     }
 
     fn call(self: Arc<Self>, request: Request, deadline: Duration) -> BoxFuture<Response> {

@@ -3,6 +3,7 @@
 mod arrivals;
 mod backup;
 mod clocks;
+mod cluster_level;
 mod eviction;
 mod expiry;
 mod families;
@@ -21,6 +22,7 @@ pub(crate) mod service;
 use crate::mover::{Mover, Peers};
 use crate::redis::{LightRuns, RedisOptions, RedisPorts, Stop};
 use backup::BackupService;
+use cluster_level::ClusterLevel;
 use ctrler::access::Guard;
 use ctrler::autopilot::spare::Spare;
 use ctrler::finding;
@@ -29,6 +31,7 @@ use ctrler::server::Watch;
 use ctrler_client::Client;
 use ctrler_client::config::GroupId;
 use ctrler_client::finder::Finder;
+use ctrler_client::level::LOWEST_SERVED;
 use ctrler_client::users::wire::HOLD;
 use forwarder::Forwarder;
 use futures_util::future::join;
@@ -38,7 +41,7 @@ use kv_machine::command::LEVEL;
 use kv_machine::inspect::inspect;
 use kv_machine::query::{Page, Query};
 use kv_machine::wakeup::Wakeup;
-use kv_machine::{KvMachine, level_1};
+use kv_machine::{KvMachine, rise_to_lowest_served};
 use local::Local;
 use proposer::Proposer;
 use raft::Replica;
@@ -158,7 +161,7 @@ async fn start(
     let machine =
         KvMachine::new(group, wakeup.clone()).with_chunk_bytes(options.replica.store.chunk_bytes);
     let reads = match options.replica.level {
-        older @ 2..LEVEL => older,
+        older @ LOWEST_SERVED..LEVEL => older,
         _ => LEVEL,
     };
     let own = Options {
@@ -258,8 +261,8 @@ impl Member {
         let mut identifying = Box::pin(self.identify_cluster(ctrlers.clone(), anonymous, &finder));
         let mut caught_up = false;
         let mut catching_up = Box::pin(mover.catch_up());
-        let mut converted = false;
-        let mut converting = Box::pin(level_1::upgrade(
+        let mut serves = false;
+        let mut beginning = Box::pin(rise_to_lowest_served(
             self.group,
             self.replica.clone(),
             self.wakeup.clone(),
@@ -267,7 +270,10 @@ impl Member {
         let mut moving = Box::pin(mover.clone().run());
         let mut reporting = Box::pin(mover.report_addresses());
         let mut following = Box::pin(mover.follow_era());
-        let mut rising = Box::pin(mover.follow_level(self.reads));
+        let mut rising = Box::pin(mover.follow_level());
+        let level = service.level.clone();
+        let asking = Client::with_finder(&finder, Arc::new(Hello::server));
+        let mut learning = Box::pin(level.follow(asking));
         let mut sizing = Box::pin(mover.follow_disks());
         let mut cancelling = Box::pin(mover.follow_cancels());
         let mut counting = Box::pin(count_uses(self.wakeup.clone()));
@@ -308,7 +314,7 @@ impl Member {
                 },
                 never = &mut timing => match never {},
                 () = &mut catching_up, if !caught_up => caught_up = true,
-                () = &mut converting, if !converted => converted = true,
+                () = &mut beginning, if !serves => serves = true,
                 () = &mut fetching, if !has_secret => has_secret = true,
                 () = &mut moving => return "the mover ended".to_owned(),
                 () = &mut reporting => return "the report of addresses ended".to_owned(),
@@ -320,6 +326,7 @@ impl Member {
                 () = &mut serving => return "the port was closed".to_owned(),
                 () = &mut redis => return "a Redis port was closed".to_owned(),
                 reason = &mut guarding => return reason,
+                never = &mut learning => match never {},
                 never = &mut finding => match never {},
                 () = &mut expiring => return "the expiry of keys ended".to_owned(),
                 () = &mut tidying => return "the finishing of transactions ended".to_owned(),
@@ -372,6 +379,7 @@ impl Member {
             runner: Arc::new(LightRuns::default()),
             home: Arc::default(),
             reads: self.reads,
+            level: Arc::new(ClusterLevel::new(self.wakeup.clone())),
             capacity,
             usage,
         }

@@ -1,5 +1,4 @@
-//! What kv servers tell each other outside of their logs. Nothing is lost with any of it. Builds
-//! that read feature level 5 have this channel.
+//! What kv servers tell each other outside of their logs. Nothing is lost with any of it.
 
 use ctrler_client::config::GroupId;
 use raft::protocol::NodeId;
@@ -7,8 +6,6 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
 pub(crate) const CHANNEL: u8 = 11;
-/// The first level whose builds have it.
-pub(crate) const LEVEL: u32 = 5;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {

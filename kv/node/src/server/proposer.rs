@@ -3,9 +3,9 @@
 
 use super::clocks;
 use ctrler_client::config::ShardId;
+use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::KvMachine;
-use kv_machine::command::{Command, LEAST_LEVEL};
-use kv_machine::level_1::LEVEL_1;
+use kv_machine::command::Command;
 use kv_machine::wakeup::Wakeup;
 use raft::Replica;
 use raft::replica::{Class, Proposal};
@@ -17,7 +17,7 @@ use world::fair_gate::FairGate;
 /// Why a command is not proposed.
 pub(super) enum Unfit {
     /// This member does not lead, or does not know the group's level or time of day yet. Or the
-    /// group is being converted from level 1.
+    /// group is still below the lowest level at which it serves.
     NotLeader,
     /// The command needs a higher level than the group has.
     TooNew { needs: u32, level: u32 },
@@ -56,7 +56,7 @@ impl Proposer {
                 Unfit::NotLeader
             });
         }
-        match (level >= 3).then(|| self.replica.time_of_day()).flatten() {
+        match self.replica.time_of_day() {
             None if command.names_time_of_day() => Err(Unfit::NotLeader),
             None => Ok(Proposal::encode(command)),
             Some(unix_ms) => Ok(Proposal::encode(&command.dated(unix_ms))),
@@ -64,15 +64,15 @@ impl Proposer {
     }
 
     /// The level of the group. Waits at most `deadline` if this member was elected a moment ago.
-    pub(super) async fn level(&self, deadline: Duration) -> Result<u32, Unfit> {
+    async fn level(&self, deadline: Duration) -> Result<u32, Unfit> {
         if self.is_beginning() || !self.gate.is_clear() {
             // Boxed, because this future is large and few commands need it.
             let waiting = Box::pin(timeout(deadline, self.gate.pass(self.until_begun())));
             waiting.await.map_err(|_| Unfit::NotLeader)?;
         }
         match self.wakeup.level() {
-            LEVEL_1 => Err(Unfit::NotLeader),
-            level => Ok(level.max(LEAST_LEVEL)),
+            ..LOWEST_SERVED => Err(Unfit::NotLeader),
+            level => Ok(level),
         }
     }
 

@@ -84,6 +84,7 @@ pub(crate) struct KvService {
     pub(super) runner: Arc<dyn Runner>,
     /// It calls this service, so it is made after it.
     pub(super) home: Arc<std::sync::OnceLock<kv_engine::HomeQueue>>,
+    pub(crate) level: Arc<super::cluster_level::ClusterLevel>,
     /// The highest level that this member reads.
     pub(super) reads: u32,
     /// The limits of a transaction, by this server's memory.
@@ -114,13 +115,11 @@ impl Service for KvService {
         if channel == directory::CHANNEL {
             return finding::answer((&self.finder, &self.replica), (&self.guard, peer), &body);
         }
-        let (service, protocol) = (self.clone(), peer.protocol);
+        let service = self.clone();
         let deadline = deadline.min(MAX_DEADLINE);
         match channel {
-            CHANNEL => Box::pin(async move { service.client(body, protocol, deadline).await }),
-            FORWARD_CHANNEL => {
-                Box::pin(async move { service.forwarded(body, protocol, deadline).await })
-            }
+            CHANNEL => Box::pin(async move { service.client(body, deadline).await }),
+            FORWARD_CHANNEL => Box::pin(async move { service.forwarded(body, deadline).await }),
             GROUP_CHANNEL => Box::pin(async move {
                 let asked = MoveHandler {
                     group: service.group,
@@ -148,7 +147,7 @@ impl Service for KvService {
 impl KvService {
     /// Answers a client that cannot reach the leader: a write goes there, and anything else is
     /// answered here.
-    async fn forwarded(&self, body: Bytes, protocol: (u16, u16), deadline: Duration) -> Bytes {
+    async fn forwarded(&self, body: Bytes, deadline: Duration) -> Bytes {
         let is_write = matches!(
             decode(&body),
             Some(
@@ -179,12 +178,12 @@ impl KvService {
                     Err(response) => encode(&response),
                 }
             }
-            _ => self.client(body, protocol, deadline).await,
+            _ => self.client(body, deadline).await,
         }
     }
 
-    /// Answers a client that speaks these versions of the protocol.
-    async fn client(&self, body: Bytes, protocol: (u16, u16), deadline: Duration) -> Bytes {
+    /// Answers a client.
+    async fn client(&self, body: Bytes, deadline: Duration) -> Bytes {
         let Some(request) = decode(&body) else {
             return encode(&Response::Malformed(
                 "a request that this version does not know".to_owned(),
@@ -198,14 +197,6 @@ impl KvService {
                 .into_bytes();
         }
         let operation = measuring::begin(self.replica.measures(), Some(Port::Native), &request);
-        if matches!(request, Request::Status) {
-            let status = Box::pin(self.status()).await;
-            operation.end(measuring::outcome(&status));
-            return match status {
-                Response::Status(page) => kv_wire::status_wire::to_bytes(page, protocol),
-                other => encode(&other),
-            };
-        }
         let served = self.serve(request, deadline, operation.watch()).await;
         operation.end(served.outcome());
         served.into_bytes()

@@ -7,8 +7,9 @@ use super::base::operation::Level;
 use crate::collection::Collection;
 use crate::collection::sorted::score_in;
 use crate::collection::table::{CURSOR_BITS, HASH_BITS, Pair, pair};
-use crate::{Kind, Reply, double, glob, number};
+use crate::{Kind, Reply, double, number};
 use std::collections::BTreeSet;
+use world::glob;
 
 /// Most members that one step of a scan looks at.
 const MAX_STEP: i64 = 10_000;

@@ -60,7 +60,7 @@ fn a_new_command_has_the_level_of_its_row() {
     for flags in ["write", "readonly"] {
         let row = lpop(flags).executed(Level(4), |_| Ok(NEW));
         let op = parse(&row, "lpop k");
-        assert_eq!((op.level(), op.older(0)), (4, None));
+        assert_eq!(op.level(), 4);
         assert_eq!(apply(&row, &op), Some((4, NEW)));
         assert_eq!(apply(&row, &parse(released(), "lpop k")), None);
     }

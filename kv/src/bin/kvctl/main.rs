@@ -16,7 +16,6 @@ use kv_ctl::args::{Command, Common};
 use kv_ctl::batch::read_batch;
 use kv_ctl::certs::CertsCommand;
 use kv_ctl::data::read_stdin;
-use kv_ctl::downgrade::Downgrade;
 use kv_ctl::login::LoginFlags;
 use kv_ctl::plan::Up;
 use kv_ctl::recover::Recover;
@@ -75,12 +74,6 @@ enum Task {
         after_help = "Examples:\n  kvctl recover --data /var/kv --dry-run\n  kvctl recover --data /var/kv --unsafe"
     )]
     Recover(Recover),
-    /// Prepare the directory of a stopped server for release 0.2.0
-    ///
-    /// Writes its state in the format of 0.2.0. Possible until `kvctl upgrade finish`. The next
-    /// start of this release converts it again. Going back to 0.3.0 or later needs no conversion.
-    #[command(after_help = "Example:\n  kvctl downgrade --data /var/kv")]
-    Downgrade(Downgrade),
     /// Print a shell script that completes commands and flags
     #[command(
         after_help = "Examples:\n  source <(kvctl completions bash)\n  kvctl completions fish > ~/.config/fish/completions/kvctl.fish"
@@ -251,7 +244,6 @@ async fn work(cli: Cli) -> Result<(), Failure> {
         Task::Up(up) => up::up(&up).await,
         Task::Certs(command) => kv_ctl::certs::run(&command, &mut io),
         Task::Recover(flags) => kv_ctl::recover::recover(&flags, &mut io).await,
-        Task::Downgrade(flags) => kv_ctl::downgrade::downgrade(&flags, &mut io),
         Task::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut command(), "kvctl", &mut script);

@@ -17,13 +17,6 @@ pub(super) struct Waiting {
 impl Consensus {
     /// Changes the members on behalf of an operator.
     pub(super) fn change(&mut self, change: Change, done: ChangeDone) {
-        if let Some(node) = self.peers.outdated() {
-            let reason = format!(
-                "node {node} runs a version in which members cannot change: upgrade it first"
-            );
-            let _ = done.send(Err(ChangeError::Refused(reason)));
-            return;
-        }
         let mut output = self.core.step(Input::Change(change));
         let changed = output.changed.take();
         self.carry_out(output);

@@ -13,8 +13,7 @@
 //! A server is contacted only after its admission is committed. Otherwise another leader could give
 //! the same number to another disk.
 
-use super::first_release;
-use super::handshake::{check_cluster, hello, name};
+use super::handshake::{check_cluster, check_release, hello, name};
 use super::roster::CATCHING_UP;
 use crate::identity::Later;
 use crate::replica::CHANNEL;
@@ -233,7 +232,8 @@ fn link_to_disk(shared: &Arc<Shared>, address: &str, disk: Option<DiskId>) -> Li
 /// Refuses a server whose build is too old for the group. It could store the log, and so get a vote
 /// and take the place of a sound member, before it stops at an entry that it cannot apply.
 fn check_build(shared: &Shared, peer: &Hello) -> Result<(), String> {
-    let level = shared.apply.level().max(first_release::least_level(shared));
+    check_release(shared, peer)?;
+    let level = shared.apply.level();
     match peer.level >= level {
         true => Ok(()),
         false => Err(format!(

@@ -3,8 +3,7 @@
 //! A member that applies the log from its beginning has to know
 //! ([`Machine::first_release`](crate::Machine::first_release)). It finds out at its first start on
 //! a directory of that release, or from the hello of another member, and marks its identity. A
-//! marked member works only with marked ones. That also keeps out both older builds: the first
-//! would misread converted rows, and the second the beginning of the log.
+//! marked member works only with marked ones.
 
 use crate::identity::{self, Identity, IdentityError};
 use crate::log::Recovered;
@@ -63,28 +62,13 @@ pub(super) fn learn(shared: &Arc<Shared>, peer: &Hello) {
     world::sync::spawn(async move { shared.identity.update(|own| own.first_release = true).await });
 }
 
-/// The level that the build of a new member must read, so that it knows the mark.
-pub(super) fn least_level(shared: &Shared) -> u32 {
-    match shared.identity.read().first_release {
-        true => 3,
-        false => 0,
-    }
-}
-
 /// Checks that another member of the group reads the log as this one does.
 pub(super) fn check(shared: &Shared, peer: &Hello) -> Result<(), String> {
     let (group, node) = (shared.options.group, peer.node);
-    // The log of the controllers means the same to all releases.
-    if group > 0 && peer.level < 2 && shared.options.level >= 2 {
-        return Err(format!(
-            "start all members of group {group} with the same build; node {node} runs the first \
-             release, which cannot be in one group with later ones"
-        ));
-    }
     if shared.identity.read().first_release && !peer.first_release {
         return Err(format!(
-            "if this lasts, start node {node} with release 0.3.0 or later, or else replace it; the \
-             first release began group {group}, and node {node} does not know that"
+            "if this lasts, replace node {node}; the first release began group {group}, and node \
+             {node} does not know that"
         ));
     }
     Ok(())

@@ -182,6 +182,12 @@ impl<M: Machine> Replica<M> {
         self.shared.members.common_level()
     }
 
+    /// A feature level that all members can read, also those that were not reached: a program that
+    /// is older than the previous release is refused.
+    pub fn readable_level(&self) -> u32 {
+        (self.common_level()).max(self.shared.options.least_peer_level())
+    }
+
     /// Where a member is reached, if this one knows it.
     pub fn address(&self, node: NodeId) -> Option<String> {
         self.shared.members.address(node)

@@ -13,7 +13,7 @@ use crate::replica::net::wire::Answer;
 use crate::replica::shared::Shared;
 use raft_protocol::{DiskId, NodeId};
 use std::sync::Arc;
-use world::net::{Hello, Link};
+use world::net::{Hello, Link, TOO_OLD};
 
 /// A link to another member of the group.
 pub(crate) fn link(shared: &Arc<Shared>, to: NodeId, address: &str) -> Link {
@@ -34,7 +34,6 @@ pub(crate) fn hello(shared: &Shared, to: Option<(u64, u64)>) -> Hello {
     let (era, registered) = (shared.members.era(), shared.members.is_registered());
     let identity = shared.identity.read();
     Hello {
-        protocol: shared.options.protocol,
         cluster: identity.cluster,
         group: Some(identity.group),
         node: identity.node,
@@ -59,6 +58,22 @@ pub(crate) fn check_cluster(own: &Identity, peer: &Hello) -> Result<(), String> 
             "this server belongs to cluster {ours:032x}, the caller to cluster {theirs:032x}"
         )),
         _ => Ok(()),
+    }
+}
+
+/// Refuses a member whose program is older than the previous release. Only the programs count: a
+/// member whose own state is at a low level needs a leader of that release all the same.
+pub(super) fn check_release(shared: &Shared, peer: &Hello) -> Result<(), String> {
+    let least = shared.options.least_peer_level();
+    match peer.level >= least {
+        true => Ok(()),
+        false => Err(format!(
+            "{} runs a program that reads feature levels up to {}, and {} needs one that reads \
+             level {least}: {TOO_OLD}",
+            name(peer),
+            peer.level,
+            identity::name_of(shared.options.group, shared.options.node)
+        )),
     }
 }
 
@@ -105,6 +120,7 @@ pub(crate) fn check(shared: &Shared, node: NodeId, peer: &Hello) -> Result<(), S
     match judged {
         PeerCheck::Refused(reason) => Err(reason),
         PeerCheck::Known | PeerCheck::Updated => {
+            check_release(shared, peer)?;
             shared.members.note_level(node, peer.level);
             first_release::check(shared, peer)
         }
@@ -140,6 +156,7 @@ pub(crate) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, Strin
     // A leader that admits this server does not look for a number, and is not recorded.
     let admits = peer.to.is_none() && !shared.identity.read().bootstrapped;
     if peer.group == Some(own_group) && peer.node != 0 && !admits && !asks_itself(shared, peer) {
+        check_release(shared, peer)?;
         shared.members.judge_member(peer)?;
         // Checked on a copy, because only what is durable may be in the identity.
         let mut judged = shared.identity.read().clone();

@@ -15,13 +15,11 @@ use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use world::clock::{Instant, now};
-use world::net::{Link, PROTOCOL, WayBack, common_protocol};
+use world::net::{Link, WayBack};
 use world::{Event, observe};
 
 /// Messages to one peer are put into one batch, up to about this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
-/// The first protocol version in which members change.
-const CHANGES: u16 = 3;
 
 pub(crate) struct Peers {
     shared: Arc<Shared>,
@@ -98,17 +96,6 @@ impl Peers {
         }
     }
 
-    /// A connected member whose version does not know that members change.
-    pub(crate) fn outdated(&self) -> Option<NodeId> {
-        let old = |peer: &Peer| {
-            peer.consensus
-                .peer_protocol()
-                .is_some_and(|(_, high)| high < CHANGES)
-        };
-        let mut peers = self.peers.iter();
-        peers.find(|(_, peer)| old(peer)).map(|(node, _)| *node)
-    }
-
     /// The connection for snapshots to a member.
     pub(crate) fn bulk(&self, to: NodeId) -> Option<Link> {
         self.peers.get(&to).map(|peer| peer.bulk.clone())
@@ -118,7 +105,7 @@ impl Peers {
     /// ended. With a member that is cut off, it lasts for some time.
     pub(crate) fn is_connected(&self, to: NodeId) -> bool {
         let peer = self.peers.get(&to);
-        peer.is_some_and(|peer| peer.consensus.peer_protocol().is_some())
+        peer.is_some_and(|peer| peer.consensus.is_connected())
     }
 
     /// Collects a message. [`Peers::flush`] sends it.
@@ -173,8 +160,8 @@ impl Peers {
     }
 }
 
-/// Messages, a version of the protocol with an echo, and their batch.
-type Encoded = (Vec<Message>, (u16, Option<u64>), Bytes);
+/// Messages, an echo, and their batch.
+type Encoded = (Vec<Message>, Option<u64>, Bytes);
 
 /// Sends a peer its collected messages. If the connection's queue is full, they are dropped: the
 /// consensus core repeats what matters. Followers that keep up get the same, so `last` is used
@@ -191,12 +178,8 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer, echoes: bool, last: &mut O
         )
     };
     let goes_back = messages.iter().any(answers);
-    // The peer's version is unknown until it has introduced itself. Until then nothing is delivered
-    // anyway.
-    let theirs = peer.consensus.peer_protocol().unwrap_or(PROTOCOL);
-    let spoken = common_protocol(shared.options.protocol, theirs).unwrap_or(PROTOCOL.0);
     let echo_ms = echoes.then(|| shared.clocks.last_of(to)).flatten();
-    last.take_if(|(sent, form, _)| *form != (spoken, echo_ms) || *sent != messages);
+    last.take_if(|(sent, echoed, _)| *echoed != echo_ms || *sent != messages);
     let (.., batch) = last.get_or_insert_with(|| {
         let sender = Sender {
             short: shared.short_disk(now()),
@@ -205,15 +188,15 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer, echoes: bool, last: &mut O
             capacity: shared.space.capacity(),
             pulse: Some(shared.vitals.own()),
         };
-        let batch = encode_messages(&messages, sender, spoken);
-        (messages, (spoken, echo_ms), batch)
+        let batch = encode_messages(&messages, sender);
+        (messages, echo_ms, batch)
     });
     let went_back = goes_back && peer.incoming.latest().mail(CHANNEL, batch.clone());
     if went_back {
         world::mark!("mail: an answer takes the connection of its question");
     }
     let queued = went_back || peer.consensus.mail(CHANNEL, batch.clone());
-    if !queued && peer.consensus.peer_protocol().is_some() {
+    if !queued && peer.consensus.is_connected() {
         shared.measures.hit(crate::measure::Limit::RaftOutbox);
     }
     let event = Event::Send {

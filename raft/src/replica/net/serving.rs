@@ -103,7 +103,7 @@ pub(super) fn take_mail(shared: &Shared, peer: &Hello, body: &[u8]) {
     let Some(mut share) = shared.flow.reserve_messages(body.len()) else {
         return shared.measures.hit(Limit::RaftInbox);
     };
-    match decode_messages(body, shared.options.protocol.1) {
+    match decode_messages(body) {
         Ok(MessageBatch {
             messages,
             short,

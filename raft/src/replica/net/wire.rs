@@ -13,21 +13,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use world::codec::try_decode;
 
-/// First byte of a batch: its form.
+/// First byte of a batch. Its items follow, each behind its length (u32, little endian), so that a
+/// reader can skip one of an unknown kind.
 ///
-/// ```text
-/// 0: the messages, as a postcard list
-/// 1: for each message: length u32, little endian; the message
-/// ```
-///
-/// A reader of the first form cannot skip a message of an unknown kind, and so drops the batch. In
-/// the second form it skips just that message. This is used to report a short disk: the second form
-/// may begin with an item of kind [`SHORT`] or [`FULL`] and the number of free bytes, which older
-/// builds skip. (Builds that know only [`FULL`] refuse writes when they see it.) An item of kind
-/// [`CLOCK`] has the sender's time of day, one of kind [`CAPACITY`] what its disk holds, one of
-/// kind [`PULSE`] how that is, and one of kind [`ECHO`] the receiver's last time of day.
-const BATCH_V1: u8 = 0;
-const BATCH_V2: u8 = 1;
+/// Before the messages come the items that describe the sender. One of kind [`SHORT`] or [`FULL`]
+/// has the free bytes of its disk, one of kind [`CLOCK`] its time of day, one of kind [`CAPACITY`]
+/// what its disk holds, one of kind [`PULSE`] how that is, and one of kind [`ECHO`] the receiver's
+/// last time of day.
+const BATCH: u8 = 1;
 /// The sender's disk is nearly full. This is in the place of a message's kind; the kinds of
 /// consensus messages count up from 0 and will never get this far.
 const FULL: u8 = 127;
@@ -41,8 +34,6 @@ const CAPACITY: u8 = 124;
 const PULSE: u8 = 123;
 /// The last [`CLOCK`] that the sender has had from the receiver.
 const ECHO: u8 = 122;
-/// The first protocol version with the second form.
-const LENGTHS: u16 = 2;
 
 /// A decoded batch.
 #[derive(Debug, Default, PartialEq)]
@@ -61,7 +52,7 @@ pub(crate) struct MessageBatch {
     pub(crate) pulse: Option<Pulse>,
 }
 
-/// What a batch tells of its sender. Version 1 of the protocol has none of it.
+/// What a batch tells of its sender.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sender {
     /// Its disk, if that is short.
@@ -85,14 +76,10 @@ pub(crate) struct ShortDisk {
     pub(crate) full: bool,
 }
 
-/// Encodes consensus messages for a peer. `protocol` is the version used with it.
-pub(crate) fn encode_messages(messages: &[Message], sender: Sender, protocol: u16) -> Bytes {
-    if protocol < LENGTHS {
-        let body = postcard::to_extend(messages, vec![BATCH_V1]);
-        return body.expect("messages are plain data").into();
-    }
+/// Encodes consensus messages for a peer.
+pub(crate) fn encode_messages(messages: &[Message], sender: Sender) -> Bytes {
     let mut body = Vec::with_capacity(96 + messages.iter().map(Message::size).sum::<usize>());
-    body.push(BATCH_V2);
+    body.push(BATCH);
     if let Some(ShortDisk { free, full }) = sender.short {
         let kind = if full { FULL } else { SHORT };
         with_length(&mut body, &(kind, free));
@@ -123,15 +110,10 @@ fn with_length<T: Serialize>(body: &mut Vec<u8>, item: &T) {
     body[start..start + 4].copy_from_slice(&length.to_le_bytes());
 }
 
-/// Decodes a batch, without messages of unknown kinds. `protocol` is the highest version that this
-/// member supports. The error says why the batch is unreadable.
-pub(crate) fn decode_messages(body: &[u8], protocol: u16) -> Result<MessageBatch, String> {
+/// Decodes a batch, without messages of unknown kinds. The error says why it is unreadable.
+pub(crate) fn decode_messages(body: &[u8]) -> Result<MessageBatch, String> {
     match body.split_first() {
-        Some((&BATCH_V1, rest)) => Ok(MessageBatch {
-            messages: decode(rest)?,
-            ..MessageBatch::default()
-        }),
-        Some((&BATCH_V2, mut rest)) if protocol >= LENGTHS => {
+        Some((&BATCH, mut rest)) => {
             let mut batch = MessageBatch::default();
             while !rest.is_empty() {
                 let (length, behind) = rest.split_first_chunk().ok_or("it ends in a length")?;
@@ -154,7 +136,7 @@ pub(crate) fn decode_messages(body: &[u8], protocol: u16) -> Result<MessageBatch
             }
             Ok(batch)
         }
-        Some((form, _)) => Err(format!("protocol {protocol} has no mail of form {form}")),
+        Some((form, _)) => Err(format!("there is no mail of form {form}")),
         None => Err("it is empty".to_owned()),
     }
 }
@@ -322,7 +304,6 @@ mod tests {
         }
     }
 
-    /// Older builds take the report about the disk for a message of an unknown kind.
     #[test]
     fn a_short_disk_is_reported_before_the_messages() {
         for (full, kind) in [(true, 127), (false, 126)] {
@@ -330,7 +311,7 @@ mod tests {
                 short: Some(ShortDisk { free: 300, full }),
                 ..Sender::default()
             };
-            let batch = encode_messages(&votes(), sender, 2);
+            let batch = encode_messages(&votes(), sender);
             let front = [1, 3, 0, 0, 0, kind, 0xac, 2];
             assert_eq!(batch[..8], front);
             assert!(decode::<Message>(&front[5..]).is_err());
@@ -338,37 +319,33 @@ mod tests {
                 short: Some(300),
                 ..batch_of(votes())
             };
-            assert_eq!(decode_messages(&batch, 2), Ok(short));
-            assert_eq!(
-                encode_messages(&votes(), sender, 1),
-                encode_messages(&votes(), Sender::default(), 1)
-            );
+            assert_eq!(decode_messages(&batch), Ok(short));
         }
     }
 
     #[test]
-    fn time_of_day_and_capacity_are_items_that_older_builds_skip() {
+    fn time_of_day_and_capacity_are_items_that_are_no_messages() {
         let sender = Sender {
             unix_ms: Some(300),
             capacity: Some(9),
             echo_ms: Some(7),
             ..Sender::default()
         };
-        let batch = encode_messages(&votes(), sender, 2);
+        let batch = encode_messages(&votes(), sender);
         let front = [1, 3, 0, 0, 0, 125, 0xac, 2, 2, 0, 0, 0, 124, 9];
         assert_eq!(batch[..14], front);
         assert!(decode::<Message>(&batch[5..8]).is_err());
         assert!(decode::<Message>(&batch[12..14]).is_err());
         assert_eq!(batch[14..20], [2, 0, 0, 0, 122, 7]);
         assert!(decode::<Message>(&batch[18..20]).is_err());
-        let read = decode_messages(&batch, 2).expect("its own batch");
+        let read = decode_messages(&batch).expect("its own batch");
         assert_eq!(read.messages, votes());
         assert_eq!((read.unix_ms, read.capacity), (Some(300), Some(9)));
         assert_eq!(read.echo_ms, Some(7));
     }
 
     #[test]
-    fn a_pulse_is_an_item_that_older_builds_skip() {
+    fn a_pulse_is_an_item_that_is_no_message() {
         let pulse = Some(Pulse {
             ailment: Some(raft_api::Ailment::Slow),
             is_full: false,
@@ -381,41 +358,32 @@ mod tests {
             pulse,
             ..Sender::default()
         };
-        let batch = encode_messages(&votes(), sender, 2);
+        let batch = encode_messages(&votes(), sender);
         assert_eq!(
             batch[..15],
             [1, 10, 0, 0, 0, 123, 1, 2, 0, 7, 1, 8, 1, 9, 1]
         );
         assert!(decode::<Message>(&batch[5..15]).is_err());
-        let read = decode_messages(&batch, 2).expect("its own batch");
+        let read = decode_messages(&batch).expect("its own batch");
         assert_eq!((read.messages, read.pulse), (votes(), pulse));
     }
 
-    /// A batch of each protocol version keeps its bytes and stays readable.
     #[test]
-    fn golden_batches() {
-        let first = [0, 2, 3, 0xac, 2, 1, 3, 5, 1];
-        let second = [1, 4, 0, 0, 0, 3, 0xac, 2, 1, 3, 0, 0, 0, 3, 5, 1];
-        assert_eq!(encode_messages(&votes(), Sender::default(), 1)[..], first);
-        assert_eq!(encode_messages(&votes(), Sender::default(), 2)[..], second);
-        assert_eq!(decode_messages(&first, 2), Ok(batch_of(votes())));
-        assert_eq!(decode_messages(&second, 2), Ok(batch_of(votes())));
-        assert_eq!(decode_messages(&first, 1), Ok(batch_of(votes())));
-        assert!(
-            decode_messages(&second, 1).is_err(),
-            "an older build cannot"
-        );
+    fn a_batch_keeps_its_bytes() {
+        let golden = [1, 4, 0, 0, 0, 3, 0xac, 2, 1, 3, 0, 0, 0, 3, 5, 1];
+        assert_eq!(encode_messages(&votes(), Sender::default())[..], golden);
+        assert_eq!(decode_messages(&golden), Ok(batch_of(votes())));
     }
 
     /// A newer build may send a message that this one does not know. The others are still read.
     #[test]
     fn one_unknown_message_leaves_the_others() {
         let mixed = [
-            &encode_messages(&votes()[..1], Sender::default(), 2)[..],
+            &encode_messages(&votes()[..1], Sender::default())[..],
             &[3, 0, 0, 0, 200, 1, 7],
-            &encode_messages(&votes()[1..], Sender::default(), 2)[1..],
+            &encode_messages(&votes()[1..], Sender::default())[1..],
         ];
-        assert_eq!(decode_messages(&mixed.concat(), 2), Ok(batch_of(votes())));
+        assert_eq!(decode_messages(&mixed.concat()), Ok(batch_of(votes())));
     }
 
     #[test]
@@ -428,13 +396,13 @@ mod tests {
             &[0, 9],
         ];
         for body in bad {
-            assert!(decode_messages(body, 2).is_err(), "{body:?}");
+            assert!(decode_messages(body).is_err(), "{body:?}");
         }
-        let all = encode_messages(&votes(), Sender::default(), 2);
+        let all = encode_messages(&votes(), Sender::default());
         let whole = [1, 9, all.len()];
         for cut in 0..all.len() {
             assert_eq!(
-                decode_messages(&all[..cut], 2).is_ok(),
+                decode_messages(&all[..cut]).is_ok(),
                 whole.contains(&cut),
                 "{cut}"
             );

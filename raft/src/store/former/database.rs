@@ -5,10 +5,9 @@ use crate::store::checksums::{ChecksummedFile, Damage};
 use crate::store::current::former_name;
 use crate::store::stamp::Meta;
 use crate::store::{Stamp, StoreError, Totals};
-use bytes::Bytes;
-use redb::{Durability, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{ReadableDatabase, ReadableTable, TableDefinition};
 use std::path::PathBuf;
-use world::codec::{encode, try_decode};
+use world::codec::try_decode;
 use world::disk::{Disk, Open};
 
 const ROWS: TableDefinition<'static, &'static [u8], &'static [u8]> = TableDefinition::new("rows");
@@ -18,8 +17,6 @@ const META_KEY: &str = "state";
 
 /// Bytes of redb's page cache.
 const CACHE_BYTES: usize = 8 << 20;
-/// Bytes of rows in each commit to a new file.
-const BATCH_BYTES: usize = 1 << 20;
 
 /// One state file on a disk, open or not.
 pub(super) struct Place {
@@ -49,22 +46,6 @@ impl Place {
         let file = self.disk.open(&self.name, Open::Read);
         file.map_err(|e| self.io(e))?;
         self.open()
-    }
-
-    /// Writes a new file with these rows and syncs it.
-    pub(super) fn create(
-        &self,
-        rows: impl Iterator<Item = Result<(Bytes, Bytes), StoreError>>,
-        meta: &Meta,
-    ) -> Result<(), StoreError> {
-        let (database, mut rows) = (self.open()?, rows.peekable());
-        while rows.peek().is_some() {
-            self.guarded(|| database.commit(&mut rows, None))?;
-        }
-        self.guarded(|| database.commit(&mut rows, Some(meta)))?;
-        // The file has grown by doubling. Closing it trims it, and a failure of that shows here.
-        drop(database);
-        self.open()?.stamp().map(drop)
     }
 
     /// Opens the database, or creates an empty one.
@@ -166,36 +147,6 @@ impl Database<'_> {
             }
             Ok(())
         })
-    }
-
-    /// Commits a batch of rows. With the stamp, the commit is durable.
-    fn commit(
-        &self,
-        rows: &mut impl Iterator<Item = Result<(Bytes, Bytes), StoreError>>,
-        meta: Option<&Meta>,
-    ) -> Result<(), StoreError> {
-        let place = self.1;
-        let mut write = self.inner().begin_write().map_err(|e| place.redb(e))?;
-        let durability = meta.map_or(Durability::None, |_| Durability::Immediate);
-        let set = write.set_durability(durability);
-        set.map_err(|e| place.redb(e))?;
-        // It makes the commit two-phase, which the checksummed blocks need.
-        write.set_quick_repair(meta.is_some());
-        let (mut table, mut bytes) = (write.open_table(ROWS).map_err(|e| place.redb(e))?, 0);
-        while bytes < BATCH_BYTES
-            && let Some((key, value)) = rows.next().transpose()?
-        {
-            let inserted = table.insert(&key[..], &value[..]);
-            inserted.map_err(|e| place.redb(e))?;
-            bytes += key.len() + value.len();
-        }
-        drop(table);
-        if let Some(meta) = meta {
-            let mut table = write.open_table(META).map_err(|e| place.redb(e))?;
-            let inserted = table.insert(META_KEY, &encode(meta)[..]);
-            inserted.map_err(|e| place.redb(e))?;
-        }
-        write.commit().map_err(|e| place.redb(e))
     }
 }
 

@@ -1,24 +1,21 @@
-//! The former format of the state, which df87bec and bd3f6d6 read: one redb database over
-//! [checksummed blocks](super::checksums). A start converts it to runs, and [`downgrade`] writes it
-//! again.
+//! The former format of the state, which releases 0.1.0 and 0.2.0 wrote: one redb database over
+//! [checksummed blocks](super::checksums). A start converts it to runs.
 //!
-//! Either way the new state is complete and synced before `CURRENT` names it, and the other one is
+//! The new state is complete and synced before `CURRENT` names it, and the former one is
 //! removed after that. So a start after a power failure finds one of them, whole.
 
 mod database;
 mod header;
 
 use super::base::Base;
-use super::current::{CURRENT, Current, former_name};
-use super::files::{leftovers, remove};
+use super::current::{Current, former_name};
+use super::files::remove;
 use super::filling::Filling;
 use super::runs::{Directory, Room};
-use super::stamp::Meta;
 use super::sums::Sums;
-use super::{Rows, Stamp, StoreError, StoreOptions, Totals};
+use super::{Stamp, StoreError, StoreOptions, Totals};
 use database::Place;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 use world::clock::now;
 use world::disk::Disk;
@@ -95,55 +92,4 @@ fn explain_space(error: StoreError, place: &Place, totals: Totals, free: u64) ->
         &place.path(),
         io::Error::new(io::ErrorKind::StorageFull, why),
     )
-}
-
-/// Writes the state of a stopped member in the former format, if `check` accepts its rows. False if
-/// it has that format already. After an error a start finds the same state as before. Blocks.
-///
-/// The caller holds the [lock](Disk::lock) of the directory.
-pub fn downgrade(
-    disk: &Disk,
-    check: impl FnOnce(&Rows) -> Result<(), StoreError>,
-) -> Result<bool, StoreError> {
-    convert_back(disk, Box::new(check))
-}
-
-type Check<'a> = Box<dyn FnOnce(&Rows) -> Result<(), StoreError> + 'a>;
-
-/// Not generic, so the caller does not compile redb's trees again.
-fn convert_back(disk: &Disk, check: Check) -> Result<bool, StoreError> {
-    let failed = |e| StoreError::from_io(&disk.path(""), e);
-    let lost = |reason: String| StoreError::Damaged {
-        path: disk.path(CURRENT),
-        reason,
-    };
-    let current = Current::read(disk)?.unwrap_or(Ok(Current::FRESH));
-    let current = current.map_err(lost)?;
-    if let Some(reason) = current.condemned(disk) {
-        return Err(lost(reason));
-    }
-    // As at a start.
-    disk.sync_dir("").map_err(failed)?;
-    remove(disk, &leftovers(disk).map_err(failed)?)?;
-    let (manifest, families) = match current {
-        Current::V1 { .. } => return Ok(false),
-        Current::V2(manifest) => (manifest, None),
-        Current::V3(manifest, families) => (manifest, Some(families)),
-    };
-    let directory = Directory::new(disk, &StoreOptions::default());
-    let base = Arc::new(Base::load(&directory, manifest, families)?);
-    check(&Rows::new(base.clone()))?;
-    let (generation, index) = (1, base.stamp.index);
-    let (place, meta) = (
-        Place::new(disk, generation),
-        Meta::new(base.stamp.clone(), base.sums.all),
-    );
-    if let Err(error) = place.create(base.rows_from(&[]), &meta) {
-        remove(disk, &[former_name(generation)])?;
-        return Err(error);
-    }
-    Current::V1 { generation, index }.write(disk)?;
-    drop((base, directory));
-    remove(disk, &leftovers(disk).map_err(failed)?)?;
-    Ok(true)
 }

@@ -7,14 +7,13 @@ use serde::{Deserialize, Serialize};
 
 /// Lowest and highest protocol version that this build speaks. A connection uses the highest
 /// version that both ends speak ([`common_protocol`]).
-///
-/// | version | what it added |
-/// |---|---|
-/// | 1 | hello, mail, calls |
-/// | 2 | a length for each message of a mail, so that a receiver can skip unknown ones |
-/// | 3 | members of a group can change: entries, snapshots and calls that say so |
-/// | 4 | mail from a server to the link; the ids of a link's requests rise |
-pub const PROTOCOL: (u16, u16) = (1, 4);
+/// Release 0.4.0 was the first to speak version 4.
+pub const PROTOCOL: (u16, u16) = (4, 4);
+
+/// What to do about a program that is too old for its peer.
+pub const TOO_OLD: &str = "replace the older program; a cluster that is older than the previous \
+                           release is upgraded by stopping all its servers, copying their \
+                           directories, and starting the new programs";
 
 /// Longest body of a hello or a refusal, in bytes. An unknown peer cannot make this end buffer
 /// more.
@@ -250,7 +249,8 @@ pub fn common_protocol(ours: (u16, u16), theirs: (u16, u16)) -> Result<u16, Stri
         return Ok(highest);
     }
     Err(format!(
-        "no common protocol version: this end speaks {} to {}, the other end {} to {}",
+        "no common protocol version: this end speaks {} to {}, the other end {} to {}; \
+         {TOO_OLD}",
         ours.0, ours.1, theirs.0, theirs.1
     ))
 }

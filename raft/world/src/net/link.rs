@@ -102,9 +102,9 @@ impl Link {
         self.shared().lock().peer.as_deref().cloned()
     }
 
-    /// The lowest and highest protocol version that the peer speaks; `None` while not connected.
-    pub fn peer_protocol(&self) -> Option<(u16, u16)> {
-        self.shared().lock().peer.as_ref().map(|peer| peer.protocol)
+    /// Whether the peer has answered this link's hello, and the connection lasts.
+    pub fn is_connected(&self) -> bool {
+        self.shared().lock().peer.is_some()
     }
 
     /// Bytes of the queue that a frame takes. One larger than the queue takes all of it.

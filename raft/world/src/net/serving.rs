@@ -12,7 +12,7 @@ use super::frame::{Frame, FrameError, Head, Kind};
 use super::heartbeat::{TICKS, Ticker};
 use super::inject::{self, FrameInfo, Verdict};
 use super::wire::{Wire, WireError};
-use super::{Hello, Limits, Service, WayBack, common_protocol};
+use super::{Hello, Limits, Service, WayBack};
 use crate::clock::{Duration, Instant, now};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -93,8 +93,7 @@ impl Serving {
         // Reads fit into a seat, whoever holds the pool.
         wire.limit_reads(SEAT - FLOOR);
         let completions = Arc::default();
-        let protocol = common_protocol(own.protocol, peer.protocol).ok();
-        peer.origin.way_back = WayBack::of_connection(&completions, protocol);
+        peer.origin.way_back = WayBack::of_connection(&completions);
         Serving {
             wire,
             service,

@@ -1,6 +1,6 @@
 //! Crowded plans, and the crowd that any other plan may have too.
 
-use super::themes::{STRINGS, THEMES, Theme};
+use super::themes::{THEMES, Theme};
 use super::{CROWDED, Drawing};
 use crate::campaign::crowd::{Crowd, Habit, Style};
 use crate::campaign::fault::{Down, Fault, Member, Scope, Target};
@@ -75,7 +75,7 @@ enum Weather {
     Storm,
     /// Some replies take longer than the servers' short timeout.
     Fog,
-    /// A group stays at feature level 2, and shards move to it and back.
+    /// A group stays below the cluster's feature level, and shards move to it and back.
     LateGroup,
     /// Independent faults.
     Mixed,
@@ -269,7 +269,7 @@ impl Drawing {
     fn late_group(&mut self) {
         let group = self.options.groups;
         (self.options.joined, self.options.load_ms) = (group - 1, 12_000);
-        // At level 2, the clock of one server turns an expiry time into a time to live.
+        // With one member away, a wrong clock would leave no majority of right ones.
         self.options.right_clocks = true;
         let member = Member::Node(self.draw.between(1, self.options.replicas));
         let (who, how) = (Target { group, member }, Down::Process);
@@ -283,9 +283,6 @@ impl Drawing {
         let at_ms = self.draw.between(400, 1000);
         self.add(at_ms, 0, Fault::Join(vec![group]));
         self.add(0, self.options.load_ms, Fault::Wander { every_ms: 20 });
-        if self.draw.percent(80) {
-            self.theme = Some(&STRINGS);
-        }
     }
 
     /// Draws the keys and habits of a crowd, or of some of its rounds.
@@ -302,14 +299,10 @@ impl Drawing {
                 kinds = theme.kinds.to_vec();
             }
         }
-        let (options, has_collections) = (&self.options, self.takes_collections());
-        let is_new = !options.begins_below(4);
-        let has_all = is_new && options.joined == options.groups && options.focus == CROWDED;
+        let options = &self.options;
+        let has_all = options.joined == options.groups && options.focus == CROWDED;
         habits.retain(|habit| match habit {
             Habit::FlushAll => options.clients == 0,
-            // An operator adds users to a cluster whose servers all know them.
-            Habit::Users => is_new,
-            Habit::Scripts | Habit::Library | Habit::Databases => has_collections,
             // Nothing excuses these, not even a group that lacks their commands.
             Habit::Consumers | Habit::Listeners | Habit::Census | Habit::Workers => has_all,
             Habit::Caches | Habit::Fields | Habit::Evictions | Habit::Dialogues => has_all,
@@ -323,7 +316,7 @@ impl Drawing {
                 !matches!(habit, Habit::Fields | Habit::Evictions | Habit::Dialogues)
             });
         }
-        if kinds.is_empty() || !has_collections {
+        if kinds.is_empty() {
             kinds = vec![Kind::String];
         }
         Style {

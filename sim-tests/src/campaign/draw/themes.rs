@@ -26,8 +26,7 @@ const PLAIN: Theme = Theme {
     thresholds: &[],
 };
 
-/// Transactions of strings, which leave a shard free to move to a group at level 2.
-pub(super) const STRINGS: Theme = Theme {
+const STRINGS: Theme = Theme {
     favourites: &[Transactions],
     likely: &[Deletes, Native],
     never: &[Scripts, Library, Databases],

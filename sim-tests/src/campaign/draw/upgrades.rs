@@ -7,9 +7,8 @@ impl Drawing {
     /// Some plans begin with the data of the first release. That needs room, and ends the calm.
     pub(super) fn first_release(&mut self) {
         let options = &self.options;
-        let is_old = options.previous_release || options.old_member;
         let fits = options.focus != CROWDED && options.disk_kib == 0 && !self.is_exact();
-        self.options.first_release = fits && !is_old && self.draw.percent(50);
+        self.options.first_release = fits && !options.previous_release && self.draw.percent(50);
     }
 
     /// Adds an upgrade from the previous release to most mixed plans that change no members.
@@ -21,7 +20,7 @@ impl Drawing {
         }
         self.options.families.push("upgrade".to_owned());
         self.options.previous_release = true;
-        self.options.previous_level = self.draw.pick(&[2, 3, 4, 5]);
+        self.options.previous_level = self.draw.pick(&[4, 5]);
         // Nobody checks the builds of a group that is outside the cluster when its level rises.
         self.options.joined = self.options.groups;
         self.events

@@ -31,8 +31,7 @@ pub(super) fn lower_thresholds(options: &Options) {
     }
 }
 
-/// Sets the times of day. One member of each group is a minute ahead, or behind. Only from level 3
-/// on is one wrong clock promised to change nothing.
+/// Sets the times of day. One member of each group is a minute ahead, or behind.
 pub(super) fn set_clocks(machines: &Machines, plan: &Plan) {
     for key in machines.all() {
         let (group, node) = machines.site(key);
@@ -93,11 +92,9 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
         let (zone, machine) = options.location((replica.group.min(1), replica.node));
         (replica.zone, replica.machine) = (zone, Some(machine));
     }
-    if options.previous_release {
+    // The first controllers decide the level of the cluster.
+    if options.previous_release && replica.group == 0 {
         replica.level = options.previous_level;
-    }
-    if options.old_member && replica.node == 1 {
-        replica.protocol.1 = replica.protocol.0;
     }
     if disk > 0 {
         // The clients' values repeat one byte, and are meant to take space.

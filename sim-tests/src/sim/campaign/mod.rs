@@ -46,6 +46,7 @@ use crate::campaign::plan::Plan;
 use crate::campaign::record::{Record, Server};
 use crate::configs;
 use crate::sim::nodes::Launch;
+use crate::sim::upgrades::PREVIOUS;
 use machines::Machines;
 use madsim::runtime::NodeHandle;
 use nemesis::Nemesis;
@@ -167,7 +168,6 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
             );
         });
     }
-    observed.recorder.levels.follow();
     super::inside::install(options.skew_ms > 0);
     super::busy_loops::install();
     view::install(cluster.nodes.clone());
@@ -207,6 +207,9 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     if !joining.is_empty() {
         cluster.join(&joining).await;
     }
+    if options.previous_release && options.previous_level < PREVIOUS {
+        upgrade::to_the_previous_release(&machines).await;
+    }
     for group in 0..=options.groups {
         cluster.agreed(group).await;
     }
@@ -228,11 +231,8 @@ struct Lasting {
 fn standing_troubles(machines: &Machines, plan: &Plan) -> [Option<Trouble>; 2] {
     let options = &plan.options;
     let leaves = |event: &crate::campaign::plan::Event| matches!(event.fault, Fault::Leave { .. });
-    // Disks fill up, no group may be left, or a leader has no time of day.
-    let may_refuse = options.disk_kib > 0
-        || options.over_budget
-        || options.old_member
-        || plan.events.iter().any(leaves);
+    // Disks fill up, or no group may be left.
+    let may_refuse = options.disk_kib > 0 || options.over_budget || plan.events.iter().any(leaves);
     [
         (cluster::is_slow(options) || options.timeout_ms > 0)
             .then(|| Trouble::new(&[], Duration::ZERO)),
@@ -299,10 +299,6 @@ async fn converge(
         task.abort();
     }
     liveness::quiet(&machines, &plan.options, &recorder).await;
-    if plan.options.old_member && plan.options.crowd.teams > 0 {
-        upgrade::install_on_old_members(&machines).await;
-        liveness::quiet(&machines, &plan.options, &recorder).await;
-    }
     let has_refused = troubles.refusing.map(drop).is_some();
     let ended = timeout(2 * liveness::LIMIT, stopped.crowd.ended()).await;
     assert!(
@@ -335,9 +331,9 @@ async fn converge(
         drop(troubles.unsettled);
         stopped.crowd.work_in_calm().await;
     }
-    // It replaces all keys, so it comes last. It needs room, and every leader's time of day.
+    // It replaces all keys, so it comes last. It needs room.
     let options = &plan.options;
-    if !options.core_only && !options.old_member && options.disk_kib == 0 {
+    if !options.core_only && options.disk_kib == 0 {
         restore::archive_goes_on(&machines.cluster, &vault).await;
         restore::is_exact(&machines.cluster, &recorder).await;
     }

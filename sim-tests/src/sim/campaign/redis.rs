@@ -8,12 +8,10 @@ use crate::campaign::plan::{Options, Plan, Work};
 use crate::history::{Answer, Call, short};
 use crate::sim::faults::between;
 use crate::sim::kv_cluster::KvCluster;
-use crate::sim::level_history::LevelHistory;
 use crate::sim::nodes::Launch;
 use crate::sim::recorder::{Recorder, token};
 use crate::sim::redis::recording::RecordingRedis;
 use crate::sim::redis::{RedisClient, RedisPort};
-use crate::sim::trace::now_us;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use std::sync::Arc;
@@ -54,7 +52,7 @@ pub(super) fn start(
         let (options, stop) = (plan.options.clone(), stop.clone());
         cluster.nodes.client_node().launch(async move {
             let redis = recorder.redis(cluster.redis(port), NUMBER + n, fast_clocks);
-            run(redis, (options, recorder.levels), NUMBER + n, stop).await;
+            run(redis, options, NUMBER + n, stop).await;
         })
     };
     let mut clients: Vec<_> = (1..=plan.options.redis).map(start).collect();
@@ -97,12 +95,7 @@ pub(super) async fn reads_ahead(machines: &Machines, id: &str) {
     }
 }
 
-async fn run(
-    mut redis: RecordingRedis,
-    (options, levels): (Options, LevelHistory),
-    number: u64,
-    stop: Arc<AtomicBool>,
-) {
+async fn run(mut redis: RecordingRedis, options: Options, number: u64, stop: Arc<AtomicBool>) {
     let mut count = 0;
     while !stop.load(Ordering::Relaxed) {
         // A pipeline takes up to ten numbers.
@@ -113,9 +106,7 @@ async fn run(
         if redis.unknown() >= MOST_UNKNOWN {
             let _ = redis.perform(&at, Call::Get).await;
         } else if count % 250 == 0 {
-            // A group of level 2 misses this.
-            let called = now_us();
-            redis.come_and_go(|| levels.is_level_3_since(called)).await;
+            redis.come_and_go().await;
         } else if random_u64().is_multiple_of(20) {
             redis
                 .across_slots(&at, format!("other-{count}").as_bytes())

@@ -53,8 +53,8 @@ impl Traffic {
     /// since finding a shard for the first time needs the controllers.
     pub(super) async fn start(cluster: &KvCluster, plan: &Plan, recorder: &Recorder) -> Traffic {
         let options = &plan.options;
-        let (rounds, levels) = (recorder.rounds.clone(), recorder.levels.clone());
-        let crowd = crowd::start(cluster, &options.crowd, doubts(plan), rounds, levels).await;
+        let rounds = recorder.rounds.clone();
+        let crowd = crowd::start(cluster, &options.crowd, doubts(plan), rounds).await;
         let clients = Clients::start(cluster, options, recorder.clone());
         let disk_filler = DiskFiller::new(cluster.clone(), options, recorder.clone());
         let filling = disk_filler.clone().run(clients.stop.clone());
@@ -125,8 +125,7 @@ fn doubts(plan: &Plan) -> Doubts {
         sessions_expire: plan.jumps_ms() >= raft::session::EXPIRY_MS,
         wrong_clocks: super::cluster::has_wrong_clocks(options),
         skew_ms: options.skew_ms,
-        begins_below_4: options.begins_below(4),
-        older_level: options.begins_below(4) || options.joined < options.groups,
+        older_level: options.joined < options.groups,
         joined: options.joined,
         has_usual_sizes: options.thresholds.is_empty(),
         timeout: super::cluster::redis_timeout(options),

@@ -3,6 +3,7 @@
 use super::machines::Machines;
 use crate::campaign::fault::Down;
 use crate::sim::KvCluster;
+use crate::sim::upgrades::PREVIOUS;
 use kv_machine::command::LEVEL;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -54,15 +55,13 @@ pub(super) async fn install_everywhere(machines: &Machines) {
     }
 }
 
-/// Starts the members of the oldest protocol with this build. That protocol carries no clocks, so
-/// as leaders they refuse what needs the time of day. A real cluster with one stays below level 3.
-pub(super) async fn install_on_old_members(machines: &Machines) {
-    for key in machines.all() {
-        if let (group, place @ 1) = machines.site(key) {
-            machines.hold(key, Down::Process).await;
-            machines.cluster.install(group, place, LEVEL);
-            machines.release(key);
-        }
+/// Starts the controllers, which have begun the cluster at a lower level, with the previous
+/// release. Nobody finishes that upgrade, so the cluster stays at its level.
+pub(super) async fn to_the_previous_release(machines: &Machines) {
+    for key in machines.cluster.group(0) {
+        machines.hold(key, Down::Graceful).await;
+        machines.cluster.install(0, machines.site(key).1, PREVIOUS);
+        machines.release(key);
     }
 }
 

@@ -76,7 +76,7 @@ pub(super) async fn close(scene: &Scene, round: &Round, followers: Followers) {
         closer.ask(&ends).await;
     }
     if let Some((channel, (subscriber, server))) = round.names.channel().zip(followers.subscriber) {
-        // A further message would hide that one was stuck, or overtake it while the level rises.
+        // A further message would hide that one was stuck.
         let (counted, wait) = (round.counted(), Wait::new(Some(server)));
         let has_all = || counted.iter().all(|one| round.has_heard(channel, *one));
         until(&subscriber, wait, "subscriber", has_all).await;
@@ -85,9 +85,9 @@ pub(super) async fn close(scene: &Scene, round: &Round, followers: Followers) {
             last = round.token();
             vec![Step::Publish(channel, last)]
         };
-        let is_sent = closer.perform(Way::Plain, publish).await.is_some();
-        let (sent, is_heard) = (now_us(), || !is_sent || round.has_heard(channel, last));
-        if hears(subscriber, Wait::new(Some(server)), "subscriber", is_heard).await && is_sent {
+        closer.perform(Way::Plain, publish).await;
+        let (sent, is_heard) = (now_us(), || round.has_heard(channel, last));
+        if hears(subscriber, Wait::new(Some(server)), "subscriber", is_heard).await {
             round.end_feed(channel, sent);
         }
     }
@@ -155,7 +155,7 @@ impl Closer<'_> {
             };
             let key = keys[*op % keys.len()];
             match self.perform(Way::Plain, || vec![Step::Len(key)]).await {
-                Some(Seen::Number(1..)) => {
+                Seen::Number(1..) => {
                     let since = owed.filter(|(earlier, _)| earlier == op);
                     let (_, wait) = owed.insert(since.unwrap_or((*op, Wait::new(wait.server))));
                     let name = self.round.names.name(key);
@@ -186,8 +186,7 @@ impl Closer<'_> {
                     } else {
                         Way::Plain
                     };
-                    let pushed = self.perform(way, jobs).await;
-                    round.state().has_no_jobs |= pushed.is_none();
+                    self.perform(way, jobs).await;
                     owed = None;
                 }
             }
@@ -260,18 +259,15 @@ impl Closer<'_> {
         self.line.as_mut()
     }
 
-    /// Before the next attempt. False: there is none, because a group lacks the feature.
-    async fn failed(&mut self, wait: Wait, what: impl FnOnce() -> String) -> bool {
-        if self.line.take().is_some_and(|line| line.is_too_new) {
-            return false;
-        }
+    /// Pauses before the next attempt, which gets a new connection.
+    async fn failed(&mut self, wait: Wait, what: impl FnOnce() -> String) {
+        self.line = None;
         wait.check(|| format!("{} is not served", what()));
         sleep(AGAIN).await;
-        true
     }
 
     /// Sends new steps until they are answered. Returns what was seen of the first.
-    async fn perform(&mut self, way: Way, mut steps: impl FnMut() -> Vec<Step>) -> Option<Seen> {
+    async fn perform(&mut self, way: Way, mut steps: impl FnMut() -> Vec<Step>) -> Seen {
         let (scene, round, wait) = (self.scene, self.round, self.wait());
         loop {
             let request = Request {
@@ -283,13 +279,11 @@ impl Closer<'_> {
             if let Some(line) = self.line().await {
                 let number = round.state().ops.len();
                 if line.exchange(scene, round, vec![request]).await {
-                    return Some(round.state().ops[number].0.steps[0].1.clone());
+                    return round.state().ops[number].0.steps[0].1.clone();
                 }
             }
             let name = round.names.name(first.keys()[0]);
-            if !self.failed(wait, || format!("{first:?} of {name}")).await {
-                return None;
-            }
+            self.failed(wait, || format!("{first:?} of {name}")).await;
             // Else an outage would leave dozens of writes in doubt, whose orders nobody can try.
             if first.writes() {
                 self.ask(&["EXISTS", &name]).await;
@@ -306,9 +300,7 @@ impl Closer<'_> {
             {
                 return;
             }
-            if !self.failed(wait, || words[1].as_ref().to_owned()).await {
-                return;
-            }
+            self.failed(wait, || words[1].as_ref().to_owned()).await;
         }
     }
 }

@@ -11,13 +11,14 @@ use crate::sim::conditions::{
 };
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
-use kv_redis::{Reply, glob};
+use kv_redis::Reply;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use world::clock::now;
+use world::glob;
 use world::random::random_u64;
 
 /// The dialogues. Its first paragraph explains them.

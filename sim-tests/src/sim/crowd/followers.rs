@@ -65,7 +65,7 @@ pub(super) async fn start(scene: &Arc<Scene>, client: &Client, round: &Arc<Round
     {
         round.state().feeds[channel] = Some(Feed::default());
         let machine = line.machine;
-        let task = world::sync::spawn(listen(scene.clone(), round.clone(), channel, line));
+        let task = world::sync::spawn(listen(round.clone(), channel, line));
         followers.subscriber = Some((task, machine));
     }
     followers
@@ -119,10 +119,7 @@ impl Watcher {
         let (names, opened) = (&self.round.names, self.round.opened);
         let keys = Vec::from_iter(names.keys().map(|key| names.name(key)));
         let may_lose = error == WatchError::Compacted && self.scene.may_lose_events(&keys, opened);
-        assert!(
-            may_lose || !self.scene.levels.is_level_3_since(self.round.opened),
-            "I40: a watch has ended without a reason: {error}"
-        );
+        assert!(may_lose, "I40: a watch has ended without a reason: {error}");
     }
 
     fn take(&mut self, event: kv_client::Event) {
@@ -198,15 +195,14 @@ async fn subscribe(scene: &Scene, round: &Round, channel: Key) -> Option<Line> {
     }
 }
 
-async fn listen(scene: Arc<Scene>, round: Arc<Round>, channel: Key, mut line: Line) {
+async fn listen(round: Arc<Round>, channel: Key, mut line: Line) {
     while let Some(message) = line.reply(Wait::UNBOUNDED, |_| false).await {
         world::mark!("campaign: a subscriber gets a message");
         let text = strings(&message).pop().expect("I40: a message");
         round.hear(channel, Event::Put(Some(round.names.tokens(text))));
     }
-    let is_old = !scene.levels.is_level_3_since(round.opened);
     assert!(
-        is_old || has_overflowed(Groups::ALL, round.opened) || !was_calm(round.opened, now_us()),
+        has_overflowed(Groups::ALL, round.opened) || !was_calm(round.opened, now_us()),
         "I40: a subscriber was disconnected without a fault"
     );
 }

@@ -73,8 +73,6 @@ pub(super) struct Line {
     pub(super) user: User,
     pub(super) connection: Connection,
     pub(super) machine: Key,
-    /// A command was refused because its group is below level 3.
-    pub(super) is_too_new: bool,
     pub(super) server: Server,
     number: u64,
     is_open: bool,
@@ -151,7 +149,6 @@ impl Line {
                 server,
                 number: random_u64(),
                 is_open: true,
-                is_too_new: false,
                 knows_script: false,
                 moved_to: None,
                 awaited: None,
@@ -281,7 +278,6 @@ impl Line {
             is_proxy: self.port == RedisPort::Proxy,
             request: round.state().ops.len() as u64,
             ttl_ms: Some(request.ttl_ms),
-            spans_keys: request.way == Way::Together && !request.steps[0].writes(),
             may_return: matches!(request.way, Way::Plain | Way::Blocking(_)),
             deserted: None,
         };

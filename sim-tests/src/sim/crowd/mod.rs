@@ -45,7 +45,6 @@ pub use scene::LAST_DATABASE;
 
 use super::conditions::{AFTER_SILENCE, was_calm};
 use super::faults::between;
-use super::level_history::LevelHistory;
 use super::trace::now_us;
 use super::{KvCluster, RedisPort};
 use crate::campaign::crowd::{Crowd, Habit};
@@ -98,19 +97,13 @@ impl Running {
 }
 
 /// Starts a crowd on machines of its own.
-pub async fn start(
-    cluster: &KvCluster,
-    crowd: &Crowd,
-    doubts: Doubts,
-    rounds: Rounds,
-    levels: LevelHistory,
-) -> Running {
+pub async fn start(cluster: &KvCluster, crowd: &Crowd, doubts: Doubts, rounds: Rounds) -> Running {
     #[expect(clippy::disallowed_methods, reason = "one task waits")]
     let (alive, running) = watch::channel(());
     if crowd.teams + crowd.soloists == 0 {
         return Running(running, None);
     }
-    let scene = Arc::new(Scene::new(cluster, crowd, doubts, rounds, levels).await);
+    let scene = Arc::new(Scene::new(cluster, crowd, doubts, rounds).await);
     let alive = Arc::new(alive);
     for number in 0..crowd.teams {
         let team = team(scene.clone(), number, alive.clone());

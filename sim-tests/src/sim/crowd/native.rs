@@ -77,16 +77,14 @@ async fn perform(
         false => work.await,
     };
     let ended = ended.map_err(|error| {
-        let is_old = !scene.levels.is_level_3_since(called);
-        let is_excused =
-            is_old || !was_calm(called, now_us()) || wait.may_time_out(scene.timeout());
+        let is_excused = !was_calm(called, now_us()) || wait.may_time_out(scene.timeout());
         assert!(
             is_excused,
             "I41: {steps:?} of {called} µs has failed without a fault: {error}"
         );
         match error {
             WriteError::Unknown(_) => End::Unknown,
-            WriteError::Invalid(why) if !is_old => panic!("I39: {steps:?} is refused: {why}"),
+            WriteError::Invalid(why) => panic!("I39: {steps:?} is refused: {why}"),
             _ => End::Refused,
         }
     });

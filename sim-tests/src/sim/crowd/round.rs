@@ -9,7 +9,6 @@ use crate::keyspace::{
 };
 use crate::sim::conditions::{CALM, Wait, clocks, was_calm};
 use crate::sim::cuts::Cut;
-use crate::sim::level_history::LevelHistory;
 use crate::sim::trace::now_us;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -33,8 +32,6 @@ pub struct Doubts {
     pub skew_ms: u64,
     /// A group may be below the newest feature level.
     pub older_level: bool,
-    /// The cluster begins below level 4.
-    pub begins_below_4: bool,
     /// The first so many groups have joined when the run begins.
     pub joined: u64,
     /// No threshold is lowered.
@@ -91,8 +88,6 @@ pub(super) struct Sent {
     pub(super) request: u64,
     /// The time to live that it gives (ms).
     pub(super) ttl_ms: Option<u64>,
-    /// It is an `MGET`, which is atomic only from level 3 on.
-    pub(super) spans_keys: bool,
     /// It is a command by itself, so if it is a pop, its server may put the element back.
     pub(super) may_return: bool,
     /// When its client has hung up (µs).
@@ -112,7 +107,7 @@ pub(super) struct State {
     pub(super) in_doubt: usize,
     /// When its keys were last as its history says (µs).
     pub(super) closed: Option<u64>,
-    /// Its workers hang up, as they must if a group below level 3 takes no job for them.
+    /// Its workers hang up, because no job comes for them.
     pub(super) has_no_jobs: bool,
     is_retired: bool,
     tokens: Token,
@@ -206,30 +201,16 @@ impl Round {
     }
 
     /// The history, with what the circumstances of each operation promise.
-    fn history(&self, rounds: &Rounds, cuts: &[Cut], levels: &LevelHistory) -> History {
+    fn history(&self, rounds: &Rounds, cuts: &[Cut]) -> History {
         let state = self.state();
         let closed = state.closed.unwrap_or(u64::MAX);
-        let has_level_3 = levels.is_level_3_since(self.opened);
         let mut ops: Vec<(Op, Sent)> = Vec::new();
         for (mut op, sent) in state.ops.iter().cloned() {
             self.bound(&mut op, sent.ttl_ms);
-            // Below level 3 a `WATCH` misses a key that comes and goes.
             let is_guard = |step: &Step| matches!(step, Step::Watch(..) | Step::Guard(..));
             op.steps
-                .retain(|(step, _)| !is_guard(step) || has_level_3 && is_used(&state.ops, step));
-            match sent.spans_keys && !has_level_3 {
-                true => ops.extend(op.steps.iter().map(|step| {
-                    let steps = vec![step.clone()];
-                    (
-                        Op {
-                            steps,
-                            ..op.clone()
-                        },
-                        sent,
-                    )
-                })),
-                false => ops.push((op, sent)),
-            }
+                .retain(|(step, _)| !is_guard(step) || is_used(&state.ops, step));
+            ops.push((op, sent));
         }
         let may_return = Vec::from_iter(ops.iter().map(|(_, sent)| sent.may_return));
         let mut ops = in_their_order(ops, &lock(&rounds.writes));
@@ -257,23 +238,10 @@ impl Round {
                 .flat_map(|cut| self.reads_of(cut)),
         );
         let doubts = self.doubts;
-        let mut feeds = Vec::from_iter(state.feeds.iter().filter(|_| has_level_3).cloned());
-        // Level 4 sends messages through another shard, and two logs have no common order.
-        if doubts.begins_below_4
-            && levels.rises_to_level_4(self.opened, closed)
-            && let Some(channel) = self.names.channel()
-            && let Some(Feed { events, .. }) = feeds.get_mut(channel).and_then(Option::take)
-        {
-            let is_new = |(place, event)| !events[..place].contains(event);
-            assert!(
-                events.iter().enumerate().all(is_new),
-                "I40: twice: {events:?}"
-            );
-        }
         History {
             kinds: self.names.kinds.clone(),
             ops,
-            feeds,
+            feeds: state.feeds.clone(),
             dates_agree: !doubts.older_level
                 && doubts.skew_ms == 0
                 && was_calm(self.opened, closed),
@@ -513,10 +481,10 @@ impl Rounds {
     ///
     /// # Panics
     /// When no order explains the replies (I39), or not the events and messages too (I40).
-    pub fn judge(&self, cuts: &[Cut], levels: &LevelHistory) {
+    pub fn judge(&self, cuts: &[Cut]) {
         for round in lock(&self.all).iter() {
             let names = &round.names;
-            match keyspace::check(&round.history(self, cuts, levels)) {
+            match keyspace::check(&round.history(self, cuts)) {
                 Ok(()) => {}
                 Err(Violation::Replies(why)) => panic!("I39: wrong replies: {why}{names:?}"),
                 Err(Violation::Events(why)) => panic!("I40: wrong events: {why}{names:?}"),

@@ -6,7 +6,6 @@ use super::round::{Doubts, PREFIX, Rounds};
 use crate::campaign::crowd::{Crowd, Habit};
 use crate::sim::conditions::progress::Ahead;
 use crate::sim::conditions::{self, Groups, Wait};
-use crate::sim::level_history::LevelHistory;
 use crate::sim::redis::command;
 use crate::sim::trace::now_us;
 use crate::sim::{Key, KvCluster, RedisPort};
@@ -57,8 +56,6 @@ pub(super) struct Scene {
     pub(super) crowd: Crowd,
     pub(super) doubts: Doubts,
     pub(super) rounds: Rounds,
-    /// Knows since when all groups have level 3.
-    pub(super) levels: LevelHistory,
     pub(super) jobs: Mutex<Jobs>,
     servers: Vec<Server>,
     favourite: Server,
@@ -73,7 +70,6 @@ impl Scene {
         crowd: &Crowd,
         doubts: Doubts,
         rounds: Rounds,
-        levels: LevelHistory,
     ) -> Scene {
         if crowd.has(Habit::Users) {
             cluster.nodes.run(add_users(cluster.clone())).await;
@@ -96,7 +92,6 @@ impl Scene {
             crowd: crowd.clone(),
             doubts,
             rounds,
-            levels,
             jobs: Mutex::default(),
             favourite: pick(&servers),
             servers,

@@ -54,9 +54,6 @@ pub fn install(has_skew: bool) {
     trace::check(|site, event| match *event {
         Event::Ownership(shard) => INSIDE.with_borrow_mut(|it| it.shards.push(shard)),
         Event::Apply { index, .. } => INSIDE.with_borrow_mut(|it| it.applied(site.group, index)),
-        Event::Level { level: 3.., .. } => {
-            INSIDE.with_borrow_mut(|it| it.copies.has_risen(site.group))
-        }
         _ => {}
     });
     sink::look(Some(Box::new(move |shown| {

@@ -7,9 +7,8 @@ impl RedisClient {
     /// Does so on one connection, with a key that nobody else uses.
     ///
     /// # Panics
-    /// When its transaction is carried out although the key was set after the WATCH, and it
-    /// `is_promised` to notice that.
-    pub async fn come_and_go(&mut self, key: &[u8], is_promised: impl Fn() -> bool) {
+    /// When its transaction is carried out although the key was set after the WATCH.
+    pub async fn come_and_go(&mut self, key: &[u8]) {
         let Some(mut connection) = self.take(key).await else {
             return;
         };
@@ -22,9 +21,7 @@ impl RedisClient {
         ];
         let answers = connection.exchange(&commands, self.deadline).await;
         assert!(
-            answers[1] != Ok(Reply::ok())
-                || !matches!(answers[4], Ok(Reply::Array(_)))
-                || !is_promised(),
+            answers[1] != Ok(Reply::ok()) || !matches!(answers[4], Ok(Reply::Array(_))),
             "I8: a transaction commits although its watched key was set: {answers:?}"
         );
         self.give_back(key, connection, &answers);

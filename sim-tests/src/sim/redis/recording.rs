@@ -98,9 +98,9 @@ impl RecordingRedis {
     }
 
     /// See [`RedisClient::come_and_go`]. The key is in no history.
-    pub async fn come_and_go(&mut self, is_promised: impl Fn() -> bool) {
+    pub async fn come_and_go(&mut self) {
         let key = format!("absent-{}", self.number);
-        self.client.come_and_go(key.as_bytes(), is_promised).await;
+        self.client.come_and_go(key.as_bytes()).await;
     }
 
     /// Reads a key, and sets it to what `next` makes of its value, unless the key was changed in

@@ -3,7 +3,7 @@
 use super::super::queue::Stop;
 use super::super::record::MAX_CONTENT;
 use bytes::Bytes;
-use kv_redis::number::integer;
+use kv_admin::foreign::resp::{self, Damage, Reader};
 use std::io::{self, BufRead, BufReader, Read};
 
 /// Bytes that one read of the file asks for.
@@ -47,7 +47,7 @@ impl Commands {
                 });
             };
             if !line.starts_with(b"#") {
-                let Some(words) = self.words(&line)? else {
+                let Some(words) = self.words(line)? else {
                     return Ok(Next::Torn(start));
                 };
                 match &words[0].to_ascii_lowercase()[..] {
@@ -75,47 +75,35 @@ impl Commands {
     }
 
     /// Those of the command that begins with a line.
-    fn words(&mut self, first: &[u8]) -> Result<Option<Vec<Bytes>>, Stop> {
-        let mut words = Vec::new();
-        for _ in 0..self.length(first, b'*', 1)? {
-            let Some(line) = self.line()? else {
-                return Ok(None);
+    fn words(&mut self, first: Vec<u8>) -> Result<Option<Vec<Bytes>>, Stop> {
+        let mut reader = Reader::of_command(self.room);
+        let take = |reader: &mut Reader, line: Vec<u8>| {
+            let text = line.strip_suffix(b"\r\n").unwrap_or_default();
+            (reader.line(text, b"\r\n"), line.len())
+        };
+        // The second is the length of the last line, or of the end of a string.
+        let mut last = take(&mut reader, first);
+        loop {
+            last = match last.0.map_err(|damage| self.damaged(damage, last.1))? {
+                resp::Next::Done(command) => {
+                    self.room = reader.room;
+                    return Ok(Some(resp::words(command)));
+                }
+                resp::Next::Line => match self.line()? {
+                    Some(line) => take(&mut reader, line),
+                    None => return Ok(None),
+                },
+                resp::Next::String(length) => {
+                    let mut word = Vec::with_capacity(length.min(BUFFER));
+                    let mut rest = self.source.by_ref().take(length as u64);
+                    let read = rest.read_to_end(&mut word);
+                    self.count(read)?;
+                    if word.len() < length {
+                        return Ok(None);
+                    }
+                    (reader.string(word.into()), 2)
+                }
             };
-            let len = self.length(&line, b'$', 0)?;
-            let large = || {
-                Stop::no(format!(
-                    "byte {}: a command is damaged, or has more than {MAX_CONTENT} bytes",
-                    self.offset
-                ))
-            };
-            self.room = self
-                .room
-                .checked_sub(len.saturating_add(size_of::<Bytes>()))
-                .ok_or_else(large)?;
-            let mut word = Vec::with_capacity((len + 2).min(BUFFER));
-            let read = self
-                .source
-                .by_ref()
-                .take(len as u64 + 2)
-                .read_to_end(&mut word);
-            self.count(read)?;
-            match word.get(len..) {
-                Some(b"\r\n") => words.push(Bytes::from(word).slice(..len)),
-                Some([_, _]) => return Err(self.damaged(2, "the end of an argument")),
-                _ => return Ok(None),
-            }
-        }
-        Ok(Some(words))
-    }
-
-    /// The number in the line that was read last.
-    fn length(&self, line: &[u8], mark: u8, least: i64) -> Result<usize, Stop> {
-        let digits = line
-            .strip_prefix(&[mark])
-            .and_then(|rest| rest.strip_suffix(b"\r\n"));
-        match digits.and_then(integer) {
-            Some(number) if number >= least => Ok(number as usize),
-            _ => Err(self.damaged(line.len(), &format!("{} and a number", char::from(mark)))),
         }
     }
 
@@ -130,10 +118,15 @@ impl Commands {
         Ok(())
     }
 
-    fn damaged(&self, back: usize, expected: &str) -> Stop {
-        Stop::no(format!(
-            "byte {}: the file is damaged: expected {expected}",
-            self.offset - back as u64
-        ))
+    /// `back`: how many bytes ago the damage begins.
+    fn damaged(&self, damage: Damage, back: usize) -> Stop {
+        let what = match damage {
+            Damage::Expected(mark) => format!("the file is damaged: expected {mark} and a number"),
+            Damage::WrongLength(_) => "the file is damaged: expected the end of an argument".into(),
+            Damage::TooLong => {
+                format!("a command is damaged, or has more than {MAX_CONTENT} bytes")
+            }
+        };
+        Stop::no(format!("byte {}: {what}", self.offset - back as u64))
     }
 }

@@ -66,15 +66,6 @@ impl Login {
         login.files = Some(args.clone());
         Ok(login)
     }
-
-    /// A server's words without the password: one that does not know `AUTH` repeats it.
-    pub fn hide_password(&self, text: &str) -> String {
-        let text = text.split(", with args beginning").next().unwrap_or(text);
-        match &self.password {
-            Some(password) if !password.is_empty() => text.replace(password, "…"),
-            _ => text.to_owned(),
-        }
-    }
 }
 
 impl Dial for Login {

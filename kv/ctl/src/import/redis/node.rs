@@ -2,23 +2,17 @@
 
 use super::super::queue::Stop;
 use super::login::Login;
-use crate::data::shown_bytes;
 use crate::exit;
 use bytes::Bytes;
-use kv_admin::follow::{self, Dial, Link, command, elements, text};
+use kv_admin::follow::{self, Link, command, elements, text};
 use kv_redis::Reply;
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
 use tokio::runtime::{Builder, Runtime};
-use world::clock::{now, timeout};
+use world::clock::now;
 
 /// What to do when slots of the source move.
 pub(super) const RESHARDING: &str = "keys may be missed while slots move or a master is replaced: \
                                      run the command again when that is over";
-
-/// What to do when the source is silent, and when it closes the connection.
-const SILENT: &str = "; --timeout gives it more time; a port with TLS needs rediss://";
-const CLOSED: &str = "; a port with TLS needs rediss://, and may need --redis-ca and --redis-cert";
 
 /// It blocks its thread, which must be none of another runtime.
 pub(crate) struct Node<'a> {
@@ -35,22 +29,17 @@ pub(crate) struct Node<'a> {
 
 impl<'a> Node<'a> {
     pub fn connect(login: &'a Login, address: &str) -> Result<Node<'a>, Stop> {
-        let failed = |error: io::Error| {
-            let hint = match error.kind() {
-                ErrorKind::TimedOut => SILENT,
-                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
-                    CLOSED
-                }
-                _ => "",
-            };
-            unavailable(format!("the source {address}: {error}{hint}"))
-        };
         let runtime = Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(failed)?;
-        let stream = runtime.block_on(async { timeout(login.timeout, login.dial(address)).await });
-        let stream = stream.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
+        let runtime = runtime.map_err(|error| unavailable(error.to_string()))?;
+        let user = follow::Login {
+            user: login.user.clone(),
+            password: login.password.clone(),
+            sentinel_password: None,
+        };
+        let names = follow::Renamed::default();
+        let link = Link::open(login, address, (&user, &names), login.timeout);
         let mut node = Node {
-            link: Link::new(address, stream.map_err(failed)?, login.timeout),
+            link: block_on(&runtime, login, link)?,
             runtime,
             login,
             address: address.into(),
@@ -59,7 +48,9 @@ impl<'a> Node<'a> {
             database: 0,
             spares_keys: false,
         };
-        node.log_in(login.user.as_deref())?;
+        if let Some(error) = &node.link.refused_login {
+            return Err(node.said(error, "are the user and the password right?"));
+        }
         node.select(login.database.unwrap_or(0))?;
         // Every user may send HELLO. Redis 5 and some proxies do not know it.
         match node.ask_if_allowed("HELLO 2", [])? {
@@ -84,26 +75,6 @@ impl<'a> Node<'a> {
         Ok(node)
     }
 
-    fn log_in(&mut self, user: Option<&str>) -> Result<(), Stop> {
-        let Some(password) = self.login.password.as_deref() else {
-            return Ok(());
-        };
-        let words = user
-            .into_iter()
-            .chain([password])
-            .map(|word| word.to_owned().into());
-        match self.exchange(&[command("AUTH", words)])?.remove(0) {
-            // Redis 5 has no users.
-            Reply::Error(error)
-                if user.is_some() && error.contains("wrong number of arguments") =>
-            {
-                self.log_in(None)
-            }
-            Reply::Error(error) => Err(self.said(&error, "are the user and the password right?")),
-            _ => Ok(()),
-        }
-    }
-
     pub fn is_cluster(&self) -> bool {
         self.mode == "cluster"
     }
@@ -122,13 +93,7 @@ impl<'a> Node<'a> {
     }
 
     fn exchange(&mut self, commands: &[Vec<Bytes>]) -> Result<Vec<Reply>, Stop> {
-        let begun = now();
-        let replies = self.runtime.block_on(self.link.exchange(commands));
-        replies.map_err(|stop| match stop {
-            follow::Stop::Refused(why) => Stop::no(why),
-            _ if begun.elapsed() >= self.login.timeout => unavailable(format!("{stop}{SILENT}")),
-            _ => unavailable(format!("{stop}{CLOSED}")),
-        })
+        block_on(&self.runtime, self.login, self.link.exchange(commands))
     }
 
     /// Sends words that are separated by spaces, with further arguments.
@@ -185,10 +150,26 @@ impl<'a> Node<'a> {
     }
 
     fn said(&self, error: &str, hint: &str) -> Stop {
-        let said = shown_bytes(self.login.hide_password(error).as_bytes());
+        let said = self.link.shown(error);
         let separator = if hint.is_empty() { "" } else { "; " };
         self.refusal(&format!("{said}{separator}{hint}"))
     }
+}
+
+/// Waits for a request to the source.
+fn block_on<T>(
+    runtime: &Runtime,
+    login: &Login,
+    request: impl Future<Output = Result<T, follow::Stop>>,
+) -> Result<T, Stop> {
+    let begun = now();
+    runtime.block_on(request).map_err(|stop| match stop {
+        follow::Stop::Refused(why) => Stop::no(why),
+        _ if begun.elapsed() >= login.timeout => {
+            unavailable(format!("{stop}; --timeout gives it more time"))
+        }
+        _ => unavailable(stop.to_string()),
+    })
 }
 
 fn code(error: &str) -> &str {

@@ -65,24 +65,22 @@ impl Coordinator<'_> {
             // Slices spare the other keys a long entry.
             let is_long = |weight| weight > slices::AT_ONCE * Threshold::SliceBytes.get();
             let is_cut = scratch.weight_in_one_entry(&parts).is_none_or(is_long);
-            let is_staged = self.way != Way::Whole
-                && (is_cut || parts.values().any(|part| slices::needs_one(part)));
+            let is_staged = is_cut || parts.values().any(|part| slices::needs_one(part));
             heavy.take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
             let left = match is_staged {
                 true => Box::pin(self.stage(id, scratch, parts, is_cut)).await,
                 false => (check_recorded(parts.values()))
-                    .map(|()| Some(parts))
+                    .map(|()| parts)
                     .map_err(Failure::Invalid),
             };
             drop(heavy);
             let answer = match left {
-                Ok(Some(parts)) => {
+                Ok(parts) => {
                     if changes {
                         self.held.may_commit();
                     }
                     self.alive(self.decide(id, parts, adds, receipts)).await
                 }
-                Ok(None) => Ok(Stepped::Over),
                 // The next attempt may find its group again.
                 Err(Failure::Unavailable(_)) if now() < self.patience.deadline() => {
                     Ok(Stepped::Over)
@@ -146,10 +144,10 @@ impl Coordinator<'_> {
     ) -> Result<Stepped, Failure> {
         let cluster = self.cluster.until(self.patience.deadline());
         world::mark!("txn: its commit is sent");
-        if receipts.is_empty() {
-            return cluster.commit(id, parts, adds).await;
-        }
-        let step = Step::Round(receipts, Ending::Commit { id, parts, adds });
+        let step = match receipts.is_empty() {
+            true => Step::CommitAll { id, parts, adds },
+            false => Step::Round(receipts, Ending::Commit { id, parts, adds }),
+        };
         cluster.step(id.home, step.into()).await
     }
 

@@ -59,11 +59,10 @@ impl Coordinator<'_> {
         }
     }
 
-    /// Lets each group list its loose locks, if they weigh `most` slices. False: the attempt must
-    /// end.
-    pub(super) async fn list_locks(&mut self, most: usize) -> Result<bool, Failure> {
+    /// Lets each group list its loose locks, if they weigh `most` slices.
+    pub(super) async fn list_locks(&mut self, most: usize) -> Result<(), Failure> {
         let Some(id) = self.locking.id() else {
-            return Ok(true);
+            return Ok(());
         };
         let mut groups = BTreeMap::<_, (Vec<_>, usize)>::new();
         for (shard, weight) in &self.light.loose {
@@ -77,6 +76,9 @@ impl Coordinator<'_> {
             world::mark!("staged: the locks of a shard with few keys are listed");
             self.light.listed(*shard);
         }
-        Ok(groups.is_empty() || Box::pin(self.stage_all((id, false), groups)).await?)
+        match groups.is_empty() {
+            true => Ok(()),
+            false => Box::pin(self.stage_all((id, false), groups)).await,
+        }
     }
 }

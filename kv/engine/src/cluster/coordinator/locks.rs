@@ -6,8 +6,7 @@ use super::{Coordinator, SILENCE, Way, refusal};
 use crate::cluster::line::Waits;
 use crate::cluster::looks::Looks;
 use crate::failure::Failure;
-use crate::router::Novelty;
-use ctrler_client::config::{GroupId, ShardId};
+use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_thresholds::Threshold;
 use kv_wire::step::{Locker, Obstacle, Step, Stepped};
@@ -21,14 +20,10 @@ impl Coordinator<'_> {
         shards: &[ShardId],
         by: Locker,
     ) -> Result<bool, Failure> {
-        if !self.list_locks(LOOSE).await? {
-            return Ok(false);
-        }
+        self.list_locks(LOOSE).await?;
         let (steps, first) = (self.steps(shards, self.locking.reach()), shards[0]);
-        if !self.lock_all(steps, by).await? {
-            // A group may have turned out too old for so many keys.
-            return Ok(self.way != Way::Sliced || self.may_slice());
-        } else if !self.locking.is_in_order() || self.takes_one_step(first) {
+        let is_granted = self.lock_all(steps, by).await?;
+        if !is_granted || !self.locking.is_in_order() || self.takes_one_step(first) {
             return Ok(true);
         }
         Box::pin(self.lock_more(Further::Of(first))).await
@@ -47,12 +42,6 @@ impl Coordinator<'_> {
         }
     }
 
-    /// The group of a shard, if it locks several shards in one step.
-    pub(super) fn group_of(&self, shard: ShardId) -> Option<GroupId> {
-        let group = self.cluster.group_of(shard);
-        group.filter(|_| self.cluster.may_have(shard, Novelty::Level4))
-    }
-
     /// The shards of the next steps that lock these, and `missing` ones along with them.
     pub(super) fn steps(
         &self,
@@ -60,12 +49,12 @@ impl Coordinator<'_> {
         missing: impl Iterator<Item = ShardId>,
     ) -> Vec<Vec<ShardId>> {
         let weigh = |shard| match self.way {
-            Way::Usual | Way::Whole => 0,
+            Way::Usual => 0,
             // Its slices come before any higher shard.
             Way::Sliced if self.locking.is_in_order() && !self.takes_one_step(shard) => usize::MAX,
             Way::Sliced => slices::claim_weight(&self.first_claim(shard)),
         };
-        let missing = missing.map(|shard| (shard, self.group_of(shard)));
+        let missing = missing.map(|shard| (shard, self.cluster.group_of(shard)));
         self.strides
             .steps(wanted, missing, weigh, self.locking.is_in_order())
     }
@@ -130,10 +119,7 @@ impl Coordinator<'_> {
                 world::mark!("txn: one step locks several shards");
                 let claims = shards.iter().map(|shard| (*shard, claim(shard))).collect();
                 let step = Step::LockAll(by, claims).into();
-                match self.held.step(&cluster, first, step).await {
-                    Err(Failure::TooNew(_)) => Stepped::Stopped(Obstacle::Split),
-                    answer => answer?,
-                }
+                self.held.step(&cluster, first, step).await?
             }
             (None, [_, _, ..]) => Stepped::Stopped(Obstacle::Split),
             _ => {

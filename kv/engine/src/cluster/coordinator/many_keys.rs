@@ -1,6 +1,6 @@
 //! How a coordinator locks more keys than one step takes: in slices.
 
-use super::{Coordinator, Way, out_of_time, refusal};
+use super::{Coordinator, out_of_time, refusal};
 use crate::failure::Failure;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
@@ -28,8 +28,6 @@ pub(super) enum Further<'a> {
 /// Why not all are locked.
 enum Halt {
     Refused,
-    /// A group is below level 4.
-    TooNew,
     Failed(Failure),
 }
 
@@ -81,7 +79,6 @@ impl Coordinator<'_> {
         for halt in halts.into_iter().filter_map(Result::err) {
             match halt {
                 Halt::Refused => {}
-                Halt::TooNew => self.way = Way::Whole,
                 Halt::Failed(error) => return Err(error),
             }
             has_all = false;
@@ -116,8 +113,8 @@ impl Coordinator<'_> {
     ) -> Result<(), Halt> {
         let (step, mut waits) = (Arc::new(Step::LockMore(slicing.id, slice)), slicing.waits);
         loop {
-            let (sent, answer) = (now(), self.novel(shard, step.clone()).await);
-            match answer.map_err(Halt::Failed)?.ok_or(Halt::TooNew)? {
+            let (sent, answer) = (now(), self.send_slice(shard, step.clone()).await);
+            match answer.map_err(Halt::Failed)? {
                 Stepped::Done => {
                     world::mark!("staged: a slice of keys is locked");
                     granted.insert(shard, sent);

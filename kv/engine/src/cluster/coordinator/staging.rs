@@ -5,7 +5,6 @@ use super::{Coordinator, RENEW, Way, before_the_commit, refusal, tell};
 use crate::cluster::line::Waits;
 use crate::cluster::patience::LONG_RUN;
 use crate::failure::Failure;
-use crate::router::Novelty;
 use ctrler_client::config::ShardId;
 use futures_util::future::{join_all, try_join_all};
 use kv_redis::channels::Note;
@@ -31,22 +30,13 @@ impl Drop for Pulse {
 }
 
 impl Coordinator<'_> {
-    /// Whether all its groups may take slices.
-    pub(super) fn may_slice(&self) -> bool {
-        let has_level = |shard: &ShardId| self.cluster.may_have(*shard, Novelty::Level4);
-        self.way != Way::Whole && self.claims.keys().all(has_level)
-    }
-
     pub(super) fn count_keys(&self) -> usize {
         self.claims.values().map(|claim| claim.keys.len()).sum()
     }
 
     /// Chooses how the present claims are locked, and judges their limits.
     pub(super) async fn choose_way(&mut self) -> Result<(), Failure> {
-        if !self.may_slice() {
-            self.way = Way::Whole;
-            return check_claims(&self.claims).map_err(Failure::Invalid);
-        } else if are_many(self.count_keys()) || check_claims(&self.claims).is_err() {
+        if are_many(self.count_keys()) || check_claims(&self.claims).is_err() {
             self.way = Way::Sliced;
         }
         if self.way == Way::Sliced {
@@ -66,7 +56,7 @@ impl Coordinator<'_> {
         self.patience.lengthen().await;
         let period = match self.way {
             Way::Sliced => LONG_RUN,
-            Way::Usual | Way::Whole => self.patience.step(),
+            Way::Usual => self.patience.step(),
         };
         self.turn = (self
             .cluster
@@ -123,28 +113,25 @@ impl Coordinator<'_> {
         self.pulse.get_or_init(|| Pulse(world::sync::spawn(beats)));
     }
 
-    /// Sends a step of level 4. `None`: its group is below that, and the next attempt goes without.
-    pub(super) async fn novel(
+    /// Sends a step that locks or stages a slice.
+    pub(super) async fn send_slice(
         &self,
         shard: ShardId,
         step: Arc<Step>,
-    ) -> Result<Option<Stepped>, Failure> {
+    ) -> Result<Stepped, Failure> {
         let cluster = self.cluster.until(self.patience.deadline());
-        match self.held.step(&cluster, shard, step).await {
-            Err(Failure::TooNew(_)) => Ok(None),
-            answer => answer.map(Some).map_err(before_the_commit),
-        }
+        (self.held.step(&cluster, shard, step).await).map_err(before_the_commit)
     }
 
-    /// Stages all changes. Returns what is left for the commit. `None`: the attempt must end.
-    /// Unless `is_cut`, each shard gets one slice.
+    /// Stages all changes. Returns what is left for the commit. Unless `is_cut`, each
+    /// shard gets one slice.
     pub(super) async fn stage(
         &mut self,
         id: TxnId,
         scratch: Scratch<'static>,
         parts: Parts,
         is_cut: bool,
-    ) -> Result<Option<Parts>, Failure> {
+    ) -> Result<Parts, Failure> {
         let capacity = self.cluster.capacity();
         let bytes = parts.values().map(|part| part.bytes()).sum();
         let notes = parts.values().flat_map(|part| &part.notes);
@@ -156,7 +143,7 @@ impl Coordinator<'_> {
             self.patience.lengthen().await;
             self.keep_alive();
         }
-        let may_lack = is_cut && self.cluster.inner.router.local_level() < 5;
+        let may_lack = is_cut && self.cluster.level() < 5;
         let lacks_level = may_lack && parts.values().any(|part| slices::needs_level_5(part)) && {
             let level = self.cluster.ctrlers().level(self.cluster.timeout() / 4);
             !matches!(self.alive(level).await, Ok(Some(5..)))
@@ -175,47 +162,41 @@ impl Coordinator<'_> {
         }
         drop(scratch);
         let groups = groups.into_values().map(slices::of_group).collect();
-        Ok(self.stage_all((id, adds), groups).await?.then_some(left))
+        self.stage_all((id, adds), groups).await?;
+        Ok(left)
     }
 
-    /// Sends the slices of all groups side by side. False: the attempt must end.
+    /// Sends the slices of all groups side by side.
     pub(super) async fn stage_all(
         &mut self,
         of: (TxnId, bool),
         groups: Vec<Vec<(ShardId, slices::Slice)>>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<(), Failure> {
         let each = Vec::from_iter(groups.into_iter().map(|own| self.stage_in(of, own)));
-        match self.alive(try_join_all(each)).await {
-            Ok(_) => Ok(true),
-            Err(Some(error)) => Err(error),
-            Err(None) => {
-                self.way = Way::Whole;
-                Ok(false)
-            }
-        }
+        self.alive(try_join_all(each)).await.map(drop)
     }
 
-    /// Sends the slices of a group in their order. No error: it is below level 4.
+    /// Sends the slices of a group in their order.
     async fn stage_in(
         &self,
         (id, adds): (TxnId, bool),
         slices: Vec<(ShardId, slices::Slice)>,
-    ) -> Result<(), Option<Failure>> {
+    ) -> Result<(), Failure> {
         let mut steps = VecDeque::from(slices::steps(slices));
         while let Some(slices) = steps.pop_front() {
             let home = slices[0].0;
             let step = Arc::new(Step::Stage { id, slices, adds });
-            match (self.novel(home, step.clone()).await?, &*step) {
-                (Some(Stepped::Done), _) => self.patience.progress(),
+            match (self.send_slice(home, step.clone()).await?, &*step) {
+                (Stepped::Done, _) => self.patience.progress(),
                 // A session follows its own shard wherever that moves.
-                (Some(Stepped::Stopped(Obstacle::Split)), Step::Stage { slices, .. })
+                (Stepped::Stopped(Obstacle::Split), Step::Stage { slices, .. })
                     if slices.iter().any(|(shard, _)| *shard != home) =>
                 {
                     let each = slices.chunk_by(|a, b| a.0 == b.0).rev();
                     each.for_each(|own| steps.push_front(own.to_vec()));
                     continue;
                 }
-                (other, _) => return Err(other.map(refusal)),
+                (other, _) => return Err(refusal(other)),
             }
             world::mark!("staged: its coordinator hears that a slice is kept");
         }

@@ -76,14 +76,10 @@ impl Coordinator<'_> {
                 is_patient: true,
                 ..PlaceRequest::new(keys.clone())
             };
-            match self.poll(shard, request).await? {
-                Some(status) if status.standing.is_turn => return Ok(()),
-                Some(_) => {}
-                None => break,
+            if self.poll(shard, request).await?.standing.is_turn {
+                return Ok(());
             }
         }
-        let (secret, patience) = (Some(self.places.name()), self.patience.clone());
-        self.cluster.await_turn(shard, keys, secret, patience).await
     }
 
     fn seat(&self) -> Option<&Seat> {
@@ -100,7 +96,7 @@ impl Coordinator<'_> {
         Some(Stop::Blocked(first).into())
     }
 
-    /// False: it has to wait without a ticket, or in order.
+    /// False: it has to wait in order.
     async fn wait_in_lines(&self, shards: &[ShardId]) -> Result<bool, Failure> {
         loop {
             let mut groups = BTreeMap::<_, (ShardId, Vec<Bytes>)>::new();
@@ -137,7 +133,7 @@ impl Coordinator<'_> {
                 is_patient: true,
                 ..PlaceRequest::new(keys.clone())
             };
-            while let Some(status) = self.alive(self.poll(shard, patiently())).await?
+            while let status = self.alive(self.poll(shard, patiently())).await?
                 && !status.standing.lasting.is_empty()
             {}
         }
@@ -174,19 +170,15 @@ impl Coordinator<'_> {
         match timeout(2 * HOLD, self.poll(shard, request)).await {
             Err(_) => Err(News::Blocked(shard, Vec::new())),
             Ok(Err(failure)) => Err(News::Failed(failure)),
-            Ok(Ok(Some(status))) if !status.standing.lasting.is_empty() => {
+            Ok(Ok(status)) if !status.standing.lasting.is_empty() => {
                 Err(News::Blocked(shard, status.standing.lasting))
             }
-            Ok(Ok(Some(status))) if !status.standing.is_overtaken => Ok(status),
+            Ok(Ok(status)) if !status.standing.is_overtaken => Ok(status),
             Ok(Ok(_)) => Err(News::Overtaken),
         }
     }
 
-    async fn poll(
-        &self,
-        shard: ShardId,
-        request: PlaceRequest,
-    ) -> Result<Option<PlaceStatus>, Failure> {
+    async fn poll(&self, shard: ShardId, request: PlaceRequest) -> Result<PlaceStatus, Failure> {
         let cluster = self.cluster.until(self.patience.deadline());
         let status = match self.places.poll(&cluster, shard, request).await {
             // A group that answers holds a poll only this long, so the time was nearly over.
@@ -194,7 +186,7 @@ impl Coordinator<'_> {
             other => other,
         }?;
         self.patience.stands_in_line();
-        if let Some((seat, status)) = self.seat().zip(status.as_ref()) {
+        if let Some(seat) = self.seat() {
             let met = &mut lock(&seat.heard).met;
             *met = met.iter().copied().chain(status.standing.met).min();
         }

@@ -110,8 +110,6 @@ impl Transactions {
         for (_, table) in self.tables.iter() {
             backlog.records += table.records.len();
             backlog.locked += table.keys.len();
-            let slices = table.stagings.values().map(|of| of.slices.len());
-            backlog.slices += slices.sum::<usize>();
         }
         backlog
     }

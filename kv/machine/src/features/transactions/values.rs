@@ -29,7 +29,7 @@ pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Res
     if shards.level() < 3 {
         let (group, level) = (shards.group(), shards.level());
         let reason = format!("it needs feature level 3, and group {group} has {level}");
-        return Err(kv_wire::older::refusal(&reason));
+        return Err(kv_wire::too_new::refusal(&reason));
     }
     let is_own = |key: &Bytes| slot::shard(key, shards.total()) == shard;
     match !claim.keys.is_empty() && claim.keys.keys().all(is_own) {

@@ -9,7 +9,8 @@ use ctrler_client::users::{Right, User};
 use kv_redis::channels::{KEYEVENT, Kind, subject};
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, AllKeys, Command, Local, Pubsub, Remote};
-use kv_redis::{Reply, Words, database, glob};
+use kv_redis::{Reply, Words, database};
+use world::glob;
 use world::net::credentials::DENIED;
 
 /// The channel on which a client of RESP2 gets its invalidations.

@@ -18,7 +18,7 @@ pub(in crate::redis) fn with_default(users: &Users) -> Users {
     users
 }
 
-/// The [`parts`] of a user who has only grants, in the words that programs for 0.3.0 expect.
+/// The [`parts`] of a user who has only grants.
 fn summary(user: &User) -> [String; 3] {
     let escaped = |byte: &u8| match byte {
         b'*' | b'?' | b'[' | b']' => format!("\\{}", char::from(*byte)),

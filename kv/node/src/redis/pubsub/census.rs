@@ -4,11 +4,12 @@
 use crate::redis::port::Port;
 use crate::redis::store::{self, Store};
 use bytes::Bytes;
+use kv_redis::Reply;
 use kv_redis::channels::{Kind, plain};
-use kv_redis::{Reply, glob};
 use kv_wire::feed::{Call, FeedReply, FeedRequest};
 use kv_wire::slot;
 use std::collections::{BTreeMap, BTreeSet};
+use world::glob;
 
 pub(in crate::redis) struct Census<'a>(
     pub(in crate::redis) &'a Port,

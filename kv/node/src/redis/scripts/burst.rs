@@ -1,14 +1,12 @@
 //! A script in a [burst](kv_engine::Burst): its code is at hand, and its leader may run it.
 
-use super::program::{Program, Step};
+use super::program::Program;
 use super::{Request, Scripts};
-use crate::redis::levels::Levels;
 use crate::redis::store::Kind;
 use bytes::Bytes;
 use ctrler::access::Rights;
 use kv_engine::{Job, are_spread};
 use kv_redis::table::Script;
-use kv_script::Invocation;
 use smallvec::SmallVec;
 use world::clock::Instant;
 
@@ -17,45 +15,23 @@ impl Scripts {
     pub(in crate::redis) fn at_once(
         &self,
         request: Request,
-        (port, rights, levels): (Kind, &Rights, Levels),
+        (port, rights, level): (Kind, &Rights, u32),
         (at, seed): (Instant, u64),
     ) -> Option<(impl Job + use<>, SmallVec<[Bytes; 2]>)> {
-        let Request {
-            script,
-            name,
-            only_reads,
-            database,
-            keys,
-            args,
-        } = request;
-        let code = match script {
-            Script::Source => self.cache.at_once(&kv_script::digest(&name), true, at)?,
-            Script::Digest => self.cache.at_once(str::from_utf8(&name).ok()?, false, at)?,
-            Script::Function => return None,
-        };
-        let writes = code.writes.unwrap_or(!only_reads);
-        if writes && only_reads
-            || port == Kind::Cluster && are_spread(&keys)
-            || crate::access::check_named(rights, &keys).is_err()
-        {
+        let request = request.authorize(rights).ok()?;
+        if port == Kind::Cluster && are_spread(&request.keys) {
             return None;
         }
-        let invocation = Invocation {
-            code,
-            function: None,
-            keys,
-            args,
-            seed,
+        let name = &request.name;
+        let code = match request.script {
+            Script::Source => self.cache.at_once(&kv_script::digest(name), true, at)?,
+            Script::Digest => self.cache.at_once(str::from_utf8(name).ok()?, false, at)?,
+            Script::Function => return None,
         };
         let program = Program {
-            steps: vec![Step::Script {
-                invocation,
-                database,
-                writes,
-            }],
+            steps: vec![request.into_step((code.writes, code), seed).ok()?],
             rights: rights.clone(),
-            level: levels.group,
-            cluster_level: levels.cluster,
+            level,
             listings: Default::default(),
             inquiries: Default::default(),
             runs: self.runs.clone(),

@@ -144,7 +144,7 @@ impl Cache {
             let trusted = lock(&self.known).trusted;
             trusted.is_some_and(|until| called < until) || self.is_cut_off()
         };
-        if holds() || !store.sends_steps() {
+        if holds() {
             return;
         }
         let _asking = self.asking.lock().await;

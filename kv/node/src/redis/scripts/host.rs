@@ -31,7 +31,8 @@ pub(super) struct Host<'a, 'source> {
     pub(super) denied: &'a OnceLock<Denial>,
     pub(super) trace: Option<&'a super::trace::Trace>,
     pub(super) footprint: Option<&'a crate::redis::tracking::Footprint>,
-    pub(super) levels: crate::redis::levels::Levels,
+    /// The feature level of the cluster.
+    pub(super) level: u32,
     pub(super) database: u8,
     pub(super) writes: bool,
     /// As in Redis, its first write must not add data.
@@ -109,7 +110,7 @@ impl Host<'_, '_> {
     /// built counts against the limits of a transaction, and not against its own memory and time.
     fn judge_size(&mut self) -> Result<(), String> {
         let growth = self.keys.growth();
-        if self.keys.is_heavy && !self.keys.is_whole {
+        if self.keys.is_heavy {
             self.limits.has_grown(growth);
             return self
                 .limits
@@ -123,7 +124,7 @@ impl Host<'_, '_> {
     /// The operation of a request, or else its reply.
     fn admit_call(&mut self, row: &Command, request: &[Bytes]) -> Result<Op, Reply> {
         let op = match row.action {
-            Action::Parse(parser) => self.levels.correct(self.op(row, parser, request)?),
+            Action::Parse(parser) => self.op(row, parser, request)?.corrected(self.level),
             Action::Answer(answer) => return Err(answer(row.args(request))),
             Action::Local(Local::Time) => {
                 self.keys.shows_time = true;
@@ -142,12 +143,14 @@ impl Host<'_, '_> {
             return Err(self.deny(Denial::Grant(why)).unwrap_or_else(Reply::error));
         }
         // A leader has the level of the keys themselves, and the sender of a script may be behind.
-        let is_too_new = || self.levels.is_below(op.level()) && self.keys.level() < op.level();
+        let is_too_new = || self.level.max(self.keys.level()) < op.level();
         if !self.writes && matches!(op, Op::Write(_)) {
             return Err(only_reads());
         } else if row.group == "json" && row.has("write") && is_too_new() {
             // Its changes would be refused only at the end, under locks.
-            return Err(Reply::error(kv_wire::older::refusal("JSON needs level 5")));
+            return Err(Reply::error(kv_wire::too_new::refusal(
+                "JSON needs level 5",
+            )));
         } else if self.is_full && row.has("denyoom") {
             return Err(crate::redis::fullness::out_of_memory());
         } else if Blocking::of(&op).is_some_and(|of| of.kind == kv_redis::Kind::Stream) {

@@ -92,10 +92,9 @@ impl Job for Program {
 
     fn is_large(&self) -> bool {
         let keys = || self.keys().count();
-        self.level >= 4
-            && (are_many(self.steps.len().max(self.listings.count()))
-                || are_many(keys())
-                || self.bytes() > MAX_BATCH_BYTES)
+        are_many(self.steps.len().max(self.listings.count()))
+            || are_many(keys())
+            || self.bytes() > MAX_BATCH_BYTES
     }
 
     /// With as much memory as it turns out to need.

@@ -8,11 +8,12 @@ pub(super) use scripts::{FLUSHED, max_shared_bytes, share};
 use bytes::Bytes;
 use kv_redis::parse::{self, Clock};
 use kv_redis::table::Library;
-use kv_redis::{Keyspace, Op, Reply, collection, database, dump, glob};
+use kv_redis::{Keyspace, Op, Reply, collection, database, dump};
 use kv_script::stored::{Function, MAX_BYTES, function_field, library_field};
 use kv_script::{Code, Limits, Registered};
 use kv_wire::txn::scratch::Scratch;
 use world::codec::{decode, encode};
+use world::glob;
 
 pub(super) const SCRIPTS: &str = database::LIBRARIES[0];
 pub(super) const FUNCTIONS: &str = database::LIBRARIES[1];

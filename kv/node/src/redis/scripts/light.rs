@@ -140,9 +140,8 @@ impl LightRuns {
         Some(Program {
             steps: steps.into_iter().map(step).collect::<Option<_>>()?,
             rights: grants.map_or_else(Rights::all, Rights::granted),
-            level,
-            // Its effects count only in a group of that level.
-            cluster_level: level.max(4),
+            // A server of 0.5.0 sends the level of its own group, which may have none yet.
+            level: level.max(ctrler_client::level::LOWEST_SERVED),
             listings: Default::default(),
             inquiries: Default::default(),
             runs: self.runs.clone(),

@@ -4,7 +4,7 @@
 use crate::redis::all_keys;
 use crate::redis::store::Store;
 use bytes::Bytes;
-use kv_redis::{Reply, database, glob};
+use kv_redis::{Reply, database};
 use kv_thresholds::Threshold;
 use kv_wire::api::ScanFilter;
 use kv_wire::txn::Found;
@@ -12,6 +12,7 @@ use kv_wire::txn::scratch::{Scratch, values_above};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use world::glob;
 use world::sync::lock;
 
 /// Most patterns of one program.

@@ -15,6 +15,7 @@ mod light;
 mod listings;
 mod pipeline;
 mod program;
+mod request;
 mod runs;
 mod sharing;
 mod trace;
@@ -22,6 +23,7 @@ mod trace;
 pub(super) use inquiries::Inquiry;
 pub(crate) use light::LightRuns;
 pub(super) use pipeline::Pipeline;
+pub(super) use request::Request;
 
 use super::acl::Denial;
 use super::errors::noperm;
@@ -35,7 +37,7 @@ use kv_engine::Plain;
 use kv_engine::are_spread;
 use kv_redis::table::{Killed, Library, Script};
 use kv_redis::{Reply, Words, number};
-use kv_script::{Code, Invocation};
+use kv_script::Code;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::capacity::{MAX_KEYS, are_many};
 use kv_wire::txn::scratch::Scratch;
@@ -45,6 +47,9 @@ use runs::Runs;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The first feature level that has the commands of JSON.
+const JSON_LEVEL: u32 = 5;
 
 /// What the scripts of a server share.
 pub(super) struct Scripts {
@@ -77,17 +82,6 @@ pub(super) enum Task {
     Script(Request),
     Library(Library, Vec<Bytes>),
     Keyless(Inquiry),
-}
-
-/// `EVAL`, `EVALSHA` or `FCALL`.
-#[derive(Clone)]
-pub(super) struct Request {
-    script: Script,
-    name: Bytes,
-    only_reads: bool,
-    database: u8,
-    keys: Vec<Bytes>,
-    args: Vec<Bytes>,
 }
 
 impl Task {
@@ -175,13 +169,15 @@ impl Scripts {
         // Without scripts it needs neither a second copy of its keys nor one to undo them.
         let is_plain =
             |task: &Task| matches!(task, Task::Op(op) if !op.words().is_some_and(Words::roams));
-        if are_many(tasks.len()) && caller.store.level() >= 4 && tasks.iter().all(is_plain) {
+        if are_many(tasks.len()) && tasks.iter().all(is_plain) {
             let ops = tasks.into_iter().filter_map(|task| match task {
                 Task::Op(op) => Some(op),
                 _ => None,
             });
             return caller.store.compute(Plain::new(ops.collect())).await;
         }
+        // A script finds out only while it runs whether it needs the commands of JSON.
+        caller.store.has_level(JSON_LEVEL).await?;
         let flushes = |task: &Task| matches!(task, Task::Library(Library::ScriptFlush, _));
         let flushes = tasks.iter().any(flushes);
         let (mut steps, mut unshared) = (Vec::with_capacity(tasks.len()), Vec::new());
@@ -220,7 +216,6 @@ impl Scripts {
             steps,
             rights: caller.rights.clone(),
             level: caller.store.level(),
-            cluster_level: caller.store.levels().cluster,
             listings: Listings::default(),
             inquiries: Default::default(),
             runs: self.runs.clone(),
@@ -268,24 +263,19 @@ impl Scripts {
         request: Request,
         unshared: &mut Vec<Arc<Code>>,
     ) -> Result<Step, Reply> {
-        let Request {
-            script,
-            name,
-            only_reads,
-            database,
-            keys,
-            args,
-        } = request;
-        if let Err(why) = crate::access::check_named(&caller.rights, &keys) {
-            caller.log_denial(&Denial::Grant(why.clone()));
-            return Ok(Step::Reply(noperm(why)));
-        }
-        let lower = || String::from_utf8_lossy(&name).to_ascii_lowercase();
+        let request = match request.authorize(&caller.rights) {
+            Ok(request) => request,
+            Err(why) => {
+                caller.log_denial(&Denial::Grant(why.clone()));
+                return Ok(Step::Reply(noperm(why)));
+            }
+        };
+        let lower = || request.lower_name();
         let with_flags = |code: Arc<Code>| (code.writes, code);
-        let found = match script {
+        let found = match request.script {
             Script::Source => {
                 self.cache.refresh(&caller.store).await;
-                Code::script(&name).map(|code| {
+                Code::script(&request.name).map(|code| {
                     let (code, is_stored) = self.cache.add(code.into(), !STORED);
                     unshared.extend((!is_stored).then(|| code.clone()));
                     with_flags(code)
@@ -301,30 +291,8 @@ impl Scripts {
                 .map(|(writes, code)| (Some(writes), code))
                 .ok_or_else(|| Reply::error("Function not found")),
         };
-        Ok(match found {
-            Err(error) => Step::Reply(error),
-            Ok((Some(true), _)) if only_reads => Step::Reply(Reply::error(
-                "Can not execute a script with write flag using *_ro command.",
-            )),
-            Ok((writes, code)) => {
-                let (function, seed) = (
-                    (script == Script::Function).then(lower),
-                    world::random::random_u64(),
-                );
-                let invocation = Invocation {
-                    code,
-                    function,
-                    keys,
-                    args,
-                    seed,
-                };
-                Step::Script {
-                    invocation,
-                    database,
-                    writes: writes.unwrap_or(!only_reads),
-                }
-            }
-        })
+        let step = found.and_then(|found| request.into_step(found, world::random::random_u64()));
+        Ok(step.unwrap_or_else(Step::Reply))
     }
 
     /// Answers what needs no lock, and keeps this server's cache.
@@ -334,14 +302,7 @@ impl Scripts {
         asked: Library,
         args: Vec<Bytes>,
     ) -> Result<Step, Reply> {
-        let is_below_level_3 = !store.sends_steps();
         match asked {
-            Library::ScriptFlush | Library::FunctionFlush if is_below_level_3 => {
-                return Ok(Step::Reply(Reply::ok()));
-            }
-            Library::FunctionList if is_below_level_3 => {
-                return Ok(Step::Reply(Reply::Array(Vec::new())));
-            }
             Library::ScriptExists => {
                 let mut known = Vec::with_capacity(args.len());
                 for digest in args
@@ -375,7 +336,7 @@ async fn supply(caller: &Caller, program: &Program) -> Result<bool, Reply> {
     }
     // Its other keys need room too.
     let count = program.listings.count();
-    if are_many(count) && program.level >= 4 && count + MAX_KEYS <= store.capacity().keys {
+    if are_many(count) && count + MAX_KEYS <= store.capacity().keys {
         program.try_listed_keys();
     }
     Ok(true)

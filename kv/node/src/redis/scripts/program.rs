@@ -7,7 +7,6 @@ use super::library;
 use super::listings::Listings;
 use super::runs::{LEAST_MEMORY, Runs};
 use super::trace::Trace;
-use crate::redis::levels::Levels;
 use crate::redis::tracking::Footprint;
 use bytes::Bytes;
 use ctrler::access::Rights;
@@ -32,10 +31,8 @@ pub(super) struct Program {
     pub(super) rights: Rights,
     pub(super) listings: Listings,
     pub(super) inquiries: Inquiries,
-    /// The feature level of this server's group.
+    /// The feature level of the cluster.
     pub(super) level: u32,
-    /// That of the cluster.
-    pub(super) cluster_level: u32,
     pub(super) runs: Arc<Runs>,
     pub(super) fate: Fate,
 }
@@ -266,7 +263,7 @@ impl Program {
                 keys.adds |= op.adds();
                 match keys.run_one(op) {
                     // Those of strings are counted when they are read.
-                    Outcome::Reply(reply) if op.words().is_some() && !keys.is_whole => reply,
+                    Outcome::Reply(reply) if op.words().is_some() => reply,
                     outcome => return Ok(outcome),
                 }
             }
@@ -285,10 +282,7 @@ impl Program {
                     denied: &self.fate.denied,
                     trace: self.fate.trace.as_ref(),
                     footprint: self.fate.footprint.as_deref(),
-                    levels: Levels {
-                        group: self.level,
-                        cluster: self.cluster_level,
-                    },
+                    level: self.level,
                     database,
                     writes,
                     is_full: self.fate.is_full,

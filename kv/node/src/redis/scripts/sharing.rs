@@ -41,7 +41,7 @@ impl Pace {
 
 impl Scripts {
     pub(super) async fn share(&self, caller: &Caller, mut codes: Vec<Arc<Code>>) {
-        if self.pace.rests() || self.cache.is_cut_off() || !caller.store.sends_steps() {
+        if self.pace.rests() || self.cache.is_cut_off() {
             return;
         }
         codes.sort_by(|a, b| a.digest.cmp(&b.digest));

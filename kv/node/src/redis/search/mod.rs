@@ -126,9 +126,10 @@ impl Call {
     async fn create(&self, name: &Bytes, args: &[Bytes]) -> Run<Reply> {
         if self.database != 0 {
             return exactly("Cannot create index on db != 0");
-        } else if let level @ ..LEVEL = self.store.cluster_level(LEVEL).await? {
+        } else if !self.store.has_level(LEVEL).await? {
+            let level = self.store.level();
             let reason = format!("it needs feature level {LEVEL}, and the cluster has {level}");
-            return Err(self.store.refusal(kv_engine::older::malformed(&reason)));
+            return Err(self.store.refusal(kv_engine::Failure::too_new(&reason)));
         }
         let definition = Arc::new(Definition::parse(args)?);
         self.check(Right::Write, &definition)?;

@@ -8,7 +8,6 @@ use super::login::check_command;
 use super::requests::{Left, Requests};
 use super::{SPACED, Session, TINY};
 use crate::access;
-use crate::redis::levels::Levels;
 use crate::redis::scripts::Task;
 use crate::redis::store::{Kind, Store, Tried};
 use bytes::Bytes;
@@ -61,7 +60,7 @@ enum State {
 
 struct Open {
     burst: kv_engine::Burst,
-    moment: (Clock, Levels),
+    moment: (Clock, u32),
     /// Behind a `MULTI`.
     queued: Option<Vec<Op>>,
 }

@@ -31,7 +31,6 @@ use super::acl::Denial;
 use super::clients::Client;
 use super::errors::wrong_number;
 use super::instruments::{Calls, Feed};
-use super::levels::Levels;
 use super::port::Port;
 use super::pubsub::Announced;
 use super::remote;
@@ -416,17 +415,17 @@ impl Session {
     }
 
     /// What the operations of requests depend on at present.
-    fn moment(&self) -> (Clock, Levels) {
-        (Clock { unix_ms: unix_ms() }, self.port.store.levels())
+    fn moment(&self) -> (Clock, u32) {
+        (Clock { unix_ms: unix_ms() }, self.port.store.level())
     }
 
     fn parse_at(
         &self,
         parser: table::Parser,
         request: &[Bytes],
-        (clock, levels): (Clock, Levels),
+        (clock, level): (Clock, u32),
     ) -> Result<kv_redis::Op, Reply> {
-        let op = levels.correct(parser.parse(request, clock)?);
+        let op = parser.parse(request, clock)?.corrected(level);
         Ok(op.for_client(self.protocol, random_u64))
     }
 

@@ -9,9 +9,10 @@ use crate::redis::{commands, eviction, info};
 use bytes::Bytes;
 use futures_util::future::{OptionFuture, join};
 use kv_redis::table::{Acl, Client, Command, Instrument, Local};
-use kv_redis::{Protocol, Reply, database, glob, number};
+use kv_redis::{Protocol, Reply, database, number};
 use raft::measure::Limit;
 use world::clock::unix_ms;
+use world::glob;
 use world::sync::lock;
 
 /// Longest name of a client, bytes.
@@ -243,7 +244,7 @@ impl Session {
         };
         let pairs = [
             ("server", Reply::bulk("redis")),
-            ("version", Reply::bulk(info::redis_version(&self.port))),
+            ("version", Reply::bulk(info::REDIS_VERSION)),
             ("proto", Reply::Integer(version)),
             ("id", Reply::Integer(self.client.id as i64)),
             ("mode", Reply::bulk(self.port.mode())),

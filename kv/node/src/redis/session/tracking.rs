@@ -151,16 +151,7 @@ impl Session {
             return refuse("The client ID you want redirect to does not exist");
         }
         match &args[0].to_ascii_lowercase()[..] {
-            b"on" if self.port.store.levels().cluster >= 4 => {}
-            b"on" if !self.port.store.knows_cluster_level() => {
-                let why = "UNAVAILABLE this server has not yet heard from the controllers";
-                return Err(Reply::Error(why.into()));
-            }
-            b"on" => {
-                return refuse(kv_engine::older::refusal(
-                    "client-side caching needs feature level 4",
-                ));
-            }
+            b"on" => {}
             b"off" => {
                 self.stop_tracking();
                 return Ok(());

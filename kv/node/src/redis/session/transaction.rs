@@ -169,11 +169,7 @@ impl Session {
             .map(|a| a.len() + size_of::<Bytes>())
             .sum::<usize>();
         transaction.commands += 1;
-        let (most, bytes) = match (self.port.relay.sends_steps(), self.port.store.level()) {
-            (false, _) => (MAX_BATCH, 0),
-            (true, ..=3) => (MAX_QUEUED, 0),
-            (true, _) => (MAX_QUEUED, self.port.limits.large_memory),
-        };
+        let (most, bytes) = (MAX_QUEUED, self.port.limits.large_memory);
         let step = step.and_then(|step| {
             if transaction.is_within(most) || transaction.memory() <= bytes {
                 return Ok(step);
@@ -277,7 +273,7 @@ impl Session {
             replies,
             expectations,
         };
-        let is_long = ops.len() > MAX_BATCH && self.port.relay.sends_steps();
+        let is_long = ops.len() > MAX_BATCH;
         let begun = if tasks.is_empty()
             && !is_long
             && !ops.iter().filter_map(Op::words).any(Words::roams)

@@ -48,7 +48,7 @@ async fn carry_out(
 ) -> Result<(Vec<Outcome>, Option<Box<Charge>>), Reply> {
     let has_room = || !store.account().has_many_replies();
     let mut permit = port.values.try_acquire().ok().filter(|_| has_room());
-    if permit.is_none() && store.sends_steps() {
+    if permit.is_none() && store.context().has_sessions() {
         if has_room() && !store.told(store.context().spans_groups(&ops).await)? {
             permit = await_permit(port, PATIENCE.min(store.timeout() / 4)).await;
             permit.take_if(|_| !has_room());

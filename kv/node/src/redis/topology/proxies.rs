@@ -23,7 +23,7 @@ pub(in crate::redis) struct Candidate {
     /// Where clients reach its proxy port.
     pub(in crate::redis) proxy: Option<String>,
     pub(in crate::redis) reach: Reach,
-    /// Empty if it does not answer, or is of an older build.
+    /// Empty if it does not answer.
     pub(in crate::redis) standing: Standing,
 }
 
@@ -58,8 +58,7 @@ impl Topology {
             },
             standing: Standing::default(),
         };
-        let is_older = link.peer().is_some_and(|peer| peer.level < peers::LEVEL);
-        if !is_older && (member.answers || doubted == Some(place)) {
+        if member.answers || doubted == Some(place) {
             let (began, question) = (now(), encode_versioned(&peers::Request::Standing));
             match link.call(peers::CHANNEL, question, ANSWER).await {
                 Ok(answer) => {

@@ -1,14 +1,13 @@
 //! Hears what the awaited keys hold, with one request per group.
 //!
 //! Each key has one follower at a time, which alone may forget it. That is the task of its group,
-//! or of its shard while the group is being found. At a server of release 0.3.0 it is one of its
-//! own.
+//! or of its shard while the group is being found.
 
 use super::lines::{Lines, UNSEEN};
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::select;
-use kv_engine::{Cluster, Failure, Novelty};
+use kv_engine::Cluster;
 use kv_wire::question::{Interest, MAX_QUESTIONS, Poll, Stock};
 use kv_wire::slot;
 use kv_wire::step::Stepped;
@@ -37,8 +36,6 @@ pub(super) struct Following {
     pub(super) lines: Mutex<Lines>,
     /// The one that the commands use. It knows best where the leaders are.
     commands: Cluster,
-    /// For the requests of single keys, which must not fill the connections of commands.
-    held: Cluster,
     groups: Mutex<BTreeMap<GroupId, Inbox>>,
     /// The keys of the shards whose group is being found.
     strays: Mutex<BTreeMap<ShardId, Vec<Bytes>>>,
@@ -59,12 +56,11 @@ struct Set {
 }
 
 impl Following {
-    pub(super) fn new(held: Cluster, commands: Cluster) -> Arc<Following> {
+    pub(super) fn new(commands: Cluster) -> Arc<Following> {
         let time = 4 * kv_wire::feed::HOLD;
         Arc::new(Following {
             lines: Mutex::default(),
             commands: commands.with_timeout(time),
-            held: held.with_timeout(time),
             groups: Mutex::default(),
             strays: Mutex::default(),
         })
@@ -78,9 +74,6 @@ impl Following {
         let home = slot::shard(&key, shards);
         match self.commands.group_of(home) {
             None => self.stray(key, shards),
-            Some(_) if !self.commands.may_have(home, Novelty::Questions) => {
-                spawn(self.clone().follow_key(key, shards));
-            }
             Some(group) => {
                 let begin = || {
                     let bell = Arc::<Notify>::default();
@@ -171,7 +164,6 @@ impl Following {
     /// `None`: the set is of no more use.
     async fn call(&self, set: &Set, call: Call) -> Option<Stepped> {
         match self.commands.call(set.home, call).await {
-            Err(Failure::TooNew(_)) => None,
             Ok(_) if self.commands.group_of(set.home) != Some(set.group) => None,
             Ok(answer) => Some(answer),
             // The leader has no room. It is asked again, and others may be gone by then.
@@ -244,29 +236,6 @@ impl Following {
                 }
             }
         }
-    }
-
-    /// At a server that takes only one key in a request.
-    fn follow_key(self: Arc<Self>, key: Bytes, shards: u32) -> world::Boxed<'static, ()> {
-        Box::pin(async move {
-            // The command has just reached the key. This client may have been idle for long, and
-            // would wait out a whole hold at a former leader that has fallen silent.
-            self.held.route_like(&self.commands, &key);
-            let (shard, mut seen, began) = (slot::shard(&key, shards), UNSEEN, now());
-            // The group may be upgraded meanwhile.
-            while began.elapsed() < kv_wire::feed::HOLD {
-                match self.held.call(shard, Call::Await(key.clone(), seen)).await {
-                    Ok(Stepped::Seen(now)) => seen = now,
-                    _ => sleep(PAUSE).await,
-                }
-                let mut lines = lock(&self.lines);
-                if lines.forget(&key) {
-                    return;
-                }
-                lines.saw(&key, seen, 1);
-            }
-            self.assign(key, shards);
-        })
     }
 }
 

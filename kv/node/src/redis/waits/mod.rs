@@ -34,11 +34,11 @@ pub(super) struct Place<'a> {
 }
 
 impl Waits {
-    /// `commands` is the client that the commands use, and `held` one for requests that wait.
-    pub(super) fn new(held: Cluster, commands: Cluster) -> Arc<Waits> {
+    /// `commands` is the client that the commands use.
+    pub(super) fn new(commands: Cluster) -> Arc<Waits> {
         Arc::new(Waits {
             tickets: AtomicU64::default(),
-            following: Following::new(held, commands),
+            following: Following::new(commands),
         })
     }
 

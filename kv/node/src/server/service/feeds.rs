@@ -8,7 +8,7 @@ use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
 use kv_machine::reply::Reply;
 use kv_wire::api::Response;
-use kv_wire::feed::{Call, FeedReply, FeedRequest, HOLD};
+use kv_wire::feed::{FeedReply, FeedRequest, HOLD};
 use raft::measure::Stopwatch;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -29,10 +29,6 @@ impl KvService {
     ) -> Served {
         if let Err(reason) = request.check() {
             return self.too_large(reason);
-        }
-        // As release 0.3.0, for which such a member stands in the simulation.
-        if matches!(request.call, Call::Follow(..)) && self.reads < 4 {
-            return Response::Malformed("a request that this version does not know".into()).into();
         }
         if request.changes() {
             return self

@@ -5,6 +5,7 @@ use crate::server::proposer::Unfit;
 use crate::server::served::Served;
 use crate::server::{clocks, measuring};
 use ctrler_client::config::ShardId;
+use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::command::Command;
 use kv_machine::line::Intent;
 use kv_machine::query::{Answer, Query};
@@ -88,8 +89,10 @@ impl KvService {
         let clocks_term = self.wakeup.clocks_term();
         let read = self.replica.read_typed_timed(query, deadline, watch).await;
         let reply = read.map_err(|error| self.unread(error))?;
+        let level = self.wakeup.level();
         // A term has begun meanwhile, and the state that was read may lack the outage before it.
-        match self.wakeup.level() >= clocks::LEVEL && clocks_term < self.replica.leader().1 {
+        let lacks_outage = level >= clocks::LEVEL && clocks_term < self.replica.leader().1;
+        match lacks_outage || level < LOWEST_SERVED {
             true => Err(Response::Busy),
             false => Ok(reply),
         }
@@ -171,13 +174,7 @@ impl KvService {
                 let (config, owner) = (0, None);
                 return Response::WrongGroup { config, owner }.into();
             }
-            // The answer of an older build. The caller sends the older form, if there is one.
             Err(Unfit::TooNew { needs, level }) => {
-                if let Some(response) =
-                    Box::pin(self.without_locks(&command, deadline, watch)).await
-                {
-                    return response.into();
-                }
                 let group = self.group;
                 let reason =
                     format!("it needs feature level {needs}, and group {group} has {level}");
@@ -240,14 +237,7 @@ impl KvService {
         (grows, waits): (bool, bool),
         deadline: Duration,
     ) -> Response {
-        let (shard, mut command) = (command.changes(), Cow::Borrowed(command));
-        // Decided before it is proposed, so that the commands of a pipeline keep their order.
-        if let Command::Execute { shard, ref ops } = *command
-            && let Some(ops) = kv_engine::older::ops(ops)
-            && matches!(self.proposer.level(deadline).await, Ok(..3))
-        {
-            command = Cow::Owned(Command::Execute { shard, ops });
-        }
+        let (shard, command) = (command.changes(), Cow::Borrowed(command));
         let operation = Operation::begin(self.replica.measures(), None, Kind::Write, shard);
         let served = match waits {
             true => {

@@ -4,7 +4,6 @@
 
 use super::KvService;
 use crate::server::served::Served;
-use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -107,31 +106,6 @@ impl KvService {
             line.give_up(name);
         }
         served
-    }
-
-    /// What a group below level 3 answers to a step or a notice, if not that it is too new. A shard
-    /// does not come here while it has locks, so its old owner must get them. One that has come has
-    /// nothing left to finish.
-    pub(super) async fn without_locks(
-        &self,
-        command: &Command,
-        deadline: Duration,
-        watch: &Stopwatch,
-    ) -> Option<Response> {
-        let (Command::Step { shard, .. } | Command::Notice { shard, .. }) = *command else {
-            return None;
-        };
-        let read = self
-            .read(Query::Presence(shard, Bytes::new()), deadline, watch)
-            .await;
-        match (Served::of_read(read).into_response(), command) {
-            _ if self.wakeup.level() >= command.level() => Some(Response::Busy),
-            (Response::Stepped(_), Command::Notice { .. }) => {
-                Some(Response::Stepped(Stepped::Done))
-            }
-            (Response::Stepped(_), _) => None,
-            (refusal, _) => Some(refusal),
-        }
     }
 
     /// Answers a scan or a count when the locks that are older than it are gone.
@@ -239,17 +213,7 @@ impl KvService {
                 let command = Cow::Owned(Command::Notices(notices));
                 self.write(command, false, deadline, watch).await
             }
-            // As release 0.3.0, for which such a member stands in the simulation.
-            Call::Questions(_) | Call::Interest(_) | Call::Poll(_) | Call::Blocks(_)
-                if self.reads < 4 =>
-            {
-                Response::Malformed("a request that this version does not know".into()).into()
-            }
-            // Likewise as release 0.4.0.
-            Call::Queue(_) | Call::Jobs(_) | Call::Search(_) if self.reads < 5 => {
-                Response::Malformed("a request that this version does not know".into()).into()
-            }
-            // As release 0.5.0.
+            // In the simulation such a member stands for one of release 0.5.0.
             Call::NumberedQueue(_) | Call::AgedJobs(..) | Call::AwaitTime(_) if self.reads < 6 => {
                 Response::Malformed("a request that this version does not know".into()).into()
             }

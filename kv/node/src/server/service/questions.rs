@@ -76,6 +76,6 @@ impl KvService {
     /// The time of a command that is proposed now.
     fn now(&self) -> Option<Now> {
         let (log_ms, unix_ms) = (self.replica.log_time()?, self.replica.time_of_day()?);
-        (self.wakeup.level() >= 4).then_some(Now { log_ms, unix_ms })
+        Some(Now { log_ms, unix_ms })
     }
 }

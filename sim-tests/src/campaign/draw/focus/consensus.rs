@@ -12,9 +12,8 @@ impl Drawing {
     pub(super) fn votes(&mut self) {
         let group = GROUP;
         self.options.small_limits = false;
-        self.options.old_member = self.draw.percent(50);
         for at in self.times(900, 1500) {
-            match self.draw.percent(50) && !self.options.old_member {
+            match self.draw.percent(50) {
                 true => self.add(at + 5, 0, Fault::HandOver { group }),
                 false => self.add(at + 5, 800, Fault::Isolate(leader(group))),
             }

@@ -92,7 +92,7 @@ impl Nemesis {
         let controller = cluster.controller();
         loop {
             sleep(PAUSE).await;
-            let Ok(Some(overview)) = autopilot::overview(&controller, 0, SHORT).await else {
+            let Ok(overview) = autopilot::overview(&controller, 0, SHORT).await else {
                 continue;
             };
             for place in cluster.members(SPARES) {

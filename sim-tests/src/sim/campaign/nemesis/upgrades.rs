@@ -8,7 +8,6 @@ use kv_machine::command::LEVEL;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
-use world::disk::SimDisk;
 
 /// Pause between two attempts to finish.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -17,10 +16,7 @@ impl Nemesis {
     pub(super) async fn upgrade(&self, running: &Running<'_>) {
         match running.fault {
             Fault::Upgrade { how, .. } => self.install(running, *how, LEVEL).await,
-            Fault::Downgrade { how, .. } => {
-                self.install(running, *how, self.plan.options.previous_level)
-                    .await
-            }
+            Fault::Downgrade { how, .. } => self.install(running, *how, PREVIOUS).await,
             Fault::Finish => self.finish(running).await,
             other => unreachable!("no step of an upgrade: {other:?}"),
         }
@@ -33,9 +29,6 @@ impl Nemesis {
             if reads == LEVEL || is_down && self.finishing.load(Ordering::Relaxed) == 0 {
                 let (group, place) = self.machines.site(*key);
                 self.machines.cluster.install(group, place, reads);
-                if reads == PREVIOUS {
-                    write_former_state(&self.machines.cluster.nodes.disk(*key));
-                }
                 self.works(running, true);
             }
             sleep(running.long).await;
@@ -63,13 +56,5 @@ impl Nemesis {
             }
             sleep(PAUSE).await;
         }
-    }
-}
-
-/// Does what `kvctl downgrade` does, unless the disk may be too small for the next conversion.
-fn write_former_state(disk: &SimDisk) {
-    if disk.options().capacity == u64::MAX {
-        // It may meet any fault of the disk. The next start must find a state all the same.
-        let _ = raft::store::downgrade(&disk.disk(), |_| Ok(()));
     }
 }

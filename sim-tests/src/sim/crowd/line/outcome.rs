@@ -8,11 +8,8 @@ use crate::sim::crowd::scene::{Scene, User};
 use crate::sim::crowd::words::{Names, strings};
 use crate::sim::redis::{Failure, judge};
 use crate::sim::trace::now_us;
-use kv_engine::older::TOO_NEW;
 use kv_redis::Reply;
 
-/// The error for a long reply that a session has not kept.
-const LOST_REPLY: &str = "the command was carried out, and its reply is lost";
 /// In the error for a write that was sent in a session which its group has dropped.
 const SESSION_EXPIRED: &str = "session expired";
 
@@ -27,7 +24,6 @@ impl Line {
         called: u64,
         reply: Option<Reply>,
     ) -> Result<Reply, End> {
-        let is_old = || !scene.levels.is_level_3_since(called);
         if let Some(Reply::Error(text)) = &reply {
             tracing::debug!(server = ?self.server, called, text, "an error");
         }
@@ -35,16 +31,6 @@ impl Line {
         let is_calm = were_calm(wait.groups, called, now_us());
         let lost = || Err(Failure::Unknown("the connection is lost".into()));
         let (end, why) = match reply.map_or_else(lost, judge) {
-            Ok(Reply::Error(text))
-                if (text.contains(TOO_NEW) || text.starts_with("CROSSSLOT")) && is_old() =>
-            {
-                self.is_too_new = true;
-                return Err(End::Refused);
-            }
-            Err(Failure::Unknown(why)) if why.contains(TOO_NEW) && is_old() => {
-                self.is_too_new = true;
-                return Err(End::Unknown);
-            }
             Ok(reply) => {
                 if is_calm {
                     world::mark!("campaign: a reply comes from calm groups");
@@ -87,11 +73,6 @@ impl Line {
         reply: Option<Reply>,
     ) -> Result<Vec<Seen>, End> {
         let (steps, told) = (&request.steps[..], reply.clone());
-        // Below level 4 that is the promise: it has taken effect, once.
-        let is_lost = matches!(&told, Some(Reply::Error(text)) if text.contains(LOST_REPLY));
-        if is_lost && scene.doubts.older_level && matches!(request.way, Way::Multi { .. }) {
-            return Ok(vec![Seen::Anything; steps.len()]);
-        }
         let reply = self.outcome(scene, called, reply).inspect_err(|end| {
             // Nothing is promised for an answer that was lost an hour ago, by the servers' clocks.
             let is_forgotten = scene.doubts.sessions_expire

@@ -28,16 +28,14 @@ impl Soloist<'_> {
             false => call(self.client, &self.prefix).await,
         };
         let outcome = result.map(Reply::Array).map_err(|error| {
-            let is_old = !scene.levels.is_level_3_since(called);
-            let is_excused =
-                is_old || !was_calm(called, now_us()) || wait.may_time_out(scene.timeout());
+            let is_excused = !was_calm(called, now_us()) || wait.may_time_out(scene.timeout());
             assert!(
                 is_excused,
                 "I41: {lines:.99?} of {called} µs has failed without a fault: {error}"
             );
             match error {
                 WriteError::Unknown(_) => End::Unknown,
-                WriteError::Invalid(why) if !is_old => {
+                WriteError::Invalid(why) => {
                     panic!("I58: {lines:.99?} is refused: {why}")
                 }
                 _ => End::Refused,

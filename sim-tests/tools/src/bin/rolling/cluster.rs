@@ -192,10 +192,10 @@ impl Cluster {
         command
     }
 
-    /// The ports for Redis came with level 2, and no old build can be asked for its level.
-    pub fn old_build_is_of_level_1(&self) -> Result<bool> {
-        let help = output(self.program(Build::Old, "kv").arg("--help"))?;
-        Ok(!String::from_utf8_lossy(&help.stdout).contains("--redis"))
+    /// Whether the old build is the release before this one, beside which the new one can run.
+    pub fn old_build_is_the_previous_release(&self) -> Result<bool> {
+        let version = output(self.program(Build::Old, "kv").arg("--version"))?;
+        Ok(version.stdout.ends_with(b" 0.5.0\n"))
     }
 
     fn log(&self, server: Server) -> PathBuf {
@@ -292,17 +292,6 @@ impl Cluster {
                 .env("KV_CTRLERS", self.addresses(0).join(","))
                 .args(args),
         )
-    }
-
-    /// Prepares the directory of a stopped server for the old build. Only release 0.2.0, which
-    /// calls itself 0.1.0, needs that: later ones must open it as it is.
-    pub fn downgrade(&mut self, server: Server) -> Result {
-        let version = output(self.program(Build::Old, "kv").arg("--version"))?;
-        if !version.stdout.ends_with(b" 0.1.0\n") {
-            return Ok(());
-        }
-        let data = self.dir.join(server.to_string()).display().to_string();
-        self.order(Build::New, &["downgrade", "--data", &data])
     }
 
     /// Repeats a command until it succeeds.

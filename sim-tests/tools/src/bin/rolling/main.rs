@@ -16,8 +16,9 @@ use std::process::ExitCode;
 
 /// Upgrades a cluster on this machine from one build to another, under load
 ///
-/// Every server goes forward, back and forward again, one at a time. From a build of feature level
-/// 1 there is no way back: all servers are killed, and some again while the new build converts.
+/// Every server goes forward, back and forward again, one at a time. From a release before the
+/// previous one there is no way back: all servers are killed, and some again while the new build
+/// converts.
 #[derive(Parser)]
 #[command(name = "rolling")]
 struct Arguments {

@@ -9,7 +9,7 @@ use world::rng::Rng;
 
 /// Operations that the clients must complete after every step.
 const PER_STEP: u64 = 100;
-/// Rounds of kills while the new build converts level 1.
+/// Rounds of kills while the new build converts the data and raises their level.
 const KILLS: u32 = 4;
 const FINISH: [&str; 2] = ["upgrade", "finish"];
 
@@ -23,7 +23,7 @@ struct Run {
 
 /// Starts the old build, upgrades it, and judges.
 pub fn run(mut cluster: Cluster) -> Result {
-    let one_way = cluster.old_build_is_of_level_1()?;
+    let one_way = !cluster.old_build_is_the_previous_release()?;
     if cluster.access == Access::Secure {
         cluster.issue_certificates()?;
     }
@@ -110,9 +110,6 @@ impl Run {
         for (done, server) in (1..).zip(order) {
             self.move_shards()?;
             self.cluster.stop(*server)?;
-            if build == Old {
-                self.cluster.downgrade(*server)?;
-            }
             self.cluster.start(build, *server)?;
             self.cluster.ready(build, *server)?;
             self.complete_step()?;
