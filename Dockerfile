@@ -1,6 +1,6 @@
 # One image with ctrler, kv, kvctl and kvctl-cloud. Only plain Dockerfile syntax, so that every builder accepts it.
 
-FROM rust:1-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --profile dist --locked -p kv -p kv-cloud --bins \

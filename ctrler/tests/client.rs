@@ -44,7 +44,7 @@ impl Service for Fake {
         let answer = (self.script.lock().unwrap())(&request);
         Box::pin(async move {
             match answer {
-                Some(answer) => postcard::to_stdvec(&answer).unwrap().into(),
+                Some(answer) => postcard::to_vec(&answer).unwrap().into(),
                 None => std::future::pending().await,
             }
         })

@@ -308,7 +308,7 @@ fn golden_bytes() {
         (Request::Membership(3), "0c03"),
     ];
     for (request, golden) in requests {
-        assert_eq!(hex(&postcard::to_stdvec(&request).unwrap()), golden);
+        assert_eq!(hex(&postcard::to_vec(&request).unwrap()), golden);
     }
     let responses = [
         (
@@ -340,7 +340,7 @@ fn golden_bytes() {
         ),
     ];
     for (response, golden) in responses {
-        assert_eq!(hex(&postcard::to_stdvec(&response).unwrap()), golden);
+        assert_eq!(hex(&postcard::to_vec(&response).unwrap()), golden);
     }
 }
 

@@ -377,9 +377,9 @@ pub(crate) fn is_intact(disk: &Disk) -> bool {
     parts.is_some_and(|(prefix, body)| checksum(&prefix[..16], body) == prefix[16..])
 }
 
-fn encode(identity: &Identity) -> Result<Vec<u8>, postcard::Error> {
+fn encode(identity: &Identity) -> Result<Vec<u8>, world::codec::Unencodable> {
     let later = identity.later.clone();
-    let body = postcard::to_stdvec(&match later == Later::default() {
+    let body = postcard::to_vec(&match later == Later::default() {
         _ if identity.first_release => Versioned::V4(identity.clone(), later),
         true => Versioned::V2(identity.clone()),
         false => Versioned::V3(identity.clone(), later),

@@ -250,6 +250,7 @@ fn stale_and_misdirected_blocks_are_detected() {
     }
     assert!(sim.make_stale("f", 3 + 5));
     let error = paged.read(5 * BLOCK as u64, &mut [0; BLOCK]).unwrap_err();
+    let error = std::io::Error::from(error);
     assert_eq!(error.kind(), ErrorKind::InvalidData);
     assert!(
         error.to_string().contains("/sim/d/f: block 5 is damaged"),

@@ -1,7 +1,7 @@
 //! redb on a checksummed file on a real disk.
 
 use raft::store::checksums::ChecksummedFile;
-use redb::{Database, ReadableDatabase, TableDefinition};
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use std::path::PathBuf;
 use world::disk::{Disk, Open};
 

@@ -82,14 +82,14 @@ impl Digest {
         for (i, base) in BASES.into_iter().enumerate() {
             let powers = first_powers(base);
             let mut sum = 0;
-            let mut steps = bytes.chunks_exact(STEP);
-            for step in &mut steps {
+            let (steps, rest) = bytes.as_chunks::<STEP>();
+            for step in steps {
                 // One product per byte, and none depends on another. Their sum is below 2^123.
                 let digits = step.iter().zip(powers.iter().rev().skip(1));
                 let low: u128 = digits.map(|(b, p)| digit(*b) * u128::from(*p)).sum();
                 sum = modulo(u128::from(sum) * u128::from(powers[STEP]) + low);
             }
-            for byte in steps.remainder() {
+            for byte in rest {
                 sum = modulo(u128::from(sum) * u128::from(base) + digit(*byte));
             }
             (digest.sums[i], digest.powers[i]) = (sum, power(base, digest.len));

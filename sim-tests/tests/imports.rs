@@ -179,7 +179,7 @@ impl<'a> Tree<'a> {
                     &rest[end..]
                 }
                 (word, ["::", ..]) if word.starts_with(is_word) => {
-                    let links = rest.chunks_exact(2);
+                    let links = rest.as_chunks::<2>().0.iter();
                     let links = links.take_while(|l| l[0] == "::" && l[1].starts_with(is_word));
                     let path: Path = [word].into_iter().chain(links.map(|l| l[1])).collect();
                     let behind = &code[2 * path.len() - 1..];

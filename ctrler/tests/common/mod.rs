@@ -106,7 +106,7 @@ impl StateMachine {
         decode(
             &self
                 .machine
-                .read(&self.rows, 0, &postcard::to_stdvec(request).unwrap())
+                .read(&self.rows, 0, &postcard::to_vec(request).unwrap())
                 .unwrap(),
         )
     }

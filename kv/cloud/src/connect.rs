@@ -9,7 +9,7 @@ use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::path::Path;
 use object_store::signer::Signer;
 use object_store::{
-    ClientConfigKey, ClientOptions, Error, ObjectStore, ObjectStoreExt, RetryConfig,
+    Certificate, ClientConfigKey, ClientOptions, Error, ObjectStore, ObjectStoreExt, RetryConfig,
 };
 use std::time::Duration;
 
@@ -34,6 +34,26 @@ struct S3 {
     http: HttpClient,
 }
 
+/// Makes HTTP clients that trust Mozilla's roots beside the system's, since an image may have none.
+#[derive(Debug)]
+struct Connector;
+
+impl HttpConnector for Connector {
+    #[allow(
+        deprecated,
+        reason = "the servers use ring too, which builds with a C compiler alone"
+    )]
+    fn connect(&self, options: &ClientOptions) -> Result<HttpClient, Error> {
+        // An error only says that an earlier call has installed the provider.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let mut options = options.clone();
+        for root in webpki_root_certs::TLS_SERVER_ROOT_CERTS {
+            options = options.with_root_certificate(Certificate::from_der(root)?);
+        }
+        ReqwestConnector::default().connect(&options)
+    }
+}
+
 impl Client {
     /// Reads the variables, and the files that they name. It sends nothing yet.
     pub fn new(scheme: &str, bucket: &str) -> Result<Client, String> {
@@ -55,11 +75,13 @@ impl Client {
             }
             "gs" => (GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket))
                 .with_config(GoogleConfigKey::Client(timeout), WHOLE_REQUEST)
+                .with_http_connector(Connector)
                 .with_retry(retry)
                 .build()
                 .map(|store| Box::new(store) as _),
             "az" => (MicrosoftAzureBuilder::from_env().with_container_name(bucket))
                 .with_config(AzureConfigKey::Client(timeout), WHOLE_REQUEST)
+                .with_http_connector(Connector)
                 .with_retry(retry)
                 .build()
                 .map(|store| Box::new(store) as _),
@@ -111,6 +133,7 @@ impl S3 {
             )
             // A bucket with Object Lock takes no object without one.
             .with_checksum_algorithm(Checksum::SHA256)
+            .with_http_connector(Connector)
             .with_retry(retry);
         if is_plain {
             builder = builder.with_allow_http(true);
@@ -131,7 +154,7 @@ impl S3 {
         Ok(S3 {
             store: builder.build()?,
             region: region.unwrap_or("us-east-1".to_owned()),
-            http: ReqwestConnector::default().connect(&options)?,
+            http: Connector.connect(&options)?,
         })
     }
 
@@ -143,7 +166,7 @@ impl S3 {
         let request = http::Request::delete(url.as_str()).body(HttpRequestBody::empty());
         let mut request = request.map_err(generic)?;
         let credential = self.store.credentials().get_credential().await?;
-        AwsAuthorizer::new(&credential, "s3", &self.region).authorize(&mut request, None);
+        AwsAuthorizer::new(&credential, "s3", &self.region).try_authorize(&mut request, None)?;
         let response = self.http.execute(request).await.map_err(generic)?;
         let status = response.status();
         let body = response.into_body().bytes().await.map_err(generic)?;

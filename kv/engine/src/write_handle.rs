@@ -150,7 +150,7 @@ impl<D> Waiter<D> {
             WAITING | SENT => Some(GONE),
             _ => None,
         };
-        self.state.fetch_update(SeqCst, SeqCst, next) == Ok(SENT)
+        self.state.try_update(SeqCst, SeqCst, next) == Ok(SENT)
     }
 }
 

@@ -19,7 +19,7 @@ const PORTION: u64 = 1 << 16;
 const MAX_PATTERN: (usize, usize) = (1 << 10, 64 << 10);
 
 /// Where a value is: its position in each array or object from the root on.
-pub type Place = SmallVec<[u32; 6]>;
+pub type Place = SmallVec<u32, 6>;
 
 /// A value that a path matches, and its place.
 pub type Match<'v, 'a> = (Place, &'v Value<'a>);

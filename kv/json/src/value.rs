@@ -288,7 +288,7 @@ impl<'de> Visitor<'de> for Builder<'_> {
 }
 
 /// Without spare room, which would be most of a document of small arrays and objects.
-fn exact<T>(all: SmallVec<[T; 4]>) -> Vec<T> {
+fn exact<T>(all: SmallVec<T, 4>) -> Vec<T> {
     if !all.spilled() {
         let mut few = Vec::with_capacity(all.len());
         few.extend(all);

@@ -11,11 +11,10 @@ use crate::op::BitOperation::{And, Not, Or, Xor};
 use crate::op::{Condition, Lifetime, Op, Read, SetReply, Write};
 use crate::{Keyspace, KeyspaceMut, Protocol, Reply, Words};
 use bytes::Bytes;
-use smallvec::smallvec;
 use std::iter::once;
 
 /// The keys of an operation.
-pub type KeyList<'a> = smallvec::SmallVec<[&'a Bytes; 2]>;
+pub type KeyList<'a> = smallvec::SmallVec<&'a Bytes, 2>;
 
 impl Op {
     /// Its keys, in the order of its arguments.
@@ -27,7 +26,7 @@ impl Op {
     #[inline]
     pub fn key_list(&self) -> KeyList<'_> {
         match self {
-            Op::Write(Write::Set { key, .. }) => smallvec![key],
+            Op::Write(Write::Set { key, .. }) => KeyList::from([key]),
             Op::Read(read) => read.key_list(),
             Op::Write(write) => write.key_list(),
         }
@@ -163,21 +162,21 @@ impl Write {
             | Write::Restore { key, .. }
             | Write::SetBit(key, ..)
             | Write::BitField(key, _)
-            | Write::PfAdd(key, _) => smallvec![key],
+            | Write::PfAdd(key, _) => KeyList::from([key]),
             Write::SetAll(pairs) | Write::SetAllAbsent(pairs) => {
                 pairs.iter().map(|(key, _)| key).collect()
             }
             Write::Delete(keys) => keys.iter().collect(),
-            Write::Rename { from, to, .. } | Write::Copy { from, to, .. } => smallvec![from, to],
+            Write::Rename { from, to, .. } | Write::Copy { from, to, .. } => {
+                KeyList::from([from, to])
+            }
             Write::BitOp(_, to, from) | Write::PfMerge(to, from) => once(to).chain(from).collect(),
             Write::Flush | Write::FlushDatabase(_) => KeyList::new(),
             Write::Words(words) => words.key_list().collect(),
             Write::Family(family) => match family.held() {
-                Held::Move(write) => smallvec![&write.from, &write.to],
-                Held::Restore(write, _) => smallvec![&write.key],
-                Held::Message(message) => {
-                    smallvec![&message.channel]
-                }
+                Held::Move(write) => KeyList::from([&write.from, &write.to]),
+                Held::Restore(write, _) => KeyList::from([&write.key]),
+                Held::Message(message) => KeyList::from([&message.channel]),
             },
         }
     }
@@ -379,13 +378,13 @@ impl Read {
             | Read::Encoding(key)
             | Read::Constant(key, _)
             | Read::Memory(key)
-            | Read::Refused { key, .. } => smallvec![key],
+            | Read::Refused { key, .. } => KeyList::from([key]),
             Read::GetAll(keys)
             | Read::Exists(keys)
             | Read::PfCount(keys)
             | Read::Versions(keys)
             | Read::Watch(keys) => keys.iter().collect(),
-            Read::CommonSubsequence { keys, .. } => smallvec![&keys.0, &keys.1],
+            Read::CommonSubsequence { keys, .. } => KeyList::from([&keys.0, &keys.1]),
             Read::Words(words) => words.key_list().collect(),
             Read::Sizes => KeyList::new(),
             Read::Family(vacant) => match *vacant {},

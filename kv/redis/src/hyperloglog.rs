@@ -265,17 +265,12 @@ fn murmur(bytes: &[u8]) -> u64 {
     const MULTIPLIER: u64 = 0xc6a4_a793_5bd1_e995;
     const SEED: u64 = 0xadc8_3b19;
     let mut hash = SEED ^ (bytes.len() as u64).wrapping_mul(MULTIPLIER);
-    let mut words = bytes.chunks_exact(8);
-    for word in &mut words {
-        let word = word
-            .iter()
-            .rev()
-            .fold(0, |word, byte| word << 8 | u64::from(*byte));
-        let word = word.wrapping_mul(MULTIPLIER);
+    let (words, rest) = bytes.as_chunks();
+    for word in words {
+        let word = u64::from_le_bytes(*word).wrapping_mul(MULTIPLIER);
         hash ^= (word ^ word >> 47).wrapping_mul(MULTIPLIER);
         hash = hash.wrapping_mul(MULTIPLIER);
     }
-    let rest = words.remainder();
     if !rest.is_empty() {
         hash ^= rest
             .iter()

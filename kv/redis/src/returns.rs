@@ -123,13 +123,13 @@ pub enum Cancel<'a> {
 impl Write {
     /// The returns that it cancels, if it has had this reply. A string that replaces a collection
     /// needs none: no push takes that key.
-    pub fn cancels(&self, reply: &Reply) -> SmallVec<[Cancel<'_>; 2]> {
+    pub fn cancels(&self, reply: &Reply) -> SmallVec<Cancel<'_>, 2> {
         let is_done = *reply != Reply::Integer(0);
         let keys = match self {
             _ if matches!(reply, Reply::Error(_)) => SmallVec::new(),
             Write::Delete(_) => self.key_list(),
             Write::Rename { from, to, .. } if is_done && from != to => self.key_list(),
-            Write::Copy { to, .. } if is_done => SmallVec::from_slice(&[to]),
+            Write::Copy { to, .. } if is_done => SmallVec::from(&[to]),
             Write::Family(FamilyWrite::Keys(Writes::Move(_))) if is_done => self.key_list(),
             Write::Family(family) if matches!(family.held(), Held::Restore(..)) => self.key_list(),
             Write::Words(words) => return words.cancels(is_done).into_iter().collect(),

@@ -100,7 +100,7 @@ async fn connection(socket: Socket, peer: SocketAddr, subject: Arc<Subject>) {
         Ok(stream) => stream,
         Err(NotAccepted::Plain(mut stream)) => {
             let _ = stream.write_all(NEEDS_TLS).await;
-            return close(stream).await;
+            return close(*stream).await;
         }
         Err(NotAccepted::Failed(why)) => return debug!("{peer}: HTTP connection refused: {why}"),
         Err(NotAccepted::Gone) => return,

@@ -87,7 +87,7 @@ impl Service for Forgetful {
             Request::Members => Response::Malformed("an unknown request".into()),
             other => panic!("{other:?}"),
         };
-        let answer = postcard::to_stdvec(&answer).expect("an answer");
+        let answer = postcard::to_vec(&answer).expect("an answer");
         Box::pin(async move { answer.into() })
     }
 }

@@ -295,7 +295,7 @@ pub struct ShardStatus {
 mod tests {
     use super::*;
 
-    fn write(ops: usize) -> Result<Request, postcard::Error> {
+    fn write(ops: usize) -> Result<Request, world::codec::Undecodable> {
         let op = Op::Delete { key: Bytes::new() };
         let seq = Seq {
             session: 1,
@@ -307,7 +307,7 @@ mod tests {
             seq,
             ops: vec![op; ops],
         };
-        postcard::from_bytes(&postcard::to_stdvec(&request).expect("plain data"))
+        postcard::from_bytes(&postcard::to_vec(&request).expect("plain data"))
     }
 
     #[test]

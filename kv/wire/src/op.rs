@@ -124,7 +124,7 @@ impl Op {
             | Op::Append { key, .. }
             | Op::Delete { key }
             | Op::CompareAndSet { key, .. }
-            | Op::Expect { key, .. } => kv_redis::KeyList::from_slice(&[key]),
+            | Op::Expect { key, .. } => kv_redis::KeyList::from(&[key]),
             Op::Redis(op) => op.key_list(),
         }
     }

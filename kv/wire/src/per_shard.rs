@@ -270,7 +270,7 @@ mod tests {
             changes in vec((0..4u8, 0..8u32, 0..99u8), 0..20),
         ) {
             // Released builds take a map in any order, and keep the last value of a shard.
-            let sent = postcard::to_stdvec(&first).unwrap();
+            let sent = postcard::to_vec(&first).unwrap();
             let mut own: PerShard<u8> = postcard::from_bytes(&sent).unwrap();
             let mut tree: BTreeMap<ShardId, u8> = postcard::from_bytes(&sent).unwrap();
             for (kind, shard, value) in changes {
@@ -284,7 +284,7 @@ mod tests {
                     }
                 }
                 assert!((0..9).all(|shard| own.get(&shard) == tree.get(&shard)));
-                assert_eq!(postcard::to_stdvec(&own), postcard::to_stdvec(&tree));
+                assert_eq!(postcard::to_vec(&own), postcard::to_vec(&tree));
             }
         }
     }

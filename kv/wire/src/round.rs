@@ -100,7 +100,6 @@ pub struct Receipt {
 impl Receipt {
     /// Whether a session can keep it.
     pub fn fits(&self) -> bool {
-        let size = postcard::ser_flavors::Size::default();
-        postcard::serialize_with_flavor(&self.report, size).is_ok_and(|size| size <= MAX_REPORT)
+        postcard::serialized_size(&self.report).is_ok_and(|size| size <= MAX_REPORT)
     }
 }

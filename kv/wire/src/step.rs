@@ -127,7 +127,7 @@ pub enum Share {
 }
 
 /// Those of a share. Most connections have one at a time.
-pub type Writes = smallvec::SmallVec<[Batch; 1]>;
+pub type Writes = smallvec::SmallVec<Batch, 1>;
 
 fn bounded_writes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Writes, D::Error> {
     bounded(deserializer).map(Writes::from_vec)

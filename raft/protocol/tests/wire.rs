@@ -150,7 +150,7 @@ fn kinds() -> Vec<(Message, &'static str)> {
 #[test]
 fn golden_bytes_of_every_message() {
     for (message, golden) in kinds() {
-        let bytes = postcard::to_stdvec(&message).expect("messages serialize");
+        let bytes = postcard::to_vec(&message).expect("messages serialize");
         assert_eq!(hex(&bytes), golden, "{message:?}");
         let back: Message = postcard::from_bytes(&bytes).expect("and deserialize");
         assert_eq!(back, message);
@@ -186,7 +186,7 @@ fn golden_bytes_of_the_stored_types() {
         abstain: Some(Abstain { term: 4, index: 9 }),
     };
     assert_eq!(
-        hex(&postcard::to_stdvec(&hard).expect("serializes")),
+        hex(&postcard::to_vec(&hard).expect("serializes")),
         "ac0201020104 09".replace(' ', "")
     );
     let meta = SnapshotMeta {
@@ -195,7 +195,7 @@ fn golden_bytes_of_the_stored_types() {
         membership: crate::support::membership(1),
     };
     assert_eq!(
-        hex(&postcard::to_stdvec(&meta).expect("serializes")),
+        hex(&postcard::to_vec(&meta).expect("serializes")),
         "0904 010101 0000".replace(' ', "")
     );
 }
@@ -212,7 +212,7 @@ fn golden_bytes_of_a_membership_with_goals() {
         ..Membership::default()
     };
     let body = Body::Members(Box::new(membership.clone()));
-    let bytes = postcard::to_stdvec(&body).expect("serializes");
+    let bytes = postcard::to_vec(&body).expect("serializes");
     assert_eq!(
         hex(&bytes),
         "0302010a02ac02000203010402020300040102ac02010403623a3101"
@@ -223,7 +223,7 @@ fn golden_bytes_of_a_membership_with_goals() {
         membership,
         ..SnapshotMeta::default()
     };
-    assert!(postcard::to_stdvec(&meta).is_err());
+    assert!(postcard::to_vec(&meta).is_err());
 }
 
 #[test]

@@ -113,7 +113,7 @@ pub(super) fn encode_segment(id: u128, header: &SegmentHeader) -> Option<Vec<u8>
     let mut header = header.clone();
     let (base, membership) = header.base.split();
     header.base = base;
-    let body = postcard::to_stdvec(&match membership {
+    let body = postcard::to_vec(&match membership {
         None => VersionedHeader::V1(header),
         Some(membership) => VersionedHeader::V2(header, membership),
     });
@@ -204,8 +204,8 @@ impl RecordHeader {
             offset, // so that a misdirected block is not taken for a record
             self.commit,
         ];
-        for (place, word) in bytes[16..].chunks_exact_mut(8).zip(words) {
-            place.copy_from_slice(&word.to_le_bytes());
+        for (place, word) in bytes[16..].as_chunks_mut().0.iter_mut().zip(words) {
+            *place = word.to_le_bytes();
         }
         let crc = keyed(id, &[&bytes[8..]]);
         bytes[4..8].copy_from_slice(&crc.to_le_bytes());
@@ -295,7 +295,7 @@ pub(super) fn encode_record(
         },
         _ => BodyRef::V1 { base, runs },
     };
-    let Ok(mut bytes) = postcard::to_io(&body, std::mem::take(out)) else {
+    let Ok(mut bytes) = postcard::serialize_with_flavor(&body, std::mem::take(out)) else {
         return false;
     };
     let body = &bytes[start + RECORD_HEADER..];

@@ -75,8 +75,8 @@ fn checksum(prefix: &[u8], body: &[u8]) -> [u8; 4] {
     hasher.finalize().to_le_bytes()
 }
 
-fn encode(place: Place, record: &[u8]) -> Result<Vec<u8>, postcard::Error> {
-    let mut body = postcard::to_stdvec(&Versioned::V1(place))?;
+fn encode(place: Place, record: &[u8]) -> Result<Vec<u8>, world::codec::Unencodable> {
+    let mut body = postcard::to_vec(&Versioned::V1(place))?;
     body.extend_from_slice(record);
     let mut bytes = Vec::with_capacity(PREFIX + body.len());
     bytes.extend_from_slice(&MAGIC);

@@ -2,7 +2,6 @@
 
 use super::net::wire::{ENVELOPE, wrap, wrap_with};
 use bytes::Bytes;
-use postcard::ser_flavors::Size;
 use raft_protocol::Payload;
 use serde::Serialize;
 
@@ -12,7 +11,7 @@ pub struct Proposal(pub(super) Payload);
 impl Proposal {
     /// The command that [`world::codec::encode`] makes of a value, without a copy in between.
     pub fn encode(command: &impl Serialize) -> Proposal {
-        let length = postcard::serialize_with_flavor(command, Size::default());
+        let length = postcard::serialized_size(command);
         Proposal(wrap_with(length.expect("plain data has a size"), |place| {
             postcard::to_slice(command, place).expect("it was measured");
         }))

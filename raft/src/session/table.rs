@@ -403,7 +403,7 @@ impl Table {
 
     fn key(&self, kind: u8, rest: &[u8]) -> Key {
         let at = self.prefix.len();
-        let mut key = Key::from_elem(kind, at + 1 + rest.len());
+        let mut key: Key = std::iter::repeat_n(kind, at + 1 + rest.len()).collect();
         key[..at].copy_from_slice(&self.prefix);
         key[at + 1..].copy_from_slice(rest);
         key

@@ -62,7 +62,7 @@ impl Current {
     };
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut bytes = postcard::to_stdvec(self).expect("plain data encodes into memory");
+        let mut bytes = postcard::to_vec(self).expect("plain data encodes into memory");
         let sum = crc32fast::hash(&bytes);
         bytes.extend_from_slice(&sum.to_le_bytes());
         bytes

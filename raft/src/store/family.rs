@@ -34,7 +34,7 @@ impl Family {
     /// The lowest key above it.
     pub(super) fn end(&self) -> Key {
         let last = self.0.iter().rposition(|byte| *byte < u8::MAX);
-        let mut end = Key::from_slice(&self.0[..=last.unwrap_or(0)]);
+        let mut end = Key::from(&self.0[..=last.unwrap_or(0)]);
         *end.last_mut().expect("it has the tag") += 1;
         end
     }
@@ -112,7 +112,7 @@ impl Holes {
     }
 
     /// The pieces of a span that are not hidden in the source of this number, in its direction.
-    pub(super) fn around<'a>(&'a self, span: Span<'a>, source: usize) -> SmallVec<[Span<'a>; 1]> {
+    pub(super) fn around<'a>(&'a self, span: Span<'a>, source: usize) -> SmallVec<Span<'a>, 1> {
         let (mut pieces, mut from) = (SmallVec::new(), span.from);
         for (family, hole) in within(&self.0, span).filter(|(_, hole)| source < hole.sources) {
             let to = family.start();

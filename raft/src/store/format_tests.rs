@@ -47,7 +47,7 @@ fn the_stamp_keeps_its_bytes() {
     };
     let meta = Meta::new(stamp(), totals);
     let golden = [0, 0xac, 2, 7, 0xe8, 7, 2, 1, 5, 2, 6, 0, 0, 9, 2, 0x82, 1];
-    assert_eq!(postcard::to_stdvec(&meta).unwrap(), golden);
+    assert_eq!(postcard::to_vec(&meta).unwrap(), golden);
     assert_eq!(meta.split(), (stamp(), totals));
 }
 
@@ -57,7 +57,7 @@ fn the_stamp_of_changed_members_keeps_its_bytes() {
     changed.membership.next = 7;
     let meta = Meta::new(changed.clone(), Totals::default());
     let golden = "01ac0207e8070000000902000201050206000000070000";
-    let bytes = postcard::to_stdvec(&meta).unwrap();
+    let bytes = postcard::to_vec(&meta).unwrap();
     let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
     assert_eq!(hex, golden);
     assert_eq!(meta.split().0.membership, changed.membership);
@@ -86,7 +86,7 @@ fn families_keep_their_bytes() {
     };
     let prefix = &[0x10; 14][..];
     let golden = [&[1], prefix, &[9, 2, 30, 2, 0, 1], prefix, &[3]].concat();
-    assert_eq!(postcard::to_stdvec(&families).unwrap(), golden);
+    assert_eq!(postcard::to_vec(&families).unwrap(), golden);
 }
 
 /// A `CURRENT` and its run, with one plain and one compressed block.

@@ -29,7 +29,7 @@ pub(super) const SCANS: usize = 16;
 pub(super) const MAX_VALUE: usize = 24;
 
 /// A value that needs no allocation if it is short enough for a hot row.
-pub type ShortValue = SmallVec<[u8; MAX_VALUE]>;
+pub type ShortValue = SmallVec<u8, MAX_VALUE>;
 
 pub(super) struct HotRow {
     pub(super) key: Key,
@@ -105,8 +105,8 @@ impl HotRows {
     /// Adds a row whose key is not in the table.
     pub(super) fn insert(&mut self, key: HashedKey<'_>, value: &[u8], hash: u64, hides: Hides) {
         let row = HotRow {
-            key: Key::from_slice(key.bytes),
-            value: ShortValue::from_slice(value),
+            key: Key::from(key.bytes),
+            value: ShortValue::from(value),
             hash,
             hides,
         };
@@ -130,7 +130,7 @@ impl HotRows {
         let row = self.occupied(key)?.into_key();
         let old = row.summand();
         row.hash = hash;
-        let replaced = std::mem::replace(&mut row.value, ShortValue::from_slice(value));
+        let replaced = std::mem::replace(&mut row.value, ShortValue::from(value));
         self.bytes = self.bytes + value.len() - replaced.len();
         Some(old)
     }

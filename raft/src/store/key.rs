@@ -3,4 +3,4 @@
 use smallvec::SmallVec;
 
 /// The key of a row. Up to 40 bytes need no allocation.
-pub type Key = SmallVec<[u8; 40]>;
+pub type Key = SmallVec<u8, 40>;

@@ -31,7 +31,7 @@ const FEW: usize = 4 << 10;
 pub(super) const AT_ONCE: usize = 64;
 
 /// Keys that no layer above has decided, each with a number.
-pub(super) type Open<'a> = SmallVec<[(usize, Sought<'a>); AT_ONCE]>;
+pub(super) type Open<'a> = SmallVec<(usize, Sought<'a>), AT_ONCE>;
 
 /// The key of a changed row, and its value. `None`: the row is removed.
 pub(super) type Change<'a> = (&'a [u8], Option<&'a Value>);
@@ -114,12 +114,12 @@ impl Layer {
     ) {
         let table = || self.map.raw_entry_v1();
         let guess = |(_, sought): &(_, Sought)| table().index_from_hash(sought.hash, |_| true);
-        let guesses = SmallVec::<[_; AT_ONCE]>::from_iter(open.iter().map(guess));
+        let guesses = SmallVec::<_, AT_ONCE>::from_iter(open.iter().map(guess));
         for (key, slot) in guesses.iter().filter_map(|at| self.map.get_index((*at)?)) {
             black_box((key.first().copied(), slot.value.is_some()));
         }
         let mut guesses = guesses.iter().map(|at| self.map.get_index((*at)?));
-        open.retain(|&mut (number, sought)| {
+        open.retain(|&(number, sought)| {
             let change =
                 guesses
                     .next()
@@ -151,7 +151,7 @@ impl Layer {
     pub(super) fn drop_family(&mut self, family: Family) {
         let (ordered, end) = (self.ordered(), family.end());
         let keys = ordered.range(family.start(), &end).take(FEW);
-        let keys: Vec<Key> = keys.map(|(key, _)| Key::from_slice(key)).collect();
+        let keys: Vec<Key> = keys.map(|(key, _)| Key::from(key)).collect();
         drop(ordered);
         if keys.len() < FEW {
             for key in keys {
@@ -200,7 +200,7 @@ impl Layer {
         if sorted.len() < self.map.len() {
             let sorted = Arc::make_mut(&mut sorted);
             let added = self.sort_from(sorted.len());
-            let added = added.map(|(key, _)| Key::from_slice(key));
+            let added = added.map(|(key, _)| key.clone());
             match sorted.is_empty() {
                 // Builds the tree without a search per key.
                 true => *sorted = added.collect(),
@@ -336,7 +336,7 @@ impl LayerEntry<'_> {
         };
         let (position, value, hash) = (free.index(), None, 0);
         let slot = Slot { value, hash, hides };
-        free.insert_hashed_nocheck(self.sought.hash, Key::from_slice(self.sought.key), slot);
+        free.insert_hashed_nocheck(self.sought.hash, Key::from(self.sought.key), slot);
         position
     }
 }

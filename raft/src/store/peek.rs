@@ -5,7 +5,7 @@ use super::key::Key;
 use super::layer::{AT_ONCE, Open, Sought};
 use super::rows::Rows;
 use super::totals::HashedKey;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::hint::black_box;
 
 const CACHE_LINE: usize = 64;
@@ -15,8 +15,9 @@ impl Rows {
     pub const AT_ONCE: usize = AT_ONCE;
 
     /// For each key its value, if that is short and in memory. `None` says nothing about the row.
-    pub fn peek(&self, keys: &[Option<Key>]) -> SmallVec<[Option<&[u8]>; AT_ONCE]> {
-        let mut found: SmallVec<[Option<&[u8]>; AT_ONCE]> = smallvec![None; keys.len()];
+    pub fn peek(&self, keys: &[Option<Key>]) -> SmallVec<Option<&[u8]>, AT_ONCE> {
+        let mut found: SmallVec<Option<&[u8]>, AT_ONCE> =
+            std::iter::repeat_n(None, keys.len()).collect();
         let mut open = Open::new();
         for (place, key) in keys.iter().enumerate() {
             if let Some(key) = key
@@ -43,7 +44,7 @@ impl Rows {
     pub fn warm(&self, mut keys: impl Iterator<Item = Key>) {
         loop {
             let some = keys.by_ref().take(AT_ONCE).map(Some);
-            let some = SmallVec::<[_; AT_ONCE]>::from_iter(some);
+            let some = SmallVec::<_, AT_ONCE>::from_iter(some);
             if some.len() < 2 {
                 return;
             }

@@ -6,7 +6,7 @@ use super::layer::{Change, Ordered};
 use super::runs::{Merged, Row, Source, Span};
 use super::{Rows, StoreError};
 use bytes::Bytes;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 impl Rows {
     /// Rows with `from <= key < to` in key order; an empty `to` means to the end. Stops at
@@ -75,7 +75,7 @@ impl Rows {
     }
 
     /// The overlay, and the frozen ones.
-    pub(super) fn ordered(&self) -> SmallVec<[Ordered<'_>; 2]> {
+    pub(super) fn ordered(&self) -> SmallVec<Ordered<'_>, 2> {
         let frozen = self.frozen.layers().iter().map(|layer| layer.ordered());
         [self.overlay.ordered()].into_iter().chain(frozen).collect()
     }
@@ -99,10 +99,10 @@ impl Rows {
             }
         };
         let hot = self.hot.range(span.from, span.to);
-        let mut sources: SmallVec<[Source<'a>; 4]> =
-            smallvec![source(span, hot.map(|(key, value)| (key, Some(value))))];
+        let mut sources: SmallVec<Source<'a>, 4> =
+            SmallVec::from([source(span, hot.map(|(key, value)| (key, Some(value))))]);
         // What the layers so far leave of the span.
-        let mut left: SmallVec<[Span<'a>; 1]> = smallvec![span];
+        let mut left: SmallVec<Span<'a>, 1> = SmallVec::from([span]);
         for overlay in overlays {
             let read = move |p: Span<'a>| source(span, overlay.range(p.from, p.to).map(owned));
             sources.push(match left[..] {

@@ -205,7 +205,7 @@ impl Rows {
     /// The key of a row that is about to change.
     fn note<'a>(&mut self, key: &'a [u8]) -> HashedKey<'a> {
         if let Some(noted) = &mut self.noted {
-            noted.insert(Key::from_slice(key));
+            noted.insert(Key::from(key));
         }
         HashedKey::new(key)
     }
@@ -327,7 +327,7 @@ impl Rows {
     pub fn take_hot(&mut self, key: &[u8]) -> Result<Option<ShortValue>, StoreError> {
         let hashed = self.note(key);
         let Some(row) = self.hot.remove(hashed) else {
-            return Ok(self.take(key)?.as_deref().map(ShortValue::from_slice));
+            return Ok(self.take(key)?.as_deref().map(ShortValue::from));
         };
         self.subtract(key, row.summand());
         if row.hides.is_some() {

@@ -193,7 +193,7 @@ impl Account {
     fn take(&self, bytes: usize, tier: usize) -> bool {
         let ceiling = self.limit() / 8 * CEILINGS[tier];
         let add = |sum: usize| Some(sum + bytes).filter(|sum| *sum <= ceiling);
-        self.0.covered.fetch_update(SeqCst, SeqCst, add).is_ok()
+        self.0.covered.try_update(SeqCst, SeqCst, add).is_ok()
     }
 
     fn give_back(&self, bytes: usize) {

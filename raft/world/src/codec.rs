@@ -3,6 +3,12 @@
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
+
+/// postcard's error for a value that it cannot encode into memory.
+pub type Unencodable = postcard::SerializerError<Infallible, Infallible>;
+/// postcard's error for bytes that do not begin with a value.
+pub type Undecodable = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
 
 /// Encodes a value.
 ///
@@ -12,8 +18,9 @@ use serde::{Deserialize, Serialize};
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Bytes {
     // Measured first: a vector that grows is copied, and one with spare capacity needs a second
     // allocation to become `Bytes`.
-    let length = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default());
-    let bytes = length.and_then(|length| postcard::to_io(value, Vec::with_capacity(length)));
+    let length = postcard::serialized_size(value);
+    let bytes = length
+        .and_then(|length| postcard::serialize_with_flavor(value, Vec::with_capacity(length)));
     Bytes::from(bytes.expect("plain data encodes into memory"))
 }
 
@@ -40,7 +47,7 @@ pub fn try_decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeEr
 pub enum DecodeError {
     /// They do not begin with one.
     #[error(transparent)]
-    Invalid(#[from] postcard::Error),
+    Invalid(#[from] Undecodable),
     /// So many bytes follow it.
     #[error("{0} bytes follow what this build knows")]
     Trailing(usize),

@@ -378,7 +378,7 @@ impl KvCluster {
     /// Asks the members of a group, one after the other, for its identity: its unique id and its
     /// servers. Waits without a limit.
     pub async fn identify(&self, group: GroupId) -> Group {
-        let request = postcard::to_allocvec(&api::Request::Identify).expect("encodes");
+        let request = postcard::to_vec(&api::Request::Identify).expect("encodes");
         for node in (1..=self.options.replicas).cycle() {
             let target = self.address(group, node);
             let link = Link::new(

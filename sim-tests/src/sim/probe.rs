@@ -49,7 +49,7 @@ impl KvCluster {
         request: &api::Request,
         limit: Duration,
     ) -> Option<api::Response> {
-        let body = postcard::to_allocvec(request).expect("encodes");
+        let body = postcard::to_vec(request).expect("encodes");
         let reply = self.call(group, node, api::CHANNEL, body, limit).await?;
         Some(postcard::from_bytes(&reply).expect("a kv server answers with valid bytes"))
     }
@@ -76,7 +76,7 @@ impl KvCluster {
         request: &ctrler_client::api::Request,
         limit: Duration,
     ) -> Option<ctrler_client::api::Response> {
-        let body = postcard::to_allocvec(request).expect("encodes");
+        let body = postcard::to_vec(request).expect("encodes");
         let reply = self
             .call(0, node, ctrler_client::api::CHANNEL, body, limit)
             .await?;

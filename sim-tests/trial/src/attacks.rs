@@ -288,7 +288,7 @@ async fn unread_values(at: String, shards: u32) {
         shard: slot::shard(TARGET, shards),
         key: bytes::Bytes::from_static(TARGET),
     };
-    let Ok(body) = postcard::to_stdvec(&get) else {
+    let Ok(body) = postcard::to_vec(&get) else {
         return;
     };
     let Ok(mut stream) = connect(&at).await else {

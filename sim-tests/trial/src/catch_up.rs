@@ -70,7 +70,7 @@ fn start_writers(cluster: &Cluster, keys: u64) -> Arc<AtomicU64> {
     for writer in 0..WRITERS as u64 {
         let (client, written) = (cluster.client(), written.clone());
         tokio::spawn(async move {
-            for number in 0u64.. {
+            for number in 0..u64::MAX {
                 let seed = number * WRITERS as u64 + writer;
                 let key = key(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) % keys);
                 if client.put(&key, &value(seed)).await.is_ok() {

@@ -43,7 +43,7 @@ pub async fn run(kills: u32, term: bool) -> Result<(), String> {
         let (client, pause, errors) = (cluster.client(), pause.clone(), errors.clone());
         tokio::spawn(async move {
             let key = format!("writer-{writer}");
-            for number in 0u64.. {
+            for number in 0..u64::MAX {
                 match client.put(key.as_bytes(), &number.to_le_bytes()).await {
                     Ok(()) => lock(&pause).acknowledged(),
                     Err(_) => _ = errors.fetch_add(1, Relaxed),
@@ -93,7 +93,7 @@ pub fn links(servers: &[String]) -> Vec<Link> {
 pub async fn pages(links: &[Link]) -> Vec<ReplicaStatus> {
     let mut pages = Vec::new();
     for link in links {
-        let status = postcard::to_stdvec(&Request::Status).unwrap_or_default();
+        let status = postcard::to_vec(&Request::Status).unwrap_or_default();
         let answer = link
             .call(CHANNEL, status.into(), Duration::from_secs(1))
             .await;

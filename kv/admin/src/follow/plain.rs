@@ -42,9 +42,10 @@ fn is_same<T: Ord>(one: impl Iterator<Item = T>, other: impl Iterator<Item = T>)
 /// Whether the reply to its question has the elements of a collection, at a time of day.
 pub(super) fn agrees(content: &Content, reply: &Reply, unix_ms: u64) -> bool {
     let all = elements(reply);
-    let pairs = all
-        .chunks_exact(2)
-        .map(|pair| (bulk(&pair[0]), bulk(&pair[1])));
+    let (pairs, _) = all.as_chunks();
+    let pairs = pairs
+        .iter()
+        .map(|[field, value]| (bulk(field), bulk(value)));
     match content {
         Content::List(own) => own.iter().map(|one| &one[..]).eq(all.iter().map(bulk)),
         Content::Set(own) => is_same(own.iter().map(|member| &member[..]), all.iter().map(bulk)),

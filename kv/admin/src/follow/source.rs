@@ -263,10 +263,11 @@ impl<'a> Finder<'a> {
     async fn named_by_sentinel(&mut self, at: &str) -> Result<Vec<Master>, Stop> {
         let all = self.probe(at, command("SENTINEL MASTERS", [])).await?;
         let field = |master: &Reply, name: &str| {
-            let mut pairs = elements(master).chunks_exact(2);
+            let (pairs, _) = elements(master).as_chunks();
             pairs
-                .find(|pair| text(&pair[0]) == name)
-                .map_or(String::new(), |pair| text(&pair[1]))
+                .iter()
+                .find(|[field, _]| text(field) == name)
+                .map_or(String::new(), |[_, value]| text(value))
         };
         let names = Vec::from_iter(elements(&all).iter().map(|master| field(master, "name")));
         let name = match (&self.source.master_name, &names[..]) {

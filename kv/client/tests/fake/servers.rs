@@ -152,7 +152,7 @@ pub fn hello(cluster: u128, group: u64, node: u64) -> Hello {
 }
 
 fn answer(response: Response) -> BoxFuture<Bytes> {
-    let bytes = Bytes::from(postcard::to_stdvec(&response).expect("plain data"));
+    let bytes = Bytes::from(postcard::to_vec(&response).expect("plain data"));
     Box::pin(async move { bytes })
 }
 
@@ -224,7 +224,7 @@ impl Service for Member {
                     Some(Twist::Answer(response)) => answer(response),
                     Some(Twist::After(pause)) => {
                         let reply = state.write(seq, ops);
-                        let bytes = Bytes::from(postcard::to_stdvec(&reply).expect("plain data"));
+                        let bytes = Bytes::from(postcard::to_vec(&reply).expect("plain data"));
                         Box::pin(async move {
                             tokio::time::sleep(pause).await;
                             bytes
@@ -313,7 +313,7 @@ impl Service for Ctrler {
             Request::Members => Response::Malformed("an unknown request".into()),
             other => panic!("not in the script: {other:?}"),
         };
-        let bytes = Bytes::from(postcard::to_stdvec(&response).expect("plain data"));
+        let bytes = Bytes::from(postcard::to_vec(&response).expect("plain data"));
         Box::pin(async move { bytes })
     }
 }

@@ -30,7 +30,7 @@ impl Context<'_> {
         let config = self.config().await?;
         let group =
             |shard: &ShardId| Place::Group(config.shards.get(*shard as usize).copied().flatten());
-        let mut groups: SmallVec<[Place; 2]> = shards.iter().map(group).collect();
+        let mut groups: SmallVec<Place, 2> = shards.iter().map(group).collect();
         groups.dedup();
         let place = match groups[..] {
             [group] => group,

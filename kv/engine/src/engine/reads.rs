@@ -49,7 +49,7 @@ impl Work for Reads<'_> {
                 .filter(|_| !keys.is_empty());
             Some(slot::shard_of(slot?, shards?))
         };
-        let homes: SmallVec<[ShardId; 16]> = self.reads.iter().map_while(shard).collect();
+        let homes: SmallVec<ShardId, 16> = self.reads.iter().map_while(shard).collect();
         let is_one = homes.len() < 2 || context.engine.cluster.has_one_group();
         let mut runs = homes.chunk_by(|a, b| {
             is_one || a == b || context.destination(*a) == context.destination(*b)

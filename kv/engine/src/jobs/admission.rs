@@ -88,7 +88,7 @@ impl Run<'_> {
     /// group that is down nor a crowd on hot keys takes the places of other jobs.
     fn groups(&self) -> u64 {
         let cluster = &self.jobs.rounds.transactor.cluster;
-        let mut groups = SmallVec::<[u64; 4]>::new();
+        let mut groups = SmallVec::<u64, 4>::new();
         for key in self.plans.iter().flat_map(|plan| &plan.keys) {
             let group = cluster.group_of(slot::shard(key, self.shards)).unwrap_or(0);
             if let Err(place) = groups.binary_search(&group) {

@@ -101,7 +101,7 @@ impl Notes {
 pub(super) struct Attempts(Arc<Mutex<BTreeSet<u64>>>);
 
 /// One of them, until this is dropped.
-pub(crate) struct Attempt(Attempts, SmallVec<[u64; 2]>);
+pub(crate) struct Attempt(Attempts, SmallVec<u64, 2>);
 
 impl Attempts {
     /// Begins one that will lock or change the `taken` keys. `None`: another has a `wanted` one.

@@ -153,7 +153,7 @@ impl Router {
         shards: impl Iterator<Item = ShardId>,
     ) -> (Option<ShardId>, bool) {
         let (state, mut lowest) = (self.state(), None);
-        let mut groups = SmallVec::<[Option<GroupId>; 4]>::new();
+        let mut groups = SmallVec::<Option<GroupId>, 4>::new();
         for shard in shards {
             let group = state.group_of(shard);
             groups.extend((!groups.contains(&group)).then_some(group));

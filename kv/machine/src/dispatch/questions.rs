@@ -40,7 +40,7 @@ impl KvMachine {
             if number % Rows::AT_ONCE == 0 {
                 let next = questions[number..].iter().take(Rows::AT_ONCE);
                 let keys = next.map(|question| self.first_row(question));
-                rows_found = rows.peek(&SmallVec::<[_; Rows::AT_ONCE]>::from_iter(keys));
+                rows_found = rows.peek(&SmallVec::<_, { Rows::AT_ONCE }>::from_iter(keys));
             }
             if let Question::Read(shard, Read::Get(key)) = question
                 && let Some(row) = rows_found[number % Rows::AT_ONCE]

@@ -135,7 +135,7 @@ pub struct Label {
 
 impl Label {
     pub(crate) fn to_row(self, piece: &[u8]) -> Vec<u8> {
-        let row = postcard::to_extend(&self, Vec::with_capacity(32 + piece.len()));
+        let row = postcard::serialize_with_flavor(&self, Vec::with_capacity(32 + piece.len()));
         let mut row = row.expect("rows are plain data");
         row.extend_from_slice(piece);
         row
@@ -162,7 +162,7 @@ impl IndexRows {
     /// The key of a row of this kind.
     pub fn row(self, kind: u8, rest: &[u8]) -> Key {
         let mut row = keys::numbered(self.0, self.1, kind, &[self.2]);
-        row.extend_from_slice(rest);
+        row.extend_from_slice_copy(rest);
         row
     }
 
@@ -214,7 +214,7 @@ impl IndexRows {
 /// The row that marks a key as due.
 pub fn mark(shard: ShardId, generation: u64, key: &[u8]) -> Key {
     let mut row = keys::numbered(shard, generation, DUE, &[]);
-    row.extend_from_slice(key);
+    row.extend_from_slice_copy(key);
     row
 }
 

@@ -325,8 +325,8 @@ pub(crate) fn data_at(shard: ShardId, incarnation: ConfigNum, place: Place, key:
     let mut prefix = [DATA; DATA_PREFIX_LEN];
     prefix[..COPY_LEN].copy_from_slice(&copy(shard, incarnation));
     prefix[COPY_LEN + 1..].copy_from_slice(&place.to_bytes());
-    let mut row = Key::from_slice(&prefix);
-    row.extend_from_slice(key);
+    let mut row = Key::from(&prefix);
+    row.extend_from_slice_copy(key);
     row
 }
 
@@ -428,11 +428,11 @@ pub fn piece(shard: ShardId, incarnation: ConfigNum, key: &[u8], number: u32) ->
 
 /// Key of a row of a copy that has numbers behind its kind.
 pub fn numbered(shard: ShardId, generation: u64, kind: u8, numbers: &[u64]) -> Key {
-    let mut row = Key::from_slice(&copy(shard, generation));
+    let mut row = Key::from(&copy(shard, generation));
     row.push(kind);
     numbers
         .iter()
-        .for_each(|number| row.extend_from_slice(&number.to_be_bytes()));
+        .for_each(|number| row.extend_from_slice_copy(&number.to_be_bytes()));
     row
 }
 

@@ -35,7 +35,7 @@ pub(super) fn encode<T: Serialize, More: Serialize>(value: T, more: Option<More>
         Some(more) => Versioned::V2(value, more),
     };
     // Most rows are shorter, and would grow to their length in several steps.
-    postcard::to_extend(&row, Vec::with_capacity(48)).expect("rows are plain data")
+    postcard::serialize_with_flavor(&row, Vec::with_capacity(48)).expect("rows are plain data")
 }
 
 pub(super) fn decode<T: DeserializeOwned, More: DeserializeOwned>(
@@ -109,6 +109,6 @@ pub(crate) fn scan(rows: &Rows, from: &[u8], to: &[u8]) -> Result<Vec<(Bytes, By
 
 /// Bytes of a value when it is encoded.
 pub(crate) fn encoded_len(value: &impl serde::Serialize) -> usize {
-    let size = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default());
+    let size = postcard::serialized_size(value);
     size.expect("plain data has a size")
 }

@@ -10,7 +10,7 @@ use kv_redis::op::{Condition, Lifetime, SetReply, Write};
 use kv_wire::api::{MAX_BATCH, MAX_BATCH_BYTES, MAX_KEY, Op};
 use kv_wire::step::{Batch, SHARED_RUNS, Share, Step};
 use serde::Deserialize;
-use smallvec::{Array, SmallVec};
+use smallvec::SmallVec;
 
 /// The numbers of the variants [`Command::Step`], [`Step::Shared`] and [`Share::Run`].
 const STEP: u32 = 20;
@@ -78,10 +78,10 @@ impl<'a> Decoder<'a> {
         Some(value)
     }
 
-    fn list<A: Array>(
+    fn list<T, const N: usize>(
         &mut self,
-        item: impl Fn(&mut Self) -> Option<A::Item>,
-    ) -> Option<SmallVec<A>> {
+        item: impl Fn(&mut Self) -> Option<T>,
+    ) -> Option<SmallVec<T, N>> {
         let count = self.take().filter(|count: &usize| *count <= MOST)?;
         let mut all = SmallVec::with_capacity(count);
         for _ in 0..count {
@@ -100,7 +100,7 @@ impl<'a> Decoder<'a> {
         let (shard, seq, SHARED) = self.take()? else {
             return None;
         };
-        let step = Step::Shared(self.list::<[_; 0]>(Self::share)?.into_vec()).into();
+        let step = Step::Shared(self.list::<_, 0>(Self::share)?.into_vec()).into();
         let command = Command::Step { shard, seq, step };
         self.rest.is_empty().then(|| match unix_ms {
             Some(unix_ms) => Command::Dated {

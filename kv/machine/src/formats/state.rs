@@ -319,7 +319,7 @@ impl Row for ShardRow {
             Some(flushed) if is_plain => ShardVersion::V2(self, flushed),
             flushed => ShardVersion::V3(self, flushed, self.clock, self.rounds),
         };
-        postcard::to_stdvec(&row).expect("rows are plain data")
+        postcard::to_vec(&row).expect("rows are plain data")
     }
     fn from_row(bytes: &[u8]) -> Result<ShardRow, StoreError> {
         let version = try_decode(bytes).map_err(|error| unreadable("a shard's row", error))?;

@@ -15,7 +15,7 @@ use kv_wire::api::{MAX_VALUE, Outcome, Request, Response};
 use raft::session::{Refusal, Seq};
 
 pub(super) fn hex<T: serde::Serialize>(value: &T) -> String {
-    postcard::to_stdvec(value)
+    postcard::to_vec(value)
         .expect("plain data")
         .iter()
         .map(|b| format!("{b:02x}"))

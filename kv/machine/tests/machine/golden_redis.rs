@@ -66,7 +66,7 @@ fn golden_redis_commands() {
     let found: Vec<(&str, String)> = GOLDEN
         .iter()
         .map(|(line, _)| {
-            let bytes = postcard::to_stdvec(&op(line)).expect("plain data");
+            let bytes = postcard::to_vec(&op(line)).expect("plain data");
             assert_eq!(postcard::from_bytes(&bytes), Ok(op(line)), "{line}");
             (*line, hex(&bytes))
         })
@@ -85,7 +85,7 @@ fn golden_replies() {
         },
     ];
     assert_eq!(
-        hex(&postcard::to_stdvec(&others).unwrap()),
+        hex(&postcard::to_vec(&others).unwrap()),
         "04001401016b05016b01ac02"
     );
     let outcomes = [
@@ -105,7 +105,7 @@ fn golden_replies() {
         Outcome::Forgotten,
     ];
     assert_eq!(
-        hex(&postcard::to_stdvec(&outcomes).unwrap()),
+        hex(&postcard::to_vec(&outcomes).unwrap()),
         "06060600024f4b0106455252206e6f0201030176040cd80401070809"
     );
 }
@@ -117,8 +117,5 @@ fn golden_commands_of_level_3() {
         kv_redis::Op::Read(Read::Watch(vec!["k".into()])),
         kv_redis::Op::Read(Read::Sizes),
     ];
-    assert_eq!(
-        hex(&postcard::to_stdvec(&ops).unwrap()),
-        "0116001501016b0016"
-    );
+    assert_eq!(hex(&postcard::to_vec(&ops).unwrap()), "0116001501016b0016");
 }

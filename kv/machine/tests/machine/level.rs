@@ -109,7 +109,7 @@ fn drawn() -> Run {
                 1 | 2 => append(key, len),
                 3 => Op::Delete { key: key.into() },
                 _ => {
-                    let some = |len| Some(len).filter(|_| draw(3) > 0);
+                    let some = |len| (draw(3) > 0).then_some(len);
                     let (expected, value) = ([len, other]).map(some).into();
                     compare(key, expected, value)
                 }

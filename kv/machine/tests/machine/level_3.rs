@@ -378,10 +378,10 @@ fn the_bytes_of_rounds() {
         level,
     };
     assert_eq!(
-        hex(&postcard::to_stdvec(&request).expect("plain data")),
+        hex(&postcard::to_vec(&request).expect("plain data")),
         "060901020004"
     );
-    let request = postcard::to_stdvec(&MoveRequest::Copy { shard, from }).expect("plain data");
+    let request = postcard::to_vec(&MoveRequest::Copy { shard, from }).expect("plain data");
     assert_eq!(hex(&request), "0509010200");
     assert_eq!(keys::journal(4, 1), 0x4000_0000_0000_0401);
 }

@@ -297,7 +297,7 @@ impl Topology {
             return before;
         };
         // The directory follows replacements while no controller answers.
-        let finder = Some(&self.service.finder).filter(|_| told.at < began);
+        let finder = (told.at < began).then_some(&self.service.finder);
         let servers = told.servers(|group| finder?.location(group));
         lock(&self.state).keep_links_to(&servers);
         let asked = servers

@@ -65,7 +65,7 @@ impl Count {
 impl Families {
     /// Counts a transaction that has changed these keys in other groups.
     pub(super) fn note<'a>(&self, keys: impl Iterator<Item = &'a Bytes>, now: Instant) {
-        let (mut counts, mut counted) = (lock(&self.0), SmallVec::<[_; KEYS]>::new());
+        let (mut counts, mut counted) = (lock(&self.0), SmallVec::<_, KEYS>::new());
         counts.retain(|count| now.saturating_duration_since(count.last) < PAUSE);
         for key in keys.take(KEYS).filter(|key| key.len() <= LONGEST) {
             let name = database::name(key);

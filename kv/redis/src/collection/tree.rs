@@ -23,7 +23,7 @@ pub(crate) const ITEM_WORK: u64 = 512;
 /// Cells, and the number of their items.
 type Counted<'c> = (&'c [u8], u64);
 /// Numbers of pages that can be used again.
-type Freed = smallvec::SmallVec<[u64; 2]>;
+type Freed = smallvec::SmallVec<u64, 2>;
 
 /// Like `starts_with`. Mostly one byte decides, which needs no call.
 fn begins(all: &[u8], part: &[u8]) -> bool {

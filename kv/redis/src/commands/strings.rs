@@ -200,12 +200,12 @@ pub(crate) fn run_set<K: KeyspaceMut>(
 }
 
 fn pairs(call: Call) -> Parsed<Vec<(Bytes, Bytes)>> {
-    let pairs = call.args.chunks_exact(2);
-    if !pairs.remainder().is_empty() {
+    let (pairs, []) = call.args.as_chunks() else {
         return Err(wrong_number(call.name));
-    }
+    };
     Ok(pairs
-        .map(|pair| (pair[0].clone(), pair[1].clone()))
+        .iter()
+        .map(|[key, value]| (key.clone(), value.clone()))
         .collect())
 }
 

@@ -135,8 +135,8 @@ mod tests {
             let is_new = !map.contains_key(key.as_bytes());
             *map.entry(key.into()).or_default() |= needed;
             assert_eq!(own.insert(key.into(), needed), is_new);
-            let bytes = postcard::to_stdvec(&map).expect("it is encoded");
-            assert_eq!(postcard::to_stdvec(&own).as_ref(), Ok(&bytes));
+            let bytes = postcard::to_vec(&map).expect("it is encoded");
+            assert_eq!(postcard::to_vec(&own).as_ref(), Ok(&bytes));
             assert_eq!(postcard::from_bytes(&bytes).as_ref(), Ok(&own));
             assert!(own.contains_key(key.as_bytes()) && !own.contains_key(b"d"));
         }

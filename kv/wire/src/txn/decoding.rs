@@ -12,7 +12,7 @@ const TRUSTED: usize = 1024;
 struct Few<T, const N: usize>(PhantomData<T>);
 
 impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for Few<T, N> {
-    type Value = SmallVec<[T; N]>;
+    type Value = SmallVec<T, N>;
 
     fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.write_str("a sequence")
@@ -30,6 +30,6 @@ impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for Few<T, N> {
 /// A sequence that is mostly short.
 pub(crate) fn few<'de, D: Deserializer<'de>, T: Deserialize<'de>, const N: usize>(
     from: D,
-) -> Result<SmallVec<[T; N]>, D::Error> {
+) -> Result<SmallVec<T, N>, D::Error> {
     from.deserialize_seq(Few(PhantomData))
 }

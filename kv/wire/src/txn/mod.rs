@@ -166,7 +166,7 @@ impl Change {
 pub struct Part {
     /// The changes of keys, in their order. A watched key may have several.
     #[serde(deserialize_with = "few")]
-    pub changes: SmallVec<[(Bytes, Change); 1]>,
+    pub changes: SmallVec<(Bytes, Change), 1>,
     /// What subscribers are told.
     pub notes: Vec<Note>,
 }

@@ -141,7 +141,7 @@ impl Peers {
             .peers
             .iter_mut()
             .filter(|(_, peer)| !peer.outbox.is_empty());
-        let mut waiting: SmallVec<[_; 4]> = waiting.collect();
+        let mut waiting: SmallVec<_, 4> = waiting.collect();
         // How long a spare one may wait depends on what the others were sent.
         waiting.sort_by_key(|(to, _)| self.pacing.is_spare(**to));
         for (to, peer) in waiting {

@@ -105,7 +105,8 @@ pub(crate) fn encode_messages(messages: &[Message], sender: Sender) -> Bytes {
 fn with_length<T: Serialize>(body: &mut Vec<u8>, item: &T) {
     let start = body.len();
     body.extend_from_slice(&[0; 4]);
-    *body = postcard::to_io(item, std::mem::take(body)).expect("messages are plain data");
+    *body = postcard::serialize_with_flavor(item, std::mem::take(body))
+        .expect("messages are plain data");
     let length = (body.len() - start - 4) as u32;
     body[start..start + 4].copy_from_slice(&length.to_le_bytes());
 }
@@ -241,9 +242,7 @@ pub(crate) enum Answer {
 
 /// Encodes a call or an answer. That cannot fail for these types.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
-    postcard::to_allocvec(value)
-        .map(Bytes::from)
-        .unwrap_or_default()
+    postcard::to_vec(value).map(Bytes::from).unwrap_or_default()
 }
 
 /// Decodes a call, an answer or a message. The error says why it is unreadable.

@@ -180,7 +180,7 @@ pub(crate) fn digest(membership: &Membership) -> u64 {
     if membership.is_unchanged() {
         return 0;
     }
-    xxh3_64(&postcard::to_stdvec(membership).expect("plain data"))
+    xxh3_64(&postcard::to_vec(membership).expect("plain data"))
 }
 
 /// The numbers of the members.

@@ -118,8 +118,8 @@ pub(super) fn encode_sums(id: u64, group: u64, number: u64, sums: &Sums) -> Page
     page[4..8].copy_from_slice(&(group as u32).to_le_bytes());
     page[8..16].copy_from_slice(&id.to_le_bytes());
     page[16..24].copy_from_slice(&number.to_le_bytes());
-    for (bytes, sum) in page[SUMS_HEAD..].chunks_exact_mut(4).zip(sums) {
-        bytes.copy_from_slice(&sum.to_le_bytes());
+    for (bytes, sum) in page[SUMS_HEAD..].as_chunks_mut().0.iter_mut().zip(sums) {
+        *bytes = sum.to_le_bytes();
     }
     let crc = crc32fast::hash(&page[4..]);
     page[..4].copy_from_slice(&crc.to_le_bytes());

@@ -37,6 +37,7 @@
 mod layout;
 
 use layout::{PER_GROUP, Page, Sums};
+use redb::BackendError;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
@@ -270,7 +271,8 @@ impl Shared {
                 }
                 read => read?,
             }
-            for ((block, content), expected) in (block..).zip(out.chunks_exact(BLOCK)).zip(sums) {
+            for ((block, content), expected) in (block..).zip(out.as_chunks::<BLOCK>().0).zip(sums)
+            {
                 if let Some((expected, actual)) = self.mismatch(block, content, expected) {
                     return Err(self.damaged(format!(
                         "block {block} is damaged: its checksum is {actual:08x}, expected {expected:08x}"
@@ -286,7 +288,7 @@ impl Shared {
         for (block, range) in pieces(first, (data.len() / BLOCK) as u64) {
             let data = &data[range];
             let sums: Vec<u32> = (block..)
-                .zip(data.chunks_exact(BLOCK))
+                .zip(data.as_chunks::<BLOCK>().0)
                 .map(|(block, content)| {
                     if block < UNVERIFIED {
                         0
@@ -383,15 +385,15 @@ impl Shared {
 }
 
 impl redb::StorageBackend for ChecksummedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.blocks()? * BLOCK as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let (first, start) = (offset / BLOCK as u64, (offset % BLOCK as u64) as usize);
         let end = start + out.len();
         if start == 0 && end.is_multiple_of(BLOCK) {
-            return self.0.damage.watch(self.0.read_blocks(first, out));
+            return Ok(self.0.damage.watch(self.0.read_blocks(first, out))?);
         }
         let mut whole = vec![0; end.next_multiple_of(BLOCK)];
         self.0.damage.watch(self.0.read_blocks(first, &mut whole))?;
@@ -399,15 +401,15 @@ impl redb::StorageBackend for ChecksummedFile {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.change(|| self.0.set_len(len))
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.0.change(|| self.0.set_len(len))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.0.change(|| self.0.sync())
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.0.change(|| self.0.sync())?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.change(|| self.0.write(offset, data))
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.0.change(|| self.0.write(offset, data))?)
     }
 }

@@ -119,7 +119,7 @@ impl Default for Added {
 
 impl Added {
     /// Reads as many fields as `bytes` contains.
-    fn read(bytes: &[u8]) -> Result<Added, postcard::Error> {
+    fn read(bytes: &[u8]) -> Result<Added, crate::codec::Undecodable> {
         let mut added = Added::default();
         if bytes.is_empty() {
             return Ok(added);
@@ -193,7 +193,7 @@ impl Hello {
     /// The body of a hello frame.
     pub fn to_bytes(&self) -> Bytes {
         // Encoding into memory fails only for types that postcard cannot express.
-        let first = postcard::to_stdvec(&Wire::V1(self.clone())).expect("a hello is plain data");
+        let first = postcard::to_vec(&Wire::V1(self.clone())).expect("a hello is plain data");
         let added = (
             self.level,
             &self.address,
@@ -202,10 +202,11 @@ impl Hello {
             self.registered,
             self.first_release,
         );
-        let bytes = postcard::to_extend(&added, first).expect("numbers and a text are plain data");
+        let bytes = postcard::serialize_with_flavor(&added, first)
+            .expect("numbers and a text are plain data");
         Bytes::from(match &self.credentials.login {
             Login::Nobody => bytes,
-            login => postcard::to_extend(login, bytes).expect("a login is plain data"),
+            login => postcard::serialize_with_flavor(login, bytes).expect("a login is plain data"),
         })
     }
 

@@ -145,7 +145,7 @@ async fn shake_hands(
     let limit = state.ports.limits.hello_timeout;
     let (stream, is_allowed) = match tls::accept(socket, installed_tls(), limit).await {
         Ok(stream) => (stream, true),
-        Err(NotAccepted::Plain(stream)) => (stream, false),
+        Err(NotAccepted::Plain(stream)) => (*stream, false),
         Err(NotAccepted::Failed(reason)) => return Err(HandshakeError::Refused(reason)),
         Err(NotAccepted::Gone) => return Err(WireError::Closed.into()),
     };

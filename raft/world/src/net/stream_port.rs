@@ -80,7 +80,7 @@ impl Incoming {
             Ok(stream) => (stream, self.refusals.full),
             Err(NotAccepted::Plain(stream)) => {
                 ports.refused(peer, "it does not use TLS".to_owned());
-                (stream, self.refusals.plain)
+                (*stream, self.refusals.plain)
             }
             Err(NotAccepted::Failed(reason)) => {
                 ports.refused(peer, reason);

@@ -325,9 +325,8 @@ impl Raft {
                 }
             }
         }
-        for node in 0..usize::from(bound.members()) {
-            let local = raft.tables.local(state.nodes[node]);
-            let _ = writeln!(text, "     {}", describe::logs(node as NodeId + 1, local));
+        for (id, node) in (1..=NodeId::from(bound.members())).zip(state.nodes) {
+            let _ = writeln!(text, "     {}", describe::logs(id, raft.tables.local(node)));
         }
         text
     }

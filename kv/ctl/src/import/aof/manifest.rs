@@ -62,10 +62,11 @@ fn names(manifest: &[u8]) -> Result<Vec<Bytes>, String> {
         }
         let words = kv_redis::request::words(line.trim_ascii()).unwrap_or_default();
         let value = |name: &str| {
-            words
-                .chunks_exact(2)
-                .find(|pair| pair[0] == name)
-                .map(|pair| &pair[1])
+            let (pairs, _) = words.as_chunks();
+            pairs
+                .iter()
+                .find(|[field, _]| field == name)
+                .map(|[_, value]| value)
         };
         match (
             value("file").filter(|name| !name.contains(&b'/')),

@@ -38,7 +38,7 @@ pub(super) fn with(work: impl FnOnce(Shelf<'_>) -> Result<(), Stop>) -> Result<(
     let file = crate::temporary::file().map_err(failed)?;
     let base = redb::Builder::new()
         .set_cache_size(CACHE)
-        .create_with_backend(FileBackend::new(file).map_err(failed)?)
+        .create_with_backend(FileBackend::new(file))
         .map_err(failed)?;
     // It is never committed, and so never synced.
     let transaction = base.begin_write().map_err(failed)?;

@@ -61,7 +61,7 @@ impl Login {
         }
         let tls = has_tls.then(|| tls::config(args)).transpose();
         let tls =
-            tls.map_err(|error| usage(&format!("the certificates for the Redis: {error}")))?;
+            tls.map_err(|error| usage(&format!("the certificates for the Redis: {error:#}")))?;
         (login.tls, login.timeout) = (tls.map(Into::into), timeout);
         login.files = Some(args.clone());
         Ok(login)

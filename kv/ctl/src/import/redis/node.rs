@@ -186,6 +186,9 @@ fn unavailable(why: String) -> Stop {
 
 /// A reply that has names and values in turn.
 pub(crate) fn fields(reply: &Reply) -> BTreeMap<String, String> {
-    let pairs = elements(reply).chunks_exact(2);
-    pairs.map(|pair| (text(&pair[0]), text(&pair[1]))).collect()
+    let (pairs, _) = elements(reply).as_chunks();
+    pairs
+        .iter()
+        .map(|[field, value]| (text(field), text(value)))
+        .collect()
 }

@@ -2,6 +2,7 @@
 //! it or its authority.
 
 use crate::args::RedisAccess;
+use anyhow::{Context, ensure};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
@@ -12,7 +13,6 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, InconsistentKeys, RootCertStore,
     SignatureScheme,
 };
-use std::error::Error;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ type Verdict<T> = Result<T, rustls::Error>;
     deprecated,
     reason = "the servers use ring too, which builds with a C compiler alone"
 )]
-pub(super) fn config(access: &RedisAccess) -> Result<Arc<ClientConfig>, Box<dyn Error>> {
+pub(super) fn config(access: &RedisAccess) -> anyhow::Result<Arc<ClientConfig>> {
     let provider = Arc::new(crypto::ring::default_provider());
     let named = access.redis_ca.as_deref().map(certificates).transpose()?;
     let mut roots = RootCertStore::empty();
@@ -46,7 +46,7 @@ pub(super) fn config(access: &RedisAccess) -> Result<Arc<ClientConfig>, Box<dyn 
     };
     let key = provider
         .key_provider
-        .load_private_key(PrivateKeyDer::from_pem_file(key)?)?;
+        .load_private_key(PrivateKeyDer::from_pem_slice(&pem(key)?)?)?;
     let own = CertifiedKey::new(certificates(cert)?, key);
     // Any other error is that about a certificate of version 1, which the source may well take.
     if let Err(error @ rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) =
@@ -59,11 +59,17 @@ pub(super) fn config(access: &RedisAccess) -> Result<Arc<ClientConfig>, Box<dyn 
         .into())
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    match CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
-        Ok(all) if all.is_empty() => Err(format!("{} has none", path.display())),
-        all => all.map_err(|error| format!("cannot read {}: {error}", path.display())),
-    }
+/// The text of a PEM file, in UTF-8.
+fn pem(path: &Path) -> anyhow::Result<Vec<u8>> {
+    let file = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(world::text::or_bytes(&file))
+}
+
+fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    let all = CertificateDer::pem_slice_iter(&pem(path)?).collect::<Result<Vec<_>, _>>();
+    let all = all.with_context(|| format!("cannot read {}", path.display()))?;
+    ensure!(!all.is_empty(), "{} has none", path.display());
+    Ok(all)
 }
 
 /// The error of a handshake, with the flag that may help.

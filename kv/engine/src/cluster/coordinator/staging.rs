@@ -102,9 +102,9 @@ impl Coordinator<'_> {
         let (cluster, patience) = (self.cluster.clone(), self.patience.clone());
         let beats = async move {
             let send = |notice| world::sync::spawn(tell(cluster.clone(), id, notice));
-            for beat in 1u32.. {
+            for beat in (1..=PROLONG).cycle() {
                 send(Notice::Renew);
-                if beat % PROLONG == 0 && patience.may_go_on() {
+                if beat == PROLONG && patience.may_go_on() {
                     send(Notice::Prolong);
                 }
                 sleep(RENEW).await;

@@ -23,7 +23,7 @@ pub struct Changes<'a> {
     pub(super) rows: &'a mut Rows,
     pub(super) target: Target,
     budget: Budget,
-    pub(super) touched: SmallVec<[Touched; 1]>,
+    pub(super) touched: SmallVec<Touched, 1>,
     /// Where each key but the first is in `touched`. Most writes have one, and allocate nothing.
     positions: BTreeMap<Bytes, usize>,
     hearers: Hearers<'a>,

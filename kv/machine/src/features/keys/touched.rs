@@ -23,7 +23,7 @@ pub(super) struct Value {
     /// piece is read from its row unless it is in `pieces`.
     pub(super) kept: usize,
     /// Pieces that differ from the stored ones, in the order of their numbers.
-    pub(super) pieces: SmallVec<[(u32, Bytes); 1]>,
+    pub(super) pieces: SmallVec<(u32, Bytes), 1>,
     /// Of a collection, all that is its head.
     pub(super) kind: Kind,
     /// The number under which its stored pages are, or 0.

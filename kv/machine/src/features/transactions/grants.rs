@@ -23,7 +23,7 @@ pub(super) fn weight<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> usize {
 pub(super) struct Grant {
     pub(super) shard: ShardId,
     pub(super) lock: Lock,
-    pub(super) keys: SmallVec<[Bytes; 1]>,
+    pub(super) keys: SmallVec<Bytes, 1>,
 }
 
 #[derive(Default)]

@@ -242,7 +242,7 @@ impl Transactions {
         shards: &Shards,
         rows: &mut Rows,
         (shard, id): (ShardId, TxnId),
-    ) -> Result<SmallVec<[Bytes; 1]>, StoreError> {
+    ) -> Result<SmallVec<Bytes, 1>, StoreError> {
         let Some(Grant { keys, .. }) = self.grants.remove(shard, id) else {
             return Ok(SmallVec::new());
         };

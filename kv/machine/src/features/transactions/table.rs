@@ -18,9 +18,9 @@ const LISTS_AT_ONCE: u32 = 16;
 
 /// The row with the lock of a small transaction's key.
 pub(super) fn lock_row(shard: ShardId, incarnation: ConfigNum, key: &[u8]) -> Key {
-    let mut row = Key::from_slice(&keys::copy(shard, incarnation));
-    row.extend_from_slice(&[TRANSACTIONS, LOCK]);
-    row.extend_from_slice(key);
+    let mut row = Key::from(&keys::copy(shard, incarnation));
+    row.extend_from_slice_copy(&[TRANSACTIONS, LOCK]);
+    row.extend_from_slice_copy(key);
     row
 }
 

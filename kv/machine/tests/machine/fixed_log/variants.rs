@@ -2,10 +2,11 @@
 //! meets, so no list of the logged types has to be kept.
 
 use postcard::de_flavors::Slice;
-use postcard::{Error, Result};
 use serde::de::{self, Deserialize, DeserializeSeed, IntoDeserializer, Visitor};
 use std::collections::{BTreeMap, BTreeSet};
+use world::codec::Undecodable as Error;
 
+type Result<T> = std::result::Result<T, Error>;
 type Names = &'static [&'static str];
 
 /// The enums that were met, each with the numbers of the variants that were seen.

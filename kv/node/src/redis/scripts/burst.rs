@@ -17,7 +17,7 @@ impl Scripts {
         request: Request,
         (port, rights, level): (Kind, &Rights, u32),
         (at, seed): (Instant, u64),
-    ) -> Option<(impl Job + use<>, SmallVec<[Bytes; 2]>)> {
+    ) -> Option<(impl Job + use<>, SmallVec<Bytes, 2>)> {
         let request = request.authorize(rights).ok()?;
         if port == Kind::Cluster && are_spread(&request.keys) {
             return None;

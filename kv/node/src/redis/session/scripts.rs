@@ -50,8 +50,7 @@ impl Session {
     pub(super) fn compute(&self, tasks: Vec<Task>) -> impl Future<Output = Outcomes> + use<> {
         let (port, mut caller, is_long) = (self.port.clone(), self.caller(), are_many(tasks.len()));
         let has_scripts = tasks.iter().any(|task| matches!(task, Task::Script(_)));
-        let limited =
-            Some(self.database).filter(|_| has_scripts && caller.store.has_binding_limits());
+        let limited = (has_scripts && caller.store.has_binding_limits()).then_some(self.database);
         let computing = async move {
             if let Some(database) = limited {
                 let is_full = port.shared.fullness.is_full(&caller.store, database, 0);

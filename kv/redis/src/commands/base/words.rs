@@ -24,7 +24,7 @@ type Attachment = Arc<dyn Any + Send + Sync>;
 struct Resolved {
     sent: Sent,
     executor: Executor,
-    places: SmallVec<[usize; 2]>,
+    places: SmallVec<usize, 2>,
     attachment: Option<Attachment>,
 }
 

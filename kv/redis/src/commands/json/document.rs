@@ -25,7 +25,7 @@ const SHORT_TEXT: usize = 8 << 10;
 fn parsed_bytes(text: &[u8]) -> usize {
     let count = |bytes: [u8; 2]| text.iter().filter(|byte| bytes.contains(byte)).count();
     let (value, member) = (size_of::<Value<'_>>(), size_of::<(String, Value<'_>)>());
-    let places = 2 * value * count([b',', b':']) + 4 * member * count([b'[', b'{']);
+    let places = 2 * value * count(*b",:") + 4 * member * count(*b"[{");
     places.min(4 * member * kv_json::MAX_VALUES)
 }
 

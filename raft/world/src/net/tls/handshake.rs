@@ -17,7 +17,7 @@ const HANDSHAKE: u8 = 0x16;
 /// Why a port does not serve a connection.
 pub enum NotAccepted {
     /// The peer does not use TLS, and must. The caller tells it so in its own protocol.
-    Plain(Stream),
+    Plain(Box<Stream>),
     /// The handshake failed for this reason. The peer has been told.
     Failed(String),
     /// The peer went away, or was silent.
@@ -42,7 +42,7 @@ pub async fn accept(
     match (first.ok_or(NotAccepted::Gone)?, tls.mode) {
         (HANDSHAKE, _) => {}
         (_, Mode::Prefer) => return Ok(Stream::after(first, socket)),
-        _ => return Err(NotAccepted::Plain(Stream::after(first, socket))),
+        _ => return Err(NotAccepted::Plain(Stream::after(first, socket).into())),
     }
     let config = tls.loaded().server.clone();
     let config = config.ok_or(NotAccepted::Failed("this end has no certificate".into()))?;

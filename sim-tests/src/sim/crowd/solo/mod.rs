@@ -247,7 +247,7 @@ impl<'a> Soloist<'a> {
         // Scripts are stored in a shard of their own, and messages pass through one.
         let stays = !units.iter().any(|it| it.is_script() || it.has_messages());
         line.needs = Needs {
-            prefix: Some(self.prefix.clone()).filter(|_| stays),
+            prefix: stays.then(|| self.prefix.clone()),
             keys: if stays { self.shards() } else { Vec::new() },
         };
         let (scene, mut is_whole) = (self.scene, true);

@@ -345,7 +345,7 @@ type Content = (fs::Permissions, SystemTime, Vec<u8>);
 
 /// A directory and everything below it.
 fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, Content>> {
-    let read = |entry: walkdir::Result<walkdir::DirEntry>| {
+    let read = |entry: std::result::Result<walkdir::DirEntry, walkdir::Error>| {
         let path = entry?.into_path();
         let found = fs::metadata(&path)?;
         let bytes = if found.is_dir() {

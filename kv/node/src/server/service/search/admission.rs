@@ -7,7 +7,6 @@
 use super::{Asked, LONG_SCANS, Stop};
 use kv_engine::timeouts::TIMEOUT;
 use kv_redis::Reply;
-use kv_search::messages::Told;
 use std::fmt::Display;
 use world::account::{Charge, SMALL};
 use world::admission::{Permit, Refusal, Request, Work};
@@ -29,7 +28,7 @@ pub(crate) fn check_size(bytes: usize, limit: usize) -> Result<(), Reply> {
 
 fn refused(why: impl Display) -> Stop {
     let error = format!("UNAVAILABLE the command was not carried out: {why}");
-    Stop::Told(Told::Refused(error))
+    Stop::Refused(error)
 }
 
 /// Lets the charge of a search have so many bytes.
@@ -78,7 +77,7 @@ impl Turn {
         if let Turn::Awaited(permit) = self {
             let slice = asked.until.saturating_duration_since(now());
             let permit = timeout(slice, permit).await;
-            let permit = permit.map_err(|_| Stop::Told(Told::Working))?;
+            let permit = permit.map_err(|_| Stop::Working)?;
             *self = Turn::Held(permit.map_err(|_| refused(Refusal::Overloaded))?, now());
         }
         Ok(())

@@ -66,16 +66,27 @@ pub(crate) struct Searcher {
 /// Why a request ends early.
 enum Stop {
     /// The caller tries again, here or elsewhere.
-    Retry(Response),
-    Told(Told),
+    Retry(Box<Response>),
+    /// The work has had its time slice, and goes on with the caller's next request.
+    Working,
+    /// The index has not marked all older keys yet.
+    Backfilling(Box<Status>),
+    /// The error that the client gets.
+    Refused(String),
+}
+
+impl Stop {
+    fn retry(response: Response) -> Stop {
+        Stop::Retry(Box::new(response))
+    }
 }
 
 impl From<Reply> for Stop {
     fn from(reply: Reply) -> Stop {
-        Stop::Told(Told::Refused(match reply {
+        Stop::Refused(match reply {
             Reply::Error(text) => text,
             other => format!("ERR {other:?}"),
-        }))
+        })
     }
 }
 
@@ -145,10 +156,14 @@ impl KvService {
                 Ok(Told::Ended)
             }
         };
-        let (told, shards) = match told {
-            Ok(told) | Err(Stop::Told(told)) => (told, asked.shards),
-            Err(Stop::Retry(response)) => return response.into(),
+        let told = match told {
+            Ok(told) => told,
+            Err(Stop::Working) => Told::Working,
+            Err(Stop::Backfilling(status)) => Told::Status(*status),
+            Err(Stop::Refused(error)) => Told::Refused(error),
+            Err(Stop::Retry(response)) => return (*response).into(),
         };
+        let shards = asked.shards;
         Response::Stepped(Stepped::Searched(encode(&Answer { shards, told }))).into()
     }
 }
@@ -170,7 +185,7 @@ impl Asked<'_> {
 
     async fn inspect<T: TryFrom<query::Answer>>(&self, inquiry: Inquiry) -> Result<T, Stop> {
         let answer = inspect(&self.service.replica, Query::Index(inquiry.into())).await;
-        answer.ok_or(Stop::Retry(Response::Busy))
+        answer.ok_or_else(|| Stop::retry(Response::Busy))
     }
 
     /// The same for a further step of long work. The runtime first looks at its sockets and timers:
@@ -193,19 +208,19 @@ impl Asked<'_> {
         let service = self.service;
         let query = Query::Index(Inquiry::Overview(self.id, self.encoded.clone()).into());
         let answer = service.read(query, self.left(), self.watch).await;
-        let query::Answer::Overview(overview) = answer.map_err(Stop::Retry)?.0 else {
-            return Err(Stop::Retry(Response::Busy));
+        let query::Answer::Overview(overview) = answer.map_err(Stop::retry)?.0 else {
+            return Err(Stop::retry(Response::Busy));
         };
         if overview.shards.binary_search(&self.anchor).is_err() {
             let here = Query::Presence(self.anchor, Bytes::new());
             let here = Served::of_read(service.read(here, self.left(), self.watch).await);
-            return Err(Stop::Retry(match here.into_response() {
+            return Err(Stop::retry(match here.into_response() {
                 Response::Stepped(_) => Response::Busy,
                 refusal => refusal,
             }));
         } else if let (level @ ..LEVEL, group) = (service.wakeup.level(), service.group) {
             let reason = format!("it needs feature level {LEVEL}, and group {group} has {level}");
-            return Err(Stop::Retry(Response::Malformed(reason)));
+            return Err(Stop::retry(Response::Malformed(reason)));
         } else if overview.is_taken {
             let reason = "another index has the hash of this one: change its definition";
             return Err(Reply::error(reason).into());
@@ -219,7 +234,7 @@ impl Asked<'_> {
         let (service, progress) = (self.service, self.service.wakeup.searches().next_progress());
         if self.is_over() {
             world::mark!("search: it waits for a backfill");
-            return Err(Stop::Told(Told::Status(overview.status)));
+            return Err(Stop::Backfilling(Box::new(overview.status)));
         } else if overview.is_lacking
             && let Ok(_turn) = service.searcher.installing.try_lock()
         {

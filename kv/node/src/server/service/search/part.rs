@@ -7,7 +7,7 @@ use super::{Asked, Stop};
 use bytes::Bytes;
 use kv_machine::inquiry::{Found, Inquiry, Overview};
 use kv_redis::{Deadline, Reply};
-use kv_search::messages::{Counts, Edition, Look, MAX_ANSWER, Seen, Told};
+use kv_search::messages::{Counts, Edition, Look, MAX_ANSWER, Seen};
 use kv_search::{Definition, Request, Row, Run};
 use kv_thresholds::Threshold;
 use kv_wire::slot;
@@ -53,9 +53,9 @@ impl Part {
             };
             match self.catch_up(asked, &mut scan, overview, look.ages).await {
                 Ok(Some(is_settled)) => break (&*self.scan.insert(scan), is_settled),
-                Ok(None) if asked.is_over() => return Err(Stop::Told(Told::Working)),
+                Ok(None) if asked.is_over() => return Err(Stop::Working),
                 Ok(None) => world::mark!("search: a group begins its part anew"),
-                Err(working @ Stop::Told(Told::Working)) => {
+                Err(working @ Stop::Working) => {
                     self.scan = Some(scan);
                     return Err(working);
                 }
@@ -171,7 +171,7 @@ async fn pass_locks(asked: &Asked<'_>, keys: Vec<Bytes>) -> Result<(), Stop> {
         asked.left() / 2,
         asked.service.wakeup.lock_queue().freed(keys),
     );
-    freed.await.map_err(|_| Stop::Told(Told::Working))
+    freed.await.map_err(|_| Stop::Working)
 }
 
 /// What the page shows of the first of these keys, until that is `enough` bytes. Beside a summary

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kv_machine::inquiry::{Cursor, Found, Inquiry};
 use kv_machine::searches::Watch;
 use kv_redis::{Deadline, Now};
-use kv_search::messages::{Counts, Hit, Told};
+use kv_search::messages::{Counts, Hit};
 use kv_search::{Entry, Matches, Plan, Request, Run, Verdict};
 use kv_thresholds::Threshold;
 use std::collections::BTreeMap;
@@ -90,7 +90,7 @@ impl Scan {
             if !self.follow(asked, u64::MAX).await? {
                 return Ok(false);
             } else if asked.is_over() && !self.is_complete() {
-                return Err(Stop::Told(Told::Working));
+                return Err(Stop::Working);
             }
         }
         self.turn.finish(asked);
