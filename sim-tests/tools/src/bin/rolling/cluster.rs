@@ -1,5 +1,6 @@
 //! Three controllers and two groups of three members, each a process of either build.
 
+use crate::old_kvctl::OldKvctl;
 use crate::{Arguments, Result};
 use kv_client::tls::{Files, Mode, Tls};
 use kv_client::{Client, ClientBuilder};
@@ -158,6 +159,13 @@ impl Cluster {
         let own = None;
         let tls = Tls::load(Files { authority, own }, Mode::Require)?;
         Ok(client.tls(tls).login(USER, password))
+    }
+
+    pub fn old_kvctl(&self) -> OldKvctl {
+        OldKvctl {
+            program: self.old.join("kvctl"),
+            ctrlers: self.addresses(0).join(","),
+        }
     }
 
     fn command(&self, build: Build, server: Server) -> Command {

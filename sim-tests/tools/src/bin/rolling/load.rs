@@ -2,7 +2,9 @@
 
 use crate::Result;
 use crate::cluster::{PATIENCE, SHARDS};
+use crate::old_kvctl::OldKvctl;
 use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::{Client, ClientBuilder, Op, WriteError, slot};
 use sim_tests::history::{Answer, Call, History, Operation};
 use sim_tests::linear::{self, Violation};
@@ -10,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use world::rng::Rng;
 use world::sync::lock;
@@ -31,6 +34,8 @@ struct Record {
 struct Shared {
     began: Instant,
     stop: AtomicBool,
+    /// While this is set, the clients work through it, and not through today's library.
+    old_kvctl: watch::Sender<Option<Arc<OldKvctl>>>,
     record: Mutex<Record>,
 }
 
@@ -43,20 +48,20 @@ pub struct Load {
 
 impl Load {
     /// Writes the keys at rest, and starts the clients.
-    pub fn start(client: ClientBuilder) -> Result<Load> {
+    pub fn start(client: ClientBuilder, old_kvctl: Option<OldKvctl>) -> Result<Load> {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
         let client = client.timeout(PATIENCE).build();
         let client = client.map_err(|error| error.to_string())?;
         for shard in 0..SHARDS {
-            let puts = at_rest(shard).map(|(key, value)| Op::Put { key, value });
-            let written = runtime.block_on(client.batch(puts.collect()));
+            let written = runtime.block_on(write_at_rest(&client, old_kvctl.as_ref(), shard));
             written.map_err(|error| format!("the keys at rest: {error}"))?;
         }
         let shared = Arc::new(Shared {
             began: Instant::now(),
             stop: AtomicBool::new(false),
+            old_kvctl: watch::Sender::new(old_kvctl.map(Arc::new)),
             record: Mutex::default(),
         });
         let spawn = |n| runtime.spawn(work(shared.clone(), client.separate(), n));
@@ -66,6 +71,12 @@ impl Load {
             shared,
             runtime,
         })
+    }
+
+    /// Kills the processes of the old `kvctl`, whose writes stay in doubt. The clients go on with
+    /// today's library.
+    pub fn end_old_kvctl(&self) {
+        self.shared.old_kvctl.send_replace(None);
     }
 
     /// The number of operations that have an answer.
@@ -130,6 +141,18 @@ fn at_rest(shard: u32) -> impl Iterator<Item = (Bytes, Bytes)> {
     })
 }
 
+async fn write_at_rest(client: &Client, old_kvctl: Option<&OldKvctl>, shard: u32) -> Result {
+    let Some(kvctl) = old_kvctl else {
+        let puts = at_rest(shard).map(|(key, value)| Op::Put { key, value });
+        let written = client.batch(puts.collect()).await;
+        return written.map(drop).map_err(|error| error.to_string());
+    };
+    let put =
+        async |(key, value): (Bytes, Bytes)| kvctl.perform(&key, &Call::Put(value)).await.map(drop);
+    let puts = stream::iter(at_rest(shard)).map(Ok);
+    puts.try_for_each_concurrent(CLIENTS as usize, put).await
+}
+
 async fn check_at_rest(client: &Client, shard: u32) -> Result {
     let read = |(key, value): (Bytes, Bytes)| {
         let client = client.clone();
@@ -169,21 +192,56 @@ async fn work(shared: Arc<Shared>, client: Client, number: u64) {
     }
 }
 
-async fn perform(shared: &Shared, client: &Client, number: u64, key: &[u8], call: Call) {
-    let now = || shared.began.elapsed().as_micros() as u64;
-    let called = now();
-    let answer = match &call {
+/// Why a call has no answer.
+enum Failure {
+    /// It has had no effect.
+    Refused(String),
+    /// It may have had an effect.
+    Unknown(String),
+    /// Its process was killed on purpose, so it may have had an effect.
+    Killed,
+}
+
+async fn send(
+    shared: &Shared,
+    client: &Client,
+    key: &[u8],
+    call: &Call,
+) -> std::result::Result<Answer, Failure> {
+    let mut old_kvctl = shared.old_kvctl.subscribe();
+    let kvctl = old_kvctl.borrow_and_update().clone();
+    if let Some(kvctl) = kvctl {
+        return tokio::select! {
+            biased;
+            _ = old_kvctl.changed() => Err(Failure::Killed),
+            answer = kvctl.perform(key, call) => answer.map_err(Failure::Unknown),
+        };
+    }
+    let answer = match call {
         Call::Put(value) => client.put(key, value).await.map(|()| Answer::Written),
         Call::Append(value) => client.append(key, value).await.map(Answer::Length),
         _ => client.get(key).await.map(Answer::Value).map_err(Into::into),
     };
+    answer.map_err(|error| match error {
+        WriteError::Unknown(_) => Failure::Unknown(error.to_string()),
+        _ => Failure::Refused(error.to_string()),
+    })
+}
+
+async fn perform(shared: &Shared, client: &Client, number: u64, key: &[u8], call: Call) {
+    let now = || shared.began.elapsed().as_micros() as u64;
+    let called = now();
+    let answer = send(shared, client, key, &call).await;
     let returned = now();
     let mut record = lock(&shared.record);
     match &answer {
         Ok(_) => record.answered += 1,
-        Err(error) => record.errors.push(format!("{call:?}: {error}")),
+        Err(Failure::Killed) => {}
+        Err(Failure::Refused(error) | Failure::Unknown(error)) => {
+            record.errors.push(format!("{call:?}: {error}"));
+        }
     }
-    if matches!(answer, Ok(_) | Err(WriteError::Unknown(_))) {
+    if !matches!(answer, Err(Failure::Refused(_))) {
         let operation = Operation {
             client: number,
             call,

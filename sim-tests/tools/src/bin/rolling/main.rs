@@ -6,6 +6,7 @@
 
 mod cluster;
 mod load;
+mod old_kvctl;
 mod upgrade;
 
 use clap::Parser;

@@ -39,7 +39,7 @@ pub fn run(mut cluster: Cluster) -> Result {
     }
     cluster.settle(Old)?;
     let mut run = Run {
-        load: Load::start(cluster.client()?)?,
+        load: Load::start(cluster.client()?, one_way.then(|| cluster.old_kvctl()))?,
         cluster,
         rng: Rng::new(world::random::random_u64()),
         tool: Old,
@@ -165,6 +165,8 @@ impl Run {
     /// them too: by turns the leaders alone, and all members.
     fn convert(&mut self) -> Result {
         self.move_shards()?;
+        self.cluster.kill(&Server::all())?;
+        self.load.end_old_kvctl();
         self.crash(&Server::all())?;
         self.tool = New;
         for round in 0..KILLS {

@@ -1,0 +1,42 @@
+//! Reads and writes through the `kvctl` of a release that today's client cannot reach.
+
+use crate::cluster::PATIENCE;
+use processes::bare;
+use sim_tests::history::{Answer, Call};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+
+pub struct OldKvctl {
+    pub program: PathBuf,
+    /// The addresses of the controllers, with commas between them.
+    pub ctrlers: String,
+}
+
+impl OldKvctl {
+    /// Runs one process for a get, a put or an append. Dropping the future kills it.
+    pub async fn perform(&self, key: &[u8], call: &Call) -> crate::Result<Answer> {
+        let args: [&[u8]; 3] = match call {
+            Call::Put(value) => [b"put", key, value],
+            Call::Append(value) => [b"append", key, value],
+            _ => [b"get", key, b"--raw"],
+        };
+        let mut command = tokio::process::Command::from(bare(&self.program));
+        command
+            .env("KV_CTRLERS", &self.ctrlers)
+            .env("KV_TIMEOUT", PATIENCE.as_secs().to_string())
+            .args(args.map(OsStr::from_bytes))
+            .kill_on_drop(true);
+        let said = command.output().await.map_err(|error| error.to_string())?;
+        match (call, said.status.code()) {
+            (Call::Put(_), Some(0)) => Ok(Answer::Written),
+            (Call::Append(_), Some(0)) => {
+                let length = String::from_utf8_lossy(&said.stdout).trim().parse();
+                Ok(Answer::Length(length.map_err(|_| format!("{said:?}"))?))
+            }
+            (Call::Get, Some(0)) => Ok(Answer::Value(Some(said.stdout.into()))),
+            (Call::Get, Some(1)) => Ok(Answer::Value(None)),
+            _ => Err(String::from_utf8_lossy(&said.stderr).into_owned()),
+        }
+    }
+}
