@@ -165,6 +165,7 @@ impl Cluster {
         OldKvctl {
             program: self.old.join("kvctl"),
             ctrlers: self.addresses(0).join(","),
+            timeout: PATIENCE,
         }
     }
 

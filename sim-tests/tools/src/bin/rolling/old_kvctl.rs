@@ -1,16 +1,17 @@
 //! Reads and writes through the `kvctl` of a release that today's client cannot reach.
 
-use crate::cluster::PATIENCE;
 use processes::bare;
 use sim_tests::history::{Answer, Call};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 pub struct OldKvctl {
     pub program: PathBuf,
     /// The addresses of the controllers, with commas between them.
     pub ctrlers: String,
+    pub timeout: Duration,
 }
 
 impl OldKvctl {
@@ -24,7 +25,7 @@ impl OldKvctl {
         let mut command = tokio::process::Command::from(bare(&self.program));
         command
             .env("KV_CTRLERS", &self.ctrlers)
-            .env("KV_TIMEOUT", PATIENCE.as_secs().to_string())
+            .env("KV_TIMEOUT", self.timeout.as_secs().to_string())
             .args(args.map(OsStr::from_bytes))
             .kill_on_drop(true);
         let said = command.output().await.map_err(|error| error.to_string())?;
