@@ -37,6 +37,7 @@ mod sentinel;
 mod sharing;
 mod time_of_day;
 mod tracking;
+mod upgrades;
 mod values;
 
 use bytes::Bytes;

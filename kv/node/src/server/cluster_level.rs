@@ -19,14 +19,16 @@ pub(crate) struct ClusterLevel {
     told: AtomicU32,
     heard: Notify,
     own_group: Arc<Wakeup>,
+    ctrlers: ctrler_client::Client,
 }
 
 impl ClusterLevel {
-    pub(super) fn new(own_group: Arc<Wakeup>) -> ClusterLevel {
+    pub(super) fn new(own_group: Arc<Wakeup>, ctrlers: ctrler_client::Client) -> ClusterLevel {
         ClusterLevel {
             told: AtomicU32::new(0),
             heard: Notify::new(),
             own_group,
+            ctrlers,
         }
     }
 
@@ -46,19 +48,32 @@ impl ClusterLevel {
         }
     }
 
+    /// Whether the cluster has a level by now. It asks the controllers, unless that is known.
+    pub(super) async fn has_reached(&self, level: u32, deadline: Duration) -> bool {
+        if self.get() < level {
+            self.ask(deadline).await;
+        }
+        self.get() >= level
+    }
+
     /// Asks the controllers until the cluster has the highest level of this program.
-    pub(super) async fn follow(&self, ctrlers: ctrler_client::Client) -> Infallible {
-        let learn = |level| {
-            self.told.fetch_max(level, Relaxed);
-            self.heard.notify_waiters();
-        };
+    pub(super) async fn follow(&self) -> Infallible {
         while self.get() < LEVEL {
-            if let Ok(Some(level)) = ctrlers.level(4 * POLL).await {
-                learn(level);
-            }
+            self.ask(4 * POLL).await;
             sleep(POLL).await;
         }
-        learn(LEVEL);
+        self.learn(LEVEL);
         std::future::pending().await
+    }
+
+    async fn ask(&self, deadline: Duration) {
+        if let Ok(Some(level)) = self.ctrlers.level(deadline).await {
+            self.learn(level);
+        }
+    }
+
+    fn learn(&self, level: u32) {
+        self.told.fetch_max(level, Relaxed);
+        self.heard.notify_waiters();
     }
 }

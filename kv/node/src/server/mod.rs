@@ -272,8 +272,7 @@ impl Member {
         let mut following = Box::pin(mover.follow_era());
         let mut rising = Box::pin(mover.follow_level());
         let level = service.level.clone();
-        let asking = Client::with_finder(&finder, Arc::new(Hello::server));
-        let mut learning = Box::pin(level.follow(asking));
+        let mut learning = Box::pin(level.follow());
         let mut sizing = Box::pin(mover.follow_disks());
         let mut cancelling = Box::pin(mover.follow_cancels());
         let mut counting = Box::pin(count_uses(self.wakeup.clone()));
@@ -360,6 +359,7 @@ impl Member {
         let (replica, wakeup) = (self.replica.clone(), self.wakeup.clone());
         let backups = BackupService::new(replica, wakeup, self.disk.clone());
         let capacity = kv_wire::capacity::Capacity::of(self.limits.large_memory);
+        let ctrlers = Client::with_finder(&finder, Arc::new(Hello::server));
         KvService {
             group: self.group,
             replica: self.replica.clone(),
@@ -379,7 +379,7 @@ impl Member {
             runner: Arc::new(LightRuns::default()),
             home: Arc::default(),
             reads: self.reads,
-            level: Arc::new(ClusterLevel::new(self.wakeup.clone())),
+            level: Arc::new(ClusterLevel::new(self.wakeup.clone(), ctrlers)),
             capacity,
             usage,
         }

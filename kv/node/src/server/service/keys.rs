@@ -175,6 +175,12 @@ impl KvService {
                 return Response::WrongGroup { config, owner }.into();
             }
             Err(Unfit::TooNew { needs, level }) => {
+                // A sender can learn of the cluster's new level before this group has followed it.
+                if needs <= self.replica.readable_level()
+                    && Box::pin(self.level.has_reached(needs, deadline / 2)).await
+                {
+                    return Response::Busy.into();
+                }
                 let group = self.group;
                 let reason =
                     format!("it needs feature level {needs}, and group {group} has {level}");
