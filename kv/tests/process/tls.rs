@@ -18,6 +18,12 @@ fn a_running_cluster_turns_tls_on_and_renews_its_certificates() {
     let certify = |args: &[&str]| ctl(&[&["certs"], args, &["--dir", &file("")]].concat());
     certify(&["init"]).ok();
     certify(&["init"]).fails(1, "an authority is here already");
+    // As Windows PowerShell saves a copy of the authority.
+    for path in ["ca.crt", "ca.key"].map(file) {
+        let text = format!("\u{feff}{}", std::fs::read_to_string(&path).expect("text"));
+        let utf16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        std::fs::write(path, utf16).expect("a file");
+    }
 
     let everywhere = format!("--listen=0.0.0.0:{}", ports.base);
     let flags = [

@@ -87,10 +87,9 @@ impl Authority {
             ));
         }
         let (path, key) = (dir.join("ca.crt"), key(&dir.join("ca.key"))?);
-        let text = fs::read_to_string(&path).map_err(at(&path))?;
         Ok(Authority {
             dir: dir.to_owned(),
-            issuer: Issuer::from_ca_cert_pem(&text, key).map_err(at(&path))?,
+            issuer: Issuer::from_ca_cert_pem(&text(&path)?, key).map_err(at(&path))?,
         })
     }
 
@@ -109,7 +108,7 @@ impl Authority {
     /// The certificate of this name.
     pub fn certificate(&self, name: &str) -> Result<Certificate, String> {
         let path = self.file(name, "crt");
-        Certificate::from_pem(&fs::read(&path).map_err(at(&path))?).map_err(at(&path))
+        Certificate::from_pem(text(&path)?.as_bytes()).map_err(at(&path))
     }
 
     /// Makes a key and a certificate.
@@ -178,7 +177,12 @@ fn params(
 }
 
 fn key(path: &Path) -> Result<KeyPair, String> {
-    KeyPair::from_pem(&fs::read_to_string(path).map_err(at(path))?).map_err(at(path))
+    KeyPair::from_pem(&text(path)?).map_err(at(path))
+}
+
+fn text(path: &Path) -> Result<String, String> {
+    let file = fs::read(path).map_err(at(path))?;
+    Ok(world::text::decode(&file).map_err(at(path))?.into_owned())
 }
 
 fn at<E: Display>(path: &Path) -> impl Fn(E) -> String + use<E> {
