@@ -3,7 +3,7 @@
 
 use crate::cluster::{Members, Up, kv_args, kvctl, peers};
 use crate::machine::{Ports, TempDir, turn, until};
-use crate::older::Older;
+use crate::older::{Older, PREVIOUS};
 use crate::program::{CTRLER, KV, Server};
 use kv_ctl::plan::Plan;
 use serde_json::Value;
@@ -274,7 +274,13 @@ fn an_open_port_a_shared_machine_and_a_missing_backup_are_named() {
 }
 
 #[test]
-fn an_older_build_is_named() {
+fn an_older_build_is_named_with_the_way_to_upgrade_it() {
+    assert!(remedy_beside_level(PREVIOUS).contains("one by one"));
+    assert!(remedy_beside_level(PREVIOUS - 1).contains("Stop all servers"));
+}
+
+/// What the doctor advises when one server's program reads only this level.
+fn remedy_beside_level(level: u32) -> String {
     let _turn = turn();
     let up = Up::start(1, 1, 1);
     let plan = Plan::parse(&std::fs::read(up.data().join("up.json")).expect("its file"));
@@ -282,12 +288,13 @@ fn an_older_build_is_named() {
         groups: 2,
         ..plan.expect("a plan")
     };
-    let _older = Older::start(&plan, "kv-2-1", up.dir.path());
+    let _older = Older::reading(level, &plan, "kv-2-1", up.dir.path());
     let address = format!("127.0.0.1:{}", up.ports.base + 21);
     up.kvctl(&["join", "--timeout=60", &format!("2={address}")])
         .ok();
     let words = format!("({address}) runs an older build");
-    finds(&up.ctrlers, &[], [("build", &words)]);
+    let [finding] = finds(&up.ctrlers, &[], [("build", &words)]);
+    finding["remedy"].to_string()
 }
 
 #[test]

@@ -11,15 +11,20 @@ use world::disk::Disk;
 /// The feature level of the release before.
 pub const PREVIOUS: u32 = kv_machine::command::LEVEL - 1;
 
-/// A server that reads levels up to [`PREVIOUS`]. Stopped when dropped.
+/// A server that reads only lower levels than this build. Stopped when dropped.
 pub struct Older(Option<(oneshot::Sender<()>, JoinHandle<()>)>);
 
 impl Older {
     /// Starts the server of this name, in its directory under `data`.
     pub fn start(plan: &Plan, name: &str, data: &Path) -> Older {
+        Older::reading(PREVIOUS, plan, name, data)
+    }
+
+    /// Starts it as a program that reads feature levels up to `level`.
+    pub fn reading(level: u32, plan: &Plan, name: &str, data: &Path) -> Older {
         let (ctrlers, shards) = (plan.ctrlers(), plan.shards);
         let replica = Options {
-            level: PREVIOUS,
+            level,
             ..options(plan, name)
         };
         let listen = replica.peers[&replica.node].clone();

@@ -45,7 +45,14 @@ fn upgrade(survey: &Survey) -> Option<Finding> {
             "{} an older build than the others, which run {version} and read feature level {reads}.",
             subject(&older, ["runs", "run"])
         );
-        let remedy = "Restart the older servers one by one with the new programs, and then:";
+        // Only the previous release, which reads one level less, can run beside a build.
+        let remedy = match builds().all(|build| build.reads + 1 >= reads) {
+            true => "Restart the older servers one by one with the new programs, and then:",
+            false => {
+                "They are too old to work with the others. Stop all servers, copy their \
+                 directories, start them all with the new programs, and then:"
+            }
+        };
         let finding = Finding::new(Check::Build, &problem, (remedy, "kvctl upgrade finish"));
         return Some(finding.about(older));
     }

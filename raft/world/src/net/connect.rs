@@ -225,11 +225,7 @@ async fn shake_hands(
     let (Frame { head, body }, has_secret) = greet(&mut wire, &own).await?;
     match head.kind {
         Kind::Hello => {}
-        Kind::Refused => {
-            return Err(Failure::Refused(
-                String::from_utf8_lossy(&body).into_owned(),
-            ));
-        }
+        Kind::Refused => return Err(Failure::Refused(super::hello::refusal(&body))),
         found => {
             let expected = "a hello or a refusal";
             return Err(WireError::from(FrameError::Unexpected { expected, found }).into());

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 /// Release 0.4.0 was the first to speak version 4.
 pub const PROTOCOL: (u16, u16) = (4, 4);
 
+/// How every release begins the refusal of a peer whose protocol it does not speak.
+const NO_PROTOCOL: &str = "no common protocol version";
+
 /// What to do about a program that is too old for its peer.
 pub const TOO_OLD: &str = "replace the older program; a cluster that is older than the previous \
                            release is upgraded by stopping all its servers, copying their \
@@ -250,8 +253,24 @@ pub fn common_protocol(ours: (u16, u16), theirs: (u16, u16)) -> Result<u16, Stri
         return Ok(highest);
     }
     Err(format!(
-        "no common protocol version: this end speaks {} to {}, the other end {} to {}; \
-         {TOO_OLD}",
+        "{NO_PROTOCOL}: this end speaks {} to {}, the other end {} to {}; {TOO_OLD}",
         ours.0, ours.1, theirs.0, theirs.1
     ))
+}
+
+/// The reason of a server's refusal. A server that is too old for this program names no remedy.
+pub(super) fn refusal(body: &[u8]) -> String {
+    let reason = String::from_utf8_lossy(body);
+    match reason.starts_with(NO_PROTOCOL) && !reason.contains(TOO_OLD) {
+        true => format!("its release is too old for this program: {TOO_OLD}"),
+        false => reason.into_owned(),
+    }
+}
+
+#[test]
+fn the_refusal_of_a_server_that_is_too_old_names_the_way() {
+    let of_0_3_0 = b"no common protocol version: this end speaks 1 to 3, the other end 4 to 4";
+    assert!(refusal(of_0_3_0).ends_with(TOO_OLD));
+    let of_this_release = common_protocol(PROTOCOL, (5, 5)).unwrap_err();
+    assert_eq!(refusal(of_this_release.as_bytes()), of_this_release);
 }
