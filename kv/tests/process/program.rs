@@ -17,7 +17,7 @@ pub fn path_of(program: &str) -> PathBuf {
     if ![KVCTL, KV, CTRLER].contains(&program) {
         return program.into();
     }
-    let beside = || Some(std::env::current_exe().ok()?.parent()?.parent()?.into());
+    let beside = || processes::profile_directory().ok();
     let directory = std::env::var_os("BIN").map(PathBuf::from).or_else(beside);
     let path = directory.expect("a target directory").join(program);
     let shown = path.display();

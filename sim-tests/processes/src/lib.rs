@@ -8,7 +8,7 @@
 use std::ffi::OsStr;
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
@@ -119,4 +119,15 @@ impl Drop for Process {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
+}
+
+/// The directory `<target>/<profile>` below which cargo has built the running program or test.
+/// Cargo keeps its lock file there.
+pub fn profile_directory() -> Result<PathBuf, String> {
+    let program = std::env::current_exe().map_err(|error| error.to_string())?;
+    let found = program
+        .ancestors()
+        .find(|dir| dir.join(".cargo-lock").is_file());
+    let outside = || format!("{} is not in a target directory", program.display());
+    found.map(PathBuf::from).ok_or_else(outside)
 }

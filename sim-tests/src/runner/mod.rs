@@ -71,17 +71,10 @@ pub fn resolve(
 }
 
 /// The target directory that contains the running program, and whether it was built with
-/// `--release`. The program is `<target>/<profile>/<name>` or `<target>/<profile>/deps/<name>`.
-/// Errors: it is elsewhere.
+/// `--release`. Errors: it is in none.
 pub fn own_target_directory() -> Result<(PathBuf, bool), String> {
-    let own = std::env::current_exe().map_err(|e| format!("where am I? {e}"))?;
-    let mut up = own.ancestors().skip(1).peekable();
-    if up.peek().and_then(|d| d.file_name()) == Some("deps".as_ref()) {
-        up.next();
-    }
-    let (profile, target) = (up.next(), up.next());
-    match (profile.and_then(Path::file_name), target) {
-        (Some(profile), Some(target)) => Ok((target.into(), profile == "release")),
-        _ => Err(format!("{} is not in a target directory", own.display())),
-    }
+    let mut directory = processes::profile_directory()?;
+    let is_release = directory.ends_with("release");
+    directory.pop();
+    Ok((directory, is_release))
 }
