@@ -126,6 +126,7 @@ fn doubts(plan: &Plan) -> Doubts {
         wrong_clocks: super::cluster::has_wrong_clocks(options),
         skew_ms: options.skew_ms,
         older_level: options.joined < options.groups,
+        ttls_may_pause: options.previous_release,
         joined: options.joined,
         has_usual_sizes: options.thresholds.is_empty(),
         timeout: super::cluster::redis_timeout(options),

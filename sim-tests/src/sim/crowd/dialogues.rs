@@ -27,9 +27,8 @@ const ALL: &str = include_str!("dialogues.txt");
 const SOON: &str = " =~ ";
 /// The sign of a reply that describes the health of the cluster, or writes that may fail unseen.
 const IN_CALM: &str = " =? ";
-/// What a subscriber and a cache are told when a group had no room for their events.
-const LOSSES: [&str; 2] = ["has dropped messages", FORGET_ALL];
-/// As in Redis, every cache is also told this when anybody flushes any database.
+/// What a cache is told when a group had no room for its events, and, as in Redis, when anybody
+/// flushes any database.
 const FORGET_ALL: &str = "__redis__:invalidate nil";
 /// The marks behind which a cache may be told to forget all.
 const FLUSHES: [&str; 4] = [
@@ -229,8 +228,9 @@ impl Talk<'_> {
             reply => line.failure.take().or(reply),
         };
         let reply = said(&line.outcome(scene, begun, reply)?);
-        let is_lost = has_overflowed() && LOSSES.iter().any(|sign| reply.contains(sign))
-            || self.flushes.iter().any(Since::was_hit) && reply.contains(FORGET_ALL);
+        let may_forget = has_overflowed() || self.flushes.iter().any(Since::was_hit);
+        let is_lost =
+            scene.may_have_lost(&reply, begun) || may_forget && reply.contains(FORGET_ALL);
         if is_lost {
             Err(End::Refused)
         } else {

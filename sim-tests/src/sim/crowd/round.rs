@@ -32,6 +32,8 @@ pub struct Doubts {
     pub skew_ms: u64,
     /// A group may be below the newest feature level.
     pub older_level: bool,
+    /// The cluster begins below level 6, where a TTL stands still during an outage.
+    pub ttls_may_pause: bool,
     /// The first so many groups have joined when the run begins.
     pub joined: u64,
     /// No threshold is lowered.

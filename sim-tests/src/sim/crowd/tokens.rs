@@ -48,7 +48,10 @@ pub(super) async fn run(scene: Arc<Scene>) {
             let Ok(Reply::Integer(found)) = scene.ask(DATABASE, &["EXISTS", &key]).await else {
                 continue;
             };
-            let expires = due.start..due.end + LATE_PER_TERM * (hits(TERMS) - terms);
+            let expires = match scene.doubts.ttls_may_pause {
+                true => due.start..u64::MAX,
+                false => due.start..due.end + LATE_PER_TERM * (hits(TERMS) - terms),
+            };
             if let Some(what) = wrong(found > 0, asked..now_us(), expires.clone()) {
                 panic!("I68: {key} {what}: it expires within {expires:?} µs");
             } else if found == 0 {
