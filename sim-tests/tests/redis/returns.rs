@@ -47,25 +47,31 @@ async fn pause(cluster: &KvCluster, servers: &[Key], meanwhile: impl Future<Outp
 async fn pops_that_get_an_error_in_an_outage_take_nothing() {
     with(1, |cluster| async move {
         for port in PORTS {
-            let mut redis = open(port, 1, cluster.leader(1).await).await;
-            // The first pop opens the session of the cluster port.
-            pipe(&mut proxy(1).await, &format!("{FILL};lpush l x")).await;
-            ask(&mut redis, "lpop l").await;
-            let (before, returned) = (
-                pipe(&mut redis, SHOW).await,
-                hits("pop: its elements go back"),
-            );
-            let pops = async {
-                let pops = commands("lpop l;lpop l;rpop l;spop s 2;zpopmin z;zpopmax z 2");
-                let answers = redis.exchange(&pops, 6 * SECOND).await;
-                assert!(answers.iter().all(Result::is_err), "{answers:?}");
-            };
-            outage(&cluster, pops).await;
-            assert_eq!(pipe(&mut proxy(1).await, SHOW).await, before, "{port:?}");
-            assert!(hits("pop: its elements go back") > returned, "{port:?}");
+            // Pops whose leader is deposed may never commit, and then nothing has to go back.
+            let returned = hits("pop: its elements go back");
+            for outages in (0..).take_while(|_| hits("pop: its elements go back") == returned) {
+                assert!(outages < 5, "no pop of the {port:?} port commits");
+                pop_during_an_outage(&cluster, port).await;
+            }
         }
     })
     .await;
+}
+
+/// All pops get an error, and afterwards the collections are as before.
+async fn pop_during_an_outage(cluster: &KvCluster, port: RedisPort) {
+    let mut redis = open(port, 1, cluster.leader(1).await).await;
+    // The first pop opens the session of the cluster port.
+    pipe(&mut proxy(1).await, &format!("{FILL};lpush l x")).await;
+    ask(&mut redis, "lpop l").await;
+    let before = pipe(&mut redis, SHOW).await;
+    let pops = async {
+        let pops = commands("lpop l;lpop l;rpop l;spop s 2;zpopmin z;zpopmax z 2");
+        let answers = redis.exchange(&pops, 6 * SECOND).await;
+        assert!(answers.iter().all(Result::is_err), "{answers:?}");
+    };
+    outage(cluster, pops).await;
+    assert_eq!(pipe(&mut proxy(1).await, SHOW).await, before, "{port:?}");
 }
 
 /// Lets a worker of a follower's proxy port pop. The pop commits, but the follower hears of that
