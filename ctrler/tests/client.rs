@@ -4,13 +4,14 @@
 use crate::common::{group, join};
 use bytes::Bytes;
 use ctrler_client::api::{CHANNEL, Change, Request, Response};
+use ctrler_client::directory::{self, Directory, Location};
 use ctrler_client::users::{Users, wire};
 use ctrler_client::{Client, ClientError};
 use raft::session::{Refusal, Seq};
 use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use world::codec::encode;
+use world::codec::{encode, encode_versioned};
 use world::net::{BoxFuture, Hello, Limits, Server, Service};
 
 const SOON: Duration = Duration::from_millis(400);
@@ -22,6 +23,8 @@ type Script = Box<dyn FnMut(&Request) -> Option<Response> + Send>;
 struct Fake {
     script: Mutex<Script>,
     group: u64,
+    /// Where it says that the controllers are.
+    controllers: Option<Location>,
 }
 
 impl Service for Fake {
@@ -36,7 +39,13 @@ impl Service for Fake {
     fn mail(&self, _: &Hello, _: u8, _: Bytes) {}
 
     fn call(&self, _: &Hello, channel: u8, _: Duration, body: Bytes) -> BoxFuture<Bytes> {
-        if channel != CHANNEL {
+        if channel == directory::CHANNEL && self.controllers.is_some() {
+            let known = directory::Response {
+                directory: Some(Directory::of(None, 0, self.controllers.clone())),
+                ..Default::default()
+            };
+            return Box::pin(std::future::ready(encode_versioned(&known)));
+        } else if channel != CHANNEL {
             let unknown = Response::Malformed(format!("channel {channel}"));
             return Box::pin(std::future::ready(encode(&unknown)));
         }
@@ -56,14 +65,19 @@ async fn fake(
     group: u64,
     script: impl FnMut(&Request) -> Option<Response> + Send + 'static,
 ) -> String {
+    serve(Fake {
+        script: Mutex::new(Box::new(script)),
+        group,
+        controllers: None,
+    })
+    .await
+}
+
+async fn serve(service: Fake) -> String {
     let server = Server::bind("127.0.0.1:0", Limits::default())
         .await
         .unwrap();
     let address = server.local_addr().to_string();
-    let service = Fake {
-        script: Mutex::new(Box::new(script)),
-        group,
-    };
     tokio::spawn(server.serve(Arc::new(service)));
     address
 }
@@ -390,5 +404,32 @@ fn a_refusal_after_an_attempt_in_doubt_is_an_unknown_outcome() {
         );
         let both = order(&[&doubtful, &refusing]).await;
         assert!(matches!(both, Err(ClientError::Unknown(_))), "{both:?}");
+    });
+}
+
+/// A controller that leads, or answers first, may be the last to hear of a change, or be removed.
+#[test]
+fn all_controllers_are_asked_who_they_are() {
+    run(async {
+        let mut servers = Vec::new();
+        for (index, address) in [(5, "old:1"), (7, "new:1"), (6, "between:1")] {
+            let mut location = Location::default();
+            location.at.index = index;
+            location.voters.insert(1, address.to_owned());
+            let controller = Fake {
+                script: Mutex::new(Box::new(|_| Some(Response::Record(None)))),
+                group: 0,
+                controllers: Some(location),
+            };
+            servers.push(serve(controller).await);
+        }
+        let client = client(&Vec::from_iter(servers.iter().map(String::as_str)));
+        assert_eq!(client.record(1, LONG).await, Ok(None));
+        let asked = async {
+            while client.controllers() != ["new:1"] {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(LONG, asked).await.expect("it asks");
     });
 }
