@@ -4,7 +4,7 @@ use super::{at_level, pipe, proxy};
 use kv_machine::command::LEVEL;
 use kv_redis::Reply;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use world::clock::{now, sleep};
 
 /// Level 5 corrects `XREADGROUP`, and the groups rise one after the other. So a port sends the
 /// corrected command to a group that is still at level 4.
@@ -30,8 +30,8 @@ async fn a_command_waits_for_a_group_that_has_yet_to_take_the_level_of_the_clust
             .await;
         }
         let finishing = tokio::spawn(async move { at.finish_upgrade().await });
-        let end = Instant::now() + Duration::from_secs(2);
-        while Instant::now() < end {
+        let end = now() + Duration::from_secs(2);
+        while now() < end {
             for (stream, port) in streams.iter().flat_map(|stream| [(stream, 0), (stream, 1)]) {
                 let read = format!("xadd {stream} * f v;xreadgroup group g c streams {stream} >");
                 let replies = pipe(&mut ports[port], &read).await;
