@@ -6,7 +6,7 @@
 //! - A command has the timeout, counted from the reply before it. One that takes many steps
 //!   continues beyond that while each step is answered within the spare time.
 //! - A transaction whose first replies are held back has it from the last of those.
-//! - A client that is known to wait longer has [`EXTENDED`] timeouts for each command.
+//! - A client that is known to wait longer has `EXTENDED` timeouts for each command.
 //! - Once a command has run out of time, those that the client has sent behind it do not wait for
 //!   the same place again. For other places they have the spare time.
 //! - Once the spare time has run out too, they wait for nothing.
@@ -85,7 +85,7 @@ impl Timeouts {
         })
     }
 
-    /// Gives each command [`EXTENDED`] timeouts, for a client that is known to wait so long.
+    /// Gives each command `EXTENDED` timeouts, for a client that is known to wait so long.
     pub fn extend(&self) {
         lock(&self.state).is_extended = true;
     }

@@ -50,7 +50,7 @@ pub struct Index {
     /// The stamp of its hold. `None`: that was a backup's.
     #[serde(default)]
     pub stamp: Option<SavedStamp>,
-    /// The sum of [`name_hash`] over the objects with the edits of all cuts up to this one.
+    /// The sum of `name_hash` over the objects with the edits of all cuts up to this one.
     #[serde(default)]
     pub names_sum: Option<u32>,
 }
