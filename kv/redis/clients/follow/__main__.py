@@ -150,7 +150,9 @@ def refusals(scene: Scene) -> None:
     if scene.cluster.ctl("follow", "verify", *scene.source).returncode != 1 or scene.holdfast.fcall("version", 0) != 7:
         sys.exit("a missing key is accepted, or a function is missing")
     scene.follow()
-    scene.holdfast.rpush("other", "kind")
+    # The source does not replicate this deletion, so the key stays a list in the cluster.
+    source.client.rpush("other", "kind")
+    source.client.eval("redis.set_repl(redis.REPL_NONE) redis.call('DEL', KEYS[1])", 1, "other")
     source.client.incr("other")
     scene.ends(1, "`INCRBY other` of the source fails here: WRONGTYPE")
     scene.follow("--skip-bad")
