@@ -3,11 +3,12 @@
 use super::{at_level, pipe, proxy};
 use kv_machine::command::LEVEL;
 use kv_redis::Reply;
+use sim_tests::sim::nodes::eventually;
 use std::time::Duration;
-use world::clock::{now, sleep};
+use world::clock::sleep;
 
-/// Level 5 corrects `XREADGROUP`, and the groups rise one after the other. So a port sends the
-/// corrected command to a group that is still at level 4.
+/// Level 5 corrects `XREADGROUP`, and group 2 hears of the new level a second after group 1. So a
+/// port sends the corrected command to a group that is still at level 4.
 #[simulated::test]
 async fn a_command_waits_for_a_group_that_has_yet_to_take_the_level_of_the_cluster() {
     let cluster = at_level(4, 2).await;
@@ -21,27 +22,35 @@ async fn a_command_waits_for_a_group_that_has_yet_to_take_the_level_of_the_clust
     let at = cluster.clone();
     let work = async move {
         let streams = Vec::from_iter((0..8).map(|number| format!("stream{number}")));
-        let mut ports = [proxy(1).await, proxy(2).await];
+        let mut port = proxy(1).await;
         for stream in &streams {
-            pipe(
-                &mut ports[0],
-                &format!("xgroup create {stream} g $ mkstream"),
-            )
-            .await;
+            let fill = format!("xgroup create {stream} g $ mkstream;xadd {stream} * f v");
+            pipe(&mut port, &fill).await;
         }
-        let finishing = tokio::spawn(async move { at.finish_upgrade().await });
-        let end = now() + Duration::from_secs(2);
-        while now() < end {
-            for (stream, port) in streams.iter().flat_map(|stream| [(stream, 0), (stream, 1)]) {
-                let read = format!("xadd {stream} * f v;xreadgroup group g c streams {stream} >");
-                let replies = pipe(&mut ports[port], &read).await;
-                assert!(
-                    !matches!(replies[1], Reply::Error(_) | Reply::NullArray),
-                    "{replies:?}"
-                );
+        for member in at.group(2) {
+            for controller in at.group(0) {
+                at.nodes.cut(member, controller);
             }
         }
-        let finished = finishing.await.expect("it does not panic");
+        let reads = async {
+            let has_risen = || async { at.level(1, 1).await == Some(LEVEL) };
+            eventually("group 1 rises", Duration::from_secs(5), has_risen).await;
+            assert_eq!(at.level(2, 1).await, Some(4));
+            let read_all = async {
+                for stream in &streams {
+                    let read = format!("xreadgroup group g c streams {stream} >");
+                    let replies = pipe(&mut port, &read).await;
+                    let is_empty = matches!(replies[0], Reply::Error(_) | Reply::NullArray);
+                    assert!(!is_empty, "{replies:?}");
+                }
+            };
+            let heal = async {
+                sleep(Duration::from_secs(1)).await;
+                at.nodes.heal();
+            };
+            tokio::join!(read_all, heal);
+        };
+        let (finished, ()) = tokio::join!(at.finish_upgrade(), reads);
         assert_eq!(finished.expect("all servers are new").to, LEVEL);
     };
     cluster.nodes.run(work).await;

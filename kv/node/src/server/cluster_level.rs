@@ -48,12 +48,9 @@ impl ClusterLevel {
         }
     }
 
-    /// Whether the cluster has a level by now. It asks the controllers, unless that is known.
-    pub(super) async fn has_reached(&self, level: u32, deadline: Duration) -> bool {
-        if self.get() < level {
-            self.ask(deadline).await;
-        }
-        self.get() >= level
+    /// Whether the controllers confirm in time that the cluster is still below a level.
+    pub(super) async fn is_still_below(&self, level: u32, deadline: Duration) -> bool {
+        self.get() < level && self.ask(deadline).await.is_some_and(|told| told < level)
     }
 
     /// Asks the controllers until the cluster has the highest level of this program.
@@ -66,10 +63,10 @@ impl ClusterLevel {
         std::future::pending().await
     }
 
-    async fn ask(&self, deadline: Duration) {
-        if let Ok(Some(level)) = self.ctrlers.level(deadline).await {
-            self.learn(level);
-        }
+    async fn ask(&self, deadline: Duration) -> Option<u32> {
+        let level = self.ctrlers.level(deadline).await.ok()??;
+        self.learn(level);
+        Some(level)
     }
 
     fn learn(&self, level: u32) {

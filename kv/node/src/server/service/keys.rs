@@ -177,7 +177,7 @@ impl KvService {
             Err(Unfit::TooNew { needs, level }) => {
                 // A sender can learn of the cluster's new level before this group has followed it.
                 if needs <= self.replica.readable_level()
-                    && Box::pin(self.level.has_reached(needs, deadline / 2)).await
+                    && !Box::pin(self.level.is_still_below(needs, deadline / 2)).await
                 {
                     return Response::Busy.into();
                 }
