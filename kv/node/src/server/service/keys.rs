@@ -162,7 +162,7 @@ impl KvService {
         let Some(deadline) = passed else {
             return Response::Busy.into();
         };
-        let Some((_inside, deadline)) = self.wakeup.backup_pause().enter(deadline).await else {
+        let Some((inside, deadline)) = self.wakeup.backup_pause().enter(deadline).await else {
             return Response::Busy.into();
         };
         let bytes = match self.proposer.encode(&command, deadline).await {
@@ -175,6 +175,8 @@ impl KvService {
                 return Response::WrongGroup { config, owner }.into();
             }
             Err(Unfit::TooNew { needs, level }) => {
+                // The command is not proposed, so a backup need not wait for the controllers too.
+                drop(inside);
                 // A sender can learn of the cluster's new level before this group has followed it.
                 if needs <= self.replica.readable_level()
                     && !Box::pin(self.level.is_still_below(needs, deadline / 2)).await
