@@ -6,12 +6,12 @@ use super::*;
 use sim_tests::sim::Key;
 use world::observe::sink::hits;
 
-const SECOND: Duration = Duration::from_secs(1);
-const FILL: &str = "del l s z;rpush l a b c;sadd s a b c;zadd z 1 a 2 b 3 c";
-const SHOW: &str = "lrange l 0 -1;smismember s a b c;zrange z 0 -1 withscores";
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(super) const FILL: &str = "del l s z;rpush l a b c;sadd s a b c;zadd z 1 a 2 b 3 c";
+pub(super) const SHOW: &str = "lrange l 0 -1;smismember s a b c;zrange z 0 -1 withscores";
 
 /// Runs a test on the clients' machine, with a cluster of some groups.
-async fn with<F>(count: u64, test: impl FnOnce(KvCluster) -> F)
+pub(super) async fn with<F>(count: u64, test: impl FnOnce(KvCluster) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -20,7 +20,7 @@ where
     cluster.nodes.finish().await;
 }
 
-async fn open(port: RedisPort, group: u64, node: u64) -> Connection {
+pub(super) async fn open(port: RedisPort, group: u64, node: u64) -> Connection {
     let address = redis_address(port, group, node);
     Connection::open(&address).await.expect("it listens")
 }
@@ -76,7 +76,7 @@ async fn pop_during_an_outage(cluster: &KvCluster, port: RedisPort) {
 
 /// Lets a worker of a follower's proxy port pop. The pop commits, but the follower hears of that
 /// only after the worker has hung up and the commands `between` were answered.
-async fn abandon(cluster: &KvCluster, pop: &str, between: &str) {
+pub(super) async fn abandon(cluster: &KvCluster, pop: &str, between: &str) {
     let leader = cluster.leader(1).await;
     let follower = leader % 3 + 1;
     let mut redis = open(RedisPort::Proxy, 1, leader).await;
