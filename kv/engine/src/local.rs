@@ -60,6 +60,13 @@ pub trait OwnGroup: Send + Sync {
     /// Whether this member leads.
     fn leads(&self) -> bool;
 
+    /// Whether this member's state serves a shard. It may do so before the configuration of the
+    /// engine says that, and until the end of a move.
+    fn serves(&self, shard: ShardId) -> Boxed<'_, bool>;
+
+    /// Waits until this member leads and serves the shard, or fails as a write of it would.
+    fn until_served(&self, at: Target) -> Boxed<'_, Result<(), Failure>>;
+
     /// Proposes a step, once.
     fn propose(
         &self,

@@ -173,6 +173,36 @@ async fn a_blocking_pop_under_locks_loses_no_job_and_doubles_none() {
     .await;
 }
 
+/// The followers stand still at each moment around the end of the lock for which a pop waits.
+#[simulated::test]
+async fn a_pop_that_has_met_a_lock_on_the_cluster_port_loses_no_job() {
+    with(1, |cluster| async move {
+        let key = String::from_utf8(cluster.key_of(0, 0)).expect("text");
+        let (client, pop) = (cluster.client(), commands(&format!("lpop {key}")));
+        for step in 0..30 {
+            pipe(&mut proxy(1).await, &format!("del {key};rpush {key} job")).await;
+            let leader = cluster.leader(1).await;
+            let mut worker = open(RedisPort::Cluster, 1, leader).await;
+            let mut followers = Vec::from_iter(cluster.group(1));
+            followers.retain(|key| *key != cluster.key(1, leader));
+            let holder = client.cluster().lock(first_shard(&key)).await;
+            let holder = holder.expect("it is free");
+            worker.send(&pop).await.expect("it is open");
+            holder.during(sleep(SECOND / 2)).await;
+            let late_outage = async {
+                sleep(step * Duration::from_millis(3)).await;
+                pause(&cluster, &followers, async {}).await;
+            };
+            let (.., reply) = tokio::join!(holder.release(), late_outage, worker.reply());
+            let is_received = matches!(reply, Ok(Reply::Bulk(_)));
+            let left = number(&ask(&mut proxy(1).await, &format!("llen {key}")).await);
+            assert_eq!(left + i64::from(is_received), 1, "step {step}");
+        }
+        assert!(hits("pop: its elements go back") > 0);
+    })
+    .await;
+}
+
 /// A worker of Celery records each job that it has popped in such a transaction, and drops the job
 /// after an error. Other connections of its server write at the same moment.
 #[simulated::test]

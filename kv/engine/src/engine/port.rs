@@ -4,6 +4,7 @@ use super::Context;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::local::{OwnGroup, Target};
+use crate::pops;
 use crate::shared::To;
 use crate::timeouts::LEAST_TIME;
 use crate::timeouts::{Allowed, Place};
@@ -16,8 +17,8 @@ use kv_wire::slot;
 /// Where a command has come in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// The cluster port. Its server's own replica carries it out, without a session, or its client
-    /// is told where to go.
+    /// The cluster port. Its server's own replica carries it out, or its client is told where to
+    /// go. Only pops and transactions use a session.
     Cluster,
     /// The proxy port. It goes to any group, in a session.
     Proxy,
@@ -92,7 +93,12 @@ impl<'a> Context<'a> {
         let home = named[0];
         if let Some(own) = self.own() {
             let slot = one_slot(ops.iter().flat_map(Op::key_list))?;
-            return own.write(self.target(slot, home)?, ops).await;
+            let at = self.target(slot, home)?;
+            if pops::followed(&ops).is_none() {
+                return own.write(at, ops).await;
+            }
+            // After a change of leader only a session has the outcome of a pop.
+            own.until_served(at).await?;
         }
         self.settle().await?;
         let write = |cluster: Cluster| async move { cluster.write_alone(home, ops).await };

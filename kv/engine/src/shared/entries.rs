@@ -163,7 +163,14 @@ impl Carrier for Sender {
         let has_pop = |item: &&Item| to == To::Here && item.share.writes().iter().any(is_pop);
         let (to, home) = match items.iter().find(has_pop).map(|item| item.shard) {
             Some(shard) if self.is_own(shard).await => (To::Group(self.own().group()), shard),
-            _ => (to, home),
+            Some(_) => {
+                let tell = |Item { share, owner, .. }| {
+                    let unsent = (Stop::Unshared, share.writes().to_vec());
+                    owner.tell(Ok((Vec::new(), Some(unsent))))
+                };
+                return items.into_iter().for_each(tell);
+            }
+            None => (to, home),
         };
         let split = |item: Item| (item.share, item.owner);
         let (shares, mut owners): (Vec<_>, Vec<_>) = items.into_iter().map(split).unzip();
@@ -245,12 +252,11 @@ impl Sender {
     /// Whether this server's group seems to have a shard. Nothing else on the cluster port keeps
     /// the configuration of the engine fresh.
     async fn is_own(&self, shard: ShardId) -> bool {
-        let is_own = || self.cluster.group_of(shard) == Some(self.own().group());
-        if !is_own() {
-            self.cluster.refresh();
-            let _ = self.cluster.with_timeout(SLOW).config().await;
+        if self.cluster.group_of(shard) == Some(self.own().group()) {
+            return true;
         }
-        is_own()
+        self.cluster.refresh();
+        self.own().serves(shard).await
     }
 
     fn own(&self) -> &dyn OwnGroup {

@@ -65,6 +65,14 @@ impl OwnGroup for Replica {
         self.service.replica.is_leader()
     }
 
+    fn serves(&self, shard: ShardId) -> Boxed<'_, bool> {
+        Box::pin(self.service.serves(shard))
+    }
+
+    fn until_served(&self, at: Target) -> Boxed<'_, Result<(), Failure>> {
+        Box::pin(self.at(at).until_served())
+    }
+
     fn propose(
         &self,
         shard: ShardId,
@@ -136,6 +144,24 @@ impl Attempts<'_> {
                 Next::Refuse(failure) => return Err(failure),
                 Next::Wait(_) if !gives_up(started, allowed) => sleep(PAUSE).await,
                 Next::Wait(failure) => return Err(failure),
+            }
+        }
+    }
+
+    async fn until_served(self) -> Result<(), Failure> {
+        let started = now();
+        loop {
+            let refusal = match self.service.replica.is_leader() {
+                true if self.service.serves(self.shard).await => return Ok(()),
+                true => Response::WrongGroup {
+                    config: 0,
+                    owner: None,
+                },
+                false => self.service.not_the_leader(),
+            };
+            match self.next(refusal, started).await {
+                Next::Wait(_) if !gives_up(started, &self.allowed) => sleep(PAUSE).await,
+                Next::Refuse(failure) | Next::Wait(failure) => return Err(failure),
             }
         }
     }

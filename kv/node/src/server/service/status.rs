@@ -34,6 +34,12 @@ impl KvService {
         page.shards.into_iter().filter(served).collect()
     }
 
+    /// Whether this group serves a shard. A follower may be behind.
+    pub(crate) async fn serves(&self, shard: ShardId) -> bool {
+        let copies = self.served_copies().await;
+        copies.iter().any(|copy| copy.shard == shard)
+    }
+
     /// The sizes of the shards that this group serves. A follower may be behind. `None`: this
     /// member cannot tell.
     pub(crate) async fn sizes(&self) -> Option<Vec<ShardSize>> {
