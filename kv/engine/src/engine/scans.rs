@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use kv_wire::api::ScanFilter;
 use kv_wire::question::{Answered, Question};
 use kv_wire::txn::MAX_SHARDS;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 impl Context<'_> {
     /// Whether a scan can go on from one shard to this other one.
@@ -36,12 +36,11 @@ impl Context<'_> {
     }
 
     /// Empties shards, of one database or of all: those of a group in one write, and any that this
-    /// has left out in one each, `width` at a time. The latter only if they are `filled`: in an
-    /// empty shard a flush merely cancels the [returns](kv_redis::returns) of pops.
+    /// has left out in one each, `width` at a time. An empty shard is flushed too, since that
+    /// cancels the [returns](kv_redis::returns) of pops.
     pub async fn flush(
         self,
         shards: Vec<ShardId>,
-        filled: &BTreeSet<ShardId>,
         database: Option<u8>,
         width: usize,
     ) -> Result<(), Failure> {
@@ -62,7 +61,6 @@ impl Context<'_> {
             alone.extend(
                 left?
                     .into_iter()
-                    .filter(|shard| filled.contains(shard))
                     .map(|shard| self.flush_alone(shard, database)),
             );
         }

@@ -13,7 +13,7 @@ use kv_redis::{Reply, number};
 use kv_wire::api::ScanFilter;
 use kv_wire::slot::shard_of;
 use kv_wire::{ShardSize, slot};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use world::account::Use;
 use world::glob;
 
@@ -359,21 +359,19 @@ async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
         Kind::Proxy => (0..store.shards().await?).collect(),
         Kind::Cluster => store.present_shards().await?,
     };
-    // A shard that is empty now may be left out, so no earlier write may be on its way there.
-    store.told(store.context().settle().await)?;
     let catalogue = slot::shard(&crate::catalogue::key(), store.shards().await?);
     let has_indexes =
         database.unwrap_or(0) == 0 && shards.contains(&catalogue) && store.has_level(LEVEL).await?;
     // A group that is down fails the command here, before it has changed anything.
-    let mut sizes = store.sizes(shards.clone()).await?;
+    let sizes = store.sizes(shards.clone()).await?;
     if let Some(first) = sizes.first() {
         store.check_writable(first.shard).await?;
     }
     let has_dropped = has_indexes && super::search::drop_all(&store.everywhere()).await?;
-    sizes.retain(|size| size.keys > 0 && database.is_none_or(|only| only == size.database));
-    let filled = BTreeSet::from_iter(sizes.into_iter().map(|size| size.shard));
-    let several = has_dropped || !filled.is_empty() && shards.len() > 1;
-    let flushed = (store.context().flush(shards, &filled, database, WIDTH)).await;
+    let mut filled = sizes.iter().filter(|size| size.keys > 0);
+    let has_keys = filled.any(|size| database.is_none_or(|only| only == size.database));
+    let several = has_dropped || has_keys && shards.len() > 1;
+    let flushed = store.context().flush(shards, database, WIDTH).await;
     store.told(flushed.map_err(|failure| if several { failure.in_part() } else { failure }))?;
     Ok(Reply::ok())
 }
