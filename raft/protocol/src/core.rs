@@ -214,6 +214,7 @@ impl Core {
             Input::StateRestored => self.state_restored(),
             Input::Bootstrapped(membership) => self.bootstrapped(membership),
             Input::Transfer(to) => self.transfer(to),
+            Input::StepDown => self.step_down(),
             Input::Decline(declines) => self.declines = declines,
             Input::Change(change) => self.change(change),
             Input::Closed(node) => self.closed(node),

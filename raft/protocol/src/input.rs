@@ -103,6 +103,8 @@ pub enum Input {
     /// target while the transfer is under way, for at most an election timeout. If it is `None`
     /// after this step, nothing happened: this node does not lead, or no such voter answers.
     Transfer(Option<NodeId>),
+    /// A leader becomes a follower, as when it has lost its quorum. So its term ends.
+    StepDown,
     /// Whether this node refuses leadership that is handed over to it, from now on. It still
     /// campaigns when no leader is left. False at the start.
     Decline(bool),

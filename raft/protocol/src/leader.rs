@@ -117,6 +117,14 @@ impl Core {
         false
     }
 
+    /// Handles [`Input::StepDown`](crate::Input::StepDown).
+    pub(crate) fn step_down(&mut self) {
+        if self.role == Role::Leader {
+            why!(self, "the driver ends the term -> step down");
+            self.become_follower(self.hard.term, None);
+        }
+    }
+
     /// Handles [`Input::CheckDisk`](crate::Input::CheckDisk).
     pub(crate) fn check_disk(&mut self) {
         let (issued, persisted) = self.outbox.numbers();

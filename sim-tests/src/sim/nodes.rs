@@ -273,6 +273,11 @@ impl Nodes {
         inject::set_time_of_day(self.sim(key), ms);
     }
 
+    /// Lets the machine wake from a suspension of this length, as a laptop does.
+    pub fn wake_after(&self, key: Key, length: Duration) {
+        inject::suspend(self.sim(key), length);
+    }
+
     /// Suspends the process until [`Nodes::resume`]; its connections stay open.
     pub fn pause(&self, key: Key) {
         activity::fault(self.sim(key), "its process is paused");

@@ -59,6 +59,51 @@ async fn a_ttl_runs_on_during_an_outage() {
     cluster.nodes.finish().await;
 }
 
+/// No timer notices that all machines were suspended together.
+#[simulated::test]
+async fn a_ttl_runs_on_while_the_machines_are_suspended() {
+    let cluster = groups(1).await;
+    for port in PORTS {
+        say(&cluster, port, "set token v px 30000").await;
+        say(&cluster, port, "set later v px 90000").await;
+        (cluster.group(1).into_iter()).for_each(|key| cluster.nodes.wake_after(key, 60 * SECOND));
+        assert_eq!(say(&cluster, port, "get token").await, Reply::Null);
+        say(&cluster, port, "set lock v px 30000").await;
+        sleep(5 * SECOND).await;
+        let found = say(&cluster, port, "exists later lock").await;
+        assert_eq!(found, Reply::Integer(2));
+    }
+    cluster.nodes.finish().await;
+}
+
+/// Both groups stop when a moving shard is frozen, and its old one stays away for long.
+#[simulated::test]
+async fn a_ttl_runs_on_while_a_frozen_shard_waits_for_its_old_group() {
+    let cluster = groups(2).await;
+    let key = String::from_utf8(cluster.key_of(0, 0)).expect("text");
+    let marks = ["move: a shard is frozen", "round: frozen for the last"];
+    let freezes = || marks.map(world::observe::sink::hits);
+    for _ in 0..20 {
+        let from = cluster.config().await.shards[0].expect("an owner");
+        say(&cluster, RedisPort::Proxy, &format!("set {key} v px 9000")).await;
+        let before = freezes();
+        let outage = async {
+            while freezes() == before {
+                sleep(Duration::from_millis(1)).await;
+            }
+            (1..=2).for_each(|group| cluster.kill_group(group));
+        };
+        tokio::join!(cluster.move_shard(0, 3 - from), outage);
+        cluster.start_group(3 - from);
+        sleep(12 * SECOND).await;
+        cluster.start_group(from);
+        let found = say(&cluster, RedisPort::Proxy, &format!("get {key}")).await;
+        assert_eq!(found, Reply::Null);
+        cluster.wait_settled().await;
+    }
+    cluster.nodes.finish().await;
+}
+
 /// The clock of one member jumps while the group is down, and another member stays away.
 #[simulated::test]
 async fn an_outage_is_no_longer_for_one_wrong_clock() {

@@ -1,5 +1,6 @@
 //! Answers the requests of other groups about migrations.
 
+use crate::server::clocks;
 use ctrler_client::config::{GroupId, ShardId};
 use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::KvMachine;
@@ -104,6 +105,10 @@ impl MoveHandler<'_> {
     async fn query<T: TryFrom<Answer>>(&self, query: &Query) -> Result<T, MoveReply> {
         // TTLs run on while a frozen shard waits for its new owner, also in an idle group.
         let query = match (query, self.replica.log_time()) {
+            // The new owner continues the time of the rows, which must include the last outage.
+            (Query::Copy { .. }, Some(_)) if clocks::are_awaited(self.replica, self.wakeup) => {
+                return Err(MoveReply::Busy);
+            }
             (Query::Copy { .. }, Some(log_ms)) => Query::At(log_ms, query.clone().into()),
             _ => query.clone(),
         };

@@ -19,7 +19,7 @@ const LOOK: Duration = Duration::from_millis(100);
 const PROPOSE: Duration = Duration::from_secs(1);
 
 /// Whether this member's state may still lack the outage before the present term.
-pub(super) fn are_awaited(replica: &Replica<KvMachine>, wakeup: &Wakeup) -> bool {
+pub(crate) fn are_awaited(replica: &Replica<KvMachine>, wakeup: &Wakeup) -> bool {
     wakeup.level() >= LEVEL && wakeup.clocks_term() < replica.leader().1
 }
 

@@ -2,7 +2,7 @@
 
 mod arrivals;
 mod backup;
-mod clocks;
+pub(crate) mod clocks;
 mod cluster_level;
 mod eviction;
 mod expiry;

@@ -150,6 +150,7 @@ impl Consensus {
                 _ = self.inbox.recv_many(&mut events, INBOX) => {}
                 () = alarm.by(held.map_or(next_tick, |due| due.min(next_tick))) => {}
             }
+            self.step_down_after_suspension();
             while let Ok(event) = self.internal.try_recv() {
                 self.internal(event);
             }

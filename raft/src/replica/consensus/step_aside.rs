@@ -6,11 +6,13 @@ use super::events::TransferDone;
 use crate::replica::error::{ProposeError, TransferError};
 use raft_protocol::{Index, Input, Message, NodeId, Role};
 use tokio::sync::oneshot;
-use world::clock::Instant;
+use world::clock::{Duration, Instant, suspended};
 
 /// A leader hands over when it could apply nothing for this many election timeouts. The number is
 /// high because a large flush may take seconds, on the next leader too.
 const STUCK_TIMEOUTS: u32 = 20;
+/// A shorter suspension of the machine cannot be told from a delay between reading two clocks.
+const SUSPENSION: Duration = Duration::from_secs(1);
 
 /// The state of a transfer, as far as the core does not have it.
 #[derive(Default)]
@@ -34,6 +36,8 @@ pub(super) struct StepAside {
     applied: Index,
     /// Ticks in a row at which it had not risen, although there was work for the apply task.
     stuck_ticks: u32,
+    /// For how long the machine had been suspended when this node was elected.
+    suspended: Duration,
 }
 
 impl StepAside {
@@ -41,6 +45,7 @@ impl StepAside {
     pub(super) fn elected(&mut self) {
         self.answer_until = None;
         self.gave_way = false;
+        self.suspended = suspended();
     }
 }
 
@@ -93,6 +98,14 @@ impl Consensus {
             self.step_aside.gave_way = true;
             world::mark!("transfer: because the disk is short");
             self.step(Input::Transfer(None));
+        }
+    }
+
+    /// Ends the term of a leader whose machine was suspended, before it proposes or reads. The log
+    /// time has stood still, and only the beginning of a term measures that as an outage.
+    pub(super) fn step_down_after_suspension(&mut self) {
+        if self.role == Role::Leader && suspended() > self.step_aside.suspended + SUSPENSION {
+            self.step(Input::StepDown);
         }
     }
 

@@ -32,6 +32,23 @@ pub fn unix_ms() -> i64 {
 
 #[cfg(madsim)]
 use sim::ahead_ms;
+#[cfg(madsim)]
+pub use sim::suspended;
+
+/// For how long the machine was suspended since the first call. [`now`] stands still meanwhile.
+#[cfg(not(madsim))]
+pub fn suspended() -> Duration {
+    use rustix::time::{ClockId, clock_gettime};
+    // Each of these clocks runs on during a suspension.
+    #[cfg(target_os = "linux")]
+    const CLOCK: ClockId = ClockId::Boottime;
+    #[cfg(not(target_os = "linux"))]
+    const CLOCK: ClockId = ClockId::Monotonic;
+    static FIRST: std::sync::OnceLock<(Instant, Duration)> = std::sync::OnceLock::new();
+    let since_boot = Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default();
+    let (began, at_first) = *FIRST.get_or_init(|| (now(), since_boot));
+    since_boot.saturating_sub(at_first + began.elapsed())
+}
 
 /// By how much a fault has put the time of day ahead.
 #[cfg(not(madsim))]

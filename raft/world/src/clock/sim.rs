@@ -67,6 +67,19 @@ thread_local! {
     static ANY: Cell<bool> = const { Cell::new(false) };
     /// By how many milliseconds the time of day of a node is ahead, if it is wrong.
     static AHEAD: RefCell<BTreeMap<NodeId, i64>> = const { RefCell::new(BTreeMap::new()) };
+    /// For how long each node was suspended, if it was.
+    static SUSPENDED: RefCell<BTreeMap<NodeId, Duration>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// For how long the current node was suspended. Its monotonic clock stood still meanwhile.
+pub fn suspended() -> Duration {
+    SUSPENDED.with_borrow(|all| match all.is_empty() {
+        true => Duration::ZERO,
+        false => all
+            .get(&madsim::plugin::node())
+            .copied()
+            .unwrap_or_default(),
+    })
 }
 
 /// By how many milliseconds the time of day of the current node is ahead.
@@ -89,7 +102,7 @@ fn own() -> Option<Clock> {
 
 /// Clock faults, for the harness.
 pub mod inject {
-    use super::{AHEAD, ANY, CLOCKS, Clock, MILLION};
+    use super::{AHEAD, ANY, CLOCKS, Clock, MILLION, SUSPENDED};
     use madsim::task::NodeId;
     use std::time::Duration;
 
@@ -114,8 +127,8 @@ pub mod inject {
         change(node, |clock| clock.ppm = ppm);
     }
 
-    /// Makes the node's clock jump forward, as after a machine was suspended. Sleeps that have
-    /// begun do not end early, but a deadline compared afterwards may have passed.
+    /// Makes the node's clock jump forward. Sleeps that have begun do not end early, but a deadline
+    /// compared afterwards may have passed.
     pub fn jump(node: NodeId, by: Duration) {
         change(node, |clock| clock.shown += by);
     }
@@ -126,10 +139,17 @@ pub mod inject {
         AHEAD.with_borrow_mut(|ahead| ahead.insert(node, ms));
     }
 
+    /// Lets the node wake from a suspension of this length, which only its time of day has counted.
+    pub fn suspend(node: NodeId, length: Duration) {
+        SUSPENDED.with_borrow_mut(|all| *all.entry(node).or_default() += length);
+        AHEAD.with_borrow_mut(|ahead| *ahead.entry(node).or_default() += length.as_millis() as i64);
+    }
+
     /// Resets all clocks to the simulation's time. To be called at the start of a run.
     pub fn clear() {
         CLOCKS.with(|c| c.borrow_mut().clear());
         AHEAD.take();
+        SUSPENDED.take();
         ANY.set(false);
     }
 }
