@@ -39,6 +39,48 @@ async fn others_write_nothing_until_following_has_ended() {
     .await;
 }
 
+/// The simulated Redis under an address that the cluster has not followed.
+fn at_another_address(zeros: &str) -> follow::Source {
+    let mut source = Redis::source();
+    source.addresses[0] = source.addresses[0].replace(':', &format!(":{zeros}"));
+    source
+}
+
+#[simulated::test]
+async fn another_redis_neither_replaces_the_copy_nor_gets_its_cut_over_confirmed() {
+    following(1, |scene| async move {
+        assert_eq!(scene.verify().await, []);
+        let (nodes, client) = (&scene.cluster.nodes, scene.cluster.client());
+        nodes.kill(scene.followers[0]);
+        let (spool, options) = (
+            world::disk::SimDisk::new("spool", 1, SimDiskOptions::default()).disk(),
+            Options::default(),
+        );
+        let resume = async |source| {
+            let copier = follow::follow(&client, &source, &spool, &options, &drop);
+            world::clock::timeout(Duration::from_secs(10), copier).await
+        };
+        // Its history shows that it is the same Redis.
+        assert!(resume(at_another_address("0")).await.is_err());
+        assert!(resume(Redis::source()).await.is_err());
+        let copies = scene.copies();
+        scene.fail_over();
+        let refused = resume(at_another_address("00")).await;
+        assert!(
+            matches!(&refused, Ok(Err(Stop::Refused(why))) if why.contains("--anew")),
+            "{refused:?}"
+        );
+        assert_eq!(scene.copies(), copies);
+        nodes.start(scene.followers[0]);
+        scene.cut_over().await;
+        let other = at_another_address("00");
+        let finished = follow::finish(&client, &other, Writers::ToBeBlocked, &drop).await;
+        assert!(matches!(finished, Err(Stop::Refused(_))), "{finished:?}");
+        assert_eq!(scene.finish().await, Ok(None));
+    })
+    .await;
+}
+
 #[simulated::test]
 async fn an_overdue_key_moves_and_is_read_until_following_is_cancelled() {
     following(1, |scene| async move {

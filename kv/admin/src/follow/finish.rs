@@ -2,6 +2,7 @@
 
 use super::link::{Info, command, elements, text};
 use super::notice::{Notice, Stop, Tell};
+use super::origin;
 use super::source::{Finder, Mark, Master, Source, address};
 use super::state::{self, End, Lane, Plan, lane_key, plan_key};
 use super::verify::{present_plan, reach};
@@ -53,7 +54,8 @@ pub fn finish<'a>(
             ..
         }) = state::plan(client).await?
         {
-            return state::pause(client, stamp, true).await.map(|()| None);
+            state::pause(client, stamp, true).await?;
+            return origin::check_finished(client, source).await.map(|()| None);
         }
         let (plan, mut finder) = (present_plan(client).await?, Finder::new(source));
         let masters = finder.masters_of(&plan.slots).await?;
@@ -66,6 +68,12 @@ pub fn finish<'a>(
                 .ok_or_else(unverified)?;
         }
         drain(client, &mut finder, &masters, LAG.0).await?;
+        // The same command must succeed again after a cut-over whose outcome was not heard.
+        let recorded = origin::record(client, source, true).await;
+        recorded.map_err(|stop| match stop {
+            Stop::Unknown(why) => Stop::Unavailable(why),
+            stop => stop,
+        })?;
         let former = match writers {
             Writers::AreStopped => check_stopped(&mut finder, &masters)
                 .await

@@ -20,6 +20,7 @@ mod left;
 mod link;
 mod listing;
 mod notice;
+mod origin;
 mod plain;
 mod receive;
 mod run;

@@ -2,6 +2,7 @@
 
 use super::lane::{Copier, Options};
 use super::notice::{Notice, Stop, Tell, persist};
+use super::origin;
 use super::source::{Finder, Slots, Source};
 use super::spool;
 use super::state::{self, End, Lane, Plan, lane_key, plan_key};
@@ -48,6 +49,10 @@ pub fn follow<'a>(
 impl Copier<'_> {
     async fn run(self) -> Result<End, Stop> {
         let (mut plan, mut owner) = self.begin().await?;
+        persist(self.tell, || {
+            origin::record(self.client, self.source, false)
+        })
+        .await?;
         loop {
             let lanes = (0..plan.slots.len()).map(|lane| Box::pin(self.lane(&plan, lane, owner)));
             let (Err(stop), ..) = select_all(lanes).await;
@@ -96,6 +101,9 @@ impl Copier<'_> {
                 )));
             }
             Some(plan @ Plan { end: None, .. }) => {
+                if !self.options.begins_anew {
+                    persist(self.tell, || origin::check_resumed(client, self.source)).await?;
+                }
                 let pause = Pause {
                     stamp: plan.stamp,
                     is_over: false,

@@ -92,6 +92,11 @@ pub(super) fn plan_key() -> Bytes {
     database::key(database::CODE, &"follow".into())
 }
 
+/// The key of [the addresses of the source](super::origin).
+pub(super) fn origin_key() -> Bytes {
+    database::key(database::CODE, &"follow:origin".into())
+}
+
 pub(super) fn lane_key(lane: usize) -> Bytes {
     database::key(database::CODE, &format!("follow:{lane}").into())
 }
@@ -112,13 +117,13 @@ pub(crate) fn is_record(key: &[u8]) -> bool {
     number == database::CODE && (name == b"follow" || name.starts_with(b"follow:"))
 }
 
-/// That of the plan, and those of so many lanes.
+/// The keys of the plan, of the source's addresses, and of so many lanes.
 pub(super) fn all_keys(lanes: usize) -> Vec<Bytes> {
     let own = (0..lanes).flat_map(|lane| [lane_key(lane), left_key(lane)]);
-    own.chain([plan_key()]).collect()
+    own.chain([plan_key(), origin_key()]).collect()
 }
 
-fn decoded<T: DeserializeOwned>(bytes: Option<Bytes>) -> Result<Option<T>, Stop> {
+pub(super) fn decoded<T: DeserializeOwned>(bytes: Option<Bytes>) -> Result<Option<T>, Stop> {
     let newer = || Stop::Refused("a later release of kvctl has begun to follow: use that".into());
     bytes
         .map(|bytes| decode_versioned(&bytes).ok_or_else(newer))

@@ -246,9 +246,6 @@ impl<'a> Steps<'a> {
             had_producers,
         }: Key,
     ) {
-        if had_producers {
-            self.warn_of_producers(&name);
-        }
         let at = deadline.map(|at| Bytes::from(at.max(2).to_string()));
         let mut all = match value {
             Value::String(value) => vec![vec!["SET".into(), name.clone(), value]],
@@ -267,9 +264,12 @@ impl<'a> Steps<'a> {
             }
             Value::Empty => return,
         };
-        all.extend(at.map(|at| vec!["PEXPIREAT".into(), name, at]));
+        all.extend(at.map(|at| vec!["PEXPIREAT".into(), name.clone(), at]));
         for words in all {
-            self.push_of_copy(|steps| steps.work(words));
+            self.push_of_copy(|steps| {
+                let stop = had_producers.then(|| steps.forget_producers(&name));
+                stop.flatten().unwrap_or_else(|| steps.work(words))
+            });
         }
     }
 
@@ -324,7 +324,9 @@ impl<'a> Steps<'a> {
             Ok(Effect::Swap(both)) => return Work::Swap(both),
             Ok(Effect::Libraries(edits)) => return self.libraries(edits),
             Ok(Effect::Produce(op)) => {
-                self.warn_of_producers(&key);
+                if let Some(stop) = self.forget_producers(&key) {
+                    return stop;
+                }
                 let Some(op) = op else { return Work::Nothing };
                 op
             }
@@ -390,10 +392,16 @@ impl<'a> Steps<'a> {
         Work::Flush(database)
     }
 
-    fn warn_of_producers(&mut self, key: &[u8]) {
+    /// Leaves out what a stream remembers for `XADD … IDMP`. Returns the step that stops the copier,
+    /// unless the user accepts gaps.
+    fn forget_producers(&mut self, key: &[u8]) -> Option<Work> {
+        if !self.rules.skips_bad {
+            return Some(self.gap(forgets_producers(key)));
+        }
         if !std::mem::replace(&mut self.has_warned, true) {
             (self.rules.tell)(Notice::Warning(forgets_producers(key)));
         }
+        None
     }
 
     fn libraries(&self, edits: Vec<Edit>) -> Work {
