@@ -12,7 +12,7 @@ use crate::session::Session;
 use futures_util::future::join_all;
 use raft_api::{MemberChange, Members, ReplicaStatus};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 use world::codec::{decode, encode};
@@ -33,13 +33,23 @@ pub struct Client {
     conn: Arc<ControllerConn>,
     session: Arc<Mutex<Session>>,
     waiting: Arc<Semaphore>,
+    /// The result of [`Client::choose_cluster`].
+    chosen: Arc<OnceLock<u128>>,
 }
 
 impl Client {
     /// A client of the controllers at these addresses, `host:port` each. `hello` returns the
     /// greeting for each new connection.
     pub fn new(servers: Vec<String>, hello: Arc<dyn Fn() -> Hello + Send + Sync>) -> Client {
-        Client::of(Finder::new(servers, hello.clone()), hello)
+        let chosen = Arc::<OnceLock<u128>>::default();
+        let cluster = chosen.clone();
+        let hello = Arc::new(move || {
+            let own = hello();
+            let cluster = own.cluster.or(cluster.get().copied());
+            Hello { cluster, ..own }
+        });
+        let client = Client::of(Finder::new(servers, hello.clone()), hello);
+        Client { chosen, ..client }
     }
 
     /// For Holdfast's own servers: a client that shares their finder, and talks only to the cluster
@@ -60,6 +70,7 @@ impl Client {
             conn: Arc::new(ControllerConn::new(finder, hello)),
             session: Arc::new(Mutex::new(Session::default())),
             waiting: Arc::new(Semaphore::new(MAX_WAITING)),
+            chosen: Arc::default(),
         }
     }
 
@@ -348,6 +359,18 @@ impl Client {
             };
         }
         Err(errors.into_values().collect())
+    }
+
+    /// Asks the controllers for their cluster, and from then on talks only to that of the majority
+    /// of the addresses. Without a majority it waits for all answers, until the deadline.
+    ///
+    /// # Errors
+    /// [`ClientError::Invalid`] if the answers name several clusters, and none has a majority.
+    pub async fn choose_cluster(&self, deadline: Duration) -> Result<(), ClientError> {
+        if let Some(cluster) = self.conn.choose_cluster(deadline).await? {
+            (self.conn).keep_links_to(*self.chosen.get_or_init(|| cluster));
+        }
+        Ok(())
     }
 
     /// Closes the session. Optional: controllers drop an idle session after an hour. A short-lived

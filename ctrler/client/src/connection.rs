@@ -2,6 +2,7 @@
 //! hints to the leader, and records whether an attempt may have been executed without an answer.
 
 mod channels;
+mod choice;
 
 use crate::api::{CHANNEL, Request, Response};
 use crate::error::ClientError;

@@ -1,6 +1,6 @@
-//! Checks before each command that a controller can be reached. Nothing has been sent for the
-//! command yet, so a failure here certainly had no effect. After a command that was not done in
-//! time, checks whether the login was the reason.
+//! Checks before each command that a controller can be reached, and which cluster is meant. Nothing
+//! has been sent for the command yet, so a failure here certainly had no effect. After a command
+//! that was not done in time, checks whether the login was the reason.
 
 use super::args::Common;
 use super::{Failure, exit};
@@ -27,6 +27,9 @@ pub(super) async fn controllers(client: &Client, common: &Common) -> Result<bool
     loop {
         // With only the rest of the time, the last attempt would take a refusal for silence.
         let Err(errors) = client.ctrlers().reach(grace).await else {
+            let chosen = client.ctrlers().choose_cluster(grace).await;
+            let hint = "expected those of one cluster in --ctrlers or KV_CTRLERS";
+            chosen.map_err(|error| Failure::no(format!("{error}\n{hint}")))?;
             return Ok(true);
         };
         if let Some(denial) = errors.iter().find(|error| is_denial(error)) {

@@ -159,6 +159,25 @@ fn the_status_page_is_not_served_under_a_foreign_name() {
 }
 
 #[test]
+fn controllers_of_two_clusters_are_refused_unless_one_has_the_majority() {
+    let _turn = turn();
+    let (up, other) = (Up::start(1, 1, 3), Up::start(1, 1, 1));
+    let one = up.ctrlers.split(',').next().expect("three");
+    let put = |ctrlers: &str| {
+        kvctl(
+            &format!("{},{ctrlers}", other.ctrlers),
+            &["put", "k", "v"],
+            b"",
+        )
+    };
+    put(one).fails(1, "different clusters");
+    up.kvctl(&["get", "k"]).fails(1, "");
+    put(&up.ctrlers).ok();
+    assert_eq!(up.kvctl(&["get", "k"]).ok().trim(), "v");
+    other.kvctl(&["get", "k"]).fails(1, "");
+}
+
+#[test]
 fn a_change_of_members_reaches_no_other_cluster_and_no_other_group() {
     let _turn = turn();
     let (up, other) = (Up::start(2, 1, 1), Up::start(1, 1, 1));
