@@ -259,7 +259,11 @@ impl Guard {
     /// must have logged in with a password.
     pub fn rights_from(&self, caller: Caller<'_>, from: IpAddr) -> Result<Rights, Denied> {
         let rights = self.rights(caller)?;
-        let has_password = || rights.user().is_some_and(|(_, user)| user.hash.is_some());
+        let has_password = || {
+            rights.user().is_some_and(|(_, user)| {
+                user.hash.is_some() && !user.rules().is_some_and(|rules| rules.has("nopass"))
+            })
+        };
         match caller != Caller::Server && trust::needs_credentials(from) && !has_password() {
             true => Err(Denied::Protected),
             false => Ok(rights),
