@@ -1,6 +1,7 @@
 //! A running Redis or Valkey as the source of an import: `SCAN` on the server, or on each master of
 //! its cluster. It only reads there.
 
+mod changes;
 mod cluster;
 mod login;
 mod node;
@@ -15,6 +16,7 @@ use super::runs;
 use crate::Failure;
 use crate::args::{Import, Url};
 use bytes::Bytes;
+use changes::Changes;
 use kv_admin::follow::{command, elements, text};
 use kv_admin::foreign::{forgets_producers, leaves_indexes};
 use kv_client::api::check_key;
@@ -39,6 +41,7 @@ pub(super) struct Source {
     pattern: Vec<u8>,
     /// The one database that is asked for. `None`: all.
     only: Option<i64>,
+    is_dry_run: bool,
 }
 
 /// Visits the server, or each master of its cluster.
@@ -153,12 +156,16 @@ impl Source {
         Ok(Source {
             only: login.database.filter(|_| !args.all_databases),
             login,
+            is_dry_run: args.dry_run,
             pattern: world::glob::of_prefix(crate::data::bytes(&args.prefix)),
         })
     }
 
     pub fn read(self, queue: &Sender) -> Result<(), Stop> {
-        let mut is_first = true;
+        let (mut is_first, mut changes) = (true, Vec::new());
+        each_master(&self.login, |node| {
+            Changes::of(node).map(|before| changes.push(before))
+        })?;
         each_master(&self.login, |node| {
             if std::mem::take(&mut is_first) {
                 match libraries(node)? {
@@ -174,7 +181,19 @@ impl Source {
                 }
             }
             self.copy(node, queue)
-        })
+        })?;
+        let (mut before, mut is_written) = (changes.into_iter(), false);
+        each_master(&self.login, |node| {
+            let both = before.next().flatten().zip(Changes::of(node)?);
+            is_written |= both.is_some_and(|(before, after)| after.has_grown_since(before));
+            Ok(())
+        })?;
+        if is_written && !self.is_dry_run {
+            let why = "the source was written to during the import, so the copy may lack those \
+                       writes: stop its writers and import again, or use `kvctl follow`";
+            queue.send(Item::Left(Left::Other(why.into())));
+        }
+        Ok(())
     }
 
     /// The databases to copy from one server.
