@@ -7,7 +7,7 @@
 //! | a charge | is covered while the account is at most |
 //! |---|---|
 //! | of up to 128 KiB | full |
-//! | of up to 2 MiB | 7/8 full |
+//! | of up to 2 MiB | full, less a twentieth for each doubling beyond 128 KiB |
 //! | that is larger, or small and [spare](Need::Spare) | 3/4 full |
 //! | that is spare | half full |
 //!
@@ -15,8 +15,9 @@
 //! So each [`Use`] has one *overdraft*: whoever waits gets either room or that, first come, first
 //! served. Its holder waits for no memory, and gives it up as soon as the account covers it.
 //!
-//! Charges are estimates, and the allocator keeps more than is in use. So the account covers only
-//! small charges while the process is above its *watermark*, and larger ones take turns.
+//! Charges are estimates, and the allocator keeps more than is in use. So while the process is
+//! above its *watermark*, the ceilings of all but small charges are lower by three quarters of the
+//! account. Charges above 2 MiB then take turns.
 
 use crate::clock::{Instant, now, timeout};
 use crate::memory::Watermark;
@@ -35,9 +36,15 @@ pub const DEFAULT_BYTES: usize = 512 << 20;
 pub const SMALL: usize = 128 << 10;
 /// The name under which [`Account::refused`] stands beside the kinds of work in metrics.
 pub const MEMORY: &str = "memory";
-const MEDIUM: usize = 2 << 20;
-/// The ceilings, in eighths of the account.
-const CEILINGS: [usize; 4] = [8, 7, 6, 4];
+/// The tier of the largest charges. Each tier up to it has charges of twice the size of the one
+/// before, and a ceiling that is lower by a twentieth of the account.
+const LARGE: usize = 5;
+/// The tier of spare charges that are not small.
+const SPARE: usize = LARGE + 1;
+const TIERS: usize = SPARE + 1;
+/// The least tier of memory that is recorded without being asked for. The rest of the account is
+/// left to those who ask.
+const UNASKED: usize = 3;
 
 /// What memory is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +61,7 @@ pub enum Use {
     Searches,
     /// Keys and hits that are being collected for one reply.
     Listings,
-    /// Messages that wait for subscribers.
+    /// Subscriptions, and the messages, invalidations and lines of MONITOR that wait for clients.
     Messages,
 }
 
@@ -83,9 +90,11 @@ pub enum Need {
 impl Need {
     /// The index of the ceiling for a charge of so many bytes.
     fn tier(self, bytes: usize) -> usize {
+        let doublings = bytes.div_ceil(SMALL).next_power_of_two().ilog2() as usize;
         match self {
-            Need::Necessary => usize::from(bytes > SMALL) + usize::from(bytes > MEDIUM),
-            Need::Spare => 2 + usize::from(bytes > SMALL),
+            Need::Necessary => doublings.min(LARGE),
+            Need::Spare if bytes <= SMALL => LARGE,
+            Need::Spare => SPARE,
         }
     }
 }
@@ -103,9 +112,9 @@ struct Shared {
     overdrafts: [Arc<Semaphore>; Use::ALL.len()],
     refused: AtomicU64,
     /// The length of each of the queues, which is read without their lock.
-    waiting: [AtomicUsize; CEILINGS.len()],
+    waiting: [AtomicUsize; TIERS],
     /// For each ceiling, the charges that wait, by the numbers of their arrival.
-    queues: Mutex<[BTreeMap<u64, Waker>; CEILINGS.len()]>,
+    queues: Mutex<[BTreeMap<u64, Waker>; TIERS]>,
 }
 
 impl Default for Account {
@@ -126,7 +135,7 @@ impl Account {
         Account::with_watermark(limit, u64::MAX)
     }
 
-    /// One that covers only small charges while the process has `watermark` bytes or more.
+    /// One that has lower ceilings while the process has `watermark` bytes or more.
     pub fn with_watermark(limit: usize, watermark: u64) -> Account {
         Account(Arc::new(Shared {
             limit,
@@ -190,8 +199,26 @@ impl Account {
         self.used_for(Use::Replies) > self.limit() / 4 * 3
     }
 
-    fn take(&self, bytes: usize, tier: usize) -> bool {
-        let ceiling = self.limit() / 8 * CEILINGS[tier];
+    /// What is left of the half that [`Use::Messages`] may take, apart from `own` bytes that are
+    /// charged for it. Nobody waits for that memory: a client may be behind by as much as is left,
+    /// so those that are furthest behind give way first. `None`: nothing is left.
+    pub fn left_for_messages(&self, own: usize) -> Option<usize> {
+        (self.limit() / 2 + own).checked_sub(self.used_for(Use::Messages))
+    }
+
+    fn ceiling(&self, tier: usize) -> usize {
+        match tier {
+            SPARE => self.limit() / 2,
+            _ => self.limit() - self.limit() / 20 * tier,
+        }
+    }
+
+    /// Covers `bytes` more of a charge of a tier, which is small or not.
+    fn take(&self, bytes: usize, tier: usize, is_small: bool) -> bool {
+        let mut ceiling = self.ceiling(tier);
+        if !is_small && self.0.watermark.is_reached() {
+            ceiling = ceiling.saturating_sub(self.ceiling(LARGE));
+        }
         let add = |sum: usize| Some(sum + bytes).filter(|sum| *sum <= ceiling);
         self.0.covered.try_update(SeqCst, SeqCst, add).is_ok()
     }
@@ -306,8 +333,7 @@ impl Charge {
             let freed = std::mem::replace(&mut self.covered, bytes) - bytes;
             self.account.give_back(freed);
         }
-        // What was not asked for leaves the last eighth to small charges that ask.
-        self.cover(bytes, Need::Necessary.tier(bytes).max(1));
+        self.cover(bytes, Need::Necessary.tier(bytes).max(UNASKED));
         self.record(bytes, replies.min(bytes));
     }
 
@@ -374,8 +400,7 @@ impl Charge {
     /// overdraft.
     fn cover(&mut self, bytes: usize, tier: usize) -> bool {
         let is_covered = bytes <= self.covered
-            || (bytes <= SMALL || !self.account.0.watermark.is_reached())
-                && self.account.take(bytes - self.covered, tier);
+            || (self.account).take(bytes - self.covered, tier, bytes <= SMALL);
         if is_covered {
             (self.covered, self.overdraft) = (self.covered.max(bytes), None);
         }

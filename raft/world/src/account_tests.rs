@@ -10,43 +10,67 @@ fn grows(charge: &mut Charge, bytes: usize) -> bool {
     charge.poll_grow(bytes, Need::Necessary, cx).is_ready()
 }
 
+/// As many charges of one size as the account covers.
+fn flood(account: &Account, bytes: usize, need: Need) -> Vec<Charge> {
+    let new = || Some(account.charge(Use::Requests));
+    let grown = |mut charge: Charge| charge.try_grow(bytes, need).then_some(charge);
+    std::iter::from_fn(new).map_while(grown).collect()
+}
+
 #[cfg(all(target_os = "linux", not(madsim)))]
 #[test]
 fn above_the_watermark_large_charges_take_turns_and_small_ones_do_not() {
     let account = Account::with_watermark(64 * MIB, 1);
     let [mut first, mut second, mut small] = [Use::Requests; 3].map(|of| account.charge(of));
     block_on_test(async move {
-        assert!(grows(&mut first, MIB) && first.is_overdrawn());
-        assert!(!grows(&mut second, MIB) && grows(&mut small, SMALL));
+        assert!(grows(&mut first, 3 * MIB) && first.is_overdrawn());
+        assert!(!grows(&mut second, 3 * MIB) && grows(&mut small, SMALL));
         drop(first);
-        assert!(grows(&mut second, MIB));
+        assert!(grows(&mut second, 3 * MIB));
+        let flood = flood(&account, MIB, Need::Necessary);
+        assert!(flood.len() == 6 && grows(&mut small, 2 * SMALL));
     });
 }
 
 #[test]
 fn a_flood_of_one_size_leaves_room_for_smaller_charges() {
-    let account = Account::new(64 * MIB);
+    let account = Account::new(80 * MIB);
     let (mut all, mut sums) = (Vec::new(), Vec::new());
     for (bytes, need) in [
         (MIB, Need::Spare),
         (4 * MIB, Need::Necessary),
+        (2 * MIB, Need::Necessary),
         (MIB, Need::Necessary),
+        (MIB / 2, Need::Necessary),
+        (MIB / 4, Need::Necessary),
         (SMALL, Need::Necessary),
     ] {
-        let new = || Some(account.charge(Use::Requests));
-        let grown = |mut charge: Charge| charge.try_grow(bytes, need).then_some(charge);
-        all.extend(std::iter::from_fn(new).map_while(grown));
+        all.extend(flood(&account, bytes, need));
         sums.push(account.used() / MIB);
     }
-    assert_eq!(sums, [32, 48, 56, 64]);
+    assert_eq!(sums, [40, 60, 64, 68, 72, 76, 80]);
     all.clear();
     assert_eq!((account.used(), account.0.covered.load(SeqCst)), (0, 0));
 }
 
 #[test]
+fn a_charge_does_not_wait_behind_those_of_twice_its_size() {
+    block_on_test(async {
+        for bytes in [200_000, 500_000, 1_000_000] {
+            let account = Account::new(32 * MIB);
+            let _flood = flood(&account, 2 * bytes, Need::Necessary);
+            let [mut overdrawn, mut waiting, mut smaller] =
+                [Use::Requests; 3].map(|of| account.charge(of));
+            assert!(grows(&mut overdrawn, 2 * bytes) && !grows(&mut waiting, 2 * bytes));
+            assert!(grows(&mut smaller, bytes), "{bytes}");
+        }
+    });
+}
+
+#[test]
 fn memory_that_was_recorded_without_room_is_not_used_for_spare_work() {
-    let account = Account::new(8 * MIB);
-    let [mut pipeline, mut others @ ..] = [Use::Requests; 8].map(|of| account.charge(of));
+    let account = Account::new(20 * MIB);
+    let [mut pipeline, mut others @ ..] = [Use::Requests; 18].map(|of| account.charge(of));
     others.iter_mut().for_each(|other| other.set(MIB));
     pipeline.set(SMALL);
     assert!(!pipeline.try_grow(SMALL, Need::Spare) && pipeline.try_grow(SMALL, Need::Necessary));
@@ -79,11 +103,13 @@ fn those_who_wait_are_served_in_their_order() {
         let account = Account::new(8 * MIB);
         let [mut holder, mut large, mut first, mut second] =
             [Use::Requests; 4].map(|of| account.charge(of));
-        assert!(grows(&mut holder, 6 * MIB) && grows(&mut large, 9 * MIB));
+        assert!(grows(&mut holder, 5 * MIB) && grows(&mut large, 9 * MIB));
         assert!(!grows(&mut first, 2 * MIB));
-        assert!(!grows(&mut second, MIB), "there is room, but it is second");
-        holder.set(4 * MIB);
-        assert!(!grows(&mut second, MIB) && grows(&mut first, 2 * MIB) && grows(&mut second, MIB));
+        let less = MIB + 1;
+        assert!(!grows(&mut second, less), "there is room, but it is second");
+        holder.set(3 * MIB);
+        assert!(!grows(&mut second, less) && grows(&mut first, 2 * MIB));
+        assert!(grows(&mut second, less));
     });
 }
 
