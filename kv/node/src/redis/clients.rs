@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
+use world::account::Account;
 use world::clock::{Instant, now};
 use world::sync::lock;
 
@@ -71,19 +72,21 @@ pub(super) struct Clients {
     /// The ids of its connections follow this one.
     base: u64,
     accepted: AtomicU64,
+    account: Account,
     open: Mutex<BTreeMap<u64, Arc<Client>>>,
 }
 
 impl Clients {
     /// Each port of a cluster has ids of its own, below 2^53. Behind a load balancer, `REDIRECT` or
     /// `CLIENT KILL` would otherwise hit a stranger.
-    pub(super) fn new(group: u64, node: u64, is_cluster: bool) -> Clients {
+    pub(super) fn new(group: u64, node: u64, is_cluster: bool, account: &Account) -> Clients {
         let port = (group.wrapping_sub(1) % 1024) << 7
             | (node.wrapping_sub(1) % 64) << 1
             | u64::from(is_cluster);
         Clients {
             base: port << 36,
             accepted: AtomicU64::new(0),
+            account: account.clone(),
             open: Mutex::default(),
         }
     }
@@ -113,7 +116,7 @@ impl Clients {
             killed: Arc::default(),
             logged_out: Arc::default(),
             interrupt: Interrupt::default(),
-            invalidations: Arc::default(),
+            invalidations: Arc::new(Inbox::new(&self.account)),
         });
         lock(&self.open).insert(client.id, client.clone());
         client

@@ -19,6 +19,7 @@ use crate::server::service::KvService;
 use kv_engine::Cluster;
 use kv_engine::Engine;
 use kv_engine::timeouts::TIMEOUT;
+use kv_redis::MAX_VALUE;
 use kv_redis::table::Command;
 use kv_thresholds::Threshold;
 use raft::measure;
@@ -32,6 +33,13 @@ use world::sync::lock;
 
 /// The commands of the Sentinel port.
 const OF_SENTINELS: &str = "auth client command hello info ping psubscribe punsubscribe quit reset role sentinel subscribe unsubscribe";
+
+/// The writes of a port that may return a long value at a time. Their replies are charged only once
+/// they exist, so the longest ones must fit into an eighth of the `memory`.
+fn long_writes(memory: Option<u64>) -> usize {
+    let fitting = memory.unwrap_or(u64::MAX) / 8 / MAX_VALUE as u64;
+    fitting.clamp(1, Threshold::LongWrites.get() as u64) as usize
+}
 
 /// What the ports of a server share.
 pub(super) struct Shared {
@@ -136,8 +144,9 @@ impl Port {
                 service.group,
                 service.replica.identity().node,
                 kind == Kind::Cluster,
+                service.usage.account(),
             ),
-            values: Arc::new(Semaphore::new(Threshold::LongWrites.get())),
+            values: Arc::new(Semaphore::new(long_writes(options.memory))),
             limits: listener.limits().clone(),
 
             pressure: listener.pressure(),

@@ -80,7 +80,7 @@ impl Sentinel {
             own,
             standing,
             topology,
-            hubs: [hub, Hub::of_events()],
+            hubs: [hub.clone(), hub.of_events()],
             dismissal,
             chooser: Default::default(),
             found: Mutex::default(),

@@ -10,13 +10,17 @@ use std::fmt::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
+use world::account::{Account, Charge, Use};
 use world::clock::unix_ms;
 use world::sync::lock;
 
 /// Monitors of one port. Beyond it, MONITOR is refused.
 const MAX_MONITORS: usize = 16;
-/// Bytes of lines that wait for one monitor. Beyond it, it is closed. Monitors share the lines.
+/// Bytes of lines that wait for one monitor. Beyond it, or beyond what the account has left for
+/// messages, it is closed. Monitors share the lines, but each is charged for them.
 const MAX_BEHIND: usize = 4 << 20;
+/// Bytes charged for a line besides its text.
+const OVERHEAD: usize = 48;
 /// Words of a line, and bytes of all of them, beyond which they are abridged.
 const LINE: (usize, usize) = (512, 64 << 10);
 
@@ -28,26 +32,37 @@ pub(in crate::redis) struct Monitors {
 }
 
 /// The lines for one monitor. Clones share them.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(in crate::redis) struct Feed(Arc<Mutex<Lines>>);
 
-#[derive(Default)]
 struct Lines {
     waiting: VecDeque<Arc<str>>,
-    /// Their bytes. Once they exceed the limit, they stay so.
+    /// Their bytes.
     bytes: usize,
+    memory: Charge,
+    has_missed: bool,
     waker: Option<Waker>,
+}
+
+impl Lines {
+    fn settle(&mut self) {
+        if self.waiting.is_empty() {
+            (self.waiting, self.bytes) = Default::default();
+        }
+        self.memory.set(self.bytes + OVERHEAD * self.waiting.len());
+    }
 }
 
 impl Monitors {
     /// The error says why there is no room.
-    pub(in crate::redis) fn add(&self, id: u64) -> Result<Feed, String> {
+    pub(in crate::redis) fn add(&self, id: u64, account: &Account) -> Result<Feed, String> {
         let mut feeds = lock(&self.feeds);
         if feeds.len() >= MAX_MONITORS && !feeds.contains_key(&id) {
             return Err(format!("a port has at most {MAX_MONITORS} monitors"));
         }
         self.any.store(true, Ordering::Relaxed);
-        Ok(feeds.entry(id).or_default().clone())
+        let feed = feeds.entry(id).or_insert_with(|| Feed::new(account));
+        Ok(feed.clone())
     }
 
     pub(in crate::redis) fn remove(&self, id: u64) {
@@ -70,13 +85,26 @@ impl Monitors {
 }
 
 impl Feed {
+    fn new(account: &Account) -> Feed {
+        Feed(Arc::new(Mutex::new(Lines {
+            waiting: VecDeque::new(),
+            bytes: 0,
+            memory: account.charge(Use::Messages),
+            has_missed: false,
+            waker: None,
+        })))
+    }
+
     fn push(&self, line: &Arc<str>) {
         let mut lines = lock(&self.0);
-        lines.bytes = lines.bytes.saturating_add(line.len());
-        match lines.bytes > MAX_BEHIND {
-            true => lines.waiting = VecDeque::new(),
+        let left = lines.memory.account().left_for_messages(0).unwrap_or(0);
+        lines.has_missed |= lines.bytes > left || lines.bytes + line.len() > MAX_BEHIND;
+        lines.bytes += line.len();
+        match lines.has_missed {
+            true => lines.waiting.clear(),
             false => lines.waiting.push_back(line.clone()),
         }
+        lines.settle();
         if let Some(waker) = lines.waker.take() {
             waker.wake();
         }
@@ -90,7 +118,7 @@ impl Feed {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Vec<Arc<str>>>> {
         let mut lines = lock(&self.0);
-        if lines.bytes > MAX_BEHIND {
+        if lines.has_missed {
             return Poll::Ready(None);
         }
         lines.waker = Some(cx.waker().clone());
@@ -102,6 +130,7 @@ impl Feed {
             taken.push(line);
         }
         lines.bytes -= bytes;
+        lines.settle();
         match taken.is_empty() {
             true => Poll::Pending,
             false => Poll::Ready(Some(taken)),
@@ -146,6 +175,20 @@ fn line(unix_ms: i64, database: u8, peer: &str, words: &[Bytes]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lines_are_charged_and_a_monitor_is_closed_when_the_account_has_no_more() {
+        let (account, line) = (Account::new(1 << 20), Arc::from("x".repeat(1000)));
+        let [quick, slow] = [(); 2].map(|()| Feed::new(&account));
+        let (cx, mut most) = (&mut Context::from_waker(Waker::noop()), 0);
+        for _ in 0..1000 {
+            [&quick, &slow].iter().for_each(|feed| feed.push(&line));
+            most = most.max(account.used());
+            assert_eq!(quick.poll(1, cx), Poll::Ready(Some(vec![line.clone()])));
+        }
+        assert!((200_000..1 << 19).contains(&most), "{most}");
+        assert_eq!((slow.poll(1, cx), account.used()), (Poll::Ready(None), 0));
+    }
 
     #[test]
     fn a_value_cannot_forge_a_line() {

@@ -15,6 +15,8 @@ use world::sync::lock;
 const MAX_BEHIND: usize = 8 << 20;
 /// Bytes counted for a message besides its texts.
 const OVERHEAD: usize = 256;
+/// Places that an empty mailbox keeps. Like its connection's task, they are not charged.
+const IDLE_ROOM: usize = 4;
 
 /// A message, which its mailboxes share.
 pub(in crate::redis) struct Letter {
@@ -38,26 +40,34 @@ impl Letter {
         })
     }
 
-    /// The most bytes that may wait in one mailbox now. Messages may take half of the account, and
-    /// one mailbox as much as is left of that. So those that are furthest behind are closed first.
-    /// `None`: nothing is left.
+    /// The most bytes that may wait in one mailbox now. `None`: nothing is left.
     fn most_behind(&self) -> Option<usize> {
-        let account = self.memory.account();
-        let others = account.used_for(Use::Messages) - self.memory.bytes();
-        Some((account.limit() / 2).checked_sub(others)?.min(MAX_BEHIND))
+        let left = (self.memory.account()).left_for_messages(self.memory.bytes());
+        Some(left?.min(MAX_BEHIND))
     }
 }
 
-/// A message, and why a connection gets it.
+/// A message, and why connections get it. Those with the same filter share it.
 pub(in crate::redis) struct Delivery {
     pub(in crate::redis) filter: Filter,
     pub(in crate::redis) letter: Arc<Letter>,
+    _memory: Charge,
 }
 
 impl Delivery {
+    pub(super) fn new(filter: &Filter, letter: &Arc<Letter>) -> Arc<Delivery> {
+        let mut memory = letter.memory.account().charge(Use::Messages);
+        memory.set(size_of::<Delivery>());
+        Arc::new(Delivery {
+            filter: filter.clone(),
+            letter: letter.clone(),
+            _memory: memory,
+        })
+    }
+
     /// What the client is sent.
-    pub(in crate::redis) fn into_push(self) -> Vec<Reply> {
-        let (Filter { kind, name }, message) = (self.filter, &self.letter.message);
+    pub(in crate::redis) fn to_push(&self) -> Vec<Reply> {
+        let (Filter { kind, name }, message) = (self.filter.clone(), &self.letter.message);
         let pattern = (kind == Kind::Pattern).then_some(name);
         let head = [kind.word("message").into()].into_iter().chain(pattern);
         head.chain([message.channel.clone(), message.payload.clone()])
@@ -67,14 +77,15 @@ impl Delivery {
 }
 
 enum Mail {
-    Delivery(Delivery),
+    Delivery(Arc<Delivery>),
     /// Somebody waits until all before it is taken.
     Receipt(oneshot::Sender<()>),
 }
 
-#[derive(Default)]
 struct State {
     waiting: VecDeque<Mail>,
+    /// That of the queue. Each letter has its own.
+    memory: Charge,
     /// Filters whose confirmation is yet to be sent. Their first message holds up all behind it.
     unconfirmed: BTreeSet<Filter>,
     bytes: usize,
@@ -83,6 +94,13 @@ struct State {
 }
 
 impl State {
+    fn settle(&mut self) {
+        let bytes = self.waiting.capacity().saturating_sub(IDLE_ROOM) * size_of::<Mail>();
+        if bytes != self.memory.bytes() {
+            self.memory.set(bytes);
+        }
+    }
+
     fn holds(&self, mail: &Mail) -> bool {
         matches!(mail, Mail::Delivery(one) if self.unconfirmed.contains(&one.filter))
     }
@@ -94,11 +112,16 @@ pub(in crate::redis) struct Mailbox {
 }
 
 impl Mailbox {
-    pub(super) fn new(id: u64) -> Mailbox {
-        Mailbox {
-            id,
-            state: Mutex::default(),
-        }
+    pub(super) fn new(id: u64, account: &Account) -> Mailbox {
+        let state = Mutex::new(State {
+            waiting: VecDeque::new(),
+            memory: account.charge(Use::Messages),
+            unconfirmed: BTreeSet::new(),
+            bytes: 0,
+            is_closed: false,
+            waker: None,
+        });
+        Mailbox { id, state }
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
@@ -107,12 +130,13 @@ impl Mailbox {
         if state.is_closed {
             (state.waiting, state.bytes) = Default::default();
         }
+        state.settle();
         if let Some(waker) = state.waker.take() {
             waker.wake();
         }
     }
 
-    pub(super) fn put(&self, delivery: Delivery) {
+    pub(super) fn put(&self, delivery: Arc<Delivery>) {
         let limit = delivery.letter.most_behind();
         self.change(|state| {
             // The first does not count: one message may be longer than the limit.
@@ -157,7 +181,7 @@ impl Mailbox {
         !state.is_closed
     }
 
-    pub(in crate::redis) fn take(&self) -> Option<Delivery> {
+    pub(in crate::redis) fn take(&self) -> Option<Arc<Delivery>> {
         let mut state = lock(&self.state);
         loop {
             match state.waiting.pop_front() {
@@ -167,9 +191,10 @@ impl Mailbox {
                     return Some(delivery);
                 }
                 Some(Mail::Receipt(receipt)) => _ = receipt.send(()),
-                None => break state.waiting.shrink_to(4),
+                None => break state.waiting.shrink_to(IDLE_ROOM),
             }
         }
+        state.settle();
         None
     }
 }

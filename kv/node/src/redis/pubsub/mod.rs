@@ -56,9 +56,9 @@ impl Hub {
         Hub::with(Registry::new(memory, account))
     }
 
-    /// One for the events of this server alone, of which no shard hears.
-    pub(super) fn of_events() -> Arc<Hub> {
-        Hub::with(Registry::of_events())
+    /// Another for the events of its server alone, of which no shard hears.
+    pub(super) fn of_events(&self) -> Arc<Hub> {
+        Hub::with(self.registry().of_events())
     }
 
     fn with(registry: Registry) -> Arc<Hub> {

@@ -15,13 +15,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::oneshot;
-use world::account::Account;
+use world::account::{Account, Charge, Use};
 use world::clock::{Duration, Instant, now};
 
 /// Most [weight](Registry::weight) of one subscription. The least that a server takes of all.
 const ONE_CHANGE: usize = 8 << 20;
-/// Most bytes of the filters of all its connections together. Beyond it, a subscription is refused.
-const MAX_HELD: usize = 256 << 20;
+/// The most that a server takes of all, whatever its memory.
+const MAX_ROOM: u64 = 256 << 20;
 /// The weight of a change, and of those that one call carries. Other writes wait behind a call.
 const CALL: usize = 128 << 10;
 const FOREVER: u64 = u64::MAX;
@@ -31,7 +31,7 @@ pub(in crate::redis) type Registered = oneshot::Receiver<Result<(), String>>;
 
 /// About the bytes of memory that a connection takes for these.
 fn held(filters: &[Filter]) -> usize {
-    filters.iter().map(|filter| filter.name.len() + 160).sum()
+    filters.iter().map(|filter| filter.name.len() + 256).sum()
 }
 
 /// The second filter that the shards get for a channel: its messages come under either name.
@@ -43,13 +43,36 @@ fn twin(filter: &Filter) -> Option<Filter> {
 /// The subscribers of one filter.
 #[derive(Default)]
 struct Members {
-    /// By the numbers of their mailboxes, each with the changes between which it listens.
-    all: BTreeMap<u64, (Arc<Mailbox>, Range<u64>)>,
+    /// In the order of their mailboxes' numbers, each with the changes between which it listens.
+    /// Most filters have one, for which a tree would take ten times the memory.
+    all: Vec<(Arc<Mailbox>, Range<u64>)>,
     /// Those of them that are not leaving.
     count: u64,
     /// The last changes with which one has joined, and has left.
     joined: u64,
     left: u64,
+}
+
+impl Members {
+    /// The place of a mailbox. The error is where it belongs.
+    fn find(&self, mailbox: u64) -> Result<usize, usize> {
+        self.all.binary_search_by_key(&mailbox, |(own, _)| own.id)
+    }
+
+    fn insert(&mut self, mailbox: &Arc<Mailbox>, span: Range<u64>) {
+        self.all.reserve_exact(usize::from(self.all.is_empty()));
+        match self.find(mailbox.id) {
+            Ok(place) => self.all[place].1 = span,
+            Err(place) => self.all.insert(place, (mailbox.clone(), span)),
+        }
+    }
+
+    fn remove(&mut self, place: usize) {
+        self.all.remove(place);
+        if self.all.len() <= self.all.capacity() / 4 {
+            self.all.shrink_to_fit();
+        }
+    }
 }
 
 /// A change that some shards lack.
@@ -70,7 +93,9 @@ pub(in crate::redis) struct Registry {
     /// notifications.
     joins: BTreeMap<u64, (Instant, bool)>,
     pub(in crate::redis) announced: Announcements,
+    /// The bytes of the filters of all its connections, and their charge.
     held: usize,
+    memory: Option<Charge>,
     /// Most weight of its filters, and again of its changes, if that is above [`ONE_CHANGE`].
     room: usize,
     /// The weight and the bytes of each mailbox that has filters.
@@ -96,13 +121,15 @@ impl Registry {
     pub(super) fn new(memory: u64, account: &Account) -> Registry {
         Registry {
             account: account.clone(),
-            room: (memory / 32).min(MAX_HELD as u64) as usize,
+            room: (memory / 32).min(MAX_ROOM) as usize,
             ..Registry::default()
         }
     }
 
-    pub(super) fn of_events() -> Registry {
+    /// One for the events of this server, which charges the same account.
+    pub(super) fn of_events(&self) -> Registry {
         Registry {
+            account: self.account.clone(),
             is_local: true,
             ..Registry::default()
         }
@@ -110,7 +137,13 @@ impl Registry {
 
     pub(in crate::redis) fn mailbox(&mut self) -> Arc<Mailbox> {
         self.last += 1;
-        Arc::new(Mailbox::new(self.last))
+        Arc::new(Mailbox::new(self.last, &self.account))
+    }
+
+    fn hold(&mut self, bytes: usize) {
+        let new = || self.account.charge(Use::Messages);
+        self.memory.get_or_insert_with(new).set(bytes);
+        self.held = bytes;
     }
 
     /// Its bytes. One that is in all shards counts once for each 16 of them.
@@ -138,11 +171,13 @@ impl Registry {
         let (room, more) = (self.room.max(ONE_CHANGE), self.weights_of(&filters));
         let share = self.shares.get(&mailbox.id).copied().unwrap_or_default();
         let share = (share.0 + more, share.1 + held(&filters));
+        // Subscriptions stay, so they leave a quarter of the share of messages to the messages.
+        let most_held = self.account.limit() / 2 / 4 * 3;
         // One connection leaves a quarter of each limit to the others.
         for (whose, seen, most) in [
             ("one subscription", more, ONE_CHANGE),
             ("a connection", share.0, room / 4 * 3),
-            ("a connection", share.1, MAX_HELD / 4 * 3),
+            ("a connection", share.1, most_held / 4 * 3),
             ("a server", weight.max(self.weights.1), room),
         ] {
             if seen > most {
@@ -151,14 +186,15 @@ impl Registry {
                 ));
             }
         }
-        if self.held + held(&filters) > MAX_HELD {
+        if self.held + held(&filters) > most_held {
             return Err(format!(
-                "the subscribers of a server may hold {MAX_HELD} bytes, not {}",
+                "the subscribers of a server may hold {most_held} bytes, not {}",
                 self.held + held(&filters)
             ));
         }
         self.shares.insert(mailbox.id, share);
-        (self.weights.0, self.held) = (weight, self.held + held(&filters));
+        self.weights.0 = weight;
+        self.hold(self.held + held(&filters));
         Ok(self.in_parts(mailbox, filters, Registry::join_some))
     }
 
@@ -201,9 +237,7 @@ impl Registry {
     fn join_some(&mut self, mailbox: &Arc<Mailbox>, filters: Vec<Filter>) -> Vec<Filter> {
         for filter in &filters {
             let members = self.filters.entry(filter.clone()).or_default();
-            members
-                .all
-                .insert(mailbox.id, (mailbox.clone(), self.last + 1..FOREVER));
+            members.insert(mailbox, self.last + 1..FOREVER);
             (members.count, members.joined) = (members.count + 1, self.last + 1);
         }
         let notifies = |filter: &Filter| filter.name.starts_with(NOTIFICATIONS);
@@ -215,14 +249,15 @@ impl Registry {
     fn leave_some(&mut self, mailbox: &Mailbox, mut filters: Vec<Filter>) -> Vec<Filter> {
         let mut leave = |filter: &Filter| {
             let members = self.filters.get_mut(filter)?;
-            let (_, span) = members.all.get_mut(&mailbox.id)?;
+            let place = members.find(mailbox.id).ok()?;
+            let (_, span) = &mut members.all[place];
             (span.end == FOREVER).then(|| {
                 members.count -= 1;
                 (span.end, members.left) = (self.last + 1, self.last + 1);
             })
         };
         filters.retain(|filter| leave(filter).is_some());
-        self.held -= held(&filters);
+        self.hold(self.held - held(&filters));
         let share = self.shares.remove(&mailbox.id).unwrap_or_default();
         let share = (
             share.0 - self.weights_of(&filters),
@@ -278,13 +313,12 @@ impl Registry {
         for filter in &change.filters {
             let weight = self.weight(filter);
             self.weights.1 -= weight;
-            if let Some(Members { all, .. }) = self.filters.get_mut(filter)
-                && all
-                    .get(&change.mailbox)
-                    .is_some_and(|(_, span)| span.end == number)
+            if let Some(members) = self.filters.get_mut(filter)
+                && let Ok(place) = members.find(change.mailbox)
+                && members.all[place].1.end == number
             {
-                all.remove(&change.mailbox);
-                if all.is_empty() {
+                members.remove(place);
+                if members.all.is_empty() {
                     self.filters.remove(filter);
                     self.weights.0 -= weight;
                 }
@@ -396,15 +430,9 @@ impl Registry {
             if filter.kind == Kind::Channel && filter.name == crate::redis::names::SWITCH {
                 continue;
             }
-            for (mailbox, _) in members
-                .all
-                .values()
-                .filter(|(_, span)| span.contains(&heard))
-            {
-                mailbox.put(Delivery {
-                    filter: filter.clone(),
-                    letter: letter.clone(),
-                });
+            let delivery = Delivery::new(filter, &letter);
+            for (mailbox, _) in members.all.iter().filter(|(_, span)| span.contains(&heard)) {
+                mailbox.put(delivery.clone());
             }
         }
     }
@@ -437,9 +465,9 @@ impl Registry {
             None,
         );
         for (filter, members) in self.listeners(&letter.message.channel) {
-            for (mailbox, _) in members.all.values() {
-                let (filter, letter) = (filter.clone(), letter.clone());
-                mailbox.put(Delivery { filter, letter });
+            let delivery = Delivery::new(filter, &letter);
+            for (mailbox, _) in &members.all {
+                mailbox.put(delivery.clone());
             }
         }
     }
@@ -448,14 +476,15 @@ impl Registry {
     pub(super) fn fail(&mut self, reason: &str) {
         let members = std::mem::take(&mut self.filters)
             .into_values()
-            .flat_map(|of| of.all.into_values());
+            .flat_map(|of| of.all);
         members
             .filter(|(_, span)| !self.changes.contains_key(&span.start))
             .for_each(|(mailbox, _)| mailbox.close());
         for change in std::mem::take(&mut self.changes).into_values() {
             let _ = change.done.send(Err(reason.to_owned()));
         }
-        (self.weights, self.held, self.unsent, self.joins) = Default::default();
+        (self.weights, self.unsent, self.joins) = Default::default();
+        self.hold(0);
         self.shares.clear();
     }
 

@@ -179,7 +179,7 @@ impl Session {
 
     fn monitor(&mut self) -> Reply {
         let instruments = &self.port.instruments;
-        match instruments.monitors.add(self.client.id) {
+        match instruments.monitors.add(self.client.id, self.account()) {
             Ok(feed) => self.feed = Some(feed),
             Err(reason) => {
                 instruments.measures().hit(Limit::Monitor);

@@ -290,7 +290,7 @@ impl Session {
             if (delivery.letter.subject.iter())
                 .all(|subject| acl::may_hear(&rights, &delivery.letter.message.channel, subject))
             {
-                return Some(Ok(Shown::Pushes(vec![delivery.into_push()])));
+                return Some(Ok(Shown::Pushes(vec![delivery.to_push()])));
             }
         }
     }

@@ -6,10 +6,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::Context;
+use world::account::{Account, Charge, Use};
 use world::sync::lock;
 
 /// Most bytes of a queue, with some on top of each name.
 const MAX_BYTES: usize = 4 << 20;
+/// A queue may have so many however little the account has left.
+const MIN_BYTES: usize = 2 << 10;
+/// Bytes charged for a message besides its names.
+const MESSAGE_BYTES: usize = 192;
 
 /// The names in one message. `None`: all.
 pub(in crate::redis) type Names = Option<Vec<Bytes>>;
@@ -63,21 +68,29 @@ struct UnderWay {
     last: u64,
 }
 
-#[derive(Default)]
 struct State {
     queues: [Queue; 2],
     under_way: UnderWay,
+    /// That of the queues.
+    memory: Charge,
 }
 
 impl State {
+    fn settle(&mut self) {
+        let bytes = |queue: &Queue| queue.bytes + MESSAGE_BYTES * queue.messages.len();
+        self.memory.set(self.queues.iter().map(bytes).sum());
+    }
+
     fn put(&mut self, origin: Origin, names: Names) {
+        let left = self.memory.account().left_for_messages(0).unwrap_or(0);
+        let most = left.clamp(MIN_BYTES, MAX_BYTES);
         let (queue, idle) = (&mut self.queues[origin as usize], UnderWay::default());
         let under_way = match origin {
             Origin::Own => &self.under_way,
             Origin::Other => &idle,
         };
         match names {
-            Some(names) if queue.bytes + bytes(&names) <= MAX_BYTES => {
+            Some(names) if queue.bytes + bytes(&names) <= most => {
                 let mut parts = BTreeMap::<_, Vec<_>>::new();
                 for name in names {
                     let last = under_way.by_name.get(&name).copied().unwrap_or(0);
@@ -99,6 +112,7 @@ impl State {
                 queue.push(under_way.last, None);
             }
         }
+        self.settle();
     }
 }
 
@@ -111,7 +125,6 @@ pub(in crate::redis) enum Origin {
     Other,
 }
 
-#[derive(Default)]
 pub(in crate::redis) struct Inbox {
     state: Mutex<State>,
     is_used: AtomicBool,
@@ -119,6 +132,18 @@ pub(in crate::redis) struct Inbox {
 }
 
 impl Inbox {
+    pub(in crate::redis) fn new(account: &Account) -> Inbox {
+        Inbox {
+            state: Mutex::new(State {
+                queues: Default::default(),
+                under_way: UnderWay::default(),
+                memory: account.charge(Use::Messages),
+            }),
+            is_used: AtomicBool::new(false),
+            waker: AtomicWaker::new(),
+        }
+    }
+
     /// A command about some names begins, or about any if it `is_open`.
     pub(in crate::redis) fn begin(
         &self,
@@ -170,7 +195,10 @@ impl Inbox {
 
     /// The next message that may be sent when the commands up to a number have their replies.
     pub(in crate::redis) fn take(&self, origin: Origin, finished: u64) -> Option<Names> {
-        lock(&self.state).queues[origin as usize].pop(finished)
+        let mut state = lock(&self.state);
+        let names = state.queues[origin as usize].pop(finished)?;
+        state.settle();
+        Some(names)
     }
 
     /// Drops a name once, from the messages that have arrived since a command began.
@@ -191,8 +219,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_queues_of_many_connections_stay_within_their_share_of_the_account() {
+        let account = Account::new(8 << 20);
+        let [quick, slow @ ..] = [(); 50].map(|()| Inbox::new(&account));
+        let (name, mut most) = (|| Some(vec![Bytes::from("name")]), 0);
+        for _ in 0..2000 {
+            for inbox in slow.iter().chain([&quick]) {
+                inbox.put(Origin::Own, name());
+            }
+            assert_eq!(quick.take(Origin::Own, 0), Some(name()));
+            most = most.max(account.used());
+        }
+        assert!((3 << 20..=4 << 20).contains(&most), "{most}");
+        for inbox in &slow {
+            assert_eq!(inbox.take(Origin::Own, 0), Some(None));
+            while inbox.take(Origin::Own, 0).is_some() {}
+        }
+        assert_eq!(account.used(), 0);
+    }
+
+    #[test]
     fn a_message_waits_only_for_replies_that_may_have_its_names() {
-        let inbox = Inbox::default();
+        let inbox = Inbox::new(&Account::default());
         let due =
             |finished| Vec::from_iter(std::iter::from_fn(|| inbox.take(Origin::Own, finished)));
         let only = |name: &'static str| Some(vec![Bytes::from(name)]);

@@ -200,13 +200,17 @@ impl Table {
 mod tests {
     use super::*;
 
+    fn inbox() -> Arc<Inbox> {
+        Arc::new(Inbox::new(&Default::default()))
+    }
+
     fn told(inbox: &Inbox) -> Vec<Option<Vec<Bytes>>> {
         std::iter::from_fn(|| inbox.take(Origin::Own, u64::MAX)).collect()
     }
 
     #[test]
     fn a_name_that_is_given_up_for_room_is_invalidated() {
-        let (mut table, inbox) = (Table::default(), Arc::<Inbox>::default());
+        let (mut table, inbox) = (Table::default(), inbox());
         let id = table.add(inbox.clone());
         for n in 0..1000 {
             table.track(id, n.to_string().as_bytes());
@@ -222,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_name_that_may_have_changed_before_it_is_tracked_is_invalidated_at_once() {
-        let (mut table, inbox) = (Table::default(), Arc::<Inbox>::default());
+        let (mut table, inbox) = (Table::default(), inbox());
         let (id, since) = (table.add(inbox.clone()), table.recent.now());
         table.invalidate(&["a".into()]);
         table.track_late(id, "a".into(), since);
@@ -235,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_client_that_takes_no_messages_is_told_to_forget_all() {
-        let (mut table, inbox) = (Table::default(), Arc::<Inbox>::default());
+        let (mut table, inbox) = (Table::default(), inbox());
         let id = table.add(inbox.clone());
         table.follow(id, &"a".into());
         table.invalidate(&["ab".into(), "b".into(), "a".into()]);

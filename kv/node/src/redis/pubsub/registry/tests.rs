@@ -118,3 +118,44 @@ fn only_a_subscriber_that_would_miss_messages_is_disconnected() {
     assert!(!is_open(&quick) && is_open(&new));
     assert_eq!(joined.try_recv(), Ok(Err("lost".into())));
 }
+
+#[test]
+fn subscriptions_are_charged_and_leave_room_for_messages() {
+    let account = Account::new(8 << 20);
+    let mut registry = Registry::new(32 << 20, &account);
+    let (name, mut all) = (|| channel(vec![b'c'; 768]), Vec::new());
+    while let mailbox = registry.mailbox()
+        && registry.join(&mailbox, name(), 1).is_ok()
+    {
+        all.push(mailbox);
+        confirm(&mut registry);
+    }
+    assert_eq!((all.len(), account.used()), (3 << 10, 3 << 20));
+    for mailbox in &all {
+        drop(registry.leave(mailbox, name()));
+        confirm(&mut registry);
+    }
+    assert_eq!((registry.filters.len(), account.used()), (0, 0));
+}
+
+#[test]
+fn the_queues_of_many_subscribers_are_charged_and_the_slow_ones_give_way() {
+    let account = Account::new(8 << 20);
+    let mut registry = Registry::new(32 << 20, &account);
+    let [quick, slow @ ..] = [(); 200].map(|()| registry.mailbox());
+    for mailbox in slow.iter().chain([&quick]) {
+        drop(registry.join(mailbox, channel("c"), 1));
+    }
+    confirm(&mut registry);
+    let idle = account.used();
+    for _ in 0..2000 {
+        publish(&mut registry, "m");
+        assert!(quick.take().is_some() && account.used() <= 4 << 20);
+    }
+    let open = slow.iter().filter(|mailbox| is_open(mailbox)).count();
+    assert!((1..150).contains(&open), "{open}");
+    for mailbox in &slow {
+        while mailbox.take().is_some() {}
+    }
+    assert_eq!(account.used(), idle);
+}
