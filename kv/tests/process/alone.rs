@@ -14,7 +14,10 @@ macro_rules! alone {
 
 alone! {
     allocations::a_command_among_many_allocates_a_few_times,
+    blocked_memory::a_pipeline_behind_a_blocked_command_gives_way_to_other_requests,
+    blocked_memory::long_blocked_commands_give_way_to_other_requests,
     charges::a_server_holds_little_that_it_has_not_charged,
+    charges::slow_subscribers_of_one_channel_stay_within_the_memory,
     connections::thousands_of_idle_connections_take_little_memory_and_keep_nobody_waiting,
     memory::servers_stay_within_the_least_memory_under_writes_of_every_size,
     moves::groups_join_and_leave_under_load,

@@ -3,7 +3,7 @@
 
 use crate::allocations::live_bytes;
 use crate::cluster::{Members, Up};
-use crate::connections::PATIENCE;
+use crate::connections::{Lone, PATIENCE, mib};
 use crate::machine::until;
 use crate::pipelines::send;
 use crate::redis::{Redis, proxy};
@@ -16,10 +16,11 @@ use world::disk::Disk;
 
 const MIB: usize = 1 << 20;
 const MEMORY: usize = 128 * MIB;
-/// What is not charged: the caches and queues, which may take half of the memory.
-const FIXED: usize = MEMORY / 2;
-/// The account, the unread replies that may be kept beyond it, and the overdrafts.
-const CHARGED: usize = MEMORY / 4 * 3;
+/// The MiB that a load may add without a charge, usually and at any moment. They are those of the
+/// caches and queues that it fills.
+const UNCHARGED: [usize; 2] = [32, 64];
+/// The MiB of the account, the unread replies that may be kept beyond it, and the overdrafts.
+const CHARGED: usize = 96;
 const CLIENTS: usize = 200;
 
 fn charged(redis: &mut Redis) -> usize {
@@ -34,14 +35,18 @@ fn set(key: &str, bytes: usize) -> String {
     format!("*3\r\n$3\r\nSET\r\n${length}\r\n{key}\r\n${bytes}\r\n{value}\r\n")
 }
 
-/// Each client sends its requests, and reads nothing. The result has the live bytes beyond the
-/// charged ones, and the charged ones. Both are upper quartiles: a reply has no charge for a moment
-/// while it passes from its transaction to its connection.
-fn load(
-    port: u16,
-    requests: impl Fn(usize) -> String,
-    meanwhile: impl Fn(&mut Redis),
-) -> [usize; 2] {
+/// What a load has taken, in MiB.
+#[derive(Debug)]
+struct Taken {
+    /// The live bytes beyond the charged ones: their upper quartile, and the most. A reply has no
+    /// charge for a moment while it passes from its transaction to its connection.
+    uncharged: [usize; 2],
+    /// The most charged ones.
+    charged: usize,
+}
+
+/// Each client sends its requests, and reads nothing.
+fn load(port: u16, requests: impl Fn(usize) -> String, meanwhile: impl Fn(&mut Redis)) -> Taken {
     let mut observer = Redis::connect(port);
     until("only the observer has a charge", PATIENCE, || {
         (charged(&mut observer) <= 4 << 10).then_some(())
@@ -53,18 +58,24 @@ fn load(
         redis.0.into_inner()
     };
     let _clients: Vec<TcpStream> = (0..CLIENTS).map(client).collect();
-    let (began, mut looks) = (Instant::now(), [Vec::new(), Vec::new()]);
-    while began.elapsed() < Duration::from_millis(1500) {
+    let (began, mut looks, mut most) = (Instant::now(), Vec::new(), 0);
+    while began.elapsed() < Duration::from_millis(800) || looks.len() < 8 {
         meanwhile(&mut observer);
         // A charge may end, or begin, between the two looks.
         let (first, live, last) = (charged(&mut observer), live_bytes(), charged(&mut observer));
-        looks[0].push(live.saturating_sub(before + first.max(last)));
-        looks[1].push(last);
+        looks.push(live.saturating_sub(before + first.max(last)) / MIB);
+        most = most.max(last / MIB);
     }
-    looks.map(|mut all| {
-        all.sort_unstable();
-        all[all.len() * 3 / 4]
-    })
+    looks.sort_unstable();
+    Taken {
+        uncharged: [looks.len() * 3 / 4, looks.len() - 1].map(|place| looks[place]),
+        charged: most,
+    }
+}
+
+/// Sends a command so many times, and reads the replies.
+fn repeat(redis: &mut Redis, command: &str, times: usize) {
+    redis.pipeline(&vec![command; times]);
 }
 
 pub fn a_server_holds_little_that_it_has_not_charged() {
@@ -91,12 +102,28 @@ pub fn a_server_holds_little_that_it_has_not_charged() {
         ended.expect("it ends in order");
     });
     up.kvctl(&["join", &format!("2={address}")]).ok();
-    up.kvctl(&["leave", "1"]).ok();
+    let unread = |line: &str, times| load(port, |_| line.repeat(times), |_| ());
+    let spread = |part: fn(usize) -> String| String::from_iter((0..16).map(part));
+    let fill = spread(|n| set(&format!("part{n}"), 20_000));
     let mut redis = Redis::connect(port);
+    send(&mut redis, &fill, 1);
+    (0..16).for_each(|_| assert_eq!(redis.reply(), "OK"));
+    let swap = spread(|n| format!("getex part{n} persist\r\n"));
+    let gather = format!("mget{}\r\n", spread(|n| format!(" part{n}")));
+    let transactions = unread(&format!("multi\r\n{swap}exec\r\n"), 20);
+    let reads = unread(&gather, 20);
+
+    up.kvctl(&["leave", "1"]).ok();
     send(&mut redis, &(set("page", MIB) + &set("short", 15_000)), 1);
     assert_eq!([redis.reply(), redis.reply()], ["OK", "OK"]);
     let keys = "for i = 1, 20000 do redis.call('set', string.format('%040d', i), 1) end";
-    assert_eq!(redis.ask(&format!("eval \"{keys}\" 0")), "nil");
+    let users = "for i = 1, 5000 do redis.call('hset', 'user:' .. i, 'age', i) end";
+    let index = "ft.create users prefix 1 user: schema age numeric sortable";
+    let document = format!("json.set document $ [{}[0]]", "[1,[2]],".repeat(7000));
+    assert_eq!(redis.pipeline(&[index, &document]), ["OK", "OK"]);
+    for script in [keys, users] {
+        assert_eq!(redis.ask(&format!("eval \"{script}\" 0")), "nil");
+    }
 
     let script = |n| format!("eval \"return string.rep('x', 1000000)\" 1 k{n}\r\n");
     let message = "m".repeat(60_000);
@@ -104,8 +131,31 @@ pub fn a_server_holds_little_that_it_has_not_charged() {
         let all = Vec::from_iter((0..CLIENTS / 10).map(|n| format!("publish room{n} {message}")));
         redis.pipeline(&Vec::from_iter(all.iter().map(String::as_str)));
     };
-    let unread = |line: &str, times| load(port, |_| line.repeat(times), |_| ());
+    // Nothing is pushed to a client while its long replies wait.
+    let stalled = |line: &str| format!("hello 3\r\n{line}\r\n{}", "get page\r\n".repeat(20));
+    let fan_out = |redis: &mut Redis| repeat(redis, "publish all m", 1000);
+    let names = String::from_iter((0..1000).map(|n| format!(" {{t}}{n} v")));
+    let change = |redis: &mut Redis| repeat(redis, &format!("mset{names}"), 1);
+    let queued = format!("multi\r\n{}", "set queued v\r\n".repeat(3000));
+    let blocked = format!("brpop none 0\r\n{}", set("behind", 300_000));
     let all = [
+        ("transactions across groups", transactions),
+        ("reads across groups", reads),
+        ("open transactions", unread(&queued, 1)),
+        ("blocked clients", unread(&blocked, 1)),
+        (
+            "searches",
+            unread("ft.search users * sortby age limit 0 5000\r\n", 5),
+        ),
+        (
+            "documents",
+            unread("json.numincrby document $[*][0] 1\r\n", 1),
+        ),
+        (
+            "tracking",
+            load(port, |_| stalled("client tracking on bcast"), change),
+        ),
+        ("fan-out", load(port, |_| stalled("subscribe all"), fan_out)),
         ("long reads", unread("get page\r\n", 20)),
         ("short reads", unread("get short\r\n", 2000)),
         ("swaps", unread("getex page persist\r\n", 20)),
@@ -126,9 +176,36 @@ pub fn a_server_holds_little_that_it_has_not_charged() {
     ];
     drop((redis, running));
     server.join().expect("no panic");
-    let in_mib = all.map(|(name, bytes)| (name, bytes.map(|bytes| bytes / MIB)));
-    println!("uncharged and charged MiB: {in_mib:?}");
-    for (name, [uncharged, charged]) in all {
-        assert!(uncharged < FIXED && charged < CHARGED, "{name}: {in_mib:?}");
+    println!("{all:?}");
+    for (name, Taken { uncharged, charged }) in all {
+        let is_charged = uncharged[0] < UNCHARGED[0] && uncharged[1] < UNCHARGED[1];
+        assert!(is_charged && charged < CHARGED, "{name}");
     }
+}
+
+/// Long messages fill the sockets, and tiny ones then wait in every mailbox.
+pub fn slow_subscribers_of_one_channel_stay_within_the_memory() {
+    let Lone { server, port, .. } = &Lone::start(&["--memory=128M"]);
+    let subscriber = |_| {
+        let mut redis = Redis::connect(*port);
+        assert_eq!(redis.ask("subscribe all"), "[subscribe all 1]");
+        redis
+    };
+    let (mut all, mut publisher) = (
+        Vec::from_iter((0..CLIENTS).map(subscriber)),
+        Redis::connect(*port),
+    );
+    for (bytes, rounds, each) in [(60_000, 80, 1), (1, 40, 500)] {
+        let message = "m".repeat(bytes);
+        let (publish, heard) = (
+            format!("publish all {message}"),
+            format!("[message all {message}]"),
+        );
+        for _ in 0..rounds {
+            repeat(&mut publisher, &publish, each);
+            (0..each).for_each(|_| assert!(all[0].reply() == heard));
+        }
+    }
+    let peak = mib(server.pid(), "VmHWM");
+    assert!(peak < (MEMORY / MIB) as u64, "{peak} MiB");
 }

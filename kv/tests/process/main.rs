@@ -5,6 +5,7 @@
     reason = "real processes need the real clock, files and threads"
 )]
 
+mod blocked_memory;
 mod charges;
 mod cluster;
 mod golden;

@@ -8,6 +8,9 @@
 //! Many clients send a whole pipeline before they read a reply. While such a client takes none, no
 //! command is begun, and what it sends is kept as a backlog: requests are small where replies are
 //! large. When the backlog is full, every command that is not begun gets an error.
+//!
+//! What follows a blocked command is read into the backlog too, since the end of the stream lies
+//! behind it. That wait may never end, so it is [ended](watch) if its memory is needed.
 
 mod ahead;
 mod begin;
@@ -334,6 +337,7 @@ impl<'a> Served<'a> {
     fn settle(&mut self, reply: usize) {
         let (held, replies) = (self.held() + reply, self.outbox.held() + reply);
         self.memory.settle(held, replies, self.inbox.backlog());
+        self.note_blocked_bytes(held - replies + self.inbox.backlog());
     }
 
     /// Bytes of memory that the connection takes, without its backlog.

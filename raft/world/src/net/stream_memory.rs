@@ -126,6 +126,12 @@ impl Memory {
         self.charge.waits_since()
     }
 
+    /// Whether the account is so full that other pipelines do not run far ahead.
+    pub fn is_scarce(&self) -> bool {
+        let account = self.charge.account();
+        account.used() > account.limit() / 2
+    }
+
     /// Whether others need memory that this connection holds.
     pub fn is_contended(&self) -> bool {
         let account = self.charge.account();

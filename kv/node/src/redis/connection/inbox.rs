@@ -221,15 +221,15 @@ impl Inbox {
         Ok(filled)
     }
 
-    /// Reads into the backlog. Its first piece is short and needs no grant, so that a client that
-    /// sends nothing asks for no memory.
+    /// Reads into the backlog. Its first pieces are short and need no grant, so that a client that
+    /// sends little asks for no memory.
     pub(super) fn read_ahead(
         &mut self,
         socket: &mut Stream,
         memory: &mut Memory,
         cx: &mut Context<'_>,
     ) -> io::Result<Filled> {
-        let (next, most) = match self.backlog.is_empty() {
+        let (next, most) = match self.backlog_bytes < SMALL_READ {
             true => (0, SMALL_READ),
             false => (READ_BYTES, READ_BYTES),
         };

@@ -42,6 +42,9 @@ const SLOW_CONTENDED: Duration = Duration::from_secs(5);
 /// Least time for the rest of a request after the connection did not read.
 const GRACE: Duration = Duration::from_secs(2);
 
+/// Bytes of requests that a blocked client may hold whoever needs memory.
+const BLOCKED_BYTES: usize = READ_BYTES;
+
 /// Silence after which a connection that does not read asks whether it was reset.
 const UNREAD: Duration = Duration::from_millis(50);
 
@@ -82,6 +85,9 @@ pub(super) struct Watch {
     pub(super) held_back: Instant,
     /// Since when a transaction, or watched keys, take memory of the budget.
     pub(super) hoards: Option<Instant>,
+    /// Since when it holds more than [`BLOCKED_BYTES`], counted from a moment at which it was
+    /// blocked. Further blocking commands of a pipeline do not begin the time again.
+    blocked_with_memory: Option<Instant>,
     pub(super) departure: Departure,
     /// The number of the server's long stalls before the connection was made.
     stalls: u64,
@@ -98,6 +104,7 @@ impl Watch {
             active: now(),
             held_back: now(),
             hoards: None,
+            blocked_with_memory: None,
             departure: Departure::new(now()),
             stalls,
             is_stale: false,
@@ -249,6 +256,13 @@ impl Served<'_> {
                 "the pipeline is too long: a connection may send {most} MiB before it reads \
                  replies, and less while other clients take the memory"
             ));
+            if self.session.is_blocked() {
+                self.session.end_waits();
+            }
+            return Verdict::Changed;
+        }
+        if self.is_open() && self.inbox.backlog() == 0 && self.keeps_others_waiting() {
+            self.session.end_wait_with(self.port.store.no_memory());
             return Verdict::Changed;
         }
         let is_request_starved = self.is_open() && self.starved && self.is_answered();
@@ -289,8 +303,39 @@ impl Served<'_> {
         longer(self.memory.waits_since(), self.port.store.timeout() * 3 / 4)
     }
 
-    /// Whether the client waits until it has sent everything, and the server cannot read that.
+    /// Takes in the bytes of its requests, with its backlog.
+    pub(super) fn note_blocked_bytes(&mut self, bytes: usize) {
+        let since = &mut self.watch.blocked_with_memory;
+        if bytes <= BLOCKED_BYTES {
+            *since = None;
+        } else if self.session.is_blocked() {
+            since.get_or_insert_with(now);
+        }
+    }
+
+    /// The time for which a blocked client may hold memory that others need, and that between two
+    /// checks of it. Both together are less than those others wait.
+    fn blocked_patience(&self) -> Duration {
+        self.port.store.timeout() / 4
+    }
+
+    /// Whether a blocked client holds memory for which others wait.
+    fn keeps_others_waiting(&self) -> bool {
+        longer(self.watch.blocked_with_memory, self.blocked_patience())
+            && self.session.is_blocked()
+            && self.is_contended()
+    }
+
+    /// Whether the client waits until it has sent everything and the server cannot read that, or a
+    /// backlog waits behind a blocked command while its memory is needed.
     fn has_overflowed(&self) -> bool {
+        if self.session.is_blocked() && self.outbox.blocked().is_none() {
+            // The end of the stream may be behind what is not read, even in the client's socket.
+            let is_in_the_way = longer(self.watch.blocked_with_memory, STALL_FULL)
+                && (self.backlog_full || self.memory.is_scarce());
+            return self.backlog_starved && self.has_waited_for_memory()
+                || self.inbox.backlog() > 0 && (is_in_the_way || self.keeps_others_waiting());
+        }
         // A client that cannot send gives up as one that gets no reply does, and sends everything
         // again. A quarter of the timeout is left for the next check.
         let starved = longer(Some(self.watch.active), self.port.store.timeout() * 3 / 4);
@@ -312,8 +357,8 @@ impl Served<'_> {
         unfinished || misses_pushes || longer(self.outbox.unmoved(), limit)
     }
 
-    /// Has the task woken when the clock may decide something. A blocked connection is never
-    /// woken, and an idle one only if it has a timeout.
+    /// Has the task woken when the clock may decide something. A blocked connection that holds
+    /// little is never woken, and an idle one only if it has a timeout.
     pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
         let stalls = self.outbox.blocked().map(|since| since + STALL);
         let due =
@@ -327,6 +372,8 @@ impl Served<'_> {
                     true => now() + SLOW_CONTENDED,
                     false => now() + departure::LOOK,
                 }
+            } else if self.watch.blocked_with_memory.is_some() {
+                now() + CHECK.min(self.blocked_patience())
             } else if self.session.is_blocked() && self.is_drained && self.outbox.is_empty() {
                 return;
             } else if !self.is_idle() || self.starved || self.held() > FLOOR {

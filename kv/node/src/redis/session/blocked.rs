@@ -140,6 +140,11 @@ impl Session {
         self.client.interrupt.is_blocked()
     }
 
+    /// See [`Interrupt::unblock`](crate::redis::waits::Interrupt::unblock).
+    pub(in crate::redis) fn end_wait_with(&self, reply: Reply) {
+        self.client.interrupt.unblock(reply);
+    }
+
     /// See [`Interrupt::hang_up`](crate::redis::waits::Interrupt::hang_up).
     pub(in crate::redis) fn hang_up(&self) {
         self.client.interrupt.hang_up();
