@@ -13,8 +13,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [mutants, plans, searches, slow, autopilot, start, protected, imports, packages, newer, queues, follow,
-          real, docs, seed, sweep, matrix, containers, install, upgrade, fuzz]
+        part: [mutants, plans, searches, slow, autopilot, start, protected, imports, packages, newer, queues,
+          overload, follow, real, docs, seed, sweep, matrix, containers, install, upgrade, fuzz]
     steps:
       - uses: actions/checkout@v4
         with:

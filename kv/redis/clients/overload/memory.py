@@ -1,7 +1,11 @@
 """Loads that need much memory, against two groups whose servers have little.
 
-It prints the highest resident size of a server and the replies. It exits with 1 if a server has passed its
-`--memory` or has been killed, if a command has got UNKNOWN, or if a load has had no success.
+It prints the highest size of a server, the replies, and each failure. It exits with 1 if a server has passed its
+`--memory` or has been killed. The pages of the program's file do not count, because the system can take them back.
+
+It also exits with 1 if a command has got UNKNOWN, a client that reads has lost its connection, or a load has had no
+success. Beside copies or unions these are a known defect (kv/docs/defects.md), and are printed as that. So the
+loads first run without those two, and then with them.
 """
 
 import json
@@ -39,6 +43,9 @@ LOADS: dict[str, tuple[int, bool, Commands]] = {
     "blocked": (400, False, lambda n: [["BRPOP", "empty", 0]]),
 }
 
+# Short requests that write much, which admission control does not weigh.
+UNWEIGHED = {"copies", "unions"}
+
 
 def fill(cluster: Cluster) -> None:
     link = Connection(cluster)
@@ -53,24 +60,27 @@ def fill(cluster: Cluster) -> None:
 
 
 def client(link: Connection, request: list[list[Word]], reads: bool, end: float, said: Counter[str]) -> None:
-    with suppress(OSError, EOFError):
+    try:
         while reads and time.monotonic() < end:
             said.update(reply.split()[0] if isinstance(reply, Error) else "done" for reply in link.pipe(request))
         if not reads:
             link.socket.sendall(b"".join(encode(*command) for command in request))
             time.sleep(max(0, end - time.monotonic()))
+    except (OSError, EOFError):
+        said["disconnected"] += 1
     link.close()
 
 
-def peak(pid: int) -> int:
-    """The highest resident size of a process in MiB."""
+def size(pid: int, field: str) -> int:
+    """A size of a process in MiB."""
     status = Path(f"/proc/{pid}/status").read_text()
-    return int(status.split("VmHWM:")[1].split()[0]) >> 10
+    return int(status.split(f"{field}:")[1].split()[0]) >> 10
 
 
 def run(cluster: Cluster, names: list[str], seconds: float, mib: int) -> bool:
     for pid in cluster.pids.values():
         Path(f"/proc/{pid}/clear_refs").write_text("5")
+    files = {pid: size(pid, "RssFile") for pid in cluster.pids.values()}
     said: dict[str, Counter[str]] = {name: Counter() for name in names}
     links = [(name, n, Connection(cluster)) for name in names for n in range(LOADS[name][0])]
     end = time.monotonic() + seconds
@@ -82,11 +92,20 @@ def run(cluster: Cluster, names: list[str], seconds: float, mib: int) -> bool:
         thread.start()
     for thread in threads:
         thread.join()
-    most = max(map(peak, cluster.pids.values()))
+    if cluster.restarts or set(cluster.pids.values()) != set(files):
+        sys.exit(f"FAILED: a server with {mib} MiB was killed")
+    most = max(size(pid, "VmHWM") - min(before, size(pid, "RssFile")) for pid, before in files.items())
     replies = {name: dict(counts) for name, counts in said.items() if LOADS[name][1]}
-    print(f"{most} of {mib} MiB, {cluster.restarts} restarts: {replies or names}", flush=True)
-    is_served = all(counts.get("done") and "UNKNOWN" not in counts for counts in replies.values())
-    return most <= mib and cluster.restarts == 0 and is_served
+    print(f"{most} of {mib} MiB: {replies or names}", flush=True)
+    unserved = [
+        name for name, counts in replies.items() if "done" not in counts or counts.keys() & {"UNKNOWN", "disconnected"}
+    ]
+    is_known = not UNWEIGHED.isdisjoint(names)
+    if unserved:
+        print(f"  {'a known defect' if is_known else 'FAILED'}: not served in full: {', '.join(unserved)}", flush=True)
+    if most > mib:
+        print("  FAILED: a server has passed its --memory", flush=True)
+    return most <= mib and (is_known or not unserved)
 
 
 @contextmanager
@@ -115,11 +134,13 @@ def main() -> None:
     parser.add_argument("--apart", action="store_true", help="one load after the other, and not all together")
     parser.add_argument("--cgroup", type=Path, help="a cgroup in which each server gets a real limit; needs root")
     args, are_good = parser.parse_args(), []
+    weighed = [name for name in args.only if name not in UNWEIGHED]
+    together = [weighed, args.only] if 0 < len(weighed) < len(args.only) else [args.only]
     for mib in args.memory:
         flags = ["--replicas", "1", "--ctrlers", "1", "--memory", f"{mib}M"]
         with started(args, 2, flags) as cluster, limited(list(cluster.pids.values()), args.cgroup, mib):
             fill(cluster)
-            for names in [[name] for name in args.only] if args.apart else [args.only]:
+            for names in [[name] for name in args.only] if args.apart else together:
                 are_good.append(run(cluster, names, args.seconds, mib))
     sys.exit(not all(are_good))
 
