@@ -65,12 +65,12 @@ async fn a_ttl_runs_on_while_the_machines_are_suspended() {
     let cluster = groups(1).await;
     for port in PORTS {
         say(&cluster, port, "set token v px 30000").await;
-        say(&cluster, port, "set later v px 90000").await;
+        say(&cluster, port, "set {a}later v px 90000").await;
         (cluster.group(1).into_iter()).for_each(|key| cluster.nodes.wake_after(key, 60 * SECOND));
         assert_eq!(say(&cluster, port, "get token").await, Reply::Null);
-        say(&cluster, port, "set lock v px 30000").await;
+        say(&cluster, port, "set {a}lock v px 30000").await;
         sleep(5 * SECOND).await;
-        let found = say(&cluster, port, "exists later lock").await;
+        let found = say(&cluster, port, "exists {a}later {a}lock").await;
         assert_eq!(found, Reply::Integer(2));
     }
     cluster.nodes.finish().await;
@@ -99,7 +99,7 @@ async fn a_ttl_runs_on_while_a_frozen_shard_waits_for_its_old_group() {
         cluster.start_group(from);
         let found = say(&cluster, RedisPort::Proxy, &format!("get {key}")).await;
         assert_eq!(found, Reply::Null);
-        cluster.wait_settled().await;
+        cluster.settled().await;
     }
     cluster.nodes.finish().await;
 }
