@@ -77,8 +77,9 @@ fn golden_bytes_of_overload() {
         charged: vec![("b".into(), 4)],
         limit: 5,
         memory_wait_ms: 6,
+        admitted: vec![("c".into(), 7)],
     };
-    let bytes = [0, 11, 1, 1, b'a', 2, 3, 1, 1, b'b', 4, 5, 6];
+    let bytes = [0, 11, 1, 1, b'a', 2, 3, 1, 1, b'b', 4, 5, 6, 1, 1, b'c', 7];
     let response = Response::Overload(overload.clone());
     assert_eq!(response.to_bytes(), bytes[..]);
     assert_eq!(Response::from_bytes(&bytes), Some(response));

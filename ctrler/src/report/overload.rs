@@ -1,4 +1,4 @@
-//! The work that a server has refused lately, and the memory that it has charged to clients.
+//! The work that a server has admitted and refused lately, and the memory that it has charged to clients.
 
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -8,7 +8,7 @@ use world::admission::{Gate, Work};
 use world::clock::Instant;
 use world::net::Usage;
 
-/// A refusal is reported for this long, and at most one period of samples longer.
+/// A command is reported for this long, and at most one period of samples longer.
 const LATELY: Duration = Duration::from_secs(60);
 
 /// The state of a server's admission control and of its account of memory. Kinds of work and uses
@@ -26,6 +26,8 @@ pub struct Overload {
     pub limit: u64,
     /// For how long every sample has found work that waits for memory, milliseconds.
     pub memory_wait_ms: u64,
+    /// The commands of each kind of work that were admitted in the last minute.
+    pub admitted: Vec<(String, u64)>,
 }
 
 impl Overload {
@@ -40,14 +42,15 @@ impl Overload {
     }
 }
 
-/// The refused commands of each kind of work since the start, and then those for lack of memory.
+/// Commands of each kind of work since the start, and then those that have found no memory.
 type Totals = [u64; Work::ALL.len() + 1];
 
 /// Samples a gate and an account, which keep no history.
 pub(super) struct Meter {
     gate: Gate,
     account: Account,
-    refusals: Refusals,
+    admissions: LastMinute,
+    refusals: LastMinute,
     memory_waits_since: Option<Instant>,
 }
 
@@ -56,20 +59,23 @@ impl Meter {
         Meter {
             gate: usage.gate().clone(),
             account: usage.account().clone(),
-            refusals: Refusals::default(),
+            admissions: LastMinute::default(),
+            refusals: LastMinute::default(),
             memory_waits_since: None,
         }
     }
 
     pub(super) fn sample(&mut self, now: Instant) {
-        self.refusals.push(self.totals(), now);
+        self.admissions.push(self.admitted(), now);
+        self.refusals.push(self.refused(), now);
         let since = self.memory_waits_since.unwrap_or(now);
         self.memory_waits_since = (self.account.waiting() > 0).then_some(since);
     }
 
     pub(super) fn read(&self, now: Instant) -> Overload {
-        let names = Work::ALL.iter().map(|(_, name)| *name).chain([MEMORY]);
-        let refused = names.zip(self.refusals.lately(self.totals()));
+        let names = || Work::ALL.iter().map(|(_, name)| *name);
+        let admitted = names().zip(self.admissions.lately(self.admitted()));
+        let refused = (names().chain([MEMORY])).zip(self.refusals.lately(self.refused()));
         let waiting = Work::ALL.map(|(work, _)| self.gate.counts(work).waiting);
         let charged = Use::ALL.map(|(of, name)| (name.into(), self.account.used_for(of) as u64));
         let waited = now.saturating_duration_since(self.memory_waits_since.unwrap_or(now));
@@ -79,10 +85,16 @@ impl Meter {
             charged: charged.into(),
             limit: self.account.limit() as u64,
             memory_wait_ms: waited.as_millis() as u64,
+            admitted: admitted.map(|(name, count)| (name.into(), count)).collect(),
         }
     }
 
-    fn totals(&self) -> Totals {
+    fn admitted(&self) -> Totals {
+        let of = |(work, _): &(Work, _)| self.gate.counts(*work).admitted;
+        std::array::from_fn(|place| Work::ALL.get(place).map_or(0, of))
+    }
+
+    fn refused(&self) -> Totals {
         std::array::from_fn(|place| match Work::ALL.get(place) {
             Some((work, _)) => self.gate.counts(*work).refused,
             None => self.account.refused(),
@@ -92,14 +104,14 @@ impl Meter {
 
 /// The totals of the last minute.
 #[derive(Default)]
-struct Refusals {
+struct LastMinute {
     /// The newest sample that is older.
     before: Totals,
     /// Oldest first.
     samples: VecDeque<(Instant, Totals)>,
 }
 
-impl Refusals {
+impl LastMinute {
     fn push(&mut self, totals: Totals, now: Instant) {
         self.samples.push_back((now, totals));
         while let Some(&(then, totals)) = self.samples.front()
@@ -121,7 +133,7 @@ mod tests {
 
     #[test]
     fn a_refusal_is_reported_at_once_and_for_a_minute() {
-        let (mut refusals, start) = (Refusals::default(), world::clock::now());
+        let (mut refusals, start) = (LastMinute::default(), world::clock::now());
         let all = |count| [count; Work::ALL.len() + 1];
         assert_eq!(refusals.lately(all(5)), all(5));
         for (second, total, lately) in [(0, 5, 5), (58, 7, 7), (60, 7, 2), (118, 7, 0)] {

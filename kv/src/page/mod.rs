@@ -45,6 +45,7 @@ const SCRIPT: &str = concat!(
     include_str!("autopilot.js"),
     include_str!("load.js"),
     include_str!("indexes.js"),
+    include_str!("admission.js"),
     include_str!("page.js"),
 );
 

@@ -13,6 +13,7 @@ function showAll() {
   showPlots();
   showShards();
   showIndexes();
+  showAdmission();
   showAutopilot();
   showGroups();
 }

@@ -75,19 +75,28 @@ fn a_shard_that_moves_is_counted_once() {
 
 #[test]
 fn a_server_shows_its_overload_if_it_reports_that() {
-    let mut survey = made_up::healthy(1, 2);
-    survey.report_mut(1, 1).overload = Some(ctrler::report::Overload {
+    let mut survey = made_up::healthy(2, 2);
+    let overload = ctrler::report::Overload {
         refused: vec![("reads".into(), 1), ("writes".into(), 2)],
         waiting: 4,
         charged: vec![("requests".into(), 10), ("replies".into(), 20)],
         limit: 100,
         memory_wait_ms: 0,
-    });
+        admitted: vec![("reads".into(), 7)],
+    };
+    survey.report_mut(1, 1).overload = Some(overload.clone());
+    survey.report_mut(2, 1).overload = Some(overload);
     let view = view::view(&survey, &[], None, LEAST_PAUSE);
     let servers = &view["groups"][1]["servers"];
     assert_eq!(servers[0]["work"], json!([4, 3]));
     assert_eq!(servers[0]["charged"], json!([30, 100]));
     assert_eq!(servers[1].get("work"), None);
+    let sums = json!({
+        "admitted": {"reads": 14},
+        "refused": {"reads": 2, "writes": 4},
+        "charged": {"replies": 40, "requests": 20},
+    });
+    assert_eq!(view["admission"], sums);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A survey as the JSON that the page's script draws. Times of latencies are in microseconds.
 
-use ctrler::report::{Activity, Latencies, PERIOD};
+use ctrler::report::{Activity, Latencies, Overload, PERIOD};
 use ctrler_client::config::GroupId;
 use kv_admin::diagnosis::Finding;
 use kv_admin::overview::{autopilot_json, per_second};
@@ -8,6 +8,7 @@ use kv_admin::survey::{Group, Move, Phase, Server, Survey, Timeline};
 use kv_admin::table::ranges;
 use kv_client::api::{ShardState, ShardStatus};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// `pause`: how long these data are served.
@@ -35,6 +36,7 @@ pub(super) fn view(
         "findings": findings,
         "autopilot": survey.autopilot.as_ref().map(autopilot_json),
         "loads": loads(survey),
+        "admission": admission(survey),
         "plots": timeline.map(plots),
     })
 }
@@ -59,6 +61,25 @@ fn loads(survey: &Survey) -> Value {
         }
     }
     json!({ "width": width, "bars": bars })
+}
+
+/// The admitted and the refused commands of each kind of work, and the charged bytes of each use.
+/// They are the sums of all servers that report them.
+fn admission(survey: &Survey) -> Value {
+    let sum = |figures: fn(&Overload) -> &Vec<(String, u64)>| {
+        let mut sums = BTreeMap::<&str, u64>::new();
+        let reports = survey.servers().filter_map(|(_, server)| server.overload());
+        for (name, amount) in reports.flat_map(figures) {
+            let sum = sums.entry(name).or_default();
+            *sum = sum.saturating_add(*amount);
+        }
+        sums
+    };
+    json!({
+        "admitted": sum(|of| &of.admitted),
+        "refused": sum(|of| &of.refused),
+        "charged": sum(|of| &of.charged),
+    })
 }
 
 /// Each owner with the number of shards in a row that it has.

@@ -498,6 +498,7 @@ fn overload(survey: &mut Survey, node: u64, refused: &[(&str, u64)], memory_wait
         charged: owned(&[("requests", 1 << 20), ("replies", 60 << 20)]),
         limit: 64 << 20,
         memory_wait_ms,
+        admitted: Vec::new(),
     });
 }
 
