@@ -230,8 +230,13 @@ impl Cluster {
     /// The [margin](overload::margin) of a write that is sent now.
     pub(crate) fn margin(&self) -> Duration {
         let timeout = Duration::from_millis(self.command_ms.into());
-        let needed = self.inner.router.latency.needed();
+        let needed = self.time_for_a_write();
         overload::margin(self.gate(), self.account(), timeout, needed)
+    }
+
+    /// The time that a write should have left when it joins its session, judged by recent ones.
+    pub fn time_for_a_write(&self) -> Duration {
+        self.inner.router.latency.needed()
     }
 
     /// The client of the controllers.

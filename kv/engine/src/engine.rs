@@ -3,6 +3,7 @@
 //! Most commands need only a [`Burst`]. Each kind of [`Work`] describes itself to
 //! [`route`](crate::route), and makes the attempts that [`drive`](crate::drive) asks for.
 
+mod admission;
 mod burst;
 mod calls;
 mod doubts;

@@ -191,6 +191,18 @@ impl Write {
         self.properties().returns_value
     }
 
+    /// Whether it copies or combines stored values, so that its size says nothing of its work.
+    pub fn copies(&self) -> bool {
+        match self {
+            Write::Copy { .. } | Write::Rename { .. } | Write::BitOp(..) | Write::PfMerge(..) => {
+                true
+            }
+            Write::Family(family) => matches!(family, FamilyWrite::Keys(Move(_))),
+            Write::Words(words) => words.signature().copies,
+            _ => false,
+        }
+    }
+
     /// Whether it names a time of day, so that its keyspace must know the present one.
     pub fn names_time_of_day(&self) -> bool {
         self.properties().names_time_of_day

@@ -18,6 +18,13 @@ pub(super) fn add(sheet: &mut Sheet, usage: &Usage) {
     for (labels, counts) in &all {
         waiting.whole(labels, counts.waiting);
     }
+    let stalled = sheet.counter(
+        "holdfast_stalled_commands",
+        "Commands refused because no work ahead of them finished.",
+    );
+    for (labels, counts) in &all {
+        stalled.whole(labels, counts.stalled);
+    }
     let refused = sheet.counter(
         "holdfast_refused_commands",
         "Commands refused for overload.",

@@ -23,8 +23,10 @@ use std::task::{Context, Poll, Waker};
 pub enum Work {
     /// Reads that share a query.
     Reads,
-    /// Writes that share a log entry.
+    /// Writes that one group carries out by itself.
     Writes,
+    /// Those of them that copy or combine stored values.
+    Copies,
     /// Scripts and transactions that need more than that.
     Transactions,
     /// Those of them that compute for long, or fetch much.
@@ -35,9 +37,10 @@ pub enum Work {
 
 impl Work {
     /// All kinds, with their names in metrics.
-    pub const ALL: [(Work, &'static str); 5] = [
+    pub const ALL: [(Work, &'static str); 6] = [
         (Work::Reads, "reads"),
         (Work::Writes, "writes"),
+        (Work::Copies, "copies"),
         (Work::Transactions, "transactions"),
         (Work::Computations, "computations"),
         (Work::Searches, "searches"),
@@ -88,6 +91,8 @@ pub struct Counts {
     pub waiting: u64,
     /// Those that were refused as [`Refusal::Overloaded`] since the start.
     pub refused: u64,
+    /// Those that were refused as [`Refusal::Stalled`] since the start.
+    pub stalled: u64,
 }
 
 /// The limits of one server. Cheap to clone.
@@ -295,8 +300,11 @@ impl Permit {
         }
         // Work that began with less than its target would hardly finish.
         let rest = left().saturating_sub(request.target);
-        let admitted = timeout(rest, poll_fn(|cx| self.poll(cx))).await;
-        admitted.map_err(|_| Refusal::Stalled)
+        if timeout(rest, poll_fn(|cx| self.poll(cx))).await.is_ok() {
+            return Ok(());
+        }
+        lock(&self.gate.state).counts[self.class.0 as usize].stalled += self.commands;
+        Err(Refusal::Stalled)
     }
 
     fn poll(&mut self, cx: &Context<'_>) -> Poll<()> {

@@ -77,7 +77,8 @@ fn admitted_work_takes_about_the_target_and_the_server_stays_busy() {
                 Counts {
                     admitted,
                     waiting,
-                    refused
+                    refused,
+                    stalled: 0
                 }
             );
         }
@@ -114,6 +115,8 @@ fn work_waits_through_a_failover_and_keeps_no_other_group_waiting() {
             gate.enter(request(1, 0)).await.err(),
             Some(Refusal::Stalled)
         );
+        let counts = gate.counts(Work::Transactions);
+        assert_eq!((counts.stalled, counts.refused), (1, 0));
         assert!(gate.enter(request(2, 0)).await.is_ok());
         spawn(async move {
             sleep(TIMEOUT * 3 / 4).await;

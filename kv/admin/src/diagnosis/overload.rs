@@ -71,6 +71,10 @@ fn refuses((name, (servers, counts)): (&str, Shares)) -> Finding {
             "Make scripts and transactions compute and fetch less; SLOWLOG GET shows the slow \
              ones. Or spread the clients over more servers, or add a group:"
         }
+        Some(Work::Copies) => {
+            "Copy, rename and combine fewer or smaller values, and spread keys that share one \
+             {tag} over several. Or add a group:"
+        }
         Some(Work::Searches) => {
             "Narrow the queries, so that they read less of their indexes. Or add a group:"
         }

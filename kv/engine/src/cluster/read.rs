@@ -13,6 +13,12 @@ use kv_wire::step::Stepped;
 use kv_wire::txn::Call;
 
 impl Cluster {
+    /// The group that the next request about a key goes to, if that is known.
+    pub fn group_of_key(&self, key: &[u8]) -> Option<GroupId> {
+        let shards = self.inner.router.config()?.shards.len() as u32;
+        (shards > 0).then(|| self.group_of(slot::shard(key, shards)))?
+    }
+
     /// The string at a key.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
         api::check_key(key).map_err(Failure::Invalid)?;

@@ -254,7 +254,7 @@ impl Writing<'_> {
                 context.settle().await?;
                 context.as_jobs(self.jobs(ops), &named, self.has_met).await
             }
-            _ => vec![context.write_alone(&named, ops).await],
+            _ => vec![context.write_admitted(&named, ops, self.has_met).await],
         };
         match &all[..] {
             [Err(failure)] => return Err(failure.clone()),

@@ -4,6 +4,9 @@
 //! in it. It is not taken back before its time is over, since a late copy of it could still arrive.
 //! Only a share with more than the usual time is left out of further copies when its client is
 //! gone. On the cluster port a step has no number, unless it has a pop.
+//!
+//! Shares that [copy](Work::Copies) stored values have entries of their own, so that other writes
+//! neither wait for their admission nor raise their limit.
 
 use super::{TimeClass, To};
 use crate::cluster::Cluster;
@@ -20,8 +23,8 @@ use futures_util::future::join_all;
 use kv_redis::Words;
 use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_BATCH, Op};
-use kv_wire::step::{Batch, MAX_RUN, Ran, SHARED_RUNS, Share, Step, Stepped, Written};
-use std::collections::{BTreeSet, VecDeque};
+use kv_wire::step::{Batch, MAX_RUN, Obstacle, Ran, SHARED_RUNS, Share, Step, Stepped, Written};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
@@ -59,6 +62,24 @@ struct Sender {
     cluster: Cluster,
     /// The homes whose last step was slow, and has had no answer.
     slow: Mutex<BTreeSet<ShardId>>,
+    /// Most shares in an entry of copies, once one has ended early. Each share that an entry does
+    /// not reach costs its owner a round trip, so thousands of them would cost more than the copies.
+    most_copies: Mutex<BTreeMap<To, usize>>,
+}
+
+/// What the shares of one entry have in common.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Destination {
+    to: To,
+    time: TimeClass,
+    /// [`Work::Writes`] or [`Work::Copies`].
+    work: Work,
+}
+
+/// The number of the writes that are [`Work::Copies`].
+fn count_copies(writes: &[Batch]) -> usize {
+    let copies = |Batch(ops): &&Batch| overload::copies(ops);
+    writes.iter().filter(copies).count()
 }
 
 #[derive(Clone)]
@@ -70,8 +91,13 @@ pub(crate) struct Entries {
 
 impl Entries {
     pub(crate) fn new(own: Option<Arc<dyn OwnGroup>>, cluster: Cluster) -> Entries {
-        let (slow, timeout) = (Mutex::default(), cluster.timeout());
-        let gatherer = Gatherer::new(Sender { own, cluster, slow });
+        let timeout = cluster.timeout();
+        let gatherer = Gatherer::new(Sender {
+            own,
+            cluster,
+            slow: Mutex::default(),
+            most_copies: Mutex::default(),
+        });
         Entries { gatherer, timeout }
     }
 
@@ -94,23 +120,27 @@ impl Entries {
         deadline: Instant,
     ) -> oneshot::Receiver<Result<Carried, Failure>> {
         let (done, carried) = oneshot::channel();
-        let class = TimeClass::of(deadline, self.timeout);
+        let time = TimeClass::of(deadline, self.timeout);
+        let work = match count_copies(share.writes()) {
+            0 => Work::Writes,
+            _ => Work::Copies,
+        };
         let owner = Owner { deadline, done };
         let item = Item {
             share,
             shard,
             owner,
         };
-        self.gatherer.add((to, class), item);
+        self.gatherer.add(Destination { to, time, work }, item);
         carried
     }
 }
 
 impl Carrier for Sender {
-    type Destination = (To, TimeClass);
+    type Destination = Destination;
     type Item = Item;
 
-    fn fit(&self, _: (To, TimeClass), items: &VecDeque<Item>) -> usize {
+    fn fit(&self, Destination { to, work, .. }: Destination, items: &VecDeque<Item>) -> usize {
         let (mut writes, mut ops, mut pops, mut bytes) = (0, 0, 0, 0);
         let fits = |Item { share, .. }: &&Item| {
             let all = || share.writes().iter().flat_map(|write| &write.0);
@@ -127,11 +157,17 @@ impl Carrier for Sender {
                 && pops <= SHARED_RUNS * Threshold::RunPops.get()
                 && bytes <= Threshold::SharedRunBytes.get()
         };
-        items.iter().take_while(fits).count()
+        let most = match work {
+            Work::Copies => lock(&self.most_copies).get(&to).copied(),
+            _ => None,
+        };
+        let first = items.iter().take(most.unwrap_or(usize::MAX));
+        first.take_while(fits).count()
     }
 
-    async fn send(&self, (to, class): (To, TimeClass), mut items: Vec<Item>) {
-        let request = self.request(to, &items);
+    async fn send(&self, destination: Destination, mut items: Vec<Item>) {
+        let Destination { to, time, work } = destination;
+        let request = self.request(destination, &items);
         let permit = match self.cluster.gate().enter(request).await {
             Ok(permit) => permit,
             Err(refusal) => {
@@ -139,14 +175,14 @@ impl Carrier for Sender {
                 return items.into_iter().for_each(tell);
             }
         };
-        let is_revocable = class != TimeClass::Usual;
+        let is_revocable = time != TimeClass::Usual;
         items.retain(|item| !item.owner.done.is_closed());
         // The entry has the time of its most hurried owner.
         let margin = self.cluster.margin();
         let is_late = |item: &mut Item| item.owner.deadline < now() + margin;
         for item in items.extract_if(.., is_late) {
             let commands = item.share.writes().len().max(1);
-            self.cluster.gate().note_refusal(Work::Writes, commands);
+            self.cluster.gate().note_refusal(work, commands);
             item.owner.tell(Err(Refusal::Overloaded.into()));
         }
         if items.is_empty() {
@@ -200,7 +236,12 @@ impl Carrier for Sender {
         // An entry ends early after writes that have had much to do. The rest is offered again.
         permit.finish(match &answer {
             Ok(Stepped::Shared(all)) => {
-                let done = |(written, obstacle): &Ran| written.len().max(obstacle.is_none().into());
+                if work == Work::Copies {
+                    self.resize_copies(destination.to, all, &lengths);
+                }
+                let done = |(written, obstacle): &Ran| {
+                    written.len() + usize::from(*obstacle == Some(Obstacle::Heavy))
+                };
                 request.weight * all.iter().map(done).sum::<usize>() / request.commands
             }
             Ok(_) => request.weight,
@@ -237,15 +278,33 @@ impl Carrier for Sender {
 }
 
 impl Sender {
-    /// What an entry asks of the gate. Each KiB weighs as much as a command.
-    fn request(&self, to: To, items: &[Item]) -> Request {
+    /// What an entry asks of the gate.
+    fn request(&self, Destination { to, work, .. }: Destination, items: &[Item]) -> Request {
         let shares = || items.iter().map(|item| &item.share);
         let commands = shares().map(|share| share.writes().len().max(1)).sum();
         let deadline = items.iter().map(|item| item.owner.deadline).min();
-        let (class, timeout) = (to.class(Work::Writes), self.cluster.timeout());
+        let (class, timeout) = (to.class(work), self.cluster.timeout());
+        let weight = match work {
+            Work::Copies => shares().map(Share::writes).map(count_copies).sum(),
+            _ => overload::write_weight(commands, shares().map(Share::bytes).sum()),
+        };
         Request {
-            weight: commands + (shares().map(Share::bytes).sum::<usize>() >> 10),
+            weight,
             ..overload::request(class, commands, timeout, deadline.unwrap_or_else(now))
+        }
+    }
+
+    /// Lets the next entries of copies have twice as many shares as one has got through. `lengths`
+    /// are the numbers of the writes in its shares.
+    fn resize_copies(&self, to: To, all: &[Ran], lengths: &[usize]) {
+        let is_cut = |((written, obstacle), length): (&Ran, &usize)| {
+            obstacle.is_none() && written.len() < *length
+        };
+        let mut most = lock(&self.most_copies);
+        if let Some(reached) = all.iter().zip(lengths).position(is_cut) {
+            most.insert(to, (2 * reached).max(2));
+        } else if let Some(most) = most.get_mut(&to) {
+            *most = (2 * all.len()).max(*most);
         }
     }
 

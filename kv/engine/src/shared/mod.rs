@@ -48,7 +48,7 @@ pub(crate) enum To {
 
 impl To {
     /// The class of [admission control](crate::overload) that the requests of a kind have there.
-    fn class(self, work: Work) -> Class {
+    pub(crate) fn class(self, work: Work) -> Class {
         match self {
             To::Here => (work, 0),
             To::Group(group) => (work, group),

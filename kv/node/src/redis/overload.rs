@@ -12,6 +12,7 @@ pub(super) fn work_lines(gate: &Gate) -> Vec<String> {
             format!("admitted_{name}:{}", counts.admitted),
             format!("waiting_{name}:{}", counts.waiting),
             format!("refused_{name}:{}", counts.refused),
+            format!("stalled_{name}:{}", counts.stalled),
         ]
     };
     Work::ALL.into_iter().flat_map(lines).collect()

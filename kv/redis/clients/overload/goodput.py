@@ -22,7 +22,7 @@ from connections import Cluster, Connection, arguments, encode, started
 SCRIPT = """local t = os.clock() while os.clock() - t < 0.001 do string.rep('x', 2000) end
 redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])"""
 FACTORS = (0.5, 1, 2, 10)
-COLOURS = ("#1f77b4", "#d95f02", "#1b9e77", "#7570b3", "#e7298a")
+COLOURS = ("#1f77b4", "#d95f02", "#1b9e77", "#7570b3", "#e7298a", "#a6761d", "#666666")
 VECTORS = [struct.pack("<128f", *(random.gauss(0, 1) for _ in range(128))) for _ in range(500)]
 
 
@@ -43,6 +43,8 @@ def loads(cluster: Cluster) -> dict[str, Load]:
     link.must([["FT.CREATE", "i", "PREFIX", 1, "d:", "SCHEMA", "v", *vector]])
     for batch in range(20):
         link.must([["HSET", f"d:{batch}:{n}", "v", one] for n, one in enumerate(VECTORS)])
+    link.must([["SET", f"{{{n}}}large", random.randbytes(4 << 20)] for n in range(4)])
+    link.must([["SADD", f"{{{n}}}{k}", *(f"{k}{m}" for m in range(2000))] for n in range(4) for k in "st"])
     multi, end, nearest = encode("MULTI"), encode("EXEC"), ("FT.SEARCH", "i", "*=>[KNN 10 @v $p]", "PARAMS", 2, "p")
     return {
         "SET in pipelines of 50": Load(lambda n: encode("SET", f"key:{n}", "v" * 100) * 50, 50, 50),
@@ -50,6 +52,8 @@ def loads(cluster: Cluster) -> dict[str, Load]:
         "scripts on hot keys": Load(lambda n: encode("EVALSHA", digest, 2, f"a{n % 20}", f"b{n % 19}")),
         "scripts on separate keys": Load(lambda n: encode("EVALSHA", digest, 2, f"c{n}", f"e{n}")),
         "searches": Load(lambda n: encode(*nearest, VECTORS[n % 500], "NOCONTENT", "DIALECT", 2), 22),
+        "unions of 4 000 members": Load(lambda n: encode("SUNIONSTORE", *(f"{{{n % 4}}}{k}" for k in (n % 28, *"st")))),
+        "COPY of 4 MiB": Load(lambda n: encode("COPY", f"{{{n % 4}}}large", f"{{{n % 4}}}copy{n % 28}", "REPLACE")),
     }
 
 

@@ -51,7 +51,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["RO access"])
         .revised(Level(3), |cx| search(cx, Form::Search), &[repeats(|cx| search_with(cx, Form::Search, true))]),
     command("geosearchstore", -8, "write denyoom", (1, 2, 1), "write geo slow", "6.2.0", "geo", "Store what GEOSEARCH finds")
-        .like("G G fromlonlat,p byradius,9000,km asc count,3? storedist?")
+        .like("G G fromlonlat,p byradius,9000,km asc count,3? storedist?").copies()
         .using(&["OW update", "RO access"])
         .revised(Level(3), |cx| search(cx, Form::Store), &[repeats(|cx| search_with(cx, Form::Store, true))]),
 ];

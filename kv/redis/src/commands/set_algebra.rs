@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["RO access"]).tips("nondeterministic_output_order")
         .executed(Level(3), |cx| of_sets(cx, Difference, Return)),
     command("sdiffstore", -3, "write denyoom", (1, -1, 1), "write set slow", "1.0.0", "set", "Store what SDIFF returns")
-        .like("7: S S S?")
+        .like("7: S S S?").copies()
         .using(&["OW update", "RO access"]).executed(Level(3), |cx| of_sets(cx, Difference, Store)),
     command("sinter", -2, "readonly", (1, -1, 1), "read set slow", "1.0.0", "set", "Return the members that all sets have")
         .like("7: S S?")
@@ -36,21 +36,21 @@ pub(super) const COMMANDS: &[Command] = &[
         .like("7: 2 S S limit,i?")
         .movable("RO access", Movable::Counted(1)).returns_elements().executed(Level(3), count_common),
     command("sinterstore", -3, "write denyoom", (1, -1, 1), "write set slow", "1.0.0", "set", "Store what SINTER returns")
-        .like("7: S S S?")
+        .like("7: S S S?").copies()
         .using(&["RW update", "RO access"]).executed(Level(3), |cx| of_sets(cx, Intersection, Store)),
     command("sunion", -2, "readonly", (1, -1, 1), "read set slow", "1.0.0", "set", "Return the members that any set has")
         .like("7: S S?")
         .using(&["RO access"]).tips("nondeterministic_output_order")
         .executed(Level(3), |cx| of_sets(cx, Union, Return)),
     command("sunionstore", -3, "write denyoom", (1, -1, 1), "write set slow", "1.0.0", "set", "Store what SUNION returns")
-        .like("7: S S S?")
+        .like("7: S S S?").copies()
         .using(&["OW update", "RO access"]).executed(Level(3), |cx| of_sets(cx, Union, Store)),
     command("zdiff", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "6.2.0", "sorted-set", "SDIFF with scores")
         .like("7: 2 Z Z|S withscores?")
         .movable("RO access", Movable::Counted(1)).returns_elements()
         .executed(Level(3), |cx| of_sorted(cx, Difference, Return)),
     command("zdiffstore", -4, "write denyoom movablekeys", (1, 1, 1), "write sortedset slow", "6.2.0", "sorted-set", "Store what ZDIFF returns")
-        .like("7: Z 2 Z Z|S")
+        .like("7: Z 2 Z Z|S").copies()
         .using(&["OW update"]).movable("RO access", Movable::Counted(2)).returns_elements()
         .executed(Level(3), |cx| of_sorted(cx, Difference, Store)),
     command("zinter", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "6.2.0", "sorted-set", "SINTER with scores")
@@ -62,7 +62,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .movable("RO access", Movable::Counted(1)).returns_elements()
         .executed(Level(3), |cx| of_sorted(cx, Intersection, Count)),
     command("zinterstore", -4, "write denyoom movablekeys", (1, 1, 1), "write sortedset slow", "2.0.0", "sorted-set", "Store what ZINTER returns")
-        .like("7: Z 2 Z Z|S")
+        .like("7: Z 2 Z Z|S").copies()
         .using(&["OW update"]).movable("RO access", Movable::Counted(2)).returns_elements()
         .revised(Level(3), |cx| of_sorted(cx, Intersection, Store), &[Revision::of_options(counts, |cx| of_sorted(cx, Intersection, Store))]),
     command("zunion", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "6.2.0", "sorted-set", "SUNION with scores")
@@ -70,7 +70,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .movable("RO access", Movable::Counted(1)).returns_elements()
         .revised(Level(3), |cx| of_sorted(cx, Union, Return), &[Revision::of_options(counts, |cx| of_sorted(cx, Union, Return))]),
     command("zunionstore", -4, "write denyoom movablekeys", (1, 1, 1), "write sortedset slow", "2.0.0", "sorted-set", "Store what ZUNION returns")
-        .like("7: Z 2 Z Z|S")
+        .like("7: Z 2 Z Z|S").copies()
         .using(&["OW update"]).movable("RO access", Movable::Counted(2)).returns_elements()
         .revised(Level(3), |cx| of_sorted(cx, Union, Store), &[Revision::of_options(counts, |cx| of_sorted(cx, Union, Store))]),
 ];

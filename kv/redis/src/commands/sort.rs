@@ -15,7 +15,7 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("sort", -2, "write denyoom movablekeys", (1, 1, 1), "write set sortedset list slow dangerous", "1.0.0", "generic", "Return or store the elements of a collection in an order")
-        .like("7: L|S|Z alpha desc~ limit,i,i~ get,#~ store,L?")
+        .like("7: L|S|Z alpha desc~ limit,i,i~ get,#~ store,L?").copies()
         .using(&["RO access"]).movable("OW update", Movable::Stored(2)).returns_elements().roams_if(roams)
         .executed(Level(3), sort),
     command("sort_ro", -2, "readonly movablekeys", (1, 1, 1), "read set sortedset list slow dangerous", "7.0.0", "generic", "SORT that stores nothing")

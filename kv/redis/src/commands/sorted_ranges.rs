@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .like("7: Z r r withscores~ limit,i,i~")
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Score, false)))),
     command("zrangestore", -5, "write denyoom", (1, 2, 1), "write sortedset slow", "6.2.0", "sorted-set", "Store what ZRANGE returns")
-        .like("7: Z Z 0|1|i -1|i rev?")
+        .like("7: Z Z 0|1|i -1|i rev?").copies()
         .using(&["OW update", "RO access"]).executed(Level(3), |cx| range(cx, None)),
     command("zremrangebylex", 4, "write", (1, 1, 1), "write sortedset slow", "2.8.9", "sorted-set", "Remove the members between two names")
         .like("7: N n n")

@@ -143,6 +143,7 @@ pub(crate) const fn command(
         dated: false,
         draws: false,
         returns_elements: false,
+        copies: false,
         returns_a_number: false,
         roams: None,
         waits: None,
@@ -216,6 +217,12 @@ impl Row {
     /// See [`Signature::returns_elements`].
     pub(crate) const fn returns_elements(mut self) -> Row {
         self.signature.returns_elements = true;
+        self
+    }
+
+    /// See [`Signature::copies`].
+    pub(crate) const fn copies(mut self) -> Row {
+        self.signature.copies = true;
         self
     }
 

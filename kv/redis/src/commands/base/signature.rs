@@ -26,6 +26,8 @@ pub(crate) struct Signature {
     pub(crate) draws: bool,
     /// As a write, it may reply with elements, which may be long.
     pub(crate) returns_elements: bool,
+    /// It is a write whose work grows with the stored values that it reads.
+    pub(crate) copies: bool,
     /// It reads, and its reply is one number.
     pub(crate) returns_a_number: bool,
     /// Whether a request reads keys that it does not name.
