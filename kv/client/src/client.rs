@@ -1,5 +1,6 @@
 //! The client that programs use: a method per operation, and the timeout of each call.
 
+mod admission;
 mod commands;
 mod keys;
 mod lifetime;
@@ -15,6 +16,7 @@ pub use transaction::Transaction;
 pub use watch::{Cursor, Watch, Watched};
 
 use crate::error::{BuildError, ReadError, WriteError};
+use admission::{Places, Queue};
 use bytes::Bytes;
 use commands::unexpected;
 use ctrler_client::config::Config;
@@ -136,6 +138,7 @@ struct Inner {
     engine: Arc<Engine>,
     credentials: Credentials,
     watches: Arc<Semaphore>,
+    places: Places,
 }
 
 impl Client {
@@ -146,6 +149,7 @@ impl Client {
             engine: Engine::new(cluster.clone(), None),
             credentials,
             watches: Arc::new(Semaphore::new(watch::MAX_WATCHES)),
+            places: Places::default(),
         });
         Client { cluster, inner }
     }
@@ -342,7 +346,8 @@ impl Client {
         let shards = self.cluster.shards().await?;
         match limits::home(&ops, shards).map_err(WriteError::Invalid)? {
             (shard, true) if Size::of(&ops) < Size::Large => {
-                Ok(self.cluster.until(deadline).write_in(shard, ops).await?)
+                let (_place, cluster) = self.admit(Queue::Writes(shard), deadline).await?;
+                Ok(cluster.write_in(shard, ops).await?)
             }
             _ => self.until(deadline).write_across(ops).await,
         }

@@ -166,6 +166,83 @@ async fn under_overload_each_transaction_on_hot_keys_takes_effect_or_is_refused_
     .await;
 }
 
+/// An entry has the work for a few of these copies, and the disks let some entries a second through.
+#[simulated::test]
+async fn a_flood_of_copies_is_refused_in_time_and_keeps_no_other_write_waiting() {
+    Threshold::LightWork.lower(64 << 10);
+    on(1, |cluster| async move {
+        let (mut redis, value) = (proxy(1).await, "x".repeat(10_000));
+        ask(&mut redis, &format!("set {{a}} {value}")).await;
+        slow_down_disks(&cluster);
+        let client = |n, mut redis: Connection| async move {
+            let line = match n {
+                0 => "set other 1".to_owned(),
+                _ => format!("copy {{a}} {{a}}{n}"),
+            };
+            sleep(SECOND / 2 * u32::from(n == 0)).await;
+            let began = now();
+            let reply = redis.exchange(&commands(&line), 5 * SECOND).await.pop();
+            let is_done = matches!(reply, Some(Ok(_)));
+            let is_refused = format!("{reply:?}").contains("UNAVAILABLE");
+            assert!(is_done || is_refused, "{reply:?}");
+            assert!(n > 0 || is_done && began.elapsed() < SECOND / 2);
+            is_done
+        };
+        let all = crowd(1500, first_proxy, client).await;
+        let done = all.iter().filter(|is| **is).count();
+        assert_eq!(ask(&mut redis, "dbsize").await, Reply::count(1 + done));
+        assert!(done > 50 && info(&mut redis, "refused_copies").await > 0);
+        assert_eq!(info(&mut redis, "refused_writes").await, 0);
+    })
+    .await;
+}
+
+#[simulated::test]
+async fn writes_that_go_alone_are_admitted_too() {
+    Threshold::AdmittedCommands.lower(16);
+    on(1, |_| async move {
+        let mut redis = proxy(1).await;
+        let before = info(&mut redis, "admitted_writes").await;
+        let client = |n, mut redis: Connection| async move {
+            assert_eq!(ask(&mut redis, &format!("getset {n} v")).await, Reply::Null);
+        };
+        crowd(100, first_proxy, client).await;
+        assert!(info(&mut redis, "admitted_writes").await >= before + 100);
+        assert_eq!(info(&mut redis, "waiting_writes").await, 0);
+    })
+    .await;
+}
+
+#[simulated::test]
+async fn reads_of_the_rust_client_wait_in_it_only_for_those_of_their_own_group() {
+    on(2, |cluster| async move {
+        let mut keys = two_keys(&cluster).await;
+        if cluster.config().await.shards[0] != Some(1) {
+            keys.reverse();
+        }
+        let ([near, far], down) = (keys, cluster.group(2));
+        let client = cluster.client_within(SECOND / 2);
+        let get = |client: &kv_client::Client| {
+            let (client, far) = (client.clone(), far.clone());
+            world::sync::spawn(async move { client.get(far.as_bytes()).await })
+        };
+        let patient = client.with_timeout(10 * SECOND);
+        assert_eq!(patient.get(far.as_bytes()).await, Ok(None));
+        assert_eq!(patient.get(near.as_bytes()).await, Ok(None));
+        down.iter().for_each(|key| cluster.nodes.pause(*key));
+        let all = Vec::from_iter((0..2500).map(|_| get(&patient)));
+        sleep(SECOND / 100).await;
+        assert_eq!(client.get(near.as_bytes()).await, Ok(None));
+        let hurried = format!("{:?}", get(&client).await);
+        assert!(hurried.contains("earlier reads"), "{hurried}");
+        down.iter().for_each(|key| cluster.nodes.resume(*key));
+        for one in all {
+            assert_eq!(one.await.expect("a client panicked"), Ok(None));
+        }
+    })
+    .await;
+}
+
 #[simulated::test]
 async fn a_flood_of_the_rust_client_takes_effect_or_is_refused_in_time() {
     on(1, |cluster| async move {
@@ -174,7 +251,11 @@ async fn a_flood_of_the_rust_client_takes_effect_or_is_refused_in_time() {
         slow_down_disks(&cluster);
         let increment = |_| {
             let client = client.clone();
-            world::sync::spawn(async move { client.increment(b"count", 1).await })
+            world::sync::spawn(async move {
+                let (began, result) = (now(), client.increment(b"count", 1).await);
+                assert!(result.is_ok() || began.elapsed() >= 2 * SECOND);
+                result
+            })
         };
         let (all, mut done) = (Vec::from_iter((0..8000).map(increment)), 0);
         for one in all {

@@ -19,7 +19,10 @@ impl Client {
     /// [`ReadError::Unavailable`] when the timeout passes.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         let span = world::span!(&Activity::Method("get", vec![Bytes::copy_from_slice(key)]));
-        let value = self.cluster.get(key).await;
+        let value = match self.admit_read(key).await {
+            Ok((_place, cluster)) => cluster.get(key).await,
+            Err(refusal) => Err(refusal),
+        };
         span.end(&value);
         Ok(value?)
     }
@@ -34,7 +37,7 @@ impl Client {
     pub async fn read(&self, reads: Vec<Read>) -> Result<Vec<Reply>, ReadError> {
         let keys = || reads.iter().flat_map(Read::key_list);
         let span = world::span!(&Activity::Method("read", keys().cloned().collect()));
-        let replies = self.cluster.read(reads, u64::MAX).await;
+        let replies = self.read_admitted(reads, u64::MAX).await;
         span.end(&replies);
         Ok(replies?)
     }
@@ -50,10 +53,16 @@ impl Client {
         reads: Vec<Read>,
         limit: u64,
     ) -> Result<Result<Vec<Reply>, u64>, ReadError> {
-        match self.cluster.read(reads, limit).await {
+        match self.read_admitted(reads, limit).await {
             Err(Failure::ReplyTooLong(bytes)) => Ok(Err(bytes)),
             replies => Ok(Ok(replies?)),
         }
+    }
+
+    async fn read_admitted(&self, reads: Vec<Read>, limit: u64) -> Result<Vec<Reply>, Failure> {
+        let first = reads.iter().flat_map(Read::key_list).next().cloned();
+        let (_place, cluster) = self.admit_read(&first.unwrap_or_default()).await?;
+        cluster.read(reads, limit).await
     }
 
     /// Returns some keys of a shard and the cursor of the next step, or `None` after the last one.
