@@ -184,3 +184,11 @@ fn same_crowd_same_run() {
     let mut plans = (seed()..).map(draw::plan);
     replays(&plans.find(is_large).expect("seeds do not end"));
 }
+
+#[test]
+fn about_one_plan_in_a_hundred_has_a_flood() {
+    let has_flood = |seed: &u64| draw::plan(*seed).options.crowd.flood > 0;
+    let seeds = Vec::from_iter((0..2000).filter(has_flood));
+    println!("Floods: {seeds:?}");
+    assert!((8..=40).contains(&seeds.len()), "{seeds:?}");
+}

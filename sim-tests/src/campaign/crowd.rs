@@ -18,6 +18,8 @@ pub struct Crowd {
     pub notifies: bool,
     /// Beside the soloists, further clients create indexes and search them.
     pub searches: bool,
+    /// Beside its workers, so many further ones block on one server, and a burst of pushes follows.
+    pub flood: u64,
     /// Keys of a round.
     pub keys: u64,
     /// The kinds from which those are drawn.

@@ -11,7 +11,7 @@
 //! The other seeds draw a *focused* plan (`focus`): a small cluster, and one kind of trouble many
 //! times over.
 //!
-//! Then any plan may get backups, a crowd, soloists, fault sites, lower thresholds, and
+//! Then any plan may get backups, a crowd, soloists, fault sites, lower thresholds, a flood, and
 //! faults at coverage marks (`aimed`). Each stage draws from a generator of its own, so that a
 //! change to it leaves the others as they are.
 
@@ -68,7 +68,7 @@ pub fn plan(seed: u64) -> Plan {
         (_, rest) => drawing.focused(turn / 3 * 2 + rest / 2),
     }
     type Stage = fn(&mut Drawing);
-    let stages: [(u64, Stage); 10] = [
+    let stages: [(u64, Stage); 11] = [
         (0x4241_434b, Drawing::backups),
         (0x5354_4f52, Drawing::stores),
         (0x434c_4945, Drawing::long_pipelines),
@@ -76,6 +76,7 @@ pub fn plan(seed: u64) -> Plan {
         (0x534f_4c4f, Drawing::soloists),
         (0x5349_5445, Drawing::sites),
         (0x5448_5245, Drawing::thresholds),
+        (0x464c_4f4f, Drawing::flood),
         (0x4149_4d45, Drawing::aimed),
         (0x4f52_4445, Drawing::orders),
         (0x4649_5253, Drawing::first_release),
@@ -210,6 +211,14 @@ impl Drawing {
                 let name = format!("{threshold:?}");
                 self.options.thresholds.insert(name, value);
             }
+        }
+    }
+
+    /// A flood costs as much as the rest of its run, so few plans have one.
+    fn flood(&mut self) {
+        let crowd = &mut self.options.crowd;
+        if self.options.focus == CROWDED && crowd.has(Habit::Workers) && self.draw.percent(10) {
+            crowd.flood = self.draw.pick(&[1000, 2000, 3000]);
         }
     }
 

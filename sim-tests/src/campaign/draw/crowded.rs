@@ -353,6 +353,7 @@ impl Drawing {
             soloists: 0,
             notifies: false,
             searches: false,
+            flood: 0,
             keys: self.draw.between(2, 6),
             kinds,
             habits,

@@ -10,10 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Jobs {
     /// Those whose pushes were acknowledged.
     pub(super) pushed: BTreeSet<String>,
+    /// Those whose pushes were refused.
+    pub(super) refused: BTreeSet<String>,
     received: BTreeSet<String>,
     /// The pops without a known outcome, each with its server and the life of that.
     pub(super) unanswered: BTreeMap<u64, (Key, Option<u64>)>,
-    pub(super) pops: u64,
+    pops: u64,
 }
 
 /// The jobs in a reply.
@@ -26,6 +28,13 @@ pub(super) fn jobs_in(reply: &Reply) -> Vec<String> {
 }
 
 impl Jobs {
+    /// Notes a pop that is sent to a server in one of its lives, and returns its number.
+    pub(super) fn begin_pop(&mut self, server: Key, life: Option<u64>) -> u64 {
+        self.pops += 1;
+        self.unanswered.insert(self.pops, (server, life));
+        self.pops
+    }
+
     /// Takes in the reply to the pop with a number.
     pub(super) fn answer(&mut self, number: u64, reply: Reply) {
         let answer = judge(reply);
@@ -42,6 +51,9 @@ impl Jobs {
         let mut known = self.received.clone();
         for job in left {
             assert!(known.insert(job.clone()), "I67: {job} is doubled");
+        }
+        if let Some(job) = self.refused.intersection(&known).next() {
+            panic!("I67: {job} is there, although its push was refused");
         }
         self.pushed.difference(&known).cloned().collect()
     }
@@ -63,6 +75,14 @@ mod tests {
     #[test]
     fn a_job_that_is_neither_received_nor_left_is_missing() {
         assert_eq!(with_one_received().missing(&["job3".into()]), ["job2"]);
+    }
+
+    #[test]
+    #[should_panic = "I67: job4 is there, although its push was refused"]
+    fn a_job_whose_push_was_refused_must_not_appear() {
+        let mut jobs = with_one_received();
+        jobs.refused.insert("job4".into());
+        jobs.missing(&["job4".into()]);
     }
 
     #[test]

@@ -7,7 +7,8 @@
 //!
 //! Beside the teams, further clients check by themselves what that model lacks: `library`,
 //! `consumers`, `listeners`, `census`, `caches`, `fields`, `evictions`, `dialogues`, `workers`,
-//! `tokens` and `searchers`. The soloists of `solo` send every command, on keys of their own.
+//! `flood`, `tokens` and `searchers`. The soloists of `solo` send every command, on keys of their
+//! own.
 //!
 //! ```text
 //!   requests ──▶ words ──▶ line ──▶ server        followers ◀── watch, subscription
@@ -23,6 +24,7 @@ mod consumers;
 mod dialogues;
 mod evictions;
 mod fields;
+mod flood;
 mod followers;
 mod jobs;
 mod library;
@@ -109,7 +111,7 @@ pub async fn start(cluster: &KvCluster, crowd: &Crowd, doubts: Doubts, rounds: R
         let team = team(scene.clone(), number, alive.clone());
         cluster.nodes.client_node().launch(team);
     }
-    let aside: [(Habit, BoxFuture<()>); 10] = [
+    let aside: [(Habit, BoxFuture<()>); 11] = [
         (Habit::Library, Box::pin(library::run(scene.clone()))),
         (Habit::Consumers, Box::pin(consumers::run(scene.clone()))),
         (Habit::Listeners, Box::pin(listeners::run(scene.clone()))),
@@ -118,6 +120,7 @@ pub async fn start(cluster: &KvCluster, crowd: &Crowd, doubts: Doubts, rounds: R
         (Habit::Dialogues, Box::pin(dialogues::run(scene.clone()))),
         (Habit::Fields, Box::pin(fields::run(scene.clone()))),
         (Habit::Workers, Box::pin(workers::run(scene.clone()))),
+        (Habit::Workers, Box::pin(flood::run(scene.clone()))),
         (Habit::Workers, Box::pin(tokens::run(scene.clone()))),
         (Habit::Evictions, Box::pin(evictions::run(scene.clone()))),
     ];

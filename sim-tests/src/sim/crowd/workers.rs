@@ -36,18 +36,24 @@ const POPS: [&str; 7] = [
     "BZPOPMAX z 1",
     "SPOP s",
 ];
-const READS: [&str; 4] = [
+/// The last is of the queue of the [flood](super::flood).
+const READS: [&str; 5] = [
     "LRANGE a 0 -1",
     "LRANGE b 0 -1",
     "ZRANGE z 0 -1",
     "SMEMBERS s",
+    "LRANGE flood 0 -1",
 ];
 
 pub(super) async fn run(scene: Arc<Scene>) {
-    // The outcome of a pop is lost with its session.
-    if !scene.doubts.older_level && !scene.doubts.sessions_expire {
+    if keeps_jobs(&scene) {
         join(push(&scene), join_all([(); WORKERS].map(|()| work(&scene)))).await;
     }
+}
+
+/// Whether the plan promises that no job is lost. The outcome of a pop is lost with its session.
+pub(super) fn keeps_jobs(scene: &Scene) -> bool {
+    !scene.doubts.older_level && !scene.doubts.sessions_expire
 }
 
 async fn push(scene: &Scene) {
@@ -75,31 +81,27 @@ async fn pop_until_silence(scene: &Arc<Scene>, mut connection: Connection, serve
     let (life, patience) = (scene.cluster.nodes.life(server), between(1200, 5000));
     while scene.is_busy() && !one_in(50) {
         sleep(between(0, 100)).await;
-        let number = {
-            let jobs = &mut *lock(&scene.jobs);
-            jobs.pops += 1;
-            jobs.unanswered.insert(jobs.pops, (server, life));
-            jobs.pops
-        };
+        let number = lock(&scene.jobs).begin_pop(server, life);
         if (connection.send(&[encoded(&words(pick(&POPS)))]).await).is_err() {
             return;
         }
         match timeout(patience, connection.reply()).await {
             Ok(Ok(reply)) => lock(&scene.jobs).answer(number, reply),
             Ok(Err(_)) => return,
-            Err(_) => {
-                world::mark!("campaign: a worker gives up on a pop");
-                let scene = scene.clone();
-                world::sync::spawn(async move {
-                    connection.shut_down().await;
-                    if let Ok(reply) = connection.reply().await {
-                        lock(&scene.jobs).answer(number, reply);
-                    }
-                });
-                return;
-            }
+            Err(_) => return give_up(scene.clone(), connection, number),
         }
     }
+}
+
+/// Hangs up on the pop with a number, and takes in a reply that was already sent.
+pub(super) fn give_up(scene: Arc<Scene>, mut connection: Connection, number: u64) {
+    world::mark!("campaign: a worker gives up on a pop");
+    world::sync::spawn(async move {
+        connection.shut_down().await;
+        if let Ok(reply) = connection.reply().await {
+            lock(&scene.jobs).answer(number, reply);
+        }
+    });
 }
 
 /// Waits until every job is received or in its queue, but for one for each pop whose server has
