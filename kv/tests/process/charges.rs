@@ -18,7 +18,7 @@ const MIB: usize = 1 << 20;
 const MEMORY: usize = 128 * MIB;
 /// The MiB that a load may add without a charge, usually and at any moment. They are those of the
 /// caches and queues that it fills.
-const UNCHARGED: [usize; 2] = [32, 64];
+const UNCHARGED: [usize; 2] = [32, 48];
 /// The MiB of the account, the unread replies that may be kept beyond it, and the overdrafts.
 const CHARGED: usize = 96;
 const CLIENTS: usize = 200;
@@ -136,7 +136,7 @@ pub fn a_server_holds_little_that_it_has_not_charged() {
     let fan_out = |redis: &mut Redis| repeat(redis, "publish all m", 1000);
     let names = String::from_iter((0..1000).map(|n| format!(" {{t}}{n} v")));
     let change = |redis: &mut Redis| repeat(redis, &format!("mset{names}"), 1);
-    let queued = format!("multi\r\n{}", "set queued v\r\n".repeat(3000));
+    let queued = format!("multi\r\n{}", set("queued", 1000).repeat(300));
     let blocked = format!("brpop none 0\r\n{}", set("behind", 300_000));
     let all = [
         ("transactions across groups", transactions),
