@@ -151,3 +151,29 @@ pub(super) fn password(text: &[u8]) -> Result<Bytes, String> {
 pub(super) fn lacks_right(refusal: &str) -> bool {
     refusal.starts_with(DENIED) && refusal.contains(" lacks the right ")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_file_is_read_however_it_was_saved() {
+        let directory =
+            crate::temporary::Directory::new(&std::env::temp_dir()).expect("a directory");
+        let path = directory.0.join("password");
+        for password in ["pässwörd".to_owned(), "p".repeat(MAX_PASSWORD)] {
+            let marked = format!("\u{feff}{password}\r\n");
+            let utf16 = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect();
+            let files: [Vec<u8>; 3] = [
+                marked.clone().into(),
+                utf16(u16::to_le_bytes),
+                utf16(u16::to_be_bytes),
+            ];
+            for file in files {
+                std::fs::write(&path, &file).expect("a file");
+                assert_eq!(password_in(&path), Ok(password.clone().into()));
+                assert_eq!(crate::import::redis::first_line(&file), password);
+            }
+        }
+    }
+}

@@ -343,6 +343,14 @@ mod tests {
             !said.contains("secret") && !said.contains("timeout"),
             "{said}"
         );
+        let marked = format!("\u{feff}{text}");
+        let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for file in [Vec::from(marked), utf16] {
+            std::fs::write(&path, file).expect("a file");
+            let again = of_file(&path).expect("it is valid");
+            let texts = Vec::from_iter(again.iter().map(|one| &one.text[..]));
+            assert_eq!(texts.join("\n"), said);
+        }
         std::fs::write(&path, "port 1\n{\"a\": 1}").expect("a file");
         assert!(of_file(&path).is_err_and(|failure| failure.message.contains("line 2")));
     }

@@ -100,4 +100,15 @@ mod tests {
         assert!(names(b"\nfile ../a seq 1 type b").is_err_and(|why| why.starts_with("line 2")));
         assert!(names(b"").is_err());
     }
+
+    #[test]
+    fn a_manifest_is_read_however_it_was_saved() {
+        let marked = "\u{feff}file ä seq 1 type b\r\n";
+        let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for file in [Vec::from(marked), utf16] {
+            assert_eq!(names(&file), Ok(vec!["ä".into()]));
+        }
+        let no_text = Bytes::from_static(b"\xe4");
+        assert_eq!(names(b"file \xe4 seq 1 type b"), Ok(vec![no_text]));
+    }
 }

@@ -135,6 +135,7 @@ fn what_cannot_be_skipped_ends_the_reading() {
         ),
         (b"SELECT 16\nSET a b", "0 to 15"),
         (b"[\n{\"key\":\"a\",\"value\":\"b\"}\n]", "jq -c"),
+        (b"\xff\xfe{\0\x00\xd8", "UTF-16"),
     ] {
         let (items, result) = read_from(text, 1, true);
         assert_eq!(items, []);
@@ -143,6 +144,43 @@ fn what_cannot_be_skipped_ends_the_reading() {
             "{result:?}"
         );
     }
+}
+
+#[test]
+fn damaged_utf_16_ends_the_reading_at_its_line() {
+    let good = "\u{feff}SET a \u{fffd}\r\nSET b c";
+    let before = [set(1, b"a", "\u{fffd}".as_bytes(), Lifetime::Unlimited)];
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        let file = |more: &[u16]| {
+            let units = good.encode_utf16().chain(more.iter().copied());
+            Vec::from_iter(units.flat_map(unit))
+        };
+        let half_a_unit = [file(&[]), vec![0]].concat();
+        let lone_surrogates = [&[0xd800, 0x0a][..], &[0xdc00, 0x0a], &[0xd800]].map(file);
+        for bytes in lone_surrogates.into_iter().chain([half_a_unit]) {
+            let (items, result) = read_from(&bytes, 1, true);
+            let stop = result.expect_err("it is damaged");
+            assert!(stop.why.contains("UTF-16"), "{stop:?}");
+            assert_eq!((&items[..], stop.line), (&before[..], Some(2)));
+        }
+    }
+}
+
+#[test]
+fn utf_16_may_arrive_byte_by_byte() {
+    let units = "\u{feff}SET a 🙂🙂\nSET b 🙂".encode_utf16();
+    let mut bytes: Box<dyn Read + Send> = Box::new(io::empty());
+    for byte in units.flat_map(u16::to_le_bytes) {
+        bytes = Box::new(bytes.chain(io::Cursor::new([byte])));
+    }
+    let source = Source {
+        bytes,
+        from_line: 1,
+        skips_bad: false,
+    };
+    let mut items = Vec::new();
+    assert_eq!(source.read_into(&mut |item| items.push(item)), Ok(()));
+    assert_eq!(items, read("SET a 🙂🙂\nSET b 🙂".as_bytes()));
 }
 
 #[test]
