@@ -1,4 +1,4 @@
-//! Three controllers and two groups of three members, each a process of either build.
+//! Three controllers and two groups of three members, each a process of any build.
 
 use crate::old_kvctl::OldKvctl;
 use crate::{Arguments, Result};
@@ -7,6 +7,7 @@ use kv_client::{Client, ClientBuilder};
 use processes::{Process, bare, peers, signal};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fmt;
 use std::fs;
 use std::net::Ipv4Addr;
@@ -34,6 +35,8 @@ pub enum Access {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Build {
+    /// The one that creates the cluster. Without `--created-by`, that is the old one.
+    First,
     Old,
     New,
 }
@@ -65,6 +68,7 @@ impl fmt::Display for Server {
 /// Its servers are killed when it is dropped.
 pub struct Cluster {
     pub access: Access,
+    created_by: Option<PathBuf>,
     old: PathBuf,
     new: PathBuf,
     dir: PathBuf,
@@ -78,7 +82,7 @@ pub struct Cluster {
 impl Cluster {
     /// Makes the directory, and starts nothing.
     pub fn new(args: Arguments, dir: PathBuf) -> Result<Cluster> {
-        for build in [&args.old, &args.new] {
+        for build in args.created_by.iter().chain([&args.old, &args.new]) {
             if !["kv", "ctrler", "kvctl"]
                 .iter()
                 .all(|p| build.join(p).is_file())
@@ -93,6 +97,7 @@ impl Cluster {
         made.map_err(|error| format!("{}: {error}", dir.display()))?;
         Ok(Cluster {
             access: args.access,
+            created_by: args.created_by,
             old: args.old,
             new: args.new,
             dir,
@@ -115,9 +120,20 @@ impl Cluster {
 
     fn program(&self, build: Build, name: &str) -> Command {
         bare(match build {
+            Build::First => self.created_by.as_ref().unwrap_or(&self.old).join(name),
             Build::Old => self.old.join(name),
             Build::New => self.new.join(name),
         })
+    }
+
+    /// Whether a release before the old one creates the cluster.
+    pub fn is_created_earlier(&self) -> bool {
+        self.created_by.is_some()
+    }
+
+    /// The path of a file in the directory of the run.
+    pub fn path(&self, name: &str) -> String {
+        self.dir.join(name).display().to_string()
     }
 
     /// Makes an authority, and a certificate for each server.
@@ -138,7 +154,7 @@ impl Cluster {
 
     /// Adds the user as whom `kvctl` and the clients log in from now on.
     pub fn add_user(&mut self) -> Result {
-        let file = self.dir.join("password").display().to_string();
+        let file = self.path("password");
         let add = ["user", "add", USER, "--grant=admin", "--generate", &file];
         self.order(Build::Old, &add)?;
         let password = fs::read_to_string(&file).map_err(|error| format!("{file}: {error}"))?;
@@ -164,7 +180,7 @@ impl Cluster {
     pub fn old_kvctl(&self) -> OldKvctl {
         OldKvctl {
             program: self.old.join("kvctl"),
-            ctrlers: self.addresses(0).join(","),
+            variables: self.variables_of_kvctl(),
             timeout: PATIENCE,
         }
     }
@@ -290,17 +306,24 @@ impl Cluster {
         Err(format!("not within {PATIENCE:?}: {what}"))
     }
 
-    pub fn kvctl(&self, build: Build, args: &[&str]) -> Result<Output> {
-        let mut command = self.program(build, "kvctl");
-        command.envs(self.authority().map(|file| ("KV_TLS_CA", file)));
+    /// The controllers, and the credentials that the cluster demands.
+    fn variables_of_kvctl(&self) -> Vec<(&'static str, OsString)> {
+        let mut all = vec![("KV_CTRLERS", self.addresses(0).join(",").into())];
+        all.extend(self.authority().map(|file| ("KV_TLS_CA", file.into())));
         if let Some(password) = &self.password {
-            command.env("KV_USER", USER).env("KV_PASSWORD", password);
+            all.extend([("KV_USER", USER.into()), ("KV_PASSWORD", password.into())]);
         }
-        output(
-            command
-                .env("KV_CTRLERS", self.addresses(0).join(","))
-                .args(args),
-        )
+        all
+    }
+
+    pub fn kvctl_command(&self, build: Build) -> Command {
+        let mut command = self.program(build, "kvctl");
+        command.envs(self.variables_of_kvctl());
+        command
+    }
+
+    pub fn kvctl(&self, build: Build, args: &[&str]) -> Result<Output> {
+        output(self.kvctl_command(build).args(args))
     }
 
     /// Repeats a command until it succeeds.
@@ -308,7 +331,7 @@ impl Cluster {
         let mut last = String::new();
         let done = self.until(&format!("kvctl {}", args.join(" ")), |cluster| {
             let said = cluster.kvctl(build, args)?;
-            last = String::from_utf8_lossy(&said.stderr).into_owned();
+            last = String::from_utf8_lossy(&[said.stdout, said.stderr].concat()).into_owned();
             Ok(said.status.success())
         });
         done.map_err(|why| format!("{why}\n{last}"))
@@ -318,6 +341,17 @@ impl Cluster {
     pub fn status(&self, build: Build) -> Result<Value> {
         let said = self.kvctl(build, &["status", "--json"])?;
         Ok(serde_json::from_slice(&said.stdout).unwrap_or_default())
+    }
+
+    /// Waits until the cluster and all members of its groups report this feature level.
+    pub fn has_level(&mut self, build: Build, level: u32) -> Result {
+        self.until(&format!("the cluster is at level {level}"), |cluster| {
+            let status = cluster.status(build)?;
+            let has_it = |group: usize| {
+                (0..3).all(|n: usize| status["groups"][group]["members"][n]["level"] == level)
+            };
+            Ok(status["level"] == level && (0..2).all(has_it))
+        })
     }
 
     /// Waits until no shard moves.

@@ -18,6 +18,8 @@ use world::rng::Rng;
 use world::sync::lock;
 
 const CLIENTS: u64 = 8;
+/// Those of them that keep the old `kvctl`, if the others can use today's library.
+const OLD_CLIENTS: u64 = 2;
 /// Between two operations of a client. It bounds the history, and so the memory of the checker.
 const PAUSE: Duration = Duration::from_millis(15);
 /// Keys at rest in each shard, so that moves and conversions take their time.
@@ -27,6 +29,8 @@ const AT_REST: usize = 1000;
 struct Record {
     history: History,
     answered: u64,
+    /// The part of those that the old `kvctl` has carried.
+    answered_by_old_kvctl: u64,
     /// No outage is as long as the clients' timeout, so any of these fails the run.
     errors: Vec<String>,
 }
@@ -34,7 +38,8 @@ struct Record {
 struct Shared {
     began: Instant,
     stop: AtomicBool,
-    /// While this is set, the clients work through it, and not through today's library.
+    /// The clients below this number work through the old `kvctl`, for as long as that is set.
+    old_clients: u64,
     old_kvctl: watch::Sender<Option<Arc<OldKvctl>>>,
     record: Mutex<Record>,
 }
@@ -47,21 +52,24 @@ pub struct Load {
 }
 
 impl Load {
-    /// Writes the keys at rest, and starts the clients.
-    pub fn start(client: ClientBuilder, old_kvctl: Option<OldKvctl>) -> Result<Load> {
+    /// Writes the keys at rest, and starts the clients. `only_old`: today's library cannot reach
+    /// the cluster yet.
+    pub fn start(client: ClientBuilder, old_kvctl: OldKvctl, only_old: bool) -> Result<Load> {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
         let client = client.timeout(PATIENCE).build();
         let client = client.map_err(|error| error.to_string())?;
         for shard in 0..SHARDS {
-            let written = runtime.block_on(write_at_rest(&client, old_kvctl.as_ref(), shard));
+            let kvctl = only_old.then_some(&old_kvctl);
+            let written = runtime.block_on(write_at_rest(&client, kvctl, shard));
             written.map_err(|error| format!("the keys at rest: {error}"))?;
         }
         let shared = Arc::new(Shared {
             began: Instant::now(),
             stop: AtomicBool::new(false),
-            old_kvctl: watch::Sender::new(old_kvctl.map(Arc::new)),
+            old_clients: if only_old { CLIENTS } else { OLD_CLIENTS },
+            old_kvctl: watch::Sender::new(Some(Arc::new(old_kvctl))),
             record: Mutex::default(),
         });
         let spawn = |n| runtime.spawn(work(shared.clone(), client.separate(), n));
@@ -82,6 +90,12 @@ impl Load {
     /// The number of operations that have an answer.
     pub fn answered(&self) -> u64 {
         lock(&self.shared.record).answered
+    }
+
+    /// The part of those that the old `kvctl` has carried. `None`: it is no longer used.
+    pub fn answered_by_old_kvctl(&self) -> Option<u64> {
+        let is_used = self.shared.old_kvctl.borrow().is_some();
+        is_used.then(|| lock(&self.shared.record).answered_by_old_kvctl)
     }
 
     /// Stops the clients, reads every key once more, and judges. Returns the size of the history.
@@ -205,17 +219,20 @@ enum Failure {
 async fn send(
     shared: &Shared,
     client: &Client,
+    number: u64,
     key: &[u8],
     call: &Call,
 ) -> std::result::Result<Answer, Failure> {
     let mut old_kvctl = shared.old_kvctl.subscribe();
     let kvctl = old_kvctl.borrow_and_update().clone();
-    if let Some(kvctl) = kvctl {
-        return tokio::select! {
+    if let Some(kvctl) = kvctl.filter(|_| number < shared.old_clients) {
+        let answer = tokio::select! {
             biased;
             _ = old_kvctl.changed() => Err(Failure::Killed),
             answer = kvctl.perform(key, call) => answer.map_err(Failure::Unknown),
         };
+        lock(&shared.record).answered_by_old_kvctl += u64::from(answer.is_ok());
+        return answer;
     }
     let answer = match call {
         Call::Put(value) => client.put(key, value).await.map(|()| Answer::Written),
@@ -231,7 +248,7 @@ async fn send(
 async fn perform(shared: &Shared, client: &Client, number: u64, key: &[u8], call: Call) {
     let now = || shared.began.elapsed().as_micros() as u64;
     let called = now();
-    let answer = send(shared, client, key, &call).await;
+    let answer = send(shared, client, number, key, &call).await;
     let returned = now();
     let mut record = lock(&shared.record);
     match &answer {

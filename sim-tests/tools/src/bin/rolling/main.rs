@@ -6,6 +6,7 @@
 
 mod cluster;
 mod load;
+mod old_commands;
 mod old_kvctl;
 mod upgrade;
 
@@ -27,6 +28,10 @@ struct Arguments {
     old: PathBuf,
     /// Directory with those of a later build
     new: PathBuf,
+    /// Directory with the programs of 0.4.0, which create the cluster; it then stays at level 4
+    /// under OLD
+    #[arg(long, value_name = "DIR", conflicts_with = "host")]
+    created_by: Option<PathBuf>,
     /// Address on which the servers listen; beyond loopback, use a network namespace
     #[arg(long, default_value_t = Ipv4Addr::LOCALHOST)]
     host: Ipv4Addr,

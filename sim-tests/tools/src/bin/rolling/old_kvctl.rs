@@ -1,16 +1,16 @@
-//! Reads and writes through the `kvctl` of a release that today's client cannot reach.
+//! Reads and writes through the `kvctl` of the old release, and so through its Rust client.
 
 use processes::bare;
 use sim_tests::history::{Answer, Call};
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 pub struct OldKvctl {
     pub program: PathBuf,
-    /// The addresses of the controllers, with commas between them.
-    pub ctrlers: String,
+    /// They name the controllers and the credentials.
+    pub variables: Vec<(&'static str, OsString)>,
     pub timeout: Duration,
 }
 
@@ -24,7 +24,7 @@ impl OldKvctl {
         };
         let mut command = tokio::process::Command::from(bare(&self.program));
         command
-            .env("KV_CTRLERS", &self.ctrlers)
+            .envs(self.variables.iter().cloned())
             .env("KV_TIMEOUT", self.timeout.as_secs().to_string())
             .args(args.map(OsStr::from_bytes))
             .kill_on_drop(true);

@@ -1,14 +1,19 @@
 //! The phases of an upgrade.
 
 use crate::Result;
-use crate::cluster::Build::{New, Old};
+use crate::cluster::Build::{First, New, Old};
 use crate::cluster::{Access, Build, Cluster, SHARDS, Server};
 use crate::load::Load;
+use crate::old_commands;
 use std::time::{Duration, Instant};
 use world::rng::Rng;
 
 /// Operations that the clients must complete after every step.
 const PER_STEP: u64 = 100;
+/// The same for those that use the old `kvctl`, which starts a process for each.
+const OLD_PER_STEP: u64 = 4;
+/// The level of a cluster that 0.4.0 has created.
+const EARLIER_LEVEL: u32 = 4;
 /// Rounds of kills while the new build converts the data and raises their level.
 const KILLS: u32 = 4;
 const FINISH: [&str; 2] = ["upgrade", "finish"];
@@ -24,22 +29,9 @@ struct Run {
 /// Starts the old build, upgrades it, and judges.
 pub fn run(mut cluster: Cluster) -> Result {
     let one_way = !cluster.old_build_is_the_previous_release()?;
-    if cluster.access == Access::Secure {
-        cluster.issue_certificates()?;
-    }
-    for server in Server::all() {
-        cluster.start(Old, server)?;
-    }
-    for group in 1..=2 {
-        let members = format!("{group}={}", cluster.addresses(group).join(","));
-        cluster.order(Old, &["join", "--if-absent", &members])?;
-    }
-    if cluster.access == Access::Secure {
-        cluster.add_user()?;
-    }
-    cluster.settle(Old)?;
+    create(&mut cluster)?;
     let mut run = Run {
-        load: Load::start(cluster.client()?, one_way.then(|| cluster.old_kvctl()))?,
+        load: Load::start(cluster.client()?, cluster.old_kvctl(), one_way)?,
         cluster,
         rng: Rng::new(world::random::random_u64()),
         tool: Old,
@@ -59,11 +51,48 @@ pub fn run(mut cluster: Cluster) -> Result {
         order.reverse();
         run.phase("forward again", |run| run.roll(New, &order))?;
     }
+    if run.cluster.is_created_earlier() {
+        run.cluster.has_level(New, EARLIER_LEVEL)?;
+    }
     run.phase("the finish", Run::finish)?;
     run.phase("a kill of all", |run| run.crash(&Server::all()))?;
+    if !one_way {
+        run.phase("the old commands", |run| {
+            old_commands::run(&mut run.cluster)
+        })?;
+    }
     let operations = run.load.check()?;
     run.cluster.members_agree()?;
     println!("{operations} operations are linearizable, and all members agree");
+    Ok(())
+}
+
+/// Leaves the old build running, with two groups that have their shards.
+fn create(cluster: &mut Cluster) -> Result {
+    if cluster.access == Access::Secure {
+        cluster.issue_certificates()?;
+    }
+    for server in Server::all() {
+        cluster.start(First, server)?;
+    }
+    for group in 1..=2 {
+        let members = format!("{group}={}", cluster.addresses(group).join(","));
+        cluster.order(First, &["join", "--if-absent", &members])?;
+    }
+    if cluster.access == Access::Secure {
+        cluster.add_user()?;
+    }
+    cluster.settle(First)?;
+    if cluster.is_created_earlier() {
+        // A group that has joined before all its members were heard is below the cluster's level.
+        cluster.order(First, &FINISH)?;
+        for server in Server::all() {
+            cluster.stop(server)?;
+            cluster.start(Old, server)?;
+            cluster.ready(Old, server)?;
+        }
+        cluster.has_level(Old, EARLIER_LEVEL)?;
+    }
     Ok(())
 }
 
@@ -81,9 +110,14 @@ impl Run {
     fn complete_step(&mut self) -> Result {
         self.cluster.settle(self.tool)?;
         let enough = self.load.answered() + PER_STEP;
+        let old_enough = self.load.answered_by_old_kvctl().map(|n| n + OLD_PER_STEP);
         let what = format!("the clients complete {PER_STEP} operations");
         self.cluster
-            .until(&what, |_| Ok(self.load.answered() >= enough))
+            .until(&what, |_| Ok(self.load.answered() >= enough))?;
+        let what = format!("the old kvctl completes {OLD_PER_STEP} operations");
+        self.cluster.until(&what, |_| {
+            Ok(self.load.answered_by_old_kvctl() >= old_enough)
+        })
     }
 
     /// Orders a shard of each group to the other one, and does not wait for them.
