@@ -1,6 +1,6 @@
 //! Commands of Redis in a file, in RESP or as typed.
 
-use super::input::{Input, Line};
+use super::input::{Input, Line, unreadable};
 use super::record::{Change, MAX_PAYLOAD, Record, limited, until};
 use crate::data::shown_bytes;
 use bytes::Bytes;
@@ -35,13 +35,11 @@ pub(super) fn read_array(head: &Line, input: &mut Input) -> Result<Vec<Bytes>, S
                     reader.room += MAX_PAYLOAD;
                 }
                 at = input.line;
-                let line = input
-                    .read_line(MAX_LENGTH_LINE)
-                    .map_err(|e| e.to_string())?;
+                let line = input.read_line(MAX_LENGTH_LINE).map_err(unreadable)?;
                 let line = line.filter(|line| !line.end.is_empty()).ok_or_else(cut)?;
                 reader.line(&line.text, line.end)
             }
-            Next::String(length) => match input.read_bytes(length).map_err(|e| e.to_string())? {
+            Next::String(length) => match input.read_bytes(length).map_err(unreadable)? {
                 bytes if bytes.len() < length => return Err(cut()),
                 bytes => reader.string(bytes.into()),
             },

@@ -1,6 +1,6 @@
 //! A file of text as the source of an import. Its first line with content tells its format.
 
-use super::input::{Input, Line};
+use super::input::{Input, Line, unreadable};
 use super::queue::{Item, Left, Sink, Stop};
 use super::record::{Record, database};
 use super::{commands, json};
@@ -26,13 +26,12 @@ impl Source {
             why,
             code: exit::NO,
         };
-        let unreadable = |line, error| stop(line, format!("cannot read the input: {error}"));
-        let mut input = Input::new(self.bytes);
+        let mut input = Input::new(self.bytes).map_err(|error| stop(None, unreadable(error)))?;
         let (mut format, mut selected) = (None, 0);
         loop {
             let number = input.line;
             let line = input.read_line(MAX_LINE);
-            let Some(line) = line.map_err(|error| unreadable(Some(number), error))? else {
+            let Some(line) = line.map_err(|error| stop(Some(number), unreadable(error)))? else {
                 break;
             };
             let parsed = parse(number, &line, (&mut format, &mut selected), &mut input);

@@ -1,7 +1,8 @@
 //! The bytes of a file as editors and shells save it: lines with their numbers, and counted bytes.
 
-use encoding_rs_io::DecodeReaderBytesBuilder;
-use std::io::{self, BufRead, BufReader, Read};
+use encoding_rs::Encoding;
+use encoding_rs_rw::{DecodingReader, MalformedError};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 /// The byte order mark in UTF-8.
 const MARK: &[u8] = b"\xef\xbb\xbf";
@@ -24,13 +25,20 @@ pub(super) struct Line {
 }
 
 impl Input {
-    /// A byte order mark of UTF-16 makes it read that as UTF-8. Other bytes stay as they are.
-    pub fn new(source: impl Read + 'static) -> Input {
-        let source = DecodeReaderBytesBuilder::new()
-            .utf8_passthru(true)
-            .build(source);
-        let reader = BufReader::with_capacity(BUFFER, Box::new(source) as Box<dyn Read>);
-        Input { reader, line: 1 }
+    /// A byte order mark of UTF-16 makes it read that as UTF-8, and fail where it is damaged. Any
+    /// other file stays as it is, since commands may have binary arguments.
+    pub fn new(mut source: impl Read + 'static) -> io::Result<Input> {
+        // Two bytes are a whole mark of UTF-16, and too few for that of UTF-8.
+        let mut first = Vec::new();
+        source.by_ref().take(2).read_to_end(&mut first)?;
+        let decoder = Encoding::for_bom(&first).map(|(encoding, _)| encoding.new_decoder());
+        let source = Cursor::new(first).chain(source);
+        let source: Box<dyn Read> = match decoder {
+            Some(decoder) => Box::new(DecodingReader::new(BufReader::new(source), decoder)),
+            None => Box::new(source),
+        };
+        let reader = BufReader::with_capacity(BUFFER, source);
+        Ok(Input { reader, line: 1 })
     }
 
     /// The next line, of which at most `limit` bytes are kept. `None` at the end of the file.
@@ -76,5 +84,13 @@ impl Input {
             .read_to_end(&mut bytes)?;
         self.line += bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
         Ok(bytes)
+    }
+}
+
+/// What a user is told about an error of an [`Input`].
+pub(super) fn unreadable(error: io::Error) -> String {
+    match MalformedError::wrapped_in(&error) {
+        Some(_) => "the UTF-16 text is damaged".to_owned(),
+        None => format!("cannot read the input: {error}"),
     }
 }
