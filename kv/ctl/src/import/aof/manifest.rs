@@ -55,7 +55,7 @@ fn only_manifest(directory: &Path) -> Result<PathBuf, Stop> {
 
 /// Each line is like `file appendonly.aof.1.base.rdb seq 1 type b`.
 fn names(manifest: &[u8]) -> Result<Vec<Bytes>, String> {
-    let mut names = Vec::new();
+    let (manifest, mut names) = (world::text::or_bytes(manifest), Vec::new());
     for (line, number) in manifest.split(|byte| *byte == b'\n').zip(1..) {
         if matches!(line.trim_ascii(), [] | [b'#', ..]) {
             continue;
