@@ -142,7 +142,6 @@ impl Request {
         match self {
             Request::Feed(request) => request.call.pulls().map(|_| feed::HOLD),
             Request::Txn { call, .. } => match **call {
-                Call::Await(..) => Some(feed::HOLD),
                 Call::Poll(_) => Some(crate::question::POLL),
                 _ => None,
             },

@@ -31,12 +31,6 @@ impl Bells {
         }
     }
 
-    pub(crate) fn ring_all(&self) {
-        lock(&self.0)
-            .values()
-            .for_each(|(notify, _)| notify.notify_waiters());
-    }
-
     pub(crate) fn ring(&self, topic: &Topic) {
         if let Some((notify, _)) = lock(&self.0).get(topic) {
             notify.notify_waiters();

@@ -11,8 +11,6 @@ use super::kept::Kept;
 use super::limits::Limits;
 use super::line::Line;
 use super::searches::Searches;
-use bytes::Bytes;
-use kv_wire::feed::Topic;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -42,7 +40,6 @@ pub struct Wakeup {
     limits: Limits,
     line: Line,
     bells: Bells,
-    waits: Bells,
     awaited: Awaited,
     chores: Notify,
     searches: Searches,
@@ -84,26 +81,9 @@ impl Wakeup {
         &self.bells
     }
 
-    /// Where a server of release 0.3.0 waits for a change of one collection.
-    pub fn waits(&self) -> &Bells {
-        &self.waits
-    }
-
-    /// Where newer servers wait for all of theirs.
+    /// Where servers wait for changes of the collections that their clients are blocked on.
     pub fn awaited(&self) -> &Awaited {
         &self.awaited
-    }
-
-    /// Notifies both that a collection has changed.
-    pub(crate) fn collection_changed(&self, key: Bytes) {
-        self.awaited.ring(&key);
-        self.waits.ring(&Topic::Key(key));
-    }
-
-    /// Notifies both that any may have.
-    pub(crate) fn collections_changed(&self) {
-        self.awaited.ring_all();
-        self.waits.ring_all();
     }
 
     /// Notifies that a committed transaction may have to be finished.

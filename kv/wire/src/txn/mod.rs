@@ -295,7 +295,8 @@ pub enum Call {
     Tell(TxnId, Notice),
     /// Reads pages of a collection, locked or not.
     Pages(Fetch),
-    /// Waits, for a while, until a key is not as the caller has last seen it.
+    /// Reads the presence of a key at once, whatever the caller has last seen. A server sends it to
+    /// find the group of a shard.
     Await(Bytes, Presence),
     /// Puts notices for several shards of a group into one log entry. Level 4.
     TellAll(#[serde(deserialize_with = "bounded")] Vec<Addressed>),

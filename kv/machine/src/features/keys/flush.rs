@@ -74,7 +74,7 @@ impl Keys {
         let ledger = Ledger(shard, here.incarnation);
         ledger.clear(rows)?;
         keep_libraries(rows, level, ledger, [old, here.generation()], counters)?;
-        self.wakeup.collections_changed();
+        self.wakeup.awaited().ring_all();
         shards.put_again(rows, shard)?;
         self.put_counters(rows, shard)?;
         // A key that was absent when it was watched, and is deleted here, was created since.

@@ -110,7 +110,7 @@ impl Keys {
 
     /// Forgets all copies, before they are read anew. Commands that block look again.
     pub(crate) fn clear(&mut self) {
-        self.wakeup.collections_changed();
+        self.wakeup.awaited().ring_all();
         self.copies.clear();
     }
 
@@ -205,7 +205,7 @@ impl Keys {
         }
         for (key, is_document) in report.collections {
             self.note_rewritten(is_document, shard, &key, false);
-            self.wakeup.collection_changed(key);
+            self.wakeup.awaited().ring(&key);
         }
         feeds.announce(rows, (shard, now.log_ms), report.entries)?;
         Ok(changed)

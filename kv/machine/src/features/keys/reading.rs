@@ -213,7 +213,7 @@ pub(crate) fn fetch_blocks(
     Ok(Response::Stepped(Stepped::Pages(blocks)))
 }
 
-/// What [`kv_wire::txn::Call::Await`] waits for. It is a hint, and may be of an older state.
+/// The answer to [`kv_wire::txn::Call::Await`]. It is a hint, and may be of an older state.
 pub(crate) fn presence(
     shards: &Shards,
     rows: &Rows,

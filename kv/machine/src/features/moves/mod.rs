@@ -76,7 +76,7 @@ impl Moves {
         let row = shards.get(shard);
         self.moving.update(shard, row);
         if row.is_none_or(|row| row.frozen) {
-            self.wakeup.collections_changed();
+            self.wakeup.awaited().ring_all();
         }
         let event = Ownership {
             shard: u64::from(shard),

@@ -202,7 +202,10 @@ impl KvService {
                 self.read(Query::Pages(shard, asked.into()), deadline, watch)
                     .await,
             ),
-            Call::Await(key, seen) => self.await_change(shard, key, seen, deadline, watch).await,
+            Call::Await(key, _) => Served::of_read(
+                self.read(Query::Presence(shard, key), deadline, watch)
+                    .await,
+            ),
             Call::Ask(id) => Served::of_read(self.read(Query::Record(id), deadline, watch).await),
             // No full disk refuses the rest of a transaction.
             Call::Tell(id, notice) => {
