@@ -1,6 +1,7 @@
 //! Groups with one shard, which a test moves step by step.
 
 use super::group::Group;
+use super::tasks::without_rounds;
 use kv_machine::command::{Ack, Command, Enter};
 use kv_machine::keys;
 use kv_machine::plan::{self, Step};
@@ -65,7 +66,8 @@ impl Cluster {
             group: *id,
             uid: *uid,
         });
-        for request in plan::requests(shard, &position, *level) {
+        let first = plan::request(shard, position.clone(), *level);
+        for request in [first, without_rounds(shard, position, *level)] {
             let call = MoveCall {
                 from,
                 to,

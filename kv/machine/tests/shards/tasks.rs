@@ -6,6 +6,12 @@ use kv_machine::command::Command;
 use kv_machine::plan::{self, MigrationTask};
 use kv_machine::wire::moves::MoveRequest;
 
+/// The request that a mover of 0.5.0 sends next if the old owner has no rounds.
+pub fn without_rounds(shard: u32, at: kv_machine::rounds::Position, level: u32) -> MoveRequest {
+    let from = at.cursor;
+    MoveRequest::PullAt { shard, from, level }
+}
+
 impl World {
     /// The migration tasks that the mover of a group would run now.
     pub fn tasks(&self, id: GroupId) -> Vec<MigrationTask> {
@@ -39,11 +45,11 @@ impl World {
             }
             MigrationTask::Pull { shard, num, from } => {
                 if let Some(position) = plan::position(&pending_work, *shard, *num) {
-                    // Any of them: the old owner may have been of an older build a moment ago.
-                    let mut requests = plan::requests(*shard, &position, self.groups[&id].level());
-                    let request = match requests.len() > 1 && self.rng.percent(10) {
-                        true => requests.remove(1),
-                        false => requests.remove(0),
+                    // The old owner may have been at level 2 a moment ago.
+                    let level = self.groups[&id].level();
+                    let request = match level > 2 && position.attempt == 0 && self.rng.percent(10) {
+                        true => without_rounds(*shard, position, level),
+                        false => plan::request(*shard, position, level),
                     };
                     self.call(id, *from, *num, request);
                 }

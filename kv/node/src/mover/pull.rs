@@ -23,32 +23,28 @@ impl Work {
         from: GroupId,
         position: Position,
     ) -> Result<Vec<Command>, String> {
-        for asked in plan::requests(shard, &position, self.mover.wakeup.level()) {
-            let request = asked.clone();
-            let answer = self.mover.peers.ask(self.me(), from, num, request).await;
-            if self.mover.is_lost(&answer, (shard, from), num).await {
-                warn!(
-                    group = self.mover.group,
-                    shard,
-                    from,
-                    "its rows had arrived, and were lost with the majority of this group"
-                );
-                return Ok(vec![plan::salvage(shard, num, position)]);
-            }
-            let answer = answer?;
-            let said = match &answer {
-                MoveReply::Malformed => continue,
-                MoveReply::NotYet => "its owner has not entered the configuration",
-                MoveReply::Gone => "its owner does not have it",
-                MoveReply::Refused(why) => return Err(why.clone()),
-                _ => "its owner cannot send it now",
-            };
-            let commands = Some(plan::answered(&asked, num, answer));
-            return commands
-                .filter(|all| !all.is_empty())
-                .ok_or_else(|| said.to_owned());
+        let asked = plan::request(shard, position.clone(), self.mover.wakeup.level());
+        let request = asked.clone();
+        let answer = self.mover.peers.ask(self.me(), from, num, request).await;
+        if self.mover.is_lost(&answer, (shard, from), num).await {
+            warn!(
+                group = self.mover.group,
+                shard, from, "its rows had arrived, and were lost with the majority of this group"
+            );
+            return Ok(vec![plan::salvage(shard, num, position)]);
         }
-        Err("its owner does not know the request".to_owned())
+        let answer = answer?;
+        let said = match &answer {
+            MoveReply::Malformed => "its owner has not risen from feature level 2",
+            MoveReply::NotYet => "its owner has not entered the configuration",
+            MoveReply::Gone => "its owner does not have it",
+            MoveReply::Refused(why) => return Err(why.clone()),
+            _ => "its owner cannot send it now",
+        };
+        let commands = Some(plan::answered(&asked, num, answer));
+        commands
+            .filter(|all| !all.is_empty())
+            .ok_or_else(|| said.to_owned())
     }
 
     /// Fetches a shard, and starts again at its position after each error.
@@ -92,7 +88,7 @@ impl Work {
                 self.check_space(shard, bytes)?;
                 self.reserve(shard, num, bytes).await
             }
-            // An earlier build does not know the question. Any other reason shows in the next one.
+            // The request for rows gets the same refusal, and reports it.
             _ => Ok(()),
         }
     }

@@ -170,10 +170,10 @@ impl Model {
         Ok(sent)
     }
 
-    /// The request for rows. All groups have the same level, so the first one is known.
+    /// The request for rows. All groups have the same level.
     fn request(&self, shard: u32, from: &Position) -> MoveRequest {
         let level = if self.scenario.rounds { 3 } else { 2 };
-        plan::requests(shard, from, level).remove(0)
+        plan::request(shard, from.clone(), level)
     }
 
     fn send_order(&mut self, group: usize, command: &Command) -> Result<MsgId, String> {

@@ -80,11 +80,14 @@ impl Model {
             ),
             Msg::MoveCall(ask) => {
                 let request = match &ask.request {
-                    MoveRequest::Pull { shard, from } if from.key.is_empty() => {
-                        format!("Pull {shard}")
+                    MoveRequest::Pull { shard, from } | MoveRequest::PullAt { shard, from, .. } => {
+                        let rest = if from.key.is_empty() {
+                            ""
+                        } else {
+                            ", the rest"
+                        };
+                        format!("Pull {shard}{rest}")
                     }
-                    MoveRequest::Pull { shard, .. } => format!("Pull {shard}, the rest"),
-                    MoveRequest::PullAt { shard, level, .. } => format!("Pull {shard} at {level}"),
                     MoveRequest::Copy { shard, from } | MoveRequest::CopyAt { shard, from, .. } => {
                         format!("Copy {shard} {}", at(from))
                     }

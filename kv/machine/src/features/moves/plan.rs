@@ -205,28 +205,14 @@ pub fn position(pending_work: &PendingWork, shard: ShardId, num: ConfigNum) -> O
     })
 }
 
-/// The requests with which a group of this level asks for rows. Each is sent if the old owner does
-/// not know the one before. A copy that has begun goes on in the same way.
-pub fn requests(shard: ShardId, from: &Position, level: u32) -> Vec<MoveRequest> {
-    let mut requests = Vec::new();
-    if level > LEAST_LEVEL && (from.attempt > 0 || *from == Position::default()) {
-        if level > 3 {
-            let from = from.clone();
-            requests.push(MoveRequest::CopyAt { shard, from, level });
-        }
-        let from = from.clone();
-        requests.push(MoveRequest::Copy { shard, from });
+/// The request with which a group of this level asks for rows. A copy that has begun goes on in the
+/// same way: in rounds, or in the chunks of a frozen copy, as at level 2.
+pub fn request(shard: ShardId, from: Position, level: u32) -> MoveRequest {
+    if level > LEAST_LEVEL && (from.attempt > 0 || from == Position::default()) {
+        return MoveRequest::CopyAt { shard, from, level };
     }
-    if from.attempt == 0 {
-        let from = from.cursor.clone();
-        if level > LEAST_LEVEL {
-            let from = from.clone();
-            requests.push(MoveRequest::PullAt { shard, from, level });
-        }
-        // A build that knows only this one has no rows above level 2.
-        requests.push(MoveRequest::Pull { shard, from });
-    }
-    requests
+    let from = from.cursor;
+    MoveRequest::PullAt { shard, from, level }
 }
 
 /// The position of a shard after a command that brings rows. `None`: it is served.
