@@ -36,6 +36,7 @@ pub use reader::{Pulled, Reader};
 pub use unlocked::Fits;
 
 use crate::answer::RouteError;
+use crate::cluster_level::ClusterLevel;
 use crate::failure::Failure;
 use crate::local::LocalServer;
 use crate::overload;
@@ -73,6 +74,8 @@ pub struct Settings {
     pub capacity: Capacity,
     /// The server in whose process it runs. That is called directly while it leads.
     pub server: Option<Weak<dyn LocalServer>>,
+    /// What that server knows of the feature level. `None`: it asks the controllers by itself.
+    pub level: Option<Arc<ClusterLevel>>,
     /// The memory of its process, to which transactions charge what they fetch.
     pub account: Account,
     /// The limits on the work that its process has under way.
@@ -93,6 +96,7 @@ impl Settings {
             limits: Limits::default(),
             capacity: Capacity::FULL,
             server: None,
+            level: None,
             account: Account::default(),
             gate: Gate::default(),
         }
@@ -116,6 +120,7 @@ pub struct Cluster {
 struct Inner {
     controllers: Vec<String>,
     router: Arc<Router>,
+    level: Arc<ClusterLevel>,
     writers: Writers<Vec<Op>>,
     /// They have sessions of their own, so they never queue behind a write.
     steps: Writers<Revocable>,
@@ -144,6 +149,7 @@ impl Cluster {
             limits,
             capacity,
             server,
+            level,
             account,
             gate,
         } = settings;
@@ -152,7 +158,9 @@ impl Cluster {
             ..hello()
         };
         let router = Router::new(controllers.clone(), limits, hello, server);
+        let own_level = || Arc::new(ClusterLevel::new(router.ctrlers().clone(), || 0));
         let inner = Arc::new(Inner {
+            level: level.unwrap_or_else(own_level),
             writers: Writers::new(router.clone()),
             steps: Writers::new(router.clone()),
             jobs: Writers::new(router.clone()),

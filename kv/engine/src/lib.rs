@@ -16,6 +16,7 @@
 
 pub mod answer;
 mod cluster;
+mod cluster_level;
 mod drive;
 mod driver;
 mod engine;
@@ -41,6 +42,7 @@ pub use cluster::{
     Attempt, Cluster, Computation, Fanout, Fits, LONG_RUN, Locked, Options, Pulled, Reader, Seat,
     Settings, Waits,
 };
+pub use cluster_level::ClusterLevel;
 pub use engine::{
     Burst, Caller, Came, Context, Doubts, Engine, Joined, Port, Programs, Read, Reads, Results,
     RunSize, Sent, Tentative, Work, Write, Writes, are_spread, one_slot,

@@ -8,7 +8,6 @@ use crate::timeouts::Allowed;
 use ctrler_client::config::GroupId;
 use ctrler_client::config::ShardId;
 use ctrler_client::finder::Finder;
-use ctrler_client::level::LOWEST_SERVED;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::api::{Request, Response};
 use kv_wire::question::Questions;
@@ -26,11 +25,6 @@ pub trait LocalServer: Send + Sync {
     /// What knows where its cluster is. `None`: the client finds that out by itself.
     fn finder(&self) -> Option<&Finder> {
         None
-    }
-
-    /// The feature level of the cluster, as far as this server knows it.
-    fn level(&self) -> u32 {
-        LOWEST_SERVED
     }
 
     /// Answers a request as its port would. Writes keep the order in which their futures are first

@@ -3,7 +3,6 @@
 use super::Cluster;
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
-use ctrler_client::level::LOWEST_SERVED;
 use futures_util::future::join_all;
 use kv_wire::slot;
 use kv_wire::step::Stepped;
@@ -36,10 +35,14 @@ impl Cluster {
             .unwrap_or(shard)
     }
 
-    /// The feature level of the cluster, by which all routes go. A client outside of a server does
-    /// not follow it, and relies on the lowest one.
+    /// The feature level of the cluster, by which all routes go.
     pub(crate) fn level(&self) -> u32 {
-        (self.inner.router.server()).map_or(LOWEST_SERVED, |server| server.level())
+        self.inner.level.get()
+    }
+
+    /// Whether it may send jobs to other groups. That needs level 5, and the rights of a server.
+    pub(crate) fn may_send_jobs(&self) -> bool {
+        self.level() >= 5 && self.inner.router.server().is_some()
     }
 
     /// Whether the cluster seems to have no further group.

@@ -213,7 +213,7 @@ impl Task for Run<'_> {
                 && self.misses <= 2 * Threshold::WriteTries.get()
                 && self.plans[0].job.can_ship()
                 && self.jobs.long.of(&self.plans[0].keys).is_none()
-                && cluster.level() >= 5
+                && cluster.may_send_jobs()
                 && cluster.group_of(self.home.shard).is_some(),
             has_rounds: true,
             has_met: self.has_met,

@@ -41,6 +41,7 @@ impl Local {
             hello: Hello::server,
             capacity: self.service.capacity,
             server: Some(server),
+            level: Some(self.service.level.clone()),
             account: self.service.usage.account().clone(),
             gate: self.service.usage.gate().clone(),
             ..settings
@@ -67,10 +68,6 @@ impl LocalServer for Local {
 
     fn finder(&self) -> Option<&Finder> {
         Some(&self.service.finder)
-    }
-
-    fn level(&self) -> u32 {
-        self.service.level.get()
     }
 
     fn call(self: Arc<Self>, request: Request, deadline: Duration) -> BoxFuture<Response> {

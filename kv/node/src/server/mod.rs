@@ -3,7 +3,6 @@
 mod arrivals;
 mod backup;
 pub(crate) mod clocks;
-mod cluster_level;
 mod eviction;
 mod expiry;
 mod families;
@@ -22,7 +21,6 @@ pub(crate) mod service;
 use crate::mover::{Mover, Peers};
 use crate::redis::{LightRuns, RedisOptions, RedisPorts, Stop};
 use backup::BackupService;
-use cluster_level::ClusterLevel;
 use ctrler::access::Guard;
 use ctrler::autopilot::spare::Spare;
 use ctrler::finding;
@@ -36,7 +34,7 @@ use ctrler_client::users::wire::HOLD;
 use forwarder::Forwarder;
 use futures_util::future::join;
 use guarded::Guarded;
-use kv_engine::{Cluster, HomeQueue};
+use kv_engine::{Cluster, ClusterLevel, HomeQueue};
 use kv_machine::command::LEVEL;
 use kv_machine::inspect::inspect;
 use kv_machine::query::{Page, Query};
@@ -272,7 +270,7 @@ impl Member {
         let mut following = Box::pin(mover.follow_era());
         let mut rising = Box::pin(mover.follow_level());
         let level = service.level.clone();
-        let mut learning = Box::pin(level.follow());
+        let mut learning = Box::pin(level.follow(LEVEL));
         let mut sizing = Box::pin(mover.follow_disks());
         let mut cancelling = Box::pin(mover.follow_cancels());
         let mut counting = Box::pin(count_uses(self.wakeup.clone()));
@@ -360,6 +358,7 @@ impl Member {
         let backups = BackupService::new(replica, wakeup, self.disk.clone());
         let capacity = kv_wire::capacity::Capacity::of(self.limits.large_memory);
         let ctrlers = Client::with_finder(&finder, Arc::new(Hello::server));
+        let own_group = self.wakeup.clone();
         KvService {
             group: self.group,
             replica: self.replica.clone(),
@@ -379,7 +378,7 @@ impl Member {
             runner: Arc::new(LightRuns::default()),
             home: Arc::default(),
             reads: self.reads,
-            level: Arc::new(ClusterLevel::new(self.wakeup.clone(), ctrlers)),
+            level: Arc::new(ClusterLevel::new(ctrlers, move || own_group.level())),
             capacity,
             usage,
         }

@@ -84,7 +84,7 @@ pub(crate) struct KvService {
     pub(super) runner: Arc<dyn Runner>,
     /// It calls this service, so it is made after it.
     pub(super) home: Arc<std::sync::OnceLock<kv_engine::HomeQueue>>,
-    pub(crate) level: Arc<super::cluster_level::ClusterLevel>,
+    pub(crate) level: Arc<kv_engine::ClusterLevel>,
     /// The highest level that this member reads.
     pub(super) reads: u32,
     /// The limits of a transaction, by this server's memory.

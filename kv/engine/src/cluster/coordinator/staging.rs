@@ -143,10 +143,10 @@ impl Coordinator<'_> {
             self.patience.lengthen().await;
             self.keep_alive();
         }
-        let may_lack = is_cut && self.cluster.level() < 5;
-        let lacks_level = may_lack && parts.values().any(|part| slices::needs_level_5(part)) && {
-            let level = self.cluster.ctrlers().level(self.cluster.timeout() / 4);
-            !matches!(self.alive(level).await, Ok(Some(5..)))
+        let lacks_level = is_cut && parts.values().any(|part| slices::needs_level_5(part)) && {
+            let level = &self.cluster.inner.level;
+            let has_it = level.has_reached(5, self.cluster.timeout() / 4);
+            !self.alive(has_it).await
         };
         let (adds, empty) = (scratch.adds, Arc::<Part>::default());
         let left = parts.keys().map(|shard| (*shard, empty.clone())).collect();
