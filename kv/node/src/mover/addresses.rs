@@ -10,8 +10,8 @@ use world::clock::sleep;
 
 /// The addresses are compared with those reported this often.
 const POLL: Duration = Duration::from_millis(50);
-/// First and longest pause after a failed report. Controllers of an earlier version do not know the
-/// report, and still write it to their log.
+/// First and longest pause after a failed report. Even a refused one takes an entry in the log of
+/// the controllers.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 /// Time limit for one report.
 const CONTROL: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use world::clock::now;
 
 impl Shared {
-    /// What is wrong with another member's disk. An older build reports only its free bytes.
+    /// What is wrong with another member's disk. Without a recent pulse, its free bytes decide.
     pub(crate) fn ailment_of(&self, node: NodeId) -> Option<Ailment> {
         match self.vitals.of(node) {
             Some(pulse) => pulse.ailment,
@@ -64,8 +64,8 @@ impl Shared {
         ProposeError::Busy
     }
 
-    /// Whether a member would take over from this one if this were sick. An older build declines
-    /// when its disk is short.
+    /// Whether a member would take over from this one if this were sick. Without a recent pulse, it
+    /// is taken to decline if its disk is short.
     pub(crate) fn would_take_over(&self, node: NodeId) -> bool {
         let is_well = match self.vitals.of(node) {
             Some(pulse) => pulse.ailment.is_none(),

@@ -174,7 +174,7 @@ impl Vitals {
         lock(&self.0).own
     }
 
-    /// That of another one, if it was heard lately and its build has one.
+    /// That of another one, if it was heard lately.
     pub(crate) fn of(&self, node: NodeId) -> Option<Pulse> {
         lock(&self.0).peers.get(&node).map(|(pulse, _)| *pulse)
     }
