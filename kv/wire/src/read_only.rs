@@ -11,9 +11,11 @@ use kv_redis::database;
 /// The first feature level that refuses.
 pub const LEVEL: u32 = 6;
 
-/// The reason for the refusal, which is also the error of the Redis ports.
+/// The reason for the refusal, which is also the error of the Redis ports. A copier of 0.5.0 cannot
+/// be told from other writers, and prints it.
 pub const READ_ONLY: &str = "READONLY You can't write against a cluster that follows a Redis: \
-    `kvctl follow finish` cuts over, and `kvctl follow cancel` ends following without the copier";
+    `kvctl follow finish` cuts over, and `kvctl follow cancel` ends following without the copier. \
+    `kvctl follow` of 0.5.0 is refused too: restart it with the new kvctl";
 
 /// The upper half of the secret of each transaction of a copier.
 const COPIER: u64 = 0xc091_e2f0 << 32;
