@@ -3,6 +3,7 @@
 //! Logs and rows contain these types, so variants are only appended.
 
 use crate::database;
+use crate::popped::PopEvent;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -236,13 +237,15 @@ impl fmt::Display for Classes {
     }
 }
 
-/// What a write tells subscribers if it takes effect.
+/// What a write tells subscribers, or the shard of a key, if it takes effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Note {
     /// A message.
     Published(Message),
     /// An event of a class has happened to a key.
     Happened(Classes, Cow<'static, str>, Bytes),
+    /// Something has happened to a key that matters to the returns of its pops. Level 6.
+    Returns(Bytes, Box<PopEvent>),
 }
 
 impl Note {
@@ -250,7 +253,7 @@ impl Note {
     pub fn subject(&self) -> &Bytes {
         match self {
             Note::Published(message) => &message.channel,
-            Note::Happened(_, _, key) => key,
+            Note::Happened(_, _, key) | Note::Returns(key, _) => key,
         }
     }
 
@@ -259,6 +262,7 @@ impl Note {
         match self {
             Note::Published(message) => message.channel.len() + message.payload.len(),
             Note::Happened(_, event, key) => event.len() + key.len(),
+            Note::Returns(key, event) => key.len() + event.bytes(),
         }
     }
 }

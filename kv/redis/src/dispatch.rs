@@ -134,7 +134,7 @@ impl Op {
     pub fn execute<K: KeyspaceMut>(&self, db: &mut K) -> Result<Reply, K::Error> {
         match self {
             Op::Read(read) => read.execute(db),
-            Op::Write(write) => write.execute(db),
+            Op::Write(write) => write.execute_with_pop_events(db),
         }
     }
 }

@@ -2,6 +2,7 @@
 //! over its rows, tests over a map.
 
 use crate::channels::{Classes, Message};
+use crate::popped::PopEvent;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -204,6 +205,20 @@ pub trait KeyspaceMut: Keyspace {
 
     /// Names what a command has done to a key, for keyspace notifications.
     fn notify(&mut self, _class: Classes, _event: &'static str, _key: &Bytes) {}
+
+    /// Whether it is a copy that has used a key with pops whose elements may still go back. Only
+    /// a copy takes [`PopEvent`]s: a shard finds them out from the writes that it executes.
+    fn has_popped_keys(&self) -> bool {
+        false
+    }
+
+    /// Whether this is such a key.
+    fn is_popped(&self, _key: &Bytes) -> bool {
+        false
+    }
+
+    /// Tells the shard of a key of an event, if the write takes effect.
+    fn note_for_returns(&mut self, _key: &Bytes, _event: PopEvent) {}
 
     /// Sends a message if the write takes effect. Returns the number of its subscribers.
     fn publish(&mut self, _message: &Message) -> u64 {

@@ -2,13 +2,14 @@
 //!
 //! A pop that may be returned has a *stamp*, the time of day of its server. Its return is an
 //! ordinary push with the same stamp. By that the store tells whether a later command has
-//! [cancelled](Cancel) it.
+//! [cancelled](PopEvent) it.
 
 use crate::commands::base::arguments::Clock;
 use crate::commands::keys::Writes;
 use crate::commands::{FamilyWrite, Held};
+use crate::popped::{self, Expiry, MOST_REMOVED, PopEvent};
 use crate::table::{self, Action};
-use crate::{Kind, Op, Reply, Words, Write, database};
+use crate::{Deadline, KeyspaceMut, Kind, Now, Op, Reply, Words, Write, database};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -111,9 +112,22 @@ impl Words {
     }
 }
 
+impl Expiry {
+    /// What is left of a deadline at `now`.
+    pub fn of(Deadline { log_ms, unix_ms }: Deadline, now: Now) -> Expiry {
+        let ms = log_ms.saturating_sub(now.log_ms);
+        Expiry { ms, unix_ms }
+    }
+
+    /// The reverse of [`Expiry::of`].
+    pub fn after(self, now: Now) -> Deadline {
+        let (log_ms, unix_ms) = (now.log_ms.saturating_add(self.ms), self.unix_ms);
+        Deadline { log_ms, unix_ms }
+    }
+}
+
 /// What a write does to the returns of earlier pops from a key, even if that key is absent.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Cancel<'a> {
+enum Cancel<'a> {
     /// It deletes, renames or overwrites the key, so nothing goes back.
     All(&'a Bytes),
     /// It removes these elements from the key, so they do not go back.
@@ -121,9 +135,82 @@ pub enum Cancel<'a> {
 }
 
 impl Write {
+    /// Carries it out, and lets a copy note what that means for the returns of pops.
+    pub(crate) fn execute_with_pop_events<K: KeyspaceMut>(
+        &self,
+        db: &mut K,
+    ) -> Result<Reply, K::Error> {
+        let popped = match self {
+            Write::Words(words) if db.is_copy() && db.level() >= LEVEL => words.pop_event(db)?,
+            _ => None,
+        };
+        let reply = self.execute(db)?;
+        if let Some((key, event)) = popped.filter(|_| has_elements(&reply)) {
+            db.note_for_returns(key, event);
+        } else if db.has_popped_keys() {
+            for (key, event) in self.pop_events(&reply, db.now().unix_ms, |key| db.is_popped(key)) {
+                db.note_for_returns(key, event);
+            }
+        }
+        Ok(reply)
+    }
+
+    /// What it has done to the returns of earlier pops, if it has had this reply at this time of
+    /// day. Only the keys count that `is_popped` takes.
+    pub fn pop_events(
+        &self,
+        reply: &Reply,
+        unix_ms: u64,
+        is_popped: impl Fn(&Bytes) -> bool,
+    ) -> SmallVec<(&Bytes, PopEvent), 2> {
+        let mut all = SmallVec::new();
+        for cancel in self.cancels(reply) {
+            match cancel {
+                Cancel::All(key) if is_popped(key) => all.push((key, PopEvent::Cancelled)),
+                Cancel::Elements(key, elements) if is_popped(key) => {
+                    let hashes = elements.iter().map(|element| popped::hash(element));
+                    all.push((key, PopEvent::Removed(hashes.take(MOST_REMOVED).collect())));
+                }
+                _ => {}
+            }
+        }
+        all.extend((self.deadline_event(reply, unix_ms)).filter(|(key, _)| is_popped(key)));
+        all
+    }
+
+    /// The deadline that it gives a key, or would give it if no pop had emptied that.
+    fn deadline_event(&self, reply: &Reply, now_ms: u64) -> Option<(&Bytes, PopEvent)> {
+        let Reply::Integer(changed) = reply else {
+            return None;
+        };
+        let (key, ms, unix_ms, condition) = match self {
+            Write::Persist(key) => return Some((key, PopEvent::Expires(None))),
+            Write::Expire {
+                key,
+                remaining_ms,
+                condition,
+            } => (key, (*remaining_ms).max(0) as u64, None, condition),
+            Write::ExpireAt {
+                key,
+                unix_ms,
+                condition,
+            } => {
+                let at = (*unix_ms).max(0) as u64;
+                (key, at.saturating_sub(now_ms), Some(at), condition)
+            }
+            _ => return None,
+        };
+        let expiry = Expiry { ms, unix_ms };
+        if *changed == 1 || *condition == Default::default() {
+            return Some((key, PopEvent::Expires(Some(expiry))));
+        }
+        // The key may be absent, or may fail the condition. In doubt no return ends earlier.
+        (!condition.absent && !condition.earlier).then_some((key, PopEvent::Extended(expiry)))
+    }
+
     /// The returns that it cancels, if it has had this reply. A string that replaces a collection
     /// needs none: no push takes that key.
-    pub fn cancels(&self, reply: &Reply) -> SmallVec<Cancel<'_>, 2> {
+    fn cancels(&self, reply: &Reply) -> SmallVec<Cancel<'_>, 2> {
         let is_done = *reply != Reply::Integer(0);
         let keys = match self {
             _ if matches!(reply, Reply::Error(_)) => SmallVec::new(),
@@ -139,7 +226,32 @@ impl Write {
     }
 }
 
+fn has_elements(reply: &Reply) -> bool {
+    match reply {
+        Reply::Null | Reply::NullArray | Reply::Error(_) => false,
+        Reply::Array(all) | Reply::Set(all) => !all.is_empty(),
+        _ => true,
+    }
+}
+
 impl Words {
+    /// The key from which a pop with a stamp is about to take elements, and that event.
+    fn pop_event<K: KeyspaceMut>(
+        &self,
+        db: &mut K,
+    ) -> Result<Option<(&Bytes, PopEvent)>, K::Error> {
+        let Some(stamp) = self.pop_stamp() else {
+            return Ok(None);
+        };
+        for key in self.key_list() {
+            if let Some(stat) = db.stat(key)? {
+                let expiry = stat.deadline.map(|at| Expiry::of(at, db.now()));
+                return Ok(Some((key, PopEvent::Popped(stamp, expiry))));
+            }
+        }
+        Ok(None)
+    }
+
     fn cancels(&self, has_changed: bool) -> Option<Cancel<'_>> {
         match (self.signature().name, self.args()) {
             ("srem" | "zrem", [key, members @ ..]) => Some(Cancel::Elements(key, members)),

@@ -150,7 +150,7 @@ fn append<K: Atomic>(changes: &mut K, key: &Bytes, value: &Bytes) -> Result<Outc
 
 fn delete<K: Atomic>(changes: &mut K, key: &Bytes) -> Result<Outcome, K::Error> {
     let existed = changes.stat(key)?.is_some();
-    Write::Delete(vec![key.clone()]).execute(changes)?;
+    kv_redis::Op::Write(Write::Delete(vec![key.clone()])).execute(changes)?;
     Ok(Outcome::Deleted { existed })
 }
 

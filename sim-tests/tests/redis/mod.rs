@@ -4,6 +4,7 @@ mod acl;
 mod archive;
 mod blocking;
 mod bursts;
+mod cancelled_returns;
 mod collections;
 mod connections;
 mod counts;

@@ -5,7 +5,6 @@ use crate::features::backups::Backups;
 use crate::features::feeds::Feeds;
 use crate::features::indexes::Indexes;
 use crate::features::keys::Keys;
-use crate::features::keys::returns::Returns;
 use crate::features::moves::Moves;
 use crate::features::outages::Outages;
 use crate::features::quota::Space;
@@ -88,7 +87,6 @@ impl KvMachine {
         self.txns.clear();
         self.feeds.clear();
         self.keys.clear();
-        self.keys.returns = Returns::load(rows)?;
         self.indexes.clear();
         self.shards.load_copies(rows)?;
         for shard in Vec::from_iter(self.shards.iter().map(|(shard, _)| *shard)) {
@@ -96,6 +94,8 @@ impl KvMachine {
             let is_complete = self.shards[shard].state != ShardState::Arriving;
             if is_complete && self.shards.level() >= 3 {
                 self.txns.load(&self.shards, rows, shard)?;
+                let incarnation = self.shards[shard].incarnation;
+                self.keys.returns.load(rows, shard, incarnation)?;
             }
             self.feeds.follow_shard(&mut self.shards, rows, shard)?;
             self.indexes.follow_shard(&self.shards, rows, shard)?;

@@ -1,6 +1,7 @@
 //! Answers the [questions](kv_wire::question) of many connections in one query.
 
 use super::machine::KvMachine;
+use crate::features::transactions::values::Audiences;
 use crate::formats::query::{Answer, Asked, Query};
 use crate::formats::row::encoded_len;
 use bytes::Bytes;
@@ -71,10 +72,11 @@ impl KvMachine {
                 Question::Look(_, claim, _) if check_keys(claim.keys.keys()).is_err() => Ok(open()),
                 Question::Look(shard, claim, room) => {
                     self.keys.note_reads(claim.keys.keys());
-                    let (shards, feeds, place) = (&self.shards, &self.feeds, (*shard, now_ms));
-                    let look = self
-                        .txns
-                        .look_at(shards, feeds, rows, place, None, (claim, *room));
+                    let (shards, place) = (&self.shards, (*shard, now_ms));
+                    let audiences = Audiences::new(&self.feeds, &self.keys.returns, *shard);
+                    let look =
+                        self.txns
+                            .look_at(shards, audiences, rows, place, None, (claim, *room));
                     look.map(timed)
                 }
                 Question::Scan(shards, from, count, filter) => {

@@ -6,6 +6,7 @@ use crate::features::keys::listing;
 use crate::features::keys::reading::{self, only_string, within};
 use crate::features::level_1::convert;
 use crate::features::moves::answers;
+use crate::features::transactions::values::Audiences;
 use crate::formats::keys::{DATES, DEADLINES};
 use crate::formats::query::{Answer, Page, Query};
 use bytes::Bytes;
@@ -158,7 +159,7 @@ impl KvMachine {
                 self.keys.note_reads(claim.keys.keys());
                 self.txns.look_at(
                     &self.shards,
-                    &self.feeds,
+                    Audiences::new(&self.feeds, &self.keys.returns, shard),
                     rows,
                     (shard, now_ms),
                     holder,

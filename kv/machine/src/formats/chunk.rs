@@ -16,7 +16,7 @@ use super::pages::Pages;
 use super::row::{Row, number};
 use super::state::{Counters, Cursor, ShardRow};
 use super::value::{self, Head, PIECE_BYTES, Stored};
-use super::{feed, index, ledger, txn};
+use super::{feed, index, ledger, pops, txn};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_redis::Now;
@@ -111,7 +111,7 @@ pub(crate) fn sent_rows(
     Ok(found)
 }
 
-/// Whether a copy has keys or transactions that a group of this level cannot read. `own` is the
+/// Whether a copy has keys, pops or transactions that a group of this level cannot read. `own` is the
 /// level of the group that has it.
 pub(crate) fn is_beyond(
     rows: &Rows,
@@ -121,6 +121,13 @@ pub(crate) fn is_beyond(
 ) -> Result<bool, StoreError> {
     let ledger = ledger::Ledger(shard, here.incarnation);
     let copy = keys::copy(shard, here.incarnation);
+    // Any transaction may have a note for the returns of pops.
+    if (level < 6 && own >= 6)
+        && (pops::has_rows(rows, shard, here.incarnation)?
+            || !here.frozen && txn::has_changes(rows, &copy)?)
+    {
+        return Ok(true);
+    }
     // The changes of any transaction may have JSON. Those of a frozen copy have passed this check.
     if (level < 5 && own >= 5)
         && (ledger.has_documents(rows)?
@@ -243,6 +250,7 @@ pub(crate) fn check_row(
         Some(&keys::LEDGER) if level >= 3 && ledger::is_sound(&row.key, &row.value, level) => {}
         Some(&keys::TRANSACTIONS) if level >= 3 && txn::is_sound(&row.key, &row.value, level) => {}
         Some(&keys::FEED) if level >= 3 && feed::is_sound(&row.key, &row.value, level) => {}
+        Some(&keys::POPS) if level >= 6 && pops::is_sound(&row.key, &row.value) => {}
         _ => return Err("a row of no known kind".to_owned()),
     }
     Ok(())

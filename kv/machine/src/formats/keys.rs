@@ -37,9 +37,6 @@
 //!  ┌────┐
 //!  │ 0b │                                ClocksRow: the offsets of the members' clocks (level 6)
 //!  └────┘
-//!  ┌────┬───────────┐
-//!  │ 0c │ place u16 │                    Pops: a key that was popped from lately (level 6)
-//!  └────┴───────────┘
 //!  ┌────┬───────────┬─────────────────┐
 //!  │ 10 │ shard u32 │ incarnation u64 │  prefix of all rows of one copy of a shard
 //!  └────┴───────────┴─────────────────┘
@@ -92,6 +89,9 @@
 //!  ┌──────┬────┬─────────┐
 //!  │ copy │ 78 │ line u8 │                                     counts (`ledger`; level 3)
 //!  └──────┴────┴─────────┘
+//!  ┌──────┬────┬─────────────┬──────────┐
+//!  │ copy │ 79 │ database u8 │ hash u64 │                      a popped key (`pops`; level 6)
+//!  └──────┴────┴─────────────┴──────────┘
 //!
 //!  ┌─────────┬──────────┬─────┐
 //!  │ journal │ round u8 │ row │                                a row that changed (level 3)
@@ -142,7 +142,6 @@ const SHARD: u8 = 0x02;
 const COUNTERS: u8 = 0x03;
 const DEAD: u8 = 0x04;
 const RESERVED: u8 = 0x09;
-const POPS: u8 = 0x0c;
 const COPY: u8 = FAMILY_TAG;
 /// First byte after the prefix of a copy: which databases have lists of their keys.
 pub const LISTED: u8 = b'b';
@@ -181,6 +180,8 @@ pub const TRANSACTIONS: u8 = b'v';
 pub const FEED: u8 = b'w';
 /// First byte after the prefix of a copy: the counts of collections and of databases.
 pub const LEDGER: u8 = b'x';
+/// First byte after the prefix of a copy: the keys that were popped from lately.
+pub const POPS: u8 = b'y';
 /// Length of the prefix of a copy, bytes.
 pub const COPY_LEN: usize = FAMILY_LEN - 1;
 
@@ -210,12 +211,6 @@ pub fn all_shards() -> ([u8; 1], [u8; 1]) {
 /// Key of a shard's counters.
 pub fn counters(shard: ShardId) -> [u8; 5] {
     tagged(COUNTERS, shard)
-}
-
-/// Key of the row at a place in the table of keys that were popped from.
-pub(crate) fn pops(place: u16) -> [u8; 3] {
-    let [high, low] = place.to_be_bytes();
-    [POPS, high, low]
 }
 
 /// Key of the reservation of an arriving shard.

@@ -229,7 +229,7 @@ impl ShardRow {
             DATA | keys::INDEXES..=keys::POSTINGS | PIECES | keys::PAGES | keys::GRAVES => {
                 Some(keys::copy(shard, self.generation()))
             }
-            SESSIONS | DELETIONS | TRANSACTIONS | keys::FEED | keys::LEDGER => {
+            SESSIONS | DELETIONS | TRANSACTIONS | keys::FEED | keys::LEDGER | keys::POPS => {
                 Some(keys::copy(shard, self.incarnation))
             }
             _ => None,

@@ -5,12 +5,14 @@ use super::redis::op;
 use kv_machine::clocks::Readings;
 use kv_machine::command::Command;
 use kv_redis::Reply;
+use kv_redis::channels::Note;
+use kv_redis::popped::{Expiry, PopEvent};
 use kv_wire::api::Op;
 use kv_wire::line::{NumberedQueue, Queue, Standing, Ticket, Wants};
 use kv_wire::read_only::copier_secret;
 use kv_wire::round::{Jobs, Parcel};
 use kv_wire::step::Stepped;
-use kv_wire::txn::Call;
+use kv_wire::txn::{Audience, Call, Notice, Part, TxnId};
 use raft::replica::ClockOffset;
 use raft::session::Seq;
 use std::sync::Arc;
@@ -134,6 +136,51 @@ fn golden_pops_and_their_returns() {
     has_both_ways(
         returned("zpopmin k", scored),
         "0118 05 047a616464 016b 026e78 0131 0161 00 34 00 ac02",
+    );
+}
+
+/// An entry with a note of each kind for the returns of pops.
+pub(super) fn pop_events() -> Command {
+    let (ms, unix_ms) = (4, Some(5));
+    let events = [
+        PopEvent::Popped(300, Some(Expiry { ms, unix_ms })),
+        PopEvent::Cancelled,
+        PopEvent::Removed(vec![6]),
+        PopEvent::Expires(None),
+        PopEvent::Extended(Expiry { ms, unix_ms }),
+    ];
+    let notes = events.map(|event| Note::Returns("k".into(), event.into()));
+    let part = Part {
+        notes: notes.into(),
+        ..Part::default()
+    };
+    Command::Notice {
+        shard: 7,
+        id: TxnId {
+            home: 1,
+            version: 2,
+            secret: 3,
+        },
+        notice: Notice::Finish(part.into()),
+    }
+}
+
+#[test]
+fn golden_notes_for_the_returns_of_pops() {
+    has(
+        pop_events(),
+        "15 07 010203 03 00 05 02016b 00ac0201040105 02016b 01 02016b 020106 02016b 0300 \
+         02016b 04040105",
+    );
+    let audience = Audience {
+        watched: true,
+        subscribers: [2, 3],
+    }
+    .with_pops();
+    has(audience, "01 02 83808080808080808001");
+    assert_eq!(
+        [false, true].map(|sharded| audience.reached(sharded)),
+        [2, 3]
     );
 }
 

@@ -16,3 +16,4 @@ mod level_3;
 mod long_values;
 mod operations;
 mod redis;
+mod returns;

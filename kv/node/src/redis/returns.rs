@@ -3,8 +3,7 @@
 use super::stop::Running;
 use bytes::Bytes;
 use kv_engine::pops::{LONGEST, Pop, Return, Returner};
-use kv_engine::timeouts::CommandTime;
-use kv_engine::{Caller, Engine, Failure, Port, Write};
+use kv_engine::{Engine, Failure};
 use kv_redis::{Op, Words};
 use raft::measure::Counter;
 use std::cmp::Reverse;
@@ -83,20 +82,18 @@ impl Queue {
     }
 }
 
-/// Writes a return exactly once, and tries again while it has certainly had no effect.
+/// Writes a return exactly once, and tries again while it has certainly had no effect. It
+/// waits at a lock and joins no transaction, because only its shard knows what has cancelled it.
 async fn put_back(engine: &Engine, op: Op) {
     world::mark!("pop: its elements go back");
     let end = now() + LONGEST;
-    let caller = Caller {
-        client: 0,
-        port: Port::Proxy,
-        time: CommandTime::PerStep(LONGEST),
-        doubts: Arc::default(),
-        stopped: None,
-    };
+    let cluster = engine.cluster().with_timeout(LONGEST);
     loop {
-        let write = Write(vec![kv_wire::Op::Redis(op.clone())]);
-        match engine.execute(write, &caller).await {
+        let write = async {
+            let shard = kv_wire::slot::shard(op.key_list()[0], cluster.shards().await?);
+            (cluster.write_in(shard, vec![kv_wire::Op::Redis(op.clone())])).await
+        };
+        match write.await {
             Ok(_) => return,
             Err(failure) if matches!(failure, Failure::Unknown(..)) || now() >= end => {
                 return warn!(%failure, "the elements of a pop that no client has got may be lost");

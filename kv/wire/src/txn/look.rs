@@ -62,8 +62,30 @@ pub struct Found {
 pub struct Audience {
     /// The key is watched.
     pub watched: bool,
-    /// The subscribers that `PUBLISH` and `SPUBLISH` reach.
+    /// The subscribers that `PUBLISH` and `SPUBLISH` reach. See [`Audience::reached`].
     pub subscribers: [u64; 2],
+}
+
+impl Audience {
+    /// The bit of the second count that marks a key with pops. Clients of 0.5.0 decode a look that
+    /// has it, and never read that count.
+    const POPPED: u64 = 1 << 63;
+
+    /// The same for a key with pops whose elements may still go back. Level 6.
+    pub fn with_pops(mut self) -> Audience {
+        self.subscribers[1] |= Audience::POPPED;
+        self
+    }
+
+    /// Whether it is such a key, so that its shard must hear what cancels those returns.
+    pub fn has_pops(self) -> bool {
+        self.subscribers[1] & Audience::POPPED != 0
+    }
+
+    /// The subscribers that a message reaches. `sharded`: it is of `SPUBLISH`.
+    pub fn reached(self, sharded: bool) -> u64 {
+        self.subscribers[usize::from(sharded)] & !Audience::POPPED
+    }
 }
 
 impl Found {

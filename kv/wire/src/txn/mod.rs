@@ -167,7 +167,7 @@ pub struct Part {
     /// The changes of keys, in their order. A watched key may have several.
     #[serde(deserialize_with = "few")]
     pub changes: SmallVec<(Bytes, Change), 1>,
-    /// What subscribers are told.
+    /// What subscribers are told, and what matters to the returns of pops.
     pub notes: Vec<Note>,
 }
 
@@ -218,6 +218,9 @@ impl Part {
 
     /// The lowest feature level that has all its changes.
     pub fn level(&self) -> u32 {
+        if (self.notes.iter()).any(|note| matches!(note, Note::Returns(..))) {
+            return kv_redis::returns::LEVEL;
+        }
         let is_json =
             |change: &Change| matches!(change, Change::Patch(patch, _) if patch.kind == Kind::Json);
         if self.each().any(is_json) {

@@ -63,6 +63,10 @@ struct Key {
     is_new: bool,
     /// The write that may be undone has used it.
     is_used: bool,
+    /// Elements that were popped from it may still go back.
+    is_popped: bool,
+    /// The notes about its removed elements. Beyond 255, such elements go back.
+    removals: u8,
     classes: Classes,
     /// Of a collection or a long string.
     fetched: Option<Arc<Fetched>>,
@@ -99,6 +103,8 @@ impl Key {
             seen: found.version,
             kept: found.expires,
             is_new: !found.exists(),
+            is_popped: found.audience.has_pops(),
+            removals: 0,
             found,
             changed: false,
             is_used: false,
@@ -155,6 +161,8 @@ pub struct Scratch<'a> {
     /// The most that one has asked for beyond that. Unless it is 0, the run counts for nothing.
     pub lacking_heap: usize,
     lacks_strings: bool,
+    /// It has used a key whose popped elements may still go back.
+    has_popped_keys: bool,
     /// The first key that it was asked for and did not have.
     pub first_lacking: Option<Bytes>,
     lacking_keys: BTreeSet<Bytes>,
@@ -380,6 +388,7 @@ impl Scratch<'_> {
             None => self.add_unknown(key)?,
         };
         self.note_use(place);
+        self.has_popped_keys |= self.keys[place].is_popped;
         Ok(&mut self.keys[place])
     }
 

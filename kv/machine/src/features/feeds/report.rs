@@ -184,6 +184,7 @@ impl<'a> Report<'a> {
         match note {
             Note::Published(message) => self.published(message, &message.channel),
             Note::Happened(class, event, key) => self.happened(*class, event, key),
+            Note::Returns(..) => {}
         }
     }
 

@@ -34,8 +34,9 @@ impl Keys {
             Op::Redis(kv_redis::Op::Write(Write::FlushDatabase(only))) => Some(*only),
             _ => None,
         };
-        self.returns.flush(rows, shard, only)?;
         let here = &shards[shard];
+        let target = shards.target(shard, here, at.time_ms, 0);
+        self.returns.flush(rows, &target, only)?;
         let others = Ledger(shard, here.incarnation).databases(rows)?;
         let has_first = self.counters(shard).keys > others.iter().map(|(_, (keys, _))| keys).sum();
         let mut used = others

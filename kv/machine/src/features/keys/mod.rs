@@ -112,6 +112,7 @@ impl Keys {
     pub(crate) fn clear(&mut self) {
         self.wakeup.awaited().ring_all();
         self.copies.clear();
+        self.returns = Returns::default();
     }
 
     /// Reads the size of a copy from its row.
@@ -140,6 +141,7 @@ impl Keys {
     /// Forgets a copy that is given up. The caller buries its keys.
     pub(crate) fn remove(&mut self, rows: &mut Rows, shard: ShardId) -> Result<(), StoreError> {
         self.copies.remove(&shard);
+        self.returns.forget(shard);
         rows.delete(&keys::counters(shard)).map(drop)
     }
 

@@ -1,47 +1,37 @@
 //! Decides what the [return](kv_redis::returns) of a pop puts back. From level 6 on.
 //!
-//! A pop has usually emptied its key, and the deletion of an absent key leaves no trace. So a group
-//! keeps a table of the keys that were popped from lately, with what has happened to them since.
-//! The table has a fixed size, and does not move with a shard. Of a key that is not in it,
-//! everything goes back: a job that comes again is better than one that is lost.
+//! A pop has usually emptied its key, and the deletion of an absent key leaves no trace. So a shard
+//! has a row for each key that was popped from lately, with what has happened to it since. Of a
+//! key without a row everything goes back: a job that comes again is better than one that is lost.
 
+use crate::features::by_shard::ByShard;
 use crate::features::shards::Shards;
-use crate::formats::keys;
-use crate::formats::pops::{MOST_REMOVED, Pops, Source};
+use crate::formats::keys::{self, COPY_LEN};
+use crate::formats::pops::{self, Name, Pops};
 use crate::formats::row::{Row, scan, with_plain};
 use crate::formats::target::Target;
 use crate::formats::value::Head;
 use bytes::Bytes;
-use ctrler_client::config::ShardId;
+use ctrler_client::config::{ConfigNum, ShardId};
 use kv_redis::op::{ExpireCondition, Write};
-use kv_redis::returns::{Cancel, LEVEL};
-use kv_redis::{Deadline, Reply, Words, database};
+use kv_redis::popped::{Expiry, PopEvent};
+use kv_redis::returns::LEVEL;
+use kv_redis::{Deadline, Words};
 use kv_wire::api::{Op, Outcome};
 use kv_wire::slot;
 use raft::LogPosition;
-use raft::store::{Rows, StoreError};
+use raft::store::{Key, Rows, StoreError};
 use std::collections::BTreeMap;
-use xxhash_rust::xxh3::xxh3_64;
 
-/// The places of the table. A key takes that of its hash, from whichever key had it.
-const PLACES: u64 = 4096;
+/// Most popped keys of a cluster, of which each shard has an equal share. A shard that has used
+/// up its share forgets the eighth of its keys whose last pops are the oldest.
+const MOST_KEYS: usize = 32 << 10;
+/// The least share of a shard.
+const LEAST_SHARE: usize = 16;
 
-/// The table of a group.
+/// The rows of the complete copies that have any.
 #[derive(Default)]
-pub(crate) struct Returns(BTreeMap<u16, Pops>);
-
-fn source(target: &Target, key: &[u8]) -> Source {
-    Source {
-        shard: target.shard,
-        incarnation: target.incarnation,
-        database: database::of(key),
-        key_hash: xxh3_64(key),
-    }
-}
-
-fn place(source: Source) -> u16 {
-    (source.key_hash % PLACES) as u16
-}
+pub(crate) struct Returns(ByShard<BTreeMap<Name, Pops>>);
 
 fn target_of(shards: &Shards, at: LogPosition, key: &[u8]) -> Target {
     shards.target_at(slot::shard(key, shards.total()), at)
@@ -52,10 +42,12 @@ fn living(rows: &Rows, target: &Target, key: &[u8]) -> Result<Option<Head>, Stor
     Ok(head.filter(|head| head.lives(target.now)))
 }
 
-fn store(rows: &mut Rows, pops: &Pops) -> Result<(), StoreError> {
-    with_plain(pops, |row| {
-        rows.put_hot(&keys::pops(place(pops.source)), row)
-    })
+fn row_of(target: &Target, name: Name) -> Key {
+    name.row(&keys::copy(target.shard, target.incarnation))
+}
+
+fn store(rows: &mut Rows, target: &Target, name: Name, pops: &Pops) -> Result<(), StoreError> {
+    with_plain(pops, |row| rows.put_hot(&row_of(target, name), row))
 }
 
 /// The write that gives a key a deadline.
@@ -76,31 +68,71 @@ fn expiry(key: &Bytes, at: Deadline, target: &Target) -> Op {
 }
 
 impl Returns {
-    pub(crate) fn load(rows: &Rows) -> Result<Returns, StoreError> {
-        let all = scan(rows, &keys::pops(0), &keys::pops(u16::MAX))?;
-        let placed = |(_, row): &(_, Bytes)| Pops::from_row(row).map(|of| (place(of.source), of));
-        Ok(Returns(all.iter().map(placed).collect::<Result<_, _>>()?))
-    }
-
-    /// What is known of a key.
-    fn find(&mut self, target: &Target, key: &[u8]) -> Option<&mut Pops> {
-        let source = source(target, key);
-        (self.0.get_mut(&place(source))).filter(|pops| pops.source == source)
-    }
-
-    /// Changes what is known of a key, if anything is.
-    fn update(
+    /// Reads the rows of a complete copy.
+    pub(crate) fn load(
         &mut self,
-        rows: &mut Rows,
-        (target, key): (&Target, &[u8]),
-        change: impl FnOnce(&mut Pops),
+        rows: &Rows,
+        shard: ShardId,
+        incarnation: ConfigNum,
     ) -> Result<(), StoreError> {
-        let Some(pops) = self.find(target, key) else {
+        let ([from, to], mut all) = (pops::range(shard, incarnation), BTreeMap::new());
+        for (key, row) in scan(rows, &from, &to)? {
+            let damaged = || rows.damaged(format_args!("a popped key has the row {key:02x?}"));
+            let name = Name::in_row(&key[COPY_LEN..]).ok_or_else(damaged)?;
+            all.insert(name, Pops::from_row(&row)?);
+        }
+        match all.is_empty() {
+            true => self.forget(shard),
+            false => self.0.insert(shard, all),
+        }
+        Ok(())
+    }
+
+    /// Forgets a copy that is given up.
+    pub(crate) fn forget(&mut self, shard: ShardId) {
+        self.0.remove(&shard);
+    }
+
+    fn find(&self, target: &Target, key: &[u8]) -> Option<&Pops> {
+        let pops = self.0.get(&target.shard)?.get(&Name::of(key))?;
+        pops.is_recent(target.now).then_some(pops)
+    }
+
+    /// Whether a key has pops whose elements may still go back.
+    pub(crate) fn is_popped(&self, target: &Target, key: &[u8]) -> bool {
+        (self.find(target, key)).is_some_and(|pops| pops.is_open(target.now))
+    }
+
+    /// Takes in what happens to a key.
+    pub(crate) fn note(
+        &mut self,
+        shards: &Shards,
+        rows: &mut Rows,
+        target: &Target,
+        key: &[u8],
+        event: &PopEvent,
+    ) -> Result<(), StoreError> {
+        let is_pop = matches!(event, PopEvent::Popped(..));
+        if target.level < LEVEL || !is_pop && !self.is_popped(target, key) {
             return Ok(());
-        };
-        pops.expire(target.now);
-        change(pops);
-        store(rows, pops)
+        }
+        if self.0.get(&target.shard).is_none() {
+            self.0.insert(target.shard, BTreeMap::new());
+        }
+        let all = self.0.get_mut(&target.shard).expect("it was inserted");
+        let share = (MOST_KEYS / shards.total() as usize).max(LEAST_SHARE);
+        let name = Name::of(key);
+        if all.len() >= share && !all.contains_key(&name) {
+            let mut ages = Vec::from_iter(all.iter().map(|(name, of)| (of.popped_ms, *name)));
+            ages.sort_unstable();
+            for (_, oldest) in &ages[..share / 8] {
+                all.remove(oldest);
+                rows.delete(&row_of(target, *oldest))?;
+            }
+        }
+        let pops = all.entry(name).or_default();
+        pops.note(event, target.now);
+        store(rows, target, name, pops)
     }
 
     /// Looks at a write whose shards are served here, before it is executed. If it is a return,
@@ -155,19 +187,13 @@ impl Returns {
             let Some(head) = head.filter(|of| Some(of.value.kind()) == pop.popped_kind()) else {
                 continue;
             };
-            if self.find(&target, key).is_none() {
-                let source = source(&target, key);
-                self.0.insert(place(source), Pops::new(source));
-            }
-            return self.update(rows, (&target, key), |pops| {
-                pops.pop(stamp);
-                pops.set_deadline(head.expires());
-            });
+            let expiry = head.expires().map(|at| Expiry::of(at, target.now));
+            return self.note(shards, rows, &target, key, &PopEvent::Popped(stamp, expiry));
         }
         Ok(())
     }
 
-    /// Takes in what the same write has done to keys of the table.
+    /// Takes in what the same write has done to popped keys.
     pub(crate) fn after(
         &mut self,
         shards: &Shards,
@@ -181,10 +207,14 @@ impl Returns {
         for pair in ops.iter().zip(outcomes) {
             match pair {
                 (Op::Delete { key }, Outcome::Deleted { .. }) => {
-                    self.update(rows, (&target_of(shards, at, key), key), Pops::cancel)?
+                    let target = target_of(shards, at, key);
+                    self.note(shards, rows, &target, key, &PopEvent::Cancelled)?
                 }
                 (Op::Redis(kv_redis::Op::Write(write)), Outcome::Reply(reply)) => {
-                    self.note_write(shards, rows, at, write, reply)?
+                    let is_popped = |key: &Bytes| self.is_popped(&target_of(shards, at, key), key);
+                    for (key, event) in write.pop_events(reply, shards.unix_ms(), is_popped) {
+                        self.note(shards, rows, &target_of(shards, at, key), key, &event)?;
+                    }
                 }
                 _ => {}
             }
@@ -192,77 +222,18 @@ impl Returns {
         Ok(())
     }
 
-    fn note_write(
-        &mut self,
-        shards: &Shards,
-        rows: &mut Rows,
-        at: LogPosition,
-        write: &Write,
-        reply: &Reply,
-    ) -> Result<(), StoreError> {
-        for cancel in write.cancels(reply) {
-            let (Cancel::All(key) | Cancel::Elements(key, _)) = cancel;
-            self.update(
-                rows,
-                (&target_of(shards, at, key), key),
-                |pops| match cancel {
-                    Cancel::All(_) => pops.cancel(),
-                    Cancel::Elements(_, all) => {
-                        let remembered = all.iter().take(MOST_REMOVED);
-                        remembered.for_each(|element| pops.remove(element))
-                    }
-                },
-            )?;
-        }
-        let (Write::Expire { key, .. } | Write::ExpireAt { key, .. } | Write::Persist(key)) = write
-        else {
-            return Ok(());
-        };
-        let target = target_of(shards, at, key);
-        if self.find(&target, key).is_none() {
-            return Ok(());
-        }
-        let deadline = match (living(rows, &target, key)?, write) {
-            (Some(head), _) => head.expires(),
-            (None, Write::Expire { remaining_ms, .. }) => Some(Deadline::at(
-                target.now.log_ms.saturating_add_signed(*remaining_ms),
-            )),
-            (None, Write::ExpireAt { unix_ms, .. }) => Some(Deadline {
-                log_ms: u64::MAX,
-                unix_ms: Some(*unix_ms.max(&0) as u64),
-            }),
-            (None, _) => None,
-        };
-        self.update(rows, (&target, key), |pops| pops.set_deadline(deadline))
-    }
-
     /// Cancels the returns to the keys of a shard, or to those in one database.
     pub(crate) fn flush(
         &mut self,
         rows: &mut Rows,
-        shard: ShardId,
+        target: &Target,
         only: Option<u8>,
     ) -> Result<(), StoreError> {
-        let is_flushed = |of: Source| of.shard == shard && only.is_none_or(|it| it == of.database);
-        for pops in self.0.values_mut().filter(|pops| is_flushed(pops.source)) {
-            pops.cancel();
-            store(rows, pops)?;
-        }
-        Ok(())
-    }
-
-    /// Forgets a key that a coordinator has changed. Its change may hide a pop, whose return must
-    /// not be cancelled for what came before.
-    pub(crate) fn forget(
-        &mut self,
-        rows: &mut Rows,
-        target: &Target,
-        key: &[u8],
-    ) -> Result<(), StoreError> {
-        if !self.0.is_empty() && self.find(target, key).is_some() {
-            let place = place(source(target, key));
-            self.0.remove(&place);
-            rows.delete(&keys::pops(place))?;
+        for (name, pops) in self.0.get_mut(&target.shard).into_iter().flatten() {
+            if only.is_none_or(|only| only == name.database) && pops.is_open(target.now) {
+                pops.note(&PopEvent::Cancelled, target.now);
+                store(rows, target, *name, pops)?;
+            }
         }
         Ok(())
     }

@@ -78,6 +78,10 @@ impl<'a> View<'a> {
         View::of(rows, target)
     }
 
+    pub(crate) fn target(&self) -> &Target {
+        &self.target
+    }
+
     /// The keys of a copy of a shard.
     pub fn of(rows: &'a Rows, target: Target) -> View<'a> {
         View {

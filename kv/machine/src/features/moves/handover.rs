@@ -78,7 +78,10 @@ pub(crate) fn install(
     apply.keys.put_counters(apply.rows, shard)?;
     match &chunk.next {
         Some(next) => here.cursor = next.clone(),
-        None => *here = here.served(),
+        None => {
+            *here = here.served();
+            apply.keys.returns.load(apply.rows, shard, incarnation)?;
+        }
     }
     apply.shards.advance(apply.rows, frozen_at)?;
     Ok(Ack::Done)

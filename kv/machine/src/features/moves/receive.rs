@@ -109,6 +109,7 @@ pub(super) fn complete(
     }
     *here = here.served();
     apply.keys.put_counters(apply.rows, shard)?;
+    apply.keys.returns.load(apply.rows, shard, incarnation)?;
     txns.load(apply.shards, apply.rows, shard)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The rows of such a copy are of different moments. A key in one row is one that existed. The rows
 //! of a long value, a large collection, a session, a transaction or a feed may not fit together,
-//! so those are dropped.
+//! and that of a popped key may lack a pop, so those are dropped.
 
 use super::receive::{complete, each_row};
 use crate::features::apply::Apply;
@@ -33,6 +33,7 @@ pub(crate) fn salvage(
     for (number, first, end) in [
         (generation, DATA, SESSIONS),
         (incarnation, SESSIONS, TRANSACTIONS + 1),
+        (incarnation, keys::POPS, keys::POPS + 1),
     ] {
         let key = |kind| [&keys::copy(shard, number)[..], &[kind]].concat();
         each_row(apply.rows, key(first), &key(end), |rows, key, row| {

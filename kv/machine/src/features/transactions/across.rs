@@ -54,8 +54,7 @@ fn compute(
     for (shard, claim) in claims {
         let target = apply.target(*shard);
         let mut look = look_to_change(
-            apply.feeds,
-            apply.rows,
+            apply,
             target,
             claim,
             if scratch.is_whole { left } else { 0 },

@@ -1,7 +1,7 @@
 //! Commits what scripts have done on a copy, if their keys are as they were. It takes no locks.
 
 use super::Transactions;
-use super::values::{look_at_key, replaced_bytes, store_part};
+use super::values::{Audiences, look_at_key, replaced_bytes, store_part};
 use crate::features::apply::Apply;
 use crate::features::keys::view::View;
 use bytes::Bytes;
@@ -91,9 +91,10 @@ impl Transactions {
             if let Some(obstacle) = self.obstacle(apply.shards, shard, [&seen.key].into_iter()) {
                 return Ok(Err(obstacle));
             }
-            let (hearers, target) = (apply.feeds.report(shard).hearers, apply.target(shard));
+            let audiences = Audiences::new(apply.feeds, &apply.keys.returns, shard);
+            let (hearers, target) = (audiences.hearers, apply.target(shard));
             let mut view = View::of(apply.rows, target);
-            let looked = look_at_key(&mut view, hearers, &seen.key, None)
+            let looked = look_at_key(&mut view, audiences, &seen.key, None)
                 .and_then(|found| Ok((found, view.has_expired_fields(&seen.key)?)));
             let found = match looked {
                 Ok((_, true)) => return Ok(Err(Obstacle::Changed)),

@@ -16,7 +16,7 @@ pub(crate) mod protocol;
 mod source;
 pub(crate) mod staging;
 mod table;
-mod values;
+pub(crate) mod values;
 
 use crate::features::by_shard::ByShard;
 use crate::features::keys::write::is_flush;

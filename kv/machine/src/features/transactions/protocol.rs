@@ -203,14 +203,7 @@ impl Transactions {
             return Ok(Stepped::Full(reason));
         }
         let mut left = MAX_FOUND_BYTES as u64;
-        match look_to_change(
-            apply.feeds,
-            apply.rows,
-            target,
-            claim,
-            room as u64,
-            &mut left,
-        ) {
+        match look_to_change(apply, target, claim, room as u64, &mut left) {
             Ok(look) => Ok(Stepped::Granted(id, look)),
             Err(failure) => failure.limit().map(Stepped::Invalid),
         }

@@ -1,10 +1,11 @@
 //! Runs programs beside the rows of this group. That is a read: their changes are only returned.
 
 use super::Transactions;
-use super::values::look_at_key;
+use super::values::{Audiences, look_at_key};
 use crate::features::feeds::Feeds;
 use crate::features::keys::Keys;
 use crate::features::keys::budget::Failure;
+use crate::features::keys::returns::Returns;
 use crate::features::keys::view::View;
 use crate::features::shards::Shards;
 use crate::formats::query::Programs;
@@ -29,6 +30,7 @@ struct Here<'a> {
     txns: &'a Transactions,
     shards: &'a Shards,
     feeds: &'a Feeds,
+    returns: &'a Returns,
     rows: &'a Rows,
     state_ms: u64,
     now: Now,
@@ -56,7 +58,7 @@ impl Here<'_> {
     }
 
     fn find(&self, shard: ShardId, key: &Bytes) -> Result<(Classes, Found), Failure> {
-        let hearers = self.feeds.report(shard).hearers;
+        let audiences = Audiences::new(self.feeds, self.returns, shard);
         let mut view = View::of(self.rows, self.target(shard));
         let room = match view
             .stat(key)?
@@ -65,14 +67,14 @@ impl Here<'_> {
             true => Threshold::StringBlock.get(),
             false => MAX_PAGE,
         };
-        let found = look_at_key(&mut view, hearers, key, Some(room as u64))?;
+        let found = look_at_key(&mut view, audiences, key, Some(room as u64))?;
         let here = &self.shards[shard];
         let state = self.shards.target(shard, here, here.time(self.state_ms), 0);
         if !found.exists() && view.lives_at(key, state.now)? || view.has_expired_fields(key)? {
             world::mark!("script: a key has expired since the last command");
             lock(&self.trouble).is_ahead = true;
         }
-        Ok((hearers.classes(), found))
+        Ok((audiences.hearers.classes(), found))
     }
 
     fn noting<T>(&self, result: Result<T, Failure>) -> Option<T> {
@@ -131,6 +133,7 @@ impl Transactions {
             txns,
             shards,
             feeds,
+            returns: &keys.returns,
             rows,
             state_ms,
             now,

@@ -7,6 +7,7 @@ use crate::features::feeds::report::Hearers;
 use crate::features::keys::budget::Failure;
 use crate::features::keys::changes::Changes;
 use crate::features::keys::plain::set_plainly;
+use crate::features::keys::returns::Returns;
 use crate::features::keys::view::View;
 use crate::features::shards::Shards;
 use crate::formats::query::Answer;
@@ -15,6 +16,7 @@ use crate::formats::target::Target;
 use crate::formats::value::PIECE_BYTES;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_redis::channels::Note;
 use kv_redis::{Keyspace, KeyspaceMut, Kind};
 use kv_wire::api::{MAX_FOUND_BYTES, MAX_VALUE, Response};
 use kv_wire::execute::long_value;
@@ -22,7 +24,9 @@ use kv_wire::feed::TransactionId;
 use kv_wire::slot;
 use kv_wire::step::Stepped;
 use kv_wire::txn::scratch::too_many_values;
-use kv_wire::txn::{ABSENT, Change, Claim, Fact, Found, Look, Overwrite, Part, Remaining, TxnId};
+use kv_wire::txn::{
+    ABSENT, Audience, Change, Claim, Fact, Found, Look, Overwrite, Part, Remaining, TxnId,
+};
 use raft::store::{Rows, StoreError};
 
 pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Result<(), String> {
@@ -38,10 +42,31 @@ pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Res
     }
 }
 
+/// Those who must hear of changes to the keys of a shard: subscribers, and the returns of pops.
+#[derive(Clone, Copy)]
+pub(crate) struct Audiences<'a> {
+    pub(super) hearers: Hearers<'a>,
+    returns: &'a Returns,
+}
+
+impl<'a> Audiences<'a> {
+    pub(crate) fn new(feeds: &'a Feeds, returns: &'a Returns, shard: ShardId) -> Audiences<'a> {
+        let hearers = feeds.report(shard).hearers;
+        Audiences { hearers, returns }
+    }
+
+    fn of(self, target: &Target, key: &Bytes) -> Audience {
+        match self.returns.is_popped(target, key) {
+            true => self.hearers.of(key).with_pops(),
+            false => self.hearers.of(key),
+        }
+    }
+}
+
 /// Looks at a key. It comes with its value if that has at most `room` bytes.
 pub(super) fn look_at_key(
     view: &mut View<'_>,
-    hearers: Hearers<'_>,
+    audiences: Audiences<'_>,
     key: &Bytes,
     room: Option<u64>,
 ) -> Result<Found, Failure> {
@@ -60,7 +85,7 @@ pub(super) fn look_at_key(
             .and_then(|stat| stat.deadline)
             .map(|at| Remaining::of(at, now)),
         len,
-        audience: hearers.of(key),
+        audience: audiences.of(view.target(), key),
         kind: stat.map(|stat| stat.kind).unwrap_or_default(),
     })
 }
@@ -68,14 +93,14 @@ pub(super) fn look_at_key(
 /// Looks at keys, with up to `room` bytes of their values. Changes will get `version`.
 fn look(
     view: &mut View<'_>,
-    hearers: Hearers<'_>,
+    audiences: Audiences<'_>,
     claim: &Claim,
     version: u64,
     mut room: u64,
 ) -> Result<Look, Failure> {
     let (now, mut found) = (view.now(), Vec::with_capacity(claim.keys.len()));
     for (key, needed) in claim.keys.iter() {
-        let one = look_at_key(view, hearers, key, needed.then_some(room))?;
+        let one = look_at_key(view, audiences, key, needed.then_some(room))?;
         room -= one.value.as_ref().map_or(0, |_| one.len);
         found.push(one);
     }
@@ -84,7 +109,7 @@ fn look(
         version,
         unix_ms,
         found,
-        classes: hearers.classes(),
+        classes: audiences.hearers.classes(),
     })
 }
 
@@ -100,17 +125,15 @@ pub(super) fn replaced_bytes(found: &Found) -> u64 {
 /// Looks at keys that may be changed, which reads their old values. `left` is how many bytes of
 /// those the entry may still have.
 pub(super) fn look_to_change(
-    feeds: &Feeds,
-    rows: &Rows,
+    apply: &Apply<'_>,
     target: Target,
     claim: &Claim,
     room: u64,
     left: &mut u64,
 ) -> Result<Look, Failure> {
-    let hearers = feeds.report(target.shard).hearers;
     let look = look(
-        &mut View::of(rows, target),
-        hearers,
+        &mut View::of(apply.rows, target),
+        Audiences::new(apply.feeds, &apply.keys.returns, target.shard),
         claim,
         target.change,
         room,
@@ -147,7 +170,8 @@ fn overwrite(changes: &mut Changes<'_>, key: &Bytes, write: &Overwrite) -> Resul
     runs.try_for_each(|(offset, run)| changes.write(key, *offset as usize, run))
 }
 
-/// Stores a part that a coordinator has computed. See [`store_changes`].
+/// Stores a part that a coordinator has computed, with what it means for the returns of pops. See
+/// [`store_changes`].
 pub(super) fn store_part(
     apply: &mut Apply<'_>,
     target: Target,
@@ -155,9 +179,11 @@ pub(super) fn store_part(
     (part, is_cut): (&Part, bool),
     holds: impl Fn(&Bytes) -> bool,
 ) -> Result<(), StoreError> {
-    for (key, change) in &part.changes {
-        if let Change::Delete | Change::Patch(..) = change {
-            apply.keys.returns.forget(apply.rows, &target, key)?;
+    for note in &part.notes {
+        if let Note::Returns(key, event) = note
+            && holds(key)
+        {
+            (apply.keys.returns).note(apply.shards, apply.rows, &target, key, event)?;
         }
     }
     store_changes(apply, target, id, (part, is_cut), holds)
@@ -227,7 +253,7 @@ impl Transactions {
     pub(crate) fn look_at(
         &self,
         shards: &Shards,
-        feeds: &Feeds,
+        audiences: Audiences<'_>,
         rows: &Rows,
         (shard, now_ms): (ShardId, u64),
         holder: Option<TxnId>,
@@ -250,10 +276,9 @@ impl Transactions {
             None => shards.target(shard, here, here.time(now_ms), 0),
         };
         let mut view = View::of(rows, target);
-        let hearers = feeds.report(shard).hearers;
         match look(
             &mut view,
-            hearers,
+            audiences,
             claim,
             target.change,
             room.min(MAX_VALUE as u64),

@@ -53,7 +53,10 @@ const LOGS: [Log; 4] = [
 fn later_commands() -> Vec<Command> {
     let offset = raft::replica::ClockOffset { least: 0, most: 1 };
     let readings = kv_machine::clocks::Readings([(1, Some(offset))].into());
-    vec![Command::Clocks(readings)]
+    vec![
+        Command::Clocks(readings),
+        super::golden_level_6::pop_events(),
+    ]
 }
 
 impl Log {

@@ -3,9 +3,11 @@
 use super::{Key, Scratch};
 use crate::op::MAX_BATCH_BYTES;
 use crate::txn::effects::{Effects, Seen};
-use crate::txn::{Change, Part, Parts, check_parts, slices};
+use crate::txn::{Change, Part, Parts, Remaining, check_parts, slices};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_redis::channels::Note;
+use kv_redis::popped::Expiry;
 use kv_thresholds::Threshold;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -151,6 +153,21 @@ impl Scratch<'_> {
                 };
                 if let Some(left) = change.expires_mut().filter(|left| !is_kept(**left)) {
                     left.ms = left.ms.saturating_add(age(*shard));
+                }
+            }
+            for note in &mut Arc::make_mut(part).notes {
+                if let Note::Returns(name, event) = note
+                    && let Some(Expiry { ms, unix_ms }) = event.expiry_mut()
+                    && let left = (Remaining {
+                        ms: *ms,
+                        unix_ms: *unix_ms,
+                    })
+                    && self
+                        .keys
+                        .get(&*name)
+                        .is_none_or(|key| key.kept != Some(left))
+                {
+                    *ms = ms.saturating_add(age(*shard));
                 }
             }
         }

@@ -7,6 +7,7 @@ use crate::op::{MAX_STRING, MAX_VALUE};
 use crate::txn::{ABSENT, Found, Remaining};
 use bytes::{Bytes, BytesMut};
 use kv_redis::channels::{Classes, Message, Note};
+use kv_redis::popped::PopEvent;
 use kv_redis::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat, size_seen};
 use kv_thresholds::Threshold;
 use std::convert::Infallible;
@@ -214,6 +215,29 @@ impl KeyspaceMut for Scratch<'_> {
         }
     }
 
+    fn has_popped_keys(&self) -> bool {
+        self.has_popped_keys
+    }
+
+    fn is_popped(&self, name: &Bytes) -> bool {
+        self.keys.get(name).is_some_and(|key| key.is_popped)
+    }
+
+    fn note_for_returns(&mut self, name: &Bytes, event: PopEvent) {
+        let Ok(key) = self.key(name) else {
+            return;
+        };
+        match event {
+            PopEvent::Removed(_) if key.removals == u8::MAX => return,
+            PopEvent::Removed(_) => key.removals += 1,
+            _ => key.is_popped = event != PopEvent::Cancelled,
+        }
+        let (shard, note) = (key.shard, Note::Returns(name.clone(), event.into()));
+        Arc::make_mut(self.parts.entry(shard).or_default())
+            .notes
+            .push(note);
+    }
+
     fn publish(&mut self, message: &Message) -> u64 {
         let Ok(&mut Key {
             shard,
@@ -229,7 +253,7 @@ impl KeyspaceMut for Scratch<'_> {
         Arc::make_mut(self.parts.entry(shard).or_default())
             .notes
             .push(note);
-        audience.subscribers[usize::from(message.sharded)]
+        audience.reached(message.sharded)
     }
 }
 
