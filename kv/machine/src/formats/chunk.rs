@@ -111,8 +111,8 @@ pub(crate) fn sent_rows(
     Ok(found)
 }
 
-/// Whether a copy has keys, pops or transactions that a group of this level cannot read. `own` is the
-/// level of the group that has it.
+/// Whether a copy has keys, pops or transactions that a group of this level cannot read. `own` is
+/// the level of the group that has it.
 pub(crate) fn is_beyond(
     rows: &Rows,
     shard: ShardId,
