@@ -101,7 +101,7 @@ async fn abandon_elsewhere(
     let commits = hits(COMMIT);
     worker.send(&commands(pop)).await.expect("it is open");
     sleep(Duration::from_millis(5)).await;
-    let sent = tokio::time::Instant::now();
+    let sent = world::clock::now();
     while pop.starts_with("brpop") && hits(COMMIT) == commits {
         assert!(sent.elapsed() < SECOND, "{pop} takes no locks");
         sleep(Duration::from_micros(100)).await;
