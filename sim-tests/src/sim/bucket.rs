@@ -33,13 +33,27 @@ pub struct Faults {
     pub stalls: Option<&'static str>,
     /// It ignores that an object is only to be created.
     pub overwrites: bool,
-    /// It adds no object, as if it were full, or its credentials were for reading.
+    /// Calls that add an object fail, also if its name is taken, as if it were full, or its
+    /// credentials were for reading.
     pub adds_nothing: bool,
+    /// The same for the names that begin with this.
+    pub refuses: Option<&'static str>,
+    /// Objects whose names begin with this are stored with a wrong bit.
+    pub spoils: Option<&'static str>,
+    /// Reads fail for the objects whose names begin with this.
+    pub unreadable: Option<String>,
     /// It deletes no object.
     pub deletes_nothing: bool,
     /// Each call takes so much longer.
     pub delay: Duration,
     late: Vec<(String, Bytes)>,
+}
+
+/// An object of the same length whose last bit is wrong.
+pub fn flipped(object: &[u8]) -> Bytes {
+    let mut changed = object.to_vec();
+    changed[object.len() - 1] ^= 1;
+    changed.into()
 }
 
 impl Bucket {
@@ -90,9 +104,14 @@ impl Store for Bucket {
             let called = self.call().await;
             let (mut faults, mut objects) = (lock(&self.faults), lock(&self.objects));
             let is_new = faults.overwrites || !objects.contains_key(name);
-            if is_new && faults.adds_nothing {
+            let is_among = |start: Option<&str>| start.is_some_and(|start| name.starts_with(start));
+            if faults.adds_nothing || is_among(faults.refuses) {
                 return Err(BackupError::Unavailable("the store is full".to_owned()));
             }
+            let bytes = match is_among(faults.spoils) {
+                true => flipped(&bytes),
+                false => bytes,
+            };
             match (&called, random_u64() % 3) {
                 (Err(_), _) if faults.percent == 100 => {}
                 (Ok(()), _) | (_, 0) if is_new => drop(objects.insert(name.to_owned(), bytes)),
@@ -106,7 +125,12 @@ impl Store for Bucket {
     fn get<'a>(&'a self, name: &'a str) -> Boxed<'a, Result<Option<Bytes>, BackupError>> {
         Box::pin(async move {
             self.call().await?;
-            Ok(lock(&self.objects).get(name).cloned())
+            match &lock(&self.faults).unreadable {
+                Some(start) if name.starts_with(start) => {
+                    Err(BackupError::Unavailable("input/output error".to_owned()))
+                }
+                _ => Ok(lock(&self.objects).get(name).cloned()),
+            }
         })
     }
 

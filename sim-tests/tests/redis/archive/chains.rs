@@ -3,6 +3,7 @@
 use super::*;
 use kv_admin::archive::{self, Archive};
 use sim_tests::sim::archives::key;
+use sim_tests::sim::bucket::flipped;
 use world::sync::lock;
 
 #[simulated::test]
@@ -43,6 +44,8 @@ async fn a_second_archiver_that_cannot_store_a_cut_ends_nobody() {
     let mut hasty = OPTIONS;
     hasty.backup.max_hold = Duration::from_millis(1);
     let (read_only, elsewhere) = (vault.apart(), Vault::default());
+    let without_indexes = vault.apart();
+    lock(&without_indexes.bucket.faults).refuses = Some("cuts/");
     lock(&read_only.bucket.faults).adds_nothing = true;
     lock(&elsewhere.bucket.faults).stalls = Some("cuts/");
     // Only a change ends a hold that is over.
@@ -56,6 +59,7 @@ async fn a_second_archiver_that_cannot_store_a_cut_ends_nobody() {
     });
     for (way, options) in [
         (read_only, OPTIONS),
+        (without_indexes, OPTIONS),
         (elsewhere, OPTIONS),
         (vault.apart(), hasty),
     ] {
@@ -289,5 +293,47 @@ async fn a_store_that_overwrites_is_refused() {
     let ended = start(&cluster, &vault, OPTIONS).await.expect("no panic");
     assert!(ended.to_string().contains("overwrites"), "{ended}");
     assert_eq!((vault.holds(), vault.bucket.names("").len()), (0, 0));
+    cluster.nodes.finish().await;
+}
+
+#[simulated::test]
+async fn a_second_archiver_that_is_too_slow_for_a_free_number_takes_over() {
+    let mut archived = Archived::with(OPTIONS).await;
+    let slow = archived.vault.apart();
+    lock(&slow.bucket.faults).delay = OPTIONS.every;
+    let second = start(&archived.cluster, &slow, OPTIONS);
+    let first = std::mem::replace(&mut archived.archiver, second);
+    let first = world::clock::timeout(40 * OPTIONS.every, first).await;
+    assert!(matches!(first, Ok(Ok(BackupError::Superseded(_)))));
+    lock(&slow.bucket.faults).delay = Duration::ZERO;
+    archived.after("set k v").await;
+    archived.finish().await;
+}
+
+#[simulated::test]
+async fn a_running_archiver_notices_damage_of_what_it_has_read_before() {
+    let archived = Archived::with(OPTIONS).await;
+    let Archived { cluster, vault, .. } = &archived;
+    // The check of each cut would fail meanwhile.
+    archived.archiver.abort();
+    let (ctrlers, bucket) = (cluster.controller(), vault.bucket.clone());
+    let unchecked = async move { archive::run(&ctrlers, (&bucket, key()), OPTIONS, &drop).await };
+    let unchecked = cluster.nodes.client_node().launch(unchecked);
+    for folder in ["cuts/", "data/"] {
+        say(cluster, RedisPort::Proxy, &format!("set k {folder}")).await;
+        sleep(3 * OPTIONS.every).await;
+        let name = vault.bucket.names(folder).pop().expect("an object");
+        sleep(31 * OPTIONS.every).await;
+        let object = lock(&vault.bucket.objects)[&name].clone();
+        let damaged = match folder {
+            "cuts/" => flipped(&object),
+            _ => object.slice(1..),
+        };
+        lock(&vault.bucket.objects).insert(name, damaged);
+        assert!(vault.extract(None).await.is_err(), "{folder}");
+        sleep(31 * OPTIONS.every).await;
+        assert!(vault.extract(None).await.is_ok(), "{folder}");
+    }
+    unchecked.abort();
     cluster.nodes.finish().await;
 }

@@ -3,6 +3,7 @@
 use super::*;
 use kv_admin::archive::{self, Archive};
 use sim_tests::sim::archives::key;
+use sim_tests::sim::bucket::Faults;
 use world::sync::lock;
 
 const DAY_MS: i64 = 86_400_000;
@@ -32,6 +33,36 @@ async fn a_jump_of_all_clocks_removes_no_cut_and_spoils_no_later_time() {
             .await
             .expect("it is kept");
         assert_eq!(found.id, cut.manifest.id);
+    }
+    archived.finish().await;
+}
+
+#[simulated::test]
+async fn a_time_that_occurs_twice_gives_the_cut_whose_clocks_were_right() {
+    let archived = Archived::with(OPTIONS).await;
+    let Archived { cluster, vault, .. } = &archived;
+    let set_clocks = |ms| {
+        let members = [1, 2].into_iter().flat_map(|group| cluster.group(group));
+        members.for_each(|key| cluster.nodes.time_of_day(key, ms));
+    };
+    for jump_ms in [40_000, -20_000] {
+        let mut right = Vec::new();
+        for _ in 0..12 {
+            right.push(vault.next_cut().await);
+        }
+        set_clocks(jump_ms);
+        let wrong = archived.after("set k wrong").await.1;
+        vault.next_cut().await;
+        set_clocks(0);
+        for _ in 0..24 {
+            right.push(vault.next_cut().await);
+        }
+        let at_ms = wrong.time_ms() + 1;
+        let expected = right.iter().rfind(|cut| cut.time_ms() <= at_ms);
+        for (at_ms, cut) in [(at_ms, expected.expect("a cut")), (at_ms - 1, &wrong)] {
+            let (_, found) = vault.extract(Some(at_ms)).await.expect("it is kept");
+            assert_eq!(found.id, cut.manifest.id, "{jump_ms}");
+        }
     }
     archived.finish().await;
 }
@@ -67,6 +98,7 @@ async fn old_cuts_leave_a_full_store_by_a_shorter_retention_or_by_pruning() {
 
     let (copy, short) = (Vault::default(), keeping(1));
     *lock(&copy.bucket.objects) = lock(&store.objects).clone();
+    lock(&copy.bucket.objects).remove("archive");
     lock(&copy.bucket.faults).adds_nothing = true;
     let archiver = start(cluster, &copy, short);
     sleep(2 * OPTIONS.every).await;
@@ -84,12 +116,44 @@ async fn old_cuts_leave_a_full_store_by_a_shorter_retention_or_by_pruning() {
 #[simulated::test]
 async fn the_cluster_hears_that_retention_fails_and_that_it_works_again() {
     let archived = Archived::with(keeping(4)).await;
-    for is_denied in [true, false] {
-        lock(&archived.vault.bucket.faults).deletes_nothing = is_denied;
-        sleep(10 * OPTIONS.every).await;
-        let stamp = archived.vault.next_cut().await.stamp.expect("a stamp");
-        assert_eq!(archive::retention_fails(stamp.step), is_denied);
+    let vault = &archived.vault;
+    let hears = async |fails: bool| {
+        for _ in 0..60 {
+            let stamp = vault.next_cut().await.stamp.expect("a stamp");
+            if archive::retention_fails(stamp.step) == fails {
+                return true;
+            }
+        }
+        false
+    };
+    let faults: [fn(&mut Faults); 3] = [
+        |faults| faults.deletes_nothing = true,
+        |faults| faults.refuses = Some("bases/"),
+        |faults| faults.spoils = Some("bases/"),
+    ];
+    for (number, begin) in faults.into_iter().enumerate() {
+        begin(&mut lock(&vault.bucket.faults));
+        assert!(hears(true).await, "fault {number}");
+        *lock(&vault.bucket.faults) = Faults::default();
+        assert!(hears(false).await, "fault {number}");
     }
+    sleep(10 * OPTIONS.every).await;
+    archived.finish().await;
+}
+
+#[simulated::test]
+async fn a_store_that_fills_under_a_running_archiver_loses_its_old_cuts() {
+    let archived = Archived::with(keeping(20)).await;
+    let store = &archived.vault.bucket;
+    while store.names("bases/").len() < 2 {
+        archived.vault.next_cut().await;
+    }
+    let oldest = store.names("bases/").remove(0);
+    lock(&store.faults).adds_nothing = true;
+    sleep(35 * OPTIONS.every).await;
+    assert!(!store.names("bases/").contains(&oldest));
+    lock(&store.faults).adds_nothing = false;
+    archived.after("set k v").await;
     archived.finish().await;
 }
 
