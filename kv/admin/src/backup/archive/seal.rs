@@ -29,8 +29,8 @@ const LEAST_SECRET: usize = 24;
 /// The secret of an archive.
 #[derive(Clone)]
 pub struct Key {
-    /// The text of its file, and then the bytes of that file if those differ. Release 0.5.0 has
-    /// sealed archives with the second.
+    /// The text of its file, and then the other forms of that file with which release 0.5.0 may
+    /// have sealed an archive.
     secrets: Vec<Secret>,
     /// The place of the one that has opened an object last. New objects are sealed with it.
     in_use: Arc<AtomicUsize>,
@@ -41,15 +41,20 @@ struct Secret(Vec<u8>);
 
 impl Key {
     /// The key in a file with these bytes. What editors and shells add does not count: an encoding
-    /// with a byte order mark, and white space at both ends.
+    /// with a byte order mark, the kind of line ends, and white space around lines.
     ///
     /// # Errors
     /// It is too short.
     pub fn new(file: &[u8]) -> Result<Key, String> {
         // 0.5.0 has sealed archives with these bytes, also those of a file in UTF-16.
         let bytes = file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file);
-        let both = [&world::text::or_bytes(file)[..], bytes].map(|all| all.trim_ascii().to_vec());
-        let mut secrets = Vec::from(both.map(Secret));
+        let mut secrets = Vec::new();
+        if let Ok(text) = world::text::decode(file) {
+            let lines = text.split(['\r', '\n']).map(str::trim_ascii);
+            let lines = Vec::from_iter(lines.filter(|line| !line.is_empty()));
+            secrets.extend(["\n", "\r\n"].map(|end| Secret(lines.join(end).into_bytes())));
+        }
+        secrets.push(Secret(bytes.trim_ascii().to_vec()));
         secrets.dedup();
         secrets.retain(|secret| secret.0.len() >= LEAST_SECRET);
         match secrets.is_empty() {
@@ -248,6 +253,33 @@ mod tests {
         });
         assert!(own.open("a", &of_bytes.close("a", b"")).is_ok());
         assert!(of_bytes.open("b", &own.close("b", b"")).is_ok());
+    }
+
+    #[test]
+    fn a_key_of_several_lines_opens_its_archive_with_any_line_ends() {
+        let file = |end: &str| format!("0123456789abcdef{end}fedcba9876543210{end}");
+        let with = |key| Seal {
+            cluster: 1,
+            key: Some(key),
+        };
+        let of_file = |end| with(Key::new(file(end).as_bytes()).unwrap());
+        let as_in_0_5 = |end| {
+            with(Key {
+                secrets: vec![Secret(file(end).trim_ascii().into())],
+                in_use: Arc::default(),
+            })
+        };
+        let opens = |sealer: Seal, end| of_file(end).open("a", &sealer.close("a", b"")).is_ok();
+        for end in ["\n", "\r\n", "\r", " \n\n"] {
+            assert!(
+                opens(of_file(end), "\n") && opens(as_in_0_5(end), end),
+                "{end:?}"
+            );
+            assert!(
+                opens(as_in_0_5("\n"), end) && opens(as_in_0_5("\r\n"), end),
+                "{end:?}"
+            );
+        }
     }
 
     #[test]
