@@ -7,7 +7,7 @@ use crate::connect::{Client, EXPECTED};
 use crate::errors;
 use bytes::{Bytes, BytesMut};
 use futures_util::TryStreamExt;
-use kv_admin::archive::{MAX_OBJECT, Store};
+use kv_admin::archive::{Entry, MAX_OBJECT, Store};
 use kv_admin::backup::BackupError;
 use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt, PutMode};
@@ -156,7 +156,7 @@ impl Store for Bucket {
         &'a self,
         folder: &'a str,
         after: &'a str,
-    ) -> Boxed<'a, Result<Vec<String>, BackupError>> {
+    ) -> Boxed<'a, Result<Vec<Entry>, BackupError>> {
         Box::pin(async move {
             let (client, place, mut names) = (self.client(), self.path(folder), Vec::new());
             let mut offset = (!after.is_empty()).then(|| self.path(&format!("{folder}/{after}")));
@@ -172,7 +172,8 @@ impl Store for Bucket {
                     Ok(None) => return Ok(names),
                     Ok(Some(object)) => {
                         let name = object.location.as_ref().get(place.as_ref().len() + 1..);
-                        names.push(name.unwrap_or("").to_owned());
+                        let (name, bytes) = (name.unwrap_or("").to_owned(), object.size);
+                        names.push(Entry { name, bytes });
                         (offset, failures) = (Some(object.location), 0);
                     }
                     Err(BackupError::Unavailable(_))

@@ -5,20 +5,25 @@ use kv_admin::backup::BackupError;
 use object_store::Error;
 
 /// The codes of S3 with which the status 400 can pass.
-const PASSING: [&str; 5] = [
+const PASSING: [&str; 4] = [
     "RequestTimeout",
-    "ExpiredToken",
-    "TokenRefreshRequired",
     "IncompleteBody",
     "BadDigest",
+    "QuotaExceeded",
 ];
-/// Those that say that a name or a key is wrong. Any other 403 may come from a wrong clock, or from
-/// credentials or rights that are being renewed.
-const WRONG: [&str; 3] = [
-    "NoSuchBucket",
+/// The codes that say that credentials are wrong or have expired. Any other 403 may come from a
+/// wrong clock, or from rights that are being changed.
+const CREDENTIALS: [&str; 7] = [
+    "ExpiredToken",
+    "TokenRefreshRequired",
+    "InvalidToken",
     "InvalidAccessKeyId",
     "SignatureDoesNotMatch",
+    "AuthenticationFailed",
+    "invalid_grant",
 ];
+/// How the library reports the status 301 of S3, which names no other place.
+const REDIRECT: &str = "redirect without LOCATION";
 
 /// The error of a call to the bucket at `url`.
 pub fn of(url: &str, error: &Error) -> BackupError {
@@ -38,8 +43,15 @@ pub fn of(url: &str, error: &Error) -> BackupError {
             "{why}. Expected a store that can put an object only if it is absent, and can get, \
              list and delete"
         )),
+        _ if has_status(301) || has_any(&[REDIRECT]) => {
+            BackupError::Unusable(format!("{why}. Expected the bucket's region in AWS_REGION"))
+        }
         Error::NotFound { .. } => BackupError::Refused(why),
-        _ if has_any(&WRONG) || has_status(405) || has_status(400) && !has_any(&PASSING) => {
+        _ if has_status(401) || has_any(&CREDENTIALS) => BackupError::Denied(why),
+        _ if has_any(&["NoSuchBucket"])
+            || has_status(405)
+            || has_status(400) && !has_any(&PASSING) =>
+        {
             BackupError::Refused(why)
         }
         _ => BackupError::Unavailable(why),

@@ -88,7 +88,11 @@ async fn dispatch(
                     path.display()
                 ));
             }
-            keep_archiving(&connect().await?, (store, key), deadline, &with.own, io).await
+            // A supervisor is to try again, since a refused login may be renewed.
+            let (client, code) = (super::client(&common)?, exit::UNAVAILABLE);
+            let reached = reach::controllers(&client, &common).await;
+            reached.map_err(|failure| Failure { code, ..failure })?;
+            keep_archiving(&client, (store, key), deadline, &with.own, io).await
         }
         ArchiveCommand::List(with) => list::list(&open(io).await?, &with.own, io).await,
         ArchiveCommand::Verify(with) => verify(&open(io).await?, with.own.json.json, io).await,
@@ -99,7 +103,7 @@ async fn dispatch(
                     "a backup is not encrypted: expected a directory outside of the archive",
                 ));
             }
-            let cut = archive::find(&archive, args.at.ms()).await?;
+            let cut = find(&archive, args.at.ms(), io).await?;
             let destination = Destination::open(&args.dir).map_err(BackupError::from)?;
             let unfinished = Unfinished(&destination);
             let manifest = extract(
@@ -277,6 +281,15 @@ async fn verify(archive: &Archive<'_>, is_json: bool, io: &mut Io<'_>) -> Result
     )?)
 }
 
+async fn find(
+    archive: &Archive<'_>,
+    at_ms: Option<u64>,
+    io: &mut Io<'_>,
+) -> Result<Index, BackupError> {
+    let screen = Screen::new(io);
+    archive::find(archive, at_ms, &|step| screen.show(step)).await
+}
+
 async fn extract(
     archive: &Archive<'_>,
     wanted: (&Index, &Selection),
@@ -295,7 +308,7 @@ async fn extract_and_restore(
     args: &args::Restore,
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
-    let cut = archive::find(archive, args.at.ms()).await?;
+    let cut = find(archive, args.at.ms(), io).await?;
     let options = restore::options(&args.how, deadline);
     kv_admin::backup::check_target(client, &cut.manifest, &options).await?;
     let backup = scratch()?;

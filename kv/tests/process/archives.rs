@@ -276,3 +276,40 @@ fn an_empty_cluster_gets_the_settings_of_the_archived_one() {
     };
     assert!(headline(&new).is_some_and(|line| line.contains("17") && Some(line) == headline(&old)));
 }
+
+#[test]
+fn an_archiver_follows_a_renewed_password_file_and_ends_for_a_restart_without_one() {
+    let _turn = turn();
+    let (dir, up) = (TempDir::new(), Up::start(1, 1, 1));
+    let dir = dir.path();
+    crate::users::add_users(&up);
+    let as_root = |args: &[&str], stdin| crate::users::as_user(&up, "root", args, stdin).ok();
+    as_root(&["user", "add", "archiver", "--grant=admin"], "first-word");
+    fs::write(dir.join("key"), "0".repeat(64)).expect("written");
+    fs::write(dir.join("password"), "first-word\n").expect("written");
+    let archiver = |timeout: &str| {
+        let login = ["--user=archiver", "--password-file=password"];
+        let mut command = command(dir, &up.ctrlers, &["run", "--every=200ms", timeout]);
+        command.args(login);
+        command
+    };
+    let mut running = Running::start(archiver("--timeout=1s"));
+    running.says("archiving: cut");
+    as_root(&["user", "passwd", "archiver"], "second-word");
+    running.says("no cut is stored");
+    let cuts = || {
+        fs::read_dir(dir.join("archive/cuts"))
+            .expect("cuts")
+            .count()
+    };
+    let before = cuts();
+    fs::write(dir.join("password"), "second-word\n").expect("written");
+    until("further cuts", PATIENCE, || {
+        (cuts() > before + 5).then_some(())
+    });
+
+    as_root(&["user", "passwd", "archiver"], "third-word");
+    running.says("credentials anew");
+    running.ends().fails(3, "access denied");
+    say(archiver("--timeout=10s"), b"").fails(3, "access denied");
+}

@@ -158,7 +158,10 @@ impl Vault {
         let (store, aside, Shelf { disk, .. }) =
             (self.reading(), Bucket::default(), Shelf::default());
         let archive = Archive::open(&store, key(), Duration::ZERO).await?;
-        let (cut, all) = (archive::find(&archive, at_ms).await?, Selection::default());
+        let (cut, all) = (
+            archive::find(&archive, at_ms, &drop).await?,
+            Selection::default(),
+        );
         let extracted = archive::extract((&archive, &aside), (&cut, &all), &disk, &drop).await;
         if extracted.is_ok() {
             assert_eq!(aside.names(""), [""; 0], "I61: temporary objects stay");

@@ -2,7 +2,7 @@
 
 use super::faults::between;
 use bytes::Bytes;
-use kv_admin::archive::Store;
+use kv_admin::archive::{Entry, Store};
 use kv_admin::backup::BackupError;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -42,6 +42,8 @@ pub struct Faults {
     pub spoils: Option<&'static str>,
     /// Reads fail for the objects whose names begin with this.
     pub unreadable: Option<String>,
+    /// It accepts no credentials.
+    pub denies: bool,
     /// It deletes no object.
     pub deletes_nothing: bool,
     /// Each call takes so much longer.
@@ -82,6 +84,7 @@ impl Bucket {
             lock(&self.objects).entry(name).or_insert(bytes);
         }
         match random_u64() % 100 < faults.percent {
+            _ if faults.denies => Err(BackupError::Denied("the token has expired".to_owned())),
             true => Err(BackupError::Unavailable("the store has failed".to_owned())),
             false => Ok(()),
         }
@@ -113,7 +116,7 @@ impl Store for Bucket {
                 false => bytes,
             };
             match (&called, random_u64() % 3) {
-                (Err(_), _) if faults.percent == 100 => {}
+                (Err(_), _) if faults.percent == 100 || faults.denies => {}
                 (Ok(()), _) | (_, 0) if is_new => drop(objects.insert(name.to_owned(), bytes)),
                 (Err(_), 1) => faults.late.push((name.to_owned(), bytes)),
                 _ => {}
@@ -138,12 +141,16 @@ impl Store for Bucket {
         &'a self,
         folder: &'a str,
         after: &'a str,
-    ) -> Boxed<'a, Result<Vec<String>, BackupError>> {
+    ) -> Boxed<'a, Result<Vec<Entry>, BackupError>> {
         Box::pin(async move {
             self.call().await?;
             let names = self.names(&format!("{folder}/")).into_iter().rev();
-            let names = names.map(|name| name[folder.len() + 1..].to_owned());
-            Ok(names.filter(|name| **name > *after).collect())
+            let objects = lock(&self.objects);
+            let entries = names.map(|name| Entry {
+                bytes: objects[&name].len() as u64,
+                name: name[folder.len() + 1..].to_owned(),
+            });
+            Ok(entries.filter(|entry| *entry.name > *after).collect())
         })
     }
 

@@ -15,6 +15,9 @@ pub enum BackupError {
     /// The cluster has not answered in time.
     #[error("{0}")]
     Unavailable(String),
+    /// A store does not accept the credentials. They may be renewed.
+    #[error("{0}")]
+    Denied(String),
     /// A file does not hold what was written.
     #[error("{} is damaged: {reason}", path.display())]
     Damaged {
@@ -38,6 +41,11 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    /// Whether the same call may work later.
+    pub(super) fn can_pass(&self) -> bool {
+        matches!(self, BackupError::Unavailable(_) | BackupError::Denied(_))
+    }
+
     /// `None` in place of damage.
     pub(super) fn unless_damaged<T>(
         read: Result<T, BackupError>,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
 /// The cuts whose numbers have the same quotient by this are a *block*. The last index of a block
-/// tells what is notable in it, so a list of a week reads hundreds of indexes and not all.
+/// tells what is notable in it.
 pub(super) const BLOCK: u64 = 256;
 /// Most falls, and most gaps, that an index has.
 const NOTABLE: usize = 10;
@@ -50,9 +50,6 @@ pub struct Index {
     /// The stamp of its hold. `None`: that was a backup's.
     #[serde(default)]
     pub stamp: Option<SavedStamp>,
-    /// The sum of `name_hash` over the objects with the edits of all cuts up to this one.
-    #[serde(default)]
-    pub names_sum: Option<u32>,
 }
 
 /// A [`Stamp`] in JSON.
@@ -75,11 +72,6 @@ impl From<SavedStamp> for Stamp {
     fn from(SavedStamp { archiver, step }: SavedStamp) -> Stamp {
         Stamp { archiver, step }
     }
-}
-
-/// What the name of an object adds to [`Index::names_sum`].
-pub fn name_hash(name: &str) -> u32 {
-    xxhash_rust::xxh3::xxh3_64(name.as_bytes()) as u32
 }
 
 /// The objects with some edits.
@@ -143,6 +135,12 @@ impl Index {
         (self.run_ms).unwrap_or(self.number.saturating_mul(self.every_ms))
     }
 
+    /// Its time of day less [`Index::run_ms`]. That changes when the clocks jump, and rises while
+    /// no archiver runs.
+    pub(super) fn offset_ms(&self) -> i64 {
+        self.time_ms() as i64 - self.run_ms() as i64
+    }
+
     /// Whether a later time is at most a few intervals after it.
     pub(super) fn is_close_to(&self, time_ms: u64) -> bool {
         time_ms.saturating_sub(self.time_ms()) <= 3 * self.every_ms
@@ -174,7 +172,6 @@ impl Index {
             true => (self.number, self.time_ms()),
             false => (last.rising_since, self.time_ms().max(last.time_ms() + 1)),
         };
-        self.names_sum = (self.names_sum).map(|own| own.wrapping_add(last.names_sum.unwrap_or(0)));
         self.chain_bytes += last.chain_bytes;
         if last.number / BLOCK == self.number / BLOCK {
             (self.falls, self.gaps) = (last.falls.clone(), last.gaps.clone());

@@ -202,7 +202,7 @@ fn archive(survey: &Survey) -> Option<Finding> {
         Some(age) if age <= MAX_ARCHIVE_AGE => {
             let problem = "the archiver cannot remove old cuts, so its store will fill.";
             let mend = (
-                "Let it list and delete objects. Its output names the error, and so does:",
+                "It must store intact bases, and list and delete objects. Its output says what fails. Try:",
                 "kvctl archive prune ARCHIVE --key-file FILE",
             );
             let fails = crate::archive::retention_fails(known.stamp.1);

@@ -4,7 +4,7 @@
 //! if the name is taken, also on NFS.
 
 use bytes::Bytes;
-use kv_admin::archive::{MAX_OBJECT, Store};
+use kv_admin::archive::{Entry, MAX_OBJECT, Store};
 use kv_admin::backup::BackupError;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -35,19 +35,35 @@ impl Directory {
         work: impl FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
     ) -> Boxed<'_, Result<T, BackupError>> {
         let (root, path) = (self.0.clone(), self.0.join(name));
-        let work = move || {
-            work(&root, &path).map_err(|error| {
-                let why = format!("{}: {error}", path.display());
-                match error.kind() {
-                    ErrorKind::PermissionDenied
-                    | ErrorKind::NotADirectory
-                    | ErrorKind::ReadOnlyFilesystem => BackupError::Refused(why),
-                    _ => BackupError::Unavailable(why),
-                }
-            })
-        };
+        let work = move || work(&root, &path).map_err(|error| failure(&path, &error));
         Box::pin(async { Disk::overlay(&self.0).job(work).await })
     }
+}
+
+/// Tells the errors that can pass from the others.
+fn failure(path: &Path, error: &io::Error) -> BackupError {
+    let why = format!("{}: {error}", path.display());
+    match error.kind() {
+        ErrorKind::Unsupported | ErrorKind::CrossesDevices => {
+            BackupError::Unusable(format!("{why}. Expected one file system with hard links"))
+        }
+        ErrorKind::PermissionDenied
+        | ErrorKind::NotADirectory
+        | ErrorKind::InvalidFilename
+        | ErrorKind::ReadOnlyFilesystem => BackupError::Refused(why),
+        _ => BackupError::Unavailable(why),
+    }
+}
+
+/// `None`: it has been removed meanwhile.
+fn entry(file: &fs::DirEntry) -> Option<Entry> {
+    let name = file.file_name().to_string_lossy().into_owned();
+    let bytes = match found(fs::metadata(file.path())) {
+        Ok(metadata) => metadata?.len(),
+        // One file that cannot be read must not hide the others.
+        Err(_) => 0,
+    };
+    Some(Entry { name, bytes })
 }
 
 fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
@@ -119,6 +135,11 @@ impl Store for Directory {
             .to_owned()
     }
 
+    fn free(&self) -> Boxed<'_, Option<u64>> {
+        let free = self.job("", |root, _| Disk::real(root)?.free());
+        Box::pin(async { free.await.ok() })
+    }
+
     fn create<'a>(&'a self, name: &'a str, bytes: Bytes) -> Boxed<'a, Result<bool, BackupError>> {
         self.job(name, move |root, path| create(root, path, &bytes))
     }
@@ -138,15 +159,28 @@ impl Store for Directory {
         &'a self,
         folder: &'a str,
         _: &'a str,
-    ) -> Boxed<'a, Result<Vec<String>, BackupError>> {
+    ) -> Boxed<'a, Result<Vec<Entry>, BackupError>> {
         self.job(folder, |_, path| {
             let entries = found(fs::read_dir(path))?.into_iter().flatten();
-            let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
-            entries.map(|entry| entry.map(name)).collect()
+            let entries = entries.map(|file| file.map(|file| entry(&file)));
+            entries.filter_map(Result::transpose).collect()
         })
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Boxed<'a, Result<(), BackupError>> {
         self.job(name, |_, path| found(fs::remove_file(path)).map(drop))
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_file_system_without_hard_links_is_unusable_and_a_full_one_is_not() {
+    let of = |code| failure(Path::new("cuts/1"), &io::Error::from_raw_os_error(code));
+    // EOPNOTSUPP, ENOSYS and EXDEV; then ENOSPC and EIO.
+    for code in [95, 38, 18] {
+        assert!(matches!(of(code), BackupError::Unusable(_)), "{code}");
+    }
+    for code in [28, 5] {
+        assert!(matches!(of(code), BackupError::Unavailable(_)), "{code}");
     }
 }

@@ -44,6 +44,15 @@ def unusable_stores(cluster: Cluster, archive: Archive) -> None:
     with mock.patch.dict(os.environ, AWS_ENDPOINT_URL=f"127.0.0.1:{archive.proxy.server_port}"):
         said = cluster.ctl("archive", "list", archive.url)
     assert said.returncode == 2 and "AWS_ENDPOINT_URL" in said.stderr, said
+    for status, code, exit_code, words in [
+        (301, "PermanentRedirect", 1, "AWS_REGION"),
+        (400, "ExpiredToken", 3, "credentials anew"),
+        (403, "InvalidAccessKeyId", 3, "credentials anew"),
+    ]:
+        archive.proxy.refusal = (status, code)
+        said = cluster.ctl("--timeout=2", "archive", "run", archive.url)
+        assert said.returncode == exit_code and words in said.stderr, said
+    archive.proxy.refusal = None
     archive.proxy.lacks_conditions = True
     said = cluster.ctl("archive", "run", f"{archive.url}-new")
     assert said.returncode == 1 and "only if it is absent" in said.stderr, said

@@ -21,6 +21,8 @@ class Proxy(http.server.ThreadingHTTPServer):
         # The bytes a second that all replies share, and whether it refuses conditional puts.
         self.rate: int | None = None
         self.lacks_conditions = False
+        # The status and the code with which it refuses every call.
+        self.refusal: tuple[int, str] | None = None
         self.link, self.free_at = threading.Lock(), 0.0
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
@@ -51,6 +53,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def forward(self) -> None:
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if self.server.refusal:
+            return self.refuse(*self.server.refusal)
         if self.command == "POST" or self.server.lacks_conditions and "If-None-Match" in self.headers:
             return self.refuse(501, "NotImplemented")
         if self.command == "PUT" and "x-amz-checksum-sha256" not in self.headers:

@@ -245,8 +245,9 @@ async fn an_archiver_notices_that_cuts_are_gone_and_begins_a_new_chain() {
     archived.archiver.abort();
     lock(&vault.bucket.objects).remove("cuts/000000000002");
     let archiver = start(cluster, vault, OPTIONS);
-    let next = vault.next_cut().await;
-    assert!(next.is_whole() && next.number > last.number, "{next:?}");
+    vault.next_cut().await;
+    let base = vault.bucket.names("bases/").pop().expect("a base");
+    assert!(base > format!("bases/{:012}", last.number), "{base}");
     archiver.abort();
     cluster.nodes.finish().await;
 }
@@ -281,7 +282,8 @@ async fn a_running_archiver_notices_lost_edits_and_a_full_copy_passes_changed_on
             ..OPTIONS
         },
     );
-    assert!(vault.next_cut().await.is_whole() && !vault.next_cut().await.is_whole());
+    vault.next_cut().await;
+    assert!(!vault.next_cut().await.is_whole() && bases() == 3);
     archiver.abort();
     cluster.nodes.finish().await;
 }
@@ -335,5 +337,25 @@ async fn a_running_archiver_notices_damage_of_what_it_has_read_before() {
         assert!(vault.extract(None).await.is_ok(), "{folder}");
     }
     unchecked.abort();
+    cluster.nodes.finish().await;
+}
+
+#[simulated::test]
+async fn credentials_that_stay_refused_end_the_archiver_for_a_restart() {
+    let archived = Archived::with(OPTIONS).await;
+    let (cluster, vault) = (archived.cluster.clone(), archived.vault.clone());
+    let limit = 30 * OPTIONS.backup.deadline;
+    for _ in 0..2 {
+        lock(&vault.bucket.faults).denies = true;
+        sleep(limit * 2 / 3).await;
+        lock(&vault.bucket.faults).denies = false;
+        vault.next_cut().await;
+    }
+    lock(&vault.bucket.faults).denies = true;
+    let restarted = start(&cluster, &vault, OPTIONS);
+    for (archiver, limit) in [(restarted, limit / 3), (archived.archiver, 2 * limit)] {
+        let ended = world::clock::timeout(limit, archiver).await;
+        assert!(matches!(ended, Ok(Ok(BackupError::Unavailable(_)))));
+    }
     cluster.nodes.finish().await;
 }

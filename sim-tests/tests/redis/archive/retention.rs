@@ -179,7 +179,8 @@ async fn a_damaged_base_keeps_the_older_ones_and_a_first_cut_stands_in_for_its_l
             lock(&store.objects).insert(name, "damaged".into());
         }
     }
-    assert_eq!(prune(Some(Duration::from_millis(1))).await.objects, 0);
+    let pruned = prune(Some(Duration::from_millis(1))).await;
+    assert!(pruned.objects == 0 && pruned.is_blocked);
 
     *lock(&store.objects) = intact;
     lock(&store.objects).remove(&bases[0]);

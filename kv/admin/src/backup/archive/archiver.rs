@@ -7,7 +7,6 @@ use super::retention::{Retention, Times};
 use super::shard::{Kept, Source};
 use super::{Archive, Index, Key, Store, difference, stamps, stream};
 use crate::backup::groups::Groups;
-use crate::backup::index::name_hash;
 use crate::backup::throttle::Throttle;
 use crate::backup::{BackupError, BackupOptions, Progress, Report};
 use ctrler_client::Client;
@@ -28,6 +27,8 @@ const LEVEL: u32 = 5;
 const BASE_EVERY: Duration = Duration::from_secs(86_400);
 /// And when the cuts since the last have so many times its bytes.
 const BASE_SHARE: u64 = 4;
+/// After so many bases have failed in a row, retention counts as failing.
+const FAILED_BASES: u32 = 2;
 /// After so many intervals the chain is read from the store again, which somebody may have emptied.
 /// Retention has the same period, and a base that has failed waits as long.
 pub(super) const REVIEW: u32 = 30;
@@ -46,8 +47,9 @@ pub struct ArchiveOptions {
 }
 
 /// Archives a cluster until the future is dropped. It ends by itself only if it cannot begin, or
-/// with [`BackupError::Superseded`] or [`BackupError::Unusable`]. Other failures are reported as
-/// notes, and tried again.
+/// with [`BackupError::Superseded`] or [`BackupError::Unusable`], or with
+/// [`BackupError::Unavailable`] if it needs a restart to get new credentials. Other failures are
+/// reported as notes, and tried again.
 pub fn run<'a>(
     ctrlers: &'a Client,
     (store, key): (&'a dyn Store, Option<Key>),
@@ -125,8 +127,17 @@ pub(super) struct Shared {
     made: Option<Index>,
     /// The moment from which ages count, and the retention. `None`: the archive may be a clone's.
     age: Option<(Times, Duration)>,
-    /// The last attempt to remove old cuts has failed.
-    pub(super) retention_fails: bool,
+    /// The last attempt to remove old cuts has failed, or has met a damaged base.
+    trim_fails: bool,
+    /// The attempts to store a base that have failed since the last was stored.
+    failed_bases: u32,
+}
+
+impl Shared {
+    /// Whether old cuts stay. Without a new base, none can be removed.
+    pub(super) fn retention_fails(&self) -> bool {
+        self.trim_fails || self.failed_bases >= FAILED_BASES
+    }
 }
 
 impl Archiver<'_> {
@@ -168,7 +179,6 @@ impl Archiver<'_> {
             |writer| -> Boxed<'_, _> { Box::pin(difference::write(source, old, new, writer)) };
         let (data, written) =
             stream::write(&self.archive, (number, Threshold::ObjectBytes.get()), fill).await?;
-        let hashes = data.names().map(|name| name_hash(&name));
         let index = Index {
             number,
             parent: old.map_or(0, |old| old.manifest.id),
@@ -183,13 +193,16 @@ impl Archiver<'_> {
             run_ms: None,
             rising_since: 0,
             stamp: None,
-            names_sum: Some(hashes.fold(0, u32::wrapping_add)),
         };
         Ok((index, written.has_flush))
     }
 
     pub(super) async fn add_base(&self, base: Index) -> Result<(), BackupError> {
-        self.archive.add_index(BASES, &base).await?;
+        if !self.archive.add_index(BASES, &base).await? {
+            let why = format!("another archiver has written base {}", base.number);
+            return Err(BackupError::Unavailable(why));
+        }
+        lock(&self.shared).failed_bases = 0;
         (self.report)(Progress::Based(base.clone().into()));
         let made = &mut lock(&self.shared).made;
         if made.as_ref().is_none_or(|made| made.number < base.number) {
@@ -232,6 +245,7 @@ impl Archiver<'_> {
                 lock(&self.shared).basing = None;
                 if let Err(error) = stored {
                     (self.report)(Progress::Note(format!("no base is stored: {error}")));
+                    lock(&self.shared).failed_bases += 1;
                     pause = period;
                 }
             }
@@ -239,7 +253,7 @@ impl Archiver<'_> {
                 continue;
             };
             let trimmed = retention.trim(&self.archive, age, self.report).await;
-            lock(&self.shared).retention_fails = trimmed.is_err();
+            lock(&self.shared).trim_fails = !trimmed.as_ref().is_ok_and(|done| !done.is_blocked);
             if let Err(error) = trimmed {
                 (self.report)(Progress::Note(format!("old cuts stay for now: {error}")));
             }

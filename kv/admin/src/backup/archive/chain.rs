@@ -1,14 +1,34 @@
 //! Finds the place at which an archiver goes on.
 
-use super::objects::{BASES, CUTS, DATA};
+use super::lengths::Lengths;
+use super::objects::{BASES, CUTS};
 use super::timeline::Timeline;
 use super::{Archive, Data, Index};
 use crate::backup::{BackupError, Progress, Report};
 use futures_util::StreamExt;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-/// The edits of the cuts whose indexes were read before, by their numbers.
-pub(super) type Known = BTreeMap<u64, Data>;
+/// Most indexes that a review reads again. The others have their turn in later reviews.
+const REREAD: usize = 256;
+
+/// The cuts whose indexes were read before.
+#[derive(Default)]
+pub(super) struct Known {
+    /// Their edits, by their numbers.
+    edits: BTreeMap<u64, Data>,
+    /// The number from which they are forgotten next.
+    turn: u64,
+}
+
+impl Known {
+    /// Lets the next load read some indexes again, which may have been damaged since.
+    pub(super) fn forget_some(&mut self) {
+        let due = self.edits.extract_if(self.turn.., |_, _| true);
+        let last = due.take(REREAD).last().map_or(0, |(number, _)| number);
+        let next = self.edits.range(last..).next();
+        self.turn = next.map_or(0, |(number, _)| *number);
+    }
+}
 
 /// The end of an archive.
 #[derive(Default)]
@@ -20,29 +40,33 @@ pub(super) struct Chain {
     /// The base that the last cut rests on. `None`: that cannot be restored, so the next cut must
     /// be whole.
     pub(super) base: Option<Index>,
+    has_label: bool,
+    /// A whole cut whose archiver has ended before it stored it as a base.
+    lacks_base: Option<Index>,
 }
 
 impl Chain {
+    /// It writes nothing, so that retention can follow on a full store.
     pub(super) async fn load(
         archive: &Archive<'_>,
         known: &mut Known,
         report: Report<'_>,
     ) -> Result<Chain, BackupError> {
-        archive.claim().await?;
+        let has_label = archive.check_owner().await?;
         let first = archive.numbers(BASES, 0).await?.pop().unwrap_or(0);
         let cuts = archive.numbers(CUTS, first + 1).await?;
         let number = cuts.last().copied().unwrap_or(first);
         if number == 0 {
-            known.clear();
-            return Ok(Chain::default());
+            *known = Known::default();
+            return Ok(Chain {
+                has_label,
+                ..Chain::default()
+            });
         }
         let last = BackupError::unless_damaged(archive.index(CUTS, number).await)?;
+        let lacks_base = (last.clone()).filter(|last| last.is_whole() && number > first);
         let mut base = match &last {
-            // Its archiver has ended between the two indexes.
-            Some(last) if last.is_whole() && number > first => {
-                archive.add_index(BASES, last).await?;
-                Some(last.clone())
-            }
+            _ if lacks_base.is_some() => lacks_base.clone(),
             Some(_) if cuts.len() as u64 == number - first => {
                 BackupError::unless_damaged(archive.index(BASES, first).await)?
             }
@@ -54,7 +78,7 @@ impl Chain {
             base = None;
         }
         if base.is_none() {
-            known.clear();
+            *known = Known::default();
             let note = "objects of the newest cuts are missing or damaged, so the next cut is \
                         stored whole; `kvctl archive verify` names them";
             report(Progress::Note(note.to_owned()));
@@ -71,7 +95,21 @@ impl Chain {
             number,
             newest,
             base,
+            has_label,
+            lacks_base,
         })
+    }
+
+    /// Writes what the archive lacks: its label, and the base of a whole cut.
+    pub(super) async fn complete(&mut self, archive: &Archive<'_>) -> Result<(), BackupError> {
+        if !self.has_label {
+            archive.claim().await?;
+        }
+        if let Some(cut) = &self.lacks_base {
+            archive.add_index(BASES, cut).await?;
+        }
+        (self.has_label, self.lacks_base) = (true, None);
+        Ok(())
     }
 
     /// The cut that the next one can follow.
@@ -80,12 +118,12 @@ impl Chain {
     }
 }
 
-/// Whether the store lists every object of a base, and of the cuts from there to `last`. Without
-/// one of them, no later cut could be restored.
+/// Whether the store lists every object of a base, and of the cuts from there to `last`, with its
+/// length. Without one of them, no later cut could be restored.
 async fn has_all_edits(
     archive: &Archive<'_>,
     (base, last): (&Index, u64),
-    known: &mut Known,
+    Known { edits: known, .. }: &mut Known,
 ) -> Result<bool, BackupError> {
     let numbers = base.number + 1..=last;
     known.retain(|number, _| numbers.contains(number));
@@ -97,8 +135,19 @@ async fn has_all_edits(
         };
         known.insert(index.number, index.data);
     }
-    let listed = archive.names(DATA, base.number).await?.into_iter();
-    let listed = BTreeSet::from_iter(listed.map(|(_, name)| name));
-    let is_listed = |data: &Data| data.names().all(|name| listed.contains(&name));
+    let lengths = Lengths::list(archive, base.number).await?;
+    let is_listed = |data: &Data| lengths.check(archive, *data).is_ok();
     Ok(is_listed(&base.data) && known.values().all(is_listed))
+}
+
+#[test]
+fn each_index_has_its_turn_to_be_read_again() {
+    let all = BTreeMap::from_iter((1..=600).map(|number| (number, Data::default())));
+    let mut known = Known::default();
+    for expected in [1..=256, 257..=512, 513..=600, 1..=256] {
+        known.edits.clone_from(&all);
+        known.forget_some();
+        let forgotten = (1..=600).filter(|number| !known.edits.contains_key(number));
+        assert!(forgotten.eq(expected));
+    }
 }

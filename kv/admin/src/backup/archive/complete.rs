@@ -1,8 +1,9 @@
-//! Which cuts have all their objects. It reads indexes and the names of objects, and no edits.
+//! Which cuts have all their objects. It reads indexes and the lengths of objects, and no edits.
 
-use super::objects::{BASES, CUTS, DATA};
-use super::{Archive, Data, Index, Stride, moment};
-use crate::backup::index::{BLOCK, name_hash};
+use super::lengths::Lengths;
+use super::objects::{BASES, CUTS};
+use super::{Archive, Index, Stride, moment};
+use crate::backup::index::BLOCK;
 use crate::backup::{BackupError, Progress, Report};
 use futures_util::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,31 +35,6 @@ pub(super) fn readable(
     }
 }
 
-/// The names of the objects with edits, by their numbers.
-struct Listed(BTreeMap<u64, BTreeSet<String>>);
-
-impl Listed {
-    /// Whether it has all objects of some edits. It reports the first that is missing.
-    fn has_all(&self, archive: &Archive<'_>, data: Data, report: Report<'_>) -> bool {
-        let own = self.0.get(&data.number);
-        let missing = (data.names()).find(|name| own.is_none_or(|own| !own.contains(name)));
-        if let Some(name) = &missing {
-            let error = archive.damaged(name, "it is missing");
-            report(Progress::Note(error.to_string()));
-        }
-        missing.is_none()
-    }
-
-    /// Whether the objects after one cut, up to a later one, are those that the two have summed up
-    /// and these `others`.
-    fn fits(&self, (before, last): (&Index, &Index), others: &BTreeSet<String>) -> bool {
-        let names = self.0.range(before.number + 1..=last.number);
-        let names = names.flat_map(|(_, names)| names.difference(others));
-        let sum = |from| names.fold(from, |sum: u32, name| sum.wrapping_add(name_hash(name)));
-        before.names_sum.is_some() && before.names_sum.map(sum) == last.names_sum
-    }
-}
-
 /// The numbers of the bases and cuts that have all their objects, and what is notable among them.
 #[derive(Default)]
 pub(super) struct Complete {
@@ -69,53 +45,32 @@ pub(super) struct Complete {
 }
 
 impl Complete {
-    /// Reads the last index of each block, and the others only if the names of its objects are not
-    /// as that says.
+    /// Reads every index, and reports each cut or base that is left out.
     pub(super) async fn read(
         archive: &Archive<'_>,
         report: Report<'_>,
     ) -> Result<Complete, BackupError> {
-        // The indexes first: their edits were written before them.
-        let ((bases, cuts), mut listed) =
-            (archive.bases_and_cuts().await?, Listed(BTreeMap::new()));
-        for (number, name) in archive.names(DATA, 0).await? {
-            listed.0.entry(number).or_default().insert(name);
-        }
-        let (mut all, mut of_bases) = (Complete::default(), BTreeSet::new());
+        let (bases, cuts) = archive.bases_and_cuts().await?;
+        let lengths = Lengths::list(archive, 0).await?;
+        let complete = |read: Result<Index, BackupError>| {
+            let checked = |index: Index| lengths.check(archive, index.data).map(|()| index);
+            readable(read.and_then(checked), report)
+        };
+        let (mut all, mut notable) = (Complete::default(), BTreeMap::new());
         let mut indexes = archive.indexes(BASES, bases);
         while let Some(read) = indexes.next().await {
-            let base = readable(read, report)?;
-            if let Some(base) = base.filter(|base| listed.has_all(archive, base.data, report)) {
-                all.bases.push(base.number);
-                of_bases.extend(base.data.names());
+            all.bases.extend(complete(read)?.map(|base| base.number));
+        }
+        let mut indexes = archive.indexes(CUTS, cuts);
+        while let Some(read) = indexes.next().await {
+            if let Some(cut) = complete(read)? {
+                all.cuts.insert(cut.number);
+                notable.insert(cut.number / BLOCK, (cut.falls, cut.gaps));
             }
         }
-        let blocks = Vec::from_iter(cuts.chunk_by(|one, other| one / BLOCK == other / BLOCK));
-        let ends = Vec::from_iter(blocks.iter().filter_map(|block| block.last().copied()));
-        let (mut ends, mut before) = (archive.indexes(CUTS, ends), None::<Index>);
-        for block in blocks {
-            let end = ends.next().await.expect("each block has an end");
-            let mut end = BackupError::unless_damaged(end)?;
-            let fits = |(before, end): (&Index, &Index)| {
-                end.number - before.number == block.len() as u64
-                    && listed.fits((before, end), &of_bases)
-            };
-            if before.as_ref().zip(end.as_ref()).is_some_and(fits) {
-                all.cuts.extend(block);
-            } else {
-                let mut indexes = archive.indexes(CUTS, block.to_vec());
-                while let Some(read) = indexes.next().await {
-                    let Some(cut) = readable(read, report)? else {
-                        continue;
-                    };
-                    let is_complete = listed.has_all(archive, cut.data, report);
-                    all.cuts.extend(is_complete.then_some(cut.number));
-                    end = Some(cut);
-                }
-            }
-            all.falls.extend(end.iter().flat_map(|end| &end.falls));
-            all.gaps.extend(end.iter().flat_map(|end| &end.gaps));
-            before = end;
+        for (falls, gaps) in notable.into_values() {
+            all.falls.extend(falls);
+            all.gaps.extend(gaps);
         }
         Ok(all)
     }
@@ -126,16 +81,20 @@ impl Complete {
 }
 
 /// Adds to the damage of a cut the nearest moments that do not need it, and have all their objects.
+/// They rest on none of the `damaged_bases`.
 pub(super) async fn with_nearest(
     archive: &Archive<'_>,
     error: BackupError,
     number: u64,
+    damaged_bases: &[u64],
 ) -> BackupError {
     let BackupError::Damaged { path, mut reason } = error else {
         return error;
     };
+    let archive = &archive.with_first_patience();
     let complete = Box::pin(Complete::read(archive, &drop)).await;
-    let complete = complete.unwrap_or_default();
+    let mut complete = complete.unwrap_or_default();
+    complete.bases.retain(|base| !damaged_bases.contains(base));
     let earlier = complete.spans().into_iter().rfind(|span| span.0 < number);
     let before = earlier.map(|(_, last)| last.min(number - 1));
     let after = complete.bases.iter().copied().find(|base| *base > number);

@@ -2,14 +2,14 @@
 
 use super::archiver::{Archiver, REVIEW};
 use super::chain::{Chain, Known};
-use super::objects::CUTS;
+use super::objects::{CUTS, LONGER};
 use super::origin::Witness;
 use super::retention::{self, Times};
 use super::shard::Kept;
 use super::takeover::has_rival;
 use super::{Index, stamps};
 use crate::backup::groups::ATTEMPT;
-use crate::backup::hold::{attempt_cut, backup_hold};
+use crate::backup::hold::{abandon, attempt_cut, backup_hold};
 use crate::backup::{BackupError, Progress};
 use crate::table::time;
 use futures_util::future::join_all;
@@ -18,6 +18,8 @@ use kv_machine::backup::Step;
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::{Instant, now, sleep_until};
+use world::net::CallError;
+use world::net::credentials::DENIED;
 use world::random::random_u128;
 use world::sync::lock;
 
@@ -27,9 +29,10 @@ enum Stage {
     /// A refusal of the store or the cluster ends it.
     #[default]
     Starting,
-    /// It has written to the store. From here on it outlasts refusals.
+    /// It has written to the store. From here on it outlasts refusals. Its cut is a *trial*, whose
+    /// hold is that of a backup, and so ends no other archiver.
     Writes,
-    /// It has shown that it can make a cut, so it may end another archiver.
+    /// It has shown that it can store a cut, so it may end another archiver.
     Able,
     /// All groups have taken its stamp once. From here on a higher one ends it.
     InCharge,
@@ -54,6 +57,10 @@ struct State {
     needs_whole: bool,
     /// The last cut that was made.
     kept: Option<Arc<Kept>>,
+    /// The id of the last trial, while members may keep its state.
+    trial: Option<u128>,
+    /// The number of the cut that the first trial was to follow.
+    trial_follows: Option<u64>,
 }
 
 impl State {
@@ -71,14 +78,28 @@ impl Archiver<'_> {
             needs_whole: self.options.begins_whole,
             ..State::default()
         };
-        let mut round = 0;
+        let (mut round, mut worked) = (0, now());
         loop {
             // One attempt at a hold, however it ends: a slow group must not keep pausing all.
             let due = now() + self.options.every;
             round = (round + 1) % REVIEW;
             own.chain
                 .take_if(|_| round == 0 || own.stage < Stage::InCharge);
-            match self.make_cut(&mut own).await {
+            if round == 0 {
+                own.known.forget_some();
+            }
+            let made = self.make_cut(&mut own).await;
+            match &made {
+                Ok(()) => worked = now(),
+                Err(error) => {
+                    if let Some(why) = self.denial(error, own.stage, worked).await {
+                        return BackupError::Unavailable(format!(
+                            "the archiver ends, so that a restart reads its credentials anew: {why}"
+                        ));
+                    }
+                }
+            }
+            match made {
                 Ok(()) if own.stage < Stage::InCharge => continue,
                 Ok(()) => {}
                 Err(BackupError::Superseded(other)) if own.stage < Stage::InCharge => {
@@ -97,6 +118,26 @@ impl Archiver<'_> {
             }
             sleep_until(due).await;
         }
+    }
+
+    /// The refusal of its credentials, if it is to end for that: variables are only renewed by a
+    /// restart. `worked` is when it has stored its last cut.
+    async fn denial(&self, error: &BackupError, stage: Stage, worked: Instant) -> Option<String> {
+        let deadline = self.options.backup.deadline;
+        let has_lasted = worked.elapsed() >= deadline.saturating_mul(LONGER);
+        if let BackupError::Denied(why) = error {
+            return (has_lasted || stage == Stage::Starting).then(|| why.clone());
+        } else if !has_lasted {
+            return None;
+        }
+        // A login is refused slowly.
+        let reached = self.groups.ctrlers.reach(deadline.max(ATTEMPT)).await;
+        let is_denial = |error: &CallError| match error {
+            CallError::Refused { reason, .. } => reason.starts_with(DENIED),
+            _ => false,
+        };
+        let denial = reached.err()?.into_iter().find(is_denial)?;
+        Some(denial.to_string())
     }
 
     /// Reads the end of the archive, and checks whose it is. Also returns whether another archiver
@@ -162,11 +203,8 @@ impl Archiver<'_> {
                 Stage::Able
             };
         }
-        // In an empty archive, the trial is the first cut itself.
-        if own.stage < Stage::Able && chain.number > 0 {
-            self.try_hold().await?;
-            own.stage = Stage::Able;
-            return Ok(());
+        if own.stage < Stage::Able {
+            self.end_trial(own).await;
         }
         let new = match self.hold(own, &chain).await {
             Ok(new) => Arc::new(new),
@@ -182,6 +220,13 @@ impl Archiver<'_> {
         };
         // Also if the store is full, so that it recovers.
         self.set_age(times, keep);
+        chain.complete(&self.archive).await?;
+        // The other archiver gives up the state of each cut after its next. If that has ended one
+        // trial it may end all, so the next is whole.
+        if own.stage < Stage::Able && *own.trial_follows.get_or_insert(chain.number) < chain.number
+        {
+            chain.base = None;
+        }
         own.kept = match chain.parent() {
             Some(parent) => self.kept(parent, own.kept.take()).await,
             None => None,
@@ -195,7 +240,16 @@ impl Archiver<'_> {
         if let Some(last) = &chain.newest {
             index.follow(last, has_flush);
         }
-        self.archive.add_index(CUTS, &index).await?;
+        if !self.archive.add_index(CUTS, &index).await? {
+            let _ = self.archive.once().discard(&index.data).await;
+            if own.stage == Stage::InCharge {
+                let why = format!("another archiver has written cut {}", index.number);
+                return Err(BackupError::Unavailable(why));
+            }
+            // The trial has lacked nothing but a free number.
+            own.stage = Stage::Able;
+            return Ok(());
+        }
         if index.is_whole() {
             self.add_base(index.clone()).await?;
         }
@@ -206,6 +260,7 @@ impl Archiver<'_> {
             own.stage = Stage::Able;
             return Ok(());
         }
+        self.end_trial(own).await;
         let keep = self.plan_base(&mut chain, &index, &new);
         let newest_ms = Some(index.time_ms());
         (chain.number, chain.newest) = (index.number, Some(index));
@@ -218,8 +273,15 @@ impl Archiver<'_> {
         .await
     }
 
+    /// Lets the members give up the state of a trial, which takes the place of a backup's.
+    async fn end_trial(&self, own: &mut State) {
+        if let Some(id) = own.trial.take() {
+            abandon(self.groups, &self.groups.all(), id).await;
+        }
+    }
+
     fn next_stamp(&self, own: &mut State) -> Stamp {
-        own.stamp = stamps::next(own.stamp, lock(&self.shared).retention_fails);
+        own.stamp = stamps::next(own.stamp, lock(&self.shared).retention_fails());
         own.stamp
     }
 
@@ -235,7 +297,7 @@ impl Archiver<'_> {
     async fn hold(&self, own: &mut State, chain: &Chain) -> Result<Kept, BackupError> {
         let (id, limit) = (random_u128(), self.options.backup.max_hold);
         let hold = match own.stage < Stage::Able {
-            true => backup_hold(id, limit),
+            true => backup_hold(*own.trial.insert(id), limit),
             false => Step::Cut {
                 id,
                 unix_ms: 0,

@@ -122,8 +122,8 @@ async fn way<'a>(
     Ok(Way::Whole(Some(reader), is_flushed))
 }
 
-/// Whether two records are the same, apart from the drift of a time to live: it pauses while its
-/// group has no leader.
+/// Whether two records are the same, apart from the drift of a time to live: each cut turns it into
+/// a time of day by the clocks of that moment.
 pub(super) fn is_same(one: &Record, other: &Record) -> bool {
     let date = |record: &Record| record.expiry.map(|at| at.dated.then_some(at.unix_ms));
     (&one.key, one.version, &one.value, date(one))

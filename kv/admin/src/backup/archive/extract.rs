@@ -3,12 +3,11 @@
 use super::complete::with_nearest;
 use super::leases::while_reading;
 use super::merge::{Merge, Merger, Route};
-use super::{Archive, Index, Store, moment};
+use super::{Archive, Index, Store, moment, room};
 use crate::backup::manifest::{Manifest, Part, UNFINISHED};
 use crate::backup::part::{PartFile, with_file};
 use crate::backup::take::{claim, seal};
 use crate::backup::{BackupError, Progress, Report, Selection};
-use crate::table::size;
 use kv_client::api::MAX_VALUE;
 use kv_client::slot;
 use kv_machine::record::{BATCH_BYTES, BATCH_RECORDS, Record, Value};
@@ -55,7 +54,7 @@ async fn from_any_base(
     cut: &Index,
     disk: &Disk,
 ) -> Result<Manifest, BackupError> {
-    let (archive, mut damage) = (merger.archive, None);
+    let (archive, mut damage, mut damaged_bases) = (merger.archive, None, Vec::new());
     let (mut bases, _) = archive.bases_and_cuts().await?;
     bases.retain(|base| *base <= cut.number);
     for &base in bases.iter().rev() {
@@ -67,7 +66,10 @@ async fn from_any_base(
             Ok(manifest) => return Ok(manifest),
             Err(Failed::Other(error)) => return Err(error),
             Err(_) if archive.has_removed(base).await? => break,
-            Err(Failed::Base(error)) => damage = Some((base, error)),
+            Err(Failed::Base(error)) => {
+                damage = Some((base, error));
+                damaged_bases.push(base);
+            }
             Err(Failed::Cut(number, error)) => {
                 damage = Some((number, error));
                 break;
@@ -75,7 +77,7 @@ async fn from_any_base(
         }
     }
     match damage {
-        Some((number, error)) => Err(with_nearest(archive, error, number).await),
+        Some((number, error)) => Err(with_nearest(archive, error, number, &damaged_bases).await),
         None => Err(BackupError::Refused(format!(
             "the archive cannot restore {}: retention has just removed it",
             moment::format(cut.time_ms())
@@ -103,9 +105,7 @@ async fn from_base(
         Err(error) => return Err(Failed::Other(error)),
     }
     let written = async {
-        if merger.selection.has_all() {
-            check_room(disk, route.backup_bytes()).await?;
-        }
+        Box::pin(room::check(merger, &mut route, disk)).await?;
         (merger.report)(Progress::Stage("merging", route.bytes()));
         let mut merge = merger.merge(&route).await?;
         write(&mut merge, route.last.manifest.clone(), disk).await
@@ -123,20 +123,6 @@ async fn from_base(
         Some(data) => Failed::Cut(data.number, error),
         None => Failed::Other(error),
     })
-}
-
-/// Fails if a backup of about so many bytes clearly does not fit.
-async fn check_room(disk: &Disk, bytes: u64) -> Result<(), BackupError> {
-    let directory = disk.clone();
-    match disk.job(move || directory.free()).await? {
-        free if free >= bytes - bytes / 8 => Ok(()),
-        free => Err(BackupError::Refused(format!(
-            "{} has {} free, and the backup of that moment needs about {}",
-            disk.path("").display(),
-            size(free),
-            size(bytes)
-        ))),
-    }
 }
 
 /// Removes the keys of an extraction that was interrupted. Blocks.

@@ -46,6 +46,8 @@ pub(super) struct Route {
     pub(super) from_ms: u64,
     /// The stored bytes of the base, and the bytes of its keys and values.
     base_bytes: (u64, u64),
+    /// The share of its bytes that is selected, as far as that is known.
+    pub(super) share: f64,
 }
 
 impl Route {
@@ -55,6 +57,7 @@ impl Route {
             from_ms: base.time_ms(),
             base_bytes: (base.data.bytes, base.manifest.totals().bytes),
             last: base,
+            share: 1.0,
         }
     }
 
@@ -98,7 +101,16 @@ impl Route {
         } else {
             stored as f64 / plain as f64
         };
-        ((wanted as f64 * ratio) as u64).min(self.bytes())
+        ((wanted as f64 * ratio).min(self.bytes() as f64) * self.share) as u64
+    }
+
+    /// About the most bytes that the runs of its cuts take.
+    pub(super) fn run_bytes(&self) -> u64 {
+        let (cuts, backup) = (
+            self.bytes() - self.layers[0].data.bytes,
+            self.backup_bytes(),
+        );
+        ((cuts as f64 * self.share) as u64).min(backup + backup / SLACK)
     }
 }
 

@@ -16,12 +16,13 @@
 //! | module | job |
 //! |---|---|
 //! | `store`, `seal`, `objects` | the four operations, encryption, and the names of objects |
+//! | `label`, `lengths` | whose archive it is, and which edits a list of the store shows whole |
 //! | [`Index`], `stream` | what a cut says of itself, and its edits |
 //! | `pending`, `shard`, `difference` | the edits between two cuts of a cluster |
 //! | `archiver`, `cuts`, `chain` | the writer, its loop of cuts, and where it goes on |
 //! | `stamps`, `origin`, `takeover` | which archiver writes, and whose cuts it may follow |
 //! | `retention`, `leases` | what is removed, and how readers keep it from that |
-//! | `timeline`, `merge`, `list`, `extract`, `verify` | reading, which needs no cluster |
+//! | `timeline`, `merge`, `room`, `list`, `extract`, `verify` | reading, which needs no cluster |
 
 mod archiver;
 mod chain;
@@ -29,7 +30,9 @@ mod complete;
 mod cuts;
 mod difference;
 mod extract;
+mod label;
 mod leases;
+mod lengths;
 mod list;
 mod merge;
 pub mod moment;
@@ -37,12 +40,15 @@ mod objects;
 mod origin;
 mod pending;
 mod retention;
+mod room;
 mod seal;
 mod shard;
 mod stamps;
 mod store;
 mod stream;
 mod takeover;
+#[cfg(test)]
+mod tests;
 mod timeline;
 mod verify;
 
@@ -54,6 +60,6 @@ pub use objects::Archive;
 pub use retention::{Pruned, prune};
 pub use seal::Key;
 pub use stamps::retention_fails;
-pub use store::{MAX_OBJECT, Store};
+pub use store::{Entry, MAX_OBJECT, Store};
 pub use timeline::find;
 pub use verify::{Verified, verify};

@@ -8,7 +8,7 @@
 //! ```
 
 use super::seal::{Seal, Unopened, cluster_of};
-use super::{Data, Index, Key, MAX_OBJECT, Store};
+use super::{Data, Entry, Index, Key, MAX_OBJECT, Store};
 use crate::backup::BackupError;
 use crate::backup::part::COMPRESSION;
 use bytes::Bytes;
@@ -18,7 +18,6 @@ use std::time::Duration;
 use world::Boxed;
 use world::clock::Retry;
 
-const LABEL: &str = "archive";
 pub(super) const CUTS: &str = "cuts";
 pub(super) const BASES: &str = "bases";
 pub(super) const DATA: &str = "data";
@@ -28,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Most short calls that are under way at a time.
 const CALLS: usize = 32;
 /// A store that has answered once is waited for so many times as long: a restore must finish.
-const LONGER: u32 = 30;
+pub(super) const LONGER: u32 = 30;
 /// For how long a call is repeated that the work can do without.
 const BRIEF: Duration = Duration::from_secs(3);
 
@@ -36,11 +35,14 @@ const BRIEF: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub struct Archive<'a> {
     store: &'a dyn Store,
-    seal: Seal,
+    pub(super) seal: Seal,
     /// For how long a call is repeated after its first failure.
-    patience: Duration,
-    /// Its label is damaged, and a base has said whose it is.
-    has_bad_label: bool,
+    pub(super) patience: Duration,
+    /// What is wrong with its label, if a base has said whose it is.
+    pub(super) label_fault: Option<String>,
+    /// An object that was read. While it still can be, one that cannot counts as damaged. `None`
+    /// for those who write or remove objects: they must not act on an error that may pass.
+    pub(super) control: Option<String>,
 }
 
 /// The digits keep names in the order of their numbers.
@@ -60,25 +62,6 @@ impl Data {
 }
 
 impl<'a> Archive<'a> {
-    /// Opens the archive in a store, and checks the key. A call to the store that fails is repeated
-    /// for `patience`, and for longer once the archive is open.
-    pub async fn open(
-        store: &'a dyn Store,
-        key: Option<Key>,
-        patience: Duration,
-    ) -> Result<Archive<'a>, BackupError> {
-        let mut archive = Archive::of(store, (0, key), patience);
-        let Some(owner) = archive.owner().await? else {
-            return Err(BackupError::Refused(format!(
-                "{} has no archive: expected the place of `kvctl archive run`",
-                store.url()
-            )));
-        };
-        (archive.seal.cluster, archive.has_bad_label) = owner;
-        archive.patience = patience.saturating_mul(LONGER);
-        Ok(archive)
-    }
-
     /// That of a cluster, whether it exists or not.
     pub(super) fn of(
         store: &'a dyn Store,
@@ -90,7 +73,8 @@ impl<'a> Archive<'a> {
             store,
             seal,
             patience,
-            has_bad_label: false,
+            label_fault: None,
+            control: None,
         }
     }
 
@@ -124,6 +108,7 @@ impl<'a> Archive<'a> {
     pub(super) fn aside(&self, store: &'a dyn Store) -> Archive<'a> {
         Archive {
             store,
+            control: None,
             ..self.once()
         }
     }
@@ -138,66 +123,19 @@ impl<'a> Archive<'a> {
         self.store.url()
     }
 
-    /// The damage of its label, which no restore needs.
-    pub fn label_damage(&self) -> Option<BackupError> {
-        let why = "it was changed. No cut needs it, and an archiver replaces it";
-        self.has_bad_label.then(|| self.damaged(LABEL, why))
+    /// The bytes for which its store has room, if that can tell.
+    pub(super) async fn free(&self) -> Option<u64> {
+        self.store.free().await
     }
 
     /// The cluster that an object names, if the key opens it. `None`: there is no such object.
-    async fn owner_of(&self, name: &str) -> Result<Option<u128>, BackupError> {
+    pub(super) async fn owner_of(&self, name: &str) -> Result<Option<u128>, BackupError> {
         let Some(object) = self.patiently(|| self.store.get(name)).await? else {
             return Ok(None);
         };
         let mut own = self.clone();
         own.seal.cluster = cluster_of(&object).map_err(|why| self.unopened(name, why))?;
         own.unseal(name, &object).map(|_| Some(own.seal.cluster))
-    }
-
-    /// The cluster whose archive it is, and whether the label is damaged. The newest bases say it
-    /// if the label does not.
-    async fn owner(&self) -> Result<Option<(u128, bool)>, BackupError> {
-        let mut failure = match self.owner_of(LABEL).await {
-            Ok(Some(cluster)) => return Ok(Some((cluster, false))),
-            Err(error @ BackupError::Unavailable(_)) => return Err(error),
-            other => other.err(),
-        };
-        let is_damaged = failure.is_some();
-        for base in self.numbers(BASES, 0).await?.into_iter().rev().take(2) {
-            match self.owner_of(&name(BASES, base)).await {
-                Ok(Some(cluster)) => return Ok(Some((cluster, is_damaged))),
-                Err(error @ BackupError::Unavailable(_)) => return Err(error),
-                other => failure = failure.or(other.err()),
-            }
-        }
-        failure.map_or(Ok(None), Err)
-    }
-
-    /// Begins the archive unless it exists, and replaces a damaged label. Fails if it is another's,
-    /// or if the store overwrites.
-    pub(super) async fn claim(&self) -> Result<(), BackupError> {
-        let check = async || match self.owner().await? {
-            Some((other, _)) if other != self.seal.cluster => Err(BackupError::Unusable(format!(
-                "{} is of the cluster {other:032x}, not of {:032x}: each cluster needs an archive \
-                 of its own",
-                self.url(),
-                self.seal.cluster
-            ))),
-            owner => Ok(owner.is_some_and(|(_, is_damaged)| is_damaged)),
-        };
-        if check().await? {
-            let _ = self.once().delete(vec![LABEL.to_owned()]).await;
-        }
-        if self.create(LABEL, &[]).await? && self.create(LABEL, &[]).await? {
-            let _ = self.briefly().delete(vec![LABEL.to_owned()]).await;
-            return Err(BackupError::Unusable(format!(
-                "{} overwrites an object that is only to be created, so two archivers could fork \
-                 the archive: expected a store with conditional writes",
-                self.url()
-            )));
-        }
-        // Another archiver may have begun at the same time.
-        check().await.map(drop)
     }
 
     /// The time of the first attempt does not count, so a call that has hung is repeated too.
@@ -209,7 +147,7 @@ impl<'a> Archive<'a> {
         loop {
             let result = call().await;
             let retry = retry.get_or_insert_with(|| Retry::every(PAUSE).within(self.patience));
-            if !matches!(result, Err(BackupError::Unavailable(_))) || !retry.again().await {
+            if !result.as_ref().is_err_and(BackupError::can_pass) || !retry.again().await {
                 return result;
             }
         }
@@ -260,7 +198,7 @@ impl<'a> Archive<'a> {
     }
 
     /// Adds an object. False: there is one, perhaps from a call that seemed to fail.
-    async fn create(&self, name: &str, plain: &[u8]) -> Result<bool, BackupError> {
+    pub(super) async fn create(&self, name: &str, plain: &[u8]) -> Result<bool, BackupError> {
         let object = self.sealed(name, plain)?;
         self.patiently(|| self.store.create(name, object.clone()))
             .await
@@ -286,9 +224,26 @@ impl<'a> Archive<'a> {
         Ok(object.len() as u64)
     }
 
+    /// Fetches an object. It is damaged if that fails both before and after another is fetched.
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, BackupError> {
+        let fetched = self.patiently(|| self.store.get(name)).await;
+        let (Err(_), Some(control)) = (&fetched, &self.control) else {
+            return fetched;
+        };
+        let briefly = self.briefly();
+        if briefly.patiently(|| self.store.get(control)).await.is_err() {
+            return fetched;
+        }
+        let again = briefly.patiently(|| self.store.get(name)).await;
+        again.map_err(|error| match error {
+            BackupError::Damaged { .. } => error,
+            _ => self.damaged(name, format!("it cannot be read: {error}")),
+        })
+    }
+
     /// The content of an object, and its length in the store.
     pub(super) async fn read(&self, name: &str) -> Result<(Bytes, u64), BackupError> {
-        let object = self.patiently(|| self.store.get(name)).await?;
+        let object = self.get(name).await?;
         let object = object.ok_or_else(|| self.damaged(name, "it is missing"))?;
         match self.unseal(name, &object) {
             Ok(plain) => Ok((plain, object.len() as u64)),
@@ -366,46 +321,54 @@ impl<'a> Archive<'a> {
         stream::iter(numbers).map(read).buffered(CALLS)
     }
 
-    /// Adds an index. Fails if that of another cut has its number.
-    pub(super) async fn add_index(&self, folder: &str, index: &Index) -> Result<(), BackupError> {
+    /// Adds an index. False: that of another cut has its number.
+    pub(super) async fn add_index(&self, folder: &str, index: &Index) -> Result<bool, BackupError> {
         let (name, json) = (name(folder, index.number), serde_json::to_vec(index));
         if self.create(&name, &json.expect("plain data")).await? {
-            return Ok(());
+            return Ok(true);
         }
-        if self.index(folder, index.number).await?.manifest.id == index.manifest.id {
+        let is_own = self.index(folder, index.number).await?.manifest.id == index.manifest.id;
+        if is_own {
             world::mark!("archive: an index that is refused is the archiver's own");
-            return Ok(());
         }
-        Err(BackupError::Unavailable(format!(
-            "another archiver has written {name}"
-        )))
+        Ok(is_own)
     }
 
-    /// The objects in a folder from a number on, each with its number, in that order.
-    pub(super) async fn names(
+    /// The objects in a folder from a number on, each with its number and its length, in order.
+    pub(super) async fn entries(
         &self,
         folder: &str,
         first: u64,
-    ) -> Result<Vec<(u64, String)>, BackupError> {
+    ) -> Result<Vec<(u64, String, u64)>, BackupError> {
         let after = format!("{:012}", first.saturating_sub(1));
         let after = if first == 0 { "" } else { &after };
         let names = self.patiently(|| self.store.list(folder, after)).await?;
         // What people or their tools put there is left alone.
-        let own = |found: String| {
+        let own = |Entry { name: found, bytes }| {
             let (number, rest) = found.split_at_checked(12)?;
             let number = number.parse().ok().filter(|number| *number >= first)?;
             let is_own = match folder {
                 DATA | READERS => rest.starts_with('-') && !rest.contains(['.', '/', ' ']),
                 _ => rest.is_empty(),
             };
-            is_own.then(|| (number, format!("{folder}/{found}")))
+            is_own.then(|| (number, format!("{folder}/{found}"), bytes))
         };
         let mut names = Vec::from_iter(names.into_iter().filter_map(own));
         names.sort();
         Ok(names)
     }
 
-    /// Those numbers.
+    /// Those objects without their lengths.
+    pub(super) async fn names(
+        &self,
+        folder: &str,
+        first: u64,
+    ) -> Result<Vec<(u64, String)>, BackupError> {
+        let entries = self.entries(folder, first).await?.into_iter();
+        Ok(entries.map(|(number, name, _)| (number, name)).collect())
+    }
+
+    /// Their numbers.
     pub(super) async fn numbers(&self, folder: &str, first: u64) -> Result<Vec<u64>, BackupError> {
         let names = self.names(folder, first).await?.into_iter();
         Ok(names.map(|(number, _)| number).collect())

@@ -5,6 +5,7 @@
 //! archivers have run. The second comes from monotonic clocks, so no jump of a clock ages a cut.
 
 use super::leases::Leases;
+use super::lengths::Lengths;
 use super::objects::{BASES, CUTS, DATA};
 use super::timeline::Timeline;
 use super::{Archive, Data, Index, moment};
@@ -73,13 +74,15 @@ pub struct Pruned {
     pub keep: Duration,
     /// A restore or a verification is reading cuts that are too old, so those stay.
     pub is_held: bool,
+    /// A base is damaged, so cuts before it stay that are too old.
+    pub is_blocked: bool,
 }
 
 /// What retention remembers between its runs.
 pub(super) struct Retention {
     leases: Leases,
-    /// The bases whose indexes were read, by their numbers.
-    bases: BTreeMap<u64, (Times, Data)>,
+    /// The bases by their numbers, with their edits unless the index is damaged.
+    bases: BTreeMap<u64, (Times, Option<Data>)>,
     /// Those of them with an object that is damaged.
     damaged: BTreeSet<u64>,
     /// The number below which everything is removed.
@@ -107,7 +110,7 @@ impl Retention {
         let numbers = archive.numbers(BASES, 0).await?;
         self.read_bases(archive, &numbers).await?;
         let needed = self.leases.lowest(archive).await?;
-        let may_be_first = |(number, (times, _)): &(&u64, &(Times, Data))| {
+        let may_be_first = |(number, (times, _)): &(&u64, &(Times, Option<Data>))| {
             **number > self.done && (times.age_at(now) >= keep || Some(*number) == numbers.first())
         };
         let mut candidates = Vec::from_iter(self.bases.iter().filter(may_be_first));
@@ -119,35 +122,41 @@ impl Retention {
             objects: 0,
             keep,
             is_held,
+            is_blocked: false,
         };
         if candidates.is_empty() {
             return Ok(pruned);
         }
         // A base with an object that is missing or damaged needs those before it.
-        let data = archive.names(DATA, 0).await?;
-        let listed = BTreeSet::from_iter(data.iter().map(|(_, name)| name));
-        let is_complete = |data: &Data| data.names().all(|name| listed.contains(&name));
-        candidates
-            .retain(|(number, (_, data))| is_complete(data) && !self.damaged.contains(number));
+        let lengths = Lengths::list(archive, 0).await?;
         let (first, times) = loop {
             let Some((&number, &(times, data))) = candidates.pop() else {
                 return Ok(pruned);
             };
-            if number == numbers[0] || archive.is_intact(data).await? {
+            let is_oldest = number == numbers[0];
+            if !self.damaged.contains(&number)
+                && let Some(data) = data.filter(|data| lengths.check(archive, *data).is_ok())
+                && (is_oldest || archive.is_intact(data).await?)
+            {
                 break (number, times);
             }
-            self.damaged.insert(number);
-            report(Progress::Note(format!(
-                "warning: base {number} is damaged, so older cuts stay; `kvctl archive verify` names \
-                 the object"
-            )));
+            pruned.is_blocked |= !is_oldest;
+            if !is_oldest && self.damaged.insert(number) {
+                report(Progress::Note(format!(
+                    "warning: base {number} is damaged, so older cuts stay; `kvctl archive verify` \
+                     names the object"
+                )));
+            }
         };
         let older = |names: Vec<(u64, String)>| {
             let old = names.into_iter().filter(|(number, _)| *number < first);
             Vec::from_iter(old.map(|(_, name)| name))
         };
         let bases = older(archive.names(BASES, 0).await?);
-        let (cuts, data) = (older(archive.names(CUTS, 0).await?), older(data));
+        let (cuts, data) = (
+            older(archive.names(CUTS, 0).await?),
+            older(archive.names(DATA, 0).await?),
+        );
         // Before the first base is what a removal has left, or a whole cut that has lost its base.
         if times.age_at(now) < keep
             && !cuts.is_empty()
@@ -189,12 +198,16 @@ impl Retention {
         }
         (self.bases).retain(|number, _| numbers.binary_search(number).is_ok());
         for number in numbers {
-            if !self.bases.contains_key(number)
-                && let Some(base) =
-                    BackupError::unless_damaged(archive.index(BASES, *number).await)?
-            {
-                self.bases.insert(*number, (Times::of(&base), base.data));
+            if self.bases.contains_key(number) {
+                continue;
             }
+            let base = BackupError::unless_damaged(archive.index(BASES, *number).await)?;
+            let data = base.as_ref().map(|base| base.data);
+            let dated = match base {
+                Some(base) => Some(base),
+                None => BackupError::unless_damaged(archive.index(CUTS, *number).await)?,
+            };
+            (self.bases).extend(dated.map(|index| (*number, (Times::of(&index), data))));
         }
         Ok(())
     }
@@ -208,7 +221,9 @@ pub fn prune<'a>(
     report: Report<'a>,
 ) -> Boxed<'a, Result<Pruned, BackupError>> {
     Box::pin(async move {
-        let archive = &archive.with_first_patience();
+        let mut archive = archive.with_first_patience();
+        archive.control = None;
+        let archive = &archive;
         let timeline = Timeline::of(archive).await?;
         let Some((_, newest)) = timeline.last_readable(&timeline.numbers).await? else {
             return Ok(Pruned::default());

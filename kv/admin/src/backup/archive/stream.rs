@@ -8,7 +8,7 @@
 //! ```
 
 use super::{Archive, Data};
-use crate::backup::part::{decode_record, encode_record};
+use crate::backup::part::{COMPRESSION, decode_record, encode_record};
 use crate::backup::{BackupError, Progress, Report, Selection};
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -121,6 +121,20 @@ pub(super) async fn write<'a, T>(
     }
 }
 
+/// The share of an object's stored bytes that the edits of some keys take.
+pub(super) async fn selected_share(
+    archive: &Archive<'_>,
+    data: Data,
+    piece: u64,
+    selection: &Selection,
+) -> Result<f64, BackupError> {
+    let mut reader = Reader::new(archive, data, Source::Archive(selection, &drop));
+    reader.pieces = piece;
+    let stored = reader.fetch().await?;
+    let selected = zstd::bulk::compress(&reader.plain, COMPRESSION)?;
+    Ok(selected.len() as f64 / stored as f64)
+}
+
 /// Reads edits. It has one object in memory.
 pub(super) struct Reader<'a> {
     archive: &'a Archive<'a>,
@@ -164,12 +178,13 @@ impl<'a> Reader<'a> {
         self.plain.len() + self.held.as_ref().map_or(0, Edit::bytes)
     }
 
-    async fn fetch(&mut self) -> Result<(), BackupError> {
+    /// Takes the next object. Returns its length in the store.
+    async fn fetch(&mut self) -> Result<u64, BackupError> {
         let name = self.data.name(self.pieces);
         let (plain, stored) = self.archive.read(&name).await?;
         (self.plain, self.pieces) = (plain, self.pieces + 1);
         let Source::Archive(selection, report) = self.source else {
-            return self.archive.delete(vec![name]).await;
+            return self.archive.delete(vec![name]).await.map(|()| stored);
         };
         report(Progress::Bytes(stored));
         if !selection.has_all() {
@@ -182,7 +197,7 @@ impl<'a> Reader<'a> {
             }
             (self.plain, self.held) = (selected.into(), None);
         }
-        Ok(())
+        Ok(stored)
     }
 
     fn next_edit(&mut self) -> Result<Edit, BackupError> {

@@ -5,7 +5,6 @@ use super::chain::Chain;
 use super::origin::{Claim, Origin, Witness};
 use super::{Data, Index, stamps};
 use crate::backup::BackupError;
-use crate::backup::hold::{abandon, attempt_cut, backup_hold};
 use ctrler_client::config::GroupId;
 use kv_machine::archive::Stamp;
 use std::collections::BTreeMap;
@@ -40,7 +39,7 @@ impl Archiver<'_> {
         ))
     }
 
-    /// Shows that it can write and read an object.
+    /// Shows that it can write and read an object, and that the store does not overwrite it.
     pub(super) async fn try_store(&self, chain: &Chain) -> Result<(), BackupError> {
         let (number, id) = (chain.number + 1, random_u128());
         let data = Data {
@@ -50,17 +49,17 @@ impl Archiver<'_> {
         };
         self.archive.add(&data.name(0), &[]).await?;
         self.archive.read(&data.name(0)).await?;
+        let overwrites = self.archive.create(&data.name(0), &[]).await?;
         // Retention removes it if it stays.
         let _ = self.archive.once().delete(vec![data.name(0)]).await;
-        Ok(())
-    }
-
-    /// Shows that it can make a cut. The hold is that of a backup, which ends no archiver.
-    pub(super) async fn try_hold(&self) -> Result<(), BackupError> {
-        let (id, limit) = (random_u128(), self.options.backup.max_hold);
-        attempt_cut(self.groups, (id, &backup_hold(id, limit)), limit, &drop).await?;
-        abandon(self.groups, &self.groups.all(), id).await;
-        Ok(())
+        match overwrites {
+            false => Ok(()),
+            true => Err(BackupError::Unusable(format!(
+                "{} overwrites an object that is only to be created, so two archivers could fork \
+                 the archive: expected a store with conditional writes",
+                self.archive.url()
+            ))),
+        }
     }
 }
 
