@@ -136,7 +136,7 @@ pub fn a_server_holds_little_that_it_has_not_charged() {
     let fan_out = |redis: &mut Redis| repeat(redis, "publish all m", 1000);
     let names = String::from_iter((0..1000).map(|n| format!(" {{t}}{n} v")));
     let change = |redis: &mut Redis| repeat(redis, &format!("mset{names}"), 1);
-    let queued = format!("multi\r\n{}", set("queued", 1000).repeat(300));
+    let queued = format!("multi\r\n{}", "set queued v\r\n".repeat(3000));
     let blocked = format!("brpop none 0\r\n{}", set("behind", 300_000));
     let all = [
         ("transactions across groups", transactions),

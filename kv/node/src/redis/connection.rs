@@ -147,6 +147,8 @@ struct Served<'a> {
     /// It was one to read ahead; the backlog had no memory, or had reached its limit.
     reads_ahead: bool,
     backlog_starved: bool,
+    /// Its open transaction waits for the memory to queue the next command.
+    transaction_starved: bool,
     backlog_full: bool,
 }
 
@@ -187,6 +189,7 @@ impl<'a> Served<'a> {
             starved: false,
             reads_ahead: false,
             backlog_starved: false,
+            transaction_starved: false,
             backlog_full: false,
         }
     }
@@ -246,7 +249,7 @@ impl<'a> Served<'a> {
         self.look_for_hang_up();
         loop {
             // All replies that are ready leave in one write.
-            while self.turn > 0 && (self.collect(cx) | self.begin() | self.read(cx)?) {
+            while self.turn > 0 && (self.collect(cx) | self.begin(cx) | self.read(cx)?) {
                 self.turn = self.turn.saturating_sub(1);
             }
             if self.send_burst() {

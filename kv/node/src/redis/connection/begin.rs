@@ -9,12 +9,14 @@ use crate::redis::session::{Begun, Done, Phase, SHORT, Session};
 use crate::redis::store::Tried;
 use bytes::Bytes;
 use kv_thresholds::Threshold;
+use std::task::Context;
 use world::clock::now;
 use world::net::FLOOR;
 
 impl Served<'_> {
-    /// Whether another command may be begun. One at a time always may, whatever others hold.
-    fn has_room(&mut self) -> bool {
+    /// Whether another command may be begun. One at a time always may, whatever others hold, unless
+    /// it adds to a transaction.
+    fn has_room(&mut self, cx: &mut Context<'_>) -> bool {
         // A burst asks for its own memory.
         if self.session.is_gathering() {
             return true;
@@ -22,13 +24,25 @@ impl Served<'_> {
         let may =
             self.next.is_none() && self.phase != Phase::Alone && !self.session.has_sent_burst();
         (may && self.sizes.len() < Threshold::PendingCommands.get() && self.takes_reply())
-            && (self.is_answered() || self.memory.try_hold(self.held() + COMMAND_BYTES))
+            && match self.is_answered() {
+                true => self.session.held() <= FLOOR || self.transaction_may_grow(cx),
+                false => self.memory.try_hold(self.held() + COMMAND_BYTES),
+            }
+    }
+
+    /// Asks for the memory of the next queued command, which can be many times that of its request.
+    /// The limit of a connection is judged at the next read.
+    fn transaction_may_grow(&mut self, cx: &mut Context<'_>) -> bool {
+        let granted = self.memory.poll_hold(self.held(), COMMAND_BYTES, cx);
+        self.transaction_starved = granted.is_pending();
+        granted.is_ready()
     }
 
     /// Begins the commands that have arrived, as far as their order allows. Returns whether there
     /// were any.
-    pub(super) fn begin(&mut self) -> bool {
+    pub(super) fn begin(&mut self, cx: &mut Context<'_>) -> bool {
         let mut began = false;
+        self.transaction_starved = false;
         if !self.is_under_way() {
             self.phase = Phase::Any;
             if let Some((phase, command)) = self.next.take() {
@@ -37,7 +51,7 @@ impl Served<'_> {
             }
         }
         while self.turn > 0
-            && let Some(request) = self.next_request()
+            && let Some(request) = self.next_request(cx)
         {
             (self.turn, began) = (self.turn - 1, true);
             let Some(request) = self.gather(request) else {
@@ -69,7 +83,7 @@ impl Served<'_> {
     }
 
     /// The next request, if it may be begun now.
-    fn next_request(&mut self) -> Option<Request> {
+    fn next_request(&mut self, cx: &mut Context<'_>) -> Option<Request> {
         let open = match self.intake {
             Intake::Closed => return None,
             Intake::Refusing => false,
@@ -77,7 +91,7 @@ impl Served<'_> {
         };
         // Without bytes the parser is asked anyway: it finds that the connection must read.
         let arrived = !self.ahead.is_empty() || self.inbox.has_bytes();
-        if open && arrived && !self.has_room() {
+        if open && arrived && !self.has_room(cx) {
             return None;
         }
         if let Some(first) = self.ahead.first() {

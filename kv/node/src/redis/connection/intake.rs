@@ -133,6 +133,7 @@ impl Served<'_> {
             }
             // A long reply asks for memory first.
             Intake::Open if self.long.is_some() => None,
+            _ if self.transaction_starved => Some(Filled::Starved),
             _ if !self.inbox.is_dry() => None,
             Intake::Open => Some(
                 self.inbox
