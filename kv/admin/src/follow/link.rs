@@ -35,6 +35,11 @@ pub trait Dial: Send + Sync {
     fn password(&self) -> Option<String> {
         None
     }
+
+    /// The password of the Sentinels as it is now, if that may have changed.
+    fn sentinel_password(&self) -> Option<String> {
+        None
+    }
 }
 
 /// Who logs in at the source. No error repeats a password.
@@ -136,7 +141,8 @@ impl Link {
             refused_login: None,
         };
         let password = dial.password().or_else(|| login.password.clone());
-        for (user, password) in [(&login.user, &password), (&None, &login.sentinel_password)] {
+        let of_sentinels = (dial.sentinel_password()).or_else(|| login.sentinel_password.clone());
+        for (user, password) in [(&login.user, &password), (&None, &of_sentinels)] {
             let Some(password) = password else { continue };
             link.passwords.push(password.clone());
             link.refused_login = link.log_in(user.as_ref(), password).await?;

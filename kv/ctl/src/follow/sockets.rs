@@ -10,7 +10,8 @@ use std::time::Duration;
 
 /// `timeout`: of one request to it.
 pub(super) fn source(args: &Followed, timeout: Duration) -> Result<Source, Failure> {
-    let first = Login::new(&args.redis[0], &args.access, timeout)?;
+    let mut first = Login::new(&args.redis[0], &args.access, timeout)?;
+    first.sentinel_password_file = args.sentinel_password_file.clone();
     let mut addresses = Vec::new();
     for url in &args.redis {
         let login = Login::new(url, &args.access, timeout)?;

@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 use rustls::pki_types::ServerName;
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
@@ -32,6 +32,8 @@ pub(crate) struct Login {
     pub timeout: Duration,
     /// Its files are read again for each connection, so that they can be renewed.
     files: Option<RedisAccess>,
+    /// The file with the password of the Sentinels, which is read again too.
+    pub sentinel_password_file: Option<PathBuf>,
 }
 
 impl Login {
@@ -93,9 +95,18 @@ impl Dial for Login {
     }
 
     fn password(&self) -> Option<String> {
-        let path = self.files.as_ref()?.redis_password_file.as_deref();
-        Some(first_line(&read(path.filter(|path| path.is_file())?).ok()?))
+        renewed(self.files.as_ref()?.redis_password_file.as_deref()?)
     }
+
+    fn sentinel_password(&self) -> Option<String> {
+        renewed(self.sentinel_password_file.as_deref()?)
+    }
+}
+
+/// The password that a file has now. `None` for a pipe, which can be read only once.
+fn renewed(path: &Path) -> Option<String> {
+    let bytes = path.is_file().then(|| read(path).ok())??;
+    Some(first_line(&bytes))
 }
 
 /// What a URL says, and whether it asks for TLS.
@@ -154,6 +165,20 @@ pub(crate) fn first_line(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_password_of_the_sentinels_is_read_for_each_connection() {
+        let path = std::env::temp_dir().join(format!("sentinel-{}", std::process::id()));
+        let login = Login {
+            sentinel_password_file: Some(path.clone()),
+            ..Login::default()
+        };
+        for password in ["old", "new"] {
+            std::fs::write(&path, format!("{password}\r\n")).expect("a file");
+            assert_eq!(login.sentinel_password().as_deref(), Some(password));
+        }
+        std::fs::remove_file(path).expect("it exists");
+    }
 
     #[test]
     fn a_url_names_the_server_the_login_and_the_database() {
