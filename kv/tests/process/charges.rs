@@ -138,7 +138,12 @@ pub fn a_server_holds_little_that_it_has_not_charged() {
     let change = |redis: &mut Redis| repeat(redis, &format!("mset{names}"), 1);
     let queued = format!("multi\r\n{}", "set queued v\r\n".repeat(3000));
     let blocked = format!("brpop none 0\r\n{}", set("behind", 300_000));
+    let prefixes = |client| {
+        let all = String::from_iter((0..700).map(|n| format!(" prefix {client:03}{n:067}")));
+        format!("hello 3\r\nclient tracking on bcast{all}\r\n")
+    };
     let all = [
+        ("prefixes", load(port, prefixes, |_| ())),
         ("transactions across groups", transactions),
         ("reads across groups", reads),
         ("open transactions", unread(&queued, 1)),

@@ -10,6 +10,7 @@ use kv_redis::{Reply, database};
 use kv_wire::Op;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use world::account::Charge;
 use world::net::BoxFuture;
 
 /// Which keys are tracked.
@@ -30,6 +31,8 @@ pub(super) struct Tracked {
     pub(super) tracker: Tracker,
     pub(super) mode: Mode,
     pub(super) prefixes: BTreeSet<Bytes>,
+    /// The charge for the prefixes.
+    pub(super) memory: Charge,
     pub(super) redirect: Option<u64>,
     pub(super) is_broken: bool,
     /// `NOLOOP`.

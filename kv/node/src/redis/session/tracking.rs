@@ -11,10 +11,14 @@ use ctrler_client::users::Right;
 use kv_redis::{Protocol, Reply, number};
 use std::collections::{BTreeSet, VecDeque};
 use std::task::Context;
+use world::account::Use;
+use world::net::FLOOR;
 use world::sync::lock;
 
 /// Most bytes of the prefixes of a connection, with some on top of each.
 const MAX_PREFIXES: usize = 64 << 10;
+/// Bytes of memory that a prefix takes besides its text.
+const PREFIX_BYTES: usize = 256;
 
 /// The options of `CLIENT TRACKING ON`.
 #[derive(Default)]
@@ -162,6 +166,17 @@ impl Session {
         let mode = asked.mode(before.map(|own| own.mode))?;
         let prefixes =
             asked.prefixes(before.map(|own| own.prefixes.clone()).unwrap_or_default())?;
+        let held: usize = prefixes.iter().map(|own| own.len() + PREFIX_BYTES).sum();
+        let (bytes, had) = (
+            held.saturating_sub(FLOOR),
+            before.map_or(0, |own| own.memory.bytes()),
+        );
+        // Prefixes stay, so they take at most half of what is left for messages.
+        if bytes > had.max(self.account().left_for_messages(had).unwrap_or(0) / 2) {
+            return refuse("the server has no memory for further prefixes");
+        }
+        let mut memory = self.account().charge(Use::Messages);
+        memory.set(bytes);
         let add = || {
             self.port
                 .shared
@@ -179,6 +194,7 @@ impl Session {
             tracker,
             mode,
             prefixes,
+            memory,
             redirect,
             is_broken: false,
             is_quiet,
