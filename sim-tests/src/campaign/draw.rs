@@ -218,7 +218,8 @@ impl Drawing {
     fn flood(&mut self) {
         let crowd = &mut self.options.crowd;
         if self.options.focus == CROWDED && crowd.has(Habit::Workers) && self.draw.percent(10) {
-            crowd.flood = self.draw.pick(&[1000, 2000, 3000]);
+            // They connect within a third of the crowd's time.
+            crowd.flood = crowd.busy_ms / 3;
         }
     }
 

@@ -169,9 +169,9 @@ async fn under_overload_each_transaction_on_hot_keys_takes_effect_or_is_refused_
 /// An entry has the work for a few of these copies, and the disks let some entries a second through.
 #[simulated::test]
 async fn a_flood_of_copies_is_refused_in_time_and_keeps_no_other_write_waiting() {
-    Threshold::LightWork.lower(64 << 10);
+    Threshold::LightWork.lower(128 << 10);
     on(1, |cluster| async move {
-        let (mut redis, value) = (proxy(1).await, "x".repeat(10_000));
+        let (mut redis, value) = (proxy(1).await, "x".repeat(20_000));
         ask(&mut redis, &format!("set {{a}} {value}")).await;
         slow_down_disks(&cluster);
         let client = |n, mut redis: Connection| async move {
@@ -191,7 +191,8 @@ async fn a_flood_of_copies_is_refused_in_time_and_keeps_no_other_write_waiting()
         let all = crowd(1500, first_proxy, client).await;
         let done = all.iter().filter(|is| **is).count();
         assert_eq!(ask(&mut redis, "dbsize").await, Reply::count(1 + done));
-        assert!(done > 50 && info(&mut redis, "refused_copies").await > 0);
+        let refused = info(&mut redis, "refused_copies").await;
+        assert!(done > 50 && refused > 0, "{done} done, {refused} refused");
         assert_eq!(info(&mut redis, "refused_writes").await, 0);
     })
     .await;

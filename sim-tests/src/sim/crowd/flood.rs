@@ -23,7 +23,9 @@ use world::sync::{lock, spawn};
 
 /// The clients of the burst. Each sends one pipeline.
 const PUSHERS: u64 = 200;
-/// How long each waits for a reply. It is above the servers' timeout.
+/// Connections that are opened at once. A simulated server accepts about one in a millisecond.
+const AT_ONCE: u64 = 200;
+/// How long a client of the burst waits for a reply. It is above the servers' timeout.
 const REPLY: Duration = Duration::from_secs(6);
 
 pub(super) async fn run(scene: Arc<Scene>) {
@@ -35,7 +37,7 @@ pub(super) async fn run(scene: Arc<Scene>) {
         connect(&scene, server, scene.crowd.flood).await,
         connect(&scene, server, PUSHERS).await,
     );
-    if blocked.len() >= 1000 {
+    if blocked.len() >= 2000 {
         world::mark!("campaign: thousands of clients are blocked");
     }
     let block = |line| {
@@ -43,7 +45,7 @@ pub(super) async fn run(scene: Arc<Scene>) {
         spawn(block(scene.clone(), line, between(least_ms, busy_ms)))
     };
     let blocked = Vec::from_iter(blocked.into_iter().map(block));
-    sleep(between(busy_ms / 4, busy_ms * 3 / 4)).await;
+    sleep(between(busy_ms / 10, busy_ms / 2)).await;
 
     let (burst, waits) = (
         Trouble::new(&[], AFTER_SILENCE),
@@ -58,14 +60,22 @@ pub(super) async fn run(scene: Arc<Scene>) {
     join_all(blocked).await;
 }
 
-/// Opens so many connections at once, and returns those that the server has accepted.
+/// Opens up to so many connections. It ends early if the server accepts none.
 async fn connect(scene: &Arc<Scene>, server: Server, count: u64) -> Vec<Line> {
     let open = |_| {
         let (scene, way) = (scene.clone(), (RedisPort::Proxy, User::Admin, DATABASE));
         spawn(async move { Line::open(&scene, way, server).await })
     };
-    let opened = join_all((0..count).map(open)).await;
-    opened.into_iter().flatten().flatten().collect()
+    let mut lines = Vec::new();
+    for first in (0..count).step_by(AT_ONCE as usize) {
+        let opened = join_all((first..count.min(first + AT_ONCE)).map(open)).await;
+        let before = lines.len();
+        lines.extend(opened.into_iter().flatten().flatten());
+        if lines.len() == before {
+            break;
+        }
+    }
+    lines
 }
 
 /// Waits for one job, and hangs up as the workers do if it has none in time.
