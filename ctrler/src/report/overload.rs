@@ -1,4 +1,5 @@
-//! The work that a server has admitted and refused lately, and the memory that it has charged to clients.
+//! The work that a server has admitted and refused lately, and the memory that it has charged to
+//! clients.
 
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;

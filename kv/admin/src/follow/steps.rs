@@ -392,8 +392,8 @@ impl<'a> Steps<'a> {
         Work::Flush(database)
     }
 
-    /// Leaves out what a stream remembers for `XADD … IDMP`. Returns the step that stops the copier,
-    /// unless the user accepts gaps.
+    /// Leaves out what a stream remembers for `XADD … IDMP`. Returns the step that stops the
+    /// copier, unless the user accepts gaps.
     fn forget_producers(&mut self, key: &[u8]) -> Option<Work> {
         if !self.rules.skips_bad {
             return Some(self.gap(forgets_producers(key)));

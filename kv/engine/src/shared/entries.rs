@@ -63,7 +63,8 @@ struct Sender {
     /// The homes whose last step was slow, and has had no answer.
     slow: Mutex<BTreeSet<ShardId>>,
     /// Most shares in an entry of copies, once one has ended early. Each share that an entry does
-    /// not reach costs its owner a round trip, so thousands of them would cost more than the copies.
+    /// not reach costs its owner a round trip, so thousands of them would cost more than the
+    /// copies.
     most_copies: Mutex<BTreeMap<To, usize>>,
 }
 
