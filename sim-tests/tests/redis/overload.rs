@@ -166,7 +166,7 @@ async fn under_overload_each_transaction_on_hot_keys_takes_effect_or_is_refused_
     .await;
 }
 
-/// An entry has the work for a few of these copies, and the disks let some entries a second through.
+/// An entry has the work for a few of these copies, and the disks commit few entries a second.
 #[simulated::test]
 async fn a_flood_of_copies_is_refused_in_time_and_keeps_no_other_write_waiting() {
     Threshold::LightWork.lower(128 << 10);

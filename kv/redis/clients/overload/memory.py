@@ -4,8 +4,7 @@ It prints the highest size of a server, the replies, and each failure. It exits 
 `--memory` or has been killed. The pages of the program's file do not count, because the system can take them back.
 
 It also exits with 1 if a command has got UNKNOWN, a client that reads has lost its connection, or a load has had no
-success. Beside copies or unions these are a known defect (kv/docs/defects.md), and are printed as that. So the
-loads first run without those two, and then with them.
+success.
 """
 
 import json
@@ -42,9 +41,6 @@ LOADS: dict[str, tuple[int, bool, Commands]] = {
     "messages": (1, True, lambda n: [["PUBLISH", f"room:{k}", PAGE[:100_000]] for k in range(40)]),
     "blocked": (400, False, lambda n: [["BRPOP", "empty", 0]]),
 }
-
-# Short requests that write much, which admission control does not weigh.
-UNWEIGHED = {"copies", "unions"}
 
 
 def fill(cluster: Cluster) -> None:
@@ -100,12 +96,11 @@ def run(cluster: Cluster, names: list[str], seconds: float, mib: int) -> bool:
     unserved = [
         name for name, counts in replies.items() if "done" not in counts or counts.keys() & {"UNKNOWN", "disconnected"}
     ]
-    is_known = not UNWEIGHED.isdisjoint(names)
     if unserved:
-        print(f"  {'a known defect' if is_known else 'FAILED'}: not served in full: {', '.join(unserved)}", flush=True)
+        print(f"  FAILED: not served in full: {', '.join(unserved)}", flush=True)
     if most > mib:
         print("  FAILED: a server has passed its --memory", flush=True)
-    return most <= mib and (is_known or not unserved)
+    return most <= mib and not unserved
 
 
 @contextmanager
@@ -134,13 +129,11 @@ def main() -> None:
     parser.add_argument("--apart", action="store_true", help="one load after the other, and not all together")
     parser.add_argument("--cgroup", type=Path, help="a cgroup in which each server gets a real limit; needs root")
     args, are_good = parser.parse_args(), []
-    weighed = [name for name in args.only if name not in UNWEIGHED]
-    together = [weighed, args.only] if 0 < len(weighed) < len(args.only) else [args.only]
     for mib in args.memory:
         flags = ["--replicas", "1", "--ctrlers", "1", "--memory", f"{mib}M"]
         with started(args, 2, flags) as cluster, limited(list(cluster.pids.values()), args.cgroup, mib):
             fill(cluster)
-            for names in [[name] for name in args.only] if args.apart else together:
+            for names in [[name] for name in args.only] if args.apart else [args.only]:
                 are_good.append(run(cluster, names, args.seconds, mib))
     sys.exit(not all(are_good))
 
