@@ -222,6 +222,12 @@ fn a_restore_that_is_ended_leaves_no_copy_beyond_the_next_command() {
         command
     };
     let left = || fs::read_dir(scratch.path()).expect("a directory").count();
+    // Under `nohup` a child would ignore SIGHUP too. It inherits no handler.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build();
+    let handle = async { tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup()) };
+    (runtime.expect("a runtime").block_on(handle)).expect("a handler");
     for (name, stays) in [("TERM", 0), ("HUP", 0), ("KILL", 1)] {
         let slowly = ["restore", "--at", CUTS[0], "--prefix=", "--rate=100"];
         let mut restore = Running::start(in_scratch(&slowly));
