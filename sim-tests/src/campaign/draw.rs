@@ -219,7 +219,7 @@ impl Drawing {
         let crowd = &mut self.options.crowd;
         if self.options.focus == CROWDED && crowd.has(Habit::Workers) && self.draw.percent(10) {
             // They connect within a third of the crowd's time.
-            crowd.flood = crowd.busy_ms / 3;
+            crowd.flood = (crowd.busy_ms / 3).min(2000);
         }
     }
 

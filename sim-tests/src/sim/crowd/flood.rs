@@ -19,8 +19,11 @@ use kv_redis::Reply;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
+use world::observe::sink::hits;
 use world::sync::{lock, spawn};
 
+/// The mark of a command that blocks.
+const BLOCKS: &str = "blocked: a command begins to wait";
 /// The clients of the burst. Each sends one pipeline.
 const PUSHERS: u64 = 200;
 /// Connections that are opened at once. A simulated server accepts about one in a millisecond.
@@ -37,15 +40,16 @@ pub(super) async fn run(scene: Arc<Scene>) {
         connect(&scene, server, scene.crowd.flood).await,
         connect(&scene, server, PUSHERS).await,
     );
-    if blocked.len() >= 2000 {
-        world::mark!("campaign: thousands of clients are blocked");
-    }
+    let blocked_before = hits(BLOCKS);
     let block = |line| {
         let least_ms = if one_in(2) { 0 } else { busy_ms };
         spawn(block(scene.clone(), line, between(least_ms, busy_ms)))
     };
     let blocked = Vec::from_iter(blocked.into_iter().map(block));
     sleep(between(busy_ms / 10, busy_ms / 2)).await;
+    if hits(BLOCKS) >= blocked_before + 2000 {
+        world::mark!("campaign: thousands of clients are blocked");
+    }
 
     let (burst, waits) = (
         Trouble::new(&[], AFTER_SILENCE),
@@ -81,6 +85,8 @@ async fn connect(scene: &Arc<Scene>, server: Server, count: u64) -> Vec<Line> {
 /// Waits for one job, and hangs up as the workers do if it has none in time.
 async fn block(scene: Arc<Scene>, mut line: Line, patience: Duration) {
     let life = scene.cluster.nodes.life(line.machine);
+    // Thousands of tasks that run at one moment are taken for a busy loop (I66).
+    sleep(between(0, 100)).await;
     let number = lock(&scene.jobs).begin_pop(line.machine, life);
     let pop = [encoded(&words("BLPOP flood 0"))];
     if line.connection.send(&pop).await.is_err() {
