@@ -62,12 +62,17 @@ fn admitted_work_takes_about_the_target_and_the_server_stays_busy() {
     block_on_test(async {
         for (clients, is_overloaded) in [(100, false), (300, false), (3000, true)] {
             let gate = Gate::default();
-            let seen = offer(&gate, &vec![1; clients], Duration::from_millis(5)).await;
+            let (flows, observer) = (vec![1; clients], gate.clone());
+            let is_refusing = spawn(async move {
+                sleep(TIMEOUT * 5 / 4).await;
+                observer.is_refusing()
+            });
+            let seen = offer(&gate, &flows, Duration::from_millis(5)).await;
             let (Seen { took, refused, .. }, counts) = (&seen[&1], gate.counts(Work::Transactions));
             assert!(took.len() > 1950, "{} of {clients}", took.len());
             assert!(took.iter().all(|time| *time < TIMEOUT / 6), "{clients}");
             assert_eq!(*refused > 0, is_overloaded);
-            assert_eq!(gate.is_refusing(), is_overloaded);
+            assert_eq!(is_refusing.await.expect("no panic"), is_overloaded);
             sleep(TIMEOUT).await;
             assert!(!gate.is_refusing());
             let (admitted, refused) = (took.len() as u64, *refused);

@@ -17,7 +17,7 @@ mod case;
 use case::{Case, SHRINK, SHRINK_RUNS, Wishes};
 use libtest_mimic::{Arguments, Conclusion, Trial};
 use sim_tests::campaign::plan::Plan;
-use sim_tests::packages::{self, LIB, SIM};
+use sim_tests::packages::{self, SIM};
 use sim_tests::runner::{self, Build, Executable};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -143,8 +143,6 @@ fn executables(package: Option<&str>) -> Result<Vec<Executable>, String> {
     let (target, release) = runner::own_target_directory()?;
     let what = Build::simulation(packages::root(), &target.join("sim"), release, &selected);
     let mut executables = runner::build(&what)?;
-    // `cargo test` runs the unit tests of `world` itself, on real sockets.
-    executables.retain(|e| !(e.package == "world" && e.program == LIB));
     // The longest tests start first.
     executables.sort_by_key(|e| (e.package != "explore", e.package != "sim-tests"));
     Ok(executables)
