@@ -16,7 +16,6 @@ use super::runs;
 use crate::Failure;
 use crate::args::{Import, Url};
 use bytes::Bytes;
-use changes::Changes;
 use kv_admin::follow::{command, elements, text};
 use kv_admin::foreign::{forgets_producers, leaves_indexes};
 use kv_client::api::check_key;
@@ -162,9 +161,9 @@ impl Source {
     }
 
     pub fn read(self, queue: &Sender) -> Result<(), Stop> {
-        let (mut is_first, mut changes) = (true, Vec::new());
+        let (mut is_first, mut writes) = (true, Vec::new());
         each_master(&self.login, |node| {
-            Changes::of(node).map(|before| changes.push(before))
+            changes::writes(node).map(|before| writes.push(before))
         })?;
         each_master(&self.login, |node| {
             if std::mem::take(&mut is_first) {
@@ -182,10 +181,10 @@ impl Source {
             }
             self.copy(node, queue)
         })?;
-        let (mut before, mut is_written) = (changes.into_iter(), false);
+        let (mut before, mut is_written) = (writes.into_iter(), false);
         each_master(&self.login, |node| {
-            let both = before.next().flatten().zip(Changes::of(node)?);
-            is_written |= both.is_some_and(|(before, after)| after.has_grown_since(before));
+            let both = before.next().flatten().zip(changes::writes(node)?);
+            is_written |= both.is_some_and(|(before, after)| before != after);
             Ok(())
         })?;
         if is_written && !self.is_dry_run {

@@ -3,32 +3,29 @@
 use super::super::queue::Stop;
 use super::node::Node;
 use kv_admin::follow::text;
+use kv_redis::table;
 
-/// How many changes a Redis has counted since its last save. The expiry of a key is none.
-#[derive(Clone, Copy)]
-pub(super) struct Changes {
-    count: u64,
-    saved_at: u64,
+/// The number of the write commands that a server has executed. Unlike its count of changes, this
+/// does not begin anew at a save. `None`: the server does not tell.
+pub(super) fn writes(node: &mut Node<'_>) -> Result<Option<u64>, Stop> {
+    let info = node.ask_if_allowed("INFO commandstats", [])?;
+    Ok(info.map(|info| text(&info).lines().filter_map(write_calls).sum()))
 }
 
-impl Changes {
-    /// `None`: the server does not tell.
-    pub(super) fn of(node: &mut Node<'_>) -> Result<Option<Changes>, Stop> {
-        let info = node.ask_if_allowed("INFO persistence", [])?;
-        let info = info.as_ref().map(text).unwrap_or_default();
-        let number = |name| {
-            info.lines()
-                .find_map(|line| line.strip_prefix(name)?.parse().ok())
-        };
-        let both = number("rdb_changes_since_last_save:").zip(number("rdb_last_save_time:"));
-        Ok(both.map(|(count, saved_at)| Changes { count, saved_at }))
-    }
+/// The calls in a line such as `cmdstat_xgroup|create:calls=2,usec=9`, if its command writes.
+fn write_calls(line: &str) -> Option<u64> {
+    let (name, rest) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
+    let words = Vec::from_iter(name.split('|').map(|word| word.to_owned().into()));
+    let is_write = table::named(&words)?.has("write");
+    is_write.then(|| rest.split(',').next()?.parse().ok())?
+}
 
-    /// Whether there were writes since an `earlier` count. A save begins the count anew.
-    pub(super) fn has_grown_since(self, earlier: Changes) -> bool {
-        match self.saved_at == earlier.saved_at {
-            true => self.count > earlier.count,
-            false => self.count > 0,
-        }
-    }
+#[test]
+fn only_the_calls_of_writes_count() {
+    let calls = |name| write_calls(&format!("cmdstat_{name}:calls=7,usec=9"));
+    assert_eq!(
+        ["set", "json.set", "xgroup|create"].map(calls),
+        [Some(7); 3]
+    );
+    assert_eq!(["get", "dump", "function|dump"].map(calls), [None; 3]);
 }
