@@ -129,6 +129,12 @@ fn up_archives_and_shows_it_until_another_archiver_takes_over_and_is_stopped() {
     assert_eq!(metric(), None);
     let verified = run(dir.path(), &up.ctrlers, &["verify"]).ok();
     assert!(verified.contains("intact"), "{verified}");
+    until("`up` has given way", PATIENCE, || {
+        up.data().join("archive.superseded").exists().then_some(())
+    });
+    up.kill_all();
+    up.again();
+    assert!(up.said().contains("`up` archives nothing"), "{}", up.said());
 }
 
 /// Archives until a cut is stored.

@@ -23,6 +23,8 @@ use world::net::Hello;
 const CLOUD: &str = "kvctl-cloud";
 /// Among the data of `up`: the paths of its archive and of the key, with a zero byte between them.
 const RECORD: &str = "archive.paths";
+/// The name that [`RECORD`] gets when another archiver takes over.
+const SUPERSEDED: &str = "archive.superseded";
 /// The defaults of `archive run`.
 const OPTIONS: ArchiveOptions = ArchiveOptions {
     backup: BackupOptions {
@@ -72,6 +74,12 @@ impl Archiving {
             .map(|path| PathBuf::from(OsStr::from_bytes(path)));
         let (last_dir, last_key) = (recorded.next(), recorded.next());
         let Some(dir) = up.archive.clone().or(last_dir) else {
+            if up.data.join(SUPERSEDED).exists() {
+                say(format_args!(
+                    "warning: `up` archives nothing since another archiver has taken over. \
+                     `kvctl status` shows the age of its last cut, and --archive DIR takes over again"
+                ));
+            }
             return Ok(None);
         };
         if is_remote(&dir.to_string_lossy()) {
@@ -127,7 +135,10 @@ impl Archiving {
             match error {
                 BackupError::Unavailable(_) => {}
                 // The next start must not take over again.
-                BackupError::Superseded(_) => return drop(std::fs::remove_file(&self.record)),
+                BackupError::Superseded(_) => {
+                    let superseded = self.record.with_file_name(SUPERSEDED);
+                    return drop(std::fs::rename(&self.record, superseded));
+                }
                 _ => return,
             }
             world::clock::sleep(OPTIONS.every).await;
