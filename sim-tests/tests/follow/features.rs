@@ -71,10 +71,12 @@ async fn another_redis_neither_replaces_the_copy_nor_gets_its_cut_over_confirmed
             "{refused:?}"
         );
         assert_eq!(scene.copies(), copies);
+        let other = at_another_address("00");
+        let finish = || follow::finish(&client, &other, Writers::ToBeBlocked, &drop);
+        assert!(matches!(finish().await, Err(Stop::Refused(why)) if why.contains("the URL")));
         nodes.start(scene.followers[0]);
         scene.cut_over().await;
-        let other = at_another_address("00");
-        let finished = follow::finish(&client, &other, Writers::ToBeBlocked, &drop).await;
+        let finished = finish().await;
         assert!(matches!(finished, Err(Stop::Refused(_))), "{finished:?}");
         assert_eq!(scene.finish().await, Ok(None));
     })

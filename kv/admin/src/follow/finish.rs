@@ -58,6 +58,7 @@ pub fn finish<'a>(
             return origin::check_finished(client, source).await.map(|()| None);
         }
         let (plan, mut finder) = (present_plan(client).await?, Finder::new(source));
+        origin::check_followed(client, source).await?;
         let masters = finder.masters_of(&plan.slots).await?;
         finder.check_quiet(&masters).await?;
         for lane in 0..masters.len() {

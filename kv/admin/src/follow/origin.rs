@@ -40,8 +40,8 @@ pub(super) async fn record(client: &Client, source: &Source, keeps: bool) -> Res
     state::transact(client, (Claims::new(), vec![origin_key()]), false, record).await
 }
 
-/// Refuses to resume a copy from another Redis than it was made of.
-pub(super) async fn check_resumed(client: &Client, source: &Source) -> Result<(), Stop> {
+/// Refuses another Redis than the copy is made of.
+pub(super) async fn check_followed(client: &Client, source: &Source) -> Result<(), Stop> {
     let Some(followed) = other_names(client, source).await? else {
         return Ok(());
     };
@@ -57,7 +57,7 @@ pub(super) async fn check_resumed(client: &Client, source: &Source) -> Result<()
         true => Ok(()),
         false => Err(Stop::Refused(format!(
             "this cluster follows {followed}, and {master} does not continue that Redis. Correct \
-             the URL, or pass --anew to replace all keys with those of {master}"
+             the URL, or let `kvctl follow --anew` replace all keys with those of {master}"
         ))),
     }
 }

@@ -102,7 +102,7 @@ impl Copier<'_> {
             }
             Some(plan @ Plan { end: None, .. }) => {
                 if !self.options.begins_anew {
-                    persist(self.tell, || origin::check_resumed(client, self.source)).await?;
+                    persist(self.tell, || origin::check_followed(client, self.source)).await?;
                 }
                 let pause = Pause {
                     stamp: plan.stamp,
