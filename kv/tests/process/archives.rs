@@ -233,7 +233,7 @@ fn a_restore_that_is_ended_leaves_no_copy_beyond_the_next_command() {
         .enable_io()
         .build();
     let handle = async { tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup()) };
-    (runtime.expect("a runtime").block_on(handle)).expect("a handler");
+    let _handler = (runtime.expect("a runtime").block_on(handle)).expect("a handler");
     for (name, stays) in [("TERM", 0), ("HUP", 0), ("KILL", 1)] {
         let slowly = ["restore", "--at", CUTS[0], "--prefix=", "--rate=100"];
         let mut restore = Running::start(in_scratch(&slowly));
