@@ -55,10 +55,12 @@ impl<'a> Audiences<'a> {
         Audiences { hearers, returns }
     }
 
-    fn of(self, target: &Target, key: &Bytes) -> Audience {
+    fn of(self, target: &Target, key: &Bytes, kind: Option<Kind>) -> Audience {
+        let audience = self.hearers.of(key);
         match self.returns.is_popped(target, key) {
-            true => self.hearers.of(key).with_pops(),
-            false => self.hearers.of(key),
+            true => audience.with_pops(),
+            false if self.returns.wants_pops(target, key, kind) => audience.for_pops(),
+            false => audience,
         }
     }
 }
@@ -85,7 +87,7 @@ pub(super) fn look_at_key(
             .and_then(|stat| stat.deadline)
             .map(|at| Remaining::of(at, now)),
         len,
-        audience: audiences.of(view.target(), key),
+        audience: audiences.of(view.target(), key, stat.map(|stat| stat.kind)),
         kind: stat.map(|stat| stat.kind).unwrap_or_default(),
     })
 }
