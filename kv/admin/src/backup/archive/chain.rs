@@ -14,9 +14,9 @@ const REREAD: usize = 256;
 /// The cuts whose indexes were read before.
 #[derive(Default)]
 pub(super) struct Known {
-    /// Their edits, by their numbers.
+    /// The edits of each cut whose index was read, by the number of that cut.
     edits: BTreeMap<u64, Data>,
-    /// The number from which they are forgotten next.
+    /// The number of the cut from which edits are forgotten next.
     turn: u64,
 }
 
@@ -46,7 +46,7 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    /// It writes nothing, so that retention can follow on a full store.
+    /// Reads the chain without writing to the store, so that retention can follow on a full one.
     pub(super) async fn load(
         archive: &Archive<'_>,
         known: &mut Known,

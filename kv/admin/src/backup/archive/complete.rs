@@ -81,7 +81,7 @@ impl Complete {
 }
 
 /// Adds to the damage of a cut the nearest moments that do not need it, and have all their objects.
-/// They rest on none of the `damaged_bases`.
+/// No moment is named that rests on one of the `damaged_bases`.
 pub(super) async fn with_nearest(
     archive: &Archive<'_>,
     error: BackupError,

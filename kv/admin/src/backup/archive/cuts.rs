@@ -29,10 +29,10 @@ enum Stage {
     /// A refusal of the store or the cluster ends it.
     #[default]
     Starting,
-    /// It has written to the store. From here on it outlasts refusals. Its cut is a *trial*, whose
-    /// hold is that of a backup, and so ends no other archiver.
+    /// The archiver has written to the store, and from here on outlasts refusals. Its cut is a
+    /// *trial*, whose hold is that of a backup, and so ends no other archiver.
     Writes,
-    /// It has shown that it can store a cut, so it may end another archiver.
+    /// The archiver has shown that it can store a cut, so it may end another one.
     Able,
     /// All groups have taken its stamp once. From here on a higher one ends it.
     InCharge,

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 pub(super) struct Lengths(BTreeMap<String, u64>);
 
 impl Lengths {
-    /// Those from a number on. To be listed after the indexes, which are written last.
+    /// Lists the lengths of the data objects of the cuts from `first` on. Call this after listing
+    /// the indexes, which are written last.
     pub(super) async fn list(archive: &Archive<'_>, first: u64) -> Result<Lengths, BackupError> {
         let entries = archive.entries(DATA, first).await?.into_iter();
         Ok(Lengths(
