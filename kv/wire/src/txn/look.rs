@@ -70,10 +70,10 @@ impl Audience {
     /// The bit of the second count that marks a key with pops. Clients of 0.5.0 decode a look that
     /// has it, and never read that count.
     const POPPED: u64 = 1 << 63;
-    /// The bit of the second count that asks for the stamp of a pop from the key.
+    /// The bit of the second count that marks a key whose group can store notes for returns.
     const POPPABLE: u64 = 1 << 62;
 
-    /// This audience for a key whose shard wants to hear of pops from it. Level 6.
+    /// This audience for a key whose group can store notes for returns. Level 6.
     pub fn for_pops(mut self) -> Audience {
         self.subscribers[1] |= Audience::POPPABLE;
         self
@@ -81,10 +81,16 @@ impl Audience {
 
     /// Whether the key's group takes notes for returns. It may be below the cluster's level.
     pub fn takes_pop_events(self) -> bool {
-        self.subscribers[1] & (Audience::POPPED | Audience::POPPABLE) != 0
+        self.subscribers[1] & Audience::POPPABLE != 0
     }
 
-    /// The same for a key with pops whose elements may still go back. Level 6.
+    /// This audience without what depends only on the level of the key's group.
+    pub fn at_any_level(mut self) -> Audience {
+        self.subscribers[1] &= !Audience::POPPABLE;
+        self
+    }
+
+    /// This audience for a key with pops whose elements may still go back. Level 6.
     pub fn with_pops(mut self) -> Audience {
         self.subscribers[1] |= Audience::POPPED;
         self

@@ -16,7 +16,7 @@ use ctrler_client::config::{ConfigNum, ShardId};
 use kv_redis::op::{ExpireCondition, Write};
 use kv_redis::popped::{Expiry, PopEvent};
 use kv_redis::returns::LEVEL;
-use kv_redis::{Deadline, Kind, Words};
+use kv_redis::{Deadline, Words};
 use kv_wire::api::{Op, Outcome};
 use kv_wire::slot;
 use raft::LogPosition;
@@ -101,12 +101,6 @@ impl Returns {
     /// Whether a key has pops whose elements may still go back.
     pub(crate) fn is_popped(&self, target: &Target, key: &[u8]) -> bool {
         (self.find(target, key)).is_some_and(|pops| pops.is_open(target.now))
-    }
-
-    /// Whether a coordinator is to report a pop from a key, which has this kind or is absent.
-    pub(crate) fn wants_pops(&self, target: &Target, key: &[u8], kind: Option<Kind>) -> bool {
-        let has_elements = matches!(kind, Some(Kind::List | Kind::Set | Kind::SortedSet));
-        target.level >= LEVEL && (has_elements || self.find(target, key).is_some())
     }
 
     /// Takes in what happens to a key.

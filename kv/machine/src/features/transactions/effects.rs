@@ -102,7 +102,8 @@ impl Transactions {
                 Err(failure) => return failure.limit().map(|_| Err(Obstacle::Crowded)),
             };
             if found.version != seen.version
-                || (found.audience, hearers.classes()) != (seen.audience, seen.classes)
+                || (found.audience.at_any_level(), hearers.classes())
+                    != (seen.audience, seen.classes)
             {
                 world::mark!("script: a key has changed since the leader ran it");
                 return Ok(Err(Obstacle::Changed));

@@ -55,12 +55,14 @@ impl<'a> Audiences<'a> {
         Audiences { hearers, returns }
     }
 
-    fn of(self, target: &Target, key: &Bytes, kind: Option<Kind>) -> Audience {
+    fn of(self, target: &Target, key: &Bytes) -> Audience {
         let audience = self.hearers.of(key);
+        if target.level < kv_redis::returns::LEVEL {
+            return audience;
+        }
         match self.returns.is_popped(target, key) {
-            true => audience.with_pops(),
-            false if self.returns.wants_pops(target, key, kind) => audience.for_pops(),
-            false => audience,
+            true => audience.for_pops().with_pops(),
+            false => audience.for_pops(),
         }
     }
 }
@@ -87,7 +89,7 @@ pub(super) fn look_at_key(
             .and_then(|stat| stat.deadline)
             .map(|at| Remaining::of(at, now)),
         len,
-        audience: audiences.of(view.target(), key, stat.map(|stat| stat.kind)),
+        audience: audiences.of(view.target(), key),
         kind: stat.map(|stat| stat.kind).unwrap_or_default(),
     })
 }

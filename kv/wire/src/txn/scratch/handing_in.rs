@@ -103,7 +103,7 @@ impl Scratch<'_> {
             key: name.clone(),
             version: key.seen,
             kept: key.kept,
-            audience: key.found.audience,
+            audience: key.found.audience.at_any_level(),
             classes: key.classes,
         };
         let (seen, adds) = (self.keys.iter().map(seen).collect(), self.adds);
@@ -138,12 +138,27 @@ impl Scratch<'_> {
         fits.then_some(weight)
     }
 
+    /// Drops the notes for returns if a key's group is below level 6. Any group of a transaction
+    /// may have to store the parts of the others, and that one would refuse the notes.
+    fn drop_notes_for_low_levels(&mut self) {
+        if (self.keys.values()).all(|key| key.found.audience.takes_pop_events()) {
+            return;
+        }
+        let is_for_returns = |note: &Note| matches!(note, Note::Returns(..));
+        for part in self.parts.values_mut() {
+            if part.notes.iter().any(is_for_returns) {
+                (Arc::make_mut(part).notes).retain(|note| !is_for_returns(note));
+            }
+        }
+    }
+
     /// Its changes, if each shard was locked at most `age` milliseconds ago. A shard counts
     /// deadlines from its lock, so a new one gets that time on top. One that is kept stays exact.
     pub fn take_parts_after(&mut self, age: impl Fn(ShardId) -> u64) -> Parts {
         for (name, key) in &mut self.keys {
             key.hand_in(name, self.parts.entry(key.shard).or_default());
         }
+        self.drop_notes_for_low_levels();
         for (shard, part) in self.parts.iter_mut() {
             for (name, change) in &mut Arc::make_mut(part).changes {
                 let is_kept = |left| {

@@ -228,7 +228,6 @@ impl KeyspaceMut for Scratch<'_> {
             return;
         };
         match event {
-            _ if !key.found.audience.takes_pop_events() => return,
             PopEvent::Removed(_) if key.removals == u8::MAX => return,
             PopEvent::Removed(_) => key.removals += 1,
             _ => key.is_popped = event != PopEvent::Cancelled,

@@ -64,7 +64,7 @@ pub fn effects(log: &mut Recorder, requests: &str) -> Box<Effects> {
         key: key.clone(),
         version: found.version,
         kept: found.expires,
-        audience: found.audience,
+        audience: found.audience.at_any_level(),
         classes: Recorder::classes(),
     };
     let mut seen = Vec::from_iter(scratch.found().map(see));
