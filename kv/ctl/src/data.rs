@@ -3,7 +3,6 @@
 use super::args::{Cas, Get, Incr, Key, KeyValue, Mget, Put};
 use super::{Failure, Io};
 use bytes::Bytes;
-use futures_util::StreamExt;
 pub(super) use kv_admin::table::shown_bytes;
 use kv_client::api::{Op, Outcome};
 use kv_client::{Client, PutOptions, ReadError};
@@ -14,8 +13,6 @@ use std::io::Read;
 
 /// The argument that stands for standard input.
 const STDIN: &str = "-";
-/// Number of keys that `mget` reads at the same time.
-const MGET_AT_ONCE: usize = 64;
 
 /// Replaces the value `-` by the contents of standard input, which is read only if there is such a
 /// value.
@@ -126,29 +123,16 @@ pub(super) async fn mget(client: &Client, args: &Mget, io: &mut Io<'_>) -> Resul
         .keys
         .iter()
         .map(|key| Bytes::copy_from_slice(bytes(key)));
-    let at_once = match client
-        .cluster()
-        .read_across(kv_redis::Read::GetAll(keys.collect()), u64::MAX)
-        .await
-    {
-        Ok(Reply::Array(values)) => values,
-        // Beyond the limits of a transaction, the keys are read one by one.
-        Err(failure) if !failure.is_final() => return Err(ReadError::from(failure).into()),
-        _ => Vec::new(),
+    let read = kv_redis::Read::GetAll(keys.collect());
+    let reply = client.cluster().read_across(read, u64::MAX).await;
+    let Reply::Array(values) = reply.map_err(ReadError::from)? else {
+        return Err(Failure::no("the servers have not answered with values"));
     };
-    let at_once = &at_once;
-    let asked = (0..args.keys.len()).map(|at| async move {
-        match at_once.get(at) {
-            Some(Reply::Bulk(value)) => Ok(Some(value.clone())),
-            Some(_) => Ok(None),
-            None => client.get(bytes(&args.keys[at])).await,
-        }
-    });
-    let mut answers = futures_util::stream::iter(asked).buffered(MGET_AT_ONCE);
     let (mut list, mut missing) = (Vec::new(), Vec::new());
-    for key in &args.keys {
-        let Some(value) = answers.next().await.transpose()? else {
-            break;
+    for (key, value) in args.keys.iter().zip(values) {
+        let value = match value {
+            Reply::Bulk(value) => Some(value),
+            _ => None,
         };
         if value.is_none() {
             missing.push(shown(key));

@@ -33,7 +33,7 @@ pub enum Route {
     Heavy,
     /// Under locks of its own, in as many entries as it needs, and beside the server's other work.
     Staged,
-    /// As one request for each shard, and so not atomically.
+    /// As one request for each shard. A read is validated afterwards, and a `DEL` is not atomic.
     Parts,
 }
 

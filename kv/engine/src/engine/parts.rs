@@ -17,6 +17,9 @@ const PARTS: usize = 256;
 /// The same for an `MGET`, whose parts may be long.
 const GETS: usize = 16;
 
+/// How often a read in parts is tried while its keys keep changing.
+const READ_TRIES: usize = 3;
+
 /// The keys of a command that are in one shard.
 struct Part {
     shard: ShardId,
@@ -56,7 +59,31 @@ fn merge(whole: &mut Reply, part: Part, reply: Reply) -> Result<(), Reply> {
 
 impl Context<'_> {
     /// An `MGET`, an `EXISTS`, or the versions of keys. The reply may have `limit` bytes.
+    ///
+    /// The parts are read at different moments. If no key has changed from before the first until
+    /// after the last, they show one moment all the same.
     pub(super) async fn read_in_parts(self, read: &Read, limit: usize) -> Result<Reply, Failure> {
+        let (Read::GetAll(keys) | Read::Exists(keys)) = read else {
+            return self.read_each_part(read, limit).await;
+        };
+        let versions = Read::Watch(keys.clone());
+        let mut before = self.read_each_part(&versions, limit).await?;
+        for _ in 0..READ_TRIES {
+            let reply = self.read_each_part(read, limit).await?;
+            let after = self.read_each_part(&versions, limit).await?;
+            if matches!(after, Reply::Error(_)) {
+                return Ok(after);
+            } else if after == before {
+                return Ok(reply);
+            }
+            before = after;
+        }
+        Err(Failure::unavailable(
+            "its keys are too many to lock, and keep changing while they are read: read fewer at once",
+        ))
+    }
+
+    async fn read_each_part(self, read: &Read, limit: usize) -> Result<Reply, Failure> {
         let each = |keys: &[Bytes]| Reply::Array(vec![Reply::Null; keys.len()]);
         let (keys, of_keys, mut whole): (_, fn(Vec<Bytes>) -> Read, _) = match read {
             Read::GetAll(keys) => return self.get_all(keys, each(keys), limit).await,
