@@ -37,6 +37,7 @@ pub use unlocked::Fits;
 
 use crate::answer::RouteError;
 use crate::cluster_level::ClusterLevel;
+use crate::engine::Doubts;
 use crate::failure::Failure;
 use crate::local::LocalServer;
 use crate::overload;
@@ -115,6 +116,8 @@ pub struct Cluster {
     priority: Option<Priority>,
     /// The pops of the transaction that it coordinates, if that has any.
     pops: Option<pops::Computed>,
+    /// Where it notes the messages that are still unsent when its commit has to be answered.
+    doubts: Option<Arc<Doubts>>,
 }
 
 struct Inner {
@@ -182,6 +185,7 @@ impl Cluster {
             command_ms: 0,
             priority: None,
             pops: None,
+            doubts: None,
         }
     }
 
@@ -213,6 +217,12 @@ impl Cluster {
             pops,
             ..self.clone()
         }
+    }
+
+    /// This handle for a caller whose later writes wait for these doubts.
+    pub(crate) fn with_doubts(mut self, doubts: Arc<Doubts>) -> Cluster {
+        self.doubts = Some(doubts);
+        self
     }
 
     /// The time that each call has.

@@ -18,6 +18,7 @@ mod together;
 mod writes;
 
 pub use burst::{Burst, Joined, RunSize};
+pub(crate) use doubts::Doubt;
 pub use doubts::Doubts;
 pub use port::{Port, are_spread, one_slot};
 pub use read::Read;

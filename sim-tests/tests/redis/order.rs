@@ -190,6 +190,86 @@ async fn the_message_of_a_transaction_is_sent_before_its_reply() {
     .await;
 }
 
+/// The group of the channels stands still from a later moment in each attempt. In between, a
+/// transaction commits at the other group, and is answered before its message is sent.
+#[simulated::test]
+async fn a_message_does_not_overtake_that_of_a_transaction_which_was_answered_first() {
+    counts::on(2, |cluster| async move {
+        let (key, mut late) = (two_keys(&cluster).await[0].clone(), 0);
+        let lines = commands(&format!("multi;incr {key};publish a 1;exec"));
+        for (paused, well) in [(1, 2), (2, 1)] {
+            cluster.move_shard(0, well).await;
+            cluster.wait_settled().await;
+            for steps in 0.. {
+                let (mut publisher, mut subscriber) = (proxy(well).await, proxy(well).await);
+                ask(&mut subscriber, "psubscribe *").await;
+                let pause = async {
+                    sleep(steps * Duration::from_micros(300)).await;
+                    (cluster.group(paused).into_iter()).for_each(|key| cluster.nodes.pause(key));
+                };
+                let began = world::clock::now();
+                let sent = publisher.exchange(&lines, Duration::from_secs(60));
+                let (mut replies, ()) = tokio::join!(sent, pause);
+                (cluster.group(paused).into_iter()).for_each(|key| cluster.nodes.resume(key));
+                let is_late = began.elapsed() > Duration::from_secs(2);
+                if replies.pop().is_some_and(|reply| reply.is_ok()) {
+                    if !is_late {
+                        break;
+                    }
+                    late += 1;
+                    ask(&mut publisher, "publish b 2").await;
+                    for sent in [["a", "1"], ["b", "2"]] {
+                        let got = subscriber.reply().await.expect("a message");
+                        let end = sent.map(Reply::bulk);
+                        assert!(
+                            matches!(&got, Reply::Array(all) if all.ends_with(&end)),
+                            "{got:?}"
+                        );
+                    }
+                }
+                sleep(Duration::from_secs(5)).await;
+            }
+        }
+        assert!(late > 0, "no reply came before its message");
+    })
+    .await;
+}
+
+#[simulated::test]
+async fn a_read_of_more_keys_than_a_transaction_can_have_shows_one_moment() {
+    let options = KvOptions {
+        groups: 2,
+        adjust: Arc::new(|replica| replica.limits.large_memory = 8 << 20),
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1, 2]).await;
+    cluster.settled().await;
+    let [low, high] = two_keys(&cluster).await;
+    let test = async move {
+        let absent = String::from_iter((0..17_000).map(|n| format!(" k{n}")));
+        let (mut reader, mut writer) = (proxy(1).await, proxy(2).await);
+        let read = commands(&format!("mget {low} {high}{absent}"));
+        let writing = async {
+            for n in 0u64.. {
+                ask(&mut writer, &format!("mset {low} {n} {high} {n}")).await;
+            }
+        };
+        let beside_writes = tokio::select! {
+            replies = reader.exchange(&read, Duration::from_secs(60)) => replies,
+            () = writing => unreachable!("it goes on for ever"),
+        };
+        let is_refused = |why: &str| why.contains("keep changing");
+        assert!(matches!(&beside_writes[..], [Err(Failure::Refused(why))] if is_refused(why)));
+        sleep(Duration::from_secs(1)).await;
+        let alone = reader.exchange(&read, Duration::from_secs(60)).await;
+        assert!(
+            matches!(&alone[..], [Ok(Reply::Array(all))] if all[0] == all[1] && all[0] != all[2])
+        );
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
 #[simulated::test]
 async fn a_server_whose_group_has_not_joined_sends_its_messages_the_same_way() {
     let cluster = at_level(4, 1).await;

@@ -3,6 +3,7 @@
 use super::Cluster;
 use super::patience::Patience;
 use super::places::{PlaceRequest, QueuePlaces};
+use crate::engine::Doubt;
 use crate::failure::Failure;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -126,12 +127,22 @@ impl Cluster {
     pub(crate) async fn until_sent(&self, channels: Vec<(ShardId, Bytes)>) {
         // If a group stays down, time must be left to tell of the commit.
         let cluster = self.with_timeout(self.timeout * 3 / 4);
-        let free = |(shard, channel)| cluster.await_keys(shard, vec![channel]);
-        join_all(channels.into_iter().map(free)).await;
+        let free =
+            |(shard, channel): &(ShardId, Bytes)| cluster.await_keys(*shard, vec![channel.clone()]);
+        let results = join_all(channels.iter().map(free)).await;
+        for ((shard, channel), result) in channels.into_iter().zip(results) {
+            if let (Err(_), Some(doubts)) = (result, &self.doubts) {
+                doubts.add(Doubt::Messages(shard, channel));
+            }
+        }
     }
 
     /// Waits until keys of a shard are free. See [`Call::Wait`].
-    fn await_keys(&self, shard: ShardId, keys: Vec<Bytes>) -> Boxed<'_, Result<(), Failure>> {
+    pub(crate) fn await_keys(
+        &self,
+        shard: ShardId,
+        keys: Vec<Bytes>,
+    ) -> Boxed<'_, Result<(), Failure>> {
         Box::pin(async move {
             let patience = Patience::new(self.timeout);
             let wait = Call::Wait {

@@ -1,7 +1,7 @@
 //! Calls to the cluster in the time that a command has. Each notes what its caller must know later:
 //! that a place has not answered in time, or that a write may still take effect.
 
-use super::{Context, Port};
+use super::{Context, Doubt, Port};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::job::Job;
@@ -56,7 +56,7 @@ impl Context<'_> {
         let (allowed, cluster) = (self.allow(place)?, &self.engine.cluster);
         let priority = cluster.priority_of(&self.caller.time);
         let cluster = cluster.with_timeout(allowed.left()).with_priority(priority);
-        let result = call(cluster).await;
+        let result = call(cluster.with_doubts(self.caller.doubts.clone())).await;
         result.inspect_err(|failure| {
             allowed.failed();
             self.note_doubt(failure);
@@ -65,11 +65,11 @@ impl Context<'_> {
 
     pub(super) fn note_doubt(self, failure: &Failure) {
         if let Failure::Unknown(_, Some(lane)) = failure {
-            self.caller.doubts.add(*lane);
+            self.caller.doubts.add(Doubt::Write(*lane));
         }
     }
 
-    /// Waits until a search of an index may begin. `index` is a number other than 0.
+    /// Waits until a search may begin. `index` is a number other than 0 for what it reads.
     pub async fn admit_search(self, index: u64) -> Result<Permit, Failure> {
         let (cluster, deadline) = (&self.engine.cluster, self.allow(Place::AllGroups)?.until());
         let request = Request {
@@ -100,17 +100,32 @@ impl Context<'_> {
 
     /// Waits until no earlier write of the caller can take effect any more.
     pub async fn settle(self) -> Result<(), Failure> {
-        while let Some(lane) = self.caller.doubts.first() {
-            world::mark!("proxy: a write waits for one whose outcome is unknown");
-            let settle = |cluster: Cluster| async move { cluster.settle(lane).await };
+        while let Some(doubt) = self.caller.doubts.first() {
             // Boxed, or the future of every write would be larger.
-            let result = Box::pin(self.call(&[lane.shard()], settle)).await;
+            let result = Box::pin(self.settle_one(doubt)).await;
             result.map_err(|failure| match failure {
                 Failure::Overdue => failure,
                 _ => Failure::unavailable("an earlier write of this connection has no outcome yet"),
             })?;
-            self.caller.doubts.remove(lane);
         }
+        Ok(())
+    }
+
+    async fn settle_one(self, doubt: Doubt) -> Result<(), Failure> {
+        match doubt.clone() {
+            Doubt::Write(lane) => {
+                world::mark!("proxy: a write waits for one whose outcome is unknown");
+                let settle = |cluster: Cluster| async move { cluster.settle(lane).await };
+                self.call(&[lane.shard()], settle).await?;
+            }
+            Doubt::Messages(shard, channel) => {
+                let sent = |cluster: Cluster| async move {
+                    cluster.await_keys(shard, vec![channel]).await
+                };
+                self.call(&[shard], sent).await?;
+            }
+        }
+        self.caller.doubts.remove(&doubt);
         Ok(())
     }
 
@@ -123,7 +138,11 @@ impl Context<'_> {
         has_met: bool,
     ) -> Vec<Result<Vec<Outcome>, Failure>> {
         let mut run = match self.shards().await {
-            Ok(shards) => self.engine.jobs.run_of(jobs, shards, has_met),
+            Ok(shards) => {
+                self.engine
+                    .jobs
+                    .run_of(jobs, shards, has_met, self.caller.doubts.clone())
+            }
             Err(failure) => return vec![Err(failure)],
         };
         run.stopped = self.caller.stopped;

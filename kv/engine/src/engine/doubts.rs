@@ -1,28 +1,48 @@
-//! The writes of a connection whose outcome is unknown.
+//! What a connection has begun, and its later writes must not overtake.
 //!
-//! Such a write keeps its number, and a copy of it may arrive until its session has used that up.
-//! The connection's later writes could overtake such a copy, so they wait for that.
+//! A write whose outcome is unknown keeps its number, and a copy of it may arrive until its session
+//! has used that up. The messages of a commit are sent only when their group hears of it.
 
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
 use kv_wire::step::Lane;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use world::sync::lock;
 
-/// The sessions of such writes. Nothing is written while there are any, so they are few.
+/// Something that may still take effect.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Doubt {
+    /// A write of this session has no outcome.
+    Write(Lane),
+    /// A transaction has committed, and this channel is locked until its messages are sent.
+    Messages(ShardId, Bytes),
+}
+
+/// All such things of one connection. Nothing is written while there are any, so they are few.
 #[derive(Default)]
-pub struct Doubts(Mutex<BTreeSet<Lane>>);
+pub struct Doubts(Mutex<BTreeSet<Doubt>>);
 
 impl Doubts {
-    pub(super) fn add(&self, lane: Lane) {
-        lock(&self.0).insert(lane);
+    pub(crate) fn add(&self, doubt: Doubt) {
+        lock(&self.0).insert(doubt);
     }
 
-    /// A session for which a write must wait.
-    pub(super) fn first(&self) -> Option<Lane> {
-        lock(&self.0).first().copied()
+    /// A doubt for which a write must wait.
+    pub(super) fn first(&self) -> Option<Doubt> {
+        lock(&self.0).first().cloned()
     }
 
-    pub(super) fn remove(&self, lane: Lane) {
-        lock(&self.0).remove(&lane);
+    pub(super) fn remove(&self, doubt: &Doubt) {
+        lock(&self.0).remove(doubt);
+    }
+
+    /// The channels whose messages are not known to be sent.
+    pub(crate) fn channels(&self) -> Vec<(ShardId, Bytes)> {
+        let channel = |doubt: &Doubt| match doubt {
+            Doubt::Messages(shard, channel) => Some((*shard, channel.clone())),
+            Doubt::Write(_) => None,
+        };
+        lock(&self.0).iter().filter_map(channel).collect()
     }
 }

@@ -128,10 +128,11 @@ impl Reading<'_> {
             Route::Job => {
                 let job: Arc<dyn Job> =
                     Plain::new(vec![Op::Redis(kv_redis::Op::Read(read.clone()))]);
-                let mut run = context
-                    .engine
-                    .jobs
-                    .run_of(std::iter::once(job), shards, true);
+                let mut run =
+                    context
+                        .engine
+                        .jobs
+                        .run_of(std::iter::once(job), shards, true, Arc::default());
                 let carry_out = |cluster: Cluster| async move {
                     match run.carry_out(cluster, context.caller.client).await {
                         Err(Failure::Full(_)) => Err(Stop::Limit.into()),

@@ -24,6 +24,7 @@ pub(crate) use transact::computed;
 
 use crate::cluster::{Cluster, Waits};
 use crate::drive::{Task, drive};
+use crate::engine::Doubts;
 use crate::failure::Failure;
 use crate::job::Job;
 use crate::priority::Priority;
@@ -77,6 +78,8 @@ pub(crate) struct Run<'a> {
     /// The priority of its command, on all routes.
     priority: Priority,
     deadline: Instant,
+    /// The doubts of its connection.
+    doubts: Arc<Doubts>,
     /// Its place among the work under way, and the kind of that.
     permit: Option<(Permit, Work)>,
     /// It has waited long for that place, so its server is overloaded.
@@ -126,6 +129,7 @@ impl Jobs {
         mut all: impl Iterator<Item = Arc<dyn Job>>,
         shards: u32,
         has_met: bool,
+        doubts: Arc<Doubts>,
     ) -> Run<'_> {
         let Transactor {
             cluster, learned, ..
@@ -194,6 +198,7 @@ impl Jobs {
             has_waited: false,
             priority: cluster.priority(),
             deadline: now(),
+            doubts,
             permit: None,
             was_queued: false,
             is_refused: false,
@@ -316,6 +321,7 @@ impl Run<'_> {
             deadline: self.deadline,
             priority: self.priority,
             waits,
+            doubts: self.doubts.clone(),
         };
         let is_large = plan.job.is_large();
         if is_large {
@@ -400,6 +406,7 @@ impl Run<'_> {
         if !done.is_empty() {
             if !channels.is_empty() {
                 let cluster = self.jobs.rounds.transactor.cluster.until(self.deadline);
+                let cluster = cluster.with_doubts(self.doubts.clone());
                 cluster.until_sent(channels).await;
             }
             return Ok(done);

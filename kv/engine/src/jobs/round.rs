@@ -371,6 +371,7 @@ impl Round<'_> {
             } else {
                 Waits::Always
             },
+            doubts: Arc::default(),
         };
         let (bundles, home) = (self.bundles(), seat.home.unwrap_or_default());
         let has_pops = plans.iter().any(|plan| plan.job.pop().is_some());
@@ -392,10 +393,13 @@ impl Round<'_> {
             reports
         };
         let stores = plans.iter().any(|plan| plan.job.may_store()).then_some(1);
-        self.rounds
-            .transactor
-            .under_locks(plans, &terms, (stores, pops), run)
-            .await
+        let transactor = &self.rounds.transactor;
+        let mut reports = (transactor.under_locks(plans, &terms, (stores, pops), run)).await?;
+        // The connections of its jobs go on waiting for the messages that it has given up on.
+        for report in reports.iter_mut().filter(|report| report.has_done()) {
+            report.channels.extend(terms.doubts.channels());
+        }
+        Ok(reports)
     }
 
     fn end(mut self, reports: Result<Vec<Report>, Failure>) {

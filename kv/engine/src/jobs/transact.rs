@@ -2,6 +2,7 @@
 
 use super::plan::{Learned, Plan};
 use crate::cluster::{Cluster, Computation, LONG_RUN, Options, Waits};
+use crate::engine::Doubts;
 use crate::failure::Failure;
 use crate::job::Allowance;
 use crate::pops;
@@ -38,6 +39,8 @@ pub(super) struct Terms {
     pub(super) deadline: Instant,
     pub(super) priority: Priority,
     pub(super) waits: Waits,
+    /// Takes the messages that are still unsent when the commit is answered.
+    pub(super) doubts: Arc<Doubts>,
 }
 
 /// The outcomes of the first jobs, and the effects without which those do not count.
@@ -221,6 +224,7 @@ impl Transactor {
             .until(deadline)
             .with_priority(terms.priority)
             .with_pops(pops)
+            .with_doubts(terms.doubts.clone())
             .transact(claims, run, options)
             .await
     }

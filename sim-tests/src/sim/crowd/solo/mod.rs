@@ -53,8 +53,10 @@ struct Soloist<'a> {
     listener: Option<Listener>,
     /// All its keys are in the slot of its prefix.
     has_one_slot: bool,
-    /// Every unit with messages was answered in time, so none of those may be overtaken.
+    /// No message may have been overtaken.
     are_messages_ordered: bool,
+    /// A unit of this connection was answered so late that its messages may be unsent.
+    has_late_messages: bool,
 }
 
 pub(super) async fn run(scene: Arc<Scene>, number: u64) {
@@ -100,6 +102,7 @@ impl<'a> Soloist<'a> {
             listener: None,
             has_one_slot,
             are_messages_ordered: true,
+            has_late_messages: false,
         }
     }
 
@@ -229,6 +232,7 @@ impl<'a> Soloist<'a> {
             line => line.and_then(|line| line.moved_to()),
         };
         self.worlds.forget_order();
+        self.are_messages_ordered &= !std::mem::take(&mut self.has_late_messages);
         let server = server.unwrap_or_else(|| self.scene.newest_server());
         let mut line = Line::open(self.scene, (self.port, User::Admin, 0), server).await?;
         if self.style.protocol == Protocol::V3 {
@@ -266,8 +270,8 @@ impl<'a> Soloist<'a> {
             let waited = now_us() - called + clocks::gain(called, now_us());
             let is_late = 4 * waited >= 3 * scene.timeout().as_micros() as u64
                 || was_touched(line.machine, called);
-            let may_linger = outcome == Err(End::Unknown) || outcome.is_ok() && is_late;
-            self.are_messages_ordered &= !(may_linger && unit.has_messages());
+            self.has_late_messages |= outcome.is_ok() && is_late && unit.has_messages();
+            self.are_messages_ordered &= !(outcome == Err(End::Unknown) && unit.has_messages());
             is_whole &= outcome.is_ok();
             self.take(unit, outcome, is_ordered)?;
         }
