@@ -154,6 +154,20 @@ async fn without_eviction_a_full_database_refuses_what_adds_data() {
 }
 
 #[simulated::test]
+async fn a_server_whose_group_has_no_shard_hears_of_a_new_limit() {
+    on(2, |cluster| async move {
+        let (mut owner, mut idle) = (proxy(1).await, proxy(2).await);
+        gather_in(&cluster, 1).await;
+        fill(&mut idle, 0..100).await;
+        ask(&mut owner, "config set maxmemory 10k").await;
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(size(&mut owner).await, 100);
+        assert_eq!(errors(&mut idle, "set a 1").await, "OOM");
+    })
+    .await;
+}
+
+#[simulated::test]
 async fn a_server_whose_group_has_no_shard_hears_that_a_limit_is_lifted() {
     on(2, |cluster| async move {
         let (mut owner, mut idle) = (proxy(1).await, proxy(2).await);

@@ -4,11 +4,15 @@
 use super::errors::set_failed;
 use super::store::Store;
 use bytes::Bytes;
+use ctrler_client::config::GroupId;
+use futures_util::future::join_all;
 use kv_redis::Reply;
+use kv_redis::database::COUNT;
 use kv_redis::eviction::{Limit, Policy};
 use kv_wire::feed::{Call, FeedReply, FeedRequest};
+use std::convert::Infallible;
 use std::time::Duration;
-use world::clock::timeout;
+use world::clock::{sleep, timeout};
 
 pub(super) const NAMES: [&str; 2] = ["maxmemory", "maxmemory-policy"];
 /// How long a question waits for the shards. Tools ask for all settings, also while a group is
@@ -43,6 +47,20 @@ pub(super) async fn get(store: &Store, database: u8) -> Limit {
     match timeout(WAIT, ask(store, database, 1)).await {
         Ok(Ok(all)) if !all.is_empty() => all[0].0,
         _ => store.limit(database),
+    }
+}
+
+/// Keeps the limits of all databases current while `group` has no shard, and so hears of none.
+pub(super) async fn follow_limits(store: Store, group: GroupId) -> Infallible {
+    loop {
+        sleep(WAIT).await;
+        let config = store.cluster().config().await;
+        let is_without = |owners: &[Option<GroupId>]| {
+            owners.first().is_some_and(Option::is_some) && !owners.contains(&Some(group))
+        };
+        if config.is_ok_and(|config| is_without(&config.shards)) {
+            join_all((0..COUNT).map(|database| get(&store, database))).await;
+        }
     }
 }
 

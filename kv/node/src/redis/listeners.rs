@@ -3,13 +3,14 @@
 use super::acl::Acl;
 use super::connection::serve;
 use super::cut_off;
+use super::eviction;
 use super::options::RedisOptions;
 use super::port::{Port, Shared};
 use super::pubsub::Hub;
 use super::returns::Returns;
 use super::sentinel::Sentinel;
 use super::stop::{Dismissal, Running};
-use super::store::Kind;
+use super::store::{Kind, Store};
 use super::topology::Topology;
 use super::tracking::Tracking;
 use super::waits::Waits;
@@ -17,6 +18,7 @@ use crate::server::local::Local;
 use crate::server::service::{KvService, PortAddresses};
 use futures_util::future::join3;
 use kv_engine::Cluster;
+use kv_engine::timeouts::TIMEOUT;
 use std::future::pending;
 use std::sync::Arc;
 use tracing::info;
@@ -146,6 +148,9 @@ impl RedisPorts {
                 .0
         });
         let watching = Box::pin(cut_off::watch(&service, &dismissal));
+        let timeout = self.options.timeout.unwrap_or(TIMEOUT);
+        let keys = Store::new(Kind::Proxy, service.clone(), shared.engine.clone(), timeout);
+        let following = Box::pin(eviction::follow_limits(keys, service.group));
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {
                 let port = Port::new(
@@ -172,6 +177,7 @@ impl RedisPorts {
             () = run((Kind::Proxy, true), asked) => return,
             never = &mut reading => match never {},
             never = watching => match never {},
+            never = following => match never {},
             never = shared.stalls.run() => match never {},
             // Last, so that connections which the kernel has completed are accepted and not reset.
             () = running.stops() => {}
