@@ -15,6 +15,10 @@
 //! So each [`Use`] has one *overdraft*: whoever waits gets either room or that, first come, first
 //! served. Its holder waits for no memory, and gives it up as soon as the account covers it.
 //!
+//! A listing becomes a reply, which has to be kept. So while unread replies have three quarters of
+//! the account, listings take turns with their overdraft, and that [lasts](Charge::into_turn) until
+//! the client has read the reply.
+//!
 //! Charges are estimates, and the allocator keeps more than is in use. So while the process is
 //! above its *watermark*, the ceilings of all but small charges are lower by three quarters of the
 //! account. Charges above 2 MiB then take turns.
@@ -312,6 +316,13 @@ impl Charge {
         self.overdraft.is_some()
     }
 
+    /// Ends the charge of a listing whose reply goes to its connection. The next listing waits for
+    /// what this returns.
+    pub fn into_turn(mut self) -> Option<OwnedSemaphorePermit> {
+        let lasts = self.of == Use::Listings && self.account.has_many_replies();
+        self.overdraft.take().filter(|_| lasts)
+    }
+
     /// Since when it waits to grow.
     pub fn waits_since(&self) -> Option<Instant> {
         self.wait.as_ref().map(|wait| wait.since)
@@ -399,8 +410,10 @@ impl Charge {
     /// Whether the account covers `bytes` of it, after taking what is missing. It then needs no
     /// overdraft.
     fn cover(&mut self, bytes: usize, tier: usize) -> bool {
-        let is_covered = bytes <= self.covered
-            || (self.account).take(bytes - self.covered, tier, bytes <= SMALL);
+        let is_small = bytes <= SMALL;
+        let takes_turns = self.of == Use::Listings && !is_small && self.account.has_many_replies();
+        let is_covered = !takes_turns
+            && (bytes <= self.covered || (self.account).take(bytes - self.covered, tier, is_small));
         if is_covered {
             (self.covered, self.overdraft) = (self.covered.max(bytes), None);
         }

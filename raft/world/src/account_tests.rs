@@ -113,6 +113,21 @@ fn those_who_wait_are_served_in_their_order() {
     });
 }
 
+#[test]
+fn listings_take_turns_beside_unread_replies_until_their_own_is_read() {
+    block_on_test(async {
+        let account = Account::new(8 * MIB);
+        let mut unread = account.charge(Use::Replies);
+        unread.set(7 * MIB);
+        let [mut first, mut second] = [Use::Listings; 2].map(|of| account.charge(of));
+        assert!(grows(&mut first, MIB) && !grows(&mut second, MIB));
+        let turn = first.into_turn();
+        assert!(!grows(&mut second, MIB));
+        drop(turn);
+        assert!(grows(&mut second, MIB));
+    });
+}
+
 /// Tasks hold memory while they wait for more, which would be a deadlock without the overdraft.
 #[test]
 fn all_work_ends_within_the_limit_and_one_overdraft() {

@@ -14,7 +14,7 @@ use kv_wire::api::ScanFilter;
 use kv_wire::slot::shard_of;
 use kv_wire::{ShardSize, slot};
 use std::collections::BTreeMap;
-use world::account::Use;
+use world::account::Charge;
 use world::glob;
 
 /// Keys that SCAN looks at when the client names no number.
@@ -30,9 +30,17 @@ const ROUNDS: usize = 16;
 const FEW_KEYS_BYTES: usize = 8 << 20;
 /// Longest pattern, bytes: matching takes up to its length times that of a key.
 const MAX_PATTERN: usize = 1 << 10;
+/// The class of KEYS among the searches at admission control. Those of indexes are odd.
+const KEYS_CLASS: u64 = 2;
 
-/// Answers one of these commands.
-pub(super) async fn answer(store: &Store, database: u8, asked: AllKeys, args: &[Bytes]) -> Reply {
+/// Answers one of these commands. `memory` is charged for the keys of a long reply.
+pub(super) async fn answer(
+    store: &Store,
+    database: u8,
+    asked: AllKeys,
+    args: &[Bytes],
+    memory: &mut Charge,
+) -> Reply {
     let (filter, flushed) = (
         ScanFilter {
             database,
@@ -42,7 +50,7 @@ pub(super) async fn answer(store: &Store, database: u8, asked: AllKeys, args: &[
     );
     let result = match asked {
         AllKeys::Scan => scan(store, filter, args).await,
-        AllKeys::Keys => keys(store, filter, &args[0])
+        AllKeys::Keys => keys(store, filter, &args[0], memory)
             .await
             .map(|all| Reply::Array(all.into_iter().map(Reply::Bulk).collect())),
         AllKeys::Size => size(store)
@@ -234,8 +242,15 @@ fn check_pattern(pattern: &Bytes) -> Result<&Bytes, Reply> {
     }
 }
 
-async fn keys(store: &Store, filter: ScanFilter, pattern: &Bytes) -> Result<Vec<Bytes>, Reply> {
-    let mut all = pages(store, (filter, pattern), 0, (usize::MAX, 0)).await?;
+async fn keys(
+    store: &Store,
+    filter: ScanFilter,
+    pattern: &Bytes,
+    memory: &mut Charge,
+) -> Result<Vec<Bytes>, Reply> {
+    let permit = store.told(store.context().admit_search(KEYS_CLASS).await)?;
+    let mut all = pages(store, (filter, pattern), 0, (usize::MAX, 0), memory).await?;
+    permit.finish(1);
     Ok(all.remove(&0).unwrap_or_default().0)
 }
 
@@ -246,12 +261,12 @@ pub(super) async fn pages(
     (filter, pattern): (ScanFilter, &Bytes),
     mut start: u64,
     (page, mut enough): (usize, usize),
+    memory: &mut Charge,
 ) -> Result<BTreeMap<u64, (Vec<Bytes>, u64)>, Reply> {
     let (pattern, mut pages) = (check_pattern(pattern)?, BTreeMap::new());
     let listed = Listed::of(store, filter).await?;
     let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, Some(start));
     let most = FEW_KEYS_BYTES.max(store.capacity().bytes / 2);
-    let mut memory = store.account().charge(Use::Listings);
     while let Some(from) = cursor {
         let (mut keys, next) = listed.step(from, STEP).await?;
         keys.retain(|key| glob::matches(pattern, key, false));
@@ -266,7 +281,7 @@ pub(super) async fn pages(
                 size_of::<Reply>()
             )));
         }
-        store.hold_listing(&mut memory, bytes).await?;
+        store.hold_listing(memory, bytes).await?;
         found.extend(keys);
         cursor = next;
         if found.len() >= page || next.is_none() {

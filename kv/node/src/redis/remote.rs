@@ -8,18 +8,20 @@ use bytes::Bytes;
 use kv_redis::Reply;
 use kv_redis::table::{AllKeys, Pubsub, Remote};
 use std::sync::Arc;
+use world::account::Charge;
 
-/// Answers one of them. `args`: those behind its name.
+/// Answers one of them. `args` are those after its name, and `memory` is for a listing.
 pub(super) async fn answer(
     port: &Arc<Port>,
     (store, database): (&Store, u8),
     remote: Remote,
     args: &[Bytes],
+    memory: &mut Charge,
 ) -> Reply {
     let census = Census(port, store);
     let result = match remote {
         Remote::AllKeys(asked) => match check_groups(port, store, asked, args).await {
-            Ok(()) => Ok(all_keys::answer(store, database, asked, args).await),
+            Ok(()) => Ok(all_keys::answer(store, database, asked, args, memory).await),
             Err(error) => Err(error),
         },
         Remote::Cluster(asked) => Ok(cluster::answer(port, store, asked, args).await),

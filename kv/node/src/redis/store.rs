@@ -389,8 +389,7 @@ impl Store {
     }
 
     /// Waits for the memory of a reply that is being collected, and has so many bytes now. It is
-    /// held as values, and then encoded. A long one also waits for clients to take theirs, or
-    /// unread replies would add up.
+    /// held as values, and then encoded. Half of the command's time is kept for the work.
     pub(super) async fn hold_listing(
         &self,
         memory: &mut Charge,
@@ -401,11 +400,11 @@ impl Store {
             return Ok(());
         }
         let allowed = self.allow(Place::Memory)?;
-        if !memory.grow(2 * bytes, now() + allowed.left()).await {
+        if !memory.grow(2 * bytes, now() + allowed.left() / 2).await {
             allowed.ran_out();
             return Err(self.no_memory());
         }
-        self.await_readers(&allowed).await
+        Ok(())
     }
 
     /// Waits until the replies that clients have not taken leave room for a further long one.

@@ -40,10 +40,12 @@ impl Served<'_> {
             return self.poll_long(cx);
         }
         // The charge of a reply that is made goes over to the connection.
-        let shown = self.long.take().map(|(shown, _)| shown);
+        let (shown, charge) = self.long.take().unzip();
         if fits {
             self.settle(size);
         }
+        let turn = charge.flatten().and_then(|charge| charge.into_turn());
+        self.outbox.keep_until_sent(turn);
         match shown {
             Some(Shown::Reply(reply)) if fits => self.put(&reply),
             Some(Shown::Pushes(lists)) if fits => self.outbox.push(&lists, self.session.protocol()),

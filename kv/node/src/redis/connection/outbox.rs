@@ -10,6 +10,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::AsyncWrite;
+use tokio::sync::OwnedSemaphorePermit;
 use world::clock::{Instant, now};
 use world::net::Stream;
 use world::sync::aside;
@@ -62,6 +63,8 @@ pub(super) struct Outbox {
     withheld: Option<Withheld>,
     /// The pops of whose replies no byte is sent, each with the number of the bytes before it.
     pops: VecDeque<(usize, Pop)>,
+    /// The [turn](world::account::Charge::into_turn) of a listing in `out`.
+    turn: Option<OwnedSemaphorePermit>,
 }
 
 impl Outbox {
@@ -129,6 +132,11 @@ impl Outbox {
     /// Takes in that the next reply is that of a pop, if it is.
     pub(super) fn expect(&mut self, pop: Option<Pop>) {
         self.pops.extend(pop.map(|pop| (self.out.len(), pop)));
+    }
+
+    /// Keeps the turn of the next reply until the outbox is empty again.
+    pub(super) fn keep_until_sent(&mut self, turn: Option<OwnedSemaphorePermit>) {
+        self.turn = turn;
     }
 
     pub(super) fn has_pops(&self) -> bool {

@@ -112,7 +112,15 @@ impl Listings {
             false => (usize::MAX, 0),
         };
         let (filter, glob) = (pattern.filter, &pattern.glob);
-        let mut more = Box::pin(all_keys::pages(store, (filter, glob), cursor, steps)).await?;
+        let memory = &mut store.account().charge(world::account::Use::Listings);
+        let mut more = Box::pin(all_keys::pages(
+            store,
+            (filter, glob),
+            cursor,
+            steps,
+            memory,
+        ))
+        .await?;
         let sorted = move || {
             more.values_mut().for_each(|page| page.0.sort_unstable());
             more

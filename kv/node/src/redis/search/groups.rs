@@ -13,7 +13,7 @@ use kv_search::messages::{Answer, Ask, Counts, Status, Task, Told};
 use kv_search::{Command, Request, Rounds, Run, shown};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use world::account::Use;
+use world::account::Charge;
 use world::clock::{Duration, timeout};
 use world::codec::{decode, encode};
 use xxhash_rust::xxh3::xxh3_64;
@@ -154,11 +154,15 @@ impl<'a> Groups<'a> {
         Ok(sum)
     }
 
-    async fn find(&mut self, request: Arc<Request>, sent: (Command, &[Bytes])) -> Run<Rounds> {
+    async fn find(
+        &mut self,
+        request: Arc<Request>,
+        sent: (Command, &[Bytes]),
+        memory: &mut Charge,
+    ) -> Run<Rounds> {
         let counts = self.count(request.scored_words()).await?;
         let id = *self.search.insert(world::random::random_u64());
         let mut rounds = Rounds::new(request, sent, counts, id);
-        let mut memory = self.store.account().charge(Use::Listings);
         loop {
             let look = Task::Look(rounds.look().clone().into());
             let (all, is_whole) = self.round(look).await?;
@@ -170,7 +174,7 @@ impl<'a> Groups<'a> {
             let is_whole = is_whole && seen.len() == groups;
             let is_over = rounds.take(seen, is_whole);
             check_size(rounds.size(), self.store.capacity().read)?;
-            self.store.hold_listing(&mut memory, rounds.size()).await?;
+            self.store.hold_listing(memory, rounds.size()).await?;
             if is_over {
                 return Ok(rounds);
             }
@@ -184,6 +188,7 @@ pub(super) async fn search(
     index: &Index,
     command: Command,
     args: &[Bytes],
+    memory: &mut Charge,
 ) -> Run<Rounds> {
     let request = Arc::new(Request::parse(index.definition.clone(), command, args)?);
     let own = request.timeout.map(|time| time.min(LONGEST));
@@ -195,7 +200,7 @@ pub(super) async fn search(
     let found = timeout(time, async {
         let (store, class) = (groups.store, xxh3_64(&index.encoded) | 1);
         let permit = store.told(store.context().admit_search(class).await)?;
-        let rounds = groups.find(request, (command, args)).await?;
+        let rounds = groups.find(request, (command, args), memory).await?;
         permit.finish(1);
         Ok(rounds)
     });

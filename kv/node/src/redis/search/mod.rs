@@ -12,6 +12,7 @@ use kv_redis::table::{self, Search};
 use kv_redis::{Op, Protocol, Reply};
 use kv_search::{Command, Definition, MAX_CATALOGUE_BYTES, MAX_INDEXES, Run, shown};
 use std::sync::Arc;
+use world::account::{Charge, Use};
 use world::clock::{Duration, timeout};
 
 /// Most bytes of the name of an index.
@@ -44,15 +45,17 @@ fn exactly<T>(text: impl Into<String>) -> Run<T> {
 }
 
 impl Call {
-    /// `args`: those behind its name.
-    pub(super) async fn answer(self, args: Vec<Bytes>) -> Reply {
+    /// `args` are those after its name. `memory` is charged for the hits of a search.
+    pub(super) async fn answer(self, args: Vec<Bytes>, memory: &mut Charge) -> Reply {
         let result = match (self.asked, &args[..]) {
             (Search::List, _) => self.list().await,
             (Search::Create, [name, rest @ ..]) => self.create(name, rest).await,
             (Search::Info, [name]) => self.info(name).await,
-            (Search::Search, [name, rest @ ..]) => self.search(name, Command::Search, rest).await,
+            (Search::Search, [name, rest @ ..]) => {
+                self.search(name, Command::Search, rest, memory).await
+            }
             (Search::Aggregate, [name, rest @ ..]) => {
-                self.search(name, Command::Aggregate, rest).await
+                self.search(name, Command::Aggregate, rest, memory).await
             }
             (Search::Drop, [name]) => self.drop(name, false).await,
             // Releases of redis-py send an empty word for none.
@@ -163,9 +166,15 @@ impl Call {
         Ok(index.definition.info(name, &status, self.protocol))
     }
 
-    async fn search(&self, name: &Bytes, command: Command, args: &[Bytes]) -> Run<Reply> {
+    async fn search(
+        &self,
+        name: &Bytes,
+        command: Command,
+        args: &[Bytes],
+        memory: &mut Charge,
+    ) -> Run<Reply> {
         let index = self.index(name).await?;
-        let rounds = groups::search(&self.store, &index, command, args).await?;
+        let rounds = groups::search(&self.store, &index, command, args, memory).await?;
         Ok(rounds.reply(self.protocol))
     }
 
@@ -197,7 +206,9 @@ impl Call {
                 "0".into(),
                 page,
             ];
-            let (keys, total) = match groups::search(&store, index, Command::Search, &args).await {
+            let mut memory = store.account().charge(Use::Listings);
+            let found = groups::search(&store, index, Command::Search, &args, &mut memory).await;
+            let (keys, total) = match found {
                 // Keys may be so long that the page exceeds a limit.
                 Err(Reply::Error(why)) if why.contains("MiB") && count > 1 => {
                     count = count.div_ceil(16);

@@ -53,7 +53,7 @@ use subscriber::Subscriber;
 use tokio::sync::Notify;
 use transaction::{Transaction, Watch};
 use user::Login;
-use world::account::{Account, Charge};
+use world::account::{Account, Charge, Use};
 use world::clock::{Instant, now, unix_ms};
 use world::random::random_u64;
 use world::sync::lock;
@@ -402,7 +402,13 @@ impl Session {
                     database: self.database,
                     protocol: self.protocol,
                 };
-                return self.later(Phase::Alone, call.answer(command.args(arguments).to_vec()));
+                let args = command.args(arguments).to_vec();
+                let mut memory = self.account().charge(Use::Listings);
+                let command = async move {
+                    let reply = call.answer(args, &mut memory).await;
+                    Done::of_listing(reply, memory)
+                };
+                return Begun::Later(Phase::Alone, Box::pin(command));
             }
             Action::Control(control) => return self.control(control, command.args(arguments)),
             Action::Container => wrong_number(command.name),
@@ -463,9 +469,15 @@ impl Session {
             })),
             Remote::Pubsub(Pubsub::Subscribe(kind)) => self.subscribe(kind, &args),
             Remote::Pubsub(Pubsub::Unsubscribe(kind)) => self.unsubscribe(kind, args),
-            _ => self.later(Phase::Alone, async move {
-                remote::answer(&port, (&store, database), remote, &args).await
-            }),
+            _ => {
+                let mut memory = self.account().charge(Use::Listings);
+                let command = async move {
+                    let reply =
+                        remote::answer(&port, (&store, database), remote, &args, &mut memory).await;
+                    Done::of_listing(reply, memory)
+                };
+                Begun::Later(Phase::Alone, Box::pin(command))
+            }
         }
     }
 

@@ -9,6 +9,7 @@ use kv_redis::Reply;
 use kv_wire::api::Outcome;
 use kv_wire::capacity::are_many;
 use raft::measure::Limit;
+use world::account::Use;
 use world::net::BoxFuture;
 
 fn count_limits(port: &Port, outcomes: &Outcomes) {
@@ -29,7 +30,15 @@ impl Session {
         let ask = move |asked: Inquiry| -> BoxFuture<Reply> {
             let (port, store) = (port.clone(), keys.apart());
             Box::pin(async move {
-                remote::answer(&port, (&store, asked.database), asked.remote, &asked.args).await
+                let memory = &mut store.account().charge(Use::Listings);
+                remote::answer(
+                    &port,
+                    (&store, asked.database),
+                    asked.remote,
+                    &asked.args,
+                    memory,
+                )
+                .await
             })
         };
         let instruments = &self.port.instruments;

@@ -146,6 +146,14 @@ pub(in crate::redis) struct LongRead {
 }
 
 impl Done {
+    /// A command whose reply may have been collected under this charge.
+    pub(super) fn of_listing(reply: Reply, memory: Charge) -> Done {
+        Done {
+            memory: (memory.bytes() > 0).then(|| Box::new(memory)),
+            ..Done::counted(reply)
+        }
+    }
+
     /// Bytes of the reply, if it is there.
     pub(in crate::redis) fn size(&self) -> usize {
         self.reply.reply().map_or(0, Reply::size)
