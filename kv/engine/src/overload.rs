@@ -27,7 +27,7 @@ pub(crate) fn margin(
     needed: Duration,
 ) -> Duration {
     if gate.is_refusing() {
-        timeout / 4
+        needed.clamp(timeout / 4, timeout / 2)
     } else if account.waiting() > 0 || gate.has_waiters() {
         // Less than the spare time of a pipeline, since they may wait for one group that is down.
         timeout / 10

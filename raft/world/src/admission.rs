@@ -5,6 +5,10 @@
 //! as it has finished within the last [`Request::target`]. So what is admitted takes about that
 //! long, however much is offered, and the limit doubles with each round trip while work is quicker.
 //!
+//! Other work needs several steps through the queues that plain reads and writes fill. So while
+//! any of it waits, these have a fraction of their limit, and all steps together take about a
+//! target.
+//!
 //! The rest waits, and has had no effect yet. Flows take turns, and each is served in its order.
 //! While more waits than can be served in time, the newest of a flow goes first (adaptive LIFO).
 //! Some of it will be refused in any order, and so the admitted work has all of its time left.
@@ -17,6 +21,9 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
+
+/// The number of the steps that work other than plain reads and writes takes, about.
+const STEPS: usize = 4;
 
 /// A kind of work with limits of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,6 +52,11 @@ impl Work {
         (Work::Computations, "computations"),
         (Work::Searches, "searches"),
     ];
+
+    /// Whether it takes one entry or query, and its size is known before.
+    fn is_plain(self) -> bool {
+        matches!(self, Work::Reads | Work::Writes)
+    }
 }
 
 /// Work that shares a limit: its kind, and a number for the groups that it needs.
@@ -111,6 +123,16 @@ struct State {
     warnings: LogBackoff,
 }
 
+impl State {
+    /// The number by which the limit of a kind of work is divided now.
+    fn divisor(&self, work: Work) -> usize {
+        let mut others = Work::ALL.iter().filter(|(other, _)| !other.is_plain());
+        let yields =
+            work.is_plain() && others.any(|(other, _)| self.counts[*other as usize].waiting > 0);
+        if yields { STEPS } else { 1 }
+    }
+}
+
 impl std::fmt::Debug for State {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.counts.fmt(f)
@@ -145,9 +167,9 @@ impl Queue {
     }
 
     /// The last request may exceed the limit, so that none is too large.
-    fn has_room(&self) -> bool {
+    fn has_room(&self, divisor: usize) -> bool {
         self.admitted < self.least
-            || self.admitted < self.recently_finished() as usize + self.least / 2
+            || self.admitted < self.recently_finished() as usize / divisor + self.least / 2
     }
 
     fn is_unused(&self) -> bool {
@@ -178,9 +200,9 @@ impl Queue {
         Some(waiter)
     }
 
-    fn admit_waiters(&mut self) {
+    fn admit_waiters(&mut self, divisor: usize) {
         while !self.waiting.is_empty()
-            && self.has_room()
+            && self.has_room(divisor)
             && let Some(place) = self.next_waiter()
             && let Some((weight, task)) = self.remove_waiter(place)
         {
@@ -232,6 +254,7 @@ impl Gate {
         if !state.queues.contains_key(&request.class) {
             state.queues.retain(|_, queue| !queue.is_unused());
         }
+        let divisor = state.divisor(request.class.0);
         let queue = state.queues.entry(request.class).or_insert_with(|| Queue {
             least: request.least,
             target: request.target,
@@ -244,7 +267,7 @@ impl Gate {
             refused: None,
         });
         let counts = &mut state.counts[request.class.0 as usize];
-        let place = (!queue.waiting.is_empty() || !queue.has_room()).then(|| {
+        let place = (!queue.waiting.is_empty() || !queue.has_room(divisor)).then(|| {
             state.arrivals += 1;
             (request.flow, state.arrivals)
         });
@@ -350,6 +373,7 @@ impl Drop for Permit {
         if self.place.is_some() {
             state.counts[self.class.0 as usize].waiting -= self.commands;
         }
+        let divisor = state.divisor(self.class.0);
         let Some(queue) = state.queues.get_mut(&self.class) else {
             return;
         };
@@ -360,7 +384,7 @@ impl Drop for Permit {
             queue.finished = queue.recently_finished() + self.finished as f64;
             queue.finished_at = now();
         }
-        queue.admit_waiters();
+        queue.admit_waiters(divisor);
     }
 }
 

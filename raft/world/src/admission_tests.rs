@@ -130,3 +130,25 @@ fn work_waits_through_a_failover_and_keeps_no_other_group_waiting() {
         assert!(gate.enter(request(1, 0)).await.is_ok());
     });
 }
+
+#[test]
+fn plain_writes_keep_a_shorter_queue_while_transactions_wait() {
+    block_on_test(async {
+        let gate = Gate::default();
+        let write = |weight| Request {
+            class: (Work::Writes, 1),
+            weight,
+            ..request(1, 0)
+        };
+        let admitted_at_once = || {
+            let all = Vec::from_iter((0..1000).map(|_| gate.line_up(&write(1))));
+            all.iter().filter(|permit| permit.place.is_none()).count()
+        };
+        gate.line_up(&write(400)).finish(400);
+        assert_eq!(admitted_at_once(), 404);
+        let transactions = Vec::from_iter((0..9).map(|_| gate.line_up(&request(1, 0))));
+        assert_eq!(admitted_at_once(), 104);
+        drop(transactions);
+        assert_eq!(admitted_at_once(), 404);
+    });
+}

@@ -155,7 +155,7 @@ impl Inner {
         let mut report = pin!(self.rounds.submit(lane, bundle, deadline));
         // Jobs that began later might commit after their sender has answered UNKNOWN.
         let left = times.left.unwrap_or(2 * TIMEOUT);
-        let reserve = (left / 2).min(TIMEOUT / 4);
+        let reserve = (left / 2).min(cluster.time_for_a_write().max(TIMEOUT / 4));
         if let Ok(report) = timeout(left - reserve, &mut report).await {
             return report.ok();
         }
