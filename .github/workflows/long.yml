@@ -14,7 +14,7 @@ jobs:
       fail-fast: false
       matrix:
         part: [mutants, plans, searches, slow, autopilot, start, protected, imports, packages, newer, queues,
-          overload, follow, real, docs, seed, sweep, matrix, containers, install, upgrade, fuzz]
+          overload, follow, archive, real, docs, seed, sweep, matrix, containers, install, upgrade, fuzz]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -24,8 +24,8 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.part }}
-      # It installs Redis 8.8 and Valkey.
-      - if: matrix.part == 'newer'
+      # With micromamba, `newer` installs Redis 8.8 and Valkey, and `archive` installs SeaweedFS.
+      - if: matrix.part == 'newer' || matrix.part == 'archive'
         uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
