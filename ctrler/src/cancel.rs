@@ -105,7 +105,8 @@ fn next_move<E>(
 
 /// The groups of a cancelled move, if all have settled past it. `latest`: the newest configuration.
 pub(crate) fn settled_past<E>(
-    (cancelled, cancel): (Move, Cancel),
+    cancelled: Move,
+    cancel: Cancel,
     (records, latest): (&Records, ConfigNum),
     mut owner: impl FnMut(ShardId, ConfigNum) -> Result<Option<GroupId>, E>,
 ) -> Result<Option<Concerned>, E> {
@@ -131,13 +132,13 @@ pub async fn read(
     deadline: Duration,
 ) -> Result<Fates, ClientError> {
     let request = Request::Fates(num);
-    (ctrlers.call_leader((CHANNEL, &request), false, deadline)).await
+    (ctrlers.call_leader(CHANNEL, &request, false, deadline)).await
 }
 
 /// Takes a step.
 pub async fn take(ctrlers: &Client, step: Step, deadline: Duration) -> Result<(), ClientError> {
     let request = Request::Step(step);
-    (ctrlers.call_leader((CHANNEL, &request), true, deadline)).await
+    (ctrlers.call_leader(CHANNEL, &request, true, deadline)).await
 }
 
 #[cfg(test)]
@@ -162,7 +163,7 @@ mod tests {
             is_kept: true,
         };
         let owner = |_, num| Ok::<_, ()>([None, Some(1), Some(2), None, Some(3)][num as usize]);
-        let past = settled_past(((0, 2), cancel), (&records.collect(), latest), owner);
+        let past = settled_past((0, 2), cancel, (&records.collect(), latest), owner);
         Some(past.ok()??.groups.into_iter().collect())
     }
 

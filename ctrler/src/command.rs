@@ -157,7 +157,7 @@ pub async fn start(
     let known = replica.peers.values().chain(&ctrlers);
     let disk = (args
         .access
-        .open((&args.data, mode), known, listens.into_iter()))
+        .open(&args.data, mode, known, listens.into_iter()))
     .await?;
     let options = ServerOptions {
         replica,

@@ -100,7 +100,8 @@ fn observe<M: Machine>(finder: &Finder, replica: &Replica<M>) {
 /// Answers a call on the directory's channel. Any user may read the directory.
 pub fn answer<M: Machine>(
     (finder, replica): (&Finder, &Replica<M>),
-    (guard, peer): (&Guard, &Hello),
+    guard: &Guard,
+    peer: &Hello,
     body: &[u8],
 ) -> BoxFuture<Bytes> {
     let is_trusted = peer.is_server() && guard.check_admin(peer).is_ok();

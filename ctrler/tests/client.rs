@@ -393,11 +393,8 @@ fn a_refusal_after_an_attempt_in_doubt_is_an_unknown_outcome() {
     run(async {
         let doubtful = parrot(Refusal::Unknown.to_bytes()).await;
         let refusing = parrot(Refusal::Invalid("no".into()).to_bytes()).await;
-        let order = async |servers: &[&str]| {
-            client(servers)
-                .call_leader::<()>((9, &()), true, LONG)
-                .await
-        };
+        let order =
+            async |servers: &[&str]| client(servers).call_leader::<()>(9, &(), true, LONG).await;
         assert_eq!(
             order(&[&refusing]).await,
             Err(ClientError::Invalid("no".into()))

@@ -226,7 +226,7 @@ async fn start(args: Args) -> Result<(), String> {
     (replica.zone, replica.machine) = args.site.names();
     args.monitoring.tune(&mut replica);
     let known = replica.peers.values().chain(&args.ctrlers.0);
-    let disk = args.access.open((&args.data, mode), known, listens).await?;
+    let disk = args.access.open(&args.data, mode, known, listens).await?;
     let options = ServerOptions {
         replica,
         listen,

@@ -289,7 +289,8 @@ impl Client {
     #[doc(hidden)]
     pub async fn call_leader<T: serde::de::DeserializeOwned>(
         &self,
-        (channel, request): (u8, &impl serde::Serialize),
+        channel: u8,
+        request: &impl serde::Serialize,
         changes: bool,
         deadline: Duration,
     ) -> Result<T, ClientError> {

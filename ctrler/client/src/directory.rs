@@ -139,7 +139,7 @@ mod tests {
     use super::*;
     use world::codec::encode_versioned;
 
-    fn told(cluster: u128, (era, index): (u64, u64), address: &str) -> Directory {
+    fn told(cluster: u128, era: u64, index: u64, address: &str) -> Directory {
         let location = Location {
             at: MembershipIndex { era, index },
             voters: [(1, address.to_owned())].into(),
@@ -151,9 +151,9 @@ mod tests {
     #[test]
     fn the_newest_location_wins_in_any_order() {
         let all = [
-            told(7, (0, 90), "old:1"),
-            told(7, (1, 5), "a:1"),
-            told(7, (1, 5), "b:1"),
+            told(7, 0, 90, "old:1"),
+            told(7, 1, 5, "a:1"),
+            told(7, 1, 5, "b:1"),
         ];
         for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0], [2, 0, 1]] {
             let mut own = Directory::default();
@@ -166,24 +166,24 @@ mod tests {
 
     #[test]
     fn a_higher_index_alone_is_no_news() {
-        let mut own = told(7, (0, 1), "a:1");
+        let mut own = told(7, 0, 1, "a:1");
         let digest = own.digest();
-        assert!(!own.merge(told(7, (0, 2), "a:1")));
+        assert!(!own.merge(told(7, 0, 2, "a:1")));
         assert_eq!(own.digest(), digest);
-        assert!(own.merge(told(7, (0, 3), "b:1")));
+        assert!(own.merge(told(7, 0, 3, "b:1")));
         assert_ne!(own.digest(), digest);
     }
 
     #[test]
     fn another_cluster_is_not_heard() {
-        let mut own = told(7, (0, 1), "a:1");
-        assert!(!own.merge(told(8, (0, 2), "b:1")));
-        assert_eq!(own, told(7, (0, 1), "a:1"));
+        let mut own = told(7, 0, 1, "a:1");
+        assert!(!own.merge(told(8, 0, 2, "b:1")));
+        assert_eq!(own, told(7, 0, 1, "a:1"));
     }
 
     #[test]
     fn messages_keep_their_bytes() {
-        let news = told(7, (1, 5), "a:1");
+        let news = told(7, 1, 5, "a:1");
         let directory = b"\x01\x07\x01\x03\x01\x05\x01\x01\x03a:1\x01\x01";
         let response = Response {
             has_leader: true,

@@ -134,7 +134,8 @@ impl<const CTRLER: bool> AccessFlags<CTRLER> {
     /// The disk fails.
     pub async fn open<'a>(
         &self,
-        (data, tls): (&Path, Option<Mode>),
+        data: &Path,
+        tls: Option<Mode>,
         mut peers: impl Iterator<Item = &'a String>,
         mut listens: impl Iterator<Item = &'a String>,
     ) -> Result<Disk, String> {

@@ -84,7 +84,7 @@ pub(crate) async fn adopt(trust: &Trust, disk: &Disk, found: ClusterSecret) {
 /// Asks the controllers once, unless there is nothing more to learn.
 pub(crate) async fn fetch(ctrlers: &Client, disk: &Disk) {
     if let Some(trust) = unsettled()
-        && let Ok(Some(found)) = ctrlers.call_leader((CHANNEL, &()), false, ASK).await
+        && let Ok(Some(found)) = ctrlers.call_leader(CHANNEL, &(), false, ASK).await
     {
         adopt(trust, disk, found).await;
     }

@@ -129,7 +129,7 @@ impl Desk {
     async fn obey(&self, number: u64, order: &Order, by: &str) -> Result<(), Refusal> {
         let mut read = self.read(0).await?;
         let spares = Vec::from_iter(self.offers().into_iter().map(|(spare, _)| spare.machine));
-        match read.state.obey((number, order), read.now, &spares) {
+        match read.state.obey(number, order, read.now, &spares) {
             Ok(true) => (self.store(&mut read, &[words::ordered(order, by)], None)).await,
             Ok(false) => Ok(()),
             Err(why) => Err(Reply::Invalid(why)),

@@ -63,11 +63,11 @@ pub async fn overview(
     deadline: Duration,
 ) -> Result<Overview, ClientError> {
     let request = Request::Overview(entries);
-    (ctrlers.call_leader((CHANNEL, &request), false, deadline)).await
+    (ctrlers.call_leader(CHANNEL, &request, false, deadline)).await
 }
 
 /// Gives an order. It is carried out at most once.
 pub async fn order(ctrlers: &Client, order: Order, deadline: Duration) -> Result<(), ClientError> {
     let request = Request::Order(world::random::random_u64(), order);
-    (ctrlers.call_leader((CHANNEL, &request), true, deadline)).await
+    (ctrlers.call_leader(CHANNEL, &request, true, deadline)).await
 }

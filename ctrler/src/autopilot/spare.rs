@@ -80,7 +80,7 @@ impl<'a> Spare<'a> {
         let (own, _lock) = opened.await?;
         info!(listen = %server.local_addr(), "spare started");
         let place = (own.disk, address);
-        let sight = Sight::of_spare((options, None), place, self.is_controller);
+        let sight = Sight::of_spare(options, None, place, self.is_controller);
         let waiting = Arc::new(Waiting(Mutex::new(sight)));
         self.measure(options, &waiting).await;
         tokio::select! {
@@ -121,7 +121,7 @@ impl<'a> Spare<'a> {
             self.measure(options, waiting).await;
             let server = lock(&waiting.0).server.clone();
             let request = Request::Offer(server, self.is_controller);
-            let answer = ctrlers.call_leader((CHANNEL, &request), false, DEADLINE);
+            let answer = ctrlers.call_leader(CHANNEL, &request, false, DEADLINE);
             let answer = answer.await;
             // All that the flags name may be gone by its next start, or when it begins a group.
             let found = ctrlers.controllers();

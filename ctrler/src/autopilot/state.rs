@@ -107,7 +107,8 @@ impl State {
     /// of those.
     pub(super) fn obey(
         &mut self,
-        (number, order): (u64, &Order),
+        number: u64,
+        order: &Order,
         now: Duration,
         spares: &[String],
     ) -> Result<bool, String> {
@@ -190,7 +191,7 @@ mod tests {
     #[test]
     fn an_order_counts_once_and_a_script_does_not_undo_an_operator() {
         let mut state = State::default();
-        let mut obey = |number, order| state.obey((number, &order), Duration::ZERO, &[]);
+        let mut obey = |number, order| state.obey(number, &order, Duration::ZERO, &[]);
         assert!(obey(1, Order::AddGroups(1)).is_err());
         assert_eq!(obey(2, tune(Mode::On, true)), Ok(true));
         assert_eq!(obey(3, Order::AddGroups(2)), Ok(true));
@@ -247,7 +248,7 @@ mod tests {
             Order::AddGroups(7),
         ];
         for (number, order) in (1..).zip(&orders) {
-            assert_eq!(state.obey((number, order), Duration::ZERO, &[]), Ok(true));
+            assert_eq!(state.obey(number, order, Duration::ZERO, &[]), Ok(true));
         }
         state.steady.insert("s".into(), 8);
         let parts: [&[u8]; 4] = [

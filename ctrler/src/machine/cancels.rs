@@ -122,9 +122,7 @@ impl Controller {
         for (cancelled, cancel) in &self.cancels {
             let present = (&self.records, self.latest());
             moves.extend(cancel::settled_past(
-                (*cancelled, *cancel),
-                present,
-                &mut owner,
+                *cancelled, *cancel, present, &mut owner,
             )?);
         }
         // The oldest first: servers that lag hold up only later ones.

@@ -61,7 +61,8 @@ pub struct Store {
 impl Sight {
     /// That of a spare whose file system has this size.
     pub(crate) fn of_spare(
-        (options, size): (&Options, Option<u64>),
+        options: &Options,
+        size: Option<u64>,
         (id, address): (DiskId, &str),
         is_controller: bool,
     ) -> Sight {
@@ -93,7 +94,8 @@ impl Sight {
         let own = replica.identity();
         let place = (own.disk, replica.own_address());
         let sight = Sight::of_spare(
-            (replica.setup().0, replica.disk_size()),
+            replica.setup().0,
+            replica.disk_size(),
             place,
             own.group == 0,
         );

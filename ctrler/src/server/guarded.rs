@@ -80,7 +80,7 @@ impl Guarded {
     ) -> BoxFuture<Bytes> {
         if channel == directory::CHANNEL {
             let server = (&self.finder, &self.inner.replica);
-            return finding::answer(server, (&self.guard, peer), &body);
+            return finding::answer(server, &self.guard, peer, &body);
         }
         if channel == autopilot::CHANNEL
             && let Some(request) = decode_versioned(&body)

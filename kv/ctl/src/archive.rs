@@ -261,7 +261,7 @@ fn scratch() -> Result<temporary::Directory, BackupError> {
 async fn verify(archive: &Archive<'_>, is_json: bool, io: &mut Io<'_>) -> Result<(), Failure> {
     let (aside, screen) = (scratch()?, Screen::new(io));
     let show = |step| screen.show(step);
-    let verified = archive::verify((archive, &Directory::new(&aside.0)), &show).await;
+    let verified = archive::verify(archive, &Directory::new(&aside.0), &show).await;
     drop(screen);
     let archive::Verified {
         cuts,
@@ -298,7 +298,7 @@ async fn extract(
 ) -> Result<Manifest, BackupError> {
     let (aside, screen) = (scratch()?, Screen::new(io));
     let show = |step| screen.show(step);
-    archive::extract((archive, &Directory::new(&aside.0)), wanted, disk, &show).await
+    archive::extract(archive, &Directory::new(&aside.0), wanted, disk, &show).await
 }
 
 async fn extract_and_restore(

@@ -237,7 +237,7 @@ async fn preload(
         Op::Put { key, value }
     };
     let keys = 0..args.keys;
-    in_batches(client, "loading", (keys, args.keys), per_batch, put, io).await?;
+    in_batches(client, "loading", keys, args.keys, per_batch, put, io).await?;
     io.note(format_args!(
         "loaded {} in {:.1} s",
         count(args.keys as usize, "key"),
@@ -263,7 +263,7 @@ async fn delete(
     let total = keys.clone().count() as u64;
     let op = |key| Op::Delete { key };
     let batch = MAX_BATCH / 4;
-    let deleted = in_batches(client, "deleting", (keys, total), batch, op, io).await;
+    let deleted = in_batches(client, "deleting", keys, total, batch, op, io).await;
     deleted.map_err(|failure| Failure {
         message: format!(
             "the written keys (bench:N) could not be deleted: {}",
@@ -278,7 +278,8 @@ async fn delete(
 async fn in_batches(
     client: &Client,
     doing: &str,
-    (keys, total): (impl Iterator<Item = u64>, u64),
+    keys: impl Iterator<Item = u64>,
+    total: u64,
     per_batch: usize,
     make: impl Fn(Bytes) -> Op,
     io: &mut Io<'_>,

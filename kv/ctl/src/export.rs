@@ -135,7 +135,7 @@ pub(super) async fn export(
         _ => Format::Jsonl,
     };
     let format = match args.format.unwrap_or(by_name) {
-        Format::Rdb => return rdb::export(client, deadline, (args, path), io).await,
+        Format::Rdb => return rdb::export(client, deadline, args, path, io).await,
         _ if is_of_rdb => {
             return Err(super::data::usage(
                 "--for, --backup and --drop-field-ttls need --format rdb",

@@ -119,7 +119,7 @@ async fn verify(
         Mutex::new(Printer::new(io, args.json.json)),
     );
     let tell = |notice| lock(&printer).take(notice);
-    let found = follow::verify(client, &source, (args.skip_bad, args.wait), &tell).await?;
+    let found = follow::verify(client, &source, args.skip_bad, args.wait, &tell).await?;
     let differing = std::mem::take(&mut lock(&printer).differing);
     if args.json.json {
         let (keys, differences, left_out) = (found.keys, found.differences, found.left_out);

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_wire::api::{Outcome, Response};
 use kv_wire::feed::FeedReply;
-use kv_wire::step::Stepped;
+use kv_wire::step::StepReply;
 use raft_api::Refusal;
 use world::net::CallError;
 
@@ -15,7 +15,7 @@ pub enum Answer {
     /// The write was executed, by this attempt or an earlier one. These are its outcomes.
     Written(Vec<Outcome>),
     /// The same for a step.
-    Stepped(Stepped),
+    Stepped(StepReply),
     /// What shards say about their feeds.
     Feed(Vec<(ShardId, FeedReply)>),
     /// The value that was read.
@@ -143,7 +143,7 @@ impl From<Response> for Answer {
     fn from(response: Response) -> Answer {
         Answer::RouteError(match response {
             Response::Written(outcomes) => return Answer::Written(outcomes),
-            Response::Stepped(stepped) => return Answer::Stepped(stepped),
+            Response::StepReply(stepped) => return Answer::Stepped(stepped),
             Response::Feed(told) => return Answer::Feed(told),
             Response::Value(value) => return Answer::Value(value),
             Response::Replies(replies) => return Answer::Replies(replies),

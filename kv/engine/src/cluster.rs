@@ -8,43 +8,43 @@ mod compute;
 mod coordinator;
 mod fanout;
 mod held;
-mod line;
+mod lock_queue;
+mod lock_times;
 mod locked;
-mod looks;
 mod memory;
-mod moments;
-mod patience;
 mod places;
 mod priority;
 mod read;
 mod reader;
+mod shard_reads;
 mod shards;
 mod sharing;
-mod strides;
+mod step_packer;
+mod txn_deadline;
 mod unlocked;
 mod write;
 
 pub use compute::{Computation, Options};
 pub(crate) use coordinator::channels;
 pub use fanout::{Attempt, Fanout};
-pub(crate) use line::BlockedKeys;
-pub use line::{Seat, Waits};
-pub use locked::Locked;
-pub use patience::LONG_RUN;
+pub(crate) use lock_queue::BlockedKeys;
+pub use lock_queue::{BatchWaiter, WaitPolicy};
+pub use locked::LockedKeys;
 pub(crate) use places::{PlaceRequest, QueuePlaces};
 pub use reader::{Pulled, Reader};
+pub use txn_deadline::LONG_RUN;
 pub use unlocked::Fits;
 
 use crate::answer::RouteError;
 use crate::cluster_level::ClusterLevel;
-use crate::engine::Doubts;
+use crate::engine::InDoubtWrites;
 use crate::failure::Failure;
 use crate::local::LocalServer;
 use crate::overload;
 use crate::pops;
 use crate::priority::{Priority, TicketClock};
 use crate::router::Router;
-use crate::stream::{Parcels, Revocable};
+use crate::write_session::{JobsPayload, RevocableStep};
 use crate::writers::Writers;
 use ctrler_client::config::Config;
 use futures_util::future::join;
@@ -117,7 +117,7 @@ pub struct Cluster {
     /// The pops of the transaction that it coordinates, if that has any.
     pops: Option<pops::Computed>,
     /// Where it notes the messages that are still unsent when its commit has to be answered.
-    doubts: Option<Arc<Doubts>>,
+    doubts: Option<Arc<InDoubtWrites>>,
 }
 
 struct Inner {
@@ -126,8 +126,8 @@ struct Inner {
     level: Arc<ClusterLevel>,
     writers: Writers<Vec<Op>>,
     /// They have sessions of their own, so they never queue behind a write.
-    steps: Writers<Revocable>,
-    jobs: Writers<Parcels>,
+    steps: Writers<RevocableStep>,
+    jobs: Writers<JobsPayload>,
     tickets: TicketClock,
     cleanups: OnceLock<cleanup::Inbox>,
     account: Account,
@@ -220,7 +220,7 @@ impl Cluster {
     }
 
     /// This handle for a caller whose later writes wait for these doubts.
-    pub(crate) fn with_doubts(mut self, doubts: Arc<Doubts>) -> Cluster {
+    pub(crate) fn with_doubts(mut self, doubts: Arc<InDoubtWrites>) -> Cluster {
         self.doubts = Some(doubts);
         self
     }

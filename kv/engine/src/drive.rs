@@ -1,7 +1,7 @@
 //! The loop that takes work from one [route](crate::route) to the next.
 
 use crate::failure::Failure;
-use crate::route::{Route, Shape, View, next, route};
+use crate::route::{Route, SenderView, WorkShape, next, route};
 use world::clock::{Duration, Instant, now, sleep_until};
 
 /// The least time between the first two returns of some work to a route that it has tried.
@@ -14,7 +14,7 @@ pub(crate) trait Task {
     type Done;
 
     /// What its sender knows now.
-    fn view(&self) -> View;
+    fn view(&self) -> SenderView;
 
     fn attempt(&mut self, route: Route)
     -> impl Future<Output = Result<Self::Done, Failure>> + Send;
@@ -24,7 +24,7 @@ pub(crate) trait Task {
 ///
 /// A route may refuse at once, again and again, while what it goes by is out of date. So returns to
 /// a route keep an interval. An attempt that has waited by itself is followed without a pause.
-pub(crate) async fn drive<T: Task>(shape: Shape, task: &mut T) -> Result<T::Done, Failure> {
+pub(crate) async fn drive<T: Task>(shape: WorkShape, task: &mut T) -> Result<T::Done, Failure> {
     let (mut taken, mut tried) = (route(shape, task.view()), Vec::new());
     let (mut interval, mut next_return) = (FIRST_INTERVAL, None::<Instant>);
     loop {

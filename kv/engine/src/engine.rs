@@ -6,7 +6,7 @@
 mod admission;
 mod burst;
 mod calls;
-mod doubts;
+mod in_doubt;
 mod parts;
 mod port;
 mod read;
@@ -18,12 +18,12 @@ mod together;
 mod writes;
 
 pub use burst::{Burst, Joined, RunSize};
-pub(crate) use doubts::Doubt;
-pub use doubts::Doubts;
+pub(crate) use in_doubt::InDoubtWrite;
+pub use in_doubt::InDoubtWrites;
 pub use port::{Port, are_spread, one_slot};
 pub use read::Read;
 pub use reads::Reads;
-pub use sent::{Came, Results, Sent};
+pub use sent::{BurstResult, BurstResults, SentBurst};
 pub use writes::{Tentative, Write, Writes};
 
 use crate::cluster::Cluster;
@@ -31,7 +31,7 @@ use crate::failure::Failure;
 use crate::job::Job;
 use crate::jobs::Jobs;
 use crate::local::OwnGroup;
-use crate::route::Stop;
+use crate::route::RetryReason;
 use crate::shared::{Entries, Queries};
 use crate::timeouts::CommandTime;
 use kv_wire::Outcome;
@@ -57,11 +57,11 @@ pub struct Caller {
     /// The time that the command has.
     pub time: CommandTime,
     /// Those of its connection.
-    pub doubts: Arc<Doubts>,
+    pub doubts: Arc<InDoubtWrites>,
     /// A number for its client's address. Under overload, clients take turns.
     pub client: u64,
     /// What has stopped the command in its [`Burst`].
-    pub stopped: Option<Stop>,
+    pub stopped: Option<RetryReason>,
 }
 
 /// An engine at work for one command of a caller.

@@ -1,9 +1,9 @@
 //! Why work has no result. The errors of the Rust client and of the Redis ports are made of this.
 
-use crate::route::Stop;
+use crate::route::RetryReason;
 use kv_wire::Outcome;
 use kv_wire::execute::{HEAVY, LONG_VALUE, is_heavy};
-use kv_wire::step::{Lane, Obstacle};
+use kv_wire::step::{Obstacle, SessionKey};
 use kv_wire::too_new::{self, TOO_NEW};
 
 /// Why work has no result. All but `Unknown` and `InPart` say that it has had no effect.
@@ -32,7 +32,7 @@ pub enum Failure {
     Full(String),
     /// Its route has not taken it.
     #[error("its group has not taken it: {0:?}")]
-    Stopped(Stop),
+    Stopped(RetryReason),
     /// The server has no room for it at the moment.
     #[error("the server is busy")]
     Busy,
@@ -58,7 +58,7 @@ pub enum Failure {
     Overdue,
     /// It may or may not have taken effect, and may yet until this session has used up its numbers.
     #[error("the outcome is unknown: {0}")]
-    Unknown(String, Option<Lane>),
+    Unknown(String, Option<SessionKey>),
     /// It takes several writes, and one of them has failed so. Others may have taken effect.
     #[error("some of its keys may have changed: {0}")]
     InPart(Box<Failure>),
@@ -109,11 +109,11 @@ impl Failure {
     }
 
     /// Why its route has not taken the work, if another one may.
-    pub fn stop(&self) -> Option<Stop> {
+    pub fn stop(&self) -> Option<RetryReason> {
         match self {
-            Failure::Invalid(_) | Failure::ValueTooLong(_) => Some(Stop::Limit),
-            Failure::TooNew(_) => Some(Stop::TooNew),
-            Failure::TooHeavy => Some(Stop::Heavy),
+            Failure::Invalid(_) | Failure::ValueTooLong(_) => Some(RetryReason::Limit),
+            Failure::TooNew(_) => Some(RetryReason::TooNew),
+            Failure::TooHeavy => Some(RetryReason::Heavy),
             Failure::Stopped(stop) => Some(*stop),
             _ => None,
         }
@@ -136,8 +136,8 @@ impl Failure {
     }
 }
 
-impl From<Stop> for Failure {
-    fn from(stop: Stop) -> Failure {
+impl From<RetryReason> for Failure {
+    fn from(stop: RetryReason) -> Failure {
         Failure::Stopped(stop)
     }
 }

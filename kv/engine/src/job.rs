@@ -1,14 +1,14 @@
 //! What a round needs to know of a script, a transaction or a write.
 
-use crate::room::Room;
+use crate::reply_budget::ReplyBudget;
 use crate::route::Kind;
 use bytes::Bytes;
 use kv_redis::Words;
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::capacity::Size;
-use kv_wire::program::{Shipped, ShippedStep};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::program::{EncodedProgram, ShippedStep};
+use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Claim, Claims, claims};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ pub trait Job: Send + Sync {
     fn is_large(&self) -> bool;
 
     /// Runs it. If an outcome fails, it has changed nothing.
-    fn run_on(&self, keys: &mut Scratch<'_>, allowed: &Allowance) -> Done;
+    fn run_on(&self, keys: &mut Workspace<'_>, allowed: &Allowance) -> Done;
 
     /// The same for the jobs that tend to need the same keys besides those that they name.
     fn habit(&self) -> Option<u64> {
@@ -65,7 +65,7 @@ pub trait Job: Send + Sync {
     /// Whether another server can run it.
     fn can_ship(&self) -> bool;
 
-    /// What that needs: an encoded [`Shipped`].
+    /// What that needs: an encoded [`EncodedProgram`].
     fn ship(&self, with_source: bool) -> Bytes;
 }
 
@@ -73,7 +73,7 @@ pub trait Job: Send + Sync {
 pub struct Plain {
     ops: Vec<Op>,
     /// If its replies do not fit there, it has no outcomes, and no effect.
-    room: Option<Arc<Room>>,
+    room: Option<Arc<ReplyBudget>>,
 }
 
 impl Plain {
@@ -83,7 +83,7 @@ impl Plain {
     }
 
     /// Its replies must fit into `room`.
-    pub(crate) fn within(ops: Vec<Op>, room: Arc<Room>) -> Arc<Plain> {
+    pub(crate) fn within(ops: Vec<Op>, room: Arc<ReplyBudget>) -> Arc<Plain> {
         let room = Some(room);
         Arc::new(Plain { ops, room })
     }
@@ -110,7 +110,7 @@ impl Job for Plain {
         Size::of(&self.ops) > Size::Small
     }
 
-    fn run_on(&self, keys: &mut Scratch<'_>, allowed: &Allowance) -> Done {
+    fn run_on(&self, keys: &mut Workspace<'_>, allowed: &Allowance) -> Done {
         let fits =
             |bytes| bytes <= allowed.room && self.room.as_ref().is_none_or(|room| room.fits(bytes));
         // A large one has the copy to itself, so its keys need no second one to be undone.
@@ -131,7 +131,7 @@ impl Job for Plain {
 
     fn ship(&self, _: bool) -> Bytes {
         let steps = self.ops.iter().map(|op| ShippedStep::Op(Cow::Borrowed(op)));
-        encode(&Shipped {
+        encode(&EncodedProgram {
             grants: None,
             level: kv_redis::level::NEWEST,
             steps: steps.collect(),

@@ -15,13 +15,12 @@
 //! it finds their leaders, numbers requests, and coordinates transactions.
 
 pub mod answer;
+pub mod batcher;
 mod cluster;
 mod cluster_level;
 mod drive;
-mod driver;
 mod engine;
 mod failure;
-pub mod gather;
 mod job;
 mod jobs;
 pub mod local;
@@ -29,26 +28,28 @@ pub mod locking;
 mod overload;
 pub mod pops;
 mod priority;
-mod room;
+mod reply_budget;
 pub mod route;
 mod router;
+mod session_task;
 mod shared;
-pub mod stream;
 pub mod timeouts;
 pub mod write_handle;
+pub mod write_session;
 mod writers;
 
 pub use cluster::{
-    Attempt, Cluster, Computation, Fanout, Fits, LONG_RUN, Locked, Options, Pulled, Reader, Seat,
-    Settings, Waits,
+    Attempt, BatchWaiter, Cluster, Computation, Fanout, Fits, LONG_RUN, LockedKeys, Options,
+    Pulled, Reader, Settings, WaitPolicy,
 };
 pub use cluster_level::ClusterLevel;
 pub use engine::{
-    Burst, Caller, Came, Context, Doubts, Engine, Joined, Port, Programs, Read, Reads, Results,
-    RunSize, Sent, Tentative, Work, Write, Writes, are_spread, one_slot,
+    Burst, BurstResult, BurstResults, Caller, Context, Engine, InDoubtWrites, Joined, Port,
+    Programs, Read, Reads, RunSize, SentBurst, Tentative, Work, Write, Writes, are_spread,
+    one_slot,
 };
 pub use failure::Failure;
 pub use job::{Allowance, Done, Job, Plain};
-pub use jobs::{HomeQueue, SenderTimes};
+pub use jobs::{BatchLeaderQueue, SenderTimes};
 pub use priority::Priority;
-pub use room::Room;
+pub use reply_budget::ReplyBudget;

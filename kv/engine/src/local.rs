@@ -4,14 +4,14 @@
 //! may be tried here and repeated at another member, and takes effect once.
 
 use crate::failure::Failure;
-use crate::timeouts::Allowed;
+use crate::timeouts::StepDeadline;
 use ctrler_client::config::GroupId;
 use ctrler_client::config::ShardId;
 use ctrler_client::finder::Finder;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::api::{Request, Response};
 use kv_wire::question::Questions;
-use kv_wire::step::{Step, Stepped};
+use kv_wire::step::{Step, StepReply};
 use std::sync::Arc;
 use std::time::Duration;
 use world::Boxed;
@@ -39,7 +39,7 @@ pub struct Target {
     /// The shard of that.
     pub shard: ShardId,
     /// Its time.
-    pub allowed: Allowed,
+    pub allowed: StepDeadline,
 }
 
 /// The replica of that server, for callers without sessions. It carries their work out, or says
@@ -67,7 +67,7 @@ pub trait OwnGroup: Send + Sync {
         home: ShardId,
         step: Arc<Step>,
         time: Duration,
-    ) -> Boxed<'_, Result<Stepped, Failure>>;
+    ) -> Boxed<'_, Result<StepReply, Failure>>;
 
     /// The answers of this member, whether it leads or not.
     fn answer(&self, questions: Questions, time: Duration) -> Boxed<'_, Response>;

@@ -6,8 +6,8 @@
 
 use kv_redis::{Reply, Words};
 use kv_wire::api::{Op, Outcome};
-use kv_wire::round::{Fate, Report};
-use kv_wire::step::{Batch, Step, Stepped, Written};
+use kv_wire::step::{AtomicWrite, Step, StepReply, WriteResult};
+use kv_wire::txn_batch::{JobOutcome, JobsReport};
 use std::sync::{Arc, Mutex};
 use world::clock::Duration;
 use world::sync::lock;
@@ -150,9 +150,9 @@ pub(crate) fn compute<'a>(
 }
 
 /// Takes in the report on consecutive jobs, of which some are pops.
-pub(crate) fn note_fates<'a>(jobs: impl Iterator<Item = Option<&'a Words>>, report: &Report) {
+pub(crate) fn note_fates<'a>(jobs: impl Iterator<Item = Option<&'a Words>>, report: &JobsReport) {
     for (pop, fate) in jobs.zip(&report.fates) {
-        if let Fate::Done(outcomes) = fate {
+        if let JobOutcome::Done(outcomes) = fate {
             note(pop, outcomes);
         }
     }
@@ -160,24 +160,25 @@ pub(crate) fn note_fates<'a>(jobs: impl Iterator<Item = Option<&'a Words>>, repo
 
 /// Whether the result of a step may tell the outcome of a pop. `computed` is of its coordinator.
 pub(crate) fn concern(step: &Step, computed: Option<&Computed>) -> bool {
-    step.writes().any(|Batch(ops)| followed(ops).is_some())
+    step.writes()
+        .any(|AtomicWrite(ops)| followed(ops).is_some())
         || computed.is_some() && step.commits().next().is_some()
 }
 
 /// Takes in the result of a step that may tell the outcome of a pop.
-pub(crate) fn note_step(step: &Step, computed: Option<&Computed>, stepped: &Stepped) {
-    let note_run = |writes: &[Batch], written: &[Written]| {
-        for (Batch(ops), outcomes) in writes.iter().zip(written) {
+pub(crate) fn note_step(step: &Step, computed: Option<&Computed>, stepped: &StepReply) {
+    let note_run = |writes: &[AtomicWrite], written: &[WriteResult]| {
+        for (AtomicWrite(ops), outcomes) in writes.iter().zip(written) {
             note(followed(ops), outcomes.as_deref().unwrap_or_default());
         }
     };
     match (step, stepped, computed) {
-        (Step::Run(writes), Stepped::Ran(written, _), _) => note_run(writes, written),
-        (Step::Shared(shares), Stepped::Shared(all), _) => {
+        (Step::Run(writes), StepReply::Ran(written, _), _) => note_run(writes, written),
+        (Step::Shared(shares), StepReply::Shared(all), _) => {
             let each = shares.iter().zip(all);
             each.for_each(|(share, (written, _))| note_run(share.writes(), written));
         }
-        (_, Stepped::Done, Some(computed)) => {
+        (_, StepReply::Done, Some(computed)) => {
             let all = lock(computed);
             all.iter().for_each(|(pop, own)| note(Some(pop), own));
         }

@@ -1,6 +1,6 @@
 //! Chooses how work reaches its keys, and what follows when that way does not take it. Pure.
 //!
-//! Nothing here is about safety: after each [`Stop`] the work has had no effect. An unknown outcome
+//! Nothing here is about safety: after each [`RetryReason`] the work has had no effect. An unknown outcome
 //! is no stop, and is never tried again under another number.
 
 use ctrler_client::config::ShardId;
@@ -24,11 +24,11 @@ pub enum Route {
     /// Under locks of its own, if nobody else has or wants its keys.
     Attempt,
     /// In a round at the leader of its home.
-    Home,
+    BatchLeader,
     /// In a round of its own server.
-    Round,
+    LocalBatch,
     /// The same, with the jobs that wait for the group of this shard.
-    Aside(ShardId),
+    Blocked(ShardId),
     /// The same, with those that have its first key. It has all its time and memory there.
     Heavy,
     /// Under locks of its own, in as many entries as it needs, and beside the server's other work.
@@ -73,7 +73,7 @@ pub enum Kind {
 
 /// What the choice depends on, of one read, one write, or one run of jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shape {
+pub struct WorkShape {
     /// What it is.
     pub kind: Kind,
     /// Where its keys are.
@@ -84,10 +84,10 @@ pub struct Shape {
     pub only_reads: bool,
 }
 
-impl Shape {
+impl WorkShape {
     /// Work that is small, and alone.
-    pub fn new(kind: Kind, span: Span) -> Shape {
-        Shape {
+    pub fn new(kind: Kind, span: Span) -> WorkShape {
+        WorkShape {
             kind,
             span,
             is_large: false,
@@ -102,7 +102,7 @@ impl Shape {
 
 /// What its sender knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct View {
+pub struct SenderView {
     /// It sends through sessions, and so to any group. The cluster port has none.
     pub has_sessions: bool,
     /// It can share an entry or a home with others, and has the time to fall back from that.
@@ -116,7 +116,7 @@ pub struct View {
 
 /// Why a route has not taken some work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stop {
+pub enum RetryReason {
     /// Its entry or its round had no room left for it.
     Unreached,
     /// Its shared entry was refused as a whole, perhaps for another one's sake.
@@ -143,19 +143,19 @@ pub enum Stop {
     Limit,
 }
 
-impl From<Obstacle> for Stop {
-    fn from(obstacle: Obstacle) -> Stop {
+impl From<Obstacle> for RetryReason {
+    fn from(obstacle: Obstacle) -> RetryReason {
         match obstacle {
-            Obstacle::Split => Stop::Split,
-            Obstacle::Locked(shard) => Stop::Locked(shard),
-            Obstacle::Crowded | Obstacle::Heavy => Stop::Heavy,
-            Obstacle::Changed => Stop::Changed,
+            Obstacle::Split => RetryReason::Split,
+            Obstacle::Locked(shard) => RetryReason::Locked(shard),
+            Obstacle::Crowded | Obstacle::Heavy => RetryReason::Heavy,
+            Obstacle::Changed => RetryReason::Changed,
         }
     }
 }
 
 /// The first route.
-pub fn route(work: Shape, view: View) -> Route {
+pub fn route(work: WorkShape, view: SenderView) -> Route {
     let is_staged_read = work.is_large && view.has_sessions;
     let may_look = view.has_sessions && !view.has_met;
     match (work.kind, work.span) {
@@ -176,7 +176,7 @@ pub fn route(work: Shape, view: View) -> Route {
 }
 
 /// The route of a read that no member carries out by itself.
-fn coordinated_read(work: Shape, view: View) -> Route {
+fn coordinated_read(work: WorkShape, view: SenderView) -> Route {
     match (work.is_large, view.has_met) {
         (true, _) => Route::Staged,
         (false, true) => Route::Job,
@@ -185,48 +185,52 @@ fn coordinated_read(work: Shape, view: View) -> Route {
 }
 
 /// That of a job which has met others.
-fn round(view: View) -> Route {
+fn round(view: SenderView) -> Route {
     if view.shares {
-        Route::Home
+        Route::BatchLeader
     } else {
-        Route::Round
+        Route::LocalBatch
     }
 }
 
 /// What follows the stop of a route. `None`: its sender gets an error.
-pub fn next(tried: Route, stop: Stop, work: Shape, view: View) -> Option<Route> {
+pub fn next(tried: Route, stop: RetryReason, work: WorkShape, view: SenderView) -> Option<Route> {
     use Route::{
-        Alone, Aside, Attempt, Heavy, Home, InTurn, Job, Leader, Parts, Round, Shared, Staged,
-        Unlocked,
+        Alone, Attempt, BatchLeader, Blocked, Heavy, InTurn, Job, Leader, LocalBatch, Parts,
+        Shared, Staged, Unlocked,
     };
     let is_divisible = matches!(work.kind, Kind::Delete | Kind::DivisibleRead) && view.has_sessions;
     Some(match (tried, stop) {
         // A coordinator has higher limits than a member.
-        (Alone, Stop::Heavy | Stop::Limit) if work.is_read() => coordinated_read(work, view),
-        (Unlocked, Stop::Changed) if work.is_read() => Job,
+        (Alone, RetryReason::Heavy | RetryReason::Limit) if work.is_read() => {
+            coordinated_read(work, view)
+        }
+        (Unlocked, RetryReason::Changed) if work.is_read() => Job,
         // A read may have a longer reply than a write.
         (Job, _) if work.is_read() => Staged,
         (Alone | Unlocked | Staged, _) if work.is_read() && is_divisible => Parts,
         _ if work.is_read() => return None,
         (Unlocked, _) if work.is_large => Staged,
         (Unlocked, _) => Job,
-        (Shared | Leader, Stop::Unreached) => tried,
+        (Shared | Leader, RetryReason::Unreached) => tried,
         // Without a session it waits in the leader's line by itself.
-        (Shared, Stop::Locked(_)) if view.has_sessions => Job,
+        (Shared, RetryReason::Locked(_)) if view.has_sessions => Job,
         (Shared, _) => Alone,
-        (Alone, Stop::Locked(_)) if !view.has_rounds => InTurn,
-        (Alone | InTurn, Stop::Locked(_) | Stop::Split | Stop::Heavy) => Job,
-        (Leader | Attempt, Stop::Locked(_) | Stop::Met | Stop::Changed) => round(view),
+        (Alone, RetryReason::Locked(_)) if !view.has_rounds => InTurn,
+        (Alone | InTurn, RetryReason::Locked(_) | RetryReason::Split | RetryReason::Heavy) => Job,
+        (Leader | Attempt, RetryReason::Locked(_) | RetryReason::Met | RetryReason::Changed) => {
+            round(view)
+        }
         (Leader, _) => Attempt,
-        (Home | Round | Aside(_), Stop::Blocked(shard)) => Aside(shard),
-        (Home | Round | Aside(_), Stop::Heavy) => Heavy,
-        (Home | Round | Aside(_), Stop::Unreached) => round(view),
-        (Heavy, Stop::Unreached) => Heavy,
-        (Job, Stop::Free) => route(work, view),
-        (_, Stop::Free) => return None,
-        (Home, _) => Round,
-        (Round | Aside(_) | Heavy, _) => Staged,
-        (Alone | Job | Staged, Stop::Limit) if is_divisible => Parts,
+        (BatchLeader | LocalBatch | Blocked(_), RetryReason::Blocked(shard)) => Blocked(shard),
+        (BatchLeader | LocalBatch | Blocked(_), RetryReason::Heavy) => Heavy,
+        (BatchLeader | LocalBatch | Blocked(_), RetryReason::Unreached) => round(view),
+        (Heavy, RetryReason::Unreached) => Heavy,
+        (Job, RetryReason::Free) => route(work, view),
+        (_, RetryReason::Free) => return None,
+        (BatchLeader, _) => LocalBatch,
+        (LocalBatch | Blocked(_) | Heavy, _) => Staged,
+        (Alone | Job | Staged, RetryReason::Limit) if is_divisible => Parts,
         (Alone | InTurn | Job | Attempt | Staged | Parts, _) => return None,
     })
 }

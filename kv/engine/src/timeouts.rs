@@ -31,7 +31,7 @@ const EXTENDED: u32 = 3;
 
 /// What a command waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum WaitTarget {
     /// The server's first configuration.
     Controllers,
     /// A group, on the proxy port. `None`: no group has the shard.
@@ -62,15 +62,15 @@ struct State {
 struct Overdue {
     since: Instant,
     /// What they waited for: at most one place for each command that was under way.
-    places: BTreeSet<Place>,
+    places: BTreeSet<WaitTarget>,
     /// One of them had only the spare time.
     spent: bool,
 }
 
 /// The time that one step of a command has.
-pub struct Allowed {
+pub struct StepDeadline {
     until: Instant,
-    place: Place,
+    place: WaitTarget,
     spare: bool,
     /// Those of its connection.
     timeouts: Option<Arc<Timeouts>>,
@@ -101,7 +101,7 @@ impl Timeouts {
     }
 
     /// The time for a step of a command that was begun at `begun`. `None`: it has none.
-    pub fn allow(self: &Arc<Self>, begun: Instant, place: Place) -> Option<Allowed> {
+    pub fn allow(self: &Arc<Self>, begun: Instant, place: WaitTarget) -> Option<StepDeadline> {
         let mut state = lock(&self.state);
         // A connection that many tasks of a client share may never catch up.
         state
@@ -118,7 +118,7 @@ impl Timeouts {
             None if since.elapsed() + spare > whole => (now() + spare, true),
             None => (since + whole, false),
         };
-        Some(Allowed {
+        Some(StepDeadline {
             until,
             place,
             spare,
@@ -156,7 +156,7 @@ impl CommandTime {
     }
 
     /// The time that the next step may wait for a place. `None`: it has none.
-    pub fn allow(&self, place: Place) -> Option<Allowed> {
+    pub fn allow(&self, place: WaitTarget) -> Option<StepDeadline> {
         let until = match self {
             CommandTime::Begun {
                 timeouts,
@@ -166,7 +166,7 @@ impl CommandTime {
             CommandTime::PerStep(timeout) => now() + *timeout,
             CommandTime::Until(end, _) => *end,
         };
-        Some(Allowed {
+        Some(StepDeadline {
             until,
             place,
             spare: false,
@@ -175,7 +175,7 @@ impl CommandTime {
     }
 }
 
-impl Allowed {
+impl StepDeadline {
     /// The time that is left.
     pub fn left(&self) -> Duration {
         self.until.saturating_duration_since(now())

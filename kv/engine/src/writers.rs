@@ -3,12 +3,12 @@
 //! The task owns the shard's numbered stream of writes, so a caller that stops waiting cannot leave
 //! a hole in it.
 
-use crate::driver::{self, Message, SharedErrors};
 use crate::failure::Failure;
 use crate::router::Router;
-use crate::stream::Payload;
+use crate::session_task::{self, Message, SharedErrors};
 use crate::write_handle::{self, OnWithdrawal, WriteResult, WriteTime};
-use kv_wire::step::Lane;
+use crate::write_session::Payload;
+use kv_wire::step::SessionKey;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use world::sync::lock;
 /// The tasks of a client and its clones, one for each session.
 pub struct Writers<P: Payload> {
     router: Arc<Router>,
-    tasks: Mutex<BTreeMap<Lane, Arc<Writer<P>>>>,
+    tasks: Mutex<BTreeMap<SessionKey, Arc<Writer<P>>>>,
 }
 
 /// Access to the task of one shard.
@@ -39,7 +39,7 @@ impl<P: Payload> Writers<P> {
     /// Executes a write.
     pub async fn write(
         &self,
-        lane: Lane,
+        lane: SessionKey,
         ops: Arc<P>,
         time: WriteTime,
         on_withdrawal: Option<OnWithdrawal<P::Done>>,
@@ -70,12 +70,17 @@ impl<P: Payload> Writers<P> {
     }
 
     /// The task of a session, started by its first write.
-    fn writer(&self, lane: Lane) -> Arc<Writer<P>> {
+    fn writer(&self, lane: SessionKey) -> Arc<Writer<P>> {
         let spawn = || {
-            let (sender, inbox) = mpsc::channel(driver::INBOX);
+            let (sender, inbox) = mpsc::channel(session_task::INBOX);
             let errors = SharedErrors::default();
             let router = self.router.clone();
-            world::sync::spawn(driver::run(lane.shard(), router, inbox, errors.clone()));
+            world::sync::spawn(session_task::run(
+                lane.shard(),
+                router,
+                inbox,
+                errors.clone(),
+            ));
             Arc::new(Writer {
                 inbox: sender,
                 errors,

@@ -41,7 +41,7 @@ fn kind(request: &Request) -> &'static str {
         Request::Txn { call, .. } => match **call {
             Call::NumberedQueue(_) => "queue",
             Call::Questions(_) => "questions",
-            Call::Look { .. } => "look",
+            Call::ReadKeys { .. } => "look",
             _ => "another call",
         },
         _ => "another request",

@@ -2,14 +2,14 @@
 
 use crate::fake::{KEYS, World};
 use bytes::Bytes;
-use kv_engine::{Burst, Came, Failure, Joined, Port, Read, Room, Write, Writes};
+use kv_engine::{Burst, BurstResult, Failure, Joined, Port, Read, ReplyBudget, Write, Writes};
 use kv_redis::Reply;
 use kv_wire::api::{Op, Outcome, Response};
 use kv_wire::execute::HEAVY;
-use kv_wire::line::{HOLD, Standing};
-use kv_wire::question::Answered;
-use kv_wire::step::{Batch, Obstacle, Step, Stepped};
-use kv_wire::txn::{ABSENT, Claim, Found, Look};
+use kv_wire::lock_queue::{HOLD, QueueStatus};
+use kv_wire::question::QuestionReply;
+use kv_wire::step::{AtomicWrite, Obstacle, Step, StepReply};
+use kv_wire::txn::{ABSENT, Claim, KeyState, ShardRead};
 use std::future::poll_fn;
 use world::clock::{Duration, sleep};
 use world::testing::block_on_test;
@@ -21,14 +21,14 @@ fn put(key: &'static str) -> Vec<Op> {
     vec![Op::Put { key, value }]
 }
 
-fn stepped(stepped: Stepped) -> Option<Response> {
-    Some(Response::Stepped(stepped))
+fn stepped(stepped: StepReply) -> Option<Response> {
+    Some(Response::StepReply(stepped))
 }
 
 /// So many writes of the only share are done.
 fn shared(done: usize, obstacle: Option<Obstacle>) -> (&'static str, Option<Response>) {
     let ran = (vec![Ok(vec![DONE]); done], obstacle);
-    ("shared", stepped(Stepped::Shared(vec![ran])))
+    ("shared", stepped(StepReply::Shared(vec![ran])))
 }
 
 fn too_new(request: &'static str) -> (&'static str, Option<Response>) {
@@ -41,15 +41,15 @@ fn filler() -> (&'static str, Option<Response>) {
 
 /// A look at a key that is absent, and may have had this version.
 fn look(version: u64) -> (&'static str, Option<Response>) {
-    let found = vec![Found {
+    let found = vec![KeyState {
         version: ABSENT | version,
-        ..Found::default()
+        ..KeyState::default()
     }];
-    let look = Look {
+    let look = ShardRead {
         found,
-        ..Look::default()
+        ..ShardRead::default()
     };
-    ("look", stepped(Stepped::Looked(look)))
+    ("look", stepped(StepReply::KeysRead(look)))
 }
 
 async fn read(
@@ -57,7 +57,7 @@ async fn read(
     read: kv_redis::Read,
     script: Vec<(&'static str, Option<Response>)>,
 ) -> Result<Reply, Failure> {
-    let (read_only, room) = (false, &Room::new(1000, None));
+    let (read_only, room) = (false, &ReplyBudget::new(1000, None));
     world
         .execute(
             Read {
@@ -77,11 +77,11 @@ fn exists_both() -> kv_redis::Read {
 #[test]
 fn the_rest_of_a_run_that_has_met_a_lock_shares_one_round() {
     block_on_test(async {
-        let (world, writes) = (World::start().await, vec![Batch(put(KEYS[0])); 3]);
-        let ran = Answered::Computed(vec![vec![DONE]; 2], Some(Box::default()));
+        let (world, writes) = (World::start().await, vec![AtomicWrite(put(KEYS[0])); 3]);
+        let ran = QuestionReply::Computed(vec![vec![DONE]; 2], Some(Box::default()));
         let script = [
             shared(1, Some(Obstacle::Locked(0))),
-            ("questions", stepped(Stepped::Answered(vec![ran]))),
+            ("questions", stepped(StepReply::Answered(vec![ran]))),
             shared(1, None),
         ];
         let done = world.execute(Writes(writes), script).await;
@@ -90,7 +90,7 @@ fn the_rest_of_a_run_that_has_met_a_lock_shares_one_round() {
 }
 
 /// What comes of a burst of writes to the first key.
-async fn burst_of(world: &World, writes: usize) -> Vec<Came> {
+async fn burst_of(world: &World, writes: usize) -> Vec<BurstResult> {
     let (context, mut burst) = (world.engine.context(&world.caller), Burst::default());
     context.shards().await.expect("a configuration");
     for _ in 0..writes {
@@ -111,12 +111,12 @@ fn a_write_that_its_burst_has_left_at_a_lock_does_not_try_the_shared_entry_again
         let mut world = World::start().await;
         let script = [shared(1, Some(Obstacle::Locked(0)))];
         let came = world.run(burst_of(&world, 3), script).await;
-        let [Came::Written(_), Came::Stopped(stop)] = came[..] else {
+        let [BurstResult::Written(_), BurstResult::Stopped(stop)] = came[..] else {
             panic!("one is written, and the next is stopped");
         };
         world.caller.stopped = Some(stop);
-        let ran = Answered::Computed(vec![vec![DONE]], None);
-        let script = [("questions", stepped(Stepped::Answered(vec![ran])))];
+        let ran = QuestionReply::Computed(vec![vec![DONE]], None);
+        let script = [("questions", stepped(StepReply::Answered(vec![ran])))];
         assert_eq!(
             world.execute(Write(put(KEYS[0])), script).await,
             Ok(vec![DONE])
@@ -131,7 +131,7 @@ fn an_unknown_outcome_reaches_all_writes_of_a_burst_and_keeps_the_next_out() {
         let came = world
             .run(burst_of(&world, 2), vec![("shared", None); 3])
             .await;
-        let is_unknown = |came: &Came| matches!(came, Came::Failed(Failure::Unknown(..)));
+        let is_unknown = |came: &BurstResult| matches!(came, BurstResult::Failed(Failure::Unknown(..)));
         assert!(came.len() == 2 && came.iter().all(is_unknown));
         let context = world.engine.context(&world.caller);
         assert_eq!(
@@ -162,14 +162,14 @@ fn a_write_of_the_rust_client_that_has_met_a_lock_takes_none_itself() {
         let ran = |done, obstacle| {
             (
                 "run",
-                stepped(Stepped::Ran(vec![Ok(vec![DONE]); done], obstacle)),
+                stepped(StepReply::Ran(vec![Ok(vec![DONE]); done], obstacle)),
             )
         };
-        let turn = Standing {
+        let turn = QueueStatus {
             is_turn: true,
-            ..Standing::default()
+            ..QueueStatus::default()
         };
-        let turn = ("queue", stepped(Stepped::Standing(turn.into())));
+        let turn = ("queue", stepped(StepReply::Standing(turn.into())));
         let write = async {
             let done = world
                 .engine

@@ -2,4 +2,4 @@
 
 mod fake;
 mod routes;
-mod stream;
+mod write_session;

@@ -82,7 +82,7 @@ impl<'v, 'a> Search<'v, 'a, '_> {
         let mut found = vec![(Place::new(), start)];
         for segment in segments {
             for (mut place, value) in std::mem::take(&mut found) {
-                self.apply(segment, (&mut place, value), &mut found)?;
+                self.apply(segment, &mut place, value, &mut found)?;
             }
         }
         Ok(found)
@@ -91,7 +91,8 @@ impl<'v, 'a> Search<'v, 'a, '_> {
     fn apply(
         &mut self,
         segment: &Segment<'_>,
-        (place, value): (&mut Place, &'v Value<'a>),
+        place: &mut Place,
+        value: &'v Value<'a>,
         found: &mut Vec<Match<'v, 'a>>,
     ) -> Result<(), Error> {
         let len = value.children();
@@ -136,7 +137,7 @@ impl<'v, 'a> Search<'v, 'a, '_> {
             (0..len).map_while(|at| Some((at, value.child(at).filter(|_| segment.descends)?)));
         for (at, child) in children {
             place.push(at as u32);
-            self.apply(segment, (place, child), found)?;
+            self.apply(segment, place, child, found)?;
             place.pop();
         }
         Ok(())

@@ -8,12 +8,12 @@ use bytes::{Bytes, BytesMut};
 use kv_machine::KvMachine;
 use kv_machine::command::{Command, Enter, LEVEL};
 use kv_machine::query::Query;
-use kv_machine::state::Run;
+use kv_machine::state::ShardRange;
 use kv_redis::parse::{self, Clock};
 use kv_redis::request::{Limits, Parser};
 use kv_redis::{Protocol, Reply};
 use kv_wire::api::Op;
-use kv_wire::step::{Batch, Share, Step};
+use kv_wire::step::{AtomicWrite, Share, Step};
 use raft::store::{Opened, Store, StoreOptions};
 use raft::{LogPosition, TypedMachine};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
@@ -87,7 +87,7 @@ impl Member {
             rng,
         };
         let (shards, owner) = (1, Some(1));
-        let (num, owners, uids) = (1, vec![Run { shards, owner }], vec![(1, 1)]);
+        let (num, owners, uids) = (1, vec![ShardRange { shards, owner }], vec![(1, 1)]);
         for command in [
             Command::Bootstrap { id: 1 },
             Command::Level { level: LEVEL },
@@ -137,7 +137,7 @@ impl Member {
         };
         let ops = Member::parse((0..BATCH).map(request).collect(), "set", costs);
         let commands = costs.of("check and encode", vec![ops], |ops| {
-            let writes = ops.into_iter().map(|op| Batch(vec![Op::Redis(op)]));
+            let writes = ops.into_iter().map(|op| AtomicWrite(vec![Op::Redis(op)]));
             let step = Step::Shared(vec![Share::Run(writes.collect())]);
             step.check().expect("within the limits");
             let (shard, seq, step) = (0, None, step.into());

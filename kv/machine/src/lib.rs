@@ -23,17 +23,20 @@ pub use dispatch::inspect;
 pub use dispatch::machine::KvMachine;
 pub use features::moves::plan;
 pub use formats::{
-    absence, archive, backup, chunk, clocks, command, index, inquiry, keys, query, quota, record,
-    reply, rounds, value, wire,
+    absence, archive, backup, chunk, clocks, command, copy_passes, index, index_query, keys, query,
+    quota, record, reply, value, wire,
 };
-pub use shared::{awaited, brake, door, heat, kept, limits, line, searches, wakeup};
+pub use shared::{
+    awaited, backup_pause, heat, limits, lock_queue, member_shared, move_throttle, pinned_states,
+    searches,
+};
 
 /// Feeds: what a shard keeps for watchers and subscribers.
 pub mod feed {
     pub use crate::features::feeds::report::Report;
     pub use crate::features::feeds::trim::MAX_BYTES;
     pub use crate::formats::feed::Summary;
-    pub use crate::shared::bells;
+    pub use crate::shared::topic_notifier;
 }
 
 /// The keys of a shard as commands see them.

@@ -9,7 +9,7 @@ use kv_redis::database::name;
 use kv_redis::{KeyList, Read, Words};
 use kv_wire::api::Op;
 use kv_wire::feed::{self, Topic};
-use kv_wire::line::NumberedQueue;
+use kv_wire::lock_queue::NumberedQueue;
 use kv_wire::question::Question;
 use kv_wire::step::Step;
 use kv_wire::txn::effects::Effects;
@@ -38,7 +38,7 @@ pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
         .chain(step.effects().flat_map(Effects::keys))
         .try_for_each(read)?;
     // Its receipts name the sessions of others.
-    if let Step::Round(..) = step {
+    if let Step::CommitBatch(..) = step {
         check_all(rights)?;
     }
     let mut changed = step.parts().flat_map(Part::subjects).peekable();
@@ -55,7 +55,9 @@ pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
 /// Checks a request about a transaction. Only its coordinator and the servers know its name.
 pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
     match call {
-        Call::Look { claim, .. } => check_keys(rights, Right::Read, claim.keys.keys().collect()),
+        Call::ReadKeys { claim, .. } => {
+            check_keys(rights, Right::Read, claim.keys.keys().collect())
+        }
         Call::Queue(queue) | Call::NumberedQueue(NumberedQueue { queue, .. }) => {
             match queue.keys.is_empty() {
                 true => Ok(()),

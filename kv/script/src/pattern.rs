@@ -113,7 +113,7 @@ impl Matcher<'_> {
                 }
                 _ => match split_class(pattern)? {
                     (class, [times @ (b'*' | b'+' | b'-' | b'?'), rest @ ..]) => {
-                        return self.repeated(at, (class, *times), rest, depth);
+                        return self.repeated(at, class, *times, rest, depth);
                     }
                     (class, rest) => (self.has(at, class)?.then_some(1), rest),
                 },
@@ -126,7 +126,8 @@ impl Matcher<'_> {
     fn repeated(
         &mut self,
         at: usize,
-        (class, times): (&[u8], u8),
+        class: &[u8],
+        times: u8,
         rest: &[u8],
         depth: u32,
     ) -> Result<Option<usize>> {

@@ -6,7 +6,7 @@ use crate::columns::{Column, MAX_COLUMNS, Names, PAGE, Source, bare, limit, path
 use crate::document::{Rank, Row, Value};
 use crate::filter::Filter;
 use crate::messages::Hit;
-use crate::{MAX_RESULTS, Run, fail, shown, unsupported};
+use crate::{CommandResult, MAX_RESULTS, fail, shown, unsupported};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ enum Function {
 
 impl Pipeline {
     /// False: the option is not one of its own.
-    pub(crate) fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> Run<bool> {
+    pub(crate) fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> CommandResult<bool> {
         match option {
             "LOAD" if self.is_grouped() => return fail("LOAD must come before GROUPBY"),
             "LOAD" if args.takes("*") => self.loaded.push(Column {
@@ -122,7 +122,7 @@ impl Pipeline {
     }
 
     /// Adds the columns that its steps need, and checks their other names.
-    pub(crate) fn resolve(&mut self, names: &mut Names<'_>) -> Run<()> {
+    pub(crate) fn resolve(&mut self, names: &mut Names<'_>) -> CommandResult<()> {
         for mut column in std::mem::take(&mut self.loaded) {
             names.resolve(&mut column);
             names.1.push(column);
@@ -225,7 +225,7 @@ impl Pipeline {
     }
 }
 
-fn names<'a>(args: &mut Arguments<'a>, of: &str) -> Run<&'a [Bytes]> {
+fn names<'a>(args: &mut Arguments<'a>, of: &str) -> CommandResult<&'a [Bytes]> {
     match args.list(of)? {
         all if all.len() <= MAX_STEPS => Ok(all),
         _ => fail(format_args!("{of} has at most {MAX_STEPS} arguments")),
@@ -289,7 +289,7 @@ fn merge(all: impl Iterator<Item = Summand>, of: &[Reducer]) -> impl Iterator<It
 }
 
 impl Reducer {
-    fn parse(args: &mut Arguments<'_>) -> Run<Reducer> {
+    fn parse(args: &mut Arguments<'_>) -> CommandResult<Reducer> {
         let word = args.keyword().unwrap_or_default();
         let function = match &word[..] {
             "COUNT" => Function::Count,

@@ -1,6 +1,6 @@
 //! Reads the arguments of a command, one after the other.
 
-use crate::{Run, fail, shown};
+use crate::{CommandResult, fail, shown};
 use bytes::Bytes;
 use kv_redis::{Reply, double};
 
@@ -19,15 +19,15 @@ impl<'a> Arguments<'a> {
     }
 
     /// The next one, which belongs to the option `of`.
-    pub(crate) fn value(&mut self, of: &str) -> Run<&'a Bytes> {
+    pub(crate) fn value(&mut self, of: &str) -> CommandResult<&'a Bytes> {
         self.0.split_off_first().ok_or_else(|| lacking(of))
     }
 
-    pub(crate) fn count(&mut self, of: &str) -> Run<usize> {
+    pub(crate) fn count(&mut self, of: &str) -> CommandResult<usize> {
         count(self.value(of)?, of)
     }
 
-    pub(crate) fn number(&mut self, of: &str) -> Run<f64> {
+    pub(crate) fn number(&mut self, of: &str) -> CommandResult<f64> {
         let text = self.value(of)?;
         match double::parse(text) {
             Some(number) if number.is_finite() => Ok(number),
@@ -36,7 +36,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// A count, and so many arguments.
-    pub(crate) fn list(&mut self, of: &str) -> Run<&'a [Bytes]> {
+    pub(crate) fn list(&mut self, of: &str) -> CommandResult<&'a [Bytes]> {
         let count = self.count(of)?;
         self.0.split_off(..count).ok_or_else(|| lacking(of))
     }
@@ -46,7 +46,7 @@ fn lacking(option: &str) -> Reply {
     Reply::error(format_args!("{option} lacks an argument"))
 }
 
-pub(crate) fn count(text: &[u8], of: &str) -> Run<usize> {
+pub(crate) fn count(text: &[u8], of: &str) -> CommandResult<usize> {
     match str::from_utf8(text).map(str::parse) {
         Ok(Ok(count)) => Ok(count),
         _ => fail(format_args!(

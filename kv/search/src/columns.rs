@@ -2,7 +2,7 @@
 
 use crate::arguments::Arguments;
 use crate::definition::{Definition, Type};
-use crate::{MAX_RESULTS, Run, fail, shown};
+use crate::{CommandResult, MAX_RESULTS, fail, shown};
 use bytes::Bytes;
 
 /// Results of a page whose length is not given.
@@ -30,7 +30,7 @@ pub(crate) enum Source {
 }
 
 /// Reads `offset count`.
-pub(crate) fn limit(args: &mut Arguments<'_>) -> Run<(usize, usize)> {
+pub(crate) fn limit(args: &mut Arguments<'_>) -> CommandResult<(usize, usize)> {
     let (offset, count) = (args.count("LIMIT")?, args.count("LIMIT")?);
     match offset.saturating_add(count) {
         ..=MAX_RESULTS => Ok((offset, count)),
@@ -44,7 +44,7 @@ pub(crate) fn bare(name: &Bytes) -> Bytes {
 }
 
 /// Reads `count path [AS name] …`. What the paths stand for is not known yet.
-pub(crate) fn paths(args: &mut Arguments<'_>, of: &str) -> Run<Vec<Column>> {
+pub(crate) fn paths(args: &mut Arguments<'_>, of: &str) -> CommandResult<Vec<Column>> {
     let (mut args, mut all) = (Arguments(args.list(of)?), Vec::new());
     while let Some(path) = args.0.split_off_first() {
         let path = if of == "LOAD" {
@@ -86,7 +86,7 @@ impl Names<'_> {
     }
 
     /// Sees to it that each match has a value of this name.
-    pub(crate) fn need(&mut self, name: &Bytes) -> Run<()> {
+    pub(crate) fn need(&mut self, name: &Bytes) -> CommandResult<()> {
         let has = |is: &dyn Fn(&Column) -> bool| self.1.iter().any(is);
         let source = match self.0.named(name) {
             _ if has(&|column| column.name == name) => return Ok(()),

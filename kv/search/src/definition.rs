@@ -2,7 +2,7 @@
 
 use crate::arguments::Arguments;
 use crate::vector::Space;
-use crate::{MAX_DEFINITION, MAX_FIELDS, Run, fail, shown, text, unsupported};
+use crate::{CommandResult, MAX_DEFINITION, MAX_FIELDS, fail, shown, text, unsupported};
 use bytes::Bytes;
 use kv_json::Path;
 use kv_redis::{Kind, database};
@@ -84,7 +84,7 @@ impl Definition {
     ///
     /// # Errors
     /// The reply that says what is wrong with them.
-    pub fn parse(args: &[Bytes]) -> Run<Definition> {
+    pub fn parse(args: &[Bytes]) -> CommandResult<Definition> {
         let (mut args, mut new) = (Arguments(args), Definition::of_all_hashes());
         while !args.takes("SCHEMA") {
             let Some(option) = args.keyword() else {
@@ -126,7 +126,7 @@ impl Definition {
         }
     }
 
-    fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> Run<()> {
+    fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> CommandResult<()> {
         match option {
             "ON" if args.takes("HASH") => self.kind = Kind::Hash,
             "ON" if args.takes("JSON") => self.kind = Kind::Json,
@@ -197,7 +197,7 @@ impl Definition {
 }
 
 impl Field {
-    fn parse(args: &mut Arguments<'_>, kind: Kind) -> Run<Field> {
+    fn parse(args: &mut Arguments<'_>, kind: Kind) -> CommandResult<Field> {
         let path = args.value("SCHEMA")?.clone();
         let name = match args.takes("AS") {
             true => args.value("AS")?.clone(),
@@ -235,7 +235,7 @@ impl Field {
         Ok(field)
     }
 
-    fn takes_option(&mut self, args: &mut Arguments<'_>) -> Run<bool> {
+    fn takes_option(&mut self, args: &mut Arguments<'_>) -> CommandResult<bool> {
         match &mut self.holds {
             Type::Tag(separator) if args.takes("SEPARATOR") => match args.value("SEPARATOR")?[..] {
                 [byte] => *separator = Some(byte),

@@ -1,6 +1,6 @@
 //! A document as a search reads it, and the values that it takes from one.
 
-use crate::{Run, fail};
+use crate::{CommandResult, fail};
 use bytes::Bytes;
 use kv_json::{FREE, MAX_BYTES, Path, Style};
 use kv_redis::{Reply, double};
@@ -10,7 +10,7 @@ use std::cmp::{Ordering, Reverse};
 /// What a key holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Document {
-    /// The [`Wanted`] fields of a hash, with their values.
+    /// The [`WantedFields`] fields of a hash, with their values.
     Hash(Vec<(Bytes, Bytes)>),
     /// The text of a JSON document.
     Json(Bytes),
@@ -18,7 +18,7 @@ pub enum Document {
 
 /// Which fields of a hash are read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum WantedFields {
     /// Those of the index, and these.
     Indexed(Vec<Bytes>),
     /// All that it has.
@@ -49,8 +49,8 @@ impl Document {
         }
     }
 
-    pub(crate) fn open(&self) -> Opened<'_> {
-        Opened {
+    pub(crate) fn open(&self) -> LazyDocument<'_> {
+        LazyDocument {
             document: self,
             root: Default::default(),
         }
@@ -58,25 +58,25 @@ impl Document {
 }
 
 /// A document that is parsed when a path first needs that.
-pub(crate) struct Opened<'a> {
+pub(crate) struct LazyDocument<'a> {
     document: &'a Document,
     root: std::cell::OnceCell<kv_json::Value<'a>>,
 }
 
 /// What a document has at a path.
-pub(crate) enum Held<'v, 'a> {
+pub(crate) enum PathValue<'v, 'a> {
     Field(&'a Bytes),
     /// There is at least one.
     Json(Vec<&'v kv_json::Value<'a>>),
 }
 
-impl<'a> Opened<'a> {
-    pub(crate) fn at<'v>(&'v self, path: &[u8]) -> Result<Option<Held<'v, 'a>>, String> {
+impl<'a> LazyDocument<'a> {
+    pub(crate) fn at<'v>(&'v self, path: &[u8]) -> Result<Option<PathValue<'v, 'a>>, String> {
         let text = match self.document {
             Document::Json(text) => text,
             Document::Hash(pairs) => {
                 let pair = pairs.iter().find(|(field, _)| field == path);
-                return Ok(pair.map(|(_, value)| Held::Field(value)));
+                return Ok(pair.map(|(_, value)| PathValue::Field(value)));
             }
         };
         let Ok(path) = Path::parse(path) else {
@@ -85,21 +85,21 @@ impl<'a> Opened<'a> {
         let root = (self.root).get_or_init(|| kv_json::Value::parse(text).unwrap_or_default());
         let found = path.select(root, FREE).map_err(|error| error.0)?;
         let values = Vec::from_iter(found.into_iter().map(|(_, value)| value));
-        Ok((!values.is_empty()).then_some(Held::Json(values)))
+        Ok((!values.is_empty()).then_some(PathValue::Json(values)))
     }
 
     /// What a reply shows of a path. `lists`: it has all that the path matches, in an array.
-    pub(crate) fn value(&self, path: &[u8], lists: bool) -> Run<Option<Value>> {
+    pub(crate) fn value(&self, path: &[u8], lists: bool) -> CommandResult<Option<Value>> {
         let printed = |text: Result<Vec<u8>, kv_json::Error>| Ok(Value::Text(text?.into()));
-        let value: Run<Value> = match (self.document, path) {
+        let value: CommandResult<Value> = match (self.document, path) {
             (Document::Json(text), b"$") if !lists => Ok(Value::Text(text.clone())),
             _ => match self.at(path).or_else(fail)? {
                 None => return Ok(None),
-                Some(Held::Field(value)) => Ok(Value::Text(value.clone())),
-                Some(Held::Json(all)) if lists => {
+                Some(PathValue::Field(value)) => Ok(Value::Text(value.clone())),
+                Some(PathValue::Json(all)) if lists => {
                     printed(Style::default().print_all(&all, MAX_BYTES + 2))
                 }
-                Some(Held::Json(all)) => Value::of_scalar(all[0])
+                Some(PathValue::Json(all)) => Value::of_scalar(all[0])
                     .map_or_else(|| printed(Style::default().print(all[0], MAX_BYTES)), Ok),
             },
         };
@@ -107,7 +107,7 @@ impl<'a> Opened<'a> {
     }
 
     /// Adds all of it to a row.
-    pub(crate) fn add_all(&self, row: &mut Row, lists: bool) -> Run<()> {
+    pub(crate) fn add_all(&self, row: &mut Row, lists: bool) -> CommandResult<()> {
         match self.document {
             Document::Hash(pairs) => {
                 let has = Vec::from_iter(row.0.iter().map(|(name, _)| name.clone()));

@@ -12,7 +12,7 @@
 //! Numbers are LEB128. A numeric term has the order of its number.
 
 use crate::definition::{Definition, Field, Flag, Type};
-use crate::document::{Document, Held, Value, ordered};
+use crate::document::{Document, PathValue, Value, ordered};
 use crate::posting::{self, TEXT};
 use crate::{MAX_ENTRY, shown, text};
 use bytes::Bytes;
@@ -210,23 +210,23 @@ impl Definition {
         Ok(entry.into())
     }
 
-    fn draft(&self, field: &Field, held: Held<'_, '_>) -> Result<Draft, String> {
+    fn draft(&self, field: &Field, held: PathValue<'_, '_>) -> Result<Draft, String> {
         let mut draft = Draft::default();
         let values = match (held, &field.holds) {
-            (Held::Field(vector), Type::Vector(space)) => {
+            (PathValue::Field(vector), Type::Vector(space)) => {
                 draft.rest = space.prepare(vector)?;
                 return Ok(draft);
             }
-            (Held::Field(text), Type::Numeric) => {
+            (PathValue::Field(text), Type::Numeric) => {
                 let wrong = || format!("Invalid numeric value: '{}'", shown(text));
                 draft.add_number(double::parse(text).ok_or_else(wrong)?);
                 return Ok(draft);
             }
-            (Held::Field(text), _) => {
+            (PathValue::Field(text), _) => {
                 draft.add_text(self, field, text);
                 return Ok(draft);
             }
-            (Held::Json(values), _) => values,
+            (PathValue::Json(values), _) => values,
         };
         let values = match (&values[..], &field.holds) {
             ([Json::Array(all)], Type::Vector(_)) if matches!(all[..], [Json::Number(_), ..]) => {

@@ -1,7 +1,7 @@
 //! The expressions of `FILTER`: comparisons, `exists`, `!`, `&&`, `||` and brackets.
 
 use crate::document::{Row, Value};
-use crate::{MAX_DEPTH, MAX_TERMS, Run, fail, shown, unsupported};
+use crate::{CommandResult, MAX_DEPTH, MAX_TERMS, fail, shown, unsupported};
 use bytes::Bytes;
 use kv_redis::double;
 use std::cmp::Ordering;
@@ -35,7 +35,7 @@ struct Parser<'a> {
 }
 
 impl Filter {
-    pub(crate) fn parse(rest: &[u8]) -> Run<Filter> {
+    pub(crate) fn parse(rest: &[u8]) -> CommandResult<Filter> {
         let (depth, terms) = (0, 0);
         let mut parser = Parser { rest, depth, terms };
         let filter = parser.any()?;
@@ -88,7 +88,7 @@ impl Filter {
 }
 
 impl<'a> Parser<'a> {
-    fn error<T>(&self) -> Run<T> {
+    fn error<T>(&self) -> CommandResult<T> {
         match self.rest.trim_ascii() {
             [b'+' | b'-' | b'*' | b'/' | b'%' | b'^', ..] => unsupported("arithmetic in FILTER"),
             rest => fail(format_args!(
@@ -108,7 +108,7 @@ impl<'a> Parser<'a> {
         self.rest.split_off(..len).unwrap_or_default()
     }
 
-    fn any(&mut self) -> Run<Filter> {
+    fn any(&mut self) -> CommandResult<Filter> {
         let all = |own: &mut Self| own.joined("&&", Parser::comparison, Filter::All);
         self.joined("||", all, Filter::Any)
     }
@@ -116,9 +116,9 @@ impl<'a> Parser<'a> {
     fn joined(
         &mut self,
         sign: &str,
-        each: fn(&mut Self) -> Run<Filter>,
+        each: fn(&mut Self) -> CommandResult<Filter>,
         join: fn(Vec<Filter>) -> Filter,
-    ) -> Run<Filter> {
+    ) -> CommandResult<Filter> {
         let mut all = vec![each(self)?];
         while self.takes(sign) {
             all.push(each(self)?);
@@ -130,7 +130,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    fn comparison(&mut self) -> Run<Filter> {
+    fn comparison(&mut self) -> CommandResult<Filter> {
         let left = self.operand()?;
         Ok(match SIGNS.into_iter().find(|(sign, _)| self.takes(sign)) {
             Some((_, holds)) => Filter::Compare([left, self.operand()?].into(), holds),
@@ -138,7 +138,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    fn operand(&mut self) -> Run<Filter> {
+    fn operand(&mut self) -> CommandResult<Filter> {
         (self.depth, self.terms) = (self.depth + 1, self.terms + 1);
         if self.depth > MAX_DEPTH || self.terms > MAX_TERMS {
             return fail(format_args!(
@@ -162,7 +162,7 @@ impl<'a> Parser<'a> {
         Ok(operand)
     }
 
-    fn closed(&mut self, inner: Filter) -> Run<Filter> {
+    fn closed(&mut self, inner: Filter) -> CommandResult<Filter> {
         match self.takes(")") {
             true => Ok(inner),
             false => self.error(),
@@ -174,7 +174,7 @@ impl<'a> Parser<'a> {
         Bytes::copy_from_slice(self.take_while(is_in_name))
     }
 
-    fn constant(&mut self) -> Run<Value> {
+    fn constant(&mut self) -> CommandResult<Value> {
         self.rest = self.rest.trim_ascii_start();
         if let [quote @ (b'"' | b'\''), ..] = *self.rest {
             let (mut text, mut rest) = (Vec::new(), &self.rest[1..]);

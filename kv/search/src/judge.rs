@@ -2,12 +2,12 @@
 
 use crate::columns::{Column, Source};
 use crate::definition::{Flag, Type};
-use crate::document::{Document, Opened, Row, Value};
+use crate::document::{Document, LazyDocument, Row, Value};
 use crate::entry::{Entry, Section};
 use crate::messages::{Counts, Hit, MAX_ANSWER};
 use crate::query::Node;
 use crate::request::{Output, Page, Request};
-use crate::{Run, fail, text};
+use crate::{CommandResult, fail, text};
 use bytes::Bytes;
 use kv_redis::double;
 
@@ -40,11 +40,12 @@ impl Request {
     /// A path matches too much in the document.
     pub fn judge(
         &self,
-        (key, version): (&[u8], u64),
+        key: &[u8],
+        version: u64,
         entry: Entry<'_>,
         document: Option<&Document>,
         counts: &Counts,
-    ) -> Run<Verdict> {
+    ) -> CommandResult<Verdict> {
         let judge = Judge {
             request: self,
             entry,
@@ -94,7 +95,12 @@ impl Request {
     }
 
     /// Adds what a document has for a column to a row.
-    fn read(&self, column: &Column, document: &Opened<'_>, row: &mut Row) -> Run<()> {
+    fn read(
+        &self,
+        column: &Column,
+        document: &LazyDocument<'_>,
+        row: &mut Row,
+    ) -> CommandResult<()> {
         match &column.source {
             Source::Document => document.add_all(row, self.lists)?,
             Source::Path(path) => {
@@ -122,7 +128,7 @@ impl Request {
     ///
     /// # Errors
     /// A path matches too much in it.
-    pub fn load(&self, document: &Document) -> Run<Row> {
+    pub fn load(&self, document: &Document) -> CommandResult<Row> {
         let (document, mut row) = (document.open(), Row::default());
         match &self.output {
             Output::Page(Page {
@@ -200,7 +206,11 @@ impl<'a> Judge<'a> {
     }
 
     /// The first value of a field, if it has one. `None`: only the document has all of it.
-    fn value(&self, number: usize, document: Option<&Opened<'_>>) -> Run<Option<Option<Value>>> {
+    fn value(
+        &self,
+        number: usize,
+        document: Option<&LazyDocument<'_>>,
+    ) -> CommandResult<Option<Option<Value>>> {
         let field = &self.request.definition.fields[number];
         let value = match (self.entry.field(number).map(Section::value), document) {
             (None | Some((Value::Null, _)), _) => None,

@@ -28,21 +28,21 @@ pub mod posting;
 mod query;
 mod reply;
 mod request;
-mod rounds;
+mod scatter_gather;
 #[cfg(test)]
 mod tests;
 mod text;
 mod vector;
 
 pub use definition::{Definition, IndexId};
-pub use document::{Document, Row, Value, Wanted};
+pub use document::{Document, Row, Value, WantedFields};
 pub use entry::Entry;
 pub use judge::Verdict;
 pub use matches::Matches;
 pub use messages::Command;
 pub use plan::Plan;
 pub use request::Request;
-pub use rounds::Rounds;
+pub use scatter_gather::ScatterGather;
 
 use kv_redis::Reply;
 
@@ -66,14 +66,14 @@ pub const MAX_DEPTH: usize = 128;
 pub const MAX_RESULTS: usize = 1_000_000;
 
 /// The error is the command's reply.
-pub type Run<T> = Result<T, Reply>;
+pub type CommandResult<T> = Result<T, Reply>;
 
-fn fail<T>(text: impl std::fmt::Display) -> Run<T> {
+fn fail<T>(text: impl std::fmt::Display) -> CommandResult<T> {
     Err(Reply::error(text))
 }
 
 /// Refuses what Redis has, and this does not.
-fn unsupported<T>(what: impl std::fmt::Display) -> Run<T> {
+fn unsupported<T>(what: impl std::fmt::Display) -> CommandResult<T> {
     fail(format_args!("{what} is not supported"))
 }
 

@@ -18,7 +18,7 @@ pub enum Command {
 
 /// A request. It may be repeated, lost or late.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Ask {
+pub struct IndexRequest {
     /// The encoded definition. Shards that lack the index begin to build it.
     pub definition: Bytes,
     /// What is asked.
@@ -33,14 +33,14 @@ pub enum Task {
     /// Its [`Counts`], with those of these words.
     Count(Vec<Bytes>),
     /// One round of a search.
-    Look(Box<Look>),
+    Pass(Box<SearchPass>),
     /// The search with this id is over.
     End(u64),
 }
 
 /// One round of a search. A leader that does not know the search begins it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Look {
+pub struct SearchPass {
     /// A random name of the search.
     pub id: u64,
     /// Its command.
@@ -50,7 +50,7 @@ pub struct Look {
     /// Those of the whole cluster, if it needs scores.
     pub counts: Counts,
     /// The summaries that need not be sent.
-    pub known: Vec<Edition>,
+    pub known: Vec<ResultVersion>,
     /// Deadlines are judged anew, even if nothing was written.
     pub ages: bool,
     /// New writers of the index wait a moment.
@@ -65,12 +65,12 @@ pub struct Answer {
     /// The shards that it speaks for: all that it serves.
     pub shards: Vec<u32>,
     /// What it says.
-    pub told: Told,
+    pub told: IndexReply,
 }
 
 /// What a group says.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Told {
+pub enum IndexReply {
     /// To `Status`, and to any task that waits for a backfill.
     Status(Status),
     /// To `Count`.
@@ -78,7 +78,7 @@ pub enum Told {
     /// To `Look`: it goes on with the next one.
     Working,
     /// To `Look`.
-    Seen(Seen),
+    Pass(PassResult),
     /// The error that the client gets.
     Refused(String),
     /// To `End`.
@@ -164,7 +164,7 @@ impl Counts {
 
 /// Names what a leader has found. As long as it stays, nothing has happened that matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Edition {
+pub struct ResultVersion {
     /// Begins at random, and changes with writes.
     pub written: u64,
     /// Changes when matches expire.
@@ -173,9 +173,9 @@ pub struct Edition {
 
 /// What a leader has found.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Seen {
+pub struct PassResult {
     /// Its name.
-    pub edition: Edition,
+    pub edition: ResultVersion,
     /// Its content, unless that is known.
     pub summary: Option<Summary>,
     /// It is of one state of the group, in which no transaction was under way.

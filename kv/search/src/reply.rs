@@ -4,7 +4,7 @@ use crate::columns::Source;
 use crate::document::{Row, Value, print};
 use crate::messages::Hit;
 use crate::request::{Output, Page, Request};
-use crate::rounds::Rounds;
+use crate::scatter_gather::ScatterGather;
 use bytes::Bytes;
 use kv_redis::{Protocol, Reply};
 
@@ -17,14 +17,14 @@ pub(crate) fn map<'a>(pairs: impl IntoIterator<Item = (&'a str, Reply)>) -> Repl
     Reply::Map(pairs.map(|(name, value)| (word(name), value)).collect())
 }
 
-impl Rounds {
+impl ScatterGather {
     /// The reply to a search that is over.
     pub fn reply(self, protocol: Protocol) -> Reply {
         reply(&self.request.clone(), self, protocol)
     }
 }
 
-fn reply(request: &Request, mut rounds: Rounds, protocol: Protocol) -> Reply {
+fn reply(request: &Request, mut rounds: ScatterGather, protocol: Protocol) -> Reply {
     let (mut total, mut results) = (rounds.total, Vec::new());
     match &request.output {
         Output::Page(page) => {

@@ -4,10 +4,10 @@ use crate::aggregate::Pipeline;
 use crate::arguments::Arguments;
 use crate::columns::{Column, Names, PAGE, Source, bare, limit, paths};
 use crate::definition::Definition;
-use crate::document::Wanted;
+use crate::document::WantedFields;
 use crate::messages::Command;
 use crate::query::{self, Query};
-use crate::{MAX_REQUEST, Run, fail, shown, text, unsupported};
+use crate::{CommandResult, MAX_REQUEST, fail, shown, text, unsupported};
 use bytes::Bytes;
 use kv_redis::Kind;
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ struct Common {
 }
 
 impl Common {
-    fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> Run<()> {
+    fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> CommandResult<()> {
         match option {
             "VERBATIM" => self.is_verbatim = true,
             "DIALECT" => match args.count(option)? {
@@ -94,7 +94,7 @@ impl Common {
 
 impl Page {
     /// False: the option is not one of its own.
-    fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> Run<bool> {
+    fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> CommandResult<bool> {
         match option {
             "NOCONTENT" => self.shown = Some(Vec::new()),
             "RETURN" => {
@@ -122,7 +122,11 @@ impl Request {
     ///
     /// # Errors
     /// The reply that says what is wrong with them.
-    pub fn parse(definition: Arc<Definition>, command: Command, args: &[Bytes]) -> Run<Request> {
+    pub fn parse(
+        definition: Arc<Definition>,
+        command: Command,
+        args: &[Bytes],
+    ) -> CommandResult<Request> {
         if args.iter().map(|arg| arg.len() + 4).sum::<usize>() > MAX_REQUEST {
             return fail(format_args!("a search has at most {MAX_REQUEST} bytes"));
         }
@@ -224,17 +228,17 @@ impl Request {
     }
 
     /// The fields of a hash that [`Request::judge`] may need.
-    pub fn wanted_to_judge(&self) -> Wanted {
+    pub fn wanted_to_judge(&self) -> WantedFields {
         match self.output {
-            Output::Page(_) => Wanted::Indexed(Vec::new()),
+            Output::Page(_) => WantedFields::Indexed(Vec::new()),
             Output::Rows(_) => self.wanted(),
         }
     }
 
     /// The fields of a hash that its reply needs.
-    pub fn wanted(&self) -> Wanted {
+    pub fn wanted(&self) -> WantedFields {
         let named = match &self.output {
-            Output::Page(Page { shown: None, .. }) => return Wanted::All,
+            Output::Page(Page { shown: None, .. }) => return WantedFields::All,
             Output::Page(Page { shown, .. }) => shown.as_deref().unwrap_or_default(),
             Output::Rows(_) => &self.columns,
         };
@@ -244,8 +248,8 @@ impl Request {
             _ => Some(None),
         });
         let paths: Option<Vec<_>> = paths.collect();
-        paths.map_or(Wanted::All, |all| {
-            Wanted::Indexed(all.into_iter().flatten().collect())
+        paths.map_or(WantedFields::All, |all| {
+            WantedFields::Indexed(all.into_iter().flatten().collect())
         })
     }
 }

@@ -2,7 +2,7 @@
 
 mod moments;
 
-use crate::messages::{Counts, Edition, Hit, Seen};
+use crate::messages::{Counts, Hit, PassResult, ResultVersion};
 use crate::*;
 use bytes::Bytes;
 use kv_redis::{Now, Protocol};
@@ -75,7 +75,7 @@ fn search(command: Command, line: &str) -> String {
         for (key, document) in own {
             let entry = definition.entry(document).unwrap_or_default();
             if let Ok(Verdict::Hit(hit)) =
-                request.judge((key, 1), Entry(&entry), Some(document), &counts)
+                request.judge(key, 1, Entry(&entry), Some(document), &counts)
             {
                 assert!(
                     is_proposed(&request, &Entry(&entry).postings(key)),
@@ -85,15 +85,15 @@ fn search(command: Command, line: &str) -> String {
                 matches.put(key, Some((hit, None)));
             }
         }
-        let (edition, summary) = (Edition { written, aged: 0 }, Some(matches.summary()));
-        Seen {
+        let (edition, summary) = (ResultVersion { written, aged: 0 }, Some(matches.summary()));
+        PassResult {
             edition,
             summary,
             is_settled: true,
             loaded,
         }
     };
-    let mut rounds = Rounds::new(request.clone(), (command, &args), counts.clone(), 0);
+    let mut rounds = ScatterGather::new(request.clone(), (command, &args), counts.clone(), 0);
     let answers = Vec::from_iter((0..).zip(documents.chunks(3)).map(seen));
     assert!(!rounds.take(answers.clone(), true) && rounds.take(answers, true));
     said(&rounds.reply(Protocol::V2))
@@ -319,7 +319,7 @@ fn a_long_text_is_sorted_by_all_of_it() {
             definition.entry(&document).expect("valid"),
             Counts::default(),
         );
-        let judge = |document| request.judge((b"k", 1), Entry(&entry), document, &counts);
+        let judge = |document| request.judge(b"k", 1, Entry(&entry), document, &counts);
         assert!(matches!(judge(None), Ok(Verdict::NeedsDocument)));
         match judge(Some(&document)) {
             Ok(Verdict::Hit(hit)) => request.rank(&hit),

@@ -1,6 +1,6 @@
 //! How text becomes words. Entries depend on it, so its libraries have exact versions.
 
-use crate::{Run, shown, unsupported};
+use crate::{CommandResult, shown, unsupported};
 use rust_stemmers::{Algorithm, Stemmer};
 
 /// Marks a stem among words, which have no control characters.
@@ -21,7 +21,7 @@ pub(crate) fn is_stopword(word: &[u8]) -> bool {
     (STOPWORDS.binary_search_by(|own| own.as_bytes().cmp(word))).is_ok()
 }
 
-pub(crate) fn check_language(name: &[u8]) -> Run<()> {
+pub(crate) fn check_language(name: &[u8]) -> CommandResult<()> {
     match name.eq_ignore_ascii_case(b"english") {
         true => Ok(()),
         false => unsupported(format_args!("the language `{}`", shown(name))),

@@ -1,7 +1,7 @@
 //! Vectors, and their exact distances.
 
 use crate::arguments::Arguments;
-use crate::{Run, fail, unsupported};
+use crate::{CommandResult, fail, unsupported};
 use serde::{Deserialize, Serialize};
 
 /// Most numbers of a vector.
@@ -53,7 +53,7 @@ macro_rules! sum {
 
 impl Space {
     /// Reads the arguments behind `VECTOR`.
-    pub(crate) fn parse(args: &mut Arguments<'_>) -> Run<Space> {
+    pub(crate) fn parse(args: &mut Arguments<'_>) -> CommandResult<Space> {
         let mut graph = match args.keyword().as_deref() {
             Some("FLAT") => None,
             Some("HNSW") => Some([16, 200]),

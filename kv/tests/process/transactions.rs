@@ -4,7 +4,7 @@ use crate::cluster::{Up, kvctl};
 use crate::machine::{signal, turn, until};
 use crate::redis::{Redis, proxy};
 use kv_client::{Client, Op};
-use kv_wire::step::{Step, Stepped};
+use kv_wire::step::{Step, StepReply};
 use kv_wire::txn::claims;
 use std::time::Duration;
 use world::testing::block_on_test;
@@ -108,7 +108,7 @@ fn status_says_what_an_old_lock_waits_for() {
         let mut claims =
             claims(&["a", "b"].map(|key| Op::Delete { key: key.into() }), 10).into_iter();
         let [(home, first), (other, second)] = [(); 2].map(|()| claims.next().unwrap());
-        let Ok(Stepped::Granted(id, _)) = client
+        let Ok(StepReply::Granted(id, _)) = client
             .cluster()
             .step(home, Step::Begin(7, first).into())
             .await

@@ -1,7 +1,7 @@
 //! What clients and servers show to the trace of a simulation, so that a failure can be explained.
 
 use crate::api::{Op, Request};
-use crate::line::Ticket;
+use crate::lock_queue::Ticket;
 use crate::txn::{Notice, TxnId};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -24,7 +24,7 @@ pub enum Activity {
 /// What is [shown](world::show) of the lock queues of a member. A place is named by the number of
 /// its arrival there.
 #[derive(Debug)]
-pub enum Queued {
+pub enum QueueEvent {
     /// Somebody takes a place.
     Joined {
         /// The place.
@@ -52,4 +52,4 @@ pub enum Queued {
 
 /// A notice about a transaction that a shard applies. It is [shown](world::show) within its entry.
 #[derive(Debug)]
-pub struct Noticed(pub ShardId, pub TxnId, pub Notice);
+pub struct AppliedNotice(pub ShardId, pub TxnId, pub Notice);

@@ -10,7 +10,7 @@ pub use crate::op::{
     MAX_BATCH, MAX_BATCH_BYTES, MAX_FOUND_BYTES, MAX_KEY, MAX_LARGE_BYTES, MAX_LARGE_KEYS,
     MAX_STRING, MAX_VALUE, Op, Outcome, check_key, check_read, check_write,
 };
-use crate::step::{Step, Stepped};
+use crate::step::{Step, StepReply};
 use crate::txn::Call;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
@@ -230,7 +230,7 @@ pub enum Response {
     Member(u64),
     /// To Step and Txn.
     #[doc(hidden)]
-    Stepped(Stepped),
+    StepReply(StepReply),
     /// To Feed: the answers of the shards that are served here, at least one.
     #[doc(hidden)]
     Feed(Vec<(ShardId, FeedReply)>),

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 /// Steps that take effect together.
 #[derive(Serialize, Deserialize)]
-pub struct Shipped<'a> {
+pub struct EncodedProgram<'a> {
     /// `None`: its user may do everything with keys.
     pub grants: Option<BTreeSet<Grant>>,
     /// The feature level whose behaviour the commands of its scripts have.
@@ -19,7 +19,7 @@ pub struct Shipped<'a> {
     pub steps: Vec<ShippedStep<'a>>,
 }
 
-/// One command of a [`Shipped`].
+/// One command of a [`EncodedProgram`].
 #[derive(Serialize, Deserialize)]
 pub enum ShippedStep<'a> {
     /// One on keys.

@@ -5,7 +5,7 @@ use crate::limits::bounded;
 use crate::obstacle::Obstacle;
 use crate::op::Outcome;
 use crate::txn::effects::Effects;
-use crate::txn::look::{Claim, Look};
+use crate::txn::shard_read::{Claim, ShardRead};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::{Kind, Read, Reply};
@@ -56,7 +56,7 @@ pub struct ScanFilter {
 
 /// The answer to a [`Question`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answered {
+pub enum QuestionReply {
     /// To a read.
     Reply(Reply),
     /// To a read: the bytes of its reply, which are above the limit.
@@ -71,7 +71,7 @@ pub enum Answered {
     /// It has to wait for something, or its shard is elsewhere. It is to be asked alone.
     Open,
     /// To a look.
-    Looked(Box<Look>),
+    Looked(Box<ShardRead>),
     /// To a scan: keys, and the next cursor unless they are the last of its shards.
     Keys(Vec<Bytes>, Option<u64>),
 }
@@ -107,7 +107,7 @@ pub type Presence = Option<(u64, Kind)>;
 
 /// What an awaited key holds. It is a hint: only a pop decides who gets an element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stock {
+pub enum AwaitedKeyState {
     /// It is like this, with so many elements.
     Here(Presence, u64),
     /// The group does not serve its shard.

@@ -5,15 +5,15 @@
 //! Logs contain steps and sessions their results, so variants are only appended.
 
 use crate::limits::{bounded, size};
-use crate::line::Standing;
+use crate::lock_queue::QueueStatus;
 pub use crate::obstacle::Obstacle;
 use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, check_write};
-use crate::question::{Answered, Stock};
-use crate::round::{MAX_REPORT, Receipt, Report};
+use crate::question::{AwaitedKeyState, QuestionReply};
 use crate::txn::effects::Effects;
 use crate::txn::slices::Slice;
-use crate::txn::{Claim, Claims, Look, Looks, MAX_SHARDS, Part, Parts, Presence, TxnId};
+use crate::txn::{Claim, Claims, MAX_SHARDS, Part, Parts, Presence, ShardRead, ShardReads, TxnId};
 use crate::txn::{check_claims, check_keys, check_parts, check_recorded};
+use crate::txn_batch::{JobsReport, MAX_REPORT, Receipt};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
@@ -27,7 +27,7 @@ pub const SHARED_RUNS: usize = 4;
 
 /// One of the sessions of a client. Only within one do writes keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lane {
+pub enum SessionKey {
     /// That of the writes to a shard.
     Writes(ShardId),
     /// That of the steps with this home.
@@ -36,10 +36,11 @@ pub enum Lane {
     Jobs(ShardId, u8),
 }
 
-impl Lane {
+impl SessionKey {
     /// The shard that has the session.
     pub fn shard(self) -> ShardId {
-        let (Lane::Writes(shard) | Lane::Steps(shard) | Lane::Jobs(shard, _)) = self;
+        let (SessionKey::Writes(shard) | SessionKey::Steps(shard) | SessionKey::Jobs(shard, _)) =
+            self;
         shard
     }
 }
@@ -51,7 +52,7 @@ pub enum Step {
     #[default]
     Nothing,
     /// Executes writes in their order, until one meets an [`Obstacle`].
-    Run(#[serde(deserialize_with = "bounded")] Vec<Batch>),
+    Run(#[serde(deserialize_with = "bounded")] Vec<AtomicWrite>),
     /// Begins a transaction with this secret: locks the keys of the home, and opens a record.
     Begin(u64, Claim),
     /// Locks the keys of another shard of a transaction.
@@ -66,7 +67,7 @@ pub enum Step {
     /// Carries out the shares of several connections. An obstacle stops only its own. Level 4.
     Shared(#[serde(deserialize_with = "bounded")] Vec<Share>),
     /// Locks the keys of several shards of one group, all or none. Level 4.
-    LockAll(Locker, Claims),
+    LockAll(LockOwner, Claims),
     /// Like Commit, and finishes at once in all shards of the home's group. Unless it `adds` data,
     /// it may exceed the quota a little. Level 4.
     CommitAll {
@@ -98,12 +99,15 @@ pub enum Step {
     /// elsewhere, moves, has locks, or has keys that must stay. Level 4.
     Flush(BTreeSet<ShardId>, Option<u8>),
     /// Commits a round and stores its receipts in sessions of the home, or does neither. Level 5.
-    Round(#[serde(deserialize_with = "bounded")] Vec<Receipt>, Ending),
+    CommitBatch(
+        #[serde(deserialize_with = "bounded")] Vec<Receipt>,
+        BatchCommit,
+    ),
 }
 
 /// How a round takes effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ending {
+pub enum BatchCommit {
     /// It has taken no locks.
     Effects(Box<Effects>),
     /// See [`Step::CommitAll`].
@@ -127,7 +131,7 @@ pub enum Share {
 }
 
 /// Those of a share. Most connections have one at a time.
-pub type Writes = smallvec::SmallVec<Batch, 1>;
+pub type Writes = smallvec::SmallVec<AtomicWrite, 1>;
 
 fn bounded_writes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Writes, D::Error> {
     bounded(deserializer).map(Writes::from_vec)
@@ -135,7 +139,7 @@ fn bounded_writes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<W
 
 /// Who takes the locks of a [`Step::LockAll`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Locker {
+pub enum LockOwner {
     /// See [`Step::Begin`].
     Begin(u64),
     /// See [`Step::Lock`].
@@ -146,19 +150,19 @@ pub enum Locker {
 
 /// The operations of one write: all take effect, or none does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Batch(#[serde(deserialize_with = "bounded")] pub Vec<Op>);
+pub struct AtomicWrite(#[serde(deserialize_with = "bounded")] pub Vec<Op>);
 
 /// What a step did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stepped {
+pub enum StepReply {
     /// To Nothing.
     Nothing,
     /// To Run: the results of the first writes, and what has stopped the others.
-    Ran(Vec<Written>, Option<Obstacle>),
+    Ran(Vec<WriteResult>, Option<Obstacle>),
     /// To Begin and Lock: the keys are locked.
-    Granted(TxnId, Look),
+    Granted(TxnId, ShardRead),
     /// To a look at keys.
-    Looked(Look),
+    KeysRead(ShardRead),
     /// It has taken effect; or the wait is over; or the transaction has a record.
     Done,
     /// The transaction has no record, or no locks here.
@@ -174,37 +178,37 @@ pub enum Stepped {
     /// To a wait for a key.
     Seen(Presence),
     /// To Shared: what each share did. A `SET` without options may have no outcome: that is `OK`.
-    Shared(Vec<Ran>),
+    Shared(Vec<ShareResult>),
     /// To LockAll: the keys are locked. The session keeps no looks.
-    GrantedAll(TxnId, Looks),
+    GrantedAll(TxnId, ShardReads),
     /// To several notices, or to Flush: whether each shard has carried it out.
     Confirmed(Vec<bool>),
     /// To questions: the answers to the first of them, at least to one.
-    Answered(Vec<Answered>),
+    Answered(Vec<QuestionReply>),
     /// To a poll of awaited keys: the number of the last change that it tells, and those keys.
-    Changed(u64, Vec<(Bytes, Stock)>),
+    Changed(u64, Vec<(Bytes, AwaitedKeyState)>),
     /// To Round: nothing happened, because the number of a receipt is not the next of its session.
     Misnumbered,
     /// To jobs.
-    Report(Box<Report>),
+    Report(Box<JobsReport>),
     /// To a poll of the line.
-    Standing(Box<Standing>),
+    Standing(Box<QueueStatus>),
     /// To a question about an index.
     Searched(bytes::Bytes),
     /// To a numbered poll of the line, with the blocked keys if it wants them.
-    Waiting(Box<Standing>, Vec<Bytes>),
+    Waiting(Box<QueueStatus>, Vec<Bytes>),
 }
 
 /// The results of the first writes of a share, and what has stopped the next. If nothing has, the
 /// step had no room for it.
-pub type Ran = (Vec<Written>, Option<Obstacle>);
+pub type ShareResult = (Vec<WriteResult>, Option<Obstacle>);
 
 /// The result of a write. The error is the reason for which the quota refuses it.
-pub type Written = Result<Vec<Outcome>, String>;
+pub type WriteResult = Result<Vec<Outcome>, String>;
 
 impl Share {
     /// Its writes.
-    pub fn writes(&self) -> &[Batch] {
+    pub fn writes(&self) -> &[AtomicWrite] {
         match self {
             Share::Run(writes) => writes,
             Share::Effects(_) => &[],
@@ -239,7 +243,7 @@ impl Step {
             | Step::Commit(..) => 3,
             Step::Shared(_) | Step::LockAll(..) | Step::CommitAll { .. } | Step::YieldIn(_) => 4,
             Step::LockMore(..) | Step::Stage { .. } | Step::Flush(..) => 4,
-            Step::Round(..) => return 5,
+            Step::CommitBatch(..) => return 5,
         };
         self.parts().map(Part::level).fold(own, u32::max)
     }
@@ -255,7 +259,7 @@ impl Step {
     /// What it commits without locks.
     pub fn effects(&self) -> impl Iterator<Item = &Effects> + Clone {
         let own = match self {
-            Step::Round(_, Ending::Effects(effects)) => Some(&**effects),
+            Step::CommitBatch(_, BatchCommit::Effects(effects)) => Some(&**effects),
             _ => None,
         };
         own.into_iter()
@@ -263,7 +267,7 @@ impl Step {
     }
 
     /// Its writes.
-    pub fn writes(&self) -> impl Iterator<Item = &Batch> {
+    pub fn writes(&self) -> impl Iterator<Item = &AtomicWrite> {
         let own = match self {
             Step::Run(writes) => &writes[..],
             _ => &[],
@@ -284,7 +288,7 @@ impl Step {
             Step::Lock(..)
                 | Step::Widen(..)
                 | Step::LockMore(..)
-                | Step::LockAll(Locker::Lock(_), _)
+                | Step::LockAll(LockOwner::Lock(_), _)
         )
     }
 
@@ -307,7 +311,7 @@ impl Step {
         let own = match self {
             Step::Commit(_, parts)
             | Step::CommitAll { parts, .. }
-            | Step::Round(_, Ending::Commit { parts, .. }) => Some(parts),
+            | Step::CommitBatch(_, BatchCommit::Commit { parts, .. }) => Some(parts),
             _ => None,
         };
         own.into_iter()
@@ -355,10 +359,10 @@ impl Step {
             Step::Shared(_) => self
                 .check_effects()
                 .and_then(|()| self.check_writes(SHARED_RUNS)),
-            Step::Round(receipts, _) if !receipts.iter().all(Receipt::fits) => {
+            Step::CommitBatch(receipts, _) if !receipts.iter().all(Receipt::fits) => {
                 Err(format!("a receipt may have {MAX_REPORT} bytes"))
             }
-            Step::Round(_, Ending::Effects(_)) => self.check_effects(),
+            Step::CommitBatch(_, BatchCommit::Effects(_)) => self.check_effects(),
             Step::Stage { slices, .. } => check_parts(slices.iter().map(|(_, slice)| &slice.part)),
             Step::Begin(_, claim)
             | Step::Lock(_, claim)
@@ -367,7 +371,9 @@ impl Step {
             Step::LockAll(_, claims) => check_claims(claims),
             Step::Commit(_, parts)
             | Step::CommitAll { parts, .. }
-            | Step::Round(_, Ending::Commit { parts, .. }) => check_recorded(parts.values()),
+            | Step::CommitBatch(_, BatchCommit::Commit { parts, .. }) => {
+                check_recorded(parts.values())
+            }
             Step::Flush(shards, _) if shards.len() > MAX_SHARDS => {
                 Err(format!("one flush may have {MAX_SHARDS} shards"))
             }
@@ -385,7 +391,7 @@ impl Step {
     /// The limits of each write, and those of so many `runs` for all.
     fn check_writes(&self, runs: usize) -> Result<(), String> {
         let (mut writes, mut ops, mut bytes) = (0, 0, 0);
-        for Batch(write) in self.writes() {
+        for AtomicWrite(write) in self.writes() {
             check_write(write)?;
             if write.iter().any(Op::is_flush) {
                 return Err("a flush must be a write of its own".into());

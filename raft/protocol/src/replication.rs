@@ -110,7 +110,7 @@ impl Core {
             if bytes > space {
                 return;
             }
-            self.send_append(to, (prev_index, prev_term), entries, bytes);
+            self.send_append(to, prev_index, prev_term, entries, bytes);
         }
     }
 
@@ -144,7 +144,8 @@ impl Core {
     fn send_append(
         &mut self,
         to: NodeId,
-        (prev_index, prev_term): (Index, Term),
+        prev_index: Index,
+        prev_term: Term,
         entries: Vec<Entry>,
         bytes: usize,
     ) {

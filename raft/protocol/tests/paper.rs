@@ -358,7 +358,7 @@ fn entries_that_match_are_left_alone_with_all_that_follow() {
 fn a_leader_starts_with_next_behind_its_log_and_goes_back_until_the_logs_match() {
     let mut solo = Solo::leader(3, &[1, 2, 3], 3);
     // The follower refuses the first append, which followed entry 3, and names its last entry.
-    let out = solo.append_refused(2, 4, 3, (2, 1));
+    let out = solo.append_refused(2, 4, 3, 2, 1);
     let Message::Append {
         prev_index,
         prev_term,
@@ -384,7 +384,7 @@ fn match_indices_are_raised_by_late_answers_never_lowered() {
     let mut solo = Solo::leader(3, &[1, 1, 1], 1);
     solo.acknowledge(2, 2, 4);
     solo.acknowledge(2, 2, 2);
-    solo.append_refused(2, 2, 3, (1, 1));
+    solo.append_refused(2, 2, 3, 1, 1);
     assert_eq!(solo.status().matched[0], (2, 4));
 }
 

@@ -135,7 +135,7 @@ fn a_follower_behind_the_base_is_named_once() {
     solo.acknowledge(2, 1, 1);
     solo.acknowledge(2, 1, 5);
     solo.step(Input::Compact(4));
-    assert_eq!(solo.append_refused(3, 1, 0, (0, 0)).snapshots, [3]);
+    assert_eq!(solo.append_refused(3, 1, 0, 0, 0).snapshots, [3]);
 
     // While the transfer runs, node 3 answers heartbeats. That asks for no second transfer.
     for round in 1..4 {

@@ -31,7 +31,8 @@ impl Rows {
     pub fn since(
         &self,
         older: &Rows,
-        (from, to): (&[u8], &[u8]),
+        from: &[u8],
+        to: &[u8],
         (max_rows, max_bytes): (usize, usize),
     ) -> Result<Difference, StoreError> {
         let (span, mut found) = (Span::new(from, to), Difference::default());

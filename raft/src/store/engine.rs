@@ -281,7 +281,7 @@ impl Store {
                 let free = directory.free()?;
                 let part_bytes = options.part_bytes_on(bytes, free.saturating_add(own));
                 let reserve = Claim::Install.leaves(options.reserve_bytes, free);
-                Install::create(&directory, stamp, (bytes, reserve), part_bytes, token)
+                Install::create(&directory, stamp, bytes, reserve, part_bytes, token)
             };
             self.disk().job(work).await
         })

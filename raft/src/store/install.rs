@@ -36,7 +36,8 @@ impl Install {
     pub(super) fn create(
         directory: &Directory,
         stamp: Stamp,
-        (bytes, reserve): (u64, u64),
+        bytes: u64,
+        reserve: u64,
         part_bytes: u64,
         token: Arc<()>,
     ) -> Result<Install, StoreError> {

@@ -224,8 +224,10 @@ impl Rows {
                 &self.frozen,
                 &self.cache,
                 &self.base,
-                (key, sought),
-                (self.reach, &self.waited),
+                key,
+                sought,
+                self.reach,
+                &self.waited,
             )
             .map(|found| found.map(Below::into_bytes)),
         }
@@ -242,8 +244,10 @@ impl Rows {
                 &self.frozen,
                 &self.cache,
                 &self.base,
-                (key, slot.sought),
-                (Reach::Disk, &self.waited),
+                key,
+                slot.sought,
+                Reach::Disk,
+                &self.waited,
             )?,
         };
         Ok(Entry {
@@ -457,8 +461,10 @@ fn below<'a>(
     frozen: &'a Frozen,
     cache: &'a Cache,
     base: &Base,
-    (key, sought): (HashedKey<'_>, Sought<'_>),
-    (reach, waited): (Reach, &AtomicBool),
+    key: HashedKey<'_>,
+    sought: Sought<'_>,
+    reach: Reach,
+    waited: &AtomicBool,
 ) -> Result<Option<Below<'a>>, StoreError> {
     for layer in frozen.layers().iter().chain(cache.layers()) {
         match layer.find(sought) {

@@ -115,7 +115,7 @@ pub(super) fn apply(history: &History, keys: &Keys, op: &Op, choice: Choice) -> 
         // A key that comes and goes within one operation has not changed.
         if existed || !tokens.is_empty() {
             value.watches = 0;
-            hear(history, (key, value), existed, op.returned(), fits)?;
+            hear(history, key, value, existed, op.returned(), fits)?;
         }
     }
     Some(run.keys)
@@ -130,7 +130,7 @@ pub(super) fn expire(history: &History, keys: &Keys, key: Key) -> Option<Keys> {
             (value.tokens, value.life, value.watches) = (Vec::new(), None, 0);
             // It is told when its rows are deleted, which may be after the feed has ended.
             let fits = |event: &Event| matches!(event, Event::Expire | Event::Flush);
-            hear(history, (other, value), true, u64::MAX, fits)?;
+            hear(history, other, value, true, u64::MAX, fits)?;
         }
     }
     Some(keys)
@@ -139,7 +139,8 @@ pub(super) fn expire(history: &History, keys: &Keys, key: Key) -> Option<Keys> {
 /// Takes the next event of a key, if it `fits`. Its operation has `returned` at that time.
 fn hear(
     history: &History,
-    (key, value): (Key, &mut Value),
+    key: Key,
+    value: &mut Value,
     existed: bool,
     returned: u64,
     fits: impl Fn(&Event) -> bool,
@@ -256,7 +257,7 @@ impl Run<'_> {
             Step::Publish(channel, token) => {
                 let fits = |event: &Event| *event == Event::Put(Some(vec![token]));
                 let (value, returned) = (&mut self.keys[channel], self.op.returned());
-                hear(self.history, (channel, value), true, returned, fits)?;
+                hear(self.history, channel, value, true, returned, fits)?;
                 match self.history.feeds.get(channel) {
                     Some(Some(feed)) if returned <= feed.whole_until => Seen::Number(1),
                     _ => seen.clone(),

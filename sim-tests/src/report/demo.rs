@@ -22,7 +22,7 @@ impl Demo {
         (self.state.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) % n
     }
 
-    fn point(&mut self, at_us: u64, (group, node): (u64, u64), kind: &str, fields: &[(&str, u64)]) {
+    fn point(&mut self, at_us: u64, group: u64, node: u64, kind: &str, fields: &[(&str, u64)]) {
         let fields = fields.iter().map(|(n, v)| (n.to_string(), *v)).collect();
         self.record.points.push(Point {
             at_us,
@@ -85,7 +85,7 @@ impl Demo {
         let mut term = 0;
         let mut leader = 1;
         for node in 1..=3 {
-            self.point(200 * node, (group, node), "start", &[("term", 0)]);
+            self.point(200 * node, group, node, "start", &[("term", 0)]);
         }
         let mut next_election = 300_000 + self.below(200_000);
         let mut cut = false;
@@ -95,8 +95,8 @@ impl Demo {
             let dark = (23 * SECOND..26 * SECOND).contains(&at);
             if dark && !std::mem::replace(&mut cut, true) {
                 for node in 1..=3 {
-                    self.point(23 * SECOND, (group, node), "down", &[]);
-                    self.point(26 * SECOND, (group, node), "start", &[("term", term)]);
+                    self.point(23 * SECOND, group, node, "down", &[]);
+                    self.point(26 * SECOND, group, node, "start", &[("term", term)]);
                 }
                 next_election = 26 * SECOND + 400_000;
             }
@@ -104,18 +104,19 @@ impl Demo {
                 term += 1;
                 leader = 1 + self.below(3);
                 let role = |role, leader| [("role", role), ("term", term), ("leader", leader)];
-                self.point(at, (group, leader), "role", &role(1, 0));
-                self.point(at + 9000, (group, leader), "role", &role(2, 0));
-                self.point(at + 9000, (group, leader), "stand", &[("term", term)]);
-                self.point(at + 15_000, (group, leader), "role", &role(3, leader));
+                self.point(at, group, leader, "role", &role(1, 0));
+                self.point(at + 9000, group, leader, "role", &role(2, 0));
+                self.point(at + 9000, group, leader, "stand", &[("term", term)]);
+                self.point(at + 15_000, group, leader, "role", &role(3, leader));
                 for node in (1..=3).filter(|n| *n != leader) {
                     self.point(
                         at + 14_000,
-                        (group, node),
+                        group,
+                        node,
                         "vote",
                         &[("to", leader), ("term", term)],
                     );
-                    self.point(at + 17_000, (group, node), "role", &role(0, leader));
+                    self.point(at + 17_000, group, node, "role", &role(0, leader));
                 }
                 next_election = at + SECOND + self.below(16 * SECOND);
             } else if term > 0 && !dark {
@@ -123,9 +124,9 @@ impl Demo {
                 for node in 1..=3 {
                     let late = if node == leader { 0 } else { 3000 };
                     let fields = [("index", index), ("term", term)];
-                    self.point(at + late, (group, node), "commit", &fields);
-                    self.point(at + late + 1500, (group, node), "apply", &fields);
-                    self.point(at + late, (group, node), "sync", &[("write", index)]);
+                    self.point(at + late, group, node, "commit", &fields);
+                    self.point(at + late + 1500, group, node, "apply", &fields);
+                    self.point(at + late, group, node, "sync", &[("write", index)]);
                 }
             }
         }
@@ -143,7 +144,7 @@ impl Demo {
                     ("config", config),
                     ("index", index),
                 ];
-                demo.point(at + node * 1000, (group, node), "ownership", &fields);
+                demo.point(at + node * 1000, group, node, "ownership", &fields);
             }
         };
         for shard in 0..6 {

@@ -24,7 +24,7 @@ pub fn spare_address(number: u8) -> String {
 impl KvCluster {
     /// Starts a spare on a machine of its own.
     pub fn start_spare(&self, number: u8, zone: &str, is_controller: bool) -> Key {
-        self.start_spare_at(number, (zone, None), is_controller)
+        self.start_spare_at(number, zone, None, is_controller)
     }
 
     /// Starts a spare that says this of its zone and its machine. Its place is its number in the
@@ -32,7 +32,8 @@ impl KvCluster {
     pub fn start_spare_at(
         &self,
         number: u8,
-        (zone, machine): (&str, Option<String>),
+        zone: &str,
+        machine: Option<String>,
         is_controller: bool,
     ) -> Key {
         let mut replica = Options::new(SPARE, 0, [(0, spare_address(number))].into());

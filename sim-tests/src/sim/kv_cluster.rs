@@ -264,11 +264,11 @@ impl KvCluster {
     /// machine of the group has: it stands for the machine from now on, like the id of an initial
     /// member. Its number in the group is another one.
     pub fn start_joining(&self, group: GroupId, place: u64) {
-        self.start_joining_at(group, (group, place));
+        self.start_joining_at(group, group, place);
     }
 
     /// The same on a machine that need not count as one of that group.
-    pub fn start_joining_at(&self, joins: GroupId, (group, place): (GroupId, u64)) {
+    pub fn start_joining_at(&self, joins: GroupId, group: GroupId, place: u64) {
         let program = self.options.joining(&self.setup, joins, (group, place));
         let name = format!("joins-{group}-{place}");
         let disk = self.options.disk.clone();

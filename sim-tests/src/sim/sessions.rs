@@ -57,7 +57,7 @@ pub(super) fn install() {
             ..
         } => {
             let known = sessions.entry((shard, session)).or_default();
-            known.write((shard, session), (group, index), seq);
+            known.write(shard, session, (group, index), seq);
         }
         _ => {}
     });
@@ -88,7 +88,7 @@ fn controllers() {
 }
 
 impl Session {
-    fn write(&mut self, (shard, session): (u64, u64), place: Place, seq: u64) {
+    fn write(&mut self, shard: u64, session: u64, place: Place, seq: u64) {
         assert!(
             self.opened.is_some(),
             "I10: write {seq} takes effect in session {session} of shard {shard}, which nobody opened"

@@ -298,16 +298,16 @@ fn i6_nothing_goes_back() {
     let later = [say(1), write(1, 2, 2, 0), say(1)];
     breaks("I6", with(group(&[1]), later));
     // A vote that was on disk survives a restart.
-    let forgotten = [start(1, 2, (1, 2), false)].into_iter().flatten();
+    let forgotten = [start(1, 2, 1, 2, false)].into_iter().flatten();
     breaks("I6", with(group(&[1]), forgotten));
     // In a strict run nobody may report damage that the harness did not do.
-    let [_, claims, _] = start(1, 2, (1, 1), true);
+    let [_, claims, _] = start(1, 2, 1, 1, true);
     breaks_when(true, "I6", with(group(&[1]), [claims]));
 }
 
 #[test]
 fn i7_what_was_synced_is_there() {
-    let empty = [start(1, 2, (1, 1), false)].into_iter().flatten();
+    let empty = [start(1, 2, 1, 1, false)].into_iter().flatten();
     breaks("I7", with(group(&[1]), empty));
     // The log is compacted only behind the durable state.
     let durable = event(1, Event::Durable { index: 1 });
@@ -401,10 +401,10 @@ fn i16_no_promise_before_its_sync() {
 #[test]
 fn i19_nobody_votes_with_a_hole() {
     // The harness damaged the disk of a member, which does not notice that its log is gone.
-    let empty = || start(2, 2, (1, 1), false).into_iter();
+    let empty = || start(2, 2, 1, 1, false).into_iter();
     breaks_after_damage("I19", group(&[1, 2]), empty().collect());
     // It notices, but does not abstain.
-    let [_, mut eager, _] = start(2, 2, (1, 1), true);
+    let [_, mut eager, _] = start(2, 2, 1, 1, true);
     let Reported::Event(_, Event::Start(found)) = &mut eager else {
         panic!("a start")
     };
@@ -414,7 +414,7 @@ fn i19_nobody_votes_with_a_hole() {
     // It abstains, but votes all the same.
     let led = with(group(&[1, 2]), elected(1, 1, 0));
     let committed = with(led, [ack(2, 1, 1, 1), commit(1, 1, 1, 1)]);
-    let damaged = start(2, 2, (1, 1), true).into_iter();
+    let damaged = start(2, 2, 1, 1, true).into_iter();
     let vote = event(
         2,
         Event::Vote {

@@ -47,7 +47,7 @@ pub fn voters(node: u64) -> Reported {
 }
 
 /// A start whose recovery finds an empty log with this hard state.
-pub fn start(node: u64, boot: u64, (term, vote): (u64, u64), damaged: bool) -> [Reported; 3] {
+pub fn start(node: u64, boot: u64, term: u64, vote: u64, damaged: bool) -> [Reported; 3] {
     [
         voters(node),
         event(
@@ -162,7 +162,7 @@ pub fn ack(node: u64, to: u64, term: u64, index: u64) -> Reported {
 
 /// Three members start with empty logs. Then these get entry 1 of term 1, synced.
 pub fn group(with_entry: &[u64]) -> Vec<Reported> {
-    let mut story: Vec<Reported> = (1..=3).flat_map(|n| start(n, 1, (0, 0), false)).collect();
+    let mut story: Vec<Reported> = (1..=3).flat_map(|n| start(n, 1, 0, 0, false)).collect();
     for node in with_entry {
         story.extend([
             write(*node, 1, 1, 1),

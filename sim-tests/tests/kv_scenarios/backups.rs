@@ -56,7 +56,8 @@ fn busy(cluster: &KvCluster) -> Load {
 /// Takes a backup. `watch` sees its progress.
 async fn back_up(
     cluster: &KvCluster,
-    (shelf, recorder): (&Arc<Shelf>, &Recorder),
+    shelf: &Arc<Shelf>,
+    recorder: &Recorder,
     options: BackupOptions,
     watch: impl Fn(Progress) + Send + Sync + 'static,
 ) -> Taken {
@@ -90,7 +91,7 @@ async fn backups_among_moves_are_each_of_one_moment() {
             .move_shard(round % 4, 1 + u64::from(round / 4 % 2))
             .await;
         sleep(between(0, 150)).await;
-        back_up(&cluster, (&Arc::default(), load.recorder()), OPTIONS, drop).await;
+        back_up(&cluster, &Arc::default(), load.recorder(), OPTIONS, drop).await;
     }
     let recorder = load.finish().await;
     assert!(recorder.errors().is_empty(), "{:#?}", recorder.errors());
@@ -124,7 +125,7 @@ async fn the_frozen_copy_of_a_shard_is_not_taken_for_the_served_one() {
     cluster.move_shard(0, new).await;
     sleep(Duration::from_secs(2)).await;
     put("new").await;
-    back_up(&cluster, (&Arc::default(), &recorder), OPTIONS, drop).await;
+    back_up(&cluster, &Arc::default(), &recorder, OPTIONS, drop).await;
     assert!(trace::marks().contains_key("backup: a shard has two copies at the cut"));
     recorder.judge();
     cluster.nodes.finish().await;
@@ -167,7 +168,7 @@ async fn holds_are_short_and_no_pipeline_notices_them() {
     let ms = Duration::from_millis;
     cluster.nodes.network(0.0, ms(1)..ms(2));
     let recorder = Recorder::default();
-    let idle = back_up(&cluster, (&Arc::default(), &recorder), OPTIONS, drop).await;
+    let idle = back_up(&cluster, &Arc::default(), &recorder, OPTIONS, drop).await;
     assert!(idle.manifest.hold_us <= 50_000, "{:?}", idle.manifest);
 
     let owner = cluster.config().await.shards[0].expect("an owner");
@@ -193,7 +194,7 @@ async fn holds_are_short_and_no_pipeline_notices_them() {
     let clients: Vec<_> = clients.collect();
     for _ in 0..6 {
         sleep(between(10, 30)).await;
-        back_up(&cluster, (&Arc::default(), &recorder), OPTIONS, drop).await;
+        back_up(&cluster, &Arc::default(), &recorder, OPTIONS, drop).await;
     }
     stop.store(true, Relaxed);
     for client in clients {
@@ -235,7 +236,7 @@ async fn a_leader_or_the_backup_may_die_in_the_hold() {
             at.nodes.kill(leader);
         }
     };
-    back_up(&cluster, (&Arc::default(), load.recorder()), OPTIONS, watch).await;
+    back_up(&cluster, &Arc::default(), load.recorder(), OPTIONS, watch).await;
     cluster.nodes.start(leader);
     let recorder = load.finish().await;
     assert!(recorder.errors().is_empty(), "{:#?}", recorder.errors());
@@ -272,7 +273,7 @@ async fn another_member_continues_and_a_lost_cut_is_made_again() {
             }
         };
         let shelf = Arc::default();
-        let backup = back_up(&cluster, (&shelf, &recorder), options, watch);
+        let backup = back_up(&cluster, &shelf, &recorder, options, watch);
         let (taken, ()) = tokio::join!(backup, restarts);
         assert_eq!(taken.manifest.totals().keys, KEYS);
         assert_eq!(cuts.load(Relaxed), expected_cuts);
@@ -287,7 +288,7 @@ async fn a_restore_goes_on_while_shards_move_and_a_leader_dies() {
     let (cluster, recorder) = (cluster().await, Recorder::default());
     fill(&cluster, &recorder, |n| Call::Put(value(n))).await;
     let shelf = Arc::default();
-    back_up(&cluster, (&shelf, &recorder), OPTIONS, drop).await;
+    back_up(&cluster, &shelf, &recorder, OPTIONS, drop).await;
     fill(&cluster, &recorder, |_| Call::Delete).await;
     let at = cluster.clone();
     let restore = cluster.nodes.run(async move {

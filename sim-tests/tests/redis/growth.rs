@@ -83,7 +83,9 @@ async fn price(cluster: &KvCluster, load: Load, clients: usize, size: usize) -> 
 /// Runs loads on so many groups, from so many clients and elements on. Hands over how those that
 /// grow too fast do so.
 async fn grow(
-    (groups, few, short): (u64, usize, usize),
+    groups: u64,
+    few: usize,
+    short: usize,
     loads: &'static [Load],
     judge: fn(Vec<String>),
 ) {
@@ -124,7 +126,7 @@ async fn many_elements_cost_in_proportion() {
         ("ping", "rpush <#[ @];rename <# >#;lrange ># 0 -1;del >#"),
         ("ping", "multi;[hincrby <# @ 1;zincrby ># 1 @;]exec"),
     ];
-    grow((2, 4, 30), loads, none).await;
+    grow(2, 4, 30, loads, none).await;
 }
 
 #[simulated::test]
@@ -150,7 +152,7 @@ async fn a_small_change_of_a_large_key_stays_small() {
     // Both sizes have full pages and inner ones, which a change rewrites. The first inner level
     // doubles those by itself. The script has fixed fields, since the pages that random ones meet
     // differ by more than its margin.
-    grow((2, 2, 2000), loads, none).await;
+    grow(2, 2, 2000, loads, none).await;
 }
 
 #[simulated::test]
@@ -165,7 +167,7 @@ async fn a_common_key_costs_no_more_in_a_crowd() {
             "eval return(redis.call('incr','<?')+redis.call('decr','<?')) 0",
         ),
     ];
-    grow((2, 6, 1), loads, none).await;
+    grow(2, 6, 1, loads, none).await;
 }
 
 #[simulated::test]
@@ -175,7 +177,7 @@ async fn hot_keys_that_scripts_compute_cost_no_more_in_a_crowd() {
         "ping",
         "eval return(redis.call('incr','hot'..redis.call('incr','hot?')%100)) 0",
     )];
-    grow((4, 60, 1), loads, none).await;
+    grow(4, 60, 1, loads, none).await;
 }
 
 #[simulated::test]

@@ -54,7 +54,7 @@ pub async fn run(gib: f64) -> Result<(), String> {
     cluster.kill(victim);
     println!("one away: {:.0} writes/s", rate(&written, AWAY).await);
     cluster.restart(victim)?;
-    watch(&cluster, &links, (leader, victim), &written).await?;
+    watch(&cluster, &links, leader, victim, &written).await?;
 
     for line in cluster.lines_in_logs("snapshot")? {
         println!("{line}");
@@ -94,7 +94,8 @@ async fn rate(written: &AtomicU64, time: Duration) -> f64 {
 async fn watch(
     cluster: &Cluster,
     links: &[Link],
-    (leader, victim): (usize, usize),
+    leader: usize,
+    victim: usize,
     written: &AtomicU64,
 ) -> Result<(), String> {
     let begun: Instant = now();

@@ -56,11 +56,7 @@ fn scan(to: &mut Connection) -> RedisResult<()> {
 
 /// Requests per second, over the proxy ports of all members.
 #[expect(clippy::disallowed_methods, reason = "the client of Redis blocks")]
-fn rate(
-    fleet: &Fleet,
-    (clients, request): (usize, Request),
-    time: Duration,
-) -> Result<f64, String> {
+fn rate(fleet: &Fleet, clients: usize, request: Request, time: Duration) -> Result<f64, String> {
     let ports = fleet.plan.servers().into_iter().filter_map(|one| one.redis);
     let (ports, began) = (Vec::from_iter(ports.map(|[_, proxy]| proxy)), now());
     let run = |number: usize| {
@@ -160,7 +156,7 @@ pub async fn run(many: u32, time: Duration) -> Result<(), String> {
     let start = |shards| Fleet::start(Some(shards), 0);
     let fleets = [start(10).await?, start(many).await?];
     for fleet in &fleets {
-        rate(fleet, (16, mset), 3 * TURN)?;
+        rate(fleet, 16, mset, 3 * TURN)?;
     }
     sleep(3 * TURN).await;
     println!("{:<36} {:>9} {many:>9}  ratio", "shards", 10);
@@ -171,7 +167,7 @@ pub async fn run(many: u32, time: Duration) -> Result<(), String> {
     };
     compare("idle, % of a core", time, idle).await?;
     for (name, clients, request) in LOADS {
-        let figure = async |at: usize| rate(&fleets[at], (clients, request), TURN);
+        let figure = async |at: usize| rate(&fleets[at], clients, request, TURN);
         compare(&format!("{name}, per second"), time, figure).await?;
     }
     let watch = |at: usize| Watchers::start(fleets[at].client());

@@ -159,7 +159,7 @@ impl Planning<'_> {
         for (from, source) in able.iter().rev() {
             let free = self.free_shards(*from);
             for target in able.iter().filter(|(to, _)| to != from) {
-                let shards = self.shards_for((&free, *source), *target, &scale, band);
+                let shards = self.shards_for(&free, *source, *target, &scale, band);
                 if !shards.is_empty() {
                     return self.decide(target.0, Action::Place(shards), Reason::Uneven);
                 }
@@ -191,7 +191,8 @@ impl Planning<'_> {
     /// needs a measure outside `band`.
     fn shards_for(
         &self,
-        (free, mut source): (&[ShardId], Load),
+        free: &[ShardId],
+        mut source: Load,
         (to, mut target): (GroupId, Load),
         scale: &Scale,
         band: (f64, f64),

@@ -61,7 +61,7 @@ impl Planning<'_> {
             if self.record.copies.contains_key(&id) {
                 continue;
             }
-            let successor = self.successor((id, group), voter, reason);
+            let successor = self.successor(id, group, voter, reason);
             self.promised
                 .extend(successor.iter().map(|spare| spare.disk));
             match self.may_copy(id, group).and(successor) {
@@ -112,7 +112,8 @@ impl Planning<'_> {
 
     fn successor(
         &self,
-        (id, group): (GroupId, &Group),
+        id: GroupId,
+        group: &Group,
         voter: &Member,
         reason: Reason,
     ) -> Result<Server, Wait> {

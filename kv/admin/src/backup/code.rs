@@ -11,7 +11,7 @@ use kv_redis::{KeyspaceMut, Patch, Reply, database};
 use kv_script::stored::{Function, MAX_BYTES, is_library, library_field};
 use kv_thresholds::Threshold;
 use kv_wire::txn::claims;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use world::codec::decode;
@@ -192,13 +192,14 @@ impl Saved {
     pub(super) async fn merge_into(
         self,
         client: &Client,
-        (shards, is_dry): (u32, bool),
+        shards: u32,
+        is_dry: bool,
     ) -> Result<Vec<Merged>, BackupError> {
         let mut all = Vec::new();
         for (code, saved) in self.hashes {
             let (key, value) = (code.key(), Bytes::new());
             let claims = claims([&Op::Append { key, value }], shards);
-            let job = move |keys: &mut Scratch<'static>| {
+            let job = move |keys: &mut Workspace<'static>| {
                 let present = fields(code.read_all().execute(keys)?)?;
                 let (added, merged) = code.merge(&saved, &present);
                 if !added.is_empty() && !is_dry {
@@ -210,7 +211,8 @@ impl Saved {
                 }
                 Ok::<_, String>(merged)
             };
-            let job = move |keys: &mut Scratch<'static>| job(keys).inspect_err(|_| keys.discard());
+            let job =
+                move |keys: &mut Workspace<'static>| job(keys).inspect_err(|_| keys.discard());
             let options = kv_engine::Options::default();
             let merged = client.cluster().transact(claims, Arc::new(job), options);
             all.extend(merged.await?.map_err(BackupError::Refused)?);

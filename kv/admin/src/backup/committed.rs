@@ -206,7 +206,7 @@ mod tests {
         let (home, version, secret) = (0, 1, 0);
         let of = (
             TxnId {
-                home,
+                primary: home,
                 version,
                 secret,
             },
@@ -239,7 +239,7 @@ mod tests {
         let of = |version| {
             (
                 TxnId {
-                    home: 0,
+                    primary: 0,
                     version,
                     secret: 0,
                 },

@@ -11,7 +11,7 @@ use super::{BackupError, Progress, Report};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::slot;
-use kv_machine::kept::LEASE;
+use kv_machine::pinned_states::LEASE;
 use kv_machine::record::Record;
 use std::time::Duration;
 use world::Boxed;
@@ -83,7 +83,7 @@ impl Copying<'_> {
                         .into_iter()
                         .map(|server| async move {
                             let keep = Request::Keep { id, index };
-                            self.groups.ask_member((group, &server), &keep, LOOK).await
+                            self.groups.ask_member(group, &server, &keep, LOOK).await
                         }),
                 );
             }

@@ -9,7 +9,7 @@ use ctrler_client::group::{Call, GroupClient, Lane};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use kv_machine::backup::{History, Step, Stepped};
+use kv_machine::backup::{BackupStepReply, History, Step};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 use world::Boxed;
@@ -79,7 +79,8 @@ impl<'a> Groups<'a> {
     /// Sends one request to one member.
     pub(super) async fn ask_member(
         &self,
-        (group, server): (GroupId, &str),
+        group: GroupId,
+        server: &str,
         request: &Request,
         limit: Duration,
     ) -> Result<Response, String> {
@@ -98,7 +99,7 @@ impl<'a> Groups<'a> {
     async fn look(&self, group: GroupId) -> Result<(String, Standing), String> {
         let uid = lock(&self.records).get(&group).map(|r| r.group.uid);
         let ask = |server: String| async move {
-            let answer = self.ask_member((group, &server), &Request::Look, LOOK);
+            let answer = self.ask_member(group, &server, &Request::Look, LOOK);
             (answer.await, server)
         };
         let mut answers: FuturesUnordered<_> = self.members(group).into_iter().map(ask).collect();
@@ -133,7 +134,7 @@ impl<'a> Groups<'a> {
         group: GroupId,
         step: &Step,
         limit: Duration,
-    ) -> Result<Stepped, BackupError> {
+    ) -> Result<BackupStepReply, BackupError> {
         let leader = match self.members.leader(group) {
             Some(leader) => leader,
             None => {
@@ -145,14 +146,14 @@ impl<'a> Groups<'a> {
             }
         };
         let request = Request::Step(step.clone());
-        let reason = match self.ask_member((group, &leader), &request, limit).await {
-            Ok(Response::Stepped(Stepped::Invalid(reason)) | Response::Failed(reason)) => {
+        let reason = match self.ask_member(group, &leader, &request, limit).await {
+            Ok(Response::Stepped(BackupStepReply::Invalid(reason)) | Response::Failed(reason)) => {
                 return Err(BackupError::Refused(format!("group {group}: {reason}")));
             }
-            Ok(Response::Stepped(Stepped::Superseded(by))) => {
+            Ok(Response::Stepped(BackupStepReply::Superseded(by))) => {
                 return Err(BackupError::Superseded(by));
             }
-            Ok(Response::Stepped(Stepped::Busy)) => "it is busy".to_owned(),
+            Ok(Response::Stepped(BackupStepReply::Busy)) => "it is busy".to_owned(),
             Ok(Response::Stepped(stepped)) => return Ok(stepped),
             Ok(Response::Level(level)) => format!("it is still at feature level {level}"),
             Ok(_) => "its leader has changed, or did not commit in time".to_owned(),
@@ -187,7 +188,11 @@ impl<'a> Groups<'a> {
     }
 
     /// Commits a step in a group, whoever leads it.
-    pub(super) async fn step(&self, group: GroupId, step: &Step) -> Result<Stepped, BackupError> {
+    pub(super) async fn step(
+        &self,
+        group: GroupId,
+        step: &Step,
+    ) -> Result<BackupStepReply, BackupError> {
         self.patiently(|limit| self.try_step(group, step, limit))
             .await
     }

@@ -6,7 +6,7 @@ use super::manifest::{FORMAT, Manifest, Part, Settings, Totals};
 use super::{BackupError, Progress, Report, users};
 use ctrler_client::config::GroupId;
 use futures_util::future::join_all;
-use kv_machine::backup::{Held, Step, Stepped};
+use kv_machine::backup::{BackupStepReply, Held, Step};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use world::clock::{now, sleep};
@@ -22,7 +22,7 @@ pub(super) async fn make_cut(
     loop {
         let id = world::random::random_u128();
         let hold = backup_hold(id, limit);
-        let reason = match attempt_cut(groups, (id, &hold), limit, report).await {
+        let reason = match attempt_cut(groups, id, &hold, limit, report).await {
             Err(BackupError::Unavailable(reason)) => reason,
             result => return result.map(|cut| cut.manifest),
         };
@@ -58,7 +58,8 @@ pub(super) struct Cut {
 /// Makes one attempt. `hold` is the step that lets a group hold for the cut `id`.
 pub(super) async fn attempt_cut(
     groups: &Groups<'_>,
-    (id, hold): (u128, &Step),
+    id: u128,
+    hold: &Step,
     limit: Duration,
     report: Report<'_>,
 ) -> Result<Cut, BackupError> {
@@ -99,7 +100,7 @@ async fn hold_all(
             .try_step(group, step, 2 * limit + ATTEMPT / 4)
             .await?
         {
-            Stepped::Held(held) => Ok((group, held)),
+            BackupStepReply::Held(held) => Ok((group, held)),
             _ => Err(BackupError::Unavailable(format!(
                 "group {group} does not hold"
             ))),
@@ -116,7 +117,7 @@ async fn resume_all(
 ) -> Result<(), BackupError> {
     let resume = |(group, index): (GroupId, u64)| async move {
         match groups.step(group, &Step::Resume { id, index }).await? {
-            Stepped::Done => Ok(()),
+            BackupStepReply::Done => Ok(()),
             _ => Err(BackupError::Unavailable(format!(
                 "group {group} went on before all groups held"
             ))),

@@ -39,7 +39,7 @@ impl Groups<'_> {
     pub(super) async fn keeps(&self, id: u128, &Part { group, index, .. }: &Part) -> bool {
         let ask = |server: String| async move {
             let keep = Request::Keep { id, index };
-            self.ask_member((group, &server), &keep, LOOK).await
+            self.ask_member(group, &server, &keep, LOOK).await
         };
         let answers: FuturesUnordered<_> = self.members(group).into_iter().map(ask).collect();
         let is_kept = |answer| std::future::ready(answer == Ok(Response::Kept));
@@ -66,7 +66,7 @@ impl Groups<'_> {
                     Unfinished::Locks { of, .. } | Unfinished::Staged { of, .. } => {
                         part.shards.contains(&of.1)
                     }
-                    Unfinished::Committed(of, _) => part.shards.contains(&of.0.home),
+                    Unfinished::Committed(of, _) => part.shards.contains(&of.0.primary),
                 }));
             }
         }
@@ -89,7 +89,7 @@ impl Groups<'_> {
             for _ in 0..members.len() {
                 let server = &members[*source % members.len()];
                 let begun = now();
-                match self.ask_member((group, server), read, limit).await {
+                match self.ask_member(group, server, read, limit).await {
                     Ok(Response::Gone) => {
                         gone.insert(server.clone());
                     }

@@ -3,7 +3,7 @@
 use super::BackupError;
 use super::groups::{Groups, LOOK};
 use ctrler_client::config::{GroupId, ShardId};
-use kv_machine::backup::{Load, Loaded, Step, Stepped};
+use kv_machine::backup::{BackupStepReply, Load, Loaded, Step};
 use kv_machine::record::Record;
 use raft::session::Seq;
 use std::sync::Mutex;
@@ -41,11 +41,11 @@ impl<'a> Loader<'a> {
     }
 
     /// Commits a step in the group that serves a shard.
-    async fn step_at(&self, shard: ShardId, step: &Step) -> Result<Stepped, BackupError> {
+    async fn step_at(&self, shard: ShardId, step: &Step) -> Result<BackupStepReply, BackupError> {
         let attempt = |limit: Duration| async move {
             let group = lock(&self.owners)[shard as usize];
             let failed = match self.groups.try_step(group, step, limit).await {
-                Ok(Stepped::Elsewhere) => {
+                Ok(BackupStepReply::Elsewhere) => {
                     BackupError::Unavailable(format!("group {group} does not serve shard {shard}"))
                 }
                 Err(error @ BackupError::Unavailable(_)) => error,
@@ -68,7 +68,7 @@ impl<'a> Loader<'a> {
             renumber: self.renumber,
         };
         match self.step_at(shard, &prepare).await? {
-            Stepped::Session(session) => Ok(Seq {
+            BackupStepReply::Session(session) => Ok(Seq {
                 session,
                 seq: 1,
                 acked: 0,
@@ -105,7 +105,7 @@ impl<'a> Loader<'a> {
                 records: records.to_vec(),
             });
             match self.step_at(shard, &load).await? {
-                Stepped::Loaded(loaded) => {
+                BackupStepReply::Loaded(loaded) => {
                     let done = loaded.stored + loaded.expired + loaded.kept + loaded.pages;
                     records = records.get(done as usize..).unwrap_or_default();
                     all += loaded;
@@ -117,7 +117,7 @@ impl<'a> Loader<'a> {
                     });
                 }
                 // No copy of this load can come any more, so another session may repeat it.
-                Stepped::NoSession => {}
+                BackupStepReply::NoSession => {}
                 other => return Err(unexpected(&other)),
             }
         }
@@ -125,6 +125,6 @@ impl<'a> Loader<'a> {
     }
 }
 
-fn unexpected(stepped: &Stepped) -> BackupError {
+fn unexpected(stepped: &BackupStepReply) -> BackupError {
     BackupError::Refused(format!("an answer to another request: {stepped:?}"))
 }

@@ -196,7 +196,7 @@ async fn verify_and_load(
             ));
         }
         // First: a full restore ends the sessions of this client too.
-        let code = saved.merge_into(client, (groups.shards, is_dry)).await?;
+        let code = saved.merge_into(client, groups.shards, is_dry).await?;
         match selection.is_full() && !is_dry {
             true => Ok((restoring.everything(target.is_new).await?, code)),
             false => Ok(((restoring.load_keys().await?, target.missing_users), code)),

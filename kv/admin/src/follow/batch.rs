@@ -12,7 +12,7 @@ use kv_client::{Client, Op, Outcome};
 use kv_redis::commands::keys::swap;
 use kv_redis::{Kind, Reply, Write, database};
 use kv_wire::txn::claims;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use std::collections::BTreeSet;
 
 pub(super) struct Batch {
@@ -87,7 +87,7 @@ impl Batch {
         keys
     }
 
-    fn run(&self, keys: &mut Scratch<'static>) -> Result<Verdict, Stop> {
+    fn run(&self, keys: &mut Workspace<'static>) -> Result<Verdict, Stop> {
         let mut lane: Lane = state::get(keys, &self.key)?.ok_or(Stop::Lost)?;
         let is_own =
             |position: &Position| lane.owner == self.owner && position.copy == self.history.0;
@@ -109,7 +109,7 @@ impl Batch {
 
     fn take(
         &self,
-        keys: &mut Scratch<'static>,
+        keys: &mut Workspace<'static>,
         due: &[(usize, &Step)],
     ) -> Result<(), (usize, String)> {
         match due.first().map(|(_, step)| &step.work) {
@@ -159,7 +159,7 @@ impl Batch {
     }
 }
 
-fn may_have_pages(keys: &Scratch, op: &Op) -> bool {
+fn may_have_pages(keys: &Workspace, op: &Op) -> bool {
     let is_collection = |key| {
         keys.peek(key)
             .is_some_and(|found| found.kind != Kind::String)

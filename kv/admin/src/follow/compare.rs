@@ -72,7 +72,8 @@ fn are_one_set(strings: [Vec<u8>; 2]) -> bool {
 /// `unix_ms` is the time of the source, just after its key was dumped, and `shown` by an
 /// [ordinary command](plain::question).
 pub(super) fn compare(
-    (source, shown): (Option<&Dumped>, Option<&Reply>),
+    source: Option<&Dumped>,
+    shown: Option<&Reply>,
     cluster: Option<&Dumped>,
     unix_ms: u64,
 ) -> Option<Difference> {
@@ -119,7 +120,7 @@ mod tests {
             ),
         ] {
             let key = (dump::write_collection(&content), None);
-            let with = |line| compare((Some(&key), Some(&words(line))), Some(&key), 10);
+            let with = |line| compare(Some(&key), Some(&words(line)), Some(&key), 10);
             assert_eq!([with(right), with(wrong)], [None, Some(Value)], "{right}");
         }
     }
@@ -130,7 +131,7 @@ mod tests {
             dump::write_collection(&Content::Json("[300.75]".into())),
             None,
         );
-        let with = |text| compare((Some(&key), Some(&Reply::bulk(text))), Some(&key), 10);
+        let with = |text| compare(Some(&key), Some(&Reply::bulk(text)), Some(&key), 10);
         assert_eq!([with("[300.8]"), with("[310.8]")], [None, Some(Value)]);
     }
 
@@ -189,7 +190,7 @@ mod tests {
             (Some(("\x07 of a module".into(), None)), None, Some(LeftOut)),
         ] {
             assert_eq!(
-                compare((source.as_ref(), None), cluster.as_ref(), 10),
+                compare(source.as_ref(), None, cluster.as_ref(), 10),
                 expected,
                 "{source:?}, {cluster:?}"
             );

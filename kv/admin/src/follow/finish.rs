@@ -9,7 +9,7 @@ use super::verify::{present_plan, reach};
 use futures_util::future::try_join_all;
 use kv_client::Client;
 use kv_wire::txn::Claims;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use std::time::Duration;
 use world::Boxed;
 use world::clock::{Retry, now, sleep, timeout};
@@ -260,7 +260,7 @@ async fn close(client: &Client, plan: &Plan, end: End, marks: Vec<Mark>) -> Resu
         },
         plan.slots.len(),
     );
-    let close = move |keys: &mut Scratch<'static>| {
+    let close = move |keys: &mut Workspace<'static>| {
         match state::get::<Plan>(keys, &plan_key())? {
             Some(found) if found == ended => return Ok(()),
             Some(found) if found.stamp == ended.stamp && found.end.is_none() => {}

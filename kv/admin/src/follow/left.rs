@@ -14,7 +14,7 @@ use kv_client::api::check_key;
 use kv_redis::parse::{self, Clock};
 use kv_redis::{Op, Reply, Write, database, number, table};
 use kv_wire::txn::Claims;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use std::collections::BTreeSet;
 
 /// What a command does with a key.
@@ -118,7 +118,8 @@ impl Left {
     pub async fn load(client: &Client, lane: usize) -> Result<Left, Stop> {
         let set = state::left_key(lane);
         let members = on_set("smembers", &set, []);
-        let read = move |keys: &mut Scratch<'static>| members.execute(keys).map_err(Stop::Refused);
+        let read =
+            move |keys: &mut Workspace<'static>| members.execute(keys).map_err(Stop::Refused);
         let found = state::transact(client, (Claims::new(), vec![set.clone()]), false, read);
         let (Reply::Set(all) | Reply::Array(all)) = found.await? else {
             return Err(Stop::Refused(

@@ -123,7 +123,8 @@ impl Link {
     pub async fn open(
         dial: &dyn Dial,
         address: &str,
-        (login, renamed): (&Login, &Renamed),
+        login: &Login,
+        renamed: &Renamed,
         patience: Duration,
     ) -> Result<Link, Stop> {
         let stream = timeout(patience, dial.dial(address)).await;

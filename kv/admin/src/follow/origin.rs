@@ -8,7 +8,7 @@ use super::source::{Finder, Source};
 use super::state::{self, origin_key};
 use kv_client::Client;
 use kv_wire::txn::Claims;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use std::collections::BTreeSet;
 
 /// The addresses of a source, each with the master's name if it is that of a Sentinel.
@@ -32,7 +32,7 @@ async fn other_names(client: &Client, source: &Source) -> Result<Option<String>,
 /// Stores the addresses of the source. `keeps`: the stored ones stay valid.
 pub(super) async fn record(client: &Client, source: &Source, keeps: bool) -> Result<(), Stop> {
     let names = names(source);
-    let record = move |keys: &mut Scratch<'static>| {
+    let record = move |keys: &mut Workspace<'static>| {
         let stored: Option<Names> = state::get(keys, &origin_key())?;
         let kept = stored.filter(|_| keeps).unwrap_or_default();
         state::put(keys, &origin_key(), &(&kept | &names))

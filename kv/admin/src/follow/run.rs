@@ -11,7 +11,7 @@ use kv_client::Client;
 use kv_redis::database;
 use kv_wire::feed::Pause;
 use kv_wire::txn::Claims;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use std::time::Duration;
 use world::Boxed;
 use world::clock::{Retry, sleep};
@@ -173,7 +173,7 @@ impl Copier<'_> {
 
     async fn take_over(&self, plan: &Plan) -> Result<u64, Stop> {
         let (owner, count) = (world::random::random_u64(), plan.slots.len());
-        let take = move |keys: &mut Scratch<'static>| {
+        let take = move |keys: &mut Workspace<'static>| {
             (0..count).map(lane_key).try_for_each(|key| {
                 let lane: Lane = state::get(keys, &key)?.ok_or(Stop::Lost)?;
                 state::put(keys, &key, &Lane { owner, ..lane })
@@ -221,7 +221,7 @@ impl Copier<'_> {
             .len()
             .max(found.as_ref().map_or(0, |plan| plan.slots.len()));
         let (new, owner) = (plan.clone(), world::random::random_u64());
-        let replace = move |keys: &mut Scratch<'static>| {
+        let replace = move |keys: &mut Workspace<'static>| {
             let first = state::get::<Lane>(keys, &lane_key(0))?.map(|lane| lane.owner);
             if first == Some(owner) {
                 return Ok(());
@@ -256,7 +256,7 @@ impl Copier<'_> {
     /// Leaves no trace of a plan that has failed before it has copied a key.
     async fn withdraw(&self, plan: &Plan, owner: u64) -> Result<(), Stop> {
         let count = plan.slots.len();
-        let delete = move |keys: &mut Scratch<'static>| {
+        let delete = move |keys: &mut Workspace<'static>| {
             let first = state::get::<Lane>(keys, &lane_key(0))?;
             first.filter(|lane| lane.owner == owner).ok_or(Stop::Lost)?;
             state::all_keys(count)

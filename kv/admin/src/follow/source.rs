@@ -32,7 +32,7 @@ pub struct Source {
 
 impl Source {
     pub(super) async fn link(&self, address: &str, patience: Duration) -> Result<Link, Stop> {
-        Link::open(&*self.dial, address, (&self.login, &self.renamed), patience).await
+        Link::open(&*self.dial, address, &self.login, &self.renamed, patience).await
     }
 }
 

@@ -15,7 +15,7 @@ use kv_client::{Client, slot};
 use kv_redis::{Keyspace, KeyspaceMut, database};
 use kv_wire::feed::{Call, FeedReply, FeedRequest, Pause};
 use kv_wire::txn::Claims;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -107,7 +107,7 @@ pub(super) fn left_key(lane: usize) -> Bytes {
 }
 
 /// Deletes all that a lane has stored.
-pub(super) fn delete_lane(keys: &mut Scratch, lane: usize) -> Result<(), Stop> {
+pub(super) fn delete_lane(keys: &mut Workspace, lane: usize) -> Result<(), Stop> {
     delete(keys, &lane_key(lane)).and(delete(keys, &left_key(lane)))
 }
 
@@ -130,16 +130,19 @@ pub(super) fn decoded<T: DeserializeOwned>(bytes: Option<Bytes>) -> Result<Optio
         .transpose()
 }
 
-pub(super) fn get<T: DeserializeOwned>(keys: &mut Scratch, key: &Bytes) -> Result<Option<T>, Stop> {
+pub(super) fn get<T: DeserializeOwned>(
+    keys: &mut Workspace,
+    key: &Bytes,
+) -> Result<Option<T>, Stop> {
     decoded(keys.get(key).map_err(Stop::Refused)?)
 }
 
-pub(super) fn put(keys: &mut Scratch, key: &Bytes, value: &impl Serialize) -> Result<(), Stop> {
+pub(super) fn put(keys: &mut Workspace, key: &Bytes, value: &impl Serialize) -> Result<(), Stop> {
     keys.set(key, encode_versioned(value), None)
         .map_err(Stop::Refused)
 }
 
-pub(super) fn delete(keys: &mut Scratch, key: &Bytes) -> Result<(), Stop> {
+pub(super) fn delete(keys: &mut Workspace, key: &Bytes) -> Result<(), Stop> {
     keys.delete(key).map(drop).map_err(Stop::Refused)
 }
 
@@ -161,7 +164,7 @@ pub(super) async fn transact<T: Send + 'static>(
     client: &Client,
     (mut claims, further): (Claims, Vec<Bytes>),
     runs_lua: bool,
-    job: impl Fn(&mut Scratch<'static>) -> Result<T, Stop> + Send + Sync + 'static,
+    job: impl Fn(&mut Workspace<'static>) -> Result<T, Stop> + Send + Sync + 'static,
 ) -> Result<T, Stop> {
     let shards = shards(client).await?;
     for key in further {
@@ -171,7 +174,7 @@ pub(super) async fn transact<T: Send + 'static>(
             .keys
             .insert(key, true);
     }
-    let job = move |keys: &mut Scratch<'static>| job(keys).inspect_err(|_| keys.discard());
+    let job = move |keys: &mut Workspace<'static>| job(keys).inspect_err(|_| keys.discard());
     let options = kv_engine::Options {
         blocks: runs_lua,
         is_copier: true,

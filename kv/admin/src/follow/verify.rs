@@ -75,7 +75,8 @@ pub(super) async fn reach(
 pub fn verify<'a>(
     client: &'a Client,
     source: &'a Source,
-    (skips_bad, patience): (bool, Duration),
+    skips_bad: bool,
+    patience: Duration,
     tell: Tell<'a>,
 ) -> Boxed<'a, Result<Verified, Stop>> {
     Box::pin(async move {
@@ -86,7 +87,7 @@ pub fn verify<'a>(
         // A failover or a new copy lets it begin again, until it has failed for all its patience.
         let mut retry = None;
         loop {
-            match verify_once(client, source, (skips_bad, patience), tell).await {
+            match verify_once(client, source, skips_bad, patience, tell).await {
                 Err(stop @ (Stop::Unavailable(_) | Stop::Unknown(_) | Stop::Anew(_))) => {
                     if !retry
                         .get_or_insert(Retry::every(Duration::from_secs(1)).within(patience))
@@ -106,7 +107,8 @@ pub fn verify<'a>(
 async fn verify_once(
     client: &Client,
     source: &Source,
-    (skips_bad, patience): (bool, Duration),
+    skips_bad: bool,
+    patience: Duration,
     tell: Tell<'_>,
 ) -> Result<Verified, Stop> {
     let (plan, mut finder) = (present_plan(client).await?, Finder::new(source));

@@ -8,7 +8,7 @@ use kv_redis::parse::{self, Clock};
 use kv_redis::{KeyspaceMut, Reply, database, dump};
 use kv_script::stored::{Function, MAX_BYTES, function_field, is_library, library_field};
 use kv_script::{Code, Limits, MAX_MEMORY};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use std::collections::BTreeMap;
 use world::codec::{decode, encode};
 
@@ -61,7 +61,7 @@ pub fn key() -> Bytes {
 }
 
 fn call(
-    keys: &mut Scratch,
+    keys: &mut Workspace,
     name: &'static str,
     args: impl IntoIterator<Item = Bytes>,
 ) -> Result<Reply, String> {
@@ -79,7 +79,7 @@ impl Libraries {
     ///
     /// # Errors
     /// The copy lacks a part of them, or they are damaged.
-    pub fn read(keys: &mut Scratch) -> Result<Libraries, String> {
+    pub fn read(keys: &mut Workspace) -> Result<Libraries, String> {
         let (mut all, damaged) = (
             Libraries::default(),
             "the cluster's functions cannot be read",
@@ -104,7 +104,7 @@ impl Libraries {
     ///
     /// # Errors
     /// A limit of the transaction.
-    pub fn store(self, keys: &mut Scratch) -> Result<(), String> {
+    pub fn store(self, keys: &mut Workspace) -> Result<(), String> {
         keys.delete(&key())?;
         if !self.0.is_empty() {
             keys.adds = true;

@@ -47,7 +47,8 @@ impl Timeline {
     /// Takes in the samples of a report that was made at `unix_ms`, by the surveyor's clock.
     pub(super) fn take_in(
         &mut self,
-        (group, address): (GroupId, &str),
+        group: GroupId,
+        address: &str,
         unix_ms: i64,
         samples: &[(u32, Activity)],
     ) {
@@ -111,15 +112,15 @@ mod tests {
         let mut timeline = Timeline::default();
         timeline.advance(1_000_500);
         assert_eq!(timeline.missing("a:1"), WINDOW);
-        timeline.take_in((1, "a:1"), 1_000_510, &[sample(2_505, 1), sample(505, 2)]);
-        timeline.take_in((2, "b:1"), 1_000_700, &[sample(720, 10)]);
-        timeline.take_in((0, "c:1"), 1_000_700, &[sample(700, 1_000)]);
+        timeline.take_in(1, "a:1", 1_000_510, &[sample(2_505, 1), sample(505, 2)]);
+        timeline.take_in(2, "b:1", 1_000_700, &[sample(720, 10)]);
+        timeline.take_in(0, "c:1", 1_000_700, &[sample(700, 1_000)]);
         assert_eq!(last_writes(&timeline), [None, None, Some(1), Some(12)]);
 
         // The first tells its last sample again, and one more. The second is dead.
         timeline.advance(1_002_900);
         assert!(timeline.missing("a:1") < WINDOW / 10);
-        timeline.take_in((1, "a:1"), 1_002_950, &[sample(2_940, 2), sample(940, 3)]);
+        timeline.take_in(1, "a:1", 1_002_950, &[sample(2_940, 2), sample(940, 3)]);
         assert_eq!(last_writes(&timeline), [None, Some(1), Some(12), Some(3)]);
 
         timeline.advance(1_002_900 + WINDOW.as_millis() as i64);

@@ -228,7 +228,7 @@ pub fn timeline(groups: u64) -> Timeline {
     let mut timeline = Timeline::default();
     timeline.advance(NOW_MS);
     for group in 1..=groups {
-        timeline.take_in((group, &group.to_string()), NOW_MS, &samples);
+        timeline.take_in(group, &group.to_string(), NOW_MS, &samples);
     }
     timeline
 }

@@ -236,7 +236,7 @@ impl Surveyor {
                 let ahead = said.clock.map_or(0, |(least, most)| most.min(least.max(0)));
                 let made = report.unix_ms.saturating_sub(ahead);
                 let samples = std::mem::take(&mut report.samples);
-                timeline.take_in((id, &server.address), made, &samples);
+                timeline.take_in(id, &server.address, made, &samples);
             }
         }
         let addresses = servers.iter().map(|s| s.address.clone());

@@ -9,7 +9,7 @@ use kv_wire::activity::Activity;
 use kv_wire::api::{MAX_VALUE, Op, Outcome, check_key};
 use kv_wire::capacity::Capacity;
 use kv_wire::execute::long_value;
-use kv_wire::txn::{Claim, Claims, Found, claims};
+use kv_wire::txn::{Claim, Claims, KeyState, claims};
 use kv_wire::{limits, slot};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -35,7 +35,7 @@ pub struct Transaction {
 /// What a run of the closure has done.
 #[derive(Default)]
 struct Run {
-    found: BTreeMap<Bytes, Found>,
+    found: BTreeMap<Bytes, KeyState>,
     /// The keys that it has asked for.
     asked: BTreeSet<Bytes>,
     written: BTreeMap<Bytes, Option<Bytes>>,
@@ -70,7 +70,7 @@ impl Transaction {
         Ok(found.exists().then_some(found.version))
     }
 
-    fn find<'a>(&'a self, key: &'a [u8]) -> Boxed<'a, Result<Found, ReadError>> {
+    fn find<'a>(&'a self, key: &'a [u8]) -> Boxed<'a, Result<KeyState, ReadError>> {
         Box::pin(async move {
             check_key(key).map_err(ReadError::Invalid)?;
             let key = copy(key);

@@ -158,7 +158,9 @@ impl Survey {
             // STRLEN counts as a use of its key.
             scan(
                 node,
-                (number, b"*", node.spares_keys),
+                number,
+                b"*",
+                node.spares_keys,
                 &mut leave,
                 |node, found| {
                     for (key, is_string, bytes) in weighed(node, found, &mut weighs)? {

@@ -32,7 +32,8 @@ use world::disk::Disk;
 pub(super) async fn export(
     client: &Client,
     deadline: Duration,
-    (args, path): (&Export, Option<&Path>),
+    args: &Export,
+    path: Option<&Path>,
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
     if path.is_none() && io::stdout().is_terminal() {
@@ -51,7 +52,7 @@ pub(super) async fn export(
             out: &mut io::sink(),
             err: io.err,
         };
-        let totals = convert(client, deadline, (args, path), out, &Screen::new(notes)).await?;
+        let totals = convert(client, deadline, args, path, out, &Screen::new(notes)).await?;
         target
             .map_or(Ok(()), Target::finish)
             .map(|()| totals)
@@ -111,7 +112,8 @@ fn unwritable(error: io::Error) -> Failure {
 async fn convert(
     client: &Client,
     deadline: Duration,
-    (args, path): (&Export, Option<&Path>),
+    args: &Export,
+    path: Option<&Path>,
     out: &mut (dyn Write + Send),
     screen: &Screen<'_, '_>,
 ) -> Result<Totals, Failure> {
@@ -261,7 +263,7 @@ impl<'a> Writer<'a> {
             file::put_select(&mut self.pending, number);
         }
         let deadline = expiry.map(|expiry| expiry.unix_ms);
-        if !file::put_key(&mut self.pending, self.dialect, (name, deadline), &payload)
+        if !file::put_key(&mut self.pending, self.dialect, name, deadline, &payload)
             .map_err(|_| damaged())?
         {
             if !self.args.drop_field_ttls {

@@ -51,7 +51,7 @@ pub(super) fn read(
     shelf::with(|shelf| {
         let mut replay = Replay::new(shelf);
         let is_part = matches!(&start, Start::Base(reader) if reader.is_part);
-        if !read_part(start, &mut replay, (skips_bad, true), send)? && is_part {
+        if !read_part(start, &mut replay, skips_bad, true, send)? && is_part {
             leave_other_parts(skips_bad, send)?;
         }
         replay.finish(meter, send)
@@ -80,7 +80,7 @@ pub(super) fn read_files(
             };
             let is_last = at + 1 == files.len();
             let read =
-                start.and_then(|start| read_part(start, &mut replay, (skips_bad, is_last), send));
+                start.and_then(|start| read_part(start, &mut replay, skips_bad, is_last, send));
             read.map_err(|stop| Stop::no(format!("{}: {}", files[at].display(), stop.why)))?;
         }
         replay.finish(meter, send)
@@ -91,7 +91,8 @@ pub(super) fn read_files(
 fn read_part(
     start: Start,
     replay: &mut Replay<'_>,
-    (skips_bad, is_last): (bool, bool),
+    skips_bad: bool,
+    is_last: bool,
     send: Sink<'_>,
 ) -> Result<bool, Stop> {
     let mut commands = match start {

@@ -34,7 +34,7 @@ impl Source {
             let Some(line) = line.map_err(|error| stop(Some(number), unreadable(error)))? else {
                 break;
             };
-            let parsed = parse(number, &line, (&mut format, &mut selected), &mut input);
+            let parsed = parse(number, &line, &mut format, &mut selected, &mut input);
             match parsed.map_err(|why| stop(Some(number), why))? {
                 _ if number < self.from_line => {}
                 Ok(items) => items.into_iter().for_each(&mut *send),
@@ -60,7 +60,8 @@ impl Source {
 fn parse(
     number: u64,
     line: &Line,
-    (format, selected): (&mut Option<Format>, &mut u8),
+    format: &mut Option<Format>,
+    selected: &mut u8,
     input: &mut Input,
 ) -> Result<Result<Vec<Item>, String>, String> {
     if line.is_cut {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use kv_admin::foreign::libraries::{self, Edit, Libraries};
 use kv_client::{Client, Op, WriteError};
 use kv_wire::txn::claims;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use std::sync::Arc;
 
 /// Returns their number. Without a client, they count as written.
@@ -18,7 +18,7 @@ pub(super) async fn write(client: Option<&Client>, new: &Libraries) -> Result<u6
     let (key, value) = (libraries::key(), sources.concat().into());
     let shards = client.config().await?.shards.len() as u32;
     let claims = claims([&Op::Append { key, value }], shards);
-    let job = move |keys: &mut Scratch<'static>| {
+    let job = move |keys: &mut Workspace<'static>| {
         let mut all = Libraries::read(keys)?;
         // A function may have gone from one of them to another.
         for source in &sources {

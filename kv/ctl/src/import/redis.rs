@@ -80,7 +80,9 @@ pub(crate) fn databases(node: &mut Node<'_>) -> Result<Option<Vec<(i64, u64)>>, 
 /// key, and the reason. Unless it `measures` strings, their length is given as 0.
 pub(crate) fn scan(
     node: &mut Node<'_>,
-    (number, pattern, measures): (i64, &[u8], bool),
+    number: i64,
+    pattern: &[u8],
+    measures: bool,
     leave: &mut dyn FnMut(Bytes, &str),
     mut visit: impl FnMut(&mut Node<'_>, Vec<Found>) -> Result<(), Stop>,
 ) -> Result<(), Stop> {
@@ -93,7 +95,7 @@ pub(crate) fn scan(
         (cursor, keys) = step.ok_or_else(|| node.refusal("its reply to SCAN cannot be read"))?;
         match database(number) {
             Ok(own) => {
-                sizes(node, (own, keys), measures, leave).and_then(|found| visit(node, found))?
+                sizes(node, own, keys, measures, leave).and_then(|found| visit(node, found))?
             }
             Err(_) => keys
                 .into_iter()
@@ -226,10 +228,10 @@ impl Source {
         let mut has_warned = false;
         for number in wanted {
             let leave = &mut |key, kind: &str| leave_out(queue, key, kind);
-            scan(node, (number, &self.pattern, true), leave, |node, found| {
+            scan(node, number, &self.pattern, true, leave, |node, found| {
                 let mut runs = runs(found, SCAN_KEYS, READ_BYTES, |key| key.2).into_iter();
                 runs.try_for_each(|run| {
-                    values(node, run, (number as u8, has_dates), &mut has_warned, queue)
+                    values(node, run, number as u8, has_dates, &mut has_warned, queue)
                 })
             })?;
         }
@@ -263,7 +265,8 @@ pub(crate) type Found = (Bytes, bool, usize);
 /// The keys that Holdfast can hold. Reports the others.
 fn sizes(
     node: &mut Node<'_>,
-    (database, keys): (u8, Vec<Bytes>),
+    database: u8,
+    keys: Vec<Bytes>,
     measures: bool,
     leave: &mut dyn FnMut(Bytes, &str),
 ) -> Result<Vec<Found>, Stop> {
@@ -318,7 +321,8 @@ fn has_producers(payload: &[u8]) -> bool {
 fn values(
     node: &mut Node<'_>,
     keys: Vec<Found>,
-    (database, has_dates): (u8, bool),
+    database: u8,
+    has_dates: bool,
     has_warned: &mut bool,
     queue: &Sender,
 ) -> Result<(), Stop> {

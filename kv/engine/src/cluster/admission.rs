@@ -1,7 +1,7 @@
 //! Lets only a few transactions with many keys run at a time. Side by side, hundreds of them would
 //! share the groups evenly, and all run out of time together.
 
-use super::patience::Patience;
+use super::txn_deadline::TxnDeadline;
 use kv_wire::capacity::are_many;
 use std::pin::pin;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ impl Admission {
         &self,
         keys: usize,
         period: Duration,
-        patience: &Patience,
+        patience: &TxnDeadline,
     ) -> Option<Turn> {
         let mut turn = pin!(async {
             let sliced = match are_many(keys) {
@@ -75,7 +75,7 @@ mod tests {
     fn very_large_transactions_leave_a_turn_to_the_others() {
         world::testing::block_on_test(async {
             let (admission, period) = (Admission::default(), Duration::from_secs(1));
-            let patience = Patience::new(period);
+            let patience = TxnDeadline::new(period);
             let at_once = |keys| admission.turn(keys, period, &patience).now_or_never();
             let large = Vec::from_iter((0..9).filter_map(|_| at_once(1_000_000)));
             assert_eq!(large.len(), 3);

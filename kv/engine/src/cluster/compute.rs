@@ -2,10 +2,10 @@
 
 use super::Cluster;
 use super::coordinator::Coordinator;
-use super::line::Waits;
-use super::looks::{Fetching, unexpected};
-use super::memory::Memory;
-use super::patience::Patience;
+use super::lock_queue::WaitPolicy;
+use super::memory::TxnMemory;
+use super::shard_reads::{Prefetch, unexpected};
+use super::txn_deadline::TxnDeadline;
 use crate::failure::Failure;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -13,8 +13,8 @@ use futures_util::future::join_all;
 use kv_thresholds::Threshold;
 use kv_wire::capacity::are_many;
 use kv_wire::slot;
-use kv_wire::step::Stepped;
-use kv_wire::txn::scratch::{Lack, Scratch, TOO_MUCH};
+use kv_wire::step::StepReply;
+use kv_wire::txn::workspace::{MissingData, TOO_MUCH, Workspace};
 use kv_wire::txn::{Call, Claim, Claims, Fetch, MAX_FETCH, MAX_SHARDS};
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ const SCOUTING: Duration = Duration::from_millis(100);
 const SCOUTED: usize = 256;
 
 /// A function of keys. It runs any number of times, and only the last counts.
-pub type Computation<T> = Arc<dyn Fn(&mut Scratch<'static>) -> T + Send + Sync>;
+pub type Computation<T> = Arc<dyn Fn(&mut Workspace<'static>) -> T + Send + Sync>;
 
 /// The result of one, without its type. So the long futures here are compiled only once.
 pub(super) type Erased = Box<dyn Any + Send>;
@@ -63,13 +63,17 @@ pub struct Options {
     /// The transaction belongs to the [copier](kv_wire::read_only) of a Redis.
     pub is_copier: bool,
     /// What it does when others have its keys.
-    pub waits: Waits,
+    pub waits: WaitPolicy,
 }
 
 /// What has come of a job on one look at its keys.
 pub(super) enum Computed {
     /// Its result, the copy with its changes, and its turn if it is heavy.
-    Done(Erased, Box<Scratch<'static>>, Option<OwnedSemaphorePermit>),
+    Done(
+        Erased,
+        Box<Workspace<'static>>,
+        Option<OwnedSemaphorePermit>,
+    ),
     /// It needs these keys too.
     Lacks(BTreeSet<Bytes>),
     /// A key has changed since the look.
@@ -100,21 +104,22 @@ impl Cluster {
     #[inline(never)]
     pub(super) fn run_job<'a>(
         &'a self,
-        (clean, memory): (&'a mut Scratch<'static>, &'a mut Memory),
+        clean: &'a mut Workspace<'static>,
+        memory: &'a mut TxnMemory,
         job: &'a Computation<Erased>,
         blocks: bool,
-        patience: &'a Patience,
+        patience: &'a TxnDeadline,
     ) -> Boxed<'a, Result<Computed, Failure>> {
         Box::pin(self.run_and_fetch(clean, memory, job, blocks, patience))
     }
 
     async fn run_and_fetch(
         &self,
-        clean: &mut Scratch<'static>,
-        memory: &mut Memory,
+        clean: &mut Workspace<'static>,
+        memory: &mut TxnMemory,
         job: &Computation<Erased>,
         blocks: bool,
-        patience: &Patience,
+        patience: &TxnDeadline,
     ) -> Result<Computed, Failure> {
         let (mut fetched, mut heavy) = (0, None);
         // A heavy write of short strings lacks nothing, so it needs no second copy of its keys.
@@ -154,10 +159,10 @@ impl Cluster {
                 continue;
             }
             let (keys, pages) = match scratch.lack() {
-                Some(Lack::Keys(keys)) => (Some(keys), scratch.lacking_pages()),
-                Some(Lack::Pages(pages)) => (None, pages),
-                Some(Lack::Work) if !is_heavy => (None, Vec::new()),
-                Some(Lack::Work) => return Err(Failure::Invalid(TOO_MUCH.into())),
+                Some(MissingData::Keys(keys)) => (Some(keys), scratch.lacking_pages()),
+                Some(MissingData::Pages(pages)) => (None, pages),
+                Some(MissingData::Work) if !is_heavy => (None, Vec::new()),
+                Some(MissingData::Work) => return Err(Failure::Invalid(TOO_MUCH.into())),
                 None => {
                     let needed = memory.needed_for(&scratch, fetched);
                     if !memory.try_keep(needed) {
@@ -196,8 +201,8 @@ impl Cluster {
                 let calls = Vec::from_iter(pages.iter().map(call));
                 for (answer, (_, fetch)) in join_all(calls).await.into_iter().zip(pages) {
                     match answer {
-                        Ok(Stepped::Pages(pages)) => fetched += clean.supply(fetch, pages),
-                        Ok(Stepped::Over) => return Ok(Computed::Stale),
+                        Ok(StepReply::Pages(pages)) => fetched += clean.supply(fetch, pages),
+                        Ok(StepReply::Over) => return Ok(Computed::Stale),
                         other => return Err(unexpected(&other?)),
                     }
                 }
@@ -226,7 +231,7 @@ impl Cluster {
     async fn scout_erased(&self, claims: &mut Claims, others: &Claim, job: &Computation<Erased>) {
         let cluster = self.with_timeout(SCOUTING.min(self.timeout / 4));
         let (patience, room) = (
-            Patience::new(cluster.timeout),
+            TxnDeadline::new(cluster.timeout),
             Threshold::ShortValues.get() as u64,
         );
         let (mut new, mut scratch) = (claims.clone(), self.scratch());
@@ -235,12 +240,12 @@ impl Cluster {
             for _ in 0..Threshold::FewSearches.get() {
                 let looks = cluster.look_at_all(&new, room).await.ok()?;
                 let (more, mut memory) = cluster
-                    .load(None, (&new, looks), Fetching::Blocks, &patience)
+                    .load(None, &new, looks, Prefetch::Blocks, &patience)
                     .await
                     .ok()??;
                 scratch.extend(more);
                 let Computed::Lacks(keys) = cluster
-                    .run_job((&mut scratch, &mut memory), job, true, &patience)
+                    .run_job(&mut scratch, &mut memory, job, true, &patience)
                     .await
                     .ok()?
                 else {
@@ -275,7 +280,7 @@ impl Cluster {
         job: Computation<T>,
         options: Options,
     ) -> Result<T, Failure> {
-        let patience = Patience::new(self.timeout);
+        let patience = TxnDeadline::new(self.timeout);
         if options.is_large {
             patience.lengthen().await;
         }
@@ -290,7 +295,7 @@ impl Cluster {
         claims: Claims,
         job: Computation<Erased>,
         options: Options,
-        patience: Arc<Patience>,
+        patience: Arc<TxnDeadline>,
     ) -> Boxed<'static, Result<Erased, Failure>> {
         let cluster = self.clone();
         Box::pin(async move { cluster.coordinate(claims, job, options, patience).await })
@@ -307,7 +312,7 @@ impl Cluster {
             is_copier,
             ..
         }: Options,
-        patience: Arc<Patience>,
+        patience: Arc<TxnDeadline>,
     ) -> Result<Erased, Failure> {
         let secret = match is_copier {
             true => kv_wire::read_only::copier_secret(random_u64()),
@@ -322,7 +327,7 @@ impl Cluster {
                 let (mut clean, mut memory) = match widened.take() {
                     // A job that finds new keys at each new time of day would never end.
                     Some((mut clean, memory)) if searches > 1 => {
-                        Scratch::keep_time_of(&mut clean, &earlier);
+                        Workspace::keep_time_of(&mut clean, &earlier);
                         (clean, memory)
                     }
                     Some(loaded) => loaded,
@@ -333,7 +338,7 @@ impl Cluster {
                     clean.guess_keys();
                 }
                 match coordinator
-                    .alive(self.run_job((&mut clean, &mut memory), &job, blocks, &patience))
+                    .alive(self.run_job(&mut clean, &mut memory, &job, blocks, &patience))
                     .await
                 {
                     Ok(Computed::Done(result, scratch, heavy)) => {

@@ -1,7 +1,7 @@
 //! Drives one transaction: sends what [`Locking`] says, and keeps the record alive.
 
 mod ending;
-mod light;
+mod lock_layout;
 mod locks;
 mod many_keys;
 mod staging;
@@ -12,26 +12,26 @@ pub(crate) use ending::channels;
 use super::Cluster;
 use super::admission::Turn;
 use super::held::HeldLocks;
-use super::line::Waits;
-use super::looks::{Fetching, Loaded, Looks, unexpected};
-use super::memory::Memory;
-use super::moments::Moments;
-use super::patience::Patience;
+use super::lock_queue::WaitPolicy;
+use super::lock_times::LockTimes;
+use super::memory::TxnMemory;
 use super::places::QueuePlaces;
-use super::strides::Strides;
+use super::shard_reads::{LoadedKeys, Prefetch, ShardReads, unexpected};
+use super::step_packer::StepPacker;
+use super::txn_deadline::TxnDeadline;
 use crate::failure::Failure;
 use crate::locking::{Locking, Next};
-use crate::route::Stop;
+use crate::route::RetryReason;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::{Either, join_all, select};
 use kv_thresholds::Threshold;
 use kv_wire::activity::Activity;
-use kv_wire::step::{Locker, Stepped};
-use kv_wire::txn::{Call, Claim, Claimed, Claims, Look, Notice, TxnId};
-use light::{LOOSE_IN_A_SEARCH, Light};
-use many_keys::Further;
-use staging::Pulse;
+use kv_wire::step::{LockOwner, StepReply};
+use kv_wire::txn::{Call, Claim, ClaimedKeys, Claims, Notice, ShardRead, TxnId};
+use lock_layout::{LOOSE_IN_A_SEARCH, LockLayout};
+use many_keys::FurtherKeys;
+use staging::Heartbeat;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -53,7 +53,7 @@ const FAILURES: u32 = 3;
 
 /// How a transaction reaches the logs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum LockingMode {
     /// One step locks the keys of a shard. Its changes are staged if they are many.
     Usual,
     /// Its steps have the weight of a slice, so a shard with many keys takes several.
@@ -65,26 +65,26 @@ pub(super) struct Coordinator<'a> {
     cluster: &'a Cluster,
     claims: Claims,
     began: Instant,
-    patience: Arc<Patience>,
-    way: Way,
-    waits: Waits,
+    patience: Arc<TxnDeadline>,
+    way: LockingMode,
+    waits: WaitPolicy,
     /// It replaces so many bytes in some shard that only slices can lock them.
     is_bulky: bool,
-    light: Light,
+    light: LockLayout,
     /// It needs whole values from the start.
     pub(super) is_eager: bool,
     /// It keeps that through all attempts.
     turn: Option<Turn>,
     /// The memory for many keys.
     memory: Option<OwnedSemaphorePermit>,
-    pulse: OnceLock<Pulse>,
+    pulse: OnceLock<Heartbeat>,
     /// Their name is the secret of its attempts.
     places: Arc<QueuePlaces>,
     held: HeldLocks,
     locking: Locking,
-    strides: Strides,
-    looks: Looks,
-    moments: Moments,
+    strides: StepPacker,
+    looks: ShardReads,
+    moments: LockTimes,
     renewed: Mutex<Instant>,
     /// Its life, for the trace of a simulation.
     _span: Span,
@@ -95,13 +95,13 @@ impl<'a> Coordinator<'a> {
     pub(super) fn new(
         cluster: &'a Cluster,
         claims: Claims,
-        patience: Arc<Patience>,
-        waits: Waits,
+        patience: Arc<TxnDeadline>,
+        waits: WaitPolicy,
         secret: u64,
     ) -> Self {
         let mut locking = Locking::new(claims.keys().copied());
         let places = match (&waits, claims.keys().next()) {
-            (Waits::AsRound(seat), Some(first)) => {
+            (WaitPolicy::AsRound(seat), Some(first)) => {
                 locking.refused(*first);
                 seat.places.clone()
             }
@@ -120,10 +120,10 @@ impl<'a> Coordinator<'a> {
             cluster,
             began: now(),
             patience,
-            way: Way::Usual,
+            way: LockingMode::Usual,
             waits,
             is_bulky: false,
-            light: Light::default(),
+            light: LockLayout::default(),
             is_eager: false,
             turn: None,
             memory: None,
@@ -131,16 +131,16 @@ impl<'a> Coordinator<'a> {
             held: HeldLocks::new(cluster, places.name()),
             places,
             locking,
-            strides: Strides::default(),
+            strides: StepPacker::default(),
             claims,
-            looks: Looks::new(),
-            moments: Moments::default(),
+            looks: ShardReads::new(),
+            moments: LockTimes::default(),
             renewed: Mutex::new(now()),
         }
     }
 
     /// Locks all keys, and returns them. After an error nothing is locked, and nothing has changed.
-    pub(super) fn acquire(&mut self) -> Boxed<'_, Result<Loaded, Failure>> {
+    pub(super) fn acquire(&mut self) -> Boxed<'_, Result<LoadedKeys, Failure>> {
         Box::pin(async move {
             let loaded = self.attempts().await?;
             self.places.served();
@@ -148,13 +148,13 @@ impl<'a> Coordinator<'a> {
         })
     }
 
-    async fn attempts(&mut self) -> Result<Loaded, Failure> {
+    async fn attempts(&mut self) -> Result<LoadedKeys, Failure> {
         let Some(first) = self.claims.keys().next() else {
-            let memory = Memory::new(self.cluster.account());
+            let memory = TxnMemory::new(self.cluster.account());
             return Ok((self.cluster.scratch(), memory));
         };
-        if matches!(&self.waits, Waits::AsRound(seat) if seat.home > Some(*first)) {
-            return Err(Stop::Split.into());
+        if matches!(&self.waits, WaitPolicy::AsRound(seat) if seat.home > Some(*first)) {
+            return Err(RetryReason::Split.into());
         }
         let (mut failures, mut first_failure) = (0, None);
         loop {
@@ -189,8 +189,8 @@ impl<'a> Coordinator<'a> {
                     }
                 }
                 // The values in one shard are more than one entry may replace.
-                Some(limit) if limit.stop() == Some(Stop::Limit) && !self.is_bulky => {
-                    (self.way, self.is_bulky) = (Way::Sliced, true);
+                Some(limit) if limit.stop() == Some(RetryReason::Limit) && !self.is_bulky => {
+                    (self.way, self.is_bulky) = (LockingMode::Sliced, true);
                 }
                 Some(error) => return Err(error),
             }
@@ -198,7 +198,7 @@ impl<'a> Coordinator<'a> {
     }
 
     /// `None`: another attempt must follow.
-    async fn attempt(&mut self) -> Result<Option<Loaded>, Failure> {
+    async fn attempt(&mut self) -> Result<Option<LoadedKeys>, Failure> {
         loop {
             let cluster = self.cluster.until(self.patience.deadline());
             if cluster.timeout.is_zero() {
@@ -207,14 +207,14 @@ impl<'a> Coordinator<'a> {
             match self.locking.next() {
                 Next::Begin(home) => {
                     if !self
-                        .lock_shards(&[home], Locker::Begin(self.places.name()))
+                        .lock_shards(&[home], LockOwner::Begin(self.places.name()))
                         .await?
                     {
                         return Ok(None);
                     }
                 }
                 Next::Lock(id, shards) => {
-                    if !self.lock_shards(&shards, Locker::Lock(id)).await? {
+                    if !self.lock_shards(&shards, LockOwner::Lock(id)).await? {
                         return Ok(None);
                     }
                 }
@@ -223,9 +223,9 @@ impl<'a> Coordinator<'a> {
                 Next::Compute(id) => {
                     // It has only the first locks of each shard, and takes the slices of all groups
                     // side by side.
-                    if self.way == Way::Sliced
+                    if self.way == LockingMode::Sliced
                         && !self.locking.is_in_order()
-                        && !Box::pin(self.lock_more(Further::All)).await?
+                        && !Box::pin(self.lock_more(FurtherKeys::All)).await?
                     {
                         world::mark!("staged: it starts over, and locks its keys in order");
                         self.keep_order();
@@ -239,7 +239,7 @@ impl<'a> Coordinator<'a> {
 
     /// Looks at the shards that were locked in slices, and fetches the values. `None`: another
     /// attempt must follow.
-    async fn load(&mut self, id: TxnId) -> Result<Option<Loaded>, Failure> {
+    async fn load(&mut self, id: TxnId) -> Result<Option<LoadedKeys>, Failure> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (shard, claim) in &self.claims {
             if (self.looks.get(shard)).is_none_or(|look| look.found.is_empty()) {
@@ -261,21 +261,21 @@ impl<'a> Coordinator<'a> {
         }
         world::mark!("txn: all its keys are locked");
         let fetching = match self.is_eager {
-            true => Fetching::Values,
-            false => Fetching::Blocks,
+            true => Prefetch::Values,
+            false => Prefetch::Blocks,
         };
         // A second copy of many keys costs more than another look at them, which few need.
-        let hand_over = |(shard, look): (&ShardId, &mut Look)| {
+        let hand_over = |(shard, look): (&ShardId, &mut ShardRead)| {
             let found = match self.light.is_listed(*shard) {
                 true => std::mem::take(&mut look.found),
                 false => look.found.clone(),
             };
-            (*shard, Look { found, ..*look })
+            (*shard, ShardRead { found, ..*look })
         };
         let (claims, looks) = (&self.claims, self.looks.iter_mut().map(hand_over).collect());
         let loaded = self
             .cluster
-            .load(Some(id), (claims, looks), fetching, &self.patience);
+            .load(Some(id), claims, looks, fetching, &self.patience);
         self.alive(loaded).await
     }
 
@@ -284,8 +284,8 @@ impl<'a> Coordinator<'a> {
         &self,
         id: TxnId,
         claims: Vec<(ShardId, &Claim)>,
-    ) -> Result<Option<Looks>, Failure> {
-        let (mut looks, room) = (Looks::new(), Threshold::ShortValues.get() as u64);
+    ) -> Result<Option<ShardReads>, Failure> {
+        let (mut looks, room) = (ShardReads::new(), Threshold::ShortValues.get() as u64);
         for (shard, claim) in claims {
             let cluster = self.cluster.until(self.patience.deadline());
             let Some(look) = cluster.look(shard, Some(id), claim, room).await? else {
@@ -303,14 +303,14 @@ impl<'a> Coordinator<'a> {
         &'b mut self,
         mut keys: Vec<(ShardId, Bytes)>,
         others: &'b Claim,
-    ) -> Boxed<'b, Option<Loaded>> {
+    ) -> Boxed<'b, Option<LoadedKeys>> {
         Box::pin(async move {
             let mut more = Claims::new();
             keys.sort_by_key(|(shard, _)| *shard);
             for own in keys.chunk_by(|a, b| a.0 == b.0) {
                 let shard = own[0].0;
                 let claim = self.claims.entry(shard).or_insert_with(|| others.clone());
-                let keys = Claimed::from_iter(own.iter().map(|(_, key)| (key.clone(), true)));
+                let keys = ClaimedKeys::from_iter(own.iter().map(|(_, key)| (key.clone(), true)));
                 claim.keys.extend(keys.clone());
                 more.insert(shard, Claim { keys, ..*claim });
                 self.locking.include(shard);
@@ -344,11 +344,11 @@ impl<'a> Coordinator<'a> {
             let sent = BTreeSet::from_iter(steps.iter().flatten().copied());
             wanted.retain(|shard| !sent.contains(shard));
             self.list_locks(LOOSE_IN_A_SEARCH).await?;
-            if !self.lock_all(steps, Locker::Widen(id)).await? {
+            if !self.lock_all(steps, LockOwner::Widen(id)).await? {
                 return Ok(false);
             }
         }
-        Ok(more.is_empty() || Box::pin(self.lock_more(Further::Unnamed(&more))).await?)
+        Ok(more.is_empty() || Box::pin(self.lock_more(FurtherKeys::Unnamed(&more))).await?)
     }
 
     /// Awaits something, and keeps the record alive meanwhile.
@@ -377,7 +377,7 @@ impl<'a> Coordinator<'a> {
 /// Sends a sign of life to the shard with the record. It may be lost, since the next one follows.
 async fn tell(cluster: Cluster, id: TxnId, notice: Notice) {
     let cluster = cluster.with_timeout(SILENCE);
-    let _ = cluster.call(id.home, Call::Tell(id, notice)).await;
+    let _ = cluster.call(id.primary, Call::Tell(id, notice)).await;
 }
 
 /// Without a commit no step has an effect, whatever has become of it.
@@ -395,16 +395,16 @@ fn out_of_time() -> Failure {
 }
 
 /// The error of a step that did nothing.
-fn refusal(answer: Stepped) -> Failure {
+fn refusal(answer: StepReply) -> Failure {
     match answer {
-        Stepped::Full(reason) => Failure::Full(reason),
-        Stepped::Invalid(reason) => Failure::of_invalid(reason),
-        Stepped::Nothing => {
+        StepReply::Full(reason) => Failure::Full(reason),
+        StepReply::Invalid(reason) => Failure::of_invalid(reason),
+        StepReply::Nothing => {
             Failure::Invalid("a group has too little --memory to lock so many keys".into())
         }
-        Stepped::Over => Failure::Unavailable("the transaction has lost its locks".into()),
-        Stepped::Misnumbered => Failure::Stopped(Stop::Unreached),
-        Stepped::Stopped(_) => Failure::Unavailable("a group has too many transactions".into()),
+        StepReply::Over => Failure::Unavailable("the transaction has lost its locks".into()),
+        StepReply::Misnumbered => Failure::Stopped(RetryReason::Unreached),
+        StepReply::Stopped(_) => Failure::Unavailable("a group has too many transactions".into()),
         other => unexpected(&other),
     }
 }

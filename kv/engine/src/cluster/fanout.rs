@@ -3,7 +3,7 @@
 use super::Cluster;
 use crate::answer::{Answer, RouteError};
 use crate::failure::Failure;
-use crate::router::{Route, Router, report};
+use crate::router::{Destination, Router, report};
 use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -28,7 +28,7 @@ pub struct Fanout {
 /// An attempt that has ended. After a failure it has paused, so the next one may follow at once.
 pub struct Attempt {
     pub(super) id: u64,
-    pub(super) route: Option<Route>,
+    pub(super) route: Option<Destination>,
     /// The shards that have answered.
     pub told: Vec<(ShardId, FeedReply)>,
     /// The others.
@@ -68,7 +68,7 @@ impl Fanout {
     /// Begins one attempt, and returns its id.
     pub(super) fn send_to(
         &mut self,
-        route: Result<Route, RouteError>,
+        route: Result<Destination, RouteError>,
         request: FeedRequest,
         failures: u32,
     ) -> u64 {
@@ -95,7 +95,7 @@ impl Fanout {
 async fn attempt(
     router: Arc<Router>,
     id: u64,
-    route: Result<Route, RouteError>,
+    route: Result<Destination, RouteError>,
     mut request: FeedRequest,
     failures: u32,
 ) -> Attempt {

@@ -14,8 +14,8 @@ use crate::write_handle::OnWithdrawal;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_wire::api::MAX_BATCH;
-use kv_wire::step::{Step, Stepped};
-use kv_wire::txn::{Addressed, Call, Fact, Notice, TxnId};
+use kv_wire::step::{Step, StepReply};
+use kv_wire::txn::{AddressedNotice, Call, Fact, Notice, TxnId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use world::clock::{Duration, timeout};
@@ -57,7 +57,7 @@ impl HeldLocks {
         cluster: &Cluster,
         shard: ShardId,
         step: Arc<Step>,
-    ) -> Result<Stepped, Failure> {
+    ) -> Result<StepReply, Failure> {
         let answer = cluster.step(shard, step.clone()).await?;
         if let Some(mut granted) = Attempt::granted(shard, &step, &answer) {
             match &mut *lock(&self.attempt) {
@@ -107,12 +107,12 @@ impl Drop for HeldLocks {
 
 impl Attempt {
     /// The locks that a step in the session of `shard` has got.
-    fn granted(shard: ShardId, step: &Step, answer: &Stepped) -> Option<Attempt> {
+    fn granted(shard: ShardId, step: &Step, answer: &StepReply) -> Option<Attempt> {
         let (id, shards) = match (step, answer) {
-            (Step::LockAll(_, claims), Stepped::GrantedAll(id, _)) => {
+            (Step::LockAll(_, claims), StepReply::GrantedAll(id, _)) => {
                 (*id, claims.keys().copied().collect())
             }
-            (_, Stepped::Granted(id, _)) | (Step::LockMore(id, _), Stepped::Done) => {
+            (_, StepReply::Granted(id, _)) | (Step::LockMore(id, _), StepReply::Done) => {
                 (*id, [shard].into())
             }
             _ => return None,
@@ -135,10 +135,10 @@ impl Attempt {
 
     async fn release(self, cluster: Cluster) {
         let (id, cluster) = (self.id, cluster.with_timeout(CLEANUP));
-        let mut groups = BTreeMap::<_, Vec<Addressed>>::new();
+        let mut groups = BTreeMap::<_, Vec<AddressedNotice>>::new();
         for shard in self.shards {
             let notices = groups.entry(cluster.group_of(shard)).or_default();
-            notices.extend((shard == id.home).then_some((shard, id, Notice::Abort)));
+            notices.extend((shard == id.primary).then_some((shard, id, Notice::Abort)));
             // The primary shard needs this too, for keys that it has locked after an earlier abort.
             notices.push((shard, id, Notice::Release));
         }
@@ -151,8 +151,11 @@ impl Attempt {
 /// its record until all its shards have their changes.
 async fn is_over_after_abort(cluster: &Cluster, id: TxnId) -> bool {
     let cluster = cluster.with_timeout(CLEANUP);
-    cluster.call(id.home, Call::Tell(id, Notice::Abort)).await == Ok(Stepped::Done)
-        && cluster.call(id.home, Call::Ask(id)).await == Ok(Stepped::Over)
+    cluster
+        .call(id.primary, Call::Tell(id, Notice::Abort))
+        .await
+        == Ok(StepReply::Done)
+        && cluster.call(id.primary, Call::Ask(id)).await == Ok(StepReply::Over)
 }
 
 impl Cluster {
@@ -162,7 +165,7 @@ impl Cluster {
         &self,
         shard: ShardId,
         step: &Arc<Step>,
-    ) -> Option<OnWithdrawal<Stepped>> {
+    ) -> Option<OnWithdrawal<StepReply>> {
         step.claims().next()?;
         let (cleanup, step) = (Cleanup::new(self), step.clone());
         Some(Box::new(move |answer| {

@@ -2,42 +2,42 @@
 
 use super::Cluster;
 use super::coordinator::Coordinator;
-use super::line::Waits;
-use super::looks::Loaded;
-use super::patience::Patience;
+use super::lock_queue::WaitPolicy;
+use super::shard_reads::LoadedKeys;
+use super::txn_deadline::TxnDeadline;
 use crate::failure::Failure;
 use bytes::Bytes;
 use kv_wire::api::{Op, Outcome};
-use kv_wire::txn::{Claims, Found};
+use kv_wire::txn::{Claims, KeyState};
 
 /// Keys that are locked, with their values. They are released if this is dropped.
-pub struct Locked<'a> {
+pub struct LockedKeys<'a> {
     coordinator: Coordinator<'a>,
-    loaded: Loaded,
+    loaded: LoadedKeys,
 }
 
 impl Cluster {
     /// Locks keys, and fetches their whole values. After an error nothing is locked.
-    pub async fn lock(&self, claims: Claims) -> Result<Locked<'_>, Failure> {
+    pub async fn lock(&self, claims: Claims) -> Result<LockedKeys<'_>, Failure> {
         let mut coordinator = Coordinator::new(
             self,
             claims,
-            Patience::new(self.timeout),
-            Waits::Always,
+            TxnDeadline::new(self.timeout),
+            WaitPolicy::Always,
             world::random::random_u64(),
         );
         coordinator.is_eager = true;
         let loaded = coordinator.acquire().await?;
-        Ok(Locked {
+        Ok(LockedKeys {
             coordinator,
             loaded,
         })
     }
 }
 
-impl Locked<'_> {
+impl LockedKeys<'_> {
     /// The keys.
-    pub fn found(&self) -> impl Iterator<Item = (&Bytes, &Found)> {
+    pub fn found(&self) -> impl Iterator<Item = (&Bytes, &KeyState)> {
         self.loaded.0.found()
     }
 

@@ -1,9 +1,9 @@
 //! What a transaction charges to the [account](world::account) of its process.
 
-use super::patience::Patience;
+use super::txn_deadline::TxnDeadline;
 use crate::failure::Failure;
 use kv_thresholds::Threshold;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use world::account::{Account, Charge, Need, SMALL, Use};
 use world::clock::{Duration, Instant, now, sleep};
 use world::memory::{available, resident};
@@ -17,7 +17,7 @@ const FREE_HEAP: usize = 1 << 20;
 const LOOK: Duration = Duration::from_millis(20);
 
 /// The memory of one attempt of a transaction.
-pub(super) struct Memory {
+pub(super) struct TxnMemory {
     charge: Charge,
     /// Bytes of the values that were fetched before the first run.
     loaded: usize,
@@ -31,17 +31,17 @@ fn late(account: &Account) -> Failure {
 }
 
 /// A small transaction keeps half of its time, or its commit might end in `UNKNOWN`.
-fn end_of_wait(patience: &Patience) -> Instant {
+fn end_of_wait(patience: &TxnDeadline) -> Instant {
     match patience.may_go_on() {
         true => patience.long_deadline(),
         false => now() + patience.deadline().saturating_duration_since(now()) / 2,
     }
 }
 
-impl Memory {
-    pub(super) fn new(account: &Account) -> Memory {
+impl TxnMemory {
+    pub(super) fn new(account: &Account) -> TxnMemory {
         let charge = account.charge(Use::Transactions);
-        Memory {
+        TxnMemory {
             charge,
             loaded: 0,
             heap: 0,
@@ -54,13 +54,21 @@ impl Memory {
     }
 
     /// Waits for the memory of the values that are fetched before the first run.
-    pub(super) async fn load(&mut self, bytes: usize, patience: &Patience) -> Result<(), Failure> {
+    pub(super) async fn load(
+        &mut self,
+        bytes: usize,
+        patience: &TxnDeadline,
+    ) -> Result<(), Failure> {
         self.loaded = bytes;
         self.fetch(0, patience).await
     }
 
     /// Waits for the memory of so many bytes of pages in all.
-    pub(super) async fn fetch(&mut self, pages: usize, patience: &Patience) -> Result<(), Failure> {
+    pub(super) async fn fetch(
+        &mut self,
+        pages: usize,
+        patience: &TxnDeadline,
+    ) -> Result<(), Failure> {
         self.grow(COPIES * (self.loaded + pages) + self.heap, patience)
             .await
     }
@@ -74,7 +82,7 @@ impl Memory {
     pub(super) async fn allocate(
         &mut self,
         bytes: usize,
-        patience: &Patience,
+        patience: &TxnDeadline,
     ) -> Result<(), Failure> {
         // Some room for growth spares a script a further run for each change of a document.
         let more = bytes + bytes / 8 - self.heap;
@@ -93,29 +101,29 @@ impl Memory {
     }
 
     /// Gives back all but what the result of its last run takes.
-    pub(super) fn trim(&mut self, needed: Needed) {
+    pub(super) fn trim(&mut self, needed: ResultMemory) {
         self.charge.set(needed.bytes);
         self.heap = 0;
     }
 
     /// The bytes for the result of a run. Its replies are held as values, and then encoded.
-    pub(super) fn needed_for(&self, run: &Scratch<'_>, pages: usize) -> Needed {
-        Needed {
+    pub(super) fn needed_for(&self, run: &Workspace<'_>, pages: usize) -> ResultMemory {
+        ResultMemory {
             bytes: COPIES * run.growth().max(self.loaded + pages) + 2 * run.replies,
             has_long_reply: run.replies > Threshold::LongReply.get(),
         }
     }
 
     /// Whether the result of a run may be kept without a wait.
-    pub(super) fn try_keep(&mut self, needed: Needed) -> bool {
+    pub(super) fn try_keep(&mut self, needed: ResultMemory) -> bool {
         self.try_grow(needed.bytes) && !self.waits_for_readers(needed)
     }
 
     /// Waits until it may be kept.
     pub(super) async fn keep(
         &mut self,
-        needed: Needed,
-        patience: &Patience,
+        needed: ResultMemory,
+        patience: &TxnDeadline,
     ) -> Result<(), Failure> {
         self.grow(needed.bytes, patience).await?;
         let deadline = end_of_wait(patience);
@@ -130,7 +138,7 @@ impl Memory {
     }
 
     /// A reply outlives the charge of its transaction, so unread ones would add up.
-    fn waits_for_readers(&self, needed: Needed) -> bool {
+    fn waits_for_readers(&self, needed: ResultMemory) -> bool {
         needed.has_long_reply && self.charge.account().has_many_replies()
     }
 
@@ -142,7 +150,7 @@ impl Memory {
         self.charge.try_grow(bytes, Need::Necessary)
     }
 
-    async fn grow(&mut self, bytes: usize, patience: &Patience) -> Result<(), Failure> {
+    async fn grow(&mut self, bytes: usize, patience: &TxnDeadline) -> Result<(), Failure> {
         if self.try_grow(bytes) {
             return Ok(());
         }
@@ -156,7 +164,7 @@ impl Memory {
 
 /// What the result of a run takes.
 #[derive(Clone, Copy)]
-pub(super) struct Needed {
+pub(super) struct ResultMemory {
     bytes: usize,
     has_long_reply: bool,
 }

@@ -2,14 +2,14 @@
 
 use super::Cluster;
 use super::cleanup::Cleanup;
-use super::looks::unexpected;
+use super::shard_reads::unexpected;
 use crate::failure::Failure;
 use crate::priority::Priority;
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
-use kv_wire::line::{HOLD, NumberedQueue, Queue, Standing, Ticket, Wants};
+use kv_wire::lock_queue::{HOLD, NumberedQueue, QueueRequest, QueueStatus, Ticket, WaitCondition};
 use kv_wire::slot;
-use kv_wire::step::Stepped;
+use kv_wire::step::StepReply;
 use kv_wire::txn::{Call, Fact};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -20,13 +20,13 @@ use world::sync::lock;
 pub(crate) struct PlaceRequest {
     /// All keys of the place in that group.
     pub(crate) keys: Vec<Bytes>,
-    /// See [`Queue::is_in_order`].
+    /// See [`QueueRequest::is_in_order`].
     pub(crate) is_in_order: bool,
-    /// See [`Queue::is_patient`].
+    /// See [`QueueRequest::is_patient`].
     pub(crate) is_patient: bool,
     /// How long the leader may wait for news.
     pub(crate) hold: Duration,
-    pub(crate) wants: Wants,
+    pub(crate) wants: WaitCondition,
 }
 
 impl PlaceRequest {
@@ -37,16 +37,16 @@ impl PlaceRequest {
             is_in_order: false,
             is_patient: false,
             hold: HOLD,
-            wants: Wants::Turn,
+            wants: WaitCondition::Turn,
         }
     }
 }
 
 /// A leader's answer to a [`PlaceRequest`].
 pub(crate) struct PlaceStatus {
-    pub(crate) standing: Standing,
+    pub(crate) standing: QueueStatus,
     /// The keys that are locked, or at which another waiter is ahead, if the request
-    /// [wants](Wants) them. A leader of 0.5.0 names only those with lasting locks.
+    /// [wants](WaitCondition) them. A leader of 0.5.0 names only those with lasting locks.
     pub(crate) blocked: Vec<Bytes>,
 }
 
@@ -164,7 +164,7 @@ impl QueuePlaces {
         let (time, name) = (state.time, self.name);
         state.requests += 1;
         NumberedQueue {
-            queue: Queue {
+            queue: QueueRequest {
                 keys: request.keys,
                 ticket: Ticket { time, name },
                 is_in_order: request.is_in_order,
@@ -203,8 +203,8 @@ async fn send(
 ) -> Result<PlaceStatus, Failure> {
     let call = cluster.call_where(group, shard, Call::NumberedQueue(request), attempt);
     let (standing, blocked) = match call.await? {
-        Stepped::Waiting(standing, blocked) => (*standing, blocked),
-        Stepped::Standing(standing) => ((*standing).clone(), standing.lasting),
+        StepReply::Waiting(standing, blocked) => (*standing, blocked),
+        StepReply::Standing(standing) => ((*standing).clone(), standing.lasting),
         other => return Err(unexpected(&other)),
     };
     cluster.inner.tickets.hear(standing.highest);

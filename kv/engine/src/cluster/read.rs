@@ -3,13 +3,13 @@
 use super::Cluster;
 use crate::answer::{Answer, RouteError};
 use crate::failure::Failure;
-use crate::router::{self, Route};
+use crate::router::{self, Destination};
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use kv_redis::{Read, Reply};
 use kv_wire::api::{self, Request, ScanFilter};
 use kv_wire::slot;
-use kv_wire::step::Stepped;
+use kv_wire::step::StepReply;
 use kv_wire::txn::Call;
 
 impl Cluster {
@@ -104,7 +104,7 @@ impl Cluster {
             call: Call::Search(ask.clone()).into(),
         };
         match self.ask(|_| shard, request).await? {
-            Answer::Stepped(Stepped::Searched(answer)) => Ok(answer),
+            Answer::Stepped(StepReply::Searched(answer)) => Ok(answer),
             other => Err(unexpected(&other)),
         }
     }
@@ -127,7 +127,7 @@ impl Cluster {
         group: Option<GroupId>,
         shard: impl Fn(u32) -> ShardId,
         request: impl Fn(ShardId, GroupId) -> Request,
-    ) -> Result<(Answer, Route), Failure> {
+    ) -> Result<(Answer, Destination), Failure> {
         let mut last = None;
         let attempts = self.repeat(group, shard, request, &mut last);
         match world::clock::timeout(self.timeout, attempts).await {
@@ -151,7 +151,7 @@ impl Cluster {
         shard: impl Fn(u32) -> ShardId,
         request: impl Fn(ShardId, GroupId) -> Request,
         last: &mut Option<String>,
-    ) -> Result<(Answer, Route), Failure> {
+    ) -> Result<(Answer, Destination), Failure> {
         let routes = &self.inner.router;
         let config = match routes.config() {
             Some(config) => config,

@@ -10,7 +10,7 @@
 use super::Cluster;
 use super::fanout::{Attempt, Fanout};
 use crate::failure::Failure;
-use crate::router::Route;
+use crate::router::Destination;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::{Either, select};
 use kv_wire::feed::{Call, Entry, FeedReply, FeedRequest, Mark, Position, Topic};
@@ -44,7 +44,7 @@ pub struct Reader {
 
 /// The shards that one server is asked for.
 struct Pull {
-    route: Route,
+    route: Destination,
     shards: BTreeSet<ShardId>,
     renewed: Instant,
     /// It stands for the positions of all these shards.

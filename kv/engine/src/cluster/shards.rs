@@ -8,7 +8,7 @@ use futures_util::future::try_join_all;
 use kv_redis::{Read, Reply};
 use kv_wire::ShardSize;
 use kv_wire::api::{MAX_BATCH, Op, Outcome, Request, ScanFilter};
-use kv_wire::step::{Step, Stepped};
+use kv_wire::step::{Step, StepReply};
 use std::collections::BTreeMap;
 use world::clock::now;
 
@@ -104,7 +104,7 @@ impl Cluster {
     ) -> Result<Vec<ShardId>, Failure> {
         if let Some(&home) = shards.first() {
             let step = Step::Flush(shards.iter().copied().collect(), database);
-            if let Stepped::Confirmed(done) = self.step(home, step.into()).await? {
+            if let StepReply::Confirmed(done) = self.step(home, step.into()).await? {
                 let mut done = done.into_iter();
                 shards.retain(|_| done.next() != Some(true));
             }

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
 use kv_wire::slot;
-use kv_wire::step::Stepped;
-use kv_wire::txn::{Addressed, Call};
+use kv_wire::step::StepReply;
+use kv_wire::txn::{AddressedNotice, Call};
 use world::clock::now;
 
 impl Cluster {
@@ -52,10 +52,10 @@ impl Cluster {
 
     /// Sends notices for shards that seem to be of one group, in one entry if it can. Returns which
     /// of them are confirmed from a log.
-    pub async fn tell_all(&self, notices: Vec<Addressed>) -> Vec<bool> {
+    pub async fn tell_all(&self, notices: Vec<AddressedNotice>) -> Vec<bool> {
         let (mut confirmed, deadline) = (Vec::new(), now() + self.timeout);
         if let [(first, ..), _, ..] = notices[..]
-            && let Ok(Stepped::Confirmed(all)) =
+            && let Ok(StepReply::Confirmed(all)) =
                 self.call(first, Call::TellAll(notices.clone())).await
         {
             confirmed = all;
@@ -65,8 +65,8 @@ impl Cluster {
             return confirmed;
         }
         let cluster = &self.until(deadline);
-        let alone = |((shard, id, notice), is_confirmed): (Addressed, bool)| async move {
-            is_confirmed || cluster.call(shard, Call::Tell(id, notice)).await == Ok(Stepped::Done)
+        let alone = |((shard, id, notice), is_confirmed): (AddressedNotice, bool)| async move {
+            is_confirmed || cluster.call(shard, Call::Tell(id, notice)).await == Ok(StepReply::Done)
         };
         join_all(notices.into_iter().zip(confirmed).map(alone)).await
     }

@@ -2,8 +2,8 @@
 
 use super::Cluster;
 use super::compute::{Computation, Computed, Options, erased, restored};
-use super::looks::{Fetching, Looks, needed};
-use super::patience::Patience;
+use super::shard_reads::{Prefetch, ShardReads, needed};
+use super::txn_deadline::TxnDeadline;
 use crate::failure::Failure;
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
@@ -26,7 +26,7 @@ impl Cluster {
     /// The same with a limit that is found when the length is known.
     pub(crate) fn read_fitting(&self, read: Read, fits: Fits) -> Boxed<'_, Result<Reply, Failure>> {
         Box::pin(async move {
-            let (patience, priority) = (Patience::new(self.timeout), self.priority());
+            let (patience, priority) = (TxnDeadline::new(self.timeout), self.priority());
             if let Some(reply) = self.read_patiently(&read, fits.clone(), &patience).await? {
                 return Ok(reply);
             }
@@ -44,7 +44,7 @@ impl Cluster {
         fits: Fits,
     ) -> Boxed<'a, Result<Option<Reply>, Failure>> {
         Box::pin(async move {
-            self.read_patiently(read, fits, &Patience::new(self.timeout))
+            self.read_patiently(read, fits, &TxnDeadline::new(self.timeout))
                 .await
         })
     }
@@ -53,7 +53,7 @@ impl Cluster {
         &self,
         read: &Read,
         fits: Fits,
-        patience: &Arc<Patience>,
+        patience: &Arc<TxnDeadline>,
     ) -> Result<Option<Reply>, Failure> {
         if are_many(read.key_list().len()) {
             patience.lengthen().await;
@@ -62,7 +62,7 @@ impl Cluster {
         let reading = async move {
             let (claims, job) = cluster.reading(&read, fits.clone()).await?;
             own.progress();
-            let too_long = |looks: &Looks| {
+            let too_long = |looks: &ShardReads| {
                 let Read::GetAll(keys) = &read else {
                     return None;
                 };
@@ -71,7 +71,7 @@ impl Cluster {
                 (!fits(size as usize)).then_some(Err(Failure::ReplyTooLong(size)))
             };
             let is_eager = matches!(read, Read::GetAll(_));
-            let found = cluster.unlocked((&claims, is_eager), &job, too_long, &own);
+            let found = cluster.unlocked(&claims, is_eager, &job, too_long, &own);
             let found = found.await?;
             give_back(&fits, found).transpose()
         };
@@ -86,14 +86,14 @@ impl Cluster {
         fits: Fits,
     ) -> Boxed<'a, Result<Option<Vec<Outcome>>, Failure>> {
         Box::pin(async move {
-            let patience = Patience::new(self.timeout);
+            let patience = TxnDeadline::new(self.timeout);
             let claims = claims(ops, self.shards().await?);
             (self.capacity().check_claims(&claims)).map_err(Failure::Invalid)?;
             let own = ops.to_vec();
             let judge = fits.clone();
             let job: Computation<_> =
                 Arc::new(move |scratch| scratch.run_write_within(&own, &*judge));
-            let found = self.unlocked((&claims, false), &job, |_| None, &patience);
+            let found = self.unlocked(&claims, false, &job, |_| None, &patience);
             Ok(give_back(&fits, found.await?))
         })
     }
@@ -102,15 +102,16 @@ impl Cluster {
     /// may tell its result from the first look. `is_eager`: it reads whole values.
     async fn unlocked<T: Send + 'static>(
         &self,
-        (claims, is_eager): (&Claims, bool),
+        claims: &Claims,
+        is_eager: bool,
         job: &Computation<T>,
-        early: impl Fn(&Looks) -> Option<T>,
-        patience: &Patience,
+        early: impl Fn(&ShardReads) -> Option<T>,
+        patience: &TxnDeadline,
     ) -> Result<Option<T>, Failure> {
         let cluster = || self.until(patience.deadline());
         let fetching = match is_eager {
-            true => Fetching::Values,
-            false => Fetching::Blocks,
+            true => Prefetch::Values,
+            false => Prefetch::Blocks,
         };
         let room = Threshold::ShortValues.get() as u64;
         let (first, is_one_moment) = cluster().look_per_group(claims, room).await?;
@@ -120,11 +121,11 @@ impl Cluster {
         }
         let seen = versions(&first);
         // The memory is free again before the second look, which may wait for locks.
-        let computed = match self.load(None, (claims, first), fetching, patience).await? {
+        let computed = match self.load(None, claims, first, fetching, patience).await? {
             Some((mut scratch, mut memory)) => {
                 let job = erased(job);
                 match self
-                    .run_job((&mut scratch, &mut memory), &job, false, patience)
+                    .run_job(&mut scratch, &mut memory, &job, false, patience)
                     .await?
                 {
                     Computed::Done(result, ..) => Some(restored(result)),
@@ -173,7 +174,7 @@ fn give_back<T>(fits: &Fits, found: Option<T>) -> Option<T> {
 }
 
 /// If these are equal in two looks, all keys were like this at one moment between them.
-fn versions(looks: &Looks) -> Vec<u64> {
+fn versions(looks: &ShardReads) -> Vec<u64> {
     let found = looks.values().flat_map(|look| &look.found);
     found.map(|found| found.version).collect()
 }

@@ -3,40 +3,44 @@
 use super::Cluster;
 use super::cleanup::Cleanup;
 use super::compute::Options;
-use super::line::Waits;
+use super::lock_queue::WaitPolicy;
 use crate::failure::Failure;
 use crate::pops;
-use crate::stream::{Parcels, Revocable};
 use crate::write_handle::{OnWithdrawal, WriteTime};
+use crate::write_session::{JobsPayload, RevocableStep};
 use ctrler_client::config::ShardId;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::capacity::Size;
-use kv_wire::round::Report;
-use kv_wire::step::{Batch, Lane, Step, Stepped};
+use kv_wire::step::{AtomicWrite, SessionKey, Step, StepReply};
 use kv_wire::txn::claims;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
+use kv_wire::txn_batch::JobsReport;
 use std::sync::Arc;
 use world::Boxed;
 use world::clock::{now, timeout};
 
 impl Cluster {
     /// Carries out a step whose home is `shard`.
-    pub async fn step(&self, shard: ShardId, step: Arc<Step>) -> Result<Stepped, Failure> {
+    pub async fn step(&self, shard: ShardId, step: Arc<Step>) -> Result<StepReply, Failure> {
         let wanted = Vec::new();
-        self.revocable_step(shard, Revocable { step, wanted }).await
+        self.revocable_step(shard, RevocableStep { step, wanted })
+            .await
     }
 
     /// The same for a step whose shares may be withdrawn.
     pub(crate) async fn revocable_step(
         &self,
         shard: ShardId,
-        step: Revocable,
-    ) -> Result<Stepped, Failure> {
+        step: RevocableStep,
+    ) -> Result<StepReply, Failure> {
         let (steps, time) = (&self.inner.steps, self.write_time());
-        let (lane, release) = (Lane::Steps(shard), self.release_if_late(shard, &step.step));
+        let (lane, release) = (
+            SessionKey::Steps(shard),
+            self.release_if_late(shard, &step.step),
+        );
         let note = pops::concern(&step.step, self.pops.as_ref()).then(|| {
             let (step, computed) = (step.step.clone(), self.pops.clone());
-            move |stepped: &Stepped| pops::note_step(&step, computed.as_ref(), stepped)
+            move |stepped: &StepReply| pops::note_step(&step, computed.as_ref(), stepped)
         });
         let if_late = release.or_else(|| Some(self.note_if_late(note.clone()?)));
         let stepped = steps.write(lane, step.into(), time, if_late).await?;
@@ -71,20 +75,24 @@ impl Cluster {
     }
 
     /// Waits until all that was sent in a session has its outcome.
-    pub(crate) async fn settle(&self, lane: Lane) -> Result<(), Failure> {
+    pub(crate) async fn settle(&self, lane: SessionKey) -> Result<(), Failure> {
         match lane {
-            Lane::Steps(home) => self.step(home, Arc::default()).await.map(drop),
-            Lane::Writes(shard) => self.write_plain(shard, Arc::default()).await.map(drop),
-            Lane::Jobs(..) => self.send_jobs(lane, Parcels::default()).await.map(drop),
+            SessionKey::Steps(home) => self.step(home, Arc::default()).await.map(drop),
+            SessionKey::Writes(shard) => self.write_plain(shard, Arc::default()).await.map(drop),
+            SessionKey::Jobs(..) => self.send_jobs(lane, JobsPayload::default()).await.map(drop),
         }
     }
 
     /// Lets their home carry out jobs.
-    pub(crate) async fn send_jobs(&self, lane: Lane, jobs: Parcels) -> Result<Report, Failure> {
+    pub(crate) async fn send_jobs(
+        &self,
+        lane: SessionKey,
+        jobs: JobsPayload,
+    ) -> Result<JobsReport, Failure> {
         let (writers, time) = (&self.inner.jobs, self.write_time());
         let note = jobs.pops.iter().any(Option::is_some).then(|| {
             let all = jobs.pops.clone();
-            move |report: &Report| pops::note_fates(all.iter().map(Option::as_ref), report)
+            move |report: &JobsReport| pops::note_fates(all.iter().map(Option::as_ref), report)
         });
         let if_late = note.clone().map(|note| self.note_if_late(note));
         let report = writers.write(lane, jobs.into(), time, if_late).await?;
@@ -99,7 +107,11 @@ impl Cluster {
         ops: Arc<Vec<Op>>,
     ) -> Result<Vec<Outcome>, Failure> {
         let (writers, time) = (&self.inner.writers, self.write_time());
-        Failure::unless_heavy(writers.write(Lane::Writes(shard), ops, time, None).await?)
+        Failure::unless_heavy(
+            writers
+                .write(SessionKey::Writes(shard), ops, time, None)
+                .await?,
+        )
     }
 
     /// The same, or under locks if that is too much for one entry.
@@ -124,11 +136,14 @@ impl Cluster {
         home: ShardId,
         ops: Vec<Op>,
     ) -> Result<Vec<Outcome>, Failure> {
-        match self.step(home, Step::Run(vec![Batch(ops)]).into()).await? {
-            Stepped::Ran(mut written, None) if written.len() == 1 => {
+        match self
+            .step(home, Step::Run(vec![AtomicWrite(ops)]).into())
+            .await?
+        {
+            StepReply::Ran(mut written, None) if written.len() == 1 => {
                 written.remove(0).map_err(Failure::Full)
             }
-            Stepped::Ran(_, Some(obstacle)) => Err(obstacle.into()),
+            StepReply::Ran(_, Some(obstacle)) => Err(obstacle.into()),
             other => Err(Failure::unknown(format!("unexpected answer {other:?}"))),
         }
     }
@@ -137,7 +152,7 @@ impl Cluster {
     pub(crate) fn write_locked(&self, ops: Vec<Op>) -> Boxed<'_, Result<Vec<Outcome>, Failure>> {
         Box::pin(async move {
             let claims = claims(&ops, self.shards().await?);
-            let run = Arc::new(move |keys: &mut Scratch<'static>| keys.run(&ops));
+            let run = Arc::new(move |keys: &mut Workspace<'static>| keys.run(&ops));
             self.transact(claims, run, Options::default()).await
         })
     }
@@ -146,7 +161,7 @@ impl Cluster {
     /// of them fails, and none has had an effect.
     pub(crate) fn write_together<'a>(
         &'a self,
-        writes: &'a [Batch],
+        writes: &'a [AtomicWrite],
     ) -> Boxed<'a, Result<Option<Vec<Vec<Outcome>>>, Failure>> {
         Box::pin(async move {
             let ops = writes.iter().flat_map(|write| &write.0);
@@ -156,14 +171,14 @@ impl Cluster {
                 .any(|write| pops::followed(&write.0).is_some());
             let computed = has_pops.then(pops::Computed::default);
             let cluster = self.with_pops(computed.clone());
-            let run = Arc::new(move |keys: &mut Scratch<'static>| {
+            let run = Arc::new(move |keys: &mut Workspace<'static>| {
                 let all = keys.run_each(&writes);
                 let each = writes.iter().map(|write| pops::followed(&write.0));
                 pops::compute(computed.as_ref(), each.zip(all.iter().flatten()));
                 all
             });
             let options = Options {
-                waits: Waits::Never,
+                waits: WaitPolicy::Never,
                 ..Options::default()
             };
             cluster.transact(claims, run, options).await

@@ -3,8 +3,8 @@
 use super::{Context, Port};
 use crate::failure::Failure;
 use crate::overload;
-use crate::shared::To;
-use crate::timeouts::Place;
+use crate::shared::Recipient;
+use crate::timeouts::WaitTarget;
 use ctrler_client::config::ShardId;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::limits;
@@ -50,11 +50,11 @@ impl Context<'_> {
     ) -> Result<Permit, Failure> {
         let (cluster, to) = (&self.engine.cluster, self.destination(home));
         let allowed = self.allow(match to {
-            Some(To::Here) => Place::Shard(home),
-            Some(To::Group(group)) => Place::Group(Some(group)),
-            None => Place::Group(None),
+            Some(Recipient::Here) => WaitTarget::Shard(home),
+            Some(Recipient::Group(group)) => WaitTarget::Group(Some(group)),
+            None => WaitTarget::Group(None),
         })?;
-        let class = to.unwrap_or(To::Here).class(work);
+        let class = to.unwrap_or(Recipient::Here).class(work);
         let request = Request {
             weight,
             ..overload::request(class, 1, cluster.timeout(), allowed.until())

@@ -6,11 +6,11 @@
 
 use super::Context;
 use super::port::one_slot;
-use super::sent::{Awaited, Sent, Target};
+use super::sent::{Awaited, SentBurst, Target};
 use crate::job::Job;
-use crate::route::{Kind, Route, View, route};
-use crate::shared::To;
-use crate::timeouts::Allowed;
+use crate::route::{Kind, Route, SenderView, route};
+use crate::shared::Recipient;
+use crate::timeouts::StepDeadline;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::{Read, Words};
@@ -18,7 +18,7 @@ use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_BATCH, Op};
 use kv_wire::question::Question;
 use kv_wire::slot;
-use kv_wire::step::{Batch, Share, Writes};
+use kv_wire::step::{AtomicWrite, Share, Writes};
 
 /// A burst that takes further commands.
 #[derive(Default)]
@@ -118,7 +118,7 @@ impl Context<'_> {
         let Some((shard, shape)) = self.known_shards().and_then(shape) else {
             return Joined::No;
         };
-        let view = View {
+        let view = SenderView {
             has_sessions: self.has_sessions(),
             shares: true,
             has_rounds: true,
@@ -133,7 +133,7 @@ impl Context<'_> {
         } else if !burst.run.add(&ops) {
             return Joined::Next;
         }
-        burst.writes.push(Batch(ops));
+        burst.writes.push(AtomicWrite(ops));
         Joined::Yes
     }
 
@@ -178,7 +178,7 @@ impl Context<'_> {
         self,
         burst: &mut Burst,
         shard: ShardId,
-        first: impl FnOnce() -> Option<(To, Allowed)>,
+        first: impl FnOnce() -> Option<(Recipient, StepDeadline)>,
     ) -> bool {
         if let Some(target) = &mut burst.target {
             let is_only = || self.engine.cluster.has_one_group();
@@ -195,7 +195,7 @@ impl Context<'_> {
     }
 
     /// Sends a burst. `None`: it has no command.
-    pub fn send(self, burst: Burst) -> Option<Sent> {
+    pub fn send(self, burst: Burst) -> Option<SentBurst> {
         let (count, target) = (burst.len(), burst.target?);
         let (queries, to) = (&self.engine.queries, (target.to, target.shard));
         let awaited = if !burst.writes.is_empty() {
@@ -206,7 +206,7 @@ impl Context<'_> {
         } else {
             Awaited::Reads(queries.add(to, burst.reads))
         };
-        (count > 0).then_some(Sent {
+        (count > 0).then_some(SentBurst {
             target,
             awaited,
             count,

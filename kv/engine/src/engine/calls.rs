@@ -1,12 +1,12 @@
 //! Calls to the cluster in the time that a command has. Each notes what its caller must know later:
 //! that a place has not answered in time, or that a write may still take effect.
 
-use super::{Context, Doubt, Port};
+use super::{Context, InDoubtWrite, Port};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::job::Job;
 use crate::overload;
-use crate::timeouts::{Allowed, Place};
+use crate::timeouts::{StepDeadline, WaitTarget};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
 use kv_wire::feed::{FeedReply, FeedRequest};
@@ -17,7 +17,7 @@ use world::admission::{Permit, Request, Work};
 
 impl Context<'_> {
     /// The time that the next step may wait for a place.
-    pub fn allow(self, place: Place) -> Result<Allowed, Failure> {
+    pub fn allow(self, place: WaitTarget) -> Result<StepDeadline, Failure> {
         self.caller.time.allow(place).ok_or(Failure::Overdue)
     }
 
@@ -28,13 +28,14 @@ impl Context<'_> {
         call: impl FnOnce(Cluster) -> F,
     ) -> Result<T, Failure> {
         let config = self.config().await?;
-        let group =
-            |shard: &ShardId| Place::Group(config.shards.get(*shard as usize).copied().flatten());
-        let mut groups: SmallVec<Place, 2> = shards.iter().map(group).collect();
+        let group = |shard: &ShardId| {
+            WaitTarget::Group(config.shards.get(*shard as usize).copied().flatten())
+        };
+        let mut groups: SmallVec<WaitTarget, 2> = shards.iter().map(group).collect();
         groups.dedup();
         let place = match groups[..] {
             [group] => group,
-            _ if groups.iter().all(|group| self.allow(*group).is_ok()) => Place::AllGroups,
+            _ if groups.iter().all(|group| self.allow(*group).is_ok()) => WaitTarget::AllGroups,
             _ => return Err(Failure::Overdue),
         };
         self.call_at(place, call).await
@@ -45,12 +46,12 @@ impl Context<'_> {
         self,
         call: impl FnOnce(Cluster) -> F,
     ) -> Result<T, Failure> {
-        self.call_at(Place::AllGroups, call).await
+        self.call_at(WaitTarget::AllGroups, call).await
     }
 
     async fn call_at<T, F: Future<Output = Result<T, Failure>>>(
         self,
-        place: Place,
+        place: WaitTarget,
         call: impl FnOnce(Cluster) -> F,
     ) -> Result<T, Failure> {
         let (allowed, cluster) = (self.allow(place)?, &self.engine.cluster);
@@ -65,13 +66,16 @@ impl Context<'_> {
 
     pub(super) fn note_doubt(self, failure: &Failure) {
         if let Failure::Unknown(_, Some(lane)) = failure {
-            self.caller.doubts.add(Doubt::Write(*lane));
+            self.caller.doubts.add(InDoubtWrite::Write(*lane));
         }
     }
 
     /// Waits until a search may begin. `index` is a number other than 0 for what it reads.
     pub async fn admit_search(self, index: u64) -> Result<Permit, Failure> {
-        let (cluster, deadline) = (&self.engine.cluster, self.allow(Place::AllGroups)?.until());
+        let (cluster, deadline) = (
+            &self.engine.cluster,
+            self.allow(WaitTarget::AllGroups)?.until(),
+        );
         let request = Request {
             flow: self.caller.client,
             ..overload::request((Work::Searches, index), 1, cluster.timeout(), deadline)
@@ -83,14 +87,14 @@ impl Context<'_> {
     /// Takes in a refusal of admission control. The rest of the pipeline fails fast, or each of its
     /// commands would wait as long.
     pub(super) fn refused(self, refusal: Failure) -> Failure {
-        if let Ok(allowed) = self.allow(Place::AllGroups) {
+        if let Ok(allowed) = self.allow(WaitTarget::AllGroups) {
             allowed.ran_out();
         }
         refusal
     }
 
     /// Takes in the failure of a shared entry, which had the time of its most hurried write.
-    pub(super) fn note_failed_entry(self, allowed: &Allowed, failure: &Failure) {
+    pub(super) fn note_failed_entry(self, allowed: &StepDeadline, failure: &Failure) {
         match failure {
             Failure::Unavailable(_) => allowed.ran_out(),
             _ => allowed.failed(),
@@ -111,14 +115,14 @@ impl Context<'_> {
         Ok(())
     }
 
-    async fn settle_one(self, doubt: Doubt) -> Result<(), Failure> {
+    async fn settle_one(self, doubt: InDoubtWrite) -> Result<(), Failure> {
         match doubt.clone() {
-            Doubt::Write(lane) => {
+            InDoubtWrite::Write(lane) => {
                 world::mark!("proxy: a write waits for one whose outcome is unknown");
                 let settle = |cluster: Cluster| async move { cluster.settle(lane).await };
                 self.call(&[lane.shard()], settle).await?;
             }
-            Doubt::Messages(shard, channel) => {
+            InDoubtWrite::Messages(shard, channel) => {
                 let sent = |cluster: Cluster| async move {
                     cluster.await_keys(shard, vec![channel]).await
                 };
@@ -167,7 +171,7 @@ impl Context<'_> {
     pub async fn ask_feeds(self, request: FeedRequest) -> Result<Vec<FeedReply>, Failure> {
         let changes = request.changes();
         let send = |cluster: Cluster| async move { cluster.ask_feeds(request).await };
-        match self.call_at(Place::AllGroups, send).await {
+        match self.call_at(WaitTarget::AllGroups, send).await {
             Err(Failure::Unavailable(reason)) if changes => Err(Failure::unknown(reason)),
             told => told,
         }
@@ -176,13 +180,13 @@ impl Context<'_> {
     /// The sizes of shards anywhere, read linearizably.
     pub async fn sizes(self, shards: &[ShardId]) -> Result<Vec<ShardSize>, Failure> {
         let ask = |cluster: Cluster| async move { cluster.sizes(shards).await };
-        self.call_at(Place::AllGroups, ask).await
+        self.call_at(WaitTarget::AllGroups, ask).await
     }
 
     /// The newest configuration that has been seen.
     pub(super) async fn config(self) -> Result<Arc<Config>, Failure> {
         let ask = |cluster: Cluster| async move { cluster.config().await };
-        match self.call_at(Place::Controllers, ask).await? {
+        match self.call_at(WaitTarget::Controllers, ask).await? {
             config if config.shards.is_empty() => Err(Failure::unavailable("no configuration yet")),
             config => Ok(config),
         }

@@ -5,9 +5,9 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::local::{OwnGroup, Target};
 use crate::pops;
-use crate::shared::To;
+use crate::shared::Recipient;
 use crate::timeouts::LEAST_TIME;
-use crate::timeouts::{Allowed, Place};
+use crate::timeouts::{StepDeadline, WaitTarget};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::{Read, Reply};
@@ -53,22 +53,28 @@ impl<'a> Context<'a> {
     }
 
     /// Where the commands on a shard go, as far as is known.
-    pub(super) fn destination(self, shard: ShardId) -> Option<To> {
+    pub(super) fn destination(self, shard: ShardId) -> Option<Recipient> {
         match self.caller.port {
-            Port::Cluster => Some(To::Here),
-            Port::Proxy | Port::Library => self.engine.cluster.group_of(shard).map(To::Group),
+            Port::Cluster => Some(Recipient::Here),
+            Port::Proxy | Port::Library => {
+                self.engine.cluster.group_of(shard).map(Recipient::Group)
+            }
         }
     }
 
     /// Where a command on a shard may share a request, and its time. `None`: it has too little left
     /// to go alone afterwards, or this member does not serve it. `read_only`: a follower may.
-    pub(super) fn shared_with(self, shard: ShardId, read_only: bool) -> Option<(To, Allowed)> {
+    pub(super) fn shared_with(
+        self,
+        shard: ShardId,
+        read_only: bool,
+    ) -> Option<(Recipient, StepDeadline)> {
         let to = self.destination(shard)?;
         let place = match to {
             _ if self.caller.port == Port::Library => return None,
-            To::Here if read_only || self.own()?.leads() => Place::Shard(shard),
-            To::Here => return None,
-            To::Group(group) => Place::Group(Some(group)),
+            Recipient::Here if read_only || self.own()?.leads() => WaitTarget::Shard(shard),
+            Recipient::Here => return None,
+            Recipient::Group(group) => WaitTarget::Group(Some(group)),
         };
         let allowed = self.allow(place).ok()?;
         let least = LEAST_TIME.max(self.caller.time.timeout() / 2);
@@ -76,7 +82,7 @@ impl<'a> Context<'a> {
     }
 
     fn target(self, slot: u32, shard: ShardId) -> Result<Target, Failure> {
-        let allowed = self.allow(Place::Shard(shard))?;
+        let allowed = self.allow(WaitTarget::Shard(shard))?;
         Ok(Target {
             slot,
             shard,

@@ -6,8 +6,8 @@ use crate::cluster::Cluster;
 use crate::drive::{Task, drive};
 use crate::failure::Failure;
 use crate::job::{Job, Plain};
-use crate::room::Room;
-use crate::route::{Kind, Route, Shape, Span, Stop, View};
+use crate::reply_budget::ReplyBudget;
+use crate::route::{Kind, RetryReason, Route, SenderView, Span, WorkShape};
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
 use kv_wire::api::{MAX_VALUE, Op, Outcome};
@@ -26,7 +26,7 @@ pub struct Read<'a> {
     /// On the cluster port: any member may answer, and not only the leader.
     pub read_only: bool,
     /// The memory for its reply.
-    pub room: &'a Arc<Room>,
+    pub room: &'a Arc<ReplyBudget>,
 }
 
 struct Reading<'a> {
@@ -52,9 +52,9 @@ impl Work for Read<'_> {
                 true => Span::Groups,
                 false => Span::Shard,
             };
-            Shape {
+            WorkShape {
                 is_large: are_many(keys.len()),
-                ..Shape::new(kind, span)
+                ..WorkShape::new(kind, span)
             }
         };
         let mut task = Reading {
@@ -68,8 +68,8 @@ impl Work for Read<'_> {
 impl Task for Reading<'_> {
     type Done = Reply;
 
-    fn view(&self) -> View {
-        View {
+    fn view(&self) -> SenderView {
+        SenderView {
             has_sessions: self.context.has_sessions(),
             shares: false,
             has_rounds: true,
@@ -99,7 +99,7 @@ impl Task for Reading<'_> {
                     Err(Failure::ReplyTooLong(bytes))
                         if bytes <= room.own as u64 && limit < room.own =>
                     {
-                        Err(Stop::Heavy.into())
+                        Err(RetryReason::Heavy.into())
                     }
                     replies => replies?.pop().ok_or_else(no_reply),
                 }
@@ -123,7 +123,7 @@ impl Reading<'_> {
                 context
                     .call(&named, look)
                     .await?
-                    .ok_or(Stop::Changed.into())
+                    .ok_or(RetryReason::Changed.into())
             }
             Route::Job => {
                 let job: Arc<dyn Job> =
@@ -135,7 +135,7 @@ impl Reading<'_> {
                         .run_of(std::iter::once(job), shards, true, Arc::default());
                 let carry_out = |cluster: Cluster| async move {
                     match run.carry_out(cluster, context.caller.client).await {
-                        Err(Failure::Full(_)) => Err(Stop::Limit.into()),
+                        Err(Failure::Full(_)) => Err(RetryReason::Limit.into()),
                         done => done.map_err(Failure::of_a_read),
                     }
                 };
@@ -148,7 +148,7 @@ impl Reading<'_> {
                 {
                     Some(Outcome::Reply(reply)) if fits(reply.size()) => Ok(reply),
                     Some(Outcome::Reply(reply)) => Err(Failure::ReplyTooLong(reply.size() as u64)),
-                    _ => Err(Stop::Limit.into()),
+                    _ => Err(RetryReason::Limit.into()),
                 }
             }
             _ => {

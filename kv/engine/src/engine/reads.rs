@@ -7,14 +7,14 @@ use super::port::one_slot;
 use super::read::Read;
 use super::{Context, Work};
 use crate::failure::Failure;
-use crate::room::Room;
-use crate::shared::To;
+use crate::reply_budget::ReplyBudget;
+use crate::shared::Recipient;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
-use kv_wire::question::{Answered, Question};
+use kv_wire::question::{Question, QuestionReply};
 use kv_wire::slot;
 use smallvec::SmallVec;
 use world::clock::timeout;
@@ -67,7 +67,7 @@ impl Work for Reads<'_> {
 
 impl Reads<'_> {
     /// The first reads, which have these shards, up to one that the query leaves open.
-    async fn share(self, context: Context<'_>, to: To, homes: &[ShardId]) -> Replies {
+    async fn share(self, context: Context<'_>, to: Recipient, homes: &[ShardId]) -> Replies {
         let Reads {
             reads,
             read_only,
@@ -82,8 +82,8 @@ impl Reads<'_> {
             Err(refusal) => return vec![Err(context.refused(refusal)); homes.len()],
         };
         let reply = |answered| match answered {
-            Answered::Reply(reply) => Some(Ok(reply)),
-            Answered::Long(bytes) => Some(Err(Failure::ReplyTooLong(bytes))),
+            QuestionReply::Reply(reply) => Some(Ok(reply)),
+            QuestionReply::Long(bytes) => Some(Err(Failure::ReplyTooLong(bytes))),
             _ => None,
         };
         let mut replies: Vec<_> = answers.into_iter().map(reply).collect();
@@ -99,7 +99,7 @@ impl Reads<'_> {
             } else {
                 AFTER_OPEN
             };
-            let room = &Room::new(Threshold::LongReply.get(), None);
+            let room = &ReplyBudget::new(Threshold::LongReply.get(), None);
             let again = |(_, read): (_, &kv_redis::Read)| {
                 let read = read.clone();
                 Read {
@@ -140,7 +140,7 @@ impl Context<'_> {
         let shard = slot::shard(key, self.shards().await?);
         if let Some((to, _)) = self.shared_with(shard, read_only) {
             let question = Question::Probe(shard, key.clone());
-            if let Answered::Reply(reply) =
+            if let QuestionReply::Reply(reply) =
                 self.engine.queries.ask_one((to, shard), question).await?
             {
                 return Ok(reply);
@@ -148,7 +148,7 @@ impl Context<'_> {
         }
         let (read, room) = (
             kv_redis::Read::Exists(vec![key.clone()]),
-            &Room::new(usize::MAX, None),
+            &ReplyBudget::new(usize::MAX, None),
         );
         Box::pin(
             Read {

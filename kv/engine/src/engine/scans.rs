@@ -8,7 +8,7 @@ use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use kv_wire::api::ScanFilter;
-use kv_wire::question::{Answered, Question};
+use kv_wire::question::{Question, QuestionReply};
 use kv_wire::txn::MAX_SHARDS;
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ impl Context<'_> {
         let to = (self.shared_with(first, false)?.0, first);
         let question = Question::Scan(first..=last, from, count, filter);
         match self.engine.queries.ask_one(to, question).await.ok()? {
-            Answered::Keys(keys, next) => Some((keys, next)),
+            QuestionReply::Keys(keys, next) => Some((keys, next)),
             _ => None,
         }
     }

@@ -3,14 +3,14 @@
 use super::Context;
 use crate::failure::Failure;
 use crate::jobs::{Attempt, computed};
-use crate::route::Stop;
-use crate::shared::{Answers, Carried, To};
-use crate::timeouts::{Allowed, LEAST_TIME};
+use crate::route::RetryReason;
+use crate::shared::{Answers, Recipient, ShareOutcome};
+use crate::timeouts::{LEAST_TIME, StepDeadline};
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
 use kv_wire::api::Outcome;
-use kv_wire::question::Answered;
-use kv_wire::step::{Share, Written};
+use kv_wire::question::QuestionReply;
+use kv_wire::step::{Share, WriteResult};
 use kv_wire::txn::effects::Effects;
 use std::pin::Pin;
 use std::task::{Poll, ready};
@@ -19,23 +19,23 @@ use tokio::sync::oneshot::Receiver;
 
 /// Where a burst goes, and its time.
 pub(super) struct Target {
-    pub(super) to: To,
+    pub(super) to: Recipient,
     /// The shard of the first command.
     pub(super) shard: ShardId,
     /// Whether all shards have this destination, once a second key has asked.
     pub(super) is_only: Option<bool>,
-    pub(super) allowed: Allowed,
+    pub(super) allowed: StepDeadline,
 }
 
 /// A burst that is under way.
-pub struct Sent {
+pub struct SentBurst {
     pub(super) target: Target,
     pub(super) awaited: Awaited,
     /// The number of its commands.
     pub(super) count: usize,
 }
 
-type Entry = Receiver<Result<Carried, Failure>>;
+type Entry = Receiver<Result<ShareOutcome, Failure>>;
 
 pub(super) enum Awaited {
     Reads(Receiver<Answers>),
@@ -51,7 +51,7 @@ pub(super) enum Awaited {
 }
 
 /// What has come of one command of a burst.
-pub enum Came {
+pub enum BurstResult {
     /// The reply to a read.
     Reply(Reply),
     /// The outcomes of a write or a script. A plain `SET` that is done has none.
@@ -59,56 +59,60 @@ pub enum Came {
     /// It has failed, and is not tried again.
     Failed(Failure),
     /// It has had no effect, and nor have those behind it.
-    Stopped(Stop),
+    Stopped(RetryReason),
     /// The same for a read whose reply has so many bytes, which is long.
     Long(usize),
 }
 
 /// What has come of the first commands of a burst. Any others have had no effect.
-pub struct Results(Each);
+pub struct BurstResults(Each);
 
 enum Each {
-    Reads(IntoIter<Answered>),
-    Writes(IntoIter<Written>, Option<Stop>),
+    Reads(IntoIter<QuestionReply>),
+    Writes(IntoIter<WriteResult>, Option<RetryReason>),
     Scripts(IntoIter<Vec<Outcome>>),
     /// So many times.
     Failed(Failure, usize),
 }
 
-impl Iterator for Results {
-    type Item = Came;
+impl Iterator for BurstResults {
+    type Item = BurstResult;
 
-    fn next(&mut self) -> Option<Came> {
+    fn next(&mut self) -> Option<BurstResult> {
         Some(match &mut self.0 {
             Each::Reads(all) => match all.next()? {
-                Answered::Reply(reply) => Came::Reply(reply),
-                Answered::Long(bytes) => Came::Long(bytes as usize),
-                _ => Came::Stopped(Stop::Unshared),
+                QuestionReply::Reply(reply) => BurstResult::Reply(reply),
+                QuestionReply::Long(bytes) => BurstResult::Long(bytes as usize),
+                _ => BurstResult::Stopped(RetryReason::Unshared),
             },
             Each::Writes(all, stop) => match all.next() {
-                Some(Ok(outcomes)) => Came::Written(outcomes),
-                Some(Err(reason)) => Came::Failed(Failure::Full(reason)),
-                None => Came::Stopped(stop.take()?),
+                Some(Ok(outcomes)) => BurstResult::Written(outcomes),
+                Some(Err(reason)) => BurstResult::Failed(Failure::Full(reason)),
+                None => BurstResult::Stopped(stop.take()?),
             },
-            Each::Scripts(all) => Came::Written(all.next()?),
+            Each::Scripts(all) => BurstResult::Written(all.next()?),
             Each::Failed(failure, left) => {
                 *left = left.checked_sub(1)?;
-                Came::Failed(failure.clone())
+                BurstResult::Failed(failure.clone())
             }
         })
     }
 }
 
 impl Each {
-    fn stopped(stop: Stop) -> Each {
+    fn stopped(stop: RetryReason) -> Each {
         Each::Writes(Vec::new().into_iter(), Some(stop))
     }
 }
 
 impl Context<'_> {
     /// What has come of a burst. It is not polled again once that is ready.
-    pub fn poll_burst(self, sent: &mut Sent, cx: &mut std::task::Context<'_>) -> Poll<Results> {
-        let Sent {
+    pub fn poll_burst(
+        self,
+        sent: &mut SentBurst,
+        cx: &mut std::task::Context<'_>,
+    ) -> Poll<BurstResults> {
+        let SentBurst {
             target,
             awaited,
             count,
@@ -120,11 +124,11 @@ impl Context<'_> {
                 carried.inspect_err(|failure| self.note_failed_entry(&target.allowed, failure)),
             )
         };
-        Poll::Ready(Results(match awaited {
+        Poll::Ready(BurstResults(match awaited {
             Awaited::Reads(answered) => match ready!(Pin::new(answered).poll(cx)) {
                 Ok(Ok(answers)) => Each::Reads(answers.into_iter()),
                 Ok(Err(refusal)) => Each::Failed(self.refused(refusal), *count),
-                Err(_) => Each::Reads(vec![Answered::Open].into_iter()),
+                Err(_) => Each::Reads(vec![QuestionReply::Open].into_iter()),
             },
             Awaited::Writes(entry) => match ready!(poll_entry(entry)) {
                 Ok((written, stopped)) => {
@@ -136,12 +140,15 @@ impl Context<'_> {
                 let ran = match ready!(Pin::new(answered).poll(cx)) {
                     Ok(Ok(mut one)) => one.pop().and_then(|one| computed(one, *count)),
                     Ok(Err(refusal)) => {
-                        return Poll::Ready(Results(Each::Failed(self.refused(refusal), *count)));
+                        return Poll::Ready(BurstResults(Each::Failed(
+                            self.refused(refusal),
+                            *count,
+                        )));
                     }
                     Err(_) => None,
                 };
                 // Alone it may bring its source, or wait for the disk.
-                match ran.unwrap_or(Err(Stop::Unreached)) {
+                match ran.unwrap_or(Err(RetryReason::Unreached)) {
                     Err(stop) => Each::stopped(stop),
                     Ok((outcomes, None)) => Each::Scripts(outcomes.into_iter()),
                     Ok((outcomes, Some(effects))) => match self.commit(target, effects) {
@@ -168,10 +175,18 @@ impl Context<'_> {
     }
 
     /// Lets the effects of scripts go with the next entry.
-    fn commit(self, target: &Target, effects: Box<Effects>) -> Result<(Entry, Attempt), Stop> {
-        let attempt = self.engine.jobs.attempt_of(&effects).ok_or(Stop::Met)?;
+    fn commit(
+        self,
+        target: &Target,
+        effects: Box<Effects>,
+    ) -> Result<(Entry, Attempt), RetryReason> {
+        let attempt = self
+            .engine
+            .jobs
+            .attempt_of(&effects)
+            .ok_or(RetryReason::Met)?;
         if target.allowed.left() < LEAST_TIME {
-            return Err(Stop::Unshared);
+            return Err(RetryReason::Unshared);
         }
         let (to, share) = ((target.to, target.shard), Share::Effects(effects));
         Ok((

@@ -3,7 +3,7 @@
 use super::Context;
 use super::port::{Port, are_spread, one_slot};
 use crate::failure::Failure;
-use crate::route::{Kind, Shape, Span};
+use crate::route::{Kind, Span, WorkShape};
 use ctrler_client::config::ShardId;
 use kv_wire::api::{Op, check_write};
 use kv_wire::capacity::Size;
@@ -46,7 +46,7 @@ impl Context<'_> {
         ops: &[Op],
         shards: u32,
         is_tentative: bool,
-    ) -> Result<(ShardId, Shape), Failure> {
+    ) -> Result<(ShardId, WorkShape), Failure> {
         let keys = || ops.iter().flat_map(Op::key_list);
         if !self.has_sessions() {
             one_slot(keys())?;
@@ -74,7 +74,7 @@ impl Context<'_> {
             false => self.span(ops, shards)?,
         };
         let reads = |op: &Op| matches!(op, Op::Redis(kv_redis::Op::Read(_)) | Op::Expect { .. });
-        let shape = Shape {
+        let shape = WorkShape {
             kind,
             span,
             is_large,

@@ -7,43 +7,43 @@ use crate::cluster::{Cluster, Fits};
 use crate::drive::{Task, drive};
 use crate::failure::Failure;
 use crate::job::{Job, Plain};
-use crate::room::Room;
-use crate::route::{Kind, Route, Shape, Span, Stop, View};
+use crate::reply_budget::ReplyBudget;
+use crate::route::{Kind, RetryReason, Route, SenderView, Span, WorkShape};
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome, check_write};
 use kv_wire::slot;
-use kv_wire::step::{Batch, Share, Written};
+use kv_wire::step::{AtomicWrite, Share, WriteResult};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 type Outcomes = Result<Vec<Outcome>, Failure>;
 
 /// Consecutive writes, which together are within the limits of a step. Each is atomic.
-pub struct Writes(pub Vec<Batch>);
+pub struct Writes(pub Vec<AtomicWrite>);
 
 /// One write.
 pub struct Write(pub Vec<Op>);
 
 /// A write that counts only if its reply finds room, and meets no limit. It runs under locks,
 /// where the reply is known before the commit. `None`: it has had no effect.
-pub struct Tentative(pub Vec<Op>, pub Arc<Room>);
+pub struct Tentative(pub Vec<Op>, pub Arc<ReplyBudget>);
 
 /// Consecutive writes on their way.
 struct Writing<'a> {
     context: Context<'a>,
     /// Those without a result.
-    rest: VecDeque<Batch>,
+    rest: VecDeque<AtomicWrite>,
     done: Vec<Outcomes>,
     /// The cluster's number of shards.
     shards: u32,
     /// The lowest shard of the first, and what it is.
-    first: (ShardId, Shape),
+    first: (ShardId, WorkShape),
     /// What has stopped it in its burst, or in the run of the write before it.
-    stopped: Option<Stop>,
+    stopped: Option<RetryReason>,
     /// That of a [`Tentative`].
-    room: Option<Arc<Room>>,
+    room: Option<Arc<ReplyBudget>>,
     /// Counts them among the pipelines that go back and forth between groups.
     spread: Option<Arc<()>>,
     /// It has found its keys locked or changing.
@@ -62,7 +62,7 @@ impl Work for Write {
     type Done = Outcomes;
 
     async fn execute(self, context: Context<'_>) -> Outcomes {
-        let mut one = write_each(context, vec![Batch(self.0)], None).await;
+        let mut one = write_each(context, vec![AtomicWrite(self.0)], None).await;
         one.pop().expect("one for each write")
     }
 }
@@ -72,7 +72,7 @@ impl Work for Tentative {
 
     async fn execute(self, context: Context<'_>) -> Self::Done {
         let is_limit = |outcome: &Outcome| matches!(outcome, Outcome::TooLarge(_));
-        let mut one = write_each(context, vec![Batch(self.0)], Some(self.1)).await;
+        let mut one = write_each(context, vec![AtomicWrite(self.0)], Some(self.1)).await;
         match one.pop().expect("one for each write") {
             Ok(all) if all.is_empty() || all.iter().any(is_limit) => Ok(None),
             Err(failure) if failure.stop().is_some() => Ok(None),
@@ -83,8 +83,8 @@ impl Work for Tentative {
 
 async fn write_each(
     context: Context<'_>,
-    all: Vec<Batch>,
-    room: Option<Arc<Room>>,
+    all: Vec<AtomicWrite>,
+    room: Option<Arc<ReplyBudget>>,
 ) -> Vec<Outcomes> {
     let shards = match context.shards().await {
         Ok(shards) => shards,
@@ -95,7 +95,7 @@ async fn write_each(
         done: Vec::with_capacity(all.len()),
         rest: all.into(),
         shards,
-        first: (0, Shape::new(Kind::Write, Span::Shard)),
+        first: (0, WorkShape::new(Kind::Write, Span::Shard)),
         stopped: context.caller.stopped,
         room,
         spread: None,
@@ -107,7 +107,7 @@ async fn write_each(
     {
         Box::pin(writing.as_transaction()).await;
     }
-    while let Some(Batch(ops)) = writing.rest.front() {
+    while let Some(AtomicWrite(ops)) = writing.rest.front() {
         let result = match writing.shape_of(ops) {
             Ok(first) => {
                 (writing.first, writing.has_met) = (first, false);
@@ -126,12 +126,12 @@ async fn write_each(
 impl Task for Writing<'_> {
     type Done = ();
 
-    fn view(&self) -> View {
+    fn view(&self) -> SenderView {
         let (context, (home, _)) = (self.context, self.first);
         let keys = self.rest[0].0.iter().flat_map(Op::key_list);
         // Without a session each refusal costs an entry, and the next write may get the same.
         let has_failed = !context.has_sessions() && self.done.last().is_some_and(Result::is_err);
-        View {
+        SenderView {
             has_sessions: context.has_sessions(),
             shares: !has_failed && context.shared_with(home, false).is_some(),
             has_rounds: context.caller.port != Port::Library,
@@ -146,9 +146,11 @@ impl Task for Writing<'_> {
             // Boxed, or the future of every write would be as large as these.
             _ => Box::pin(self.write_first(route)).await,
         };
-        if let Err(Failure::Stopped(stop @ (Stop::Locked(_) | Stop::Changed | Stop::Free))) = result
+        if let Err(Failure::Stopped(
+            stop @ (RetryReason::Locked(_) | RetryReason::Changed | RetryReason::Free),
+        )) = result
         {
-            self.has_met = stop != Stop::Free;
+            self.has_met = stop != RetryReason::Free;
         }
         result
     }
@@ -156,7 +158,7 @@ impl Task for Writing<'_> {
 
 impl Writing<'_> {
     /// See [`Context::shape_of`].
-    fn shape_of(&self, ops: &[Op]) -> Result<(ShardId, Shape), Failure> {
+    fn shape_of(&self, ops: &[Op]) -> Result<(ShardId, WorkShape), Failure> {
         self.context.shape_of(ops, self.shards, self.room.is_some())
     }
 
@@ -169,9 +171,11 @@ impl Writing<'_> {
     async fn write_shared(&mut self) -> Result<(), Failure> {
         let (context, (home, first)) = (self.context, self.first);
         context.settle().await?;
-        let (to, allowed) = context.shared_with(home, false).ok_or(Stop::Unshared)?;
-        let is_plain = |work: Shape| work.kind == Kind::Write && work.span != Span::Groups;
-        let goes_along = |Batch(ops): &&Batch| {
+        let (to, allowed) = context
+            .shared_with(home, false)
+            .ok_or(RetryReason::Unshared)?;
+        let is_plain = |work: WorkShape| work.kind == Kind::Write && work.span != Span::Groups;
+        let goes_along = |AtomicWrite(ops): &&AtomicWrite| {
             let judged = self.shape_of(ops);
             judged
                 .is_ok_and(|(shard, work)| is_plain(work) && context.destination(shard) == Some(to))
@@ -180,9 +184,9 @@ impl Writing<'_> {
         let delete = self.rest.front().filter(|_| !is_plain(first)).cloned();
         if delete
             .as_ref()
-            .is_some_and(|Batch(ops)| check_write(ops).is_err())
+            .is_some_and(|AtomicWrite(ops)| check_write(ops).is_err())
         {
-            return Err(Stop::Limit.into());
+            return Err(RetryReason::Limit.into());
         }
         let behind = self.rest.iter().skip(1).filter(|_| delete.is_none());
         let count = 1 + behind.take_while(goes_along).count();
@@ -201,10 +205,10 @@ impl Writing<'_> {
             delete.filter(|_| written.iter().flatten().flatten().any(Outcome::fails))
         {
             self.rest.push_front(delete);
-            return Err(Stop::Limit.into());
+            return Err(RetryReason::Limit.into());
         }
         let has_advanced = !written.is_empty();
-        let outcomes = |written: Written| match written {
+        let outcomes = |written: WriteResult| match written {
             Ok(none) if none.is_empty() => Ok(vec![Outcome::Reply(Reply::ok())]),
             written => written.map_err(Failure::Full),
         };
@@ -260,7 +264,7 @@ impl Writing<'_> {
             [Err(failure)] => return Err(failure.clone()),
             // A limit that shows only when it runs.
             [Ok(all)] if self.first.1.kind == Kind::Delete && all.iter().any(Outcome::fails) => {
-                return Err(Stop::Limit.into());
+                return Err(RetryReason::Limit.into());
             }
             _ => all.into_iter().for_each(|result| self.end_first(result)),
         }
@@ -273,7 +277,7 @@ impl Writing<'_> {
             Some(room) => Plain::within(ops, room.clone()),
             None => Plain::new(ops),
         };
-        let follows = |Batch(ops): &Batch| -> Option<Arc<dyn Job>> {
+        let follows = |AtomicWrite(ops): &AtomicWrite| -> Option<Arc<dyn Job>> {
             let (_, shape) = self.shape_of(ops).ok()?;
             (self.first.1.kind == Kind::Write && shape.kind == Kind::Write)
                 .then(|| Plain::new(ops.clone()) as _)
@@ -284,11 +288,15 @@ impl Writing<'_> {
     /// [`Route::Unlocked`]. No outcomes: its replies have no room.
     async fn read_unlocked(&self, named: &[ShardId], ops: &[Op]) -> Outcomes {
         world::mark!("read: a transaction over groups takes no locks");
-        let fits: Fits = (self.room.as_ref()).map_or(Arc::new(|_| true), Room::judge);
+        let fits: Fits = (self.room.as_ref()).map_or(Arc::new(|_| true), ReplyBudget::judge);
         let look = |cluster: Cluster| async move { cluster.read_all_unlocked(ops, fits).await };
-        let all = self.context.call(named, look).await?.ok_or(Stop::Changed)?;
+        let all = self
+            .context
+            .call(named, look)
+            .await?
+            .ok_or(RetryReason::Changed)?;
         match all.iter().any(|one| matches!(one, Outcome::TooLarge(_))) {
-            true => Err(Stop::Limit.into()),
+            true => Err(RetryReason::Limit.into()),
             false => Ok(all),
         }
     }
@@ -297,7 +305,7 @@ impl Writing<'_> {
     /// is quicker. It leaves all writes as they are if one of them fails.
     async fn as_transaction(&mut self) {
         let context = self.context;
-        let home = |Batch(ops): &Batch| {
+        let home = |AtomicWrite(ops): &AtomicWrite| {
             let (home, work) = self.shape_of(ops).ok()?;
             let is_noted = context.is_noted(ops.iter().flat_map(Op::key_list));
             (work.span == Span::Shard && !is_noted).then_some(home)

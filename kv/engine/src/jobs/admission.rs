@@ -1,7 +1,7 @@
 //! Under which limit of [admission control](crate::overload) a run of jobs counts.
 
-use super::queue::Lane;
-use super::{Done, Run};
+use super::queue::QueueKind;
+use super::{Done, JobSequence};
 use crate::failure::Failure;
 use crate::overload;
 use crate::route::Route;
@@ -11,7 +11,7 @@ use std::pin::pin;
 use world::admission::{Refusal, Request, Work};
 use world::clock::{Duration, now, timeout};
 
-impl Run<'_> {
+impl JobSequence<'_> {
     /// Waits until it may begin. Runs of different flows take turns.
     pub(super) async fn be_admitted(&mut self, work: Work, flow: u64) -> Result<(), Failure> {
         let cluster = &self.jobs.rounds.transactor.cluster;
@@ -44,7 +44,7 @@ impl Run<'_> {
         let cluster = &self.jobs.rounds.transactor.cluster;
         let least = match route {
             // A home that leaves a job out needs a further entry to say so.
-            Route::Home => Some(self.timeout() / 4 + cluster.margin() / 2),
+            Route::BatchLeader => Some(self.timeout() / 4 + cluster.margin() / 2),
             _ => self.was_queued.then(|| self.timeout() / 4),
         };
         if least.is_some_and(|least| now() + least > self.deadline) {
@@ -58,7 +58,7 @@ impl Run<'_> {
     }
 
     /// Waits in a lane for a lock or a group. A long wait costs no work, so it needs no place.
-    pub(super) async fn while_blocked(&mut self, lane: Lane) -> Result<Done, Failure> {
+    pub(super) async fn while_blocked(&mut self, lane: QueueKind) -> Result<Done, Failure> {
         let (permit, brief) = (self.permit.take(), self.timeout() / overload::TARGET);
         let (done, permit) = {
             let mut done = pin!(self.in_a_round(lane, false));

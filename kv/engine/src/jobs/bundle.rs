@@ -7,8 +7,8 @@ use crate::priority::Priority;
 use kv_thresholds::Threshold;
 use kv_wire::api::Outcome;
 use kv_wire::execute::reply_bytes;
-use kv_wire::round::{Fate, MAX_REPORT, Receipt, Report};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
+use kv_wire::txn_batch::{JobOutcome, JobsReport, MAX_REPORT, Receipt};
 use raft_api::Seq;
 use std::sync::{Arc, Weak};
 use world::clock::{Duration, now};
@@ -45,7 +45,7 @@ pub(super) struct Slot {
     /// It is carried out only if the one before it is.
     pub(super) follows: bool,
     /// It has one before its round if it is left out.
-    pub(super) fate: Option<Fate>,
+    pub(super) fate: Option<JobOutcome>,
 }
 
 impl Bundle {
@@ -62,12 +62,12 @@ impl Bundle {
     }
 
     /// Leaves out the jobs that get a fate, and those that follow them. Returns whether any did.
-    pub(super) fn leave_out(&mut self, fate: impl Fn(&Plan) -> Option<Fate>) -> bool {
+    pub(super) fn leave_out(&mut self, fate: impl Fn(&Plan) -> Option<JobOutcome>) -> bool {
         let (mut is_cut, before) = (false, self.open().count());
         for slot in &mut self.slots {
             if slot.fate.is_none() {
                 slot.fate = (is_cut && slot.follows)
-                    .then_some(Fate::Again)
+                    .then_some(JobOutcome::Again)
                     .or_else(|| fate(&slot.plan));
             }
             is_cut = slot.fate.is_some();
@@ -77,20 +77,20 @@ impl Bundle {
 
     /// The report in which each job that is not left out has the fate that `open` gives it. That is
     /// told whether the job follows one that is not done.
-    pub(super) fn report(&self, mut open: impl FnMut(&Slot, bool) -> Fate) -> Report {
-        let mut fates: Vec<Fate> = Vec::with_capacity(self.slots.len());
+    pub(super) fn report(&self, mut open: impl FnMut(&Slot, bool) -> JobOutcome) -> JobsReport {
+        let mut fates: Vec<JobOutcome> = Vec::with_capacity(self.slots.len());
         for slot in &self.slots {
-            let is_cut = slot.follows && !matches!(fates.last(), None | Some(Fate::Done(_)));
+            let is_cut = slot.follows && !matches!(fates.last(), None | Some(JobOutcome::Done(_)));
             fates.push(slot.fate.clone().unwrap_or_else(|| open(slot, is_cut)));
         }
-        Report {
+        JobsReport {
             fates,
-            ..Report::default()
+            ..JobsReport::default()
         }
     }
 
     /// Without any job that is done, an empty step will do.
-    pub(super) fn receipt(&self, report: &Report) -> Option<Receipt> {
+    pub(super) fn receipt(&self, report: &JobsReport) -> Option<Receipt> {
         let seq = self.seq.filter(|_| report.has_done())?;
         let report = report.clone();
         Some(Receipt { seq, report })
@@ -101,13 +101,13 @@ impl Bundle {
 pub(super) fn run(
     bundles: &[Bundle],
     home: u32,
-    keys: &mut Scratch<'static>,
+    keys: &mut Workspace<'static>,
     mut allowed: Allowance,
-) -> Vec<Report> {
+) -> Vec<JobsReport> {
     let (mut reports, mut is_first) = (Vec::with_capacity(bundles.len()), true);
     let (most, mut spent) = (Threshold::HeavyBytes.get(), 0);
     let end = now() + TIME_SLICE;
-    let is_full = |keys: &Scratch<'_>, spent| {
+    let is_full = |keys: &Workspace<'_>, spent| {
         let holds_much = keys.lacking_bytes().max(keys.replies) > HEAVY_BUFFERS * most;
         spent > HEAVY_RUNS * most || keys.growth() > most || holds_much || now() > end
     };
@@ -121,12 +121,12 @@ pub(super) fn run(
             // A run that lacks pages counts for nothing. It goes on to find more of them.
             let is_left_out = is_cut && !keys.lacks_pages() || !is_first && is_full(keys, spent);
             if is_left_out || bundle.wanted.strong_count() == 0 {
-                return Fate::Again;
+                return JobOutcome::Again;
             }
             // Each light run that fails has taken its whole allowance, under the locks of all.
             if (heavy_habits.iter()).any(|heavy| Some(*heavy) == slot.plan.job.habit()) {
                 world::mark!("jobs: a script counts as heavy because an earlier call was");
-                return Fate::Heavy;
+                return JobOutcome::Heavy;
             }
             // A connection has memory for one long reply.
             let is_short = bundle.seq.is_some() || slot.follows;
@@ -147,17 +147,17 @@ pub(super) fn run(
                 .any(|one| matches!(one, Outcome::TooLarge(_)));
             allowed.unix_us += 1;
             match outcomes.is_empty() && is_short {
-                true if slot.follows || left < short => Fate::Again,
-                true => Fate::Long,
+                true if slot.follows || left < short => JobOutcome::Again,
+                true => JobOutcome::Long,
                 // They share the limits, so only the first can have met one by itself.
                 false if is_too_large && !is_alone => {
                     heavy_habits.extend(slot.plan.job.habit().filter(|_| allowed.is_light));
-                    Fate::Heavy
+                    JobOutcome::Heavy
                 }
                 false => {
                     let bytes = reply_bytes(&outcomes);
                     (left, keys.replies) = (left.saturating_sub(bytes), keys.replies + bytes);
-                    Fate::Done(outcomes)
+                    JobOutcome::Done(outcomes)
                 }
             }
         }));
@@ -176,7 +176,7 @@ pub(super) fn run(
     reports
 }
 
-fn run_one(plan: &Plan, keys: &mut Scratch<'static>, allowed: &Allowance) -> Vec<Outcome> {
+fn run_one(plan: &Plan, keys: &mut Workspace<'static>, allowed: &Allowance) -> Vec<Outcome> {
     let showed_time = std::mem::take(&mut keys.shows_time);
     let (outcomes, used) = plan.job.run_on(keys, allowed);
     let last = &mut *lock(&plan.last);

@@ -7,69 +7,69 @@
 //! `kv/docs/internals.md` has the rules.
 
 mod admission;
-mod aside;
+mod batch_leader;
+mod blocked;
 mod bundle;
-mod home;
-mod notes;
+mod forwarder;
+mod leader_hints;
 mod plan;
 mod queue;
-mod round;
 mod splitting;
 mod transact;
-mod travel;
+mod txn_batch;
 
-pub use home::{HomeQueue, SenderTimes};
-pub(crate) use notes::Attempt;
+pub use batch_leader::{BatchLeaderQueue, SenderTimes};
+pub(crate) use leader_hints::Attempt;
 pub(crate) use transact::computed;
 
-use crate::cluster::{Cluster, Waits};
+use crate::cluster::{Cluster, WaitPolicy};
 use crate::drive::{Task, drive};
-use crate::engine::Doubts;
+use crate::engine::InDoubtWrites;
 use crate::failure::Failure;
 use crate::job::Job;
 use crate::priority::Priority;
-use crate::route::{Kind, Route, Shape, Span, Stop, View};
+use crate::route::{Kind, RetryReason, Route, SenderView, Span, WorkShape};
 use crate::shared::{Entries, Queries};
 use bundle::{Bundle, Slot};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use forwarder::JobForwarder;
 use kv_thresholds::Threshold;
 use kv_wire::api::Outcome;
 use kv_wire::capacity::UNADMITTED_KEYS;
-use kv_wire::round::{Fate, Home, Report};
 use kv_wire::txn::effects::Effects;
-use notes::{Attempts, Notes, joined};
-use plan::{Load, Plan};
-use queue::{Lane, Rounds, late};
+use kv_wire::txn_batch::{BatchLeader, JobOutcome, JobsReport};
+use leader_hints::{Attempts, LeaderHints, joined};
+use plan::{BatchLoad, Plan};
+use queue::{BatchQueues, QueueKind, late};
 use std::sync::Arc;
-use transact::{Terms, Transactor};
-use travel::Travel;
+use transact::{Transactor, TxnParameters};
 use world::admission::{Permit, Work};
 use world::clock::{Instant, now};
 use world::sync::apart;
 
 /// What the jobs of one server share.
 pub(crate) struct Jobs {
-    rounds: Arc<Rounds>,
-    travel: Travel,
-    notes: Notes,
+    rounds: Arc<BatchQueues>,
+    travel: JobForwarder,
+    notes: LeaderHints,
     /// The keys of jobs whose replies were too long for a receipt. The next would travel in vain.
-    long: Notes,
+    long: LeaderHints,
     attempts: Attempts,
 }
 
 /// Consecutive jobs of a connection on their way. If one is left out, so are those behind it.
-pub(crate) struct Run<'a> {
+pub(crate) struct JobSequence<'a> {
     jobs: &'a Jobs,
     plans: Vec<Arc<Plan>>,
     /// The cluster's number of shards.
     shards: u32,
-    shape: Shape,
+    shape: WorkShape,
     /// By its keys and their notes.
-    home: Home,
+    home: BatchLeader,
     has_met: bool,
     /// What has stopped it at its leader, in its burst.
-    pub(crate) stopped: Option<Stop>,
+    pub(crate) stopped: Option<RetryReason>,
     /// How often a round has left it out without a reason.
     misses: usize,
     with_source: bool,
@@ -79,7 +79,7 @@ pub(crate) struct Run<'a> {
     priority: Priority,
     deadline: Instant,
     /// The doubts of its connection.
-    doubts: Arc<Doubts>,
+    doubts: Arc<InDoubtWrites>,
     /// Its place among the work under way, and the kind of that.
     permit: Option<(Permit, Work)>,
     /// It has waited long for that place, so its server is overloaded.
@@ -94,15 +94,15 @@ type Done = Vec<Vec<Outcome>>;
 impl Jobs {
     pub(crate) fn new(cluster: Cluster, entries: Entries, queries: Queries) -> Jobs {
         Jobs {
-            travel: Travel::new(cluster.clone()),
-            rounds: Rounds::new(Transactor {
+            travel: JobForwarder::new(cluster.clone()),
+            rounds: BatchQueues::new(Transactor {
                 cluster,
                 entries,
                 queries,
                 learned: Default::default(),
             }),
-            notes: Notes::default(),
-            long: Notes::default(),
+            notes: LeaderHints::default(),
+            long: LeaderHints::default(),
             attempts: Attempts::default(),
         }
     }
@@ -129,8 +129,8 @@ impl Jobs {
         mut all: impl Iterator<Item = Arc<dyn Job>>,
         shards: u32,
         has_met: bool,
-        doubts: Arc<Doubts>,
-    ) -> Run<'_> {
+        doubts: Arc<InDoubtWrites>,
+    ) -> JobSequence<'_> {
         let Transactor {
             cluster, learned, ..
         } = &self.rounds.transactor;
@@ -144,7 +144,7 @@ impl Jobs {
         // Its home, whether that is by a note, and whether it needs several groups.
         let place = |plan: &Plan| {
             let (shard, locks) = cluster.first_of(plan.keys.iter(), shards);
-            let own = Home {
+            let own = BatchLeader {
                 shard: shard.unwrap_or(0),
                 locks: locks || shard.is_none(),
             };
@@ -157,14 +157,14 @@ impl Jobs {
         };
         let (mut home, is_noted, is_across) = place(&first);
         let (mut meets, is_script) = (has_met || is_noted, first.job.kind() == Kind::Script);
-        let shape = Shape {
+        let shape = WorkShape {
             is_large: is_large(&first),
-            ..Shape::new(
+            ..WorkShape::new(
                 if is_script { Kind::Script } else { Kind::Job },
                 if is_across { Span::Groups } else { Span::Group },
             )
         };
-        let (mut load, mut plans) = (Load::default(), vec![first.clone()]);
+        let (mut load, mut plans) = (BatchLoad::default(), vec![first.clone()]);
         load.add(&plans);
         while !shape.is_large
             && let Some(job) = all
@@ -185,7 +185,7 @@ impl Jobs {
             plans.push(plan);
         }
         home.locks |= has_met;
-        Run {
+        JobSequence {
             jobs: self,
             plans,
             shards,
@@ -206,12 +206,12 @@ impl Jobs {
     }
 }
 
-impl Task for Run<'_> {
+impl Task for JobSequence<'_> {
     type Done = Done;
 
-    fn view(&self) -> View {
+    fn view(&self) -> SenderView {
         let cluster = &self.jobs.rounds.transactor.cluster;
-        View {
+        SenderView {
             has_sessions: true,
             // Without its receipt the outcome is unknown, so it needs the time to get that.
             shares: now() + cluster.timeout() / 4 <= self.deadline
@@ -231,23 +231,23 @@ impl Task for Run<'_> {
         let lane = match route {
             Route::Leader => return self.at_leader(stopped).await,
             Route::Attempt | Route::Staged => return Box::pin(self.alone(route)).await,
-            Route::Aside(shard) => {
-                Lane::Aside(self.jobs.rounds.transactor.cluster.first_beside(shard))
+            Route::Blocked(shard) => {
+                QueueKind::Blocked(self.jobs.rounds.transactor.cluster.first_beside(shard))
             }
-            Route::Heavy => Lane::Heavy(self.plans[0].keys.first().cloned()),
-            _ => Lane::Home(self.home),
+            Route::Heavy => QueueKind::Heavy(self.plans[0].keys.first().cloned()),
+            _ => QueueKind::BatchLeader(self.home),
         };
         if now() >= self.deadline {
             return Err(late());
         }
         match route {
-            Route::Aside(_) => Box::pin(self.while_blocked(lane)).await,
-            _ => Box::pin(self.in_a_round(lane, route == Route::Home)).await,
+            Route::Blocked(_) => Box::pin(self.while_blocked(lane)).await,
+            _ => Box::pin(self.in_a_round(lane, route == Route::BatchLeader)).await,
         }
     }
 }
 
-impl Run<'_> {
+impl JobSequence<'_> {
     /// How many jobs its last attempt had.
     pub(crate) fn len(&self) -> usize {
         self.plans.len()
@@ -279,14 +279,14 @@ impl Run<'_> {
 
     /// No outcome leaves before the entry, or the quorum round of the query, confirms what was
     /// read.
-    async fn at_leader(&mut self, stopped: Option<Stop>) -> Result<Done, Failure> {
+    async fn at_leader(&mut self, stopped: Option<RetryReason>) -> Result<Done, Failure> {
         let (transactor, shard) = (&self.jobs.rounds.transactor, self.home.shard);
         let ran = async {
             let (outcomes, effects) = transactor
                 .at_leader(shard, &self.plans, self.deadline)
                 .await?;
             if let Some(effects) = effects {
-                let _attempt = self.jobs.attempt_of(&effects).ok_or(Stop::Met)?;
+                let _attempt = self.jobs.attempt_of(&effects).ok_or(RetryReason::Met)?;
                 transactor.commit(shard, effects, self.deadline).await?;
             }
             Ok(outcomes)
@@ -298,7 +298,7 @@ impl Run<'_> {
         self.home.locks |= matches!(
             ran,
             Err(Failure::Stopped(
-                Stop::Locked(_) | Stop::Split | Stop::Heavy
+                RetryReason::Locked(_) | RetryReason::Split | RetryReason::Heavy
             ))
         );
         ran
@@ -309,14 +309,14 @@ impl Run<'_> {
         self.plans.truncate(1);
         let (rounds, plan) = (self.jobs.rounds.clone(), self.plans[0].clone());
         let (_attempt, waits) = match route {
-            Route::Staged => (None, Waits::Always),
+            Route::Staged => (None, WaitPolicy::Always),
             _ => {
                 self.home.locks = true;
                 let attempt = self.jobs.attempts.begin(plan.keys.iter(), plan.keys.iter());
-                (Some(attempt.ok_or(Stop::Met)?), Waits::Never)
+                (Some(attempt.ok_or(RetryReason::Met)?), WaitPolicy::Never)
             }
         };
-        let terms = Terms {
+        let terms = TxnParameters {
             shards: self.shards,
             deadline: self.deadline,
             priority: self.priority,
@@ -340,18 +340,20 @@ impl Run<'_> {
         apart(Box::pin(run), move || is_large).await
     }
 
-    async fn in_a_round(&mut self, lane: Lane, travels: bool) -> Result<Done, Failure> {
+    async fn in_a_round(&mut self, lane: QueueKind, travels: bool) -> Result<Done, Failure> {
         let (Jobs { rounds, notes, .. }, home) = (self.jobs, self.home);
         match lane {
             // Its neighbours need not find that out by themselves.
-            Lane::Home(_) if !self.has_waited && !self.jobs.is_noted(&self.plans[0].keys) => {
+            QueueKind::BatchLeader(_)
+                if !self.has_waited && !self.jobs.is_noted(&self.plans[0].keys) =>
+            {
                 notes.set(&self.plans[0].keys, home.shard, Some(home))
             }
-            Lane::Home(_) => {}
-            Lane::Aside(_) | Lane::Heavy(_) => self.plans.truncate(1),
+            QueueKind::BatchLeader(_) => {}
+            QueueKind::Blocked(_) | QueueKind::Heavy(_) => self.plans.truncate(1),
         }
         self.has_waited = true;
-        let is_home = matches!(lane, Lane::Home(_));
+        let is_home = matches!(lane, QueueKind::BatchLeader(_));
         let report = if travels {
             let (plans, travel) = (self.plans.clone(), &self.jobs.travel);
             travel
@@ -376,15 +378,19 @@ impl Run<'_> {
     }
 
     /// `said_by`: the home that has made the report, if one has.
-    async fn take_in(&mut self, report: Report, said_by: Option<ShardId>) -> Result<Done, Failure> {
-        let Report {
+    async fn take_in(
+        &mut self,
+        report: JobsReport,
+        said_by: Option<ShardId>,
+    ) -> Result<Done, Failure> {
+        let JobsReport {
             fates,
             channels,
             homes,
             hot,
         } = report;
         if let Some(said_by) = said_by {
-            let home = Home {
+            let home = BatchLeader {
                 shard: said_by,
                 locks: true,
             };
@@ -395,9 +401,9 @@ impl Run<'_> {
                 self.jobs.notes.set(&plan.keys, said_by, *home);
             }
         }
-        let (mut done, mut fate) = (Vec::new(), Fate::Again);
+        let (mut done, mut fate) = (Vec::new(), JobOutcome::Again);
         for one in fates {
-            let Fate::Done(outcomes) = one else {
+            let JobOutcome::Done(outcomes) = one else {
                 fate = one;
                 break;
             };
@@ -413,18 +419,23 @@ impl Run<'_> {
         }
         let named = homes.first().copied().flatten();
         self.home = named.map_or(self.home, |named| joined(self.home, named));
-        self.misses += usize::from(matches!(fate, Fate::Again | Fate::NoSource | Fate::Free));
+        self.misses += usize::from(matches!(
+            fate,
+            JobOutcome::Again | JobOutcome::NoSource | JobOutcome::Free
+        ));
         self.home.locks |= self.misses > Threshold::WriteTries.get();
-        self.with_source |= fate == Fate::NoSource;
-        if fate == Fate::Long {
+        self.with_source |= fate == JobOutcome::NoSource;
+        if fate == JobOutcome::Long {
             self.jobs.long.set(&self.plans[0].keys, 0, Some(self.home));
         }
         Err(Failure::Stopped(match fate {
-            Fate::Blocked(shard) => Stop::Blocked(shard),
-            Fate::Heavy => Stop::Heavy,
-            Fate::Long => Stop::Long,
-            Fate::Free if self.plans[0].job.kind() == Kind::Write => Stop::Free,
-            Fate::Done(_) | Fate::Again | Fate::NoSource | Fate::Free => Stop::Unreached,
+            JobOutcome::Blocked(shard) => RetryReason::Blocked(shard),
+            JobOutcome::Heavy => RetryReason::Heavy,
+            JobOutcome::Long => RetryReason::Long,
+            JobOutcome::Free if self.plans[0].job.kind() == Kind::Write => RetryReason::Free,
+            JobOutcome::Done(_) | JobOutcome::Again | JobOutcome::NoSource | JobOutcome::Free => {
+                RetryReason::Unreached
+            }
         }))
     }
 }

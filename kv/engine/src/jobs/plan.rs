@@ -28,12 +28,12 @@ pub(super) struct Plan {
     /// It tends to need other keys in each run.
     pub(super) roams: bool,
     pub(super) bytes: usize,
-    pub(super) last: Mutex<LastRun>,
+    pub(super) last: Mutex<LastExecution>,
 }
 
 /// What the last run of a job under locks has shown.
 #[derive(Default)]
-pub(super) struct LastRun {
+pub(super) struct LastExecution {
     /// The keys that it has used, if it may use any.
     pub(super) used: Vec<Bytes>,
     pub(super) shows_time: bool,
@@ -65,7 +65,7 @@ impl Plan {
     }
 }
 
-struct Habit {
+struct AccessPattern {
     /// The keys of the last run. There is at least one.
     last: Vec<Bytes>,
     /// Those of them that the run before needed too. Others may be made of an id or a time.
@@ -73,22 +73,22 @@ struct Habit {
 }
 
 /// By [`Job::habit`].
-pub(super) struct Learned(Mutex<LruCache<u64, Habit>>);
+pub(super) struct LearnedPatterns(Mutex<LruCache<u64, AccessPattern>>);
 
-impl Default for Learned {
-    fn default() -> Learned {
-        Learned(LruCache::sparse(HABITS).into())
+impl Default for LearnedPatterns {
+    fn default() -> LearnedPatterns {
+        LearnedPatterns(LruCache::sparse(HABITS).into())
     }
 }
 
-impl Learned {
+impl LearnedPatterns {
     /// That of a job in a cluster with this number of shards.
     pub(super) fn plan(&self, job: Arc<dyn Job>, shards: u32) -> Arc<Plan> {
         let claims = job.claims(shards, &Claim::default()).into_values();
         let mut keys = Vec::from_iter(claims.flat_map(|claim| claim.keys.into_keys()));
         let (named, mut roams) = (keys.len(), false);
         if let Some(habit) = job.habit().filter(|_| named <= FEW_KEYS)
-            && let Some(Habit { last, steady }) = lock(&self.0).get(&habit)
+            && let Some(AccessPattern { last, steady }) = lock(&self.0).get(&habit)
         {
             let learned = Vec::from_iter(steady.iter().filter(|key| !keys.contains(key)).cloned());
             keys.extend(learned);
@@ -129,7 +129,7 @@ impl Learned {
             steady.retain(|key| before.last.binary_search(key).is_ok());
         }
         if !last.is_empty() {
-            all.put(habit, Habit { last, steady });
+            all.put(habit, AccessPattern { last, steady });
         }
     }
 
@@ -143,13 +143,13 @@ impl Learned {
 
 /// What the jobs of one round have together.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Load {
+pub(super) struct BatchLoad {
     jobs: usize,
     keys: usize,
     bytes: usize,
 }
 
-impl Load {
+impl BatchLoad {
     /// Adds jobs. Returns whether all fit into one round. The first always do.
     pub(super) fn add<'a>(&mut self, plans: impl IntoIterator<Item = &'a Arc<Plan>>) -> bool {
         let is_first = self.jobs == 0;

@@ -10,8 +10,8 @@ use super::plan::Plan;
 use crate::cluster::{BlockedKeys, Cluster, PlaceRequest, QueuePlaces};
 use crate::priority::Priority;
 use futures_util::future::join_all;
-use kv_wire::line::HOLD;
-use kv_wire::round::Fate;
+use kv_wire::lock_queue::HOLD;
+use kv_wire::txn_batch::JobOutcome;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
@@ -47,14 +47,14 @@ impl BatchTime {
 }
 
 /// Gives a job that needs a blocked key the fate of waiting for that key's group.
-pub(super) fn fate_at(blocked: &BlockedKeys) -> impl Fn(&Plan) -> Option<Fate> {
+pub(super) fn fate_at(blocked: &BlockedKeys) -> impl Fn(&Plan) -> Option<JobOutcome> {
     let each = blocked.iter();
     let each = each.flat_map(|(shard, keys)| keys.iter().map(move |key| (key, *shard)));
     let shards = BTreeMap::from_iter(each);
     move |plan| {
         let keys = plan.known_keys();
         let shard = keys.iter().find_map(|key| shards.get(key));
-        shard.copied().map(Fate::Blocked)
+        shard.copied().map(JobOutcome::Blocked)
     }
 }
 
@@ -67,7 +67,7 @@ pub(super) struct Division {
 }
 
 impl Division {
-    pub(super) fn add(&mut self, bundle: &Bundle, fate: impl Fn(&Plan) -> Option<Fate>) {
+    pub(super) fn add(&mut self, bundle: &Bundle, fate: impl Fn(&Plan) -> Option<JobOutcome>) {
         let mut rest = bundle.clone();
         rest.leave_out(fate);
         let (all, free) = (bundle.open().count(), rest.open().count());

@@ -1,25 +1,25 @@
 //! The two ways in which jobs take effect: at their leader and in one entry, or under locks.
 
-use super::plan::{Learned, Plan};
-use crate::cluster::{Cluster, Computation, LONG_RUN, Options, Waits};
-use crate::engine::Doubts;
+use super::plan::{LearnedPatterns, Plan};
+use crate::cluster::{Cluster, Computation, LONG_RUN, Options, WaitPolicy};
+use crate::engine::InDoubtWrites;
 use crate::failure::Failure;
 use crate::job::Allowance;
 use crate::pops;
 use crate::priority::Priority;
-use crate::route::{Kind, Stop};
-use crate::shared::{Entries, Queries, To, request};
+use crate::route::{Kind, RetryReason};
+use crate::shared::{Entries, Queries, Recipient, request};
 use crate::timeouts::LEAST_TIME;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::{Keyspace, database};
 use kv_wire::api::Outcome;
 use kv_wire::execute::reply_bytes;
-use kv_wire::question::{Answered, Question};
+use kv_wire::question::{Question, QuestionReply};
 use kv_wire::slot;
-use kv_wire::step::{Share, Stepped};
+use kv_wire::step::{Share, StepReply};
 use kv_wire::txn::effects::Effects;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Call, Claim, Claims};
 use std::sync::Arc;
 use world::clock::{Duration, Instant, now, timeout, unix_ms};
@@ -29,37 +29,40 @@ pub(super) struct Transactor {
     pub(super) cluster: Cluster,
     pub(super) entries: Entries,
     pub(super) queries: Queries,
-    pub(super) learned: Learned,
+    pub(super) learned: LearnedPatterns,
 }
 
 /// What a transaction is given.
-pub(super) struct Terms {
+pub(super) struct TxnParameters {
     /// The cluster's number of shards.
     pub(super) shards: u32,
     pub(super) deadline: Instant,
     pub(super) priority: Priority,
-    pub(super) waits: Waits,
+    pub(super) waits: WaitPolicy,
     /// Takes the messages that are still unsent when the commit is answered.
-    pub(super) doubts: Arc<Doubts>,
+    pub(super) doubts: Arc<InDoubtWrites>,
 }
 
 /// The outcomes of the first jobs, and the effects without which those do not count.
 pub(super) type Computed = (Vec<Vec<Outcome>>, Option<Box<Effects>>);
 
 /// What a leader has made of so many jobs. `None`: it has not tried them.
-pub(crate) fn computed(answered: Answered, jobs: usize) -> Option<Result<Computed, Stop>> {
+pub(crate) fn computed(
+    answered: QuestionReply,
+    jobs: usize,
+) -> Option<Result<Computed, RetryReason>> {
     match answered {
-        Answered::Computed(all, effects) if (1..=jobs).contains(&all.len()) => {
+        QuestionReply::Computed(all, effects) if (1..=jobs).contains(&all.len()) => {
             world::mark!("script: its group's leader has run it");
             Some(Ok((all, effects)))
         }
-        Answered::Stopped(obstacle) => Some(Err(obstacle.into())),
+        QuestionReply::Stopped(obstacle) => Some(Err(obstacle.into())),
         _ => None,
     }
 }
 
 /// Whether there are to be no outcomes and no effects, because of what a job has stored.
-type Refuses = fn(&Scratch<'static>) -> bool;
+type Refuses = fn(&Workspace<'static>) -> bool;
 
 impl Transactor {
     /// Lets the leader of a shard's group run jobs on its rows. That is a read.
@@ -69,18 +72,18 @@ impl Transactor {
         plans: &[Arc<Plan>],
         deadline: Instant,
     ) -> Result<Computed, Failure> {
-        let to = To::Group(self.cluster.group_of(shard).ok_or(Stop::Unshared)?);
+        let to = Recipient::Group(self.cluster.group_of(shard).ok_or(RetryReason::Unshared)?);
         let left = deadline.saturating_duration_since(now());
         let answered = timeout(left / 2, self.ask_leader((to, shard), plans)).await;
         let ran = (answered.ok().transpose()?).and_then(|one| computed(one, plans.len()));
-        Ok(ran.unwrap_or(Err(Stop::Unshared))?)
+        Ok(ran.unwrap_or(Err(RetryReason::Unshared))?)
     }
 
     async fn ask_leader(
         &self,
-        to: (To, ShardId),
+        to: (Recipient, ShardId),
         plans: &[Arc<Plan>],
-    ) -> Result<Answered, Failure> {
+    ) -> Result<QuestionReply, Failure> {
         let question = |with_source: bool| {
             let ship =
                 |(place, plan): (usize, &Arc<Plan>)| plan.job.ship(with_source && place == 0);
@@ -88,12 +91,12 @@ impl Transactor {
         };
         Ok(match self.queries.ask_one(to, question(false)).await? {
             // Alone it may wait for the disk.
-            Answered::NoSource | Answered::Open => {
+            QuestionReply::NoSource | QuestionReply::Open => {
                 world::mark!("script: it is sent to the leader again, with its source");
                 let alone = Call::Questions(request(vec![question(true)]).into());
                 match self.cluster.call(to.1, alone).await {
-                    Ok(Stepped::Answered(mut one)) => one.pop().unwrap_or(Answered::Open),
-                    _ => Answered::Open,
+                    Ok(StepReply::Answered(mut one)) => one.pop().unwrap_or(QuestionReply::Open),
+                    _ => QuestionReply::Open,
                 }
             }
             answered => answered,
@@ -108,7 +111,7 @@ impl Transactor {
         deadline: Instant,
     ) -> Result<(), Failure> {
         let group = (self.cluster.group_of(shard)).filter(|_| now() + LEAST_TIME <= deadline);
-        let to = (To::Group(group.ok_or(Stop::Unshared)?), shard);
+        let to = (Recipient::Group(group.ok_or(RetryReason::Unshared)?), shard);
         match self
             .entries
             .carry(to, Share::Effects(effects), deadline)
@@ -123,12 +126,12 @@ impl Transactor {
     pub(super) async fn alone(
         &self,
         plan: &Arc<Plan>,
-        terms: &Terms,
+        terms: &TxnParameters,
     ) -> Result<Vec<Outcome>, Failure> {
         let try_with = async |stores, refuses: Refuses| {
             let (own, computed) = (plan.clone(), plan.job.pop().map(|_| Default::default()));
             let pops = computed.clone();
-            let run = move |keys: &mut Scratch<'static>, allowed: Allowance| {
+            let run = move |keys: &mut Workspace<'static>, allowed: Allowance| {
                 let (outcomes, used) = own.job.run_on(keys, &allowed);
                 lock(&own.last).used = used;
                 keys.replies = reply_bytes(&outcomes);
@@ -140,7 +143,7 @@ impl Transactor {
                 pops::compute(computed.as_ref(), write.into_iter());
                 stands.then_some(outcomes)
             };
-            Box::pin(self.under_locks(std::slice::from_ref(plan), terms, (stores, pops), run)).await
+            Box::pin(self.under_locks(std::slice::from_ref(plan), terms, stores, pops, run)).await
         };
         let may_store = plan.job.may_store();
         let full = match try_with(may_store.then_some(1), |_| false).await {
@@ -150,7 +153,7 @@ impl Transactor {
         // At the quota a script may still move data and change deadlines. Far beyond it, it may
         // read and delete, as one that releases a lock does.
         let moves: Refuses = |keys| keys.adds && keys.stores();
-        for (stores, refuses) in [(Some(0), moves), (None, Scratch::stores)] {
+        for (stores, refuses) in [(Some(0), moves), (None, Workspace::stores)] {
             match try_with(stores, refuses).await {
                 Ok(None) => break,
                 Err(Failure::Full(_)) => {}
@@ -165,9 +168,10 @@ impl Transactor {
     pub(super) async fn under_locks<T: Send + 'static>(
         &self,
         plans: &[Arc<Plan>],
-        terms: &Terms,
-        (stores, pops): (Option<u64>, Option<pops::Computed>),
-        run: impl Fn(&mut Scratch<'static>, Allowance) -> T + Send + Sync + 'static,
+        terms: &TxnParameters,
+        stores: Option<u64>,
+        pops: Option<pops::Computed>,
+        run: impl Fn(&mut Workspace<'static>, Allowance) -> T + Send + Sync + 'static,
     ) -> Result<T, Failure> {
         let unnamed = Claim {
             stores,
@@ -184,7 +188,7 @@ impl Transactor {
                 Duration::ZERO
             };
         let own_ms = unix_ms();
-        let run: Computation<T> = Arc::new(move |keys: &mut Scratch<'static>| {
+        let run: Computation<T> = Arc::new(move |keys: &mut Workspace<'static>| {
             let unix_ms = Some(keys.now().unix_ms as i64).filter(|ms| *ms > 0);
             let allowed = Allowance {
                 unix_us: 1000 * unix_ms.unwrap_or(own_ms),
@@ -206,7 +210,7 @@ impl Transactor {
                 .scout(&mut claims, &unnamed, &run)
                 .await;
             // The record must be where the receipts are.
-            if matches!(&terms.waits, Waits::AsRound(seat) if seat.home.is_some()) {
+            if matches!(&terms.waits, WaitPolicy::AsRound(seat) if seat.home.is_some()) {
                 claims = claims
                     .into_iter()
                     .filter(|(shard, _)| *shard >= first)
@@ -230,7 +234,7 @@ impl Transactor {
     }
 }
 
-fn claims_of(plans: &[Arc<Plan>], terms: &Terms, unnamed: &Claim) -> Claims {
+fn claims_of(plans: &[Arc<Plan>], terms: &TxnParameters, unnamed: &Claim) -> Claims {
     let mut each = (plans.iter()).map(|plan| plan.job.claims(terms.shards, unnamed));
     let mut all = each.next().unwrap_or_default();
     for (shard, claim) in each.flatten() {
@@ -246,8 +250,8 @@ fn claims_of(plans: &[Arc<Plan>], terms: &Terms, unnamed: &Claim) -> Claims {
         sum.keys.extend(claim.keys);
     }
     let home = match &terms.waits {
-        Waits::AsRound(seat) => seat.home.map(|shard| (shard, seat.places.name())),
-        Waits::Always | Waits::Never => None,
+        WaitPolicy::AsRound(seat) => seat.home.map(|shard| (shard, seat.places.name())),
+        WaitPolicy::Always | WaitPolicy::Never => None,
     };
     for key in plans.iter().flat_map(|plan| plan.further_keys()) {
         let shard = slot::shard(&key, terms.shards);

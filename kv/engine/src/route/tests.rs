@@ -10,20 +10,20 @@ const KINDS: [Kind; 6] = [
     Kind::Job,
 ];
 /// Those after which work does not wait and try again.
-const STOPS: [Stop; 9] = [
-    Stop::Unshared,
-    Stop::Locked(3),
-    Stop::Met,
-    Stop::Long,
-    Stop::Split,
-    Stop::Heavy,
-    Stop::Changed,
-    Stop::TooNew,
-    Stop::Limit,
+const STOPS: [RetryReason; 9] = [
+    RetryReason::Unshared,
+    RetryReason::Locked(3),
+    RetryReason::Met,
+    RetryReason::Long,
+    RetryReason::Split,
+    RetryReason::Heavy,
+    RetryReason::Changed,
+    RetryReason::TooNew,
+    RetryReason::Limit,
 ];
 
-fn view(has_sessions: bool) -> View {
-    View {
+fn view(has_sessions: bool) -> SenderView {
+    SenderView {
         has_sessions,
         shares: true,
         has_rounds: true,
@@ -48,7 +48,7 @@ fn each_kind_of_work_takes_its_cheapest_route() {
         (Script, Groups, Attempt),
         (Program, Shard, Job),
     ] {
-        let taken = route(Shape::new(kind, span), view(true));
+        let taken = route(WorkShape::new(kind, span), view(true));
         assert_eq!(taken, expected, "{kind:?} in a {span:?}");
     }
 }
@@ -56,16 +56,16 @@ fn each_kind_of_work_takes_its_cheapest_route() {
 #[test]
 fn large_work_is_staged() {
     for kind in KINDS {
-        let work = Shape {
+        let work = WorkShape {
             is_large: true,
-            ..Shape::new(kind, Span::Shard)
+            ..WorkShape::new(kind, Span::Shard)
         };
         assert_eq!(route(work, view(true)), Route::Staged);
     }
 }
 
 /// The most routes that some work can still take, whatever stops it.
-fn longest(tried: Route, work: Shape, view: View, depth: usize) -> usize {
+fn longest(tried: Route, work: WorkShape, view: SenderView, depth: usize) -> usize {
     assert!(depth < 20, "{work:?} goes in a circle through {tried:?}");
     let routes = STOPS
         .into_iter()
@@ -82,10 +82,10 @@ fn all_work_ends_after_a_few_routes() {
                 for (is_large, only_reads) in
                     [(false, false), (false, true), (true, false), (true, true)]
                 {
-                    let work = Shape {
+                    let work = WorkShape {
                         is_large,
                         only_reads,
-                        ..Shape::new(kind, span)
+                        ..WorkShape::new(kind, span)
                     };
                     assert!(longest(route(work, view), work, view, 0) <= 7);
                 }
@@ -97,15 +97,15 @@ fn all_work_ends_after_a_few_routes() {
 #[test]
 fn only_del_mget_and_exists_give_up_being_atomic() {
     for kind in KINDS.into_iter().chain(READS) {
-        let (work, view) = (Shape::new(kind, Span::Groups), view(true));
-        let in_parts = next(Route::Staged, Stop::Limit, work, view) == Some(Route::Parts);
+        let (work, view) = (WorkShape::new(kind, Span::Groups), view(true));
+        let in_parts = next(Route::Staged, RetryReason::Limit, work, view) == Some(Route::Parts);
         assert_eq!(in_parts, matches!(kind, Kind::Delete | Kind::DivisibleRead));
     }
 }
 
 #[test]
 fn work_that_has_met_others_makes_no_attempt_of_its_own() {
-    let met = |shares| View {
+    let met = |shares| SenderView {
         has_met: true,
         shares,
         ..view(true)
@@ -114,9 +114,13 @@ fn work_that_has_met_others_makes_no_attempt_of_its_own() {
         (Kind::Write, Span::Shard, met(true), Route::Job),
         (Kind::DivisibleRead, Span::Groups, met(true), Route::Job),
         (Kind::Read, Span::Shard, met(true), Route::Alone),
-        (Kind::Script, Span::Group, met(true), Route::Home),
-        (Kind::Job, Span::Groups, met(false), Route::Round),
+        (Kind::Script, Span::Group, met(true), Route::BatchLeader),
+        (Kind::Job, Span::Groups, met(false), Route::LocalBatch),
     ] {
-        assert_eq!(route(Shape::new(kind, span), view), expected, "{kind:?}");
+        assert_eq!(
+            route(WorkShape::new(kind, span), view),
+            expected,
+            "{kind:?}"
+        );
     }
 }

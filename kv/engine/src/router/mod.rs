@@ -38,7 +38,7 @@ const MAX_LINKS: usize = 1024;
 
 /// Where one attempt goes.
 #[derive(Clone)]
-pub struct Route {
+pub struct Destination {
     /// The group.
     pub group: GroupId,
     /// The server.
@@ -174,7 +174,7 @@ impl Router {
 
     /// Where the next attempt for a shard goes. The error is [`RouteError::NoConfig`] or
     /// [`RouteError::NoOwner`].
-    pub fn route(&self, shard: ShardId) -> Result<Route, RouteError> {
+    pub fn route(&self, shard: ShardId) -> Result<Destination, RouteError> {
         self.route_in(None, shard)
     }
 
@@ -183,7 +183,7 @@ impl Router {
         &self,
         group: Option<GroupId>,
         shard: ShardId,
-    ) -> Result<Route, RouteError> {
+    ) -> Result<Destination, RouteError> {
         let mut state = self.state();
         let config = state.config.as_ref().ok_or(RouteError::NoConfig)?.num;
         self.follow_directory(&mut state);
@@ -198,7 +198,7 @@ impl Router {
             }
         };
         let link = self.link(&mut state, group, server);
-        Ok(Route {
+        Ok(Destination {
             group,
             link,
             forwarded,
@@ -234,7 +234,7 @@ impl Router {
     }
 
     /// Sends a request, and its form of the previous release if the server does not take it.
-    pub(crate) async fn ask(&self, route: &Route, request: Request, failures: u32) -> Answer {
+    pub(crate) async fn ask(&self, route: &Destination, request: Request, failures: u32) -> Answer {
         let older = previous_release::form_of(&request);
         let mut result = route.call(request, failures).await;
         if let (Some(older), Ok(Response::Malformed(_))) = (older, &result) {
@@ -244,7 +244,7 @@ impl Router {
     }
 }
 
-impl Route {
+impl Destination {
     /// Sends a request. `failures` in a row lengthen the time that the server gets. The error says
     /// why there is no response.
     pub async fn call(&self, request: Request, failures: u32) -> Result<Response, Answer> {
@@ -301,7 +301,7 @@ impl Route {
 }
 
 /// Describes a failed attempt for the error that its caller may get. `at` is where it went.
-pub fn report(at: Option<&Route>, error: &RouteError) -> String {
+pub fn report(at: Option<&Destination>, error: &RouteError) -> String {
     match at {
         Some(at) => format!("group {} at {}: {error}", at.group, at.link.target()),
         None => error.to_string(),

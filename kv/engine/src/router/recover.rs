@@ -2,7 +2,7 @@
 
 use super::group::Group;
 use super::timing::backoff;
-use super::{Route, Router};
+use super::{Destination, Router};
 use crate::answer::RouteError;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use std::sync::Arc;
@@ -47,7 +47,7 @@ impl Router {
     pub async fn recover(
         self: &Arc<Self>,
         shard: ShardId,
-        at: Option<&Route>,
+        at: Option<&Destination>,
         error: &RouteError,
         failures: u32,
     ) {
@@ -80,7 +80,7 @@ impl Router {
     fn learn(
         self: &Arc<Self>,
         shard: ShardId,
-        at: &Route,
+        at: &Destination,
         error: &RouteError,
         failures: u32,
     ) -> Next {
@@ -122,7 +122,7 @@ impl Router {
     }
 
     /// A member named the leader.
-    fn follow_leader(&self, at: &Route, leader: &str, failures: u32) -> Next {
+    fn follow_leader(&self, at: &Destination, leader: &str, failures: u32) -> Next {
         let target = at.link.target();
         let at_once = self.with_group(at.group, |group| {
             if group.servers().iter().all(|known| known != leader) {
@@ -150,7 +150,13 @@ impl Router {
 
     /// A server could not be reached, or did not answer in time. `limit`: the number of failures
     /// in a row after which the group may be the wrong one.
-    fn avoid(self: &Arc<Self>, shard: ShardId, at: &Route, failures: u32, limit: u32) -> Next {
+    fn avoid(
+        self: &Arc<Self>,
+        shard: ShardId,
+        at: &Destination,
+        failures: u32,
+        limit: u32,
+    ) -> Next {
         self.with_group(at.group, |group| group.avoid(at.link.target()));
         self.try_another(at);
         if failures < limit {
@@ -175,7 +181,7 @@ impl Router {
     fn follow_shard(
         self: &Arc<Self>,
         shard: ShardId,
-        at: &Route,
+        at: &Destination,
         config: ConfigNum,
         owner: Option<GroupId>,
         failures: u32,
@@ -199,7 +205,7 @@ impl Router {
     }
 
     /// The next attempt goes to another member, directly.
-    fn try_another(&self, at: &Route) {
+    fn try_another(&self, at: &Destination) {
         self.with_group(at.group, |group| {
             if at.forwarded {
                 group.stop_forwarding();

@@ -8,22 +8,24 @@
 //! Shares that [copy](Work::Copies) stored values have entries of their own, so that other writes
 //! neither wait for their admission nor raise their limit.
 
-use super::{TimeClass, To};
+use super::{Recipient, TimeClass};
+use crate::batcher::{BatchSender, Batcher};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::gather::{Carrier, Gatherer};
 use crate::local::OwnGroup;
 use crate::overload;
 use crate::pops;
-use crate::route::Stop;
-use crate::stream::Revocable;
+use crate::route::RetryReason;
 use crate::timeouts::LEAST_TIME;
+use crate::write_session::RevocableStep;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_redis::Words;
 use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_BATCH, Op};
-use kv_wire::step::{Batch, MAX_RUN, Obstacle, Ran, SHARED_RUNS, Share, Step, Stepped, Written};
+use kv_wire::step::{
+    AtomicWrite, MAX_RUN, Obstacle, SHARED_RUNS, Share, ShareResult, Step, StepReply, WriteResult,
+};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -37,15 +39,15 @@ use world::sync::lock;
 const SLOW: Duration = Duration::from_millis(100);
 
 /// The results of the first writes of a share. With a stop, the others: they have had no effect.
-pub(crate) type Carried = (Vec<Written>, Option<(Stop, Vec<Batch>)>);
+pub(crate) type ShareOutcome = (Vec<WriteResult>, Option<(RetryReason, Vec<AtomicWrite>)>);
 
 struct Owner {
     deadline: Instant,
-    done: oneshot::Sender<Result<Carried, Failure>>,
+    done: oneshot::Sender<Result<ShareOutcome, Failure>>,
 }
 
 impl Owner {
-    fn tell(self, carried: Result<Carried, Failure>) {
+    fn tell(self, carried: Result<ShareOutcome, Failure>) {
         let _ = self.done.send(carried);
     }
 }
@@ -65,27 +67,27 @@ struct Sender {
     /// Most shares in an entry of copies, once one has ended early. Each share that an entry does
     /// not reach costs its owner a round trip, so thousands of them would cost more than the
     /// copies.
-    most_copies: Mutex<BTreeMap<To, usize>>,
+    most_copies: Mutex<BTreeMap<Recipient, usize>>,
 }
 
 /// What the shares of one entry have in common.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Destination {
-    to: To,
+    to: Recipient,
     time: TimeClass,
     /// [`Work::Writes`] or [`Work::Copies`].
     work: Work,
 }
 
 /// The number of the writes that are [`Work::Copies`].
-fn count_copies(writes: &[Batch]) -> usize {
-    let copies = |Batch(ops): &&Batch| overload::copies(ops);
+fn count_copies(writes: &[AtomicWrite]) -> usize {
+    let copies = |AtomicWrite(ops): &&AtomicWrite| overload::copies(ops);
     writes.iter().filter(copies).count()
 }
 
 #[derive(Clone)]
 pub(crate) struct Entries {
-    gatherer: Arc<Gatherer<Sender>>,
+    gatherer: Arc<Batcher<Sender>>,
     /// The timeout of an ordinary command, which bounds [`TimeClass::Usual`].
     timeout: Duration,
 }
@@ -93,7 +95,7 @@ pub(crate) struct Entries {
 impl Entries {
     pub(crate) fn new(own: Option<Arc<dyn OwnGroup>>, cluster: Cluster) -> Entries {
         let timeout = cluster.timeout();
-        let gatherer = Gatherer::new(Sender {
+        let gatherer = Batcher::new(Sender {
             own,
             cluster,
             slow: Mutex::default(),
@@ -105,10 +107,10 @@ impl Entries {
     /// Carries out a share, of which `shard` is one shard. A connection has one at a time.
     pub(crate) async fn carry(
         &self,
-        to: (To, ShardId),
+        to: (Recipient, ShardId),
         share: Share,
         deadline: Instant,
-    ) -> Result<Carried, Failure> {
+    ) -> Result<ShareOutcome, Failure> {
         let carried = self.add(to, share, deadline).await;
         carried.unwrap_or_else(|_| Err(Failure::server_stops()))
     }
@@ -116,10 +118,10 @@ impl Entries {
     /// Queues a share as [`Entries::carry`] does, and returns the receiver of its result.
     pub(crate) fn add(
         &self,
-        (to, shard): (To, ShardId),
+        (to, shard): (Recipient, ShardId),
         share: Share,
         deadline: Instant,
-    ) -> oneshot::Receiver<Result<Carried, Failure>> {
+    ) -> oneshot::Receiver<Result<ShareOutcome, Failure>> {
         let (done, carried) = oneshot::channel();
         let time = TimeClass::of(deadline, self.timeout);
         let work = match count_copies(share.writes()) {
@@ -137,7 +139,7 @@ impl Entries {
     }
 }
 
-impl Carrier for Sender {
+impl BatchSender for Sender {
     type Destination = Destination;
     type Item = Item;
 
@@ -196,13 +198,16 @@ impl Carrier for Sender {
                 .unwrap_or(items[0].shard)
         };
         // After a change of leader only a session has the outcome of a pop.
-        let is_pop = |Batch(ops): &Batch| pops::followed(ops).is_some();
-        let has_pop = |item: &&Item| to == To::Here && item.share.writes().iter().any(is_pop);
+        let is_pop = |AtomicWrite(ops): &AtomicWrite| pops::followed(ops).is_some();
+        let has_pop =
+            |item: &&Item| to == Recipient::Here && item.share.writes().iter().any(is_pop);
         let (to, home) = match items.iter().find(has_pop).map(|item| item.shard) {
-            Some(shard) if self.is_own(shard).await => (To::Group(self.own().group()), shard),
+            Some(shard) if self.is_own(shard).await => {
+                (Recipient::Group(self.own().group()), shard)
+            }
             Some(_) => {
                 let tell = |Item { share, owner, .. }| {
-                    let unsent = (Stop::Unshared, share.writes().to_vec());
+                    let unsent = (RetryReason::Unshared, share.writes().to_vec());
                     owner.tell(Ok((Vec::new(), Some(unsent))))
                 };
                 return items.into_iter().for_each(tell);
@@ -226,21 +231,21 @@ impl Carrier for Sender {
             drop(alive);
         });
         let answer = match to {
-            To::Here => self.own().propose(home, step.clone(), left).await,
-            To::Group(_) => tokio::select! {
+            Recipient::Here => self.own().propose(home, step.clone(), left).await,
+            Recipient::Group(_) => tokio::select! {
                 biased;
                 // An empty step takes its number.
                 _ = join_all(departures), if is_revocable => return,
-                answer = self.send_numbered(home, Revocable { step: step.clone(), wanted }, left) => answer,
+                answer = self.send_numbered(home, RevocableStep { step: step.clone(), wanted }, left) => answer,
             },
         };
         // An entry ends early after writes that have had much to do. The rest is offered again.
         permit.finish(match &answer {
-            Ok(Stepped::Shared(all)) => {
+            Ok(StepReply::Shared(all)) => {
                 if work == Work::Copies {
                     self.resize_copies(destination.to, all, &lengths);
                 }
-                let done = |(written, obstacle): &Ran| {
+                let done = |(written, obstacle): &ShareResult| {
                     written.len() + usize::from(*obstacle == Some(Obstacle::Heavy))
                 };
                 request.weight * all.iter().map(done).sum::<usize>() / request.commands
@@ -249,7 +254,7 @@ impl Carrier for Sender {
             Err(_) => 0,
         });
         let (results, late) = match answer {
-            Ok(Stepped::Shared(all)) => (all, None),
+            Ok(StepReply::Shared(all)) => (all, None),
             Err(unknown @ Failure::Unknown(..)) => {
                 let tell = |owner: Owner| owner.tell(Err(unknown.clone()));
                 return owners.into_iter().for_each(tell);
@@ -262,13 +267,13 @@ impl Carrier for Sender {
             let (written, stop) = match results.next() {
                 Some((written, Some(obstacle))) => (written, Some(obstacle.into())),
                 Some((written, None)) if written.len() < length.max(1) => {
-                    (written, Some(Stop::Unreached))
+                    (written, Some(RetryReason::Unreached))
                 }
                 Some((written, None)) => (written, None),
-                None => (Vec::new(), Some(Stop::Unshared)),
+                None => (Vec::new(), Some(RetryReason::Unshared)),
             };
             let left = writes.by_ref().take(length).skip(written.len());
-            let left: Vec<Batch> = left.cloned().collect();
+            let left: Vec<AtomicWrite> = left.cloned().collect();
             let is_late = |_: &&String| owner.deadline <= now() + LEAST_TIME;
             match late.as_ref().filter(is_late) {
                 Some(why) => owner.tell(Err(Failure::unavailable(why))),
@@ -297,8 +302,8 @@ impl Sender {
 
     /// Lets the next entries of copies have twice as many shares as one has got through. `lengths`
     /// are the numbers of the writes in its shares.
-    fn resize_copies(&self, to: To, all: &[Ran], lengths: &[usize]) {
-        let is_cut = |((written, obstacle), length): (&Ran, &usize)| {
+    fn resize_copies(&self, to: Recipient, all: &[ShareResult], lengths: &[usize]) {
+        let is_cut = |((written, obstacle), length): (&ShareResult, &usize)| {
             obstacle.is_none() && written.len() < *length
         };
         let mut most = lock(&self.most_copies);
@@ -328,9 +333,9 @@ impl Sender {
     async fn send_numbered(
         &self,
         home: ShardId,
-        step: Revocable,
+        step: RevocableStep,
         left: Duration,
-    ) -> Result<Stepped, Failure> {
+    ) -> Result<StepReply, Failure> {
         let cluster = self.cluster.with_timeout(left);
         let mut stepping = pin!(cluster.revocable_step(home, step));
         let answer = match timeout(SLOW, &mut stepping).await {

@@ -4,7 +4,7 @@
 mod entries;
 mod queries;
 
-pub(crate) use entries::{Carried, Entries};
+pub(crate) use entries::{Entries, ShareOutcome};
 pub(crate) use queries::{Answers, Queries, request};
 
 use ctrler_client::config::GroupId;
@@ -39,19 +39,19 @@ impl TimeClass {
 
 /// Where shared requests go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum To {
+pub(crate) enum Recipient {
     /// To this server's replica, without a session.
     Here,
     /// To the leader of a group.
     Group(GroupId),
 }
 
-impl To {
+impl Recipient {
     /// The class of [admission control](crate::overload) that the requests of a kind have there.
     pub(crate) fn class(self, work: Work) -> Class {
         match self {
-            To::Here => (work, 0),
-            To::Group(group) => (work, group),
+            Recipient::Here => (work, 0),
+            Recipient::Group(group) => (work, group),
         }
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! A question joins only a request that has not left yet, so its quorum round begins after it came.
 
-use super::To;
+use super::Recipient;
+use crate::batcher::{BatchSender, Batcher};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::gather::{Carrier, Gatherer};
 use crate::local::OwnGroup;
 use crate::overload;
 use bytes::Bytes;
@@ -13,8 +13,8 @@ use ctrler_client::config::ShardId;
 use kv_redis::Read;
 use kv_thresholds::Threshold;
 use kv_wire::api::Response;
-use kv_wire::question::{Answered, MAX_QUESTIONS, Question, Questions};
-use kv_wire::step::Stepped;
+use kv_wire::question::{MAX_QUESTIONS, Question, QuestionReply, Questions};
+use kv_wire::step::StepReply;
 use kv_wire::txn::Call;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use world::clock::now;
 const PART: u32 = 4;
 
 /// The answers to the first questions, or the refusal of all.
-pub(crate) type Answers = Result<Vec<Answered>, Failure>;
+pub(crate) type Answers = Result<Vec<QuestionReply>, Failure>;
 
 struct Item {
     questions: Vec<Question>,
@@ -42,25 +42,25 @@ struct Sender {
 }
 
 #[derive(Clone)]
-pub(crate) struct Queries(Arc<Gatherer<Sender>>);
+pub(crate) struct Queries(Arc<Batcher<Sender>>);
 
 impl Queries {
     /// The timeout of `cluster` is that of a command.
     pub(crate) fn new(own: Option<Arc<dyn OwnGroup>>, cluster: &Cluster) -> Queries {
         let cluster = cluster.with_timeout(cluster.timeout() / PART);
-        Queries(Gatherer::new(Sender { own, cluster }))
+        Queries(Batcher::new(Sender { own, cluster }))
     }
 
     /// The answers to the first questions, in their order. None: there was no room for them.
-    pub(crate) async fn ask(&self, to: (To, ShardId), questions: Vec<Question>) -> Answers {
+    pub(crate) async fn ask(&self, to: (Recipient, ShardId), questions: Vec<Question>) -> Answers {
         let answered = self.add(to, questions).await;
-        answered.unwrap_or_else(|_| Ok(vec![Answered::Open]))
+        answered.unwrap_or_else(|_| Ok(vec![QuestionReply::Open]))
     }
 
     /// The same without a future. If the query fails, no answers come.
     pub(crate) fn add(
         &self,
-        (to, shard): (To, ShardId),
+        (to, shard): (Recipient, ShardId),
         questions: Vec<Question>,
     ) -> oneshot::Receiver<Answers> {
         let (done, answered) = oneshot::channel();
@@ -76,16 +76,16 @@ impl Queries {
     /// The answer to one question.
     pub(crate) async fn ask_one(
         &self,
-        to: (To, ShardId),
+        to: (Recipient, ShardId),
         question: Question,
-    ) -> Result<Answered, Failure> {
+    ) -> Result<QuestionReply, Failure> {
         // The first of a request is always answered, so this ends.
         for _ in 0..MAX_QUESTIONS {
             if let Some(answered) = self.ask(to, vec![question.clone()]).await?.pop() {
                 return Ok(answered);
             }
         }
-        Ok(Answered::Open)
+        Ok(QuestionReply::Open)
     }
 }
 
@@ -106,11 +106,11 @@ fn bytes(question: &Question) -> usize {
     }
 }
 
-impl Carrier for Sender {
-    type Destination = To;
+impl BatchSender for Sender {
+    type Destination = Recipient;
     type Item = Item;
 
-    fn fit(&self, _: To, items: &VecDeque<Item>) -> usize {
+    fn fit(&self, _: Recipient, items: &VecDeque<Item>) -> usize {
         let (mut count, mut size) = (0, 0);
         let fits = |item: &&Item| {
             count += item.questions.len();
@@ -120,7 +120,7 @@ impl Carrier for Sender {
         items.iter().take_while(fits).count()
     }
 
-    async fn send(&self, to: To, items: Vec<Item>) {
+    async fn send(&self, to: Recipient, items: Vec<Item>) {
         if items.len() > 1 {
             world::mark!("read: several connections share a query");
         }
@@ -150,20 +150,20 @@ impl Carrier for Sender {
         };
         let owners: Vec<_> = items.into_iter().map(take).collect();
         let answer = match to {
-            To::Here => {
+            Recipient::Here => {
                 let own = self.own.as_ref().expect("only a server has a cluster port");
                 match own.answer(request(all), self.cluster.timeout()).await {
-                    Response::Stepped(stepped) => Some(stepped),
+                    Response::StepReply(stepped) => Some(stepped),
                     _ => None,
                 }
             }
-            To::Group(_) => {
+            Recipient::Group(_) => {
                 let call = Call::Questions(request(all).into());
                 self.cluster.call(shard, call).await.ok()
             }
         };
         // Those who are not told ask alone.
-        if let Some(Stepped::Answered(answers)) = answer {
+        if let Some(StepReply::Answered(answers)) = answer {
             permit.finish(asked.weight * answers.len() / count.max(1));
             let mut answers = answers.into_iter();
             for (count, done) in owners {

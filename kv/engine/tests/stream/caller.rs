@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kv_engine::Failure;
 use kv_engine::answer::Answer;
-use kv_engine::stream::{Sending, Step, Stream, WINDOW};
+use kv_engine::write_session::{Sending, Step, WriteSession, WINDOW};
 use kv_engine::write_handle::{WriteHandle, WriteResult};
 use kv_wire::api::{Op, Outcome};
 use std::cell::{Cell, RefCell};
@@ -103,8 +103,8 @@ pub fn written() -> Answer {
 }
 
 /// A stream with session 7 open and `n` writes submitted and sent.
-pub fn sent(n: u64) -> (Stream<Caller>, Vec<Caller>, Vec<Sending>) {
-    let mut stream = Stream::default();
+pub fn sent(n: u64) -> (WriteSession<Caller>, Vec<Caller>, Vec<Sending>) {
+    let mut stream = WriteSession::default();
     let callers: Vec<Caller> = (1..=n)
         .map(|i| {
             let caller = Caller::new();
@@ -121,7 +121,7 @@ pub fn sent(n: u64) -> (Stream<Caller>, Vec<Caller>, Vec<Sending>) {
 }
 
 /// What the stream sends next. It must send something.
-pub fn sends(stream: &mut Stream<Caller>) -> Vec<Sending> {
+pub fn sends(stream: &mut WriteSession<Caller>) -> Vec<Sending> {
     match stream.step() {
         Step::Send(out) => out,
         other => panic!("expected something to send, got {other:?}"),

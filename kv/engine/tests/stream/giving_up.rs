@@ -2,7 +2,7 @@
 
 use super::caller::{Caller, State, numbers, put, sends, sent, written};
 use kv_engine::answer::{Answer, RouteError};
-use kv_engine::stream::Step;
+use kv_engine::write_session::Step;
 use raft_api::Refusal;
 
 fn unreachable() -> Answer {

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use caller::{Caller, State, numbers, put, sends, sent, written};
 use kv_engine::Failure;
 use kv_engine::answer::{Answer, RouteError};
-use kv_engine::stream::{Attempt, Step, Stream, WINDOW};
+use kv_engine::write_session::{Attempt, Step, WriteSession, WINDOW};
 use kv_wire::api::{Op, Outcome};
 use raft_api::{Refusal, WINDOW_REPLIES};
 
 #[test]
 fn a_session_is_opened_only_when_there_is_something_to_write() {
-    let mut stream: Stream<Caller> = Stream::default();
+    let mut stream: WriteSession<Caller> = WriteSession::default();
     assert_eq!(stream.step(), Step::Idle);
     stream.submit(put(1), Caller::new());
     assert_eq!(stream.step(), Step::Open);
@@ -113,7 +113,7 @@ fn at_most_a_window_is_unanswered() {
 
 #[test]
 fn large_writes_are_bounded_by_bytes() {
-    let mut stream = Stream::default();
+    let mut stream = WriteSession::default();
     for _ in 0..4 {
         let value = Bytes::from(vec![0; 7 << 20]);
         stream.submit(
@@ -319,7 +319,7 @@ fn a_write_that_is_too_new_is_refused_only_when_its_filler_has_its_number() {
 
 #[test]
 fn a_lost_open_is_asked_again_and_a_late_answer_is_used() {
-    let mut stream = Stream::default();
+    let mut stream = WriteSession::default();
     stream.submit(put(1), Caller::new());
     assert_eq!(stream.step(), Step::Open);
     let first = stream.epoch();

@@ -53,7 +53,7 @@ impl KvMachine {
             Command::Write { shard, seq, ops } => return self.write(rows, at, shard, seq, &ops),
             Command::Step { shard, seq, step } => {
                 return self.journaling(rows, |machine, rows| {
-                    machine.step(rows, at, shard, seq, (&step, sets))
+                    machine.step(rows, at, shard, seq, &step, sets)
                 });
             }
             Command::Open { shard } => {
@@ -110,19 +110,17 @@ impl KvMachine {
             Command::Freeze { shard, num } => self.freeze(rows, at, shard, num)?,
             Command::FreezePlain { shard, num } => self.freeze_plain(rows, at, shard, num)?,
             Command::FreezeOlder { shard, num, turn } => {
-                self.freeze_older(rows, at, (shard, num), turn, 3)?
+                self.freeze_older(rows, at, shard, num, turn, 3)?
             }
             Command::FreezeFor {
                 shard,
                 num,
                 turn,
                 level,
-            } => self.freeze_older(rows, at, (shard, num), turn, level)?,
-            Command::Cancel { shard, num, keeper } => {
-                self.cancel(rows, at, (shard, num), keeper)?
-            }
+            } => self.freeze_older(rows, at, shard, num, turn, level)?,
+            Command::Cancel { shard, num, keeper } => self.cancel(rows, at, shard, num, keeper)?,
             Command::Redirect { shard, num, from } => {
-                let ack = cancel::redirect(&mut self.shards, (shard, num), from)?;
+                let ack = cancel::redirect(&mut self.shards, shard, num, from)?;
                 self.stored(rows, at, shard, ack)?
             }
             Command::Evict(victims) => {
@@ -138,9 +136,9 @@ impl KvMachine {
                 num,
                 from,
                 chunk,
-            } => self.install(rows, at, (shard, num), &from, &chunk)?,
+            } => self.install(rows, at, shard, num, &from, &chunk)?,
             Command::Turn(turn) => self.turn(rows, at, turn)?,
-            Command::Update { shard, num, delta } => self.update(rows, at, (shard, num, &delta))?,
+            Command::Update { shard, num, delta } => self.update(rows, at, shard, num, &delta)?,
             Command::Salvage { shard, num } => self.salvage(rows, at, shard, num)?,
             Command::Quota { disks } => self.space.set_quota(rows, disks)?,
             Command::Reserve { shard, num, bytes } => {

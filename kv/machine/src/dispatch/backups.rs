@@ -2,9 +2,9 @@
 
 use super::machine::KvMachine;
 use crate::features::backups::restore;
-use crate::formats::backup::{Load, Step, Stepped};
+use crate::formats::backup::{BackupStepReply, Load, Step};
 use crate::formats::record::Record;
-use crate::shared::kept::Purpose;
+use crate::shared::pinned_states::Purpose;
 use raft::LogPosition;
 use raft::session::{Refusal, Verdict};
 use raft::store::{Rows, StoreError};
@@ -17,7 +17,7 @@ impl KvMachine {
         rows: &mut Rows,
         at: LogPosition,
         step: Step,
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<BackupStepReply, StoreError> {
         let stepped = match step {
             Step::Prepare {
                 shard,
@@ -30,7 +30,8 @@ impl KvMachine {
                     rows,
                     at,
                     shard,
-                    (floor, renumber),
+                    floor,
+                    renumber,
                 );
             }
             Step::Load(load) => return self.load_records(rows, at, &load),
@@ -51,11 +52,8 @@ impl KvMachine {
                 keep,
             } => {
                 let newest_ms = self.backups.archiving().newest_ms;
-                match self
-                    .backups
-                    .archive(rows, stamp, (true, newest_ms), &keep)?
-                {
-                    Stepped::Done => {}
+                match self.backups.archive(rows, stamp, true, newest_ms, &keep)? {
+                    BackupStepReply::Done => {}
                     refusal => return Ok(refusal),
                 }
                 let hold = (id, unix_ms, limit_ms, Purpose::Archive);
@@ -67,12 +65,7 @@ impl KvMachine {
                 newest_ms,
                 keep,
             } => {
-                return (self.backups).archive(
-                    rows,
-                    stamp,
-                    (newest_ms.is_some(), newest_ms),
-                    &keep,
-                );
+                return (self.backups).archive(rows, stamp, newest_ms.is_some(), newest_ms, &keep);
             }
             Step::Resume { id, index } => self.backups.resume(id, index),
             Step::End { id, finished_ms } => self.backups.end_backup(id, finished_ms),
@@ -88,13 +81,13 @@ impl KvMachine {
         rows: &mut Rows,
         at: LogPosition,
         load: &Load,
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<BackupStepReply, StoreError> {
         let shard = load.shard;
         if let Some(refusal) = restore::not_here(&self.shards, shard) {
             return Ok(refusal);
         }
         if let Err(reason) = restore::check_load(load, self.shards.total()) {
-            return Ok(Stepped::Invalid(reason));
+            return Ok(BackupStepReply::Invalid(reason));
         }
         match self
             .sessions
@@ -102,24 +95,28 @@ impl KvMachine {
             .judge(rows, at, load.seq)?
         {
             Verdict::Execute => {}
-            Verdict::Repeat(stored) => return Ok(decode(&stored).unwrap_or(Stepped::NoSession)),
-            Verdict::Refused(Refusal::SessionExpired) => return Ok(Stepped::NoSession),
-            Verdict::Refused(Refusal::Busy) => return Ok(Stepped::Busy),
-            Verdict::Refused(refusal) => return Ok(Stepped::Invalid(refusal.to_string())),
+            Verdict::Repeat(stored) => {
+                return Ok(decode(&stored).unwrap_or(BackupStepReply::NoSession));
+            }
+            Verdict::Refused(Refusal::SessionExpired) => return Ok(BackupStepReply::NoSession),
+            Verdict::Refused(Refusal::Busy) => return Ok(BackupStepReply::Busy),
+            Verdict::Refused(refusal) => return Ok(BackupStepReply::Invalid(refusal.to_string())),
         }
         if self
             .txns
             .locked(shard)
             .has_any(load.records.iter().map(|record| &record.key))
         {
-            return Ok(Stepped::Busy);
+            return Ok(BackupStepReply::Busy);
         }
         if self.shards.is_read_only(shard) {
-            return Ok(Stepped::Invalid(kv_wire::read_only::READ_ONLY.to_owned()));
+            return Ok(BackupStepReply::Invalid(
+                kv_wire::read_only::READ_ONLY.to_owned(),
+            ));
         }
         let bytes: usize = load.records.iter().map(Record::bytes).sum();
         if let Some(reason) = self.space.lacks_space(rows, bytes as u64) {
-            return Ok(Stepped::Invalid(reason));
+            return Ok(BackupStepReply::Invalid(reason));
         }
         let mut expiries = load.records.iter().filter_map(|record| record.expiry);
         if expiries.any(|expiry| expiry.dated) || load.records.iter().any(|one| one.is_timed()) {

@@ -2,7 +2,7 @@
 
 use super::machine::KvMachine;
 use crate::features::indexes::State;
-use crate::formats::inquiry::Inquiry;
+use crate::formats::index_query::IndexQuery;
 use crate::formats::query::Answer;
 use raft::store::{Rows, StoreError};
 
@@ -32,7 +32,7 @@ impl KvMachine {
         &self,
         rows: &Rows,
         now_ms: u64,
-        inquiry: &Inquiry,
+        inquiry: &IndexQuery,
     ) -> Result<Answer, StoreError> {
         let state = State {
             shards: &self.shards,

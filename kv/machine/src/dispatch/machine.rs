@@ -12,7 +12,7 @@ use crate::features::sessions::Sessions;
 use crate::features::shards::Shards;
 use crate::features::tombstones::Tombstones;
 use crate::features::transactions::Transactions;
-use crate::shared::wakeup::Wakeup;
+use crate::shared::member_shared::MemberShared;
 use ctrler_client::config::GroupId;
 use kv_wire::api::ShardState;
 use raft::LogPosition;
@@ -36,7 +36,7 @@ pub struct KvMachine {
 
 impl KvMachine {
     /// The machine of a member of a group, which notifies `wakeup` when there may be new work.
-    pub fn new(group: GroupId, wakeup: Arc<Wakeup>) -> KvMachine {
+    pub fn new(group: GroupId, wakeup: Arc<MemberShared>) -> KvMachine {
         KvMachine {
             shards: Shards::new(group, wakeup.clone()),
             outages: Outages::new(wakeup.clone()),

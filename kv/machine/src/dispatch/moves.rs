@@ -4,7 +4,7 @@ use super::machine::KvMachine;
 use crate::features::moves::{answers, cancel, config, handover, journal, receive, salvage};
 use crate::formats::chunk::{self, Chunk};
 use crate::formats::command::{Ack, Enter, refused};
-use crate::formats::rounds::{Delta, Turn};
+use crate::formats::copy_passes::{Delta, Turn};
 use crate::formats::state::Cursor;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use raft::LogPosition;
@@ -65,12 +65,13 @@ impl KvMachine {
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        (shard, num): (ShardId, ConfigNum),
+        shard: ShardId,
+        num: ConfigNum,
         turn: Option<Turn>,
         level: u32,
     ) -> Result<Ack, StoreError> {
         match (self.shards.get(shard), turn) {
-            (Some(row), _) if chunk::is_beyond(rows, shard, row, (self.shards.level(), level))? => {
+            (Some(row), _) if chunk::is_beyond(rows, shard, row, self.shards.level(), level)? => {
                 refused(format!("it has rows of level {}", level + 1))
             }
             (_, Some(turn)) => self.turn(rows, at, turn),
@@ -92,25 +93,28 @@ impl KvMachine {
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        (shard, num): (ShardId, ConfigNum),
+        shard: ShardId,
+        num: ConfigNum,
         from: &Cursor,
         chunk: &Chunk,
     ) -> Result<Ack, StoreError> {
         let before = rows.bytes();
         let ack = handover::install(&mut self.lend(rows, at).0, shard, num, from, chunk)?;
-        self.brought(rows, at, (shard, before), ack)
+        self.brought(rows, at, shard, before, ack)
     }
 
     pub(super) fn update(
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        (shard, num, delta): (ShardId, ConfigNum, &Delta),
+        shard: ShardId,
+        num: ConfigNum,
+        delta: &Delta,
     ) -> Result<Ack, StoreError> {
         let before = rows.bytes();
         let (mut apply, txns) = self.lend(rows, at);
         let ack = receive::update(&mut apply, txns, shard, num, delta)?;
-        self.brought(rows, at, (shard, before), ack)
+        self.brought(rows, at, shard, before, ack)
     }
 
     pub(super) fn salvage(
@@ -123,7 +127,7 @@ impl KvMachine {
         let before = rows.bytes();
         let (mut apply, txns) = self.lend(rows, at);
         let ack = salvage::salvage(&mut apply, txns, shard, num)?;
-        self.brought(rows, at, (shard, before), ack)
+        self.brought(rows, at, shard, before, ack)
     }
 
     pub(super) fn release(
@@ -146,7 +150,8 @@ impl KvMachine {
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        (shard, num): (ShardId, ConfigNum),
+        shard: ShardId,
+        num: ConfigNum,
         keeper: GroupId,
     ) -> Result<Ack, StoreError> {
         if keeper == self.shards.group() {
@@ -168,7 +173,8 @@ impl KvMachine {
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        (shard, before): (ShardId, u64),
+        shard: ShardId,
+        before: u64,
         ack: Ack,
     ) -> Result<Ack, StoreError> {
         let ack = self.stored(rows, at, shard, ack)?;

@@ -9,9 +9,9 @@ use ctrler_client::config::ShardId;
 use kv_redis::{Deadline, Read, Reply};
 use kv_thresholds::Threshold;
 use kv_wire::api::{Response, ScanFilter, check_key, check_read};
-use kv_wire::question::{Answered, Question};
+use kv_wire::question::{Question, QuestionReply};
 use kv_wire::slot;
-use kv_wire::step::{Obstacle, Stepped};
+use kv_wire::step::{Obstacle, StepReply};
 use kv_wire::txn::check_keys;
 use raft::store::{Key, Rows, StoreError};
 use smallvec::SmallVec;
@@ -23,7 +23,7 @@ use world::clock::{Duration, now};
 const TURN: Duration = Duration::from_millis(5);
 
 /// An answer, and the deadline until which it holds.
-type Timed = (Option<Deadline>, Answered);
+type Timed = (Option<Deadline>, QuestionReply);
 
 impl KvMachine {
     /// Answers the first questions, at least one. One that would hold up the others stays open.
@@ -46,10 +46,10 @@ impl KvMachine {
             if let Question::Read(shard, Read::Get(key)) = question
                 && let Some(row) = rows_found[number % Rows::AT_ONCE]
                 && let (at, locked) = ((&self.shards, *shard), self.txns.locked(*shard))
-                && let Some(reply) = self.keys.get_plainly(at, locked, (key, row), limit)
+                && let Some(reply) = self.keys.get_plainly(at, locked, key, row, limit)
             {
                 bytes += reply.size();
-                answers.push((None, Answered::Reply(reply)));
+                answers.push((None, QuestionReply::Reply(reply)));
                 match bytes > Threshold::RunBytes.get() {
                     true => break,
                     false => continue,
@@ -65,7 +65,7 @@ impl KvMachine {
                     let exists = (&[Read::Exists(vec![key.clone()])][..], limit);
                     let read = self.read_free(rows, now_ms, *shard, exists, Response::Replies);
                     read.map(|answer| match answer {
-                        Answer::Locked(_) => (None, Answered::Reply(Reply::Integer(1))),
+                        Answer::Locked(_) => (None, QuestionReply::Reply(Reply::Integer(1))),
                         answer => timed(answer),
                     })
                 }
@@ -74,30 +74,25 @@ impl KvMachine {
                     self.keys.note_reads(claim.keys.keys());
                     let (shards, place) = (&self.shards, (*shard, now_ms));
                     let audiences = Audiences::new(&self.feeds, &self.keys.returns, *shard);
-                    let look =
-                        self.txns
-                            .look_at(shards, audiences, rows, place, None, (claim, *room));
+                    let look = self
+                        .txns
+                        .look_at(shards, audiences, rows, place, None, claim, *room);
                     look.map(timed)
                 }
                 Question::Scan(shards, from, count, filter) => {
-                    let found = self.scan_on(rows, now_ms, shards, (*from, *count), *filter);
+                    let found = self.scan_on(rows, now_ms, shards, *from, *count, *filter);
                     found.map(|answered| (None, answered))
                 }
                 Question::Programs(_) => match (programs.next(), asked.now) {
                     (Some(Some(programs)), Some(now)) => {
                         let (shards, feeds) = (&self.shards, &self.feeds);
-                        let ran = self.txns.run_programs(
-                            shards,
-                            &self.keys,
-                            feeds,
-                            rows,
-                            (now_ms, now),
-                            programs,
-                        );
+                        let ran = self
+                            .txns
+                            .run_programs(shards, &self.keys, feeds, rows, now_ms, now, programs);
                         ran.map(|answered| (None, answered))
                     }
-                    (Some(None), _) => Ok((None, Answered::NoSource)),
-                    _ => Ok((None, Answered::Stopped(Obstacle::Heavy))),
+                    (Some(None), _) => Ok((None, QuestionReply::NoSource)),
+                    _ => Ok((None, QuestionReply::Stopped(Obstacle::Heavy))),
                 },
             };
             let answer = match answer {
@@ -105,7 +100,7 @@ impl KvMachine {
                 answer => answer?,
             };
             bytes += match &answer.1 {
-                Answered::Reply(reply) => reply.size(),
+                QuestionReply::Reply(reply) => reply.size(),
                 other => encoded_len(other),
             };
             answers.push(answer);
@@ -133,11 +128,11 @@ impl KvMachine {
         read: &Read,
         limit: u64,
     ) -> Result<Timed, StoreError> {
-        let (locked, mut answered) = (self.txns.locked(at.0), Answered::Open);
+        let (locked, mut answered) = (self.txns.locked(at.0), QuestionReply::Open);
         let keep = |reply: Reply| {
             answered = match reply.size() as u64 {
-                bytes if bytes > limit => Answered::Long(bytes),
-                _ => Answered::Reply(reply),
+                bytes if bytes > limit => QuestionReply::Long(bytes),
+                _ => QuestionReply::Reply(reply),
             }
         };
         let holds = self.keys.read_keys(
@@ -157,9 +152,10 @@ impl KvMachine {
         rows: &Rows,
         now_ms: u64,
         shards: &RangeInclusive<ShardId>,
-        (from, count): (u64, u32),
+        from: u64,
+        count: u32,
         filter: ScanFilter,
-    ) -> Result<Answered, StoreError> {
+    ) -> Result<QuestionReply, StoreError> {
         let (began, total, mut all) = (now(), self.shards.total(), Vec::new());
         let mut bytes = 0;
         for shard in shards.clone().take_while(|shard| *shard < total) {
@@ -177,8 +173,8 @@ impl KvMachine {
                 (is_free && (is_first || !is_enough)).then(|| self.answer(rows, now_ms, &query));
             let Some(Answer::Response(Response::Keys { keys, next })) = answer.transpose()? else {
                 return Ok(match is_first {
-                    true => Answered::Open,
-                    false => Answered::Keys(all, Some(from)),
+                    true => QuestionReply::Open,
+                    false => QuestionReply::Keys(all, Some(from)),
                 });
             };
             if !is_first {
@@ -187,15 +183,15 @@ impl KvMachine {
             bytes += keys.iter().map(Bytes::len).sum::<usize>();
             all.extend(keys);
             if next.is_some() || shard == *shards.end() {
-                return Ok(Answered::Keys(all, next));
+                return Ok(QuestionReply::Keys(all, next));
             }
         }
-        Ok(Answered::Open)
+        Ok(QuestionReply::Open)
     }
 }
 
 fn open() -> Timed {
-    (None, Answered::Open)
+    (None, QuestionReply::Open)
 }
 
 /// What the answer to a single read says.
@@ -203,11 +199,13 @@ fn timed(answer: Answer) -> Timed {
     match answer {
         Answer::Timed(deadline, Response::Replies(mut replies)) => (
             deadline,
-            replies.pop().map_or(Answered::Open, Answered::Reply),
+            replies
+                .pop()
+                .map_or(QuestionReply::Open, QuestionReply::Reply),
         ),
-        Answer::Timed(deadline, Response::Long(bytes)) => (deadline, Answered::Long(bytes)),
-        Answer::Timed(deadline, Response::Stepped(Stepped::Looked(look))) => {
-            (deadline, Answered::Looked(look.into()))
+        Answer::Timed(deadline, Response::Long(bytes)) => (deadline, QuestionReply::Long(bytes)),
+        Answer::Timed(deadline, Response::StepReply(StepReply::KeysRead(look))) => {
+            (deadline, QuestionReply::Looked(look.into()))
         }
         _ => open(),
     }

@@ -33,8 +33,11 @@ impl KvMachine {
                 .scan(
                     &self.shards,
                     rows,
-                    (now_ms, locked_at),
-                    (shard, from, count),
+                    now_ms,
+                    locked_at,
+                    shard,
+                    from,
+                    count,
                     filter,
                 )
                 .map(Answer::Response)
@@ -108,9 +111,11 @@ impl KvMachine {
                 &self.shards,
                 &self.txns,
                 rows,
-                (shard, num),
+                shard,
+                num,
                 from,
-                (by, level),
+                by,
+                level,
             )?),
             Query::Copy {
                 shard,
@@ -119,10 +124,9 @@ impl KvMachine {
                 by,
                 level,
             } => Answer::Pull(match answers::asked_for(&self.shards, shard, num, by) {
-                Ok(row) => {
-                    self.moves
-                        .send(&self.shards, rows, now_ms, shard, row, (from, level))?
-                }
+                Ok(row) => self
+                    .moves
+                    .send(&self.shards, rows, now_ms, shard, row, from, level)?,
                 Err(refusal) => refusal,
             }),
             Query::Arrivals => Answer::Arrivals(answers::arrivals(&self.shards, now_ms)),
@@ -147,7 +151,7 @@ impl KvMachine {
                 Answer::RowBytes(self.shards.all_served().map(size).collect())
             }
             Query::Largest(shard, from) => {
-                Answer::Largest(listing::largest(&self.shards, rows, now_ms, (shard, from))?)
+                Answer::Largest(listing::largest(&self.shards, rows, now_ms, shard, from)?)
             }
             Query::Usage => Answer::Usage(self.space.usage(rows)),
             Query::Look {
@@ -163,7 +167,8 @@ impl KvMachine {
                     rows,
                     (shard, now_ms),
                     holder,
-                    (claim, room),
+                    claim,
+                    room,
                 )?
             }
             Query::Record(id) => Answer::Response(self.txns.has_record(&self.shards, id)),

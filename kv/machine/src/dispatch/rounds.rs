@@ -4,8 +4,8 @@ use super::machine::KvMachine;
 use crate::features::transactions::protocol::Commit;
 use ctrler_client::config::ShardId;
 use kv_wire::api::Response;
-use kv_wire::round::Receipt;
-use kv_wire::step::{Ending, Stepped};
+use kv_wire::step::{BatchCommit, StepReply};
+use kv_wire::txn_batch::Receipt;
 use raft::LogPosition;
 use raft::session::Seq;
 use raft::store::{Rows, StoreError};
@@ -18,35 +18,36 @@ impl KvMachine {
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        (home, own): (ShardId, Option<Seq>),
+        home: ShardId,
+        own: Option<Seq>,
         receipts: &[Receipt],
-        ending: &Ending,
-    ) -> Result<Stepped, StoreError> {
+        ending: &BatchCommit,
+    ) -> Result<StepReply, StoreError> {
         let mut sessions = BTreeSet::from_iter(own.map(|own| own.session));
         for Receipt { seq, .. } in receipts {
             let table = self.sessions.table(&self.shards, home);
             if !sessions.insert(seq.session) || !table.is_next(rows, *seq)? {
                 world::mark!("jobs: a round has a request that is settled already");
-                return Ok(Stepped::Misnumbered);
+                return Ok(StepReply::Misnumbered);
             }
         }
         let (mut apply, txns) = self.lend(rows, at);
         let answer = match ending {
-            Ending::Effects(effects) => match txns.take_effects(&mut apply, effects)? {
-                (_, Some(obstacle)) => Stepped::Stopped(obstacle),
-                (_, None) => Stepped::Done,
+            BatchCommit::Effects(effects) => match txns.take_effects(&mut apply, effects)? {
+                (_, Some(obstacle)) => StepReply::Stopped(obstacle),
+                (_, None) => StepReply::Done,
             },
-            Ending::Commit { id, parts, adds } => {
+            BatchCommit::Commit { id, parts, adds } => {
                 let commit = Commit::InGroup { adds: *adds };
                 txns.commit_txn(&mut apply, home, *id, parts, commit)?
             }
         };
         let at_home = self.shards.time_in(home, at);
-        for Receipt { seq, report } in receipts.iter().filter(|_| answer == Stepped::Done) {
+        for Receipt { seq, report } in receipts.iter().filter(|_| answer == StepReply::Done) {
             world::mark!("jobs: a receipt is stored");
-            let reply = Response::Stepped(Stepped::Report(report.clone().into()));
+            let reply = Response::StepReply(StepReply::Report(report.clone().into()));
             let (sessions, shards) = (&mut self.sessions, &self.shards);
-            sessions.store_reply(shards, rows, at_home, (home, *seq), reply, Response::clone)?;
+            sessions.store_reply(shards, rows, at_home, home, *seq, reply, Response::clone)?;
         }
         Ok(answer)
     }

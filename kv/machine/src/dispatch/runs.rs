@@ -11,7 +11,7 @@ use kv_wire::api::{Op, Outcome};
 use kv_wire::execute::is_heavy;
 use kv_wire::read_only::{self, READ_ONLY};
 use kv_wire::slot;
-use kv_wire::step::{Batch, MAX_RUN, Obstacle, Ran, Share, Stepped, Written};
+use kv_wire::step::{AtomicWrite, MAX_RUN, Obstacle, Share, ShareResult, StepReply, WriteResult};
 use kv_wire::txn::claims;
 use kv_wire::txn::effects::Effects;
 use raft::LogPosition;
@@ -34,8 +34,9 @@ impl KvMachine {
         rows: &mut Rows,
         at: LogPosition,
         home: ShardId,
-        (shares, sets): (&[Share], &Sets<'_>),
-    ) -> Result<Stepped, StoreError> {
+        shares: &[Share],
+        sets: &Sets<'_>,
+    ) -> Result<StepReply, StoreError> {
         let whole = MAX_REPLY - FRAME - SHARE_FRAME * shares.len();
         let (mut all, room) = (Vec::with_capacity(shares.len()), Some(whole));
         let allowance = &mut Allowance { work: 0, room };
@@ -78,7 +79,7 @@ impl KvMachine {
         }
         self.keys.store_sizes(rows)?;
         all.resize(shares.len(), (Vec::new(), None));
-        Ok(Stepped::Shared(all))
+        Ok(StepReply::Shared(all))
     }
 
     /// Prepares the lookups of shares. `sets` begin with those of the first.
@@ -107,11 +108,11 @@ impl KvMachine {
         rows: &mut Rows,
         at: LogPosition,
         home: ShardId,
-        (writes, sets): (&[Batch], &Sets<'_>),
+        (writes, sets): (&[AtomicWrite], &Sets<'_>),
         allowance: &mut Allowance,
-    ) -> Result<Ran, StoreError> {
+    ) -> Result<ShareResult, StoreError> {
         let mut written = Vec::with_capacity(writes.len());
-        for (number, Batch(ops)) in writes.iter().enumerate() {
+        for (number, AtomicWrite(ops)) in writes.iter().enumerate() {
             if allowance.is_spent(self.shards.level()) {
                 return Ok((written, Some(Obstacle::Heavy)));
             }
@@ -138,7 +139,7 @@ impl KvMachine {
         home: ShardId,
         ops: &[Op],
         allowance: &mut Allowance,
-    ) -> Result<Result<Written, Obstacle>, StoreError> {
+    ) -> Result<Result<WriteResult, Obstacle>, StoreError> {
         self.keys.store_sizes(rows)?;
         let total = self.shards.total();
         let first = ops.iter().flat_map(Op::key_list).next();

@@ -8,9 +8,9 @@ use crate::formats::reply::Reply;
 use crate::formats::sets::Sets;
 use ctrler_client::config::ShardId;
 use kv_wire::api::{Outcome, Response};
-use kv_wire::step::{Obstacle, Step, Stepped, Written};
+use kv_wire::step::{Obstacle, Step, StepReply, WriteResult};
 use kv_wire::txn::slices::AT_ONCE;
-use kv_wire::txn::{Addressed, Look};
+use kv_wire::txn::{AddressedNotice, ShardRead};
 use raft::LogPosition;
 use raft::session::{MAX_REPLY, Seq};
 use raft::store::{Rows, StoreError};
@@ -24,7 +24,8 @@ impl KvMachine {
         at: LogPosition,
         home: ShardId,
         seq: Option<Seq>,
-        (step, sets): (&Step, &Sets<'_>),
+        step: &Step,
+        sets: &Sets<'_>,
     ) -> Result<Reply, StoreError> {
         if let Some(refusal) = self.shards.refusal(home) {
             return Ok(refusal.into());
@@ -43,8 +44,8 @@ impl KvMachine {
         step.claims().for_each(|claim| self.keys.note_locked(claim));
         let (mut apply, txns) = self.lend(rows, at);
         let apply = &mut apply;
-        let response = Response::Stepped(match step {
-            Step::Nothing => Stepped::Nothing,
+        let response = Response::StepReply(match step {
+            Step::Nothing => StepReply::Nothing,
             Step::Run(writes) => {
                 // What is popped must not be forgotten, be it for a neighbour's long reply. From
                 // level 4 on nothing is: a coordinator computes a longer one before its commit.
@@ -54,7 +55,7 @@ impl KvMachine {
                 let allowance = &mut Allowance { work: 0, room };
                 let (written, obstacle) =
                     self.run_each(rows, at, home, (writes, &[]), allowance)?;
-                Stepped::Ran(written, obstacle)
+                StepReply::Ran(written, obstacle)
             }
             Step::Begin(secret, claim) => txns.begin_txn(apply, home, *secret, claim)?,
             Step::Lock(id, claim) => txns.lock_keys(apply, home, *id, claim)?,
@@ -66,20 +67,21 @@ impl KvMachine {
             Step::CommitAll { id, parts, adds } => {
                 txns.commit_txn(apply, home, *id, parts, Commit::InGroup { adds: *adds })?
             }
-            Step::Shared(shares) => self.share(rows, at, home, (shares, sets))?,
+            Step::Shared(shares) => self.share(rows, at, home, shares, sets)?,
             Step::Flush(shards, database) => self.flush_each(rows, at, shards, *database)?,
-            Step::Round(receipts, ending) => {
-                self.end_round(rows, at, (home, seq), receipts, ending)?
+            Step::CommitBatch(receipts, ending) => {
+                self.end_round(rows, at, home, seq, receipts, ending)?
             }
-            Step::Yield => Stepped::Stopped(Obstacle::Locked(home)),
-            Step::YieldIn(shard) => Stepped::Stopped(Obstacle::Locked(*shard)),
+            Step::Yield => StepReply::Stopped(Obstacle::Locked(home)),
+            Step::YieldIn(shard) => StepReply::Stopped(Obstacle::Locked(*shard)),
         });
         match seq {
             Some(seq) => self.sessions.store_reply(
                 &self.shards,
                 rows,
                 at_home,
-                (home, seq),
+                home,
+                seq,
                 response,
                 shortened,
             ),
@@ -92,7 +94,7 @@ impl KvMachine {
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        notices: &[Addressed],
+        notices: &[AddressedNotice],
     ) -> Result<Reply, StoreError> {
         let (mut confirmed, mut left) = (Vec::with_capacity(notices.len()), AT_ONCE);
         let (mut apply, txns) = self.lend(rows, at);
@@ -100,29 +102,29 @@ impl KvMachine {
             let here = apply.shards.get(notice.0);
             let now_ms = here.map_or(0, |here| here.time(at.time_ms));
             let response = txns.notice(&mut apply, notice, now_ms, &mut left)?;
-            confirmed.push(response == Response::Stepped(Stepped::Done));
+            confirmed.push(response == Response::StepReply(StepReply::Done));
         }
-        Ok(Response::Stepped(Stepped::Confirmed(confirmed)).into())
+        Ok(Response::StepReply(StepReply::Confirmed(confirmed)).into())
     }
 }
 
 /// What a session keeps of a response that is too long for it.
 fn shortened(response: &Response) -> Response {
     let (written, obstacle) = match response {
-        Response::Stepped(Stepped::Ran(written, obstacle)) => (written, obstacle),
-        Response::Stepped(Stepped::Granted(id, _)) => {
-            return Response::Stepped(Stepped::Granted(*id, Look::default()));
+        Response::StepReply(StepReply::Ran(written, obstacle)) => (written, obstacle),
+        Response::StepReply(StepReply::Granted(id, _)) => {
+            return Response::StepReply(StepReply::Granted(*id, ShardRead::default()));
         }
-        Response::Stepped(Stepped::GrantedAll(id, _)) => {
-            return Response::Stepped(Stepped::GrantedAll(*id, Default::default()));
+        Response::StepReply(StepReply::GrantedAll(id, _)) => {
+            return Response::StepReply(StepReply::GrantedAll(*id, Default::default()));
         }
         other => return other.clone(),
     };
-    let shorten = |written: &Written| match written {
+    let shorten = |written: &WriteResult| match written {
         Ok(outcomes) => Ok(vec![Outcome::Forgotten; outcomes.len()]),
         Err(_) => Err("the group is nearly full".to_owned()),
     };
-    Response::Stepped(Stepped::Ran(
+    Response::StepReply(StepReply::Ran(
         written.iter().map(shorten).collect(),
         *obstacle,
     ))

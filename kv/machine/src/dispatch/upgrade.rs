@@ -6,7 +6,7 @@ use super::machine::KvMachine;
 use crate::formats::command::{Ack, Command, LEAST_LEVEL};
 use crate::formats::level_1::LEVEL_1;
 use crate::formats::query::{Page, Query};
-use crate::shared::wakeup::Wakeup;
+use crate::shared::member_shared::MemberShared;
 use ctrler_client::config::GroupId;
 use ctrler_client::level::LOWEST_SERVED;
 use kv_wire::api::ShardState;
@@ -32,7 +32,7 @@ const REPORT: Duration = Duration::from_secs(5);
 pub async fn rise_to_lowest_served(
     group: GroupId,
     replica: Replica<KvMachine>,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
 ) {
     let mut reported = None;
     while let present @ ..LOWEST_SERVED = wakeup.level() {

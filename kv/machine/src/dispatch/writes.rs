@@ -10,7 +10,7 @@ use crate::formats::reply::Reply;
 use ctrler_client::config::ShardId;
 use kv_wire::api::{Op, Outcome, Response, ShardState, check_write};
 use kv_wire::read_only::{self, READ_ONLY};
-use kv_wire::step::Stepped;
+use kv_wire::step::StepReply;
 use raft::LogPosition;
 use raft::session::Seq;
 use raft::store::{Rows, StoreError};
@@ -56,7 +56,8 @@ impl KvMachine {
             &self.shards,
             rows,
             at,
-            (shard, seq),
+            shard,
+            seq,
             Response::Written(outcomes),
             forgotten,
         )
@@ -116,7 +117,7 @@ impl KvMachine {
     ) -> Result<Vec<Outcome>, StoreError> {
         let Some(instead) = self.keys.returns.before(&self.shards, rows, at, ops)? else {
             let outcomes = execute(self, rows, ops)?;
-            (self.keys.returns).after(&self.shards, rows, at, (ops, &outcomes))?;
+            (self.keys.returns).after(&self.shards, rows, at, ops, &outcomes)?;
             return Ok(outcomes);
         };
         let failure = execute(self, rows, &instead)?
@@ -149,7 +150,8 @@ impl KvMachine {
                 &mut self.tombstones,
                 &mut self.feeds,
                 rows,
-                (at, shard),
+                at,
+                shard,
                 &ops[0],
             )?;
             self.indexes.follow_shard(&self.shards, rows, shard)?;
@@ -169,7 +171,7 @@ impl KvMachine {
         at: LogPosition,
         shards: &BTreeSet<ShardId>,
         database: Option<u8>,
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<StepReply, StoreError> {
         let (ops, mut done) = ([Op::flush(database)], Vec::with_capacity(shards.len()));
         for &shard in shards {
             // The journal of a step would not notice that a new generation has begun.
@@ -184,7 +186,7 @@ impl KvMachine {
             self.shards.observe_execute(at, shard);
             done.push(outcomes == [Outcome::Reply(kv_redis::Reply::ok())]);
         }
-        Ok(Stepped::Confirmed(done))
+        Ok(StepReply::Confirmed(done))
     }
 
     /// Evicts those of these keys that are served here, and free.

@@ -11,7 +11,7 @@ use crate::formats::command::{Ack, Command};
 use crate::formats::keys;
 use crate::formats::reply::Reply;
 use crate::formats::row::Row;
-use crate::shared::wakeup::Wakeup;
+use crate::shared::member_shared::MemberShared;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use std::sync::Arc;
 /// What a group knows of its members' clocks.
 pub(crate) struct Outages {
     row: ClocksRow,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
 }
 
 impl Outages {
-    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Outages {
+    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Outages {
         let row = ClocksRow::default();
         Outages { row, wakeup }
     }

@@ -5,7 +5,7 @@ use crate::formats::keys;
 use crate::formats::reply::Reply;
 use ctrler_client::config::ShardId;
 use kv_wire::api::Response;
-use kv_wire::step::Stepped;
+use kv_wire::step::StepReply;
 use raft::LogPosition;
 use raft::session::{EXPIRY_MS, MAX_REPLY, Refusal, Seq, Table, Verdict};
 use raft::store::{Rows, StoreError};
@@ -159,13 +159,14 @@ impl Sessions {
         shards: &Shards,
         rows: &mut Rows,
         at: LogPosition,
-        (shard, seq): (ShardId, Seq),
+        shard: ShardId,
+        seq: Seq,
         response: Response,
         shortened: impl FnOnce(&Response) -> Response,
     ) -> Result<Reply, StoreError> {
         let table = self.table(shards, shard);
         // The looks of a grant are long, and can be had again.
-        let is_grant = matches!(response, Response::Stepped(Stepped::GrantedAll(..)));
+        let is_grant = matches!(response, Response::StepReply(StepReply::GrantedAll(..)));
         let answer = (!is_grant).then(|| encode(&response));
         match &answer {
             Some(answer) if answer.len() <= MAX_REPLY => table.store(rows, at, seq, answer)?,

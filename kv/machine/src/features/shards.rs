@@ -21,7 +21,7 @@ use crate::formats::level_1::{LEVEL_1, decode_shard, encode_shard};
 use crate::formats::row::{Row, number, scan};
 use crate::formats::state::{Layout, Meta, ShardRow};
 use crate::formats::target::Target;
-use crate::shared::wakeup::Wakeup;
+use crate::shared::member_shared::MemberShared;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_redis::Now;
 use kv_wire::api::{Response, ShardState};
@@ -36,7 +36,7 @@ use world::{Event, Site, observe};
 pub(crate) struct Shards {
     group: GroupId,
     site: Site,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
     /// The level at which the log begins. It is that of the release that began it, and not of this
     /// build: all members must store the same.
     first_level: u32,
@@ -65,7 +65,7 @@ impl Index<ShardId> for Shards {
 }
 
 impl Shards {
-    pub(crate) fn new(group: GroupId, wakeup: Arc<Wakeup>) -> Shards {
+    pub(crate) fn new(group: GroupId, wakeup: Arc<MemberShared>) -> Shards {
         Shards {
             group,
             site: Site { group, node: 0 },

@@ -6,7 +6,7 @@ use crate::formats::command::{Ack, refused};
 use crate::formats::row::{Row, scan};
 use crate::formats::state::Tombstone;
 use crate::formats::{chunk, keys};
-use crate::shared::wakeup::Wakeup;
+use crate::shared::member_shared::MemberShared;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use raft::store::{Rows, StoreError};
@@ -21,11 +21,11 @@ pub(crate) const SWEEP_BYTES: usize = 256 << 10;
 /// The prefixes, by shard and number, whose rows are still to be deleted.
 pub(crate) struct Tombstones {
     dead: BTreeMap<(ShardId, ConfigNum), Tombstone>,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
 }
 
 impl Tombstones {
-    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Tombstones {
+    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Tombstones {
         Tombstones {
             dead: BTreeMap::new(),
             wakeup,

@@ -106,7 +106,7 @@ pub struct Load {
 /// What a [`Step`] did. It crosses the wire, and sessions store it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub enum Stepped {
+pub enum BackupStepReply {
     /// It took effect. To Resume: the hold was unbroken.
     Done,
     /// To Hold.

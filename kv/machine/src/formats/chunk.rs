@@ -78,7 +78,7 @@ pub(crate) fn sent_rows(
     let ends: &[(u8, &[u8])] = match level {
         ..3 => &[(SESSIONS, &[DELETIONS])],
         // In one step, so that a level that rises meanwhile brings all subscriptions or none.
-        _ if feed::is_beyond(rows, (shard, here.incarnation), level)? => &[
+        _ if feed::is_beyond(rows, shard, here.incarnation, level)? => &[
             (SESSIONS, &[keys::FEED, feed::LEASE]),
             (keys::FEED + 1, &[u8::MAX]),
         ],
@@ -117,7 +117,8 @@ pub(crate) fn is_beyond(
     rows: &Rows,
     shard: ShardId,
     here: &ShardRow,
-    (own, level): (u32, u32),
+    own: u32,
+    level: u32,
 ) -> Result<bool, StoreError> {
     let ledger = ledger::Ledger(shard, here.incarnation);
     let copy = keys::copy(shard, here.incarnation);

@@ -8,14 +8,14 @@
 
 use super::backup::Step;
 use super::chunk::Chunk;
+use super::copy_passes::{Delta, Turn};
 use super::query::Victim;
-use super::rounds::{Delta, Turn};
-use super::state::{Cursor, Run, to_runs};
+use super::state::{Cursor, ShardRange, to_runs};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use kv_wire::api::Op;
 use kv_wire::feed::FeedRequest;
-use kv_wire::txn::{Addressed, Notice, TxnId};
+use kv_wire::txn::{AddressedNotice, Notice, TxnId};
 use raft::protocol::NodeId;
 use raft::session::Seq;
 use raft::store::StoreError;
@@ -196,7 +196,7 @@ pub enum Command {
         num: ConfigNum,
     },
     /// Takes in several notices, each like a Notice. Level 4.
-    Notices(Vec<Addressed>),
+    Notices(Vec<AddressedNotice>),
     /// Like Freeze or the last Turn, for a new owner of level 3. Refused if the shard has rows that
     /// this cannot read. Level 4.
     FreezeOlder {
@@ -259,9 +259,9 @@ pub struct Skip {
     /// The configuration to enter.
     pub to: ConfigNum,
     /// Owners of all shards in `to`.
-    pub owners: Vec<Run>,
+    pub owners: Vec<ShardRange>,
     /// Holders of all shards in `to`. See [`Layout::holders`](super::state::Layout::holders).
-    pub holders: Vec<Run>,
+    pub holders: Vec<ShardRange>,
 }
 
 impl Skip {
@@ -282,7 +282,7 @@ pub struct Enter {
     /// Number of the configuration.
     pub num: ConfigNum,
     /// Owners of all shards.
-    pub owners: Vec<Run>,
+    pub owners: Vec<ShardRange>,
     /// Bootstrap ids of its groups.
     pub uids: Vec<(GroupId, u128)>,
 }

@@ -59,7 +59,8 @@ impl Body {
 /// The next edits of a generation that `rows` and `older` both have. Without `older`, those that
 /// fill an empty shard.
 pub(crate) fn edits(
-    (rows, older): (&Rows, Option<&Rows>),
+    rows: &Rows,
+    older: Option<&Rows>,
     generation: u64,
     moment: Moment,
     wanted: &Wanted,
@@ -114,14 +115,14 @@ impl Reader<'_> {
             let row = row_of(key);
             if *within < Within::End {
                 let (stored, again) = (self.rows.get(&row)?, again.get(&row).copied());
-                if !self.key((key, &row), stored, again, Some(*within))? {
+                if !self.key(key, &row, stored, again, Some(*within))? {
                     return Ok(false);
                 }
             }
             from = [&row[..], &[0]].concat();
         }
         let end = keys::data_end(shard, generation);
-        let changed = self.rows.since(self.older, (&from, &end), self.left)?;
+        let changed = self.rows.since(self.older, &from, &end, self.left)?;
         let is_due =
             |row: &&Bytes| **row >= from && changed.last.as_ref().is_none_or(|l| *row <= l);
         let mut rows = Vec::from_iter(again.keys().filter(is_due).map(|row| (row.clone(), None)));
@@ -133,12 +134,7 @@ impl Reader<'_> {
         rows.dedup_by(|later, first| later.0 == first.0);
         for (row, stored) in rows {
             let stored = stored.map_or_else(|| self.rows.get(&row), Ok)?;
-            if !self.key(
-                (&key_of(&row), &row),
-                stored,
-                again.get(&row).copied(),
-                None,
-            )? {
+            if !self.key(&key_of(&row), &row, stored, again.get(&row).copied(), None)? {
                 return Ok(false);
             }
         }
@@ -149,7 +145,8 @@ impl Reader<'_> {
     /// Adds the edits of a key that follow `after`.
     fn key(
         &mut self,
-        (key, row): (&Bytes, &Bytes),
+        key: &Bytes,
+        row: &Bytes,
         stored: Option<Bytes>,
         again: Option<&Again>,
         after: Option<Within>,
@@ -175,7 +172,7 @@ impl Reader<'_> {
         };
         let has_room = match body {
             Some(Body::Pieces(len)) => self.pieces(key, first, [had.map_or(0, Body::len), len])?,
-            Some(Body::Pages(number, len)) => self.pages(key, first, (number, len), had, again)?,
+            Some(Body::Pages(number, len)) => self.pages(key, first, number, len, had, again)?,
             None => true,
         };
         if !has_room {
@@ -219,13 +216,14 @@ impl Reader<'_> {
         &mut self,
         key: &Bytes,
         first: u64,
-        (collection, len): (u64, Option<usize>),
+        collection: u64,
+        len: Option<usize>,
         had: Option<Body>,
         again: Option<&Again>,
     ) -> Result<bool, StoreError> {
         let older = had.map_or(self.empty, |_| self.older);
         let [from, to] = [first, WHOLE].map(|number| self.pages.row(collection, number));
-        let changed = self.rows.since(older, (&from, &to), self.left)?;
+        let changed = self.rows.since(older, &from, &to, self.left)?;
         let last = changed.last.as_deref().map(keys::last_number);
         // A string that grows gets zeros, which no row has.
         let (old, new) = (had.map_or(0, Body::len), len.unwrap_or(0));

@@ -186,7 +186,8 @@ pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
 /// Whether the feed of a copy has rows that a group of this level cannot read.
 pub(crate) fn is_beyond(
     rows: &Rows,
-    (shard, incarnation): (ShardId, ConfigNum),
+    shard: ShardId,
+    incarnation: ConfigNum,
     level: u32,
 ) -> Result<bool, StoreError> {
     let key = |kind| [&keys::copy(shard, incarnation)[..], &[FEED, kind]].concat();

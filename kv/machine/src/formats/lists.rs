@@ -75,7 +75,8 @@ impl Lists {
         self,
         rows: &mut Rows,
         key: &[u8],
-        (exists, is_large): (bool, bool),
+        exists: bool,
+        is_large: bool,
     ) -> Result<(), StoreError> {
         let listed = self.listed(rows)?;
         if is_large {

@@ -13,7 +13,7 @@ use super::value::{self, Head};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
-use kv_wire::step::Stepped;
+use kv_wire::step::StepReply;
 use kv_wire::txn::Fetch;
 use raft::store::{Key, Rows, StoreError};
 use std::cell::Cell;
@@ -167,10 +167,10 @@ impl Pages {
         row.map(|row| value::head(rows, &row)).transpose()
     }
 
-    pub(crate) fn fetch(self, rows: &Rows, asked: &Fetch) -> Result<Stepped, StoreError> {
+    pub(crate) fn fetch(self, rows: &Rows, asked: &Fetch) -> Result<StepReply, StoreError> {
         let head = self.head(rows, &asked.key)?;
         let Some(head) = head.filter(|head| head.change == asked.version) else {
-            return Ok(Stepped::Over);
+            return Ok(StepReply::Over);
         };
         let (collection, mut pages) = (head.value.paged().unwrap_or(0), Vec::new());
         for &number in &asked.numbers {
@@ -180,18 +180,18 @@ impl Pages {
             );
         }
         let [(number, ref page), ..] = pages[..] else {
-            return Ok(Stepped::Pages(pages));
+            return Ok(StepReply::Pages(pages));
         };
         let mask = asked
             .width
             .min(1 << (STEP.1 / page.len().max(1)).ilog2())
             .saturating_sub(1);
         if mask == 0 {
-            return Ok(Stepped::Pages(pages));
+            return Ok(StepReply::Pages(pages));
         }
         let before = self.range(rows, collection, number & !mask..=number, STEP)?;
         let behind = self.range(rows, collection, number..=number | mask, STEP)?;
         let all = BTreeMap::from_iter([pages, before, behind].into_iter().flatten());
-        Ok(Stepped::Pages(all.into_iter().collect()))
+        Ok(StepReply::Pages(all.into_iter().collect()))
     }
 }

@@ -3,10 +3,10 @@
 use super::archive::Archiving;
 use super::backup::History;
 use super::chunk::Chunk;
+use super::copy_passes::{Delta, Position, Turn};
 use super::feed::Summary;
-use super::inquiry::{self, Batch, Inquiry, Overview};
+use super::index_query::{self, Batch, IndexQuery, Overview};
 use super::quota::Usage;
-use super::rounds::{Delta, Position, Turn};
 use super::state::Cursor;
 use super::txn::{Backlog, Chore};
 use bytes::Bytes;
@@ -14,8 +14,8 @@ use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use ctrler_client::report::{Arriving, Sizes};
 use kv_wire::api::{Outcome, Response, ShardStatus};
 use kv_wire::feed::FeedRequest;
-use kv_wire::question::{Answered, Questions, Stock};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::question::{AwaitedKeyState, QuestionReply, Questions};
+use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Claim, Parts, TxnId};
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -159,7 +159,7 @@ pub enum Query {
     Pages(ShardId, Box<kv_wire::txn::Fetch>),
     /// Whether a key holds a collection. Answered with a `Response`.
     Presence(ShardId, Bytes),
-    /// What awaited keys hold. Answered with a list of [`Stock`].
+    /// What awaited keys hold. Answered with a list of [`AwaitedKeyState`].
     Stocks(Vec<Bytes>),
     /// Blocks of a string. Answered with a `Response`.
     Blocks(ShardId, Box<kv_wire::txn::Fetch>),
@@ -182,7 +182,7 @@ pub enum Query {
     Each(Arc<Asked>),
     /// About indexes.
     #[serde(skip)]
-    Index(Arc<Inquiry>),
+    Index(Arc<IndexQuery>),
 }
 
 /// A key to evict, with its version.
@@ -215,7 +215,7 @@ pub struct Asked {
 }
 
 /// Runs programs on a copy, and returns the outcomes of the first. The others have had no effect.
-pub type Runner = dyn Fn(&mut Scratch<'_>) -> Vec<Vec<Outcome>> + Send + Sync;
+pub type Runner = dyn Fn(&mut Workspace<'_>) -> Vec<Vec<Outcome>> + Send + Sync;
 
 /// Programs that are ready to run. They may run several times.
 pub struct Programs(pub Box<Runner>);
@@ -265,7 +265,7 @@ pub enum Answer {
     /// To `Usage`.
     Usage(Usage),
     /// To `Each`: the answers to the first questions, each with the deadline until which it holds.
-    Each(#[serde(serialize_with = "answers")] Vec<(Option<kv_redis::Deadline>, Answered)>),
+    Each(#[serde(serialize_with = "answers")] Vec<(Option<kv_redis::Deadline>, QuestionReply)>),
     /// To `Get`, `Read`, `Look` and `Unlocked`: it has to wait for these keys.
     Locked(Vec<Bytes>),
     /// To `Chores`.
@@ -279,7 +279,7 @@ pub enum Answer {
     /// To `Feeds`.
     Feeds(Summary),
     /// To `Stocks`.
-    Stocks(Vec<Stock>),
+    Stocks(Vec<AwaitedKeyState>),
     /// To `Victims`.
     Chosen(Box<Chosen>),
     /// To `RowBytes`.
@@ -293,13 +293,13 @@ pub enum Answer {
     /// To `Index`.
     Batch(Box<Batch>),
     /// To `Index`.
-    IndexChores(Box<inquiry::Chores>),
+    IndexChores(Box<index_query::Chores>),
     /// To `Index`.
-    Census(inquiry::Census),
+    Census(index_query::Census),
 }
 
 fn answers<S: Serializer>(
-    all: &[(Option<kv_redis::Deadline>, Answered)],
+    all: &[(Option<kv_redis::Deadline>, QuestionReply)],
     to: S,
 ) -> Result<S::Ok, S::Error> {
     to.collect_seq(all.iter().map(|(_, answered)| answered))
@@ -349,14 +349,14 @@ contents!(
     Parts(Option<Parts>),
     Remains(Vec<Vec<ShardId>>),
     Feeds(Summary),
-    Stocks(Vec<Stock>),
+    Stocks(Vec<AwaitedKeyState>),
     Chosen(Box<Chosen>),
     RowBytes(BTreeMap<ShardId, u64>),
     Largest(Option<Sizes>),
     Overview(Box<Overview>),
     Batch(Box<Batch>),
-    IndexChores(Box<inquiry::Chores>),
-    Census(inquiry::Census)
+    IndexChores(Box<index_query::Chores>),
+    Census(index_query::Census)
 );
 
 /// A shard, and the earliest deadline of its keys, milliseconds.

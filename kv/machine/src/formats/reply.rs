@@ -1,6 +1,6 @@
 //! The reply to a command, as the member that proposed it gets it.
 
-use super::backup::{Step, Stepped};
+use super::backup::{BackupStepReply, Step};
 use super::command::{Ack, Command};
 use bytes::Bytes;
 use kv_wire::api::Response;
@@ -18,7 +18,7 @@ pub enum Reply {
     /// To a command of the server itself.
     Ack(Ack),
     /// To a step of a backup or of a restore.
-    Backup(Stepped),
+    Backup(BackupStepReply),
     /// To a write that has to wait for these keys. It has used up no number, and comes back to be
     /// proposed again.
     Locked(Box<Command>, Vec<Bytes>),
@@ -32,7 +32,7 @@ impl Reply {
             Command::Backup(
                 Step::Resume { .. } | Step::End { .. } | Step::Restoring(_) | Step::Archived { .. },
             ) => return None,
-            Command::Backup(_) => Reply::Backup(Stepped::Busy),
+            Command::Backup(_) => Reply::Backup(BackupStepReply::Busy),
             Command::Open { .. }
             | Command::Close { .. }
             | Command::Write { .. }

@@ -8,7 +8,7 @@ use super::value::PIECE_BYTES;
 use bytes::Bytes;
 use kv_redis::op::{Condition, Lifetime, SetReply, Write};
 use kv_wire::api::{MAX_BATCH, MAX_BATCH_BYTES, MAX_KEY, Op};
-use kv_wire::step::{Batch, SHARED_RUNS, Share, Step};
+use kv_wire::step::{AtomicWrite, SHARED_RUNS, Share, Step};
 use serde::Deserialize;
 use smallvec::SmallVec;
 
@@ -121,10 +121,10 @@ impl<'a> Decoder<'a> {
         self.list(Self::write).map(Share::Run)
     }
 
-    fn write(&mut self) -> Option<Batch> {
+    fn write(&mut self) -> Option<AtomicWrite> {
         let set = self.plain_set();
         let write = match set {
-            Some(_) => Batch(Vec::new()),
+            Some(_) => AtomicWrite(Vec::new()),
             None => self.take()?,
         };
         self.ops += write.0.len() + usize::from(set.is_some());

@@ -49,7 +49,7 @@ impl Layout {
 
 /// A run of consecutive shards with the same owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Run {
+pub struct ShardRange {
     /// How many shards.
     pub shards: u32,
     /// Their owner.
@@ -57,12 +57,12 @@ pub struct Run {
 }
 
 /// Encodes the owners of all shards as runs.
-pub fn to_runs(owners: &[Option<GroupId>]) -> Vec<Run> {
-    let mut runs: Vec<Run> = Vec::new();
+pub fn to_runs(owners: &[Option<GroupId>]) -> Vec<ShardRange> {
+    let mut runs: Vec<ShardRange> = Vec::new();
     for owner in owners {
         match runs.last_mut() {
             Some(run) if run.owner == *owner => run.shards += 1,
-            _ => runs.push(Run {
+            _ => runs.push(ShardRange {
                 shards: 1,
                 owner: *owner,
             }),
@@ -72,7 +72,7 @@ pub fn to_runs(owners: &[Option<GroupId>]) -> Vec<Run> {
 }
 
 /// The owners of all shards. `None`: the runs have more shards than a cluster can have.
-pub fn from_runs(runs: &[Run]) -> Option<Vec<Option<GroupId>>> {
+pub fn from_runs(runs: &[ShardRange]) -> Option<Vec<Option<GroupId>>> {
     let total: u64 = runs.iter().map(|r| u64::from(r.shards)).sum();
     if total > u64::from(*ctrler_client::config::SHARDS.end()) {
         return None;
@@ -120,12 +120,12 @@ pub struct ShardRow {
     pub clock: i64,
     /// How far a move in rounds is. From level 3 on.
     #[serde(skip)]
-    pub rounds: Rounds,
+    pub rounds: CopyPasses,
 }
 
 /// The state of a move in [rounds](super::rounds), on either side.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rounds {
+pub struct CopyPasses {
     /// The number of the attempt, from 1. 0: none has begun.
     pub attempt: u8,
     /// Leaving: the round whose journal takes the changes, or 0 without a journal. Arriving: the
@@ -151,7 +151,7 @@ impl ShardRow {
             changes: 0,
             flushed: None,
             clock: 0,
-            rounds: Rounds::default(),
+            rounds: CopyPasses::default(),
         }
     }
 
@@ -296,8 +296,8 @@ pub struct Tombstone {
 
 #[derive(Serialize, Deserialize)]
 struct LayoutV1 {
-    owners: Vec<Run>,
-    holders: Vec<Run>,
+    owners: Vec<ShardRange>,
+    holders: Vec<ShardRange>,
 }
 
 row!(Meta, "the group's row");
@@ -308,12 +308,12 @@ row!(Tombstone, "the row of a copy handed off");
 enum ShardVersion<R> {
     V1(R),
     V2(R, u64),
-    V3(R, Option<u64>, i64, Rounds),
+    V3(R, Option<u64>, i64, CopyPasses),
 }
 
 impl Row for ShardRow {
     fn to_row(&self) -> Vec<u8> {
-        let is_plain = self.clock == 0 && self.rounds == Rounds::default();
+        let is_plain = self.clock == 0 && self.rounds == CopyPasses::default();
         let row = match self.flushed {
             None if is_plain => ShardVersion::V1(self),
             Some(flushed) if is_plain => ShardVersion::V2(self, flushed),

@@ -57,7 +57,8 @@ impl Target {
     pub(crate) fn count(
         &self,
         rows: &mut Rows,
-        (key, keys): (&[u8], u64),
+        key: &[u8],
+        keys: u64,
         change @ [before, after]: [Option<bool>; 2],
     ) -> Result<(), StoreError> {
         if self.level >= 4 && before.is_some() != after.is_some() {
@@ -71,7 +72,7 @@ impl Target {
                 listed.complete |= bit(database);
                 self.lists().put(rows, listed)?;
             }
-            self.lists().count(rows, key, (after.is_some(), is_large))?;
+            self.lists().count(rows, key, after.is_some(), is_large)?;
         }
         self.ledger().count(rows, key, change)
     }

@@ -84,7 +84,7 @@ impl Record {
 
 /// What a shard knows of the outcome of a large transaction. The first that it hears stays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Fate {
+pub(crate) enum KnownOutcome {
     Open,
     Committed,
     Dropped,
@@ -95,7 +95,7 @@ pub(crate) enum Fate {
 pub(crate) struct Staging {
     /// Stands for the locks of all its keys.
     pub(crate) lock: Lock,
-    pub(crate) fate: Fate,
+    pub(crate) fate: KnownOutcome,
     /// The numbers of the slices that are kept.
     pub(crate) slices: std::ops::Range<u32>,
     /// Bytes of all that it has staged.
@@ -110,7 +110,7 @@ pub(crate) struct Staging {
 /// lowest keys are free again. Any other key of it may have only some of its changes.
 pub fn freed_while_applied(row: &[u8]) -> Option<u32> {
     let staging = Staging::from_row(row).ok()?;
-    (staging.fate == Fate::Committed && !staging.slices.is_empty()).then_some(staging.freed)
+    (staging.fate == KnownOutcome::Committed && !staging.slices.is_empty()).then_some(staging.freed)
 }
 
 #[derive(Serialize, Deserialize)]
@@ -125,7 +125,7 @@ impl Stage {
         let Stage(
             copy,
             TxnId {
-                home,
+                primary: home,
                 version,
                 secret,
             },

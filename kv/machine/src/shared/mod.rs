@@ -2,12 +2,12 @@
 //! replicated. No result of a command depends on it. It knows only the formats.
 
 pub mod awaited;
-pub mod bells;
-pub mod brake;
-pub mod door;
+pub mod backup_pause;
 pub mod heat;
-pub mod kept;
 pub mod limits;
-pub mod line;
+pub mod lock_queue;
+pub mod member_shared;
+pub mod move_throttle;
+pub mod pinned_states;
 pub mod searches;
-pub mod wakeup;
+pub mod topic_notifier;

@@ -1,6 +1,6 @@
 //! What the machine tells its server's searches and indexer. No stored state depends on it.
 
-use crate::formats::inquiry::{Found, Stock};
+use crate::formats::index_query::{DocumentState, StoredDocument};
 use bytes::Bytes;
 use kv_search::{Definition, IndexId};
 use kv_thresholds::Threshold;
@@ -19,7 +19,7 @@ pub struct Change {
     /// The key.
     pub key: Bytes,
     /// What it holds. A search must see each state: a key may match only between two of its looks.
-    found: Found,
+    found: DocumentState,
     /// Its bytes in memory, about.
     size: usize,
     /// Its entry, once a search has made that.
@@ -37,7 +37,7 @@ struct Unseen {
 }
 
 impl Change {
-    pub(crate) fn new(number: u64, key: Bytes, found: Found) -> Change {
+    pub(crate) fn new(number: u64, key: Bytes, found: DocumentState) -> Change {
         Change {
             number,
             size: key.len() + found.size(),
@@ -50,21 +50,21 @@ impl Change {
     /// The bytes that [`Change::indexed`] still has to work on.
     pub fn work(&self) -> usize {
         match (&self.found, self.entry.get()) {
-            (Found::Document(Stock { entry: None, .. }), None) => self.size,
+            (DocumentState::Document(StoredDocument { entry: None, .. }), None) => self.size,
             _ => 0,
         }
     }
 
     /// What the key holds, as an entry. Only the first search that asks computes it.
-    pub fn indexed(&self, definition: &Definition) -> Found {
-        let Found::Document(stock) = &self.found else {
+    pub fn indexed(&self, definition: &Definition) -> DocumentState {
+        let DocumentState::Document(stock) = &self.found else {
             return self.found.clone();
         };
         let made = |document| {
             let make = || definition.entry(document).unwrap_or_default();
             self.entry.get_or_init(make).clone()
         };
-        Found::Document(Stock {
+        DocumentState::Document(StoredDocument {
             entry: (stock.entry.clone()).or_else(|| stock.content.as_ref().map(made)),
             content: None,
             ..*stock
@@ -182,17 +182,17 @@ mod tests {
     fn all_searches_share_one_entry_of_a_change() {
         let schema = ["schema", "t", "text"].map(Bytes::from);
         let definition = Definition::parse(&schema).expect("a definition");
-        let stock = Stock {
+        let stock = StoredDocument {
             version: 1,
             deadline: None,
             until: None,
             entry: None,
             content: Some(Document::Hash(vec![("t".into(), "some words".into())])),
         };
-        let change = Change::new(1, "k".into(), Found::Document(stock));
+        let change = Change::new(1, "k".into(), DocumentState::Document(stock));
         assert!(change.work() > 0);
         let [one, other] = [(); 2].map(|()| match change.indexed(&definition) {
-            Found::Document(stock) => stock.entry.expect("it is made"),
+            DocumentState::Document(stock) => stock.entry.expect("it is made"),
             other => panic!("{other:?}"),
         });
         assert!(!one.is_empty() && one.as_ptr() == other.as_ptr());

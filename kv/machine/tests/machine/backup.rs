@@ -5,13 +5,13 @@ use super::redis::op;
 use bytes::Bytes;
 use kv_machine::KvMachine;
 use kv_machine::archive::{Compared, Edit, Stamp, Wanted};
-use kv_machine::backup::{Held, History, Load, Loaded, Step, Stepped};
+use kv_machine::backup::{BackupStepReply, Held, History, Load, Loaded, Step};
 use kv_machine::command::{Ack, Command, Enter};
-use kv_machine::kept::{LEASE, MAX_AGE, MAX_KEPT};
+use kv_machine::member_shared::MemberShared;
+use kv_machine::pinned_states::{LEASE, MAX_AGE, MAX_KEPT};
 use kv_machine::query::Query;
 use kv_machine::record::{BATCH_BYTES, Expiry, Record, Value};
-use kv_machine::state::Run;
-use kv_machine::wakeup::Wakeup;
+use kv_machine::state::ShardRange;
 use kv_redis::Reply;
 use kv_wire::api::{MAX_VALUE, Op, Outcome, Response};
 use raft::session::{Refusal, Seq};
@@ -25,7 +25,7 @@ const NOON: u64 = 1_800_000_000_000;
 const FLOOR: u64 = 1 << 50;
 
 /// A member of a group at level 3, and what it keeps.
-struct Member(One, Arc<Wakeup>);
+struct Member(One, Arc<MemberShared>);
 
 impl Deref for Member {
     type Target = One;
@@ -55,13 +55,13 @@ impl Member {
         self.0.machine.load(&self.0.rows).expect("rows in memory");
     }
 
-    fn step(&mut self, step: Step) -> Stepped {
+    fn step(&mut self, step: Step) -> BackupStepReply {
         decode(&self.apply(&Command::Backup(step).to_bytes())).expect("a reply to a step")
     }
 
     fn hold(&mut self, id: u128) -> Held {
         match self.step(hold(id)) {
-            Stepped::Held(held) => held,
+            BackupStepReply::Held(held) => held,
             other => panic!("{other:?}"),
         }
     }
@@ -106,7 +106,7 @@ impl Member {
             floor,
             renumber,
         }) {
-            Stepped::Session(session) => session,
+            BackupStepReply::Session(session) => session,
             other => panic!("{other:?}"),
         }
     }
@@ -145,8 +145,8 @@ fn load(session: u64, seq: u64, keep_existing: bool, records: Vec<Record>) -> St
     })
 }
 
-fn loaded(stored: u64, expired: u64, kept: u64) -> Stepped {
-    Stepped::Loaded(Loaded {
+fn loaded(stored: u64, expired: u64, kept: u64) -> BackupStepReply {
+    BackupStepReply::Loaded(Loaded {
         stored,
         expired,
         kept,
@@ -163,7 +163,7 @@ fn a_hold_refuses_every_change_and_no_read_also_after_a_restart() {
     let owner = Some(2);
     let enter = Command::Enter(Enter {
         num: 2,
-        owners: vec![Run { shards: 1, owner }],
+        owners: vec![ShardRange { shards: 1, owner }],
         uids: vec![(2, 8)],
     });
     for _ in 0..2 {
@@ -173,20 +173,32 @@ fn a_hold_refuses_every_change_and_no_read_also_after_a_restart() {
         assert_eq!(written, Response::Busy);
         let entered = Ack::from_bytes(&member.apply(&enter.to_bytes()));
         assert!(matches!(entered, Ack::Refused(_)), "{entered:?}");
-        assert_eq!(member.step(hold(10)), Stepped::Busy);
-        assert_eq!(member.step(load(session, 1, false, vec![])), Stepped::Busy);
+        assert_eq!(member.step(hold(10)), BackupStepReply::Busy);
+        assert_eq!(
+            member.step(load(session, 1, false, vec![])),
+            BackupStepReply::Busy
+        );
         assert_eq!(member.get("k"), Some("before".into()));
         assert_eq!(member.rows.digest(), digest);
         member.reload();
     }
-    assert_eq!(member.step(Step::Resume { id: 10, index }), Stepped::Broken);
+    assert_eq!(
+        member.step(Step::Resume { id: 10, index }),
+        BackupStepReply::Broken
+    );
     assert_eq!(member.run(put("k", "during")), Response::Busy);
-    assert_eq!(member.step(Step::Resume { id: 9, index }), Stepped::Done);
+    assert_eq!(
+        member.step(Step::Resume { id: 9, index }),
+        BackupStepReply::Done
+    );
     let written = member.write(session, 1, vec![put("k", "after")]);
     assert!(matches!(written, Response::Written(_)), "{written:?}");
     // Its answer was lost; and a copy of the hold comes late.
-    assert_eq!(member.step(Step::Resume { id: 9, index }), Stepped::Done);
-    assert!(matches!(member.step(hold(9)), Stepped::Invalid(_)));
+    assert_eq!(
+        member.step(Step::Resume { id: 9, index }),
+        BackupStepReply::Done
+    );
+    assert!(matches!(member.step(hold(9)), BackupStepReply::Invalid(_)));
     assert!(matches!(member.run(put("k", "")), Response::Written(_)));
 }
 
@@ -207,7 +219,10 @@ fn a_hold_that_has_ended_by_itself_is_found_broken() {
         (member.index, member.idle_ms) = (at.index, later_ms);
         assert_eq!(member.get("k"), Some("v".into()));
         member.reload();
-        assert_eq!(member.step(Step::Resume { id: 9, index }), Stepped::Broken);
+        assert_eq!(
+            member.step(Step::Resume { id: 9, index }),
+            BackupStepReply::Broken
+        );
     }
 }
 
@@ -279,7 +294,7 @@ fn kept_states_are_bounded_in_number_and_time() {
     assert_eq!(history.last_backup_ms, finished_ms);
 }
 
-fn cut(id: u128, (archiver, step): (u128, u64), keep: &[u128]) -> Step {
+fn cut(id: u128, archiver: u128, step: u64, keep: &[u128]) -> Step {
     Step::Cut {
         id,
         unix_ms: NOON,
@@ -294,15 +309,15 @@ fn an_archiver_has_three_states_of_its_own_for_a_day() {
     let mut member = Member(One::at_level(5), Arc::default());
     member.reload();
     let steps = [
-        cut(1, (7, 1), &[]),
-        cut(2, (7, 2), &[1]),
-        cut(3, (7, 3), &[1, 2]),
+        cut(1, 7, 1, &[]),
+        cut(2, 7, 2, &[1]),
+        cut(3, 7, 3, &[1, 2]),
         hold(4),
         hold(5),
-        cut(6, (7, 4), &[1, 3]),
+        cut(6, 7, 4, &[1, 3]),
     ];
     let names = Vec::from_iter((1..).zip(steps).map(|(id, step)| {
-        let Stepped::Held(Held { index, .. }) = member.step(step) else {
+        let BackupStepReply::Held(Held { index, .. }) = member.step(step) else {
             panic!("no hold {id}");
         };
         member.step(Step::Resume { id, index });
@@ -318,8 +333,8 @@ fn an_archiver_has_three_states_of_its_own_for_a_day() {
         archiver: 7,
         step: 4,
     };
-    for late in [cut(7, (7, 3), &[]), cut(7, (6, 9), &[])] {
-        assert_eq!(member.step(late), Stepped::Superseded(stamp));
+    for late in [cut(7, 7, 3, &[]), cut(7, 6, 9, &[])] {
+        assert_eq!(member.step(late), BackupStepReply::Superseded(stamp));
     }
     let kept = member.1.kept();
     let ids = || {
@@ -347,7 +362,8 @@ fn a_key_that_is_overwritten_and_has_expired_is_in_the_difference() {
         // Each entry takes a millisecond.
         member.say("set other v");
         member.say("del other");
-        let Stepped::Held(Held { index, .. }) = member.step(cut(id, (7, id as u64), &[1])) else {
+        let BackupStepReply::Held(Held { index, .. }) = member.step(cut(id, 7, id as u64, &[1]))
+        else {
             panic!("no hold {id}");
         };
         member.step(Step::Resume { id, index });
@@ -427,7 +443,10 @@ fn a_load_is_bounded_by_what_it_replaces_and_checked() {
     assert_eq!(member.step(step), loaded(1, 0, 0));
     let too_long = vec![record("c", vec![0; MAX_VALUE + 1], None)];
     let refused = member.step(load(session, 2, false, too_long));
-    assert!(matches!(refused, Stepped::Invalid(_)), "{refused:?}");
+    assert!(
+        matches!(refused, BackupStepReply::Invalid(_)),
+        "{refused:?}"
+    );
     assert_eq!((member.get("b"), member.get("c")), (None, None));
 }
 
@@ -455,7 +474,7 @@ fn golden_steps() {
             load(3, 2, true, records),
             "0e050003020180a0f1c2b1340101016b05010701000176",
         ),
-        (cut(9, (7, 1), &[8]), "0e060980a0f1c2b134c80107010108"),
+        (cut(9, 7, 1, &[8]), "0e060980a0f1c2b134c80107010108"),
         (
             Step::Archived {
                 stamp: Stamp::default(),
@@ -503,7 +522,7 @@ fn a_collection_comes_back_whole_or_not_at_all() {
         assert_eq!(new.say("llen k"), Reply::Integer(1));
         let stepped = new.step(load(session, seq, false, records.clone()));
         assert_eq!(
-            matches!(stepped, Stepped::Invalid(_)),
+            matches!(stepped, BackupStepReply::Invalid(_)),
             seq == 1,
             "{stepped:?}"
         );

@@ -12,7 +12,7 @@ use kv_redis::memory::Memory;
 use kv_redis::{Reply, Write, database};
 use kv_wire::api::{Op, Outcome, Response};
 use kv_wire::execute::is_heavy;
-use kv_wire::step::{Batch, Obstacle, Step, Stepped};
+use kv_wire::step::{AtomicWrite, Obstacle, Step, StepReply};
 use kv_wire::txn::Fetch;
 use world::codec::decode;
 use world::rng::Rng;
@@ -126,14 +126,14 @@ fn a_step_leaves_long_replies_and_much_work_undone() {
         (["lpop k 100", "lpop k 150"], 1),
         (["lrem k 0 x", "lpop k"], 0),
     ] {
-        let step = Step::Run(lines.map(|line| Batch(vec![op(line)])).into()).into();
+        let step = Step::Run(lines.map(|line| AtomicWrite(vec![op(line)])).into()).into();
         let response = one.client(&Command::Step {
             shard: 0,
             seq: None,
             step,
         });
         assert!(
-            matches!(response, Response::Stepped(Stepped::Ran(all, Some(Obstacle::Heavy))) if all.len() == done),
+            matches!(response, Response::StepReply(StepReply::Ran(all, Some(Obstacle::Heavy))) if all.len() == done),
             "{lines:?}"
         );
         assert_eq!(one.read("llen k").0, Reply::Integer(4900));
@@ -193,10 +193,10 @@ fn a_renamed_one_keeps_its_pages_and_gives_them_for_one_version() {
     one.redis("rename old k");
     one.reap();
     let ask = |one: &One, query| match decode(&one.query(&query)) {
-        Some(Response::Stepped(answer)) => answer,
+        Some(Response::StepReply(answer)) => answer,
         other => panic!("{other:?}"),
     };
-    let Stepped::Seen(Some((version, _))) = ask(&one, Query::Presence(0, "k".into())) else {
+    let StepReply::Seen(Some((version, _))) = ask(&one, Query::Presence(0, "k".into())) else {
         panic!("it is gone");
     };
     let pages = |count| {
@@ -211,11 +211,11 @@ fn a_renamed_one_keeps_its_pages_and_gives_them_for_one_version() {
             .into(),
         )
     };
-    assert!(matches!(ask(&one, pages(1)), Stepped::Pages(pages) if pages.len() == 1));
+    assert!(matches!(ask(&one, pages(1)), StepReply::Pages(pages) if pages.len() == 1));
     let too_many = decode(&one.query(&pages(kv_wire::txn::MAX_FETCH + 1)));
     assert!(matches!(too_many, Some(Response::Invalid(_))));
     one.redis("rpop k");
-    assert_eq!(ask(&one, pages(1)), Stepped::Over);
+    assert_eq!(ask(&one, pages(1)), StepReply::Over);
 }
 
 /// Else the earliest deadline of the group would always be that of a busy queue.
@@ -248,9 +248,9 @@ fn from_level_4_on_a_step_with_a_session_leaves_the_long_reply_of_a_string_undon
                 seq,
                 acked,
             }),
-            step: Step::Run(vec![Batch(vec![op("getdel k")])]).into(),
+            step: Step::Run(vec![AtomicWrite(vec![op("getdel k")])]).into(),
         });
-        let Response::Stepped(Stepped::Ran(_, obstacle)) = response else {
+        let Response::StepReply(StepReply::Ran(_, obstacle)) = response else {
             panic!("{response:?}");
         };
         assert_eq!(obstacle, (!is_done).then_some(Obstacle::Heavy));

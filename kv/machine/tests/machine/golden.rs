@@ -7,7 +7,7 @@ use kv_machine::chunk::{Chunk, CopiedRow};
 use kv_machine::command::{Ack, Command, Enter, Skip};
 use kv_machine::keys;
 use kv_machine::state::{
-    Counters, Cursor, Layout, Meta, MoreCounters, Row, Run, ShardRow, Tombstone,
+    Counters, Cursor, Layout, Meta, MoreCounters, Row, ShardRange, ShardRow, Tombstone,
 };
 use kv_machine::value::{Head, PIECE_BYTES, Stored};
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply, MoveRequest};
@@ -47,16 +47,16 @@ fn golden_commands() {
         next: Some(Cursor { key: "ky".into() }),
     };
     let owners = vec![
-        Run {
+        ShardRange {
             shards: 10,
             owner: Some(1),
         },
-        Run {
+        ShardRange {
             shards: 2,
             owner: None,
         },
     ];
-    let run = |shards, owner| Run { shards, owner };
+    let run = |shards, owner| ShardRange { shards, owner };
     let commands = [
         (Command::Bootstrap { id: 258 }, "008202"),
         (
@@ -170,7 +170,7 @@ fn golden_rows() {
     check(
         ShardRow {
             clock: -2,
-            rounds: kv_machine::state::Rounds {
+            rounds: kv_machine::state::CopyPasses {
                 attempt: 1,
                 round: 2,
                 began_ms: 300,

@@ -4,12 +4,14 @@ use super::golden::hex;
 use kv_machine::command::Command;
 use kv_redis::channels::{Classes, Filter, Kind, Message, Note};
 use kv_wire::feed::{Call, Entry, Event, FeedReply, FeedRequest, Pause, Position, Setting, Topic};
-use kv_wire::step::{Step, Stepped};
-use kv_wire::txn::{Audience, Change, Claim, Found, Look, Notice, Part, Remaining, TxnId};
+use kv_wire::step::{Step, StepReply};
+use kv_wire::txn::{
+    Audience, Change, Claim, KeyState, Notice, Part, RemainingTtl, ShardRead, TxnId,
+};
 use std::sync::Arc;
 
 const ID: TxnId = TxnId {
-    home: 1,
+    primary: 1,
     version: 2,
     secret: 3,
 };
@@ -34,7 +36,7 @@ fn golden_transactions() {
         stores: Some(9),
         dated: false,
     };
-    let expires = Some(Remaining {
+    let expires = Some(RemainingTtl {
         ms: 4,
         unix_ms: Some(5),
     });
@@ -78,7 +80,7 @@ fn golden_transactions() {
         watched: true,
         subscribers: [2, 3],
     };
-    let found = vec![Found {
+    let found = vec![KeyState {
         version: 8,
         len: 1,
         expires,
@@ -86,14 +88,14 @@ fn golden_transactions() {
         audience,
         kind: kv_redis::Kind::String,
     }];
-    let look = Look {
+    let look = ShardRead {
         version: 9,
         unix_ms: 6,
         found,
         classes: Classes::EXPIRED,
     };
     has(
-        Stepped::Granted(ID, look),
+        StepReply::Granted(ID, look),
         "02 010203 0906 01 0801 01040105 010176 010203 00 40",
     );
 }

@@ -4,49 +4,53 @@ use super::golden_feeds::has;
 use kv_machine::archive::{Again, Compared, Edit, Edits, Spot, Wanted, Within};
 use kv_machine::wire::backups::{Request, Response};
 use kv_search::messages::{
-    Answer, Ask, Command, Counts, Edition, Hit, Look, Seen, Status, Summary, Task, Told,
+    Answer, Command, Counts, Hit, IndexReply, IndexRequest, PassResult, ResultVersion, SearchPass,
+    Status, Summary, Task,
 };
-use kv_wire::line::{Queue, Standing, Ticket};
-use kv_wire::round::{Jobs, Parcel, Report};
-use kv_wire::step::Stepped;
+use kv_wire::lock_queue::{QueueRequest, QueueStatus, Ticket};
+use kv_wire::step::StepReply;
 use kv_wire::txn::Call;
+use kv_wire::txn_batch::{EncodedJob, JobsReport, JobsRequest};
 use raft::session::Seq;
 
 #[test]
 fn golden_lock_queues() {
-    let queue = Queue {
+    let queue = QueueRequest {
         keys: vec!["k".into()],
         ticket: Ticket { time: 2, name: 3 },
         is_in_order: true,
         is_patient: false,
     };
     has(Call::Queue(queue), "0b01016b02030100");
-    let standing = Standing {
+    let standing = QueueStatus {
         is_turn: true,
         highest: 2,
         lasting: vec!["k".into()],
         met: Some(3),
         is_overtaken: false,
     };
-    has(Stepped::Standing(standing.into()), "12010201016b010300");
+    has(StepReply::Standing(standing.into()), "12010201016b010300");
 }
 
 #[test]
 fn golden_jobs() {
-    let jobs = Jobs {
+    let jobs = JobsRequest {
         seq: Seq {
             session: 4,
             seq: 3,
             acked: 2,
         },
-        all: vec![Parcel {
+        all: vec![EncodedJob {
             program: "p".into(),
             follows: true,
         }],
         locks: false,
     };
     has(Call::Jobs(jobs.into()), "0c0403020101700100");
-    has(Stepped::Report(Report::default().into()), "1100000000");
+    has(
+        StepReply::Report(JobsReport::default().into()),
+        "1100000000",
+    );
 }
 
 fn counts() -> Counts {
@@ -57,7 +61,7 @@ fn counts() -> Counts {
     }
 }
 
-const EDITION: Edition = Edition {
+const EDITION: ResultVersion = ResultVersion {
     written: 5,
     aged: 6,
 };
@@ -65,7 +69,7 @@ const EDITION: Edition = Edition {
 #[test]
 fn golden_questions_of_searches() {
     has(Call::Search("q".into()), "0d0171");
-    let look = Look {
+    let look = SearchPass {
         id: 7,
         command: Command::Aggregate,
         args: vec!["a".into()],
@@ -75,14 +79,14 @@ fn golden_questions_of_searches() {
         holds: false,
         load: vec!["l".into()],
     };
-    let ask = |task| Ask {
+    let ask = |task| IndexRequest {
         definition: "d".into(),
         task,
     };
     has(ask(Task::Status), "016400");
     has(ask(Task::Count(vec!["w".into()])), "016401010177");
     has(
-        ask(Task::Look(look.into())),
+        ask(Task::Pass(look.into())),
         "016402070101016102030104010506010001016c",
     );
     has(ask(Task::End(7)), "01640307");
@@ -104,7 +108,7 @@ fn golden_answers_to_searches() {
     };
     let mut hit = Hit::default();
     (hit.key, hit.version) = ("k".into(), 8);
-    let seen = Seen {
+    let seen = PassResult {
         edition: EDITION,
         summary: Some(Summary {
             total: 7,
@@ -118,17 +122,17 @@ fn golden_answers_to_searches() {
         told,
     };
     has(
-        answer(Told::Status(status)),
+        answer(IndexReply::Status(status)),
         "0109000201000000000000f83f030401016b0377687905060701016f",
     );
-    has(answer(Told::Counts(counts())), "01090102030104");
-    has(answer(Told::Working), "010902");
+    has(answer(IndexReply::Counts(counts())), "01090102030104");
+    has(answer(IndexReply::Working), "010902");
     has(
-        answer(Told::Seen(seen)),
+        answer(IndexReply::Pass(seen)),
         "0109030506010701016b08000000000000000000000101016c0900",
     );
-    has(answer(Told::Refused("no".into())), "010904026e6f");
-    has(answer(Told::Ended), "010905");
+    has(answer(IndexReply::Refused("no".into())), "010904026e6f");
+    has(answer(IndexReply::Ended), "010905");
 }
 
 #[test]

@@ -8,11 +8,11 @@ use kv_redis::Reply;
 use kv_redis::channels::Note;
 use kv_redis::popped::{Expiry, PopEvent};
 use kv_wire::api::Op;
-use kv_wire::line::{NumberedQueue, Queue, Standing, Ticket, Wants};
+use kv_wire::lock_queue::{NumberedQueue, QueueRequest, QueueStatus, Ticket, WaitCondition};
 use kv_wire::read_only::copier_secret;
-use kv_wire::round::{Jobs, Parcel};
-use kv_wire::step::Stepped;
+use kv_wire::step::StepReply;
 use kv_wire::txn::{Audience, Call, Notice, Part, TxnId};
+use kv_wire::txn_batch::{EncodedJob, JobsRequest};
 use raft::replica::ClockOffset;
 use raft::session::Seq;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ fn golden_clocks() {
 fn golden_numbered_lock_queues() {
     let poll = |wants| {
         Call::NumberedQueue(NumberedQueue {
-            queue: Queue {
+            queue: QueueRequest {
                 keys: vec!["k".into()],
                 ticket: Ticket { time: 2, name: 3 },
                 is_in_order: true,
@@ -48,13 +48,13 @@ fn golden_numbered_lock_queues() {
             wants,
         })
     };
-    has(poll(Wants::Turn), "0e 01016b02030100 04 fa01 00");
+    has(poll(WaitCondition::Turn), "0e 01016b02030100 04 fa01 00");
     has(
-        poll(Wants::TurnOrBlockedKeys),
+        poll(WaitCondition::TurnOrBlockedKeys),
         "0e 01016b02030100 04 fa01 01",
     );
-    has(poll(Wants::AnyKey), "0e 01016b02030100 04 fa01 02");
-    let standing = Standing {
+    has(poll(WaitCondition::AnyKey), "0e 01016b02030100 04 fa01 02");
+    let standing = QueueStatus {
         is_turn: true,
         highest: 2,
         lasting: vec!["k".into()],
@@ -62,20 +62,20 @@ fn golden_numbered_lock_queues() {
         is_overtaken: false,
     };
     has(
-        Stepped::Waiting(standing.into(), vec!["l".into()]),
+        StepReply::Waiting(standing.into(), vec!["l".into()]),
         "14 010201016b010300 01016c",
     );
 }
 
 #[test]
 fn golden_aged_jobs() {
-    let jobs = Jobs {
+    let jobs = JobsRequest {
         seq: Seq {
             session: 4,
             seq: 3,
             acked: 2,
         },
-        all: vec![Parcel {
+        all: vec![EncodedJob {
             program: "p".into(),
             follows: true,
         }],
@@ -157,7 +157,7 @@ pub(super) fn pop_events() -> Command {
     Command::Notice {
         shard: 7,
         id: TxnId {
-            home: 1,
+            primary: 1,
             version: 2,
             secret: 3,
         },

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use kv_machine::KvMachine;
 use kv_machine::command::{Ack, Command, Enter, LEAST_LEVEL};
+use kv_machine::member_shared::MemberShared;
 use kv_machine::query::{Page, Query, Timed};
-use kv_machine::state::Run;
-use kv_machine::wakeup::Wakeup;
+use kv_machine::state::ShardRange;
 use kv_wire::api::{Op, Response};
 use raft::session::Seq;
 use raft::store::{Rows, StoreError};
@@ -25,7 +25,7 @@ pub struct One {
 impl One {
     /// A group with an empty log.
     pub fn not_bootstrapped() -> One {
-        let machine = KvMachine::new(1, Arc::new(Wakeup::default()));
+        let machine = KvMachine::new(1, Arc::new(MemberShared::default()));
         One {
             machine,
             rows: Rows::in_memory(),
@@ -46,7 +46,7 @@ impl One {
         if level > LEAST_LEVEL {
             one.apply(&Command::Level { level }.to_bytes());
         }
-        let owners = vec![Run {
+        let owners = vec![ShardRange {
             shards: 1,
             owner: Some(1),
         }];

@@ -320,7 +320,7 @@ fn a_flush_drops_keys_and_their_rows_at_once() {
 
 #[test]
 fn the_bytes_of_rounds() {
-    use kv_machine::rounds::{Delta, Next, Position, Turn};
+    use kv_machine::copy_passes::{Delta, Next, Position, Turn};
     use kv_machine::wire::moves::{MoveReply, MoveRequest};
     let hex = |bytes: &[u8]| -> String { bytes.iter().map(|b| format!("{b:02x}")).collect() };
     let (shard, num, from) = (9, 4, Position::start(1, 2));

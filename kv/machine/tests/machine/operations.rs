@@ -5,9 +5,9 @@ use bytes::Bytes;
 use kv_machine::KvMachine;
 use kv_machine::command::{Ack, Command, Enter, LEAST_LEVEL, LEVEL};
 use kv_machine::keys::{LAYOUT, META};
+use kv_machine::member_shared::MemberShared;
 use kv_machine::query::{Query, Timed};
-use kv_machine::state::{Meta, Row, Run};
-use kv_machine::wakeup::Wakeup;
+use kv_machine::state::{Meta, Row, ShardRange};
 use kv_wire::api::{
     MAX_BATCH, MAX_FOUND_BYTES, MAX_KEY, MAX_VALUE, Op, Outcome, Response, ShardState, check_write,
 };
@@ -230,7 +230,7 @@ fn nothing_is_served_before_bootstrap_nor_before_the_first_configuration() {
     assert_eq!(one.client(&Command::Open { shard: 0 }), Response::Busy);
     let enter = Command::Enter(Enter {
         num: 1,
-        owners: vec![Run {
+        owners: vec![ShardRange {
             shards: 1,
             owner: Some(1),
         }],
@@ -291,7 +291,7 @@ fn a_level_above_this_builds_ends_it_and_is_refused_at_the_next_start() {
     };
     one.rows.put(META, &newer.to_row()).unwrap();
     one.rows.put(LAYOUT, b"of a newer version").unwrap();
-    let mut older = KvMachine::new(1, Arc::new(Wakeup::default()));
+    let mut older = KvMachine::new(1, Arc::new(MemberShared::default()));
     let refused = older.load(&one.rows).expect_err("unknown here");
     assert!(matches!(refused, StoreError::Newer { .. }), "{refused}");
 }
@@ -316,7 +316,7 @@ fn an_entry_that_does_not_decode_stops_the_member() {
 fn keys_of_other_shards_are_refused() {
     let mut one = One::not_bootstrapped();
     one.apply(&Command::Bootstrap { id: 7 }.to_bytes());
-    let owners = vec![Run {
+    let owners = vec![ShardRange {
         shards: 2,
         owner: Some(1),
     }];

@@ -6,7 +6,7 @@ use kv_machine::command::{Ack, Command, Enter};
 use kv_machine::keys;
 use kv_machine::plan::{self, Step};
 use kv_machine::query::{Query, Timed};
-use kv_machine::state::Run;
+use kv_machine::state::ShardRange;
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply};
 use kv_redis::parse::{self, Clock};
 use kv_redis::{Read, Reply};
@@ -48,7 +48,7 @@ impl Cluster {
         self.config += 1;
         let enter = Command::Enter(Enter {
             num: self.config,
-            owners: vec![Run {
+            owners: vec![ShardRange {
                 shards: 1,
                 owner: Some(owner as u64 + 1),
             }],

@@ -3,8 +3,8 @@
 use super::cluster::{Cluster, done};
 use super::group::Group;
 use kv_machine::command::Command;
+use kv_machine::copy_passes::Turn;
 use kv_machine::query::Query;
-use kv_machine::rounds::Turn;
 use kv_redis::Reply;
 use kv_redis::channels::{Classes, Filter, Kind};
 use kv_wire::api::{Op, Response};

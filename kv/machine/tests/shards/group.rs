@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use kv_machine::command::Command;
+use kv_machine::member_shared::MemberShared;
 use kv_machine::query::{Page, PendingWork, Query, Timed};
 use kv_machine::state::{Row, ShardRow};
-use kv_machine::wakeup::Wakeup;
 use kv_machine::{KvMachine, keys};
 use kv_wire::api::{Request, Response, ShardState};
 use raft::store::Rows;
@@ -39,7 +39,7 @@ pub struct Group {
 impl Group {
     pub fn new(id: GroupId, uid: u128, time_ms: u64) -> Group {
         let member = || Member {
-            machine: KvMachine::new(id, Arc::new(Wakeup::default())),
+            machine: KvMachine::new(id, Arc::new(MemberShared::default())),
             rows: Rows::in_memory(),
             applied: 0,
         };
@@ -85,7 +85,7 @@ impl Group {
     /// Restarts a member: it rebuilds its caches from its rows.
     pub fn restart(&mut self, member: usize) {
         let member = &mut self.members[member];
-        let machine = KvMachine::new(self.id, Arc::new(Wakeup::default()));
+        let machine = KvMachine::new(self.id, Arc::new(MemberShared::default()));
         member.machine = machine.with_chunk_bytes(self.chunk_bytes);
         member.machine.load(&member.rows).expect("rows in memory");
     }

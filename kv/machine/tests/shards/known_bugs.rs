@@ -7,8 +7,8 @@ use bytes::Bytes;
 use kv_machine::KvMachine;
 use kv_machine::chunk::CHUNK_BYTES;
 use kv_machine::command::{Ack, Command};
+use kv_machine::member_shared::MemberShared;
 use kv_machine::plan;
-use kv_machine::wakeup::Wakeup;
 use kv_wire::api::{Response, ShardState};
 use raft::Machine;
 use raft::session::Seq;
@@ -161,7 +161,7 @@ fn pending_deletions_survive_snapshots_and_restarts() {
         rows.put(&key, &value).unwrap();
     }
     let group = world.group(1);
-    group.members[1].machine = KvMachine::new(1, Arc::new(Wakeup::default()));
+    group.members[1].machine = KvMachine::new(1, Arc::new(MemberShared::default()));
     group.members[1].machine.load(&rows).unwrap();
     group.members[1].rows = rows;
     group.members[1].applied = group.log.len();

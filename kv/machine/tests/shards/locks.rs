@@ -8,7 +8,7 @@ use kv_machine::query::{PullReply, Query, Timed};
 use kv_machine::state::to_runs;
 use kv_redis::{Reply, Write};
 use kv_wire::api::{Op, Request, Response};
-use kv_wire::step::{Obstacle, Step, Stepped};
+use kv_wire::step::{Obstacle, Step, StepReply};
 use kv_wire::txn::{Change, Claim, Notice, Part, Parts, TxnId};
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ pub fn ask(group: &mut Group, command: &Command) -> Response {
     postcard::from_bytes(&group.commit(command, 1)).unwrap()
 }
 
-pub fn step(group: &mut Group, shard: u32, step: Step) -> Stepped {
+pub fn step(group: &mut Group, shard: u32, step: Step) -> StepReply {
     let (seq, step) = (None, step.into());
     match ask(group, &Command::Step { shard, seq, step }) {
-        Response::Stepped(stepped) => stepped,
+        Response::StepReply(stepped) => stepped,
         other => panic!("{other:?}"),
     }
 }
@@ -34,7 +34,7 @@ pub fn claim(key: &'static str) -> Claim {
 
 pub fn begin(group: &mut Group, key: &'static str) -> TxnId {
     match step(group, 0, Step::Begin(7, claim(key))) {
-        Stepped::Granted(id, _) => id,
+        StepReply::Granted(id, _) => id,
         other => panic!("{other:?}"),
     }
 }
@@ -77,7 +77,7 @@ fn a_locked_key_neither_expires_nor_is_written_or_flushed() {
         claim: claim("k").into(),
         room: 100,
     };
-    let Ok(Response::Stepped(Stepped::Looked(look))) =
+    let Ok(Response::StepReply(StepReply::KeysRead(look))) =
         postcard::from_bytes(&Timed::split(group.read(&look)).1)
     else {
         panic!("the holder does not see its key");
@@ -116,13 +116,13 @@ fn what_is_locked_and_freed_between_the_rounds_of_a_move_arrives() {
     let (group, parts) = (cluster.owner(), Parts::from([(0, set("late", "x"))]));
     assert_eq!(
         step(group, 0, Step::Begin(8, claim("late"))),
-        Stepped::Stopped(Obstacle::Locked(0))
+        StepReply::Stopped(Obstacle::Locked(0))
     );
     let guessed = TxnId { secret: 8, ..late };
     for (id, answer) in [
-        (early, Stepped::Over),
-        (guessed, Stepped::Over),
-        (late, Stepped::Done),
+        (early, StepReply::Over),
+        (guessed, StepReply::Over),
+        (late, StepReply::Done),
     ] {
         assert_eq!(step(group, 0, Step::Commit(id, parts.clone())), answer);
     }
@@ -166,7 +166,7 @@ fn a_long_record_survives_a_restart_and_no_quota_refuses_its_finish() {
     let parts = Parts::from([(1, set("a", value.clone()))]);
     assert_eq!(
         step(&mut group, 0, Step::Commit(id, parts.clone())),
-        Stepped::Done
+        StepReply::Done
     );
     done(
         &mut group,
@@ -176,7 +176,7 @@ fn a_long_record_survives_a_restart_and_no_quota_refuses_its_finish() {
     );
     assert!(matches!(
         step(&mut group, 0, Step::Begin(8, claim("b"))),
-        Stepped::Full(_)
+        StepReply::Full(_)
     ));
     group.restart(0);
     assert_eq!(
@@ -227,9 +227,9 @@ fn a_transaction_widens_its_locks_only_to_free_keys() {
         both.keys.extend(claim(key).keys);
         step(cluster.owner(), 0, Step::Widen(id, both))
     };
-    assert_eq!(widen("taken"), Stepped::Stopped(Obstacle::Locked(0)));
+    assert_eq!(widen("taken"), StepReply::Stopped(Obstacle::Locked(0)));
     assert!(
-        matches!(widen("free"), Stepped::Granted(_, look) if look.version > look.found[0].version)
+        matches!(widen("free"), StepReply::Granted(_, look) if look.version > look.found[0].version)
     );
     step(
         cluster.owner(),

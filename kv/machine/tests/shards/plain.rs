@@ -12,9 +12,9 @@ use kv_redis::parse::{self, Clock};
 use kv_redis::{Reply, database};
 use kv_wire::api::{MAX_KEY, Op, Outcome};
 use kv_wire::feed::{Call, FeedRequest, Topic};
-use kv_wire::question::{Answered, Question, Questions};
+use kv_wire::question::{Question, QuestionReply, Questions};
 use kv_wire::slot;
-use kv_wire::step::{Batch, Share, Step, Stepped};
+use kv_wire::step::{AtomicWrite, Share, Step, StepReply};
 use kv_wire::txn::claims;
 use raft::{LogPosition, Machine, TypedMachine};
 use world::rng::Rng;
@@ -36,11 +36,11 @@ fn key(rng: &mut Rng) -> Bytes {
     }
 }
 
-fn write(rng: &mut Rng) -> Batch {
+fn write(rng: &mut Rng) -> AtomicWrite {
     let lengths = [0, 1, 5, 5, 5, 200, 1500, PIECE_BYTES, PIECE_BYTES + 1];
     let length = lengths[rng.below(lengths.len() as u64) as usize];
     let (key, value) = (key(rng), vec![rng.below(256) as u8; length]);
-    Batch(match rng.below(16) {
+    AtomicWrite(match rng.below(16) {
         0 => vec![op(&[b"set", &key, &value, b"px", b"3"])],
         1 => vec![op(&[b"set", &key, &value, b"nx"])],
         2 => vec![op(&[b"del", &key])],
@@ -84,14 +84,14 @@ fn a_shared_step_stores_and_answers_what_a_run_does() {
                 Share::Run(Default::default()),
                 Share::Run(writes.clone().into()),
             ]);
-            let (Stepped::Shared(mut all), Stepped::Ran(expected, obstacle)) = (
+            let (StepReply::Shared(mut all), StepReply::Ran(expected, obstacle)) = (
                 step(&mut short, 0, shared),
                 step(&mut usual, 0, Step::Run(writes.clone())),
             ) else {
                 panic!("seed {seed}: a step is refused");
             };
             let (mut written, stop) = all.remove(1);
-            for (written, Batch(ops)) in written.iter_mut().zip(&writes) {
+            for (written, AtomicWrite(ops)) in written.iter_mut().zip(&writes) {
                 refused += usize::from(written.is_err());
                 if written.as_ref().is_ok_and(Vec::is_empty) && !ops.is_empty() {
                     (*written, done) = (Ok(vec![Outcome::Reply(Reply::ok())]), done + 1);
@@ -113,8 +113,8 @@ fn a_shared_step_stores_and_answers_what_a_run_does() {
 
 #[test]
 fn its_limits_hold_and_a_damaged_entry_stops_the_member() {
-    let set = |key: &[u8], bytes| Batch(vec![op(&[b"set", key, &vec![0; bytes]])]);
-    let command = |writes: Vec<Batch>| {
+    let set = |key: &[u8], bytes| AtomicWrite(vec![op(&[b"set", key, &vec![0; bytes]])]);
+    let command = |writes: Vec<AtomicWrite>| {
         let (shard, seq, step) = (
             0,
             None,
@@ -160,7 +160,7 @@ fn a_deadline_before_the_last_one_found_is_found_too() {
         ("{b}3", "0"),
     ] {
         let expire = op(&[b"pexpire", key.as_bytes(), lifetime.as_bytes()]);
-        let write = Batch(vec![op(&[b"set", key.as_bytes(), b"v"]), expire]);
+        let write = AtomicWrite(vec![op(&[b"set", key.as_bytes(), b"v"]), expire]);
         step(&mut group, shard, Step::Run(vec![write]));
         let found: Option<(u32, u64)> = group.ask(&kv_machine::query::Query::Deadline);
         next.push(found.expect("a key expires").1 - group.time_ms);
@@ -171,7 +171,7 @@ fn a_deadline_before_the_last_one_found_is_found_too() {
 }
 
 /// The answer to a `GET` that names this shard, and takes a reply of so many bytes.
-fn get(group: &Group, shard: u32, key: &Bytes, limit: u64) -> Answered {
+fn get(group: &Group, shard: u32, key: &Bytes, limit: u64) -> QuestionReply {
     let all = vec![Question::Read(shard, kv_redis::Read::Get(key.clone()))];
     let asked = Asked {
         questions: Questions { all, limit }.into(),
@@ -192,20 +192,20 @@ fn get(group: &Group, shard: u32, key: &Bytes, limit: u64) -> Answered {
 fn a_row_in_memory_is_no_reply_if_it_is_long_locked_or_not_served() {
     let (mut group, keys) = (group(), [0, 1].map(|shard| super::steps::key(shard, 3, 0)));
     for (shard, key) in (0..).zip(&keys) {
-        let set = vec![Batch(vec![op(&[b"set", key, b"value"])])];
+        let set = vec![AtomicWrite(vec![op(&[b"set", key, b"value"])])];
         step(&mut group, shard, Step::Run(set));
-        let found = Answered::Reply(Reply::bulk("value"));
+        let found = QuestionReply::Reply(Reply::bulk("value"));
         assert_eq!(get(&group, shard, key, 21), found);
-        assert_eq!(get(&group, shard, key, 20), Answered::Long(21));
-        assert_eq!(get(&group, 1 - shard, key, 99), Answered::Open);
+        assert_eq!(get(&group, shard, key, 20), QuestionReply::Long(21));
+        assert_eq!(get(&group, 1 - shard, key, 99), QuestionReply::Open);
     }
     let key = keys[1].clone();
     let claim = claims(&[Op::Delete { key }], 3).remove(&1);
     step(&mut group, 1, Step::Begin(1, claim.expect("its shard")));
-    assert_eq!(get(&group, 1, &keys[1], 99), Answered::Open);
+    assert_eq!(get(&group, 1, &keys[1], 99), QuestionReply::Open);
 
     let (num, owners) = (2, to_runs(&[None, Some(1), Some(2)]));
     let uids = vec![(1, 1), (2, 2)];
     super::cluster::done(&mut group, &Command::Enter(Enter { num, owners, uids }));
-    assert_eq!(get(&group, 0, &keys[0], 99), Answered::Open);
+    assert_eq!(get(&group, 0, &keys[0], 99), QuestionReply::Open);
 }

@@ -3,10 +3,10 @@
 use super::cluster::{Cluster, done};
 use bytes::Bytes;
 use kv_machine::command::{Ack, Command};
+use kv_machine::copy_passes::{LEAST_JOURNAL_LIMIT, MAX_ROUNDS, Next, Position};
 use kv_machine::keys::{self, COPY_LEN, FROZEN_AT, SESSIONS};
 use kv_machine::plan;
 use kv_machine::query::{Deadline, PullReply, Query, Timed};
-use kv_machine::rounds::{LEAST_JOURNAL_LIMIT, MAX_ROUNDS, Next, Position};
 use kv_redis::Reply;
 use kv_wire::api::{Op, Response};
 use raft::session::Seq;

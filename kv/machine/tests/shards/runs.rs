@@ -8,7 +8,7 @@ use kv_machine::state::to_runs;
 use kv_redis::Reply;
 use kv_wire::api::{Op, Outcome, Request, Response};
 use kv_wire::slot;
-use kv_wire::step::{Batch, Obstacle, Step, Stepped};
+use kv_wire::step::{AtomicWrite, Obstacle, Step, StepReply};
 use raft::session::Seq;
 
 /// A key of a shard, in a cluster of three.
@@ -17,12 +17,12 @@ fn key(shard: u32) -> Bytes {
     keys.find(|key| slot::shard(key, 3) == shard).unwrap()
 }
 
-fn append(key: Bytes) -> Batch {
+fn append(key: Bytes) -> AtomicWrite {
     let value = "x".into();
-    Batch(vec![Op::Append { key, value }])
+    AtomicWrite(vec![Op::Append { key, value }])
 }
 
-fn run(group: &mut Group, seq: Option<Seq>, writes: Vec<Batch>) -> Response {
+fn run(group: &mut Group, seq: Option<Seq>, writes: Vec<AtomicWrite>) -> Response {
     let (shard, step) = (0, Step::Run(writes).into());
     postcard::from_bytes(&group.commit(&Command::Step { shard, seq, step }, 1)).unwrap()
 }
@@ -44,7 +44,7 @@ fn a_run_stops_at_a_shard_that_is_elsewhere_and_a_repeat_changes_nothing() {
     });
     let writes = [0, 1, 0, 2, 1].map(key).map(append).to_vec();
     let written = [1, 1, 2].map(|len| Ok(vec![Outcome::Written { len }]));
-    let ran = Response::Stepped(Stepped::Ran(written.into(), Some(Obstacle::Split)));
+    let ran = Response::StepReply(StepReply::Ran(written.into(), Some(Obstacle::Split)));
     assert_eq!(run(&mut group, seq, writes.clone()), ran);
     assert_eq!(run(&mut group, seq, writes), ran);
     for (shard, value) in [(0, "xx"), (1, "x")] {

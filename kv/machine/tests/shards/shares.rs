@@ -7,9 +7,9 @@ use kv_machine::command::{Command, Enter};
 use kv_machine::query::Query;
 use kv_machine::state::to_runs;
 use kv_wire::api::{Op, Outcome, Request, Response};
-use kv_wire::step::{Batch, Locker, Obstacle, Share, Step, Stepped};
-use kv_wire::txn::effects::{Effects, Seen};
-use kv_wire::txn::{ABSENT, Change, Claims, Part, Parts, Remaining, TxnId, claims};
+use kv_wire::step::{AtomicWrite, LockOwner, Obstacle, Share, Step, StepReply};
+use kv_wire::txn::effects::{Effects, ReadSetEntry};
+use kv_wire::txn::{ABSENT, Change, Claims, Part, Parts, RemainingTtl, TxnId, claims};
 
 /// A group that has the first two of three shards.
 pub fn group() -> Group {
@@ -25,10 +25,10 @@ fn key(shard: u32) -> Bytes {
     super::steps::key(shard, 3, 0)
 }
 
-pub fn step(group: &mut Group, shard: u32, step: Step) -> Stepped {
+pub fn step(group: &mut Group, shard: u32, step: Step) -> StepReply {
     let (seq, step) = (None, step.into());
     match postcard::from_bytes(&group.commit(&Command::Step { shard, seq, step }, 1)) {
-        Ok(Response::Stepped(stepped)) => stepped,
+        Ok(Response::StepReply(stepped)) => stepped,
         other => panic!("{other:?}"),
     }
 }
@@ -42,13 +42,13 @@ fn claim(shards: &[u32]) -> Claims {
     claims(&Vec::from_iter(shards.iter().copied().map(append)), 3)
 }
 
-fn begin(group: &mut Group, shards: &[u32]) -> Result<TxnId, Stepped> {
+fn begin(group: &mut Group, shards: &[u32]) -> Result<TxnId, StepReply> {
     match step(
         group,
         shards[0],
-        Step::LockAll(Locker::Begin(7), claim(shards)),
+        Step::LockAll(LockOwner::Begin(7), claim(shards)),
     ) {
-        Stepped::GrantedAll(id, looks) if looks.keys().eq(shards) => Ok(id),
+        StepReply::GrantedAll(id, looks) if looks.keys().eq(shards) => Ok(id),
         other => Err(other),
     }
 }
@@ -64,8 +64,8 @@ fn set(shards: &[u32]) -> Parts {
         .collect()
 }
 
-fn absent(shard: u32) -> Seen {
-    Seen {
+fn absent(shard: u32) -> ReadSetEntry {
+    ReadSetEntry {
         key: key(shard),
         version: ABSENT,
         kept: None,
@@ -88,8 +88,14 @@ fn value(group: &mut Group, shard: u32) -> Response {
 fn an_obstacle_stops_only_its_own_share() {
     let mut group = group();
     begin(&mut group, &[1]).expect("it is free");
-    let run =
-        |shards: &[u32]| Share::Run(shards.iter().map(|of| Batch(vec![append(*of)])).collect());
+    let run = |shards: &[u32]| {
+        Share::Run(
+            shards
+                .iter()
+                .map(|of| AtomicWrite(vec![append(*of)]))
+                .collect(),
+        )
+    };
     let written = |len| Ok(vec![Outcome::Written { len }]);
     assert_eq!(
         step(
@@ -97,7 +103,7 @@ fn an_obstacle_stops_only_its_own_share() {
             0,
             Step::Shared(vec![run(&[0, 1, 0]), run(&[2]), run(&[0])])
         ),
-        Stepped::Shared(vec![
+        StepReply::Shared(vec![
             (vec![written(1)], Some(Obstacle::Locked(1))),
             (vec![], Some(Obstacle::Split)),
             (vec![written(2)], None),
@@ -126,7 +132,7 @@ fn effects_wait_for_locks_and_change_only_keys_that_they_have_seen() {
     let stopped = |obstacle| (Vec::new(), Some(obstacle));
     assert_eq!(
         step(&mut group, 0, Step::Shared(shares)),
-        Stepped::Shared(vec![
+        StepReply::Shared(vec![
             stopped(Obstacle::Locked(1)),
             stopped(Obstacle::Split),
             (vec![Ok(Vec::new())], None),
@@ -141,7 +147,7 @@ fn effects_wait_for_locks_and_change_only_keys_that_they_have_seen() {
 #[test]
 fn effects_are_not_taken_once_one_of_their_deadlines_has_passed() {
     let effects = |ms| {
-        let first = Change::Set("a".into(), Some(Remaining { ms, unix_ms: None }));
+        let first = Change::Set("a".into(), Some(RemainingTtl { ms, unix_ms: None }));
         let changes = vec![(key(0), first), (key(0), Change::Set("b".into(), None))];
         let notes = Vec::new();
         Share::Effects(Box::new(Effects {
@@ -160,7 +166,7 @@ fn effects_are_not_taken_once_one_of_their_deadlines_has_passed() {
     };
     assert_eq!(
         step(&mut group(), 0, Step::Shared(vec![effects(0), effects(1)])),
-        Stepped::Shared(vec![
+        StepReply::Shared(vec![
             (Vec::new(), Some(Obstacle::Changed)),
             (vec![Ok(Vec::new())], None)
         ])
@@ -172,12 +178,12 @@ fn a_step_locks_all_its_shards_or_none() {
     let mut group = group();
     assert_eq!(
         begin(&mut group, &[0, 2]),
-        Err(Stepped::Stopped(Obstacle::Split))
+        Err(StepReply::Stopped(Obstacle::Split))
     );
     begin(&mut group, &[1]).expect("it is free");
     assert_eq!(
         begin(&mut group, &[0, 1]),
-        Err(Stepped::Stopped(Obstacle::Locked(1)))
+        Err(StepReply::Stopped(Obstacle::Locked(1)))
     );
     begin(&mut group, &[0]).expect("it is still free");
 }
@@ -190,7 +196,7 @@ fn a_commit_finishes_in_its_group_and_keeps_a_record_only_for_the_others() {
         let (parts, adds) = (set(shards), true);
         assert_eq!(
             step(&mut group, 0, Step::CommitAll { id, parts, adds }),
-            Stepped::Done
+            StepReply::Done
         );
         assert_eq!(value(&mut group, 1), Response::Value(Some("set".into())));
         let kept: Option<Parts> = group.ask(&Query::Parts(id));
@@ -201,9 +207,9 @@ fn a_commit_finishes_in_its_group_and_keeps_a_record_only_for_the_others() {
 #[test]
 fn a_flush_of_several_shards_leaves_out_those_with_locks_and_those_elsewhere() {
     let mut group = group();
-    let both = Batch(vec![append(0), append(1)]);
+    let both = AtomicWrite(vec![append(0), append(1)]);
     step(&mut group, 0, Step::Run(vec![both]));
     begin(&mut group, &[1]).expect("it is free");
     let flushed = step(&mut group, 0, Step::Flush([0, 1, 2].into(), None));
-    assert_eq!(flushed, Stepped::Confirmed(vec![true, false, false]));
+    assert_eq!(flushed, StepReply::Confirmed(vec![true, false, false]));
 }

@@ -11,30 +11,30 @@ use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_STRING, MAX_VALUE, Request, Response};
 use kv_wire::execute::LONG_VALUE;
-use kv_wire::step::{Obstacle, Step, Stepped};
+use kv_wire::step::{Obstacle, Step, StepReply};
 use kv_wire::txn::slices::{self, Slice};
-use kv_wire::txn::{Change, Claim, Notice, Part, Remaining, TxnId};
+use kv_wire::txn::{Change, Claim, Notice, Part, RemainingTtl, TxnId};
 
-pub fn stage(group: &mut Group, id: TxnId, part: &Part) -> Stepped {
+pub fn stage(group: &mut Group, id: TxnId, part: &Part) -> StepReply {
     let (part, is_cut) = (part.clone(), false);
     stage_slice(group, id, Slice { part, is_cut })
 }
 
-fn stage_slice(group: &mut Group, id: TxnId, slice: Slice) -> Stepped {
+fn stage_slice(group: &mut Group, id: TxnId, slice: Slice) -> StepReply {
     let (slices, adds) = (vec![(0, slice)], true);
     step(group, 0, Step::Stage { id, slices, adds })
 }
 
 pub fn tell(group: &mut Group, id: TxnId, notice: Notice) -> bool {
     let shard = 0;
-    ask(group, &Command::Notice { shard, id, notice }) == Response::Stepped(Stepped::Done)
+    ask(group, &Command::Notice { shard, id, notice }) == Response::StepReply(StepReply::Done)
 }
 
 pub fn commit(group: &mut Group, id: TxnId) {
     let (parts, adds) = ([(0, Default::default())].into(), true);
     assert_eq!(
         step(group, 0, Step::CommitAll { id, parts, adds }),
-        Stepped::Done
+        StepReply::Done
     );
 }
 
@@ -59,7 +59,7 @@ fn staged(group: &mut Group) -> TxnId {
     let id = begin(group, "a");
     assert_eq!(
         step(group, 0, Step::LockMore(id, claim("b"))),
-        Stepped::Done
+        StepReply::Done
     );
     let changes = [
         ("a", "0"),
@@ -69,7 +69,7 @@ fn staged(group: &mut Group) -> TxnId {
         ("b", "2"),
     ];
     for (key, value) in changes {
-        assert_eq!(stage(group, id, &set(key, value)), Stepped::Done);
+        assert_eq!(stage(group, id, &set(key, value)), StepReply::Done);
     }
     id
 }
@@ -88,7 +88,7 @@ fn a_key_is_freed_only_after_its_last_slice_and_no_late_notice_undoes_a_commit()
     let locked = std::iter::repeat_n([None, None], 3);
     for expected in locked.chain([[one.clone(), None], [one, two]]) {
         tell(group, id, Notice::Release);
-        assert_eq!(stage(group, id, &set("b", "late")), Stepped::Over);
+        assert_eq!(stage(group, id, &set("b", "late")), StepReply::Over);
         tell(group, id, Notice::Proceed);
         group.restart(0);
         assert_eq!([get(group, "a"), get(group, "b")], expected);
@@ -117,7 +117,7 @@ fn no_slice_of_a_step_is_kept_if_one_is_for_a_shard_that_is_elsewhere() {
         true,
     );
     let answer = step(group, 0, Step::Stage { id, slices, adds });
-    assert_eq!(answer, Stepped::Stopped(Obstacle::Split));
+    assert_eq!(answer, StepReply::Stopped(Obstacle::Split));
     commit(group, id);
     assert_eq!(get(group, "k"), Some(None));
 }
@@ -130,8 +130,8 @@ fn what_is_staged_counts_against_the_quota_and_is_deleted_after_an_abort() {
     done(group, &Command::Quota { disks });
     let (before, part) = (group.members[0].rows.bytes(), set("k", vec![7; 200_000]));
     let id = begin(group, "k");
-    assert_eq!(stage(group, id, &part), Stepped::Done);
-    assert!(matches!(stage(group, id, &part), Stepped::Full(_)));
+    assert_eq!(stage(group, id, &part), StepReply::Done);
+    assert!(matches!(stage(group, id, &part), StepReply::Full(_)));
     tell(group, id, Notice::Abort);
     proceed(group, id);
     assert_eq!(get(group, "k"), Some(None));
@@ -154,7 +154,8 @@ fn a_key_that_is_locked_late_gets_a_higher_version_on_every_member() {
             room,
         }))
         .1;
-        let Ok(Response::Stepped(Stepped::Looked(look))) = postcard::from_bytes(&answer) else {
+        let Ok(Response::StepReply(StepReply::KeysRead(look))) = postcard::from_bytes(&answer)
+        else {
             panic!("the holder does not see its key");
         };
         assert!(look.version > look.found[0].version);
@@ -184,7 +185,7 @@ fn a_value_whose_time_is_over_at_once_is_not_left_in_part() {
     let group = cluster.owner();
     let (id, expires) = (
         begin(group, "k"),
-        Some(Remaining {
+        Some(RemainingTtl {
             ms: 0,
             unix_ms: None,
         }),

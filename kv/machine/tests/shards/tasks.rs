@@ -7,7 +7,11 @@ use kv_machine::plan::{self, MigrationTask};
 use kv_machine::wire::moves::MoveRequest;
 
 /// The request that a mover of 0.5.0 sends next if the old owner has no rounds.
-pub fn without_rounds(shard: u32, at: kv_machine::rounds::Position, level: u32) -> MoveRequest {
+pub fn without_rounds(
+    shard: u32,
+    at: kv_machine::copy_passes::Position,
+    level: u32,
+) -> MoveRequest {
     let from = at.cursor;
     MoveRequest::PullAt { shard, from, level }
 }

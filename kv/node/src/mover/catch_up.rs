@@ -73,7 +73,8 @@ impl Mover {
     pub(super) async fn is_lost(
         &self,
         answer: &Result<MoveReply, String>,
-        (shard, from): (ShardId, GroupId),
+        shard: ShardId,
+        from: GroupId,
         num: ConfigNum,
     ) -> bool {
         if !self.replica.is_catching_up() {
@@ -87,7 +88,7 @@ impl Mover {
                 record.is_ok_and(|record| plan::recorded(&record, num))
             }
         };
-        let gone = gone && !self.may_be_kept((shard, from), num).await;
+        let gone = gone && !self.may_be_kept(shard, from, num).await;
         if gone {
             world::mark!("mover: a shard that had arrived is lost");
         }
@@ -95,7 +96,7 @@ impl Mover {
     }
 
     /// Whether the group `from` may say that a shard is gone because of a cancelled move.
-    async fn may_be_kept(&self, (shard, from): (ShardId, GroupId), num: ConfigNum) -> bool {
+    async fn may_be_kept(&self, shard: ShardId, from: GroupId, num: ConfigNum) -> bool {
         // Read first: a group reports what it has kept before it settles.
         let record = self.peers.record(from, true).await;
         let has_settled = record.is_ok_and(|record| plan::recorded(&record, num));

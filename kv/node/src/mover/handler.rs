@@ -6,11 +6,11 @@ use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::KvMachine;
 use kv_machine::chunk::CHUNK_BYTES;
 use kv_machine::command::Command;
+use kv_machine::copy_passes::{Delta, Next};
 use kv_machine::inspect::inspect;
+use kv_machine::member_shared::MemberShared;
 use kv_machine::plan::{self, Step};
 use kv_machine::query::{Answer, PendingWork, PullReply, Query};
-use kv_machine::rounds::{Delta, Next};
-use kv_machine::wakeup::Wakeup;
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use kv_thresholds::Threshold;
 use raft::Replica;
@@ -28,7 +28,7 @@ pub struct MoveHandler<'a> {
     /// The replica.
     pub replica: &'a Replica<KvMachine>,
     /// Notified when another group is in a newer configuration, or reports an arrival.
-    pub wakeup: &'a Wakeup,
+    pub wakeup: &'a MemberShared,
 }
 
 impl MoveHandler<'_> {

@@ -31,9 +31,9 @@ use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::KvMachine;
 use kv_machine::command::{Ack, Command};
 use kv_machine::inspect::inspect;
+use kv_machine::member_shared::MemberShared;
 use kv_machine::plan::{self, MigrationTask};
 use kv_machine::query::{PendingWork, Query};
-use kv_machine::wakeup::Wakeup;
 use raft::Replica;
 use raft::replica::Class;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,7 @@ pub struct Mover {
     /// The replica.
     pub replica: Replica<KvMachine>,
     /// Notifies when the pending work may have changed.
-    pub wakeup: Arc<Wakeup>,
+    pub wakeup: Arc<MemberShared>,
     /// The controllers.
     pub ctrlers: Client,
     /// The other groups.

@@ -5,11 +5,11 @@ use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use futures_util::future::join_all;
 use kv_machine::chunk::CHUNK_BYTES;
 use kv_machine::command::{Ack, Command};
+use kv_machine::copy_passes::Position;
 use kv_machine::inspect::inspect;
 use kv_machine::plan;
 use kv_machine::query::Query;
 use kv_machine::quota::Usage;
-use kv_machine::rounds::Position;
 use kv_machine::wire::moves::{MoveReply, MoveRequest};
 use std::sync::Arc;
 use tracing::{debug, info, warn};
@@ -26,7 +26,7 @@ impl Work {
         let asked = plan::request(shard, position.clone(), self.mover.wakeup.level());
         let request = asked.clone();
         let answer = self.mover.peers.ask(self.me(), from, num, request).await;
-        if self.mover.is_lost(&answer, (shard, from), num).await {
+        if self.mover.is_lost(&answer, shard, from, num).await {
             warn!(
                 group = self.mover.group,
                 shard, from, "its rows had arrived, and were lost with the majority of this group"

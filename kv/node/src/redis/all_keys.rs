@@ -2,8 +2,8 @@
 //! none returns a part without an error. A cluster may have 16 384 shards: they are asked side by
 //! side.
 
+use super::command_context::{CommandContext, Kind};
 use super::errors::not_an_integer;
-use super::store::{Kind, Store};
 use crate::server::service::search::LEVEL;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -35,7 +35,7 @@ const KEYS_CLASS: u64 = 2;
 
 /// Answers one of these commands. `memory` is charged for the keys of a long reply.
 pub(super) async fn answer(
-    store: &Store,
+    store: &CommandContext,
     database: u8,
     asked: AllKeys,
     args: &[Bytes],
@@ -82,7 +82,7 @@ pub(super) fn check_flush(args: &[Bytes]) -> Result<(), Reply> {
 /// The shards whose keys a port lists. A cursor is a place in the order of all keys: hash slot,
 /// then a hash of the key.
 struct Listed<'a> {
-    store: &'a Store,
+    store: &'a CommandContext,
     /// In their order. On the cluster port those of this group.
     shards: Vec<ShardId>,
     /// Number of shards of the cluster.
@@ -91,7 +91,7 @@ struct Listed<'a> {
 }
 
 impl<'a> Listed<'a> {
-    async fn of(store: &'a Store, filter: ScanFilter) -> Result<Listed<'a>, Reply> {
+    async fn of(store: &'a CommandContext, filter: ScanFilter) -> Result<Listed<'a>, Reply> {
         let total = store.shards().await?;
         let shards = match store.kind() {
             Kind::Proxy => (0..total).collect(),
@@ -214,7 +214,7 @@ pub(super) fn parse_scan(mut filter: ScanFilter, args: &[Bytes]) -> Result<Scan<
     })
 }
 
-async fn scan(store: &Store, all: ScanFilter, args: &[Bytes]) -> Result<Reply, Reply> {
+async fn scan(store: &CommandContext, all: ScanFilter, args: &[Bytes]) -> Result<Reply, Reply> {
     let Scan {
         cursor,
         count,
@@ -243,13 +243,13 @@ fn check_pattern(pattern: &Bytes) -> Result<&Bytes, Reply> {
 }
 
 async fn keys(
-    store: &Store,
+    store: &CommandContext,
     filter: ScanFilter,
     pattern: &Bytes,
     memory: &mut Charge,
 ) -> Result<Vec<Bytes>, Reply> {
     let permit = store.told(store.context().admit_search(KEYS_CLASS).await)?;
-    let mut all = pages(store, (filter, pattern), 0, (usize::MAX, 0), memory).await?;
+    let mut all = pages(store, filter, pattern, 0, (usize::MAX, 0), memory).await?;
     permit.finish(1);
     Ok(all.remove(&0).unwrap_or_default().0)
 }
@@ -257,8 +257,9 @@ async fn keys(
 /// The keys that match from a cursor on, in pages of at least `page` keys, until they are `enough`.
 /// Each page stands under its cursor, with that of the next one, or 0.
 pub(super) async fn pages(
-    store: &Store,
-    (filter, pattern): (ScanFilter, &Bytes),
+    store: &CommandContext,
+    filter: ScanFilter,
+    pattern: &Bytes,
     mut start: u64,
     (page, mut enough): (usize, usize),
     memory: &mut Charge,
@@ -296,7 +297,11 @@ pub(super) async fn pages(
 }
 
 /// Some keys of a slot.
-pub(super) async fn of_slot(store: &Store, slot: u32, count: usize) -> Result<Vec<Bytes>, Reply> {
+pub(super) async fn of_slot(
+    store: &CommandContext,
+    slot: u32,
+    count: usize,
+) -> Result<Vec<Bytes>, Reply> {
     let shard = shard_of(slot, store.shards().await?);
     let (mut found, mut cursor) = (Vec::new(), Some(u64::from(slot) << 32));
     while let Some(from) = cursor.filter(|from| (from >> 32) as u32 == slot)
@@ -315,7 +320,7 @@ pub(super) async fn of_slot(store: &Store, slot: u32, count: usize) -> Result<Ve
 }
 
 /// The sizes of the shards of a port.
-async fn sizes(store: &Store) -> Result<Vec<ShardSize>, Reply> {
+async fn sizes(store: &CommandContext) -> Result<Vec<ShardSize>, Reply> {
     match store.kind() {
         Kind::Cluster => store.own_sizes().await,
         Kind::Proxy => store.sizes((0..store.shards().await?).collect()).await,
@@ -324,7 +329,7 @@ async fn sizes(store: &Store) -> Result<Vec<ShardSize>, Reply> {
 
 /// Of each database that has keys: their number, and that of those with a deadline. Keys that have
 /// expired count until they are deleted.
-pub(super) async fn size(store: &Store) -> Result<BTreeMap<u8, (u64, u64)>, Reply> {
+pub(super) async fn size(store: &CommandContext) -> Result<BTreeMap<u8, (u64, u64)>, Reply> {
     let mut all = BTreeMap::<u8, (u64, u64)>::new();
     for size in sizes(store).await?.iter().filter(|size| size.keys > 0) {
         let sum = all.entry(size.database).or_default();
@@ -333,7 +338,7 @@ pub(super) async fn size(store: &Store) -> Result<BTreeMap<u8, (u64, u64)>, Repl
     Ok(all)
 }
 
-async fn random_key(store: &Store, filter: ScanFilter) -> Result<Reply, Reply> {
+async fn random_key(store: &CommandContext, filter: ScanFilter) -> Result<Reply, Reply> {
     let mut sizes = sizes(store).await?;
     sizes.retain(|size| size.keys > 0 && size.database == filter.database);
     let total = store.shards().await?;
@@ -369,7 +374,7 @@ async fn random_key(store: &Store, filter: ScanFilter) -> Result<Reply, Reply> {
 
 /// Empties the shards of a port. On the cluster port those that come or go count too: their writes
 /// follow them.
-async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
+async fn flush(store: &CommandContext, database: Option<u8>) -> Result<Reply, Reply> {
     let shards = match store.kind() {
         Kind::Proxy => (0..store.shards().await?).collect(),
         Kind::Cluster => store.present_shards().await?,

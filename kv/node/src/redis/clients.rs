@@ -25,7 +25,7 @@ pub(super) struct Client {
     /// The server's end of the connection.
     local: String,
     since: Instant,
-    pub(super) shown: Mutex<Shown>,
+    pub(super) shown: Mutex<ClientInfo>,
     killed: Arc<Notify>,
     /// Its login holds no more.
     pub(super) logged_out: Arc<Notify>,
@@ -34,7 +34,7 @@ pub(super) struct Client {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Shown {
+pub(super) struct ClientInfo {
     pub(super) name: Bytes,
     /// `None`: it has not logged in.
     pub(super) user: Option<String>,
@@ -56,7 +56,7 @@ pub(super) struct Shown {
     pub(super) queued: Option<(usize, usize)>,
 }
 
-impl Shown {
+impl ClientInfo {
     /// What `CLIENT GETREDIR` returns.
     pub(super) fn redirect(&self) -> i64 {
         self.tracks.map_or(-1, |(id, _)| id.unwrap_or(0) as i64)

@@ -1,10 +1,10 @@
 //! The commands CLUSTER and ROLE: who has which slots, and who leads.
 
 use super::all_keys;
+use super::command_context::{CommandContext, Kind};
 use super::errors::not_an_integer;
 use super::names::{host_and_port, id};
 use super::port::Port;
-use super::store::{Kind, Store};
 use super::topology::{Member, View};
 use bytes::Bytes;
 use kv_redis::table::Cluster;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// Answers a subcommand. `args`: those behind it.
 pub(super) async fn answer(
     port: &Arc<Port>,
-    store: &Store,
+    store: &CommandContext,
     asked: Cluster,
     args: &[Bytes],
 ) -> Reply {
@@ -112,7 +112,7 @@ pub(super) async fn role(port: &Port) -> Reply {
 
 /// The keys of a slot, at most `count` if it is given.
 async fn keys_of_slot(
-    store: &Store,
+    store: &CommandContext,
     slot: &[u8],
     count: Option<&Bytes>,
 ) -> Result<Vec<Bytes>, Reply> {

@@ -12,7 +12,6 @@
 //! What follows a blocked command is read into the backlog too, since the end of the stream lies
 //! behind it. That wait may never end, so it is [ended](watch) if its memory is needed.
 
-mod ahead;
 mod begin;
 mod burst;
 mod departure;
@@ -24,12 +23,12 @@ mod long;
 mod outbox;
 mod pending;
 mod pushes;
-mod watch;
+mod retry_queue;
+mod timers;
 
+use super::client_state::{ClientState, Completion, LongRead, Output, Phase, SHORT};
 use super::port::Port;
-use super::session::{Done, LongRead, Phase, SHORT, Session, Shown};
 use super::stop::Running;
-use ahead::Ahead;
 use inbox::Inbox;
 use intake::Intake;
 use kv_engine::pops::Pop;
@@ -37,6 +36,7 @@ use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use outbox::{Outbox, QUEUED};
 use pending::{Pending, Work};
+use retry_queue::RetryQueue;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
@@ -44,7 +44,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
-use watch::{Verdict, Watch};
+use timers::{ConnectionTimers, Verdict};
 use world::account::{Charge, Use};
 use world::clock::{Instant, now};
 use world::net::{BoxFuture, Connection, Incoming, Memory, Stream};
@@ -84,9 +84,9 @@ async fn accept_and_serve(
     };
     {
         let local = connection.stream.local_addr().ok();
-        let session = Session::new(port.clone(), connection.peer, local);
+        let session = ClientState::new(port.clone(), connection.peer, local);
         let killed = session.killed();
-        let mut served = Served::new(&port, session, &mut connection, stalls);
+        let mut served = ConnectionTask::new(&port, session, &mut connection, stalls);
         tokio::select! {
             biased;
             () = seldom(killed.notified()) => {}
@@ -98,16 +98,16 @@ async fn accept_and_serve(
 }
 
 /// A long reply, and what it holds until it is in the outbox.
-type Long = (Shown, Option<Box<Charge>>);
+type LongReply = (Output, Option<Box<Charge>>);
 
-struct Served<'a> {
+struct ConnectionTask<'a> {
     port: &'a Port,
-    session: Session,
+    session: ClientState,
     socket: &'a mut Stream,
     memory: &'a mut Memory,
     inbox: Inbox,
     outbox: Outbox,
-    watch: Watch,
+    watch: ConnectionTimers,
     intake: Intake,
     /// The requests that were parsed since bytes last came while all was answered.
     arrived: u32,
@@ -118,7 +118,7 @@ struct Served<'a> {
     /// Other commands that are begun, in order.
     pending: Pending,
     /// Commands before those that are done, and wait for room in the outbox.
-    done: VecDeque<Done>,
+    done: VecDeque<Completion>,
     /// Bytes counted for each command of `done`, `pending` and `next`, and for all.
     sizes: VecDeque<usize>,
     pending_bytes: usize,
@@ -127,12 +127,12 @@ struct Served<'a> {
     /// A command that waits until none is under way.
     next: Option<(Phase, Work)>,
     /// Requests that must not be begun before that.
-    ahead: Ahead,
+    ahead: RetryQueue,
     /// On a new server: until it has heard who the users are, commands about keys wait for this.
     hearing: Option<BoxFuture<()>>,
     /// A long reply. It goes to the outbox when that is empty: a connection that waits for memory
     /// with replies unsent would block others.
-    long: Option<Long>,
+    long: Option<LongReply>,
     /// Requests behind all those that were refused, and the error that each is still to get.
     refused: u64,
     refusal: Reply,
@@ -152,15 +152,15 @@ struct Served<'a> {
     backlog_full: bool,
 }
 
-impl<'a> Served<'a> {
+impl<'a> ConnectionTask<'a> {
     /// `stalls`: the number of the server's long stalls before the connection was made.
     fn new(
         port: &'a Port,
-        session: Session,
+        session: ClientState,
         connection: &'a mut Connection,
         stalls: u64,
-    ) -> Served<'a> {
-        Served {
+    ) -> ConnectionTask<'a> {
+        ConnectionTask {
             port,
             hearing: session.hearing(),
             session,
@@ -168,7 +168,7 @@ impl<'a> Served<'a> {
             memory: &mut connection.memory,
             inbox: Inbox::default(),
             outbox: Outbox::default(),
-            watch: Watch::new(stalls),
+            watch: ConnectionTimers::new(stalls),
             intake: Intake::Open,
             arrived: 0,
             burst_replies: 0,
@@ -179,7 +179,7 @@ impl<'a> Served<'a> {
             pending_bytes: 0,
             phase: Phase::Any,
             next: None,
-            ahead: Ahead::default(),
+            ahead: RetryQueue::default(),
             long: None,
             refused: 0,
             refusal: Reply::Null,
@@ -390,7 +390,7 @@ impl<'a> Served<'a> {
             return false;
         }
         let repeats = self.repeats();
-        (self.pending).drive(&self.session, (&mut self.done, repeats), cx);
+        (self.pending).drive(&self.session, &mut self.done, repeats, cx);
         let mut collected = None;
         while self.takes_reply() {
             if let Some(done) = self.done.pop_front() {
@@ -398,7 +398,7 @@ impl<'a> Served<'a> {
                 self.finish(done, *collected.get_or_insert_with(now));
             } else if self.refused > 0 && self.sizes.is_empty() {
                 self.refused -= 1;
-                let done = Done::reply(self.refusal.clone());
+                let done = Completion::reply(self.refusal.clone());
                 self.finish(done, *collected.get_or_insert_with(now));
             } else {
                 break;
@@ -408,7 +408,7 @@ impl<'a> Served<'a> {
     }
 
     /// Takes a reply in, and puts it behind the others.
-    fn finish(&mut self, mut done: Done, at: Instant) {
+    fn finish(&mut self, mut done: Completion, at: Instant) {
         let pop = done.pop.take();
         match self.session.finish(done, at) {
             Some(shown) => {
@@ -420,23 +420,23 @@ impl<'a> Served<'a> {
         }
     }
 
-    fn show(&mut self, shown: Long) {
+    fn show(&mut self, shown: LongReply) {
         let is_short = shown.0.size() <= Threshold::LongReply.get();
         match shown {
-            (Shown::Reply(_), _) if self.anticipated > 0 => self.anticipated -= 1,
-            (Shown::Reply(Reply::Simple(text)), _)
+            (Output::Reply(_), _) if self.anticipated > 0 => self.anticipated -= 1,
+            (Output::Reply(Reply::Simple(text)), _)
                 if text == QUEUED && self.session.is_in_transaction() =>
             {
                 self.outbox.withhold(false);
             }
-            (Shown::Reply(reply), _) if is_short => self.put(&reply),
-            (Shown::Pushes(lists), _) if is_short => {
+            (Output::Reply(reply), _) if is_short => self.put(&reply),
+            (Output::Pushes(lists), _) if is_short => {
                 self.outbox.push(&lists, self.session.protocol())
             }
-            (Shown::Reply(reply), None) => {
+            (Output::Reply(reply), None) => {
                 let mut memory = Box::new(self.session.account().charge(Use::Replies));
                 memory.set(reply.size());
-                self.long = Some((Shown::Reply(reply), Some(memory)));
+                self.long = Some((Output::Reply(reply), Some(memory)));
             }
             long => self.long = Some(long),
         }

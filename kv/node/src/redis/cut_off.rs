@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// What one look has found.
-struct Look {
+struct Reachability {
     own: GroupId,
     /// Of the groups that were tried.
     reached: BTreeSet<GroupId>,
@@ -31,7 +31,7 @@ struct Look {
     has_company: bool,
 }
 
-impl Look {
+impl Reachability {
     /// Whether another server could serve more than this one. One that hears no working group at
     /// all cannot know, and must assume it.
     fn is_worse_off(&self) -> bool {
@@ -56,7 +56,7 @@ pub(super) async fn watch(service: &KvService, dismissal: &Dismissal) -> Infalli
             since = now();
         }
         let look = look(service, missed).await;
-        let is_worse_off = look.as_ref().is_some_and(Look::is_worse_off);
+        let is_worse_off = look.as_ref().is_some_and(Reachability::is_worse_off);
         missed = look.map(|look| look.missed).unwrap_or_default();
         // Twice, because a group may get its leader between the two halves of one look.
         let is_cut_off = is_worse_off && was_worse_off && since.elapsed() >= PATIENCE;
@@ -75,7 +75,7 @@ pub(super) async fn watch(service: &KvService, dismissal: &Dismissal) -> Infalli
 }
 
 /// Tries the groups that are in doubt. `None`: all work. Nothing is sent while nothing fails.
-async fn look(service: &KvService, mut doubted: BTreeSet<GroupId>) -> Option<Look> {
+async fn look(service: &KvService, mut doubted: BTreeSet<GroupId>) -> Option<Reachability> {
     let (finder, replica, own) = (&service.finder, &service.replica, service.group);
     doubted.extend(finder.take_suspects());
     let is_in_touch = replica.leader().0.is_some() && finder.has_partner();
@@ -96,7 +96,7 @@ async fn look(service: &KvService, mut doubted: BTreeSet<GroupId>) -> Option<Loo
         finder.witnesses(&tried, replica.own_address()),
         finder.hears_majority(own)
     );
-    Some(Look {
+    Some(Reachability {
         own,
         reached,
         missed,
@@ -116,7 +116,7 @@ mod tests {
             group: *group,
             reached: set(reached),
         };
-        let look = Look {
+        let look = Reachability {
             own: 1,
             reached: set(reached),
             missed: &set(&[1, 2]) - &set(reached),

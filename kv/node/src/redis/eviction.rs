@@ -1,8 +1,8 @@
 //! `maxmemory` and `maxmemory-policy`: the [limit](Limit) of a connection's database, which every
 //! shard keeps for itself.
 
+use super::command_context::CommandContext;
 use super::errors::set_failed;
-use super::store::Store;
 use bytes::Bytes;
 use ctrler_client::config::GroupId;
 use futures_util::future::join_all;
@@ -28,7 +28,11 @@ pub(super) fn shown(limit: Limit) -> [(&'static str, String); 2] {
 }
 
 /// The limits in the first `shards`, each with the size of the database there.
-async fn ask(store: &Store, database: u8, shards: u32) -> Result<Vec<(Limit, u64)>, Reply> {
+async fn ask(
+    store: &CommandContext,
+    database: u8,
+    shards: u32,
+) -> Result<Vec<(Limit, u64)>, Reply> {
     let all = store
         .ask_feeds(FeedRequest::new(Call::Limit(database), 0..shards))
         .await?;
@@ -43,7 +47,7 @@ async fn ask(store: &Store, database: u8, shards: u32) -> Result<Vec<(Limit, u64
 }
 
 /// That of the first shard, or else the newest that this server has seen.
-pub(super) async fn get(store: &Store, database: u8) -> Limit {
+pub(super) async fn get(store: &CommandContext, database: u8) -> Limit {
     match timeout(WAIT, ask(store, database, 1)).await {
         Ok(Ok(all)) if !all.is_empty() => all[0].0,
         _ => store.limit(database),
@@ -51,7 +55,7 @@ pub(super) async fn get(store: &Store, database: u8) -> Limit {
 }
 
 /// Keeps the limits of all databases current while `group` has no shard, and so hears of none.
-pub(super) async fn follow_limits(store: Store, group: GroupId) -> Infallible {
+pub(super) async fn follow_limits(store: CommandContext, group: GroupId) -> Infallible {
     loop {
         sleep(WAIT).await;
         let config = store.cluster().config().await;
@@ -65,7 +69,7 @@ pub(super) async fn follow_limits(store: Store, group: GroupId) -> Infallible {
 }
 
 /// Bytes of a database that has a limit, if all shards answer in time.
-pub(super) async fn size(store: &Store, database: u8) -> Option<u64> {
+pub(super) async fn size(store: &CommandContext, database: u8) -> Option<u64> {
     store.limit(database).needs_size().then_some(())?;
     let all = timeout(WAIT, async {
         ask(store, database, store.shards().await?).await
@@ -144,7 +148,7 @@ impl Change {
         Ok(change)
     }
 
-    pub(super) async fn make(self, store: &Store, database: u8) -> Result<(), Reply> {
+    pub(super) async fn make(self, store: &CommandContext, database: u8) -> Result<(), Reply> {
         let shards = store.shards().await?;
         let all = ask(store, database, shards).await?;
         let old = all

@@ -2,8 +2,8 @@
 //! its size, so a server asks them again when its last answer is old, or its own writes may have
 //! used up what was left then.
 
+use super::command_context::CommandContext;
 use super::eviction;
-use super::store::Store;
 use kv_redis::Reply;
 use kv_redis::database::COUNT;
 use std::sync::Mutex;
@@ -36,7 +36,7 @@ pub(super) struct Fullness {
 
 impl Fullness {
     /// Whether a write of so many bytes may go ahead without [`Fullness::is_full`].
-    pub(super) fn has_room(&self, store: &Store, database: u8, bytes: u64) -> bool {
+    pub(super) fn has_room(&self, store: &CommandContext, database: u8, bytes: u64) -> bool {
         let (limit, size) = (
             store.limit(database),
             &mut lock(&self.sizes)[usize::from(database)],
@@ -48,7 +48,7 @@ impl Fullness {
     }
 
     /// Whether such a write must be refused.
-    pub(super) async fn is_full(&self, store: &Store, database: u8, bytes: u64) -> bool {
+    pub(super) async fn is_full(&self, store: &CommandContext, database: u8, bytes: u64) -> bool {
         let (since, place) = (now(), usize::from(database));
         if self.has_room(store, database, bytes) {
             return false;

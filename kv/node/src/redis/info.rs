@@ -1,7 +1,7 @@
 //! What a server says of itself: INFO and CONFIG GET.
 
+use super::command_context::{CommandContext, Kind};
 use super::port::{Port, Shared};
-use super::store::{Kind, Store};
 use super::{all_keys, eviction, names, overload};
 use bytes::Bytes;
 use futures_util::future::try_join;
@@ -95,7 +95,8 @@ pub(super) fn config(
 /// INFO [section …].
 pub(super) async fn info(
     port: &Arc<Port>,
-    (store, database): (&Store, u8),
+    store: &CommandContext,
+    database: u8,
     args: &[Bytes],
 ) -> Reply {
     let wanted: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_ascii_lowercase()).collect();
@@ -366,7 +367,7 @@ async fn keyspace(port: &Port) -> Vec<String> {
 }
 
 /// The number of hashes whose fields have deadlines, in each database that has any.
-async fn timed_hashes(store: &Store) -> Result<BTreeMap<u8, u64>, Reply> {
+async fn timed_hashes(store: &CommandContext) -> Result<BTreeMap<u8, u64>, Reply> {
     let mut all = BTreeMap::new();
     let request = FeedRequest::new(Call::Timed, 0..store.shards().await?);
     for told in store.ask_feeds(request).await? {

@@ -1,6 +1,7 @@
 //! The ports of a server, from its flags to their end.
 
 use super::acl::Acl;
+use super::command_context::{CommandContext, Kind};
 use super::connection::serve;
 use super::cut_off;
 use super::eviction;
@@ -10,7 +11,6 @@ use super::pubsub::Hub;
 use super::returns::Returns;
 use super::sentinel::Sentinel;
 use super::stop::{Dismissal, Running};
-use super::store::{Kind, Store};
 use super::topology::Topology;
 use super::tracking::Tracking;
 use super::waits::Waits;
@@ -131,14 +131,24 @@ impl RedisPorts {
         let dismissal = Dismissal::new();
         let sentinel = Sentinel::new(
             &self.options,
-            (topology.clone(), proxy.clone(), service.standing.clone()),
-            (hub.clone(), dismissal.clone()),
+            topology.clone(),
+            proxy.clone(),
+            service.standing.clone(),
+            hub.clone(),
+            dismissal.clone(),
         );
         let (returns, queue) = Returns::new(&running);
         let shared = Shared::new(
-            (hub.clone(), sentinel, dismissal.clone()),
-            (waits, returns, tracking.clone(), acl),
-            (&service, &client, &topology),
+            hub.clone(),
+            sentinel,
+            dismissal.clone(),
+            waits,
+            returns,
+            tracking.clone(),
+            acl,
+            &service,
+            &client,
+            &topology,
             &self.options,
         );
         let returning = queue.run(shared.engine.clone());
@@ -149,7 +159,8 @@ impl RedisPorts {
         });
         let watching = Box::pin(cut_off::watch(&service, &dismissal));
         let timeout = self.options.timeout.unwrap_or(TIMEOUT);
-        let keys = Store::new(Kind::Proxy, service.clone(), shared.engine.clone(), timeout);
+        let keys =
+            CommandContext::new(Kind::Proxy, service.clone(), shared.engine.clone(), timeout);
         let following = Box::pin(eviction::follow_limits(keys, service.group));
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {

@@ -14,8 +14,10 @@
 
 pub(crate) mod acl;
 mod all_keys;
+mod client_state;
 mod clients;
 mod cluster;
+mod command_context;
 mod commands;
 mod connection;
 mod cut_off;
@@ -36,10 +38,8 @@ mod returns;
 mod scripts;
 mod search;
 mod sentinel;
-mod session;
 mod stalls;
 mod stop;
-mod store;
 mod topology;
 mod tracking;
 mod waits;

@@ -6,11 +6,11 @@ use crate::server::service::KvService;
 use ctrler_client::config::{GroupId, ShardId};
 use kv_engine::Failure;
 use kv_engine::local::{OwnGroup, Target};
-use kv_engine::timeouts::Allowed;
+use kv_engine::timeouts::StepDeadline;
 use kv_machine::command::Command;
 use kv_wire::api::{Op, Outcome, Request, Response};
 use kv_wire::question::Questions;
-use kv_wire::step::{Step, Stepped};
+use kv_wire::step::{Step, StepReply};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,14 +78,14 @@ impl OwnGroup for Replica {
         shard: ShardId,
         step: Arc<Step>,
         time: Duration,
-    ) -> Boxed<'_, Result<Stepped, Failure>> {
+    ) -> Boxed<'_, Result<StepReply, Failure>> {
         Box::pin(async move {
             let (seq, grows) = (None, step.stores());
             let command = Command::Step { shard, seq, step };
-            match self.service.execute(&command, (grows, false), time).await {
-                Response::Stepped(stepped) => Ok(stepped),
+            match self.service.execute(&command, grows, false, time).await {
+                Response::StepReply(stepped) => Ok(stepped),
                 Response::Unknown => Err(Response::Unknown.into()),
-                _ => Ok(Stepped::Nothing),
+                _ => Ok(StepReply::Nothing),
             }
         })
     }
@@ -114,7 +114,7 @@ struct Attempts<'a> {
     topology: &'a Arc<Topology>,
     slot: u32,
     shard: ShardId,
-    allowed: Allowed,
+    allowed: StepDeadline,
 }
 
 /// What follows an answer without a result.
@@ -134,7 +134,7 @@ impl Attempts<'_> {
         loop {
             let next = match self
                 .service
-                .execute(&command, (grows, true), allowed.left())
+                .execute(&command, grows, true, allowed.left())
                 .await
             {
                 Response::Written(outcomes) => return Failure::unless_heavy(outcomes),
@@ -251,7 +251,7 @@ impl Attempts<'_> {
 }
 
 /// Whether a command that has waited since `started` for a shard or a leader waits no longer.
-fn gives_up(started: Instant, allowed: &Allowed) -> bool {
+fn gives_up(started: Instant, allowed: &StepDeadline) -> bool {
     // A write that is proposed in its last moment would have an unknown outcome.
     let over = started.elapsed() > ARRIVAL || allowed.left() < 10 * PAUSE;
     if over {

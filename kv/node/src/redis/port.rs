@@ -2,6 +2,7 @@
 
 use super::acl::Acl;
 use super::clients::Clients;
+use super::command_context::{CommandContext, Kind};
 use super::fullness::Fullness;
 use super::instruments::Instruments;
 use super::options::RedisOptions;
@@ -11,7 +12,6 @@ use super::returns::Returns;
 use super::scripts::Scripts;
 use super::sentinel::Sentinel;
 use super::stop::Dismissal;
-use super::store::{Kind, Store};
 use super::topology::Topology;
 use super::tracking::Tracking;
 use super::waits::Waits;
@@ -58,9 +58,16 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(
-        (hub, sentinel, dismissal): (Arc<Hub>, Arc<Sentinel>, Arc<Dismissal>),
-        (waits, returns, tracking, acl): (Arc<Waits>, Returns, Arc<Tracking>, Acl),
-        (service, cluster, topology): (&KvService, &Cluster, &Arc<Topology>),
+        hub: Arc<Hub>,
+        sentinel: Arc<Sentinel>,
+        dismissal: Arc<Dismissal>,
+        waits: Arc<Waits>,
+        returns: Returns,
+        tracking: Arc<Tracking>,
+        acl: Acl,
+        service: &KvService,
+        cluster: &Cluster,
+        topology: &Arc<Topology>,
         options: &RedisOptions,
     ) -> Arc<Shared> {
         let memory = options.memory.unwrap_or(u64::MAX).min(16 << 30);
@@ -89,9 +96,9 @@ pub(super) struct Port {
     pub(super) is_sentinel: bool,
     /// Its subscribers.
     pub(super) hub: Arc<Hub>,
-    pub(super) store: Store,
+    pub(super) store: CommandContext,
     /// For what any server takes on either port: the keys as the proxy port sees them.
-    pub(super) relay: Store,
+    pub(super) relay: CommandContext,
     pub(super) shared: Arc<Shared>,
     pub(super) topology: Arc<Topology>,
     pub(super) clients: Clients,
@@ -127,7 +134,8 @@ impl Port {
         let idle = options.idle_timeout.unwrap_or_default();
         let instruments = Arc::new(Instruments::new(measured, service.replica.clone(), idle));
         let timeout = options.timeout.unwrap_or(TIMEOUT);
-        let store = |kind| Store::new(kind, service.clone(), shared.engine.clone(), timeout);
+        let store =
+            |kind| CommandContext::new(kind, service.clone(), shared.engine.clone(), timeout);
         Arc::new(Port {
             kind,
             is_sentinel,

@@ -1,8 +1,8 @@
 //! Commands without keys that ask other servers, and leave their connection as it is.
 
+use super::command_context::CommandContext;
 use super::port::Port;
 use super::pubsub::census::Census;
-use super::store::Store;
 use super::{all_keys, cluster, info};
 use bytes::Bytes;
 use kv_redis::Reply;
@@ -13,7 +13,8 @@ use world::account::Charge;
 /// Answers one of them. `args` are those after its name, and `memory` is for a listing.
 pub(super) async fn answer(
     port: &Arc<Port>,
-    (store, database): (&Store, u8),
+    store: &CommandContext,
+    database: u8,
     remote: Remote,
     args: &[Bytes],
     memory: &mut Charge,
@@ -25,7 +26,7 @@ pub(super) async fn answer(
             Err(error) => Err(error),
         },
         Remote::Cluster(asked) => Ok(cluster::answer(port, store, asked, args).await),
-        Remote::Info => Ok(info::info(port, (store, database), args).await),
+        Remote::Info => Ok(info::info(port, store, database, args).await),
         Remote::Pubsub(Pubsub::Channels(kind)) => census.channels(kind, args).await,
         Remote::Pubsub(Pubsub::Subscribers(kind)) => census.subscribers(kind, args).await,
         Remote::Pubsub(Pubsub::Patterns) => census.patterns().await,
@@ -42,7 +43,7 @@ pub(super) async fn answer(
 /// Later steps of a scan do not ask again, since a silent member makes that slow.
 async fn check_groups(
     port: &Port,
-    store: &Store,
+    store: &CommandContext,
     asked: AllKeys,
     args: &[Bytes],
 ) -> Result<(), Reply> {

@@ -8,7 +8,7 @@ use super::options::RedisOptions;
 use super::pubsub::Hub;
 use super::stop::Dismissal;
 use super::topology::{Candidate, Reach, Topology};
-use crate::server::peers::Standing;
+use crate::server::peers::SentinelState;
 use bytes::Bytes;
 use choosing::{Chooser, SILENCE, works};
 use ctrler_client::config::GroupId;
@@ -54,7 +54,7 @@ pub(super) struct Sentinel {
     topology: Arc<Topology>,
     /// Where clients reach this server's proxy port, if it has one.
     own: Option<String>,
-    standing: Arc<Mutex<Standing>>,
+    standing: Arc<Mutex<SentinelState>>,
     /// The subscribers of the other ports, and those of the Sentinel port.
     hubs: [Arc<Hub>; 2],
     dismissal: Arc<Dismissal>,
@@ -69,8 +69,11 @@ impl Sentinel {
     /// `own`: where clients reach this server's proxy port.
     pub(super) fn new(
         options: &RedisOptions,
-        (topology, own, standing): (Arc<Topology>, Option<String>, Arc<Mutex<Standing>>),
-        (hub, dismissal): (Arc<Hub>, Arc<Dismissal>),
+        topology: Arc<Topology>,
+        own: Option<String>,
+        standing: Arc<Mutex<SentinelState>>,
+        hub: Arc<Hub>,
+        dismissal: Arc<Dismissal>,
     ) -> Arc<Sentinel> {
         Arc::new(Sentinel {
             names: match &options.sentinel_names[..] {

@@ -129,11 +129,11 @@ impl View {
 }
 
 /// Where a member of a group is reached, and what it says. `None`: it does not answer.
-type Heard = ((GroupId, String), Option<Said>);
+type MemberReport = ((GroupId, String), Option<MemberClaims>);
 
 impl View {
     /// The view after this one. A member that does not answer is as it was, without leadership.
-    fn next(&self, config: &Config, heard: Vec<Heard>) -> View {
+    fn next(&self, config: &Config, heard: Vec<MemberReport>) -> View {
         let mut leaders: BTreeMap<GroupId, (Term, NodeId)> = BTreeMap::new();
         for ((group, _), said) in &heard {
             let Some(said) = said else { continue };
@@ -143,7 +143,7 @@ impl View {
                 *known = (said.term, leader);
             }
         }
-        let member = |((group, server), said): Heard| match said {
+        let member = |((group, server), said): MemberReport| match said {
             Some(said) => Some(Member {
                 group,
                 server,
@@ -190,7 +190,7 @@ pub(crate) struct Topology {
 struct State {
     view: Arc<View>,
     looked_up: Option<Instant>,
-    told: Option<Arc<Told>>,
+    told: Option<Arc<ControllerReport>>,
     /// Each look-up drops those to servers that it does not ask.
     links: BTreeMap<(GroupId, String), Link>,
 }
@@ -203,7 +203,7 @@ impl State {
 }
 
 /// What the controllers have told last.
-struct Told {
+struct ControllerReport {
     config: Config,
     /// Has the present addresses of the groups. Those in the configuration are of their join.
     records: BTreeMap<GroupId, Record>,
@@ -211,14 +211,14 @@ struct Told {
 }
 
 /// What a member says of itself and its group.
-struct Said {
+struct MemberClaims {
     node: NodeId,
     leader: Option<NodeId>,
     term: Term,
     ports: PortAddresses,
 }
 
-impl Told {
+impl ControllerReport {
     /// The servers of all groups that have joined, or have left and still hold shards. The
     /// controllers limit their number. `located`: where a group is, if that is known better.
     fn servers(&self, located: impl Fn(GroupId) -> Option<Location>) -> Vec<(GroupId, String)> {
@@ -313,14 +313,14 @@ impl Topology {
 
     /// What the controllers say, or said when they answered last. Leaders change while they do not
     /// answer, and are looked up all the same.
-    async fn ask_controllers(&self) -> Option<Arc<Told>> {
+    async fn ask_controllers(&self) -> Option<Arc<ControllerReport>> {
         let config = self.ctrlers.query(None, ANSWER);
         let records = self.ctrlers.records(ANSWER);
         let told = futures_util::future::join(config, records).await;
         let mut state = lock(&self.state);
         if let (Ok(config), Ok(records)) = told {
             let at = now();
-            state.told = Some(Arc::new(Told {
+            state.told = Some(Arc::new(ControllerReport {
                 config,
                 records,
                 at,
@@ -351,7 +351,7 @@ impl Topology {
         world::codec::decode(&answer)
     }
 
-    async fn ask(&self, group: GroupId, server: &str) -> Option<Said> {
+    async fn ask(&self, group: GroupId, server: &str) -> Option<MemberClaims> {
         match self.call(group, server, &Request::Doors).await? {
             Response::Doors {
                 node,
@@ -360,7 +360,7 @@ impl Topology {
                 redis,
                 proxy,
                 ..
-            } => Some(Said {
+            } => Some(MemberClaims {
                 node,
                 leader,
                 term,
@@ -376,8 +376,8 @@ mod tests {
     use super::*;
     use ctrler_client::config::{Group, MAX_GROUPS};
 
-    fn heard(server: &str, node: NodeId, leader: NodeId, term: Term) -> Heard {
-        let said = Said {
+    fn heard(server: &str, node: NodeId, leader: NodeId, term: Term) -> MemberReport {
+        let said = MemberClaims {
             node,
             leader: Some(leader),
             term,
@@ -389,7 +389,7 @@ mod tests {
         ((1, server.to_owned()), Some(said))
     }
 
-    fn silent(server: &str) -> Heard {
+    fn silent(server: &str) -> MemberReport {
         ((1, server.to_owned()), None)
     }
 
@@ -431,7 +431,7 @@ mod tests {
     #[test]
     fn a_leader_that_has_stepped_down_does_not_lead_although_a_follower_names_it() {
         let (place, said) = heard("a", 1, 1, 4);
-        let said = said.map(|said| Said {
+        let said = said.map(|said| MemberClaims {
             leader: None,
             ..said
         });
@@ -452,7 +452,7 @@ mod tests {
             ..Config::default()
         };
         let (records, at) = (BTreeMap::new(), now());
-        let told = Told {
+        let told = ControllerReport {
             config,
             records,
             at,

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::KvMachine;
 use kv_machine::archive::Wanted;
-use kv_machine::backup::{Load, MAX_HOLD_MS, Step, Stepped};
+use kv_machine::backup::{BackupStepReply, Load, MAX_HOLD_MS, Step};
 use kv_machine::command::Command;
 use kv_machine::inspect::inspect;
-use kv_machine::kept::KeptState;
+use kv_machine::member_shared::MemberShared;
+use kv_machine::pinned_states::KeptState;
 use kv_machine::query::{PendingWork, Query};
 use kv_machine::reply::Reply;
-use kv_machine::wakeup::Wakeup;
 use kv_machine::wire::backups::{Request, Response, Standing};
 use raft::Replica;
 use raft::replica::{Class, ProposeError};
@@ -30,13 +30,13 @@ const MARGIN: Duration = Duration::from_millis(2);
 /// What a member needs for backups and restores.
 pub(super) struct BackupService {
     replica: Replica<KvMachine>,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
     disk: Disk,
     reads: Semaphore,
 }
 
 impl BackupService {
-    pub(super) fn new(replica: Replica<KvMachine>, wakeup: Arc<Wakeup>, disk: Disk) -> Self {
+    pub(super) fn new(replica: Replica<KvMachine>, wakeup: Arc<MemberShared>, disk: Disk) -> Self {
         BackupService {
             replica,
             wakeup,
@@ -124,11 +124,11 @@ impl BackupService {
             Step::Hold { id, limit_ms, .. } | Step::Cut { id, limit_ms, .. } => {
                 let limit = Duration::from_millis(limit_ms.min(MAX_HOLD_MS)) + MARGIN;
                 if !door.close(id, limit).await || !door.keep_closed(id, limit) {
-                    return Response::Stepped(Stepped::Busy);
+                    return Response::Stepped(BackupStepReply::Busy);
                 }
                 let response = self.commit(step, Class::Own, deadline).await;
                 match response {
-                    Response::Stepped(Stepped::Held(_)) => {
+                    Response::Stepped(BackupStepReply::Held(_)) => {
                         door.keep_closed(id, limit);
                     }
                     // The hold may still come, and then lasts for its time.
@@ -156,7 +156,7 @@ impl BackupService {
             }
             Step::Prepare { .. } | Step::Load(_) => {
                 let Some((_inside, left)) = door.enter(deadline).await else {
-                    return Response::Stepped(Stepped::Busy);
+                    return Response::Stepped(BackupStepReply::Busy);
                 };
                 self.commit(step, Class::Growing, left).await
             }

@@ -4,7 +4,7 @@
 use kv_machine::KvMachine;
 use kv_machine::clocks::Readings;
 use kv_machine::command::{Ack, Command};
-use kv_machine::wakeup::Wakeup;
+use kv_machine::member_shared::MemberShared;
 use raft::Replica;
 use raft::replica::Class;
 use std::convert::Infallible;
@@ -19,12 +19,12 @@ const LOOK: Duration = Duration::from_millis(100);
 const PROPOSE: Duration = Duration::from_secs(1);
 
 /// Whether this member's state may still lack the outage before the present term.
-pub(crate) fn are_awaited(replica: &Replica<KvMachine>, wakeup: &Wakeup) -> bool {
+pub(crate) fn are_awaited(replica: &Replica<KvMachine>, wakeup: &MemberShared) -> bool {
     wakeup.level() >= LEVEL && wakeup.clocks_term() < replica.leader().1
 }
 
 /// Runs until the future is dropped. Does nothing on a member that does not lead.
-pub(super) async fn run(replica: &Replica<KvMachine>, wakeup: &Wakeup) -> Infallible {
+pub(super) async fn run(replica: &Replica<KvMachine>, wakeup: &MemberShared) -> Infallible {
     let mut logged = Readings::default();
     loop {
         if !replica.is_elected() {

@@ -10,8 +10,8 @@ use kv_engine::Cluster;
 use kv_machine::KvMachine;
 use kv_machine::command::Command;
 use kv_machine::inspect::inspect;
+use kv_machine::member_shared::MemberShared;
 use kv_machine::query::{Chosen, Query};
-use kv_machine::wakeup::Wakeup;
 use kv_redis::database::COUNT;
 use kv_wire::feed::{Call, FeedReply, FeedRequest};
 use raft::Replica;
@@ -164,7 +164,11 @@ async fn tell_reads(service: &KvService) -> Infallible {
 }
 
 /// One round. Returns whether it has deleted keys.
-async fn evict(replica: &Replica<KvMachine>, wakeup: &Wakeup, chosen: &mut Box<Chosen>) -> bool {
+async fn evict(
+    replica: &Replica<KvMachine>,
+    wakeup: &MemberShared,
+    chosen: &mut Box<Chosen>,
+) -> bool {
     let (mut commands, before) = (Vec::new(), wakeup.evicted.get());
     chosen.bytes = Default::default();
     while commands.len() < MAX_WIDTH

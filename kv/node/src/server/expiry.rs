@@ -13,8 +13,8 @@ use super::proposer::Proposer;
 use futures_util::future::join_all;
 use kv_machine::KvMachine;
 use kv_machine::inspect::inspect;
+use kv_machine::member_shared::MemberShared;
 use kv_machine::query::{Deadline, Query};
-use kv_machine::wakeup::Wakeup;
 use raft::Replica;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,11 @@ const MAX_WIDTH: u64 = 16;
 const PROPOSE: Duration = Duration::from_secs(5);
 
 /// Runs until the future is dropped. Does nothing on a member that does not lead.
-pub(super) async fn run(replica: Replica<KvMachine>, wakeup: Arc<Wakeup>, proposer: Arc<Proposer>) {
+pub(super) async fn run(
+    replica: Replica<KvMachine>,
+    wakeup: Arc<MemberShared>,
+    proposer: Arc<Proposer>,
+) {
     loop {
         while !replica.is_leader() {
             sleep(TICK.0).await;

@@ -5,16 +5,16 @@ use ctrler_client::config::{GroupId, ShardId};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use kv_engine::gather::{Carrier, Gatherer};
-use kv_engine::{Cluster, HomeQueue};
+use kv_engine::batcher::{BatchSender, Batcher};
+use kv_engine::{BatchLeaderQueue, Cluster};
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
 use kv_machine::txn::Chore;
 use kv_thresholds::Threshold;
 use kv_wire::api::MAX_BATCH;
-use kv_wire::step::Stepped;
+use kv_wire::step::StepReply;
 use kv_wire::txn::slices::IN_FLIGHT;
-use kv_wire::txn::{Addressed, Call, Notice, Parts, TxnId};
+use kv_wire::txn::{AddressedNotice, Call, Notice, Parts, TxnId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const SHARED: Duration = Duration::from_secs(1);
 
 /// Runs until the future is dropped. Does nothing on a member that does not lead.
 pub(super) async fn run(service: KvService, client: Cluster) {
-    let notices = Gatherer::new(Notices(client.clone()));
+    let notices = Batcher::new(Notices(client.clone()));
     let janitor = Janitor {
         service,
         client,
@@ -63,9 +63,9 @@ fn by_transaction(chores: Vec<Chore>) -> BTreeMap<Chore, Vec<ShardId>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for chore in chores {
         let (chore, shard) = match chore {
-            Chore::Ask(id, shard) => (Chore::Ask(id, id.home), shard),
-            Chore::Proceed(id, shard) => (Chore::Proceed(id, id.home), shard),
-            Chore::Finish(id) | Chore::Abort(id) => (chore, id.home),
+            Chore::Ask(id, shard) => (Chore::Ask(id, id.primary), shard),
+            Chore::Proceed(id, shard) => (Chore::Proceed(id, id.primary), shard),
+            Chore::Finish(id) | Chore::Abort(id) => (chore, id.primary),
         };
         all.entry(chore).or_default().push(shard);
     }
@@ -75,7 +75,7 @@ fn by_transaction(chores: Vec<Chore>) -> BTreeMap<Chore, Vec<ShardId>> {
 struct Janitor {
     service: KvService,
     client: Cluster,
-    notices: Arc<Gatherer<Notices>>,
+    notices: Arc<Batcher<Notices>>,
     /// Large transactions take turns, so that other keys wait for few slices.
     turns: Semaphore,
 }
@@ -83,10 +83,10 @@ struct Janitor {
 /// Sends the notices for one group in one entry, whatever their transactions are.
 struct Notices(Cluster);
 
-impl Carrier for Notices {
+impl BatchSender for Notices {
     type Destination = Option<GroupId>;
     /// Those of one transaction, and who is told which of them are confirmed.
-    type Item = (Vec<Addressed>, oneshot::Sender<Vec<bool>>);
+    type Item = (Vec<AddressedNotice>, oneshot::Sender<Vec<bool>>);
 
     fn fit(&self, _: Option<GroupId>, items: &VecDeque<Self::Item>) -> usize {
         let (mut count, mut bytes) = (0, 0);
@@ -133,18 +133,18 @@ impl Janitor {
         let all = (self.service.replica).read_typed(Query::Chores(u64::MAX / 2), SHARED);
         let all = all.await.ok().and_then(|(all, _)| all.try_into().ok());
         let mut all: Vec<Chore> = all.unwrap_or_default();
-        all.retain(|chore| matches!(chore, Chore::Abort(id) if HomeQueue::is_round(*id)));
+        all.retain(|chore| matches!(chore, Chore::Abort(id) if BatchLeaderQueue::is_round(*id)));
         all
     }
 
     async fn carry_out(&self, chore: Chore, shards: Vec<ShardId>) -> Chore {
         let is_done = match chore {
             Chore::Finish(id) => self.finish_all(id).await,
-            Chore::Abort(id) => self.tell(id.home, id, Notice::Abort).await,
+            Chore::Abort(id) => self.tell(id.primary, id, Notice::Abort).await,
             Chore::Proceed(id, _) => self.proceed_all(id).await,
             Chore::Ask(id, _) => {
                 let releases = shards.into_iter().map(|shard| (shard, id, Notice::Release));
-                self.client.call(id.home, Call::Ask(id)).await == Ok(Stepped::Over)
+                self.client.call(id.primary, Call::Ask(id)).await == Ok(StepReply::Over)
                     && self.tell_each(releases.collect()).await
             }
         };
@@ -185,7 +185,7 @@ impl Janitor {
         );
         matches!(
             client.call(shards[0], call).await,
-            Ok(Stepped::Confirmed(_))
+            Ok(StepReply::Confirmed(_))
         )
     }
 
@@ -200,7 +200,7 @@ impl Janitor {
         let mut steps = FuturesUnordered::from_iter([step()]);
         loop {
             match steps.next().await {
-                Some(Ok(Stepped::Stopped(_))) => {
+                Some(Ok(StepReply::Stopped(_))) => {
                     steps.extend((steps.len()..IN_FLIGHT).map(|_| step()))
                 }
                 answer => return answer.is_some_and(|answer| answer.is_ok()),
@@ -228,11 +228,11 @@ impl Janitor {
                 .families
                 .note(changes.map(|(key, _)| key), now());
         }
-        is_confirmed && self.tell(id.home, id, Notice::Forget).await
+        is_confirmed && self.tell(id.primary, id, Notice::Forget).await
     }
 
     /// Whether all shards have confirmed their notices. Those of a group share entries.
-    async fn tell_each(&self, notices: Vec<Addressed>) -> bool {
+    async fn tell_each(&self, notices: Vec<AddressedNotice>) -> bool {
         // Before its first request, the client knows the group of no shard.
         if self.client.config().await.is_err() {
             return false;
@@ -244,7 +244,7 @@ impl Janitor {
         }
         let mut each = Vec::new();
         for (group, own) in &groups {
-            let tell = |notices: &[Addressed]| self.tell_group(*group, notices.to_vec());
+            let tell = |notices: &[AddressedNotice]| self.tell_group(*group, notices.to_vec());
             each.extend(own.chunks(MAX_BATCH).map(tell));
         }
         let confirmed = join_all(each).await;
@@ -258,7 +258,7 @@ impl Janitor {
     }
 
     /// The same for all these shards, which seem to be of one group.
-    async fn tell_group(&self, group: Option<GroupId>, notices: Vec<Addressed>) -> bool {
+    async fn tell_group(&self, group: Option<GroupId>, notices: Vec<AddressedNotice>) -> bool {
         let (done, confirmed) = oneshot::channel();
         self.notices.add(group, (notices.clone(), done));
         let mut confirmed = confirmed.await.unwrap_or_default().into_iter();
@@ -268,6 +268,6 @@ impl Janitor {
         let open = Vec::from_iter(open).into_iter();
         let alone = open.map(|(shard, id, notice)| self.client.call(shard, Call::Tell(id, notice)));
         let answers = join_all(Vec::from_iter(alone)).await;
-        answers.iter().all(|answer| *answer == Ok(Stepped::Done))
+        answers.iter().all(|answer| *answer == Ok(StepReply::Done))
     }
 }

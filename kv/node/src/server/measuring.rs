@@ -2,7 +2,7 @@
 
 use kv_machine::reply::Reply;
 use kv_wire::api::{self, Request, Response};
-use kv_wire::step::{Stepped, Written};
+use kv_wire::step::{StepReply, WriteResult};
 use kv_wire::txn::Call;
 use raft::measure::{Kind, Limit, Measures, Operation, Outcome, Port};
 use raft::session::Refusal;
@@ -17,7 +17,7 @@ pub(super) fn begin<'a>(
         Request::Get { shard, .. } | Request::Read { shard, .. } => (Kind::Read, Some(*shard)),
         Request::Write { shard, .. } | Request::Step { shard, .. } => (Kind::Write, Some(*shard)),
         Request::Txn { shard, call } => match **call {
-            Call::Look { .. } | Call::Ask(_) | Call::Pages(_) | Call::Blocks(_) => {
+            Call::ReadKeys { .. } | Call::Ask(_) | Call::Pages(_) | Call::Blocks(_) => {
                 (Kind::Read, Some(*shard))
             }
             Call::Questions(_) => (Kind::Read, None),
@@ -62,17 +62,19 @@ pub(super) fn count_limits(measures: &Measures, reply: &Reply) {
     let (Reply::Client(response) | Reply::Written(response, _)) = reply else {
         return;
     };
-    let count = |written: &Written| match written {
+    let count = |written: &WriteResult| match written {
         Ok(all) if all.iter().any(is_too_large) => measures.hit(Limit::RequestSize),
         Ok(_) => {}
         Err(_) => measures.hit(Limit::DiskFull),
     };
     match response {
         Response::Refused(Refusal::Busy) => measures.hit(Limit::Sessions),
-        Response::Full(_) | Response::Stepped(Stepped::Full(_)) => measures.hit(Limit::DiskFull),
+        Response::Full(_) | Response::StepReply(StepReply::Full(_)) => {
+            measures.hit(Limit::DiskFull)
+        }
         Response::Written(all) if all.iter().any(is_too_large) => measures.hit(Limit::RequestSize),
-        Response::Stepped(Stepped::Ran(written, _)) => written.iter().for_each(count),
-        Response::Stepped(Stepped::Shared(all)) => {
+        Response::StepReply(StepReply::Ran(written, _)) => written.iter().for_each(count),
+        Response::StepReply(StepReply::Shared(all)) => {
             all.iter().flat_map(|ran| &ran.0).for_each(count)
         }
         _ => {}

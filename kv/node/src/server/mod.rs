@@ -34,11 +34,11 @@ use ctrler_client::users::wire::HOLD;
 use forwarder::Forwarder;
 use futures_util::future::join;
 use guarded::Guarded;
-use kv_engine::{Cluster, ClusterLevel, HomeQueue};
+use kv_engine::{BatchLeaderQueue, Cluster, ClusterLevel};
 use kv_machine::command::LEVEL;
 use kv_machine::inspect::inspect;
+use kv_machine::member_shared::MemberShared;
 use kv_machine::query::{Page, Query};
-use kv_machine::wakeup::Wakeup;
 use kv_machine::{KvMachine, rise_to_lowest_served};
 use local::Local;
 use proposer::Proposer;
@@ -155,7 +155,7 @@ async fn start(
     let redis = RedisPorts::bind(&options.redis, &server, address, ports_run)
         .await
         .map_err(Fatal::Other)?;
-    let wakeup = Arc::new(Wakeup::default());
+    let wakeup = Arc::new(MemberShared::default());
     let machine =
         KvMachine::new(group, wakeup.clone()).with_chunk_bytes(options.replica.store.chunk_bytes);
     let reads = match options.replica.level {
@@ -225,7 +225,7 @@ struct Member {
     group: GroupId,
     replica: Replica<KvMachine>,
     reporter: Arc<Reporter<KvMachine>>,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
     guard: Guard,
     disk: Disk,
     limits: Limits,
@@ -289,7 +289,8 @@ impl Member {
             Cluster::new(local.settings(controllers.clone(), &self.limits)),
             service.runner.clone(),
         );
-        (service.home).get_or_init(|| HomeQueue::new(&cluster, move |program| runner.job(program)));
+        (service.home)
+            .get_or_init(|| BatchLeaderQueue::new(&cluster, move |program| runner.job(program)));
         let mut indexing = Box::pin(service::search::indexer::run(
             service.clone(),
             cluster.clone(),
@@ -439,7 +440,7 @@ async fn stamp(replica: Replica<KvMachine>, ctrlers: Client, group: GroupId) -> 
 }
 
 /// Ends the periods in which the uses of shards and keys are counted. Never returns.
-async fn count_uses(wakeup: Arc<Wakeup>) {
+async fn count_uses(wakeup: Arc<MemberShared>) {
     let mut began = world::clock::now();
     loop {
         wakeup.heat.turn(began.elapsed(), wakeup.shards());

@@ -25,7 +25,7 @@ pub(crate) struct Choice {
 
 /// What a server knows and says as a Sentinel.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct SentinelState {
     /// Where clients reach its Sentinel port.
     pub(crate) port: Option<String>,
     pub(crate) choice: Option<Choice>,

@@ -6,7 +6,7 @@ use ctrler_client::config::ShardId;
 use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::KvMachine;
 use kv_machine::command::Command;
-use kv_machine::wakeup::Wakeup;
+use kv_machine::member_shared::MemberShared;
 use raft::Replica;
 use raft::replica::{Class, Proposal};
 use std::sync::Arc;
@@ -26,13 +26,13 @@ pub(super) enum Unfit {
 /// Encodes the commands of one member.
 pub(super) struct Proposer {
     replica: Replica<KvMachine>,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
     /// Commands that wait for the beginning of a term keep their order.
     gate: FairGate,
 }
 
 impl Proposer {
-    pub(super) fn new(replica: Replica<KvMachine>, wakeup: Arc<Wakeup>) -> Proposer {
+    pub(super) fn new(replica: Replica<KvMachine>, wakeup: Arc<MemberShared>) -> Proposer {
         Proposer {
             replica,
             wakeup,

@@ -34,8 +34,8 @@ use ctrler_client::{directory, level};
 use kv_machine::KvMachine;
 use kv_machine::command::Command;
 use kv_machine::inspect::inspect;
+use kv_machine::member_shared::MemberShared;
 use kv_machine::query::{Page, Query};
-use kv_machine::wakeup::Wakeup;
 use kv_wire::api::{
     CHANNEL, FORWARD_CHANNEL, GROUP_CHANNEL, Op, Request, Response, check_key, check_read,
     check_write,
@@ -70,9 +70,9 @@ pub(crate) struct KvService {
     pub(crate) guard: Guard,
     pub(super) headroom: Arc<super::headroom::Headroom>,
     /// Without the members that it hears.
-    pub(crate) standing: Arc<std::sync::Mutex<super::peers::Standing>>,
+    pub(crate) standing: Arc<std::sync::Mutex<super::peers::SentinelState>>,
     pub(crate) finder: Finder,
-    pub(crate) wakeup: Arc<Wakeup>,
+    pub(crate) wakeup: Arc<MemberShared>,
     pub(super) proposer: Arc<Proposer>,
     pub(crate) searcher: Arc<search::Searcher>,
     pub(super) arrivals: Arc<Arrivals>,
@@ -83,7 +83,7 @@ pub(crate) struct KvService {
     pub(super) ports: Arc<PortAddresses>,
     pub(super) runner: Arc<dyn Runner>,
     /// It calls this service, so it is made after it.
-    pub(super) home: Arc<std::sync::OnceLock<kv_engine::HomeQueue>>,
+    pub(super) home: Arc<std::sync::OnceLock<kv_engine::BatchLeaderQueue>>,
     pub(crate) level: Arc<kv_engine::ClusterLevel>,
     /// The highest level that this member reads.
     pub(super) reads: u32,
@@ -113,7 +113,7 @@ impl Service for KvService {
             return self.replica.call(peer, deadline, body);
         }
         if channel == directory::CHANNEL {
-            return finding::answer((&self.finder, &self.replica), (&self.guard, peer), &body);
+            return finding::answer((&self.finder, &self.replica), &self.guard, peer, &body);
         }
         let service = self.clone();
         let deadline = deadline.min(MAX_DEADLINE);
@@ -266,7 +266,7 @@ impl KvService {
                 Err(reason) => self.too_large(reason),
             },
             Request::Step { shard, seq, step } => match step.check() {
-                Ok(()) => Box::pin(self.take_step((shard, seq), step, deadline, watch)).await,
+                Ok(()) => Box::pin(self.take_step(shard, seq, step, deadline, watch)).await,
                 Err(reason) => self.too_large(reason),
             },
             Request::Txn { shard, call } => {

@@ -75,7 +75,7 @@ fn main() {
         let (redis, other) = (redis.clone(), other.clone());
         let protocol = [Protocol::V2, Protocol::V3][connection as usize % 2];
         let seed = seed * 1000 + connection;
-        thread::spawn(move || compare(&redis, other.as_deref(), (each, is_new), seed, protocol))
+        thread::spawn(move || compare(&redis, other.as_deref(), each, is_new, seed, protocol))
     });
     let connections: Vec<_> = connections.collect();
     for connection in connections {
@@ -88,7 +88,8 @@ fn main() {
 fn compare(
     redis: &str,
     other: Option<&str>,
-    (count, is_new): (usize, bool),
+    count: usize,
+    is_new: bool,
     seed: u64,
     protocol: Protocol,
 ) -> usize {

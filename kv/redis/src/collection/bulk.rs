@@ -5,7 +5,7 @@
 //! no released entry depends on this.
 
 use super::Collection;
-use super::db::Run;
+use super::db::CommandResult;
 use super::pages::Pages;
 use super::table::Pair;
 use bytes::Bytes;
@@ -45,8 +45,8 @@ impl<'a> Collection<'a> {
     pub(crate) fn merged<T>(
         &self,
         given: Vec<(&Bytes, T)>,
-        mut update: impl FnMut(Option<&Bytes>, T) -> Run<Option<Bytes>>,
-    ) -> Run<Vec<Pair>> {
+        mut update: impl FnMut(Option<&Bytes>, T) -> CommandResult<Option<Bytes>>,
+    ) -> CommandResult<Vec<Pair>> {
         let (mut names, mut values): (Vec<Bytes>, Vec<_>) = (self.main.pairs()?.into_iter())
             .map(|(name, value)| (name, Some(value)))
             .unzip();
@@ -69,7 +69,7 @@ impl<'a> Collection<'a> {
     pub(crate) fn set_each<'n>(
         mut self,
         pairs: impl ExactSizeIterator<Item = (&'n Bytes, &'n Bytes)>,
-    ) -> Run<(Collection<'a>, u64)> {
+    ) -> CommandResult<(Collection<'a>, u64)> {
         let before = self.len();
         if self.is_rebuilt_for(pairs.len() as u64) {
             let all = self.merged(pairs.collect(), |_, value| Ok(Some(value.clone())))?;

@@ -1,6 +1,6 @@
 //! Numbers (LEB128), and bytes behind their length.
 
-use super::db::Run;
+use super::db::CommandResult;
 use crate::Reply;
 
 /// No collection has more items, pages or bytes. Sums of such counts do not overflow.
@@ -43,11 +43,11 @@ pub(super) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn number(&mut self) -> Run<u64> {
+    pub(super) fn number(&mut self) -> CommandResult<u64> {
         take_number(&mut self.0).ok_or_else(malformed)
     }
 
-    pub(super) fn count(&mut self) -> Run<u64> {
+    pub(super) fn count(&mut self) -> CommandResult<u64> {
         match self.number()? {
             count @ ..MAX_COUNT => Ok(count),
             _ => Err(malformed()),
@@ -55,15 +55,15 @@ impl<'a> Reader<'a> {
     }
 
     #[inline]
-    pub(super) fn take(&mut self, len: u64) -> Run<&'a [u8]> {
+    pub(super) fn take(&mut self, len: u64) -> CommandResult<&'a [u8]> {
         self.0.split_off(..len as usize).ok_or_else(malformed)
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> Run<[u8; N]> {
+    pub(super) fn array<const N: usize>(&mut self) -> CommandResult<[u8; N]> {
         self.take(N as u64)?.try_into().map_err(|_| malformed())
     }
 
-    pub(super) fn bytes(&mut self) -> Run<&'a [u8]> {
+    pub(super) fn bytes(&mut self) -> CommandResult<&'a [u8]> {
         let len = self.number()?;
         self.take(len)
     }

@@ -1,7 +1,7 @@
 //! All of a collection in memory: what `DUMP` and `RESTORE` carry.
 
 use super::Collection;
-use super::db::{Db, Run};
+use super::db::{CommandResult, Db};
 use super::sorted::Scored;
 use super::stream::{ALL, Entry, Group, Pending, Presence, Stream, Totals, id_text};
 use super::table::Pair;
@@ -58,7 +58,7 @@ fn are_distinct<'a>(names: impl ExactSizeIterator<Item = &'a Bytes>) -> bool {
 }
 
 impl Content {
-    pub(crate) fn read(db: &dyn Db, key: &Bytes, kind: Kind) -> Run<Content> {
+    pub(crate) fn read(db: &dyn Db, key: &Bytes, kind: Kind) -> CommandResult<Content> {
         let found = Collection::open(db, key, kind)?;
         Ok(match kind {
             Kind::Hash => match found.timed_len() {
@@ -174,7 +174,7 @@ impl Content {
     }
 
     /// Replaces whatever a key holds.
-    pub(crate) fn store(&self, db: &dyn Db, key: &Bytes) -> Run<()> {
+    pub(crate) fn store(&self, db: &dyn Db, key: &Bytes) -> CommandResult<()> {
         let mut new = Collection::new(db, key, self.kind());
         match self {
             Content::Hash(pairs) => new.main.set_all(pairs.iter().cloned())?,
@@ -251,7 +251,7 @@ impl History {
             .map(|(id, words)| (id_text(*id), &words[..]))
     }
 
-    fn read(stream: &Stream<'_>) -> Run<History> {
+    fn read(stream: &Stream<'_>) -> CommandResult<History> {
         let readers = |group: Group| {
             Ok(Readers {
                 consumers: stream.consumers(&group.name)?,
@@ -267,11 +267,11 @@ impl History {
                 .groups()?
                 .into_iter()
                 .map(readers)
-                .collect::<Run<_>>()?,
+                .collect::<CommandResult<_>>()?,
         })
     }
 
-    fn store(&self, stored: Collection<'_>) -> Run<()> {
+    fn store(&self, stored: Collection<'_>) -> CommandResult<()> {
         let totals = self.totals;
         let mut stream = Stream { stored, totals };
         for (id, words) in &self.entries {

@@ -9,7 +9,7 @@
 
 use super::Collection;
 use super::codec::{MAX_COUNT, Reader, malformed, put_number};
-use super::db::{Db, Run, writing};
+use super::db::{CommandResult, Db, writing};
 use super::node::{cells, put_cell};
 use super::pages::Pages;
 use super::tree::MAX_HEIGHT;
@@ -21,13 +21,13 @@ use kv_thresholds::Threshold;
 pub const CUT_PAGE: u64 = MAX_COUNT;
 
 impl Pages<'_> {
-    fn take_top(&self) -> Run<Option<Bytes>> {
+    fn take_top(&self) -> CommandResult<Option<Bytes>> {
         let top = self.find(CUT_PAGE)?;
         Ok(top.inspect(|top| self.free(CUT_PAGE, top)))
     }
 
     /// Gives up all pages below the cells of a node of this height.
-    pub(super) fn discard(&self, height: u64, node: &[u8]) -> Run<()> {
+    pub(super) fn discard(&self, height: u64, node: &[u8]) -> CommandResult<()> {
         let mut bare = Vec::new();
         for cell in cells(node).filter(|cell| cell.count > 0) {
             put_cell(&mut bare, &[], cell.page, cell.count);
@@ -44,7 +44,7 @@ impl Pages<'_> {
     }
 
     /// Takes the height and the cells that were discarded last.
-    fn pop(&self) -> Run<Option<(u64, Bytes)>> {
+    fn pop(&self) -> CommandResult<Option<(u64, Bytes)>> {
         let Some(top) = self.take_top()? else {
             return Ok(None);
         };
@@ -59,7 +59,7 @@ impl Pages<'_> {
     }
 
     /// Frees about so many discarded pages. A long one counts once for each KiB.
-    fn free_discarded(&self, mut left: usize) -> Run<()> {
+    fn free_discarded(&self, mut left: usize) -> CommandResult<()> {
         while left > 0
             && let Some((height, node)) = self.pop()?
         {

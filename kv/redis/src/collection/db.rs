@@ -7,21 +7,21 @@ use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 
 /// The error is the command's reply, unless the keyspace has failed.
-pub(crate) type Run<T> = Result<T, Reply>;
+pub(crate) type CommandResult<T> = Result<T, Reply>;
 
 /// The methods of [`Keyspace`] and [`KeyspaceMut`] that collections need.
 pub(crate) trait Db {
     fn now(&self) -> Now;
-    fn stat(&self, key: &Bytes) -> Run<Option<Stat>>;
-    fn read(&self, key: &Bytes, len: usize) -> Run<Bytes>;
-    fn page(&self, key: &Bytes, number: u64) -> Run<Option<Bytes>>;
-    fn spend(&self, work: u64) -> Run<()>;
-    fn allocate(&self, bytes: usize) -> Run<()>;
-    fn roam(&self) -> Run<()>;
+    fn stat(&self, key: &Bytes) -> CommandResult<Option<Stat>>;
+    fn read(&self, key: &Bytes, len: usize) -> CommandResult<Bytes>;
+    fn page(&self, key: &Bytes, number: u64) -> CommandResult<Option<Bytes>>;
+    fn spend(&self, work: u64) -> CommandResult<()>;
+    fn allocate(&self, bytes: usize) -> CommandResult<()>;
+    fn roam(&self) -> CommandResult<()>;
     fn is_copy(&self) -> bool;
     fn may_cut(&self) -> bool;
-    fn patch(&self, key: &Bytes, patch: Patch) -> Run<()>;
-    fn patch_groups(&self, key: &Bytes, patch: Patch) -> Run<()>;
+    fn patch(&self, key: &Bytes, patch: Patch) -> CommandResult<()>;
+    fn patch_groups(&self, key: &Bytes, patch: Patch) -> CommandResult<()>;
     /// Sets a string. `is_renewed`: see [`KeyspaceMut::renew`].
     fn set(
         &self,
@@ -29,8 +29,8 @@ pub(crate) trait Db {
         value: Bytes,
         deadline: Option<Deadline>,
         is_renewed: bool,
-    ) -> Run<()>;
-    fn delete(&self, key: &Bytes) -> Run<bool>;
+    ) -> CommandResult<()>;
+    fn delete(&self, key: &Bytes) -> CommandResult<bool>;
     fn notify(&self, class: Classes, event: &'static str, key: &Bytes);
 }
 
@@ -38,8 +38,8 @@ pub(crate) trait Db {
 /// coordinator learns in one run which pages all of them lack.
 pub(crate) fn for_each<T>(
     all: impl IntoIterator<Item = T>,
-    mut visit: impl FnMut(T) -> Run<()>,
-) -> Run<()> {
+    mut visit: impl FnMut(T) -> CommandResult<()>,
+) -> CommandResult<()> {
     let mut result = Ok(());
     for one in all {
         match visit(one) {
@@ -53,7 +53,7 @@ pub(crate) fn for_each<T>(
 /// Runs something that changes nothing.
 pub(crate) fn reading<K: Keyspace>(
     keys: &mut K,
-    run: impl FnOnce(&dyn Db) -> Run<Reply>,
+    run: impl FnOnce(&dyn Db) -> CommandResult<Reply>,
 ) -> Result<Reply, K::Error> {
     Erased::run(keys, None, run)
 }
@@ -61,7 +61,7 @@ pub(crate) fn reading<K: Keyspace>(
 /// Runs something that may change keys.
 pub(crate) fn writing<K: KeyspaceMut>(
     keys: &mut K,
-    run: impl FnOnce(&dyn Db) -> Run<Reply>,
+    run: impl FnOnce(&dyn Db) -> CommandResult<Reply>,
 ) -> Result<Reply, K::Error> {
     Erased::run(keys, Some(|keys| keys), run)
 }
@@ -78,7 +78,7 @@ impl<K: Keyspace> Erased<'_, K> {
     fn run(
         keys: &mut K,
         mutable: Option<Mutable<K>>,
-        run: impl FnOnce(&dyn Db) -> Run<Reply>,
+        run: impl FnOnce(&dyn Db) -> CommandResult<Reply>,
     ) -> Result<Reply, K::Error> {
         let (keys, failure) = (RefCell::new(keys), Cell::new(None));
         let erased = Erased {
@@ -90,14 +90,14 @@ impl<K: Keyspace> Erased<'_, K> {
         erased.failure.take().map_or(Ok(reply), Err)
     }
 
-    fn with<T>(&self, call: impl FnOnce(&mut K) -> Result<T, K::Error>) -> Run<T> {
+    fn with<T>(&self, call: impl FnOnce(&mut K) -> Result<T, K::Error>) -> CommandResult<T> {
         call(&mut self.keys.borrow_mut()).map_err(|failure| {
             self.failure.set(self.failure.take().or(Some(failure)));
             Reply::Null
         })
     }
 
-    fn mutable(&self) -> Run<Mutable<K>> {
+    fn mutable(&self) -> CommandResult<Mutable<K>> {
         self.mutable
             .ok_or_else(|| Reply::error("a write was sent as a read"))
     }
@@ -108,27 +108,27 @@ impl<K: Keyspace> Db for Erased<'_, K> {
         self.keys.borrow().now()
     }
 
-    fn stat(&self, key: &Bytes) -> Run<Option<Stat>> {
+    fn stat(&self, key: &Bytes) -> CommandResult<Option<Stat>> {
         self.with(|keys| keys.stat(key))
     }
 
-    fn read(&self, key: &Bytes, len: usize) -> Run<Bytes> {
+    fn read(&self, key: &Bytes, len: usize) -> CommandResult<Bytes> {
         self.with(|keys| keys.read(key, 0..len))
     }
 
-    fn page(&self, key: &Bytes, number: u64) -> Run<Option<Bytes>> {
+    fn page(&self, key: &Bytes, number: u64) -> CommandResult<Option<Bytes>> {
         self.with(|keys| keys.page(key, number))
     }
 
-    fn spend(&self, work: u64) -> Run<()> {
+    fn spend(&self, work: u64) -> CommandResult<()> {
         self.with(|keys| keys.spend(work))
     }
 
-    fn allocate(&self, bytes: usize) -> Run<()> {
+    fn allocate(&self, bytes: usize) -> CommandResult<()> {
         self.with(|keys| keys.allocate(bytes))
     }
 
-    fn roam(&self) -> Run<()> {
+    fn roam(&self) -> CommandResult<()> {
         self.with(K::roam)
     }
 
@@ -140,12 +140,12 @@ impl<K: Keyspace> Db for Erased<'_, K> {
         (self.mutable).is_some_and(|mutable| mutable(&mut self.keys.borrow_mut()).may_cut())
     }
 
-    fn patch(&self, key: &Bytes, patch: Patch) -> Run<()> {
+    fn patch(&self, key: &Bytes, patch: Patch) -> CommandResult<()> {
         let mutable = self.mutable()?;
         self.with(|keys| mutable(keys).patch(key, patch))
     }
 
-    fn patch_groups(&self, key: &Bytes, patch: Patch) -> Run<()> {
+    fn patch_groups(&self, key: &Bytes, patch: Patch) -> CommandResult<()> {
         let mutable = self.mutable()?;
         self.with(|keys| mutable(keys).patch_groups(key, patch))
     }
@@ -156,7 +156,7 @@ impl<K: Keyspace> Db for Erased<'_, K> {
         value: Bytes,
         deadline: Option<Deadline>,
         is_renewed: bool,
-    ) -> Run<()> {
+    ) -> CommandResult<()> {
         let mutable = self.mutable()?;
         self.with(|keys| {
             mutable(keys).set(key, value, deadline)?;
@@ -167,7 +167,7 @@ impl<K: Keyspace> Db for Erased<'_, K> {
         })
     }
 
-    fn delete(&self, key: &Bytes) -> Run<bool> {
+    fn delete(&self, key: &Bytes) -> CommandResult<bool> {
         let mutable = self.mutable()?;
         self.with(|keys| mutable(keys).delete(key))
     }

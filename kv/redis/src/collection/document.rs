@@ -2,14 +2,14 @@
 //! item of its tree, so it is moved, renamed, saved and deleted in pages, as any collection is.
 
 use super::Collection;
-use super::db::{Run, reading};
+use super::db::{CommandResult, reading};
 use crate::{Keyspace, Kind, Reply};
 use bytes::Bytes;
 use kv_thresholds::Threshold;
 
 impl Collection<'_> {
     /// The text of a document, if its key exists.
-    pub(crate) fn document(&self) -> Run<Option<Bytes>> {
+    pub(crate) fn document(&self) -> CommandResult<Option<Bytes>> {
         match self.len() {
             0 => Ok(self.exists().then(|| self.rest.clone())),
             _ => self.main.get(0).map(Some),
@@ -17,7 +17,7 @@ impl Collection<'_> {
     }
 
     /// Stores another text. The pages of the old one are not read: the store deletes them later.
-    pub(crate) fn save_document(&self, text: Bytes) -> Run<()> {
+    pub(crate) fn save_document(&self, text: Bytes) -> CommandResult<()> {
         let mut new = self.emptied();
         match text.len() <= Threshold::HeadBytes.get() {
             true => new.rest = text,
@@ -46,8 +46,8 @@ pub fn read_document<K: Keyspace>(
             Some(names) => {
                 let pair =
                     |name: &&Bytes| Ok(own.field(name)?.map(|value| ((*name).clone(), value)));
-                let each = names.iter().map(pair).filter_map(Run::transpose);
-                each.collect::<Run<_>>()?
+                let each = names.iter().map(pair).filter_map(CommandResult::transpose);
+                each.collect::<CommandResult<_>>()?
             }
         };
         let pair = |(field, value)| (Reply::Bulk(field), Reply::Bulk(value));

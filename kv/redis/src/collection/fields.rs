@@ -11,7 +11,7 @@
 
 use super::Collection;
 use super::codec::{Reader, put_bytes};
-use super::db::{Db, Run, for_each, writing};
+use super::db::{CommandResult, Db, for_each, writing};
 use super::table::Pair;
 use crate::{KeyspaceMut, Kind, Reply};
 use bytes::Bytes;
@@ -60,7 +60,7 @@ fn by_name(field: &[u8]) -> Vec<u8> {
 }
 
 /// The field and the deadline in an item that [`by_time`] has made.
-fn timed(item: Bytes) -> Run<(Bytes, u64)> {
+fn timed(item: Bytes) -> CommandResult<(Bytes, u64)> {
     let mut reader = Reader(&item);
     let [_, deadline @ ..] = reader.array::<9>()?;
     Ok((item.slice_ref(reader.0), u64::from_be_bytes(deadline)))
@@ -80,7 +80,7 @@ impl Collection<'_> {
         self.pages.db.now().unix_ms
     }
 
-    fn expired_len(&self) -> Run<u64> {
+    fn expired_len(&self) -> CommandResult<u64> {
         match self.timed_len() {
             0 => Ok(0),
             _ => self.index.rank_behind(&by_time(self.now_ms(), b"")),
@@ -88,12 +88,12 @@ impl Collection<'_> {
     }
 
     /// Number of its elements that have not expired.
-    pub(crate) fn living_len(&self) -> Run<u64> {
+    pub(crate) fn living_len(&self) -> CommandResult<u64> {
         Ok(self.len().saturating_sub(self.expired_len()?))
     }
 
     /// The fields with these ranks in the order of their deadlines, each with its own.
-    pub(crate) fn deadlines(&self, ranks: Range<u64>) -> Run<Vec<(Bytes, u64)>> {
+    pub(crate) fn deadlines(&self, ranks: Range<u64>) -> CommandResult<Vec<(Bytes, u64)>> {
         self.index
             .items(ranks, false)?
             .into_iter()
@@ -101,7 +101,7 @@ impl Collection<'_> {
             .collect()
     }
 
-    pub(crate) fn deadline(&self, field: &[u8]) -> Run<Option<u64>> {
+    pub(crate) fn deadline(&self, field: &[u8]) -> CommandResult<Option<u64>> {
         if self.timed_len() == 0 {
             return Ok(None);
         }
@@ -111,12 +111,12 @@ impl Collection<'_> {
         item.map(read).transpose()
     }
 
-    pub(crate) fn has_expired(&self, field: &[u8]) -> Run<bool> {
+    pub(crate) fn has_expired(&self, field: &[u8]) -> CommandResult<bool> {
         Ok(self.deadline(field)?.is_some_and(|at| at <= self.now_ms()))
     }
 
     /// The value of a field that has not expired.
-    pub(crate) fn field(&self, field: &[u8]) -> Run<Option<Bytes>> {
+    pub(crate) fn field(&self, field: &[u8]) -> CommandResult<Option<Bytes>> {
         match self.main.value(field)? {
             Some(_) if self.has_expired(field)? => Ok(None),
             value => Ok(value),
@@ -124,7 +124,7 @@ impl Collection<'_> {
     }
 
     /// All such fields, with their values.
-    pub(crate) fn fields(&self) -> Run<Vec<Pair>> {
+    pub(crate) fn fields(&self) -> CommandResult<Vec<Pair>> {
         let mut all = self.main.pairs()?;
         if let count @ 1.. = self.expired_len()? {
             let expired = self.deadlines(0..count)?.into_iter();
@@ -135,7 +135,11 @@ impl Collection<'_> {
     }
 
     /// Replaces the deadline of a field, and returns the one before.
-    pub(crate) fn set_deadline(&mut self, field: &[u8], new: Option<u64>) -> Run<Option<u64>> {
+    pub(crate) fn set_deadline(
+        &mut self,
+        field: &[u8],
+        new: Option<u64>,
+    ) -> CommandResult<Option<u64>> {
         let old = self.deadline(field)?;
         if old == new {
             return Ok(old);
@@ -155,7 +159,7 @@ impl Collection<'_> {
     }
 
     /// Gives different fields of a hash without deadlines theirs.
-    pub(super) fn set_deadlines(&mut self, all: &[(Bytes, u64)]) -> Run<()> {
+    pub(super) fn set_deadlines(&mut self, all: &[(Bytes, u64)]) -> CommandResult<()> {
         let both = |(field, at): &(Bytes, u64)| {
             [
                 by_time(*at, field),
@@ -168,13 +172,13 @@ impl Collection<'_> {
     }
 
     /// Removes a field, and returns its value unless it had expired.
-    pub(crate) fn remove_field(&mut self, field: &[u8]) -> Run<Option<Bytes>> {
+    pub(crate) fn remove_field(&mut self, field: &[u8]) -> CommandResult<Option<Bytes>> {
         let (value, deadline) = (self.main.unset(field)?, self.set_deadline(field, None)?);
         Ok(value.filter(|_| deadline.is_none_or(|at| at > self.now_ms())))
     }
 
     /// Removes a field if it has expired, so that a write finds its place empty.
-    pub(crate) fn vacate(&mut self, field: &[u8]) -> Run<()> {
+    pub(crate) fn vacate(&mut self, field: &[u8]) -> CommandResult<()> {
         if self.has_expired(field)? {
             self.notify("hexpired");
             self.remove_field(field)?;
@@ -183,7 +187,7 @@ impl Collection<'_> {
     }
 
     /// Removes up to so many fields that have expired, and returns their number.
-    pub(crate) fn remove_expired(&mut self, most: u64) -> Run<u64> {
+    pub(crate) fn remove_expired(&mut self, most: u64) -> CommandResult<u64> {
         let count = self.expired_len()?.min(most);
         if count > 0 {
             for_each(self.deadlines(0..count)?, |(field, _)| {
@@ -194,7 +198,7 @@ impl Collection<'_> {
     }
 
     /// The rest of the head of a hash.
-    pub(super) fn lifetimes(&self) -> Run<Bytes> {
+    pub(super) fn lifetimes(&self) -> CommandResult<Bytes> {
         let at = |rank| Ok(timed(self.index.get(rank)?)?.1.to_be_bytes());
         let end = match self.timed_len() {
             0 => return Ok(Bytes::new()),

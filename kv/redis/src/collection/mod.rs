@@ -37,7 +37,7 @@ use crate::channels::Classes;
 use crate::{Kind, Patch, Reply};
 use bytes::Bytes;
 use codec::{Reader, put_bytes, put_number};
-use db::{Db, Run};
+use db::{CommandResult, Db};
 use pages::Pages;
 use std::rc::Rc;
 use tree::Tree;
@@ -101,7 +101,7 @@ impl<'a> Collection<'a> {
     }
 
     /// That of a key. An absent key has an empty one.
-    pub(crate) fn open(db: &'a dyn Db, key: &Bytes, kind: Kind) -> Run<Collection<'a>> {
+    pub(crate) fn open(db: &'a dyn Db, key: &Bytes, kind: Kind) -> CommandResult<Collection<'a>> {
         let mut opened = Collection::new(db, key, kind);
         let head = match db.stat(key)? {
             None => return Ok(opened),
@@ -149,13 +149,13 @@ impl<'a> Collection<'a> {
     }
 
     /// Stores it, with a notification.
-    pub(crate) fn save_as(self, event: &'static str) -> Run<()> {
+    pub(crate) fn save_as(self, event: &'static str) -> CommandResult<()> {
         self.notify(event);
         self.save()
     }
 
     /// Stores the result of a command such as `SUNIONSTORE`, and returns its size.
-    pub(crate) fn save_result(self, event: &'static str) -> Run<Reply> {
+    pub(crate) fn save_result(self, event: &'static str) -> CommandResult<Reply> {
         let len = self.len();
         if len > 0 {
             self.notify(event);
@@ -164,7 +164,7 @@ impl<'a> Collection<'a> {
     }
 
     /// Stores it. Only a stream and a document exist without elements.
-    pub(crate) fn save(mut self) -> Run<()> {
+    pub(crate) fn save(mut self) -> CommandResult<()> {
         if self.living_len()? == 0 && !matches!(self.kind, Kind::Stream | Kind::Json) {
             return self.delete();
         } else if self.kind == Kind::Hash {
@@ -199,7 +199,7 @@ impl<'a> Collection<'a> {
     }
 
     /// Deletes its key, without reading its pages.
-    pub(crate) fn delete(self) -> Run<()> {
+    pub(crate) fn delete(self) -> CommandResult<()> {
         let Pages { db, key, .. } = &*self.pages;
         if db.delete(key)? {
             db.notify(Classes::GENERIC, "del", key);
@@ -228,7 +228,7 @@ pub(crate) fn copy(
     to: &Bytes,
     stat: crate::Stat,
     (level, capacity): (u32, usize),
-) -> Run<()> {
+) -> CommandResult<()> {
     let source = Collection::open(db, from, stat.kind)?;
     let (kind, mut head) = (stat.kind, db.read(from, stat.len)?);
     if paged(&head) > capacity as u64 {

@@ -1,7 +1,7 @@
 //! The pages of one collection during a command: those that it has read, and its changes.
 
 use super::codec::malformed;
-use super::db::{Db, Run};
+use super::db::{CommandResult, Db};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -52,12 +52,12 @@ impl<'a> Pages<'a> {
         (state.bytes, state.next, state.changed)
     }
 
-    pub(super) fn read(&self, number: u64) -> Run<Bytes> {
+    pub(super) fn read(&self, number: u64) -> CommandResult<Bytes> {
         self.find(number)?.ok_or_else(malformed)
     }
 
     /// Reads a page that need not exist.
-    pub(super) fn find(&self, number: u64) -> Run<Option<Bytes>> {
+    pub(super) fn find(&self, number: u64) -> CommandResult<Option<Bytes>> {
         let state = &mut *self.state.borrow_mut();
         let page = match (state.changed.get(&number), state.stored.get(&number)) {
             (Some(Some(page)), _) | (None, Some(page)) => page.clone(),
@@ -75,7 +75,7 @@ impl<'a> Pages<'a> {
     }
 
     /// Reads a page, and deletes it.
-    pub(super) fn take(&self, number: u64) -> Run<Bytes> {
+    pub(super) fn take(&self, number: u64) -> CommandResult<Bytes> {
         self.read(number).inspect(|page| self.free(number, page))
     }
 
@@ -87,7 +87,7 @@ impl<'a> Pages<'a> {
     }
 
     /// Stores a page under the number of a freed one, or else under the next. Returns the number.
-    pub(super) fn write(&self, freed: Option<u64>, page: &[u8]) -> Run<u64> {
+    pub(super) fn write(&self, freed: Option<u64>, page: &[u8]) -> CommandResult<u64> {
         if page.len() > super::MAX_PAGE {
             return Err(malformed());
         }

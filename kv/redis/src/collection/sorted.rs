@@ -3,7 +3,7 @@
 
 use super::Collection;
 use super::codec::Reader;
-use super::db::{Run, for_each};
+use super::db::{CommandResult, for_each};
 use super::table::Slot;
 use bytes::Bytes;
 use std::ops::Range;
@@ -20,7 +20,7 @@ fn ordered(score: f64) -> [u8; 8] {
 }
 
 /// The score with which a value of the table, or an item of the index, begins.
-pub(crate) fn score_in(bytes: &[u8]) -> Run<f64> {
+pub(crate) fn score_in(bytes: &[u8]) -> CommandResult<f64> {
     let bits = u64::from_be_bytes(Reader(bytes).array()?);
     Ok(f64::from_bits(if bits < SIGN {
         !bits
@@ -33,33 +33,33 @@ fn item(member: &[u8], score: f64) -> Vec<u8> {
     [&ordered(score), member].concat()
 }
 
-pub(crate) fn scored(item: Bytes) -> Run<Scored> {
+pub(crate) fn scored(item: Bytes) -> CommandResult<Scored> {
     score_in(&item).map(|score| (item.slice(8..), score))
 }
 
 impl Slot {
-    pub(crate) fn score(&self) -> Run<Option<f64>> {
+    pub(crate) fn score(&self) -> CommandResult<Option<f64>> {
         self.value.as_deref().map(score_in).transpose()
     }
 }
 
 impl Collection<'_> {
-    pub(crate) fn score(&self, member: &[u8]) -> Run<Option<f64>> {
+    pub(crate) fn score(&self, member: &[u8]) -> CommandResult<Option<f64>> {
         self.main.slot(member)?.score()
     }
 
     /// Number of the members before one with this score, which need not exist.
-    pub(crate) fn rank(&self, member: &[u8], score: f64) -> Run<u64> {
+    pub(crate) fn rank(&self, member: &[u8], score: f64) -> CommandResult<u64> {
         self.index.rank(&item(member, score))
     }
 
     /// Number of the members with at most this score.
-    pub(crate) fn rank_behind(&self, score: f64) -> Run<u64> {
+    pub(crate) fn rank_behind(&self, score: f64) -> CommandResult<u64> {
         self.index.rank_behind(&ordered(score))
     }
 
     /// The members with these ranks, from the last if `reverse`.
-    pub(crate) fn ranked(&self, ranks: Range<u64>, reverse: bool) -> Run<Vec<Scored>> {
+    pub(crate) fn ranked(&self, ranks: Range<u64>, reverse: bool) -> CommandResult<Vec<Scored>> {
         self.index
             .items(ranks, reverse)?
             .into_iter()
@@ -67,7 +67,7 @@ impl Collection<'_> {
             .collect()
     }
 
-    pub(crate) fn set_score(&mut self, slot: Slot, member: &[u8], score: f64) -> Run<()> {
+    pub(crate) fn set_score(&mut self, slot: Slot, member: &[u8], score: f64) -> CommandResult<()> {
         if let Some(old) = slot.score()? {
             self.unrank(member, old)?;
         }
@@ -77,7 +77,7 @@ impl Collection<'_> {
     }
 
     /// Fills an empty set with different members.
-    pub(crate) fn set_scores(&mut self, all: &[Scored]) -> Run<()> {
+    pub(crate) fn set_scores(&mut self, all: &[Scored]) -> CommandResult<()> {
         self.main
             .set_all(all.iter().map(|(member, score)| (member, ordered(*score))))?;
         let mut items: Vec<_> = all
@@ -93,24 +93,25 @@ impl Collection<'_> {
     pub(crate) fn with_scores(
         self,
         given: Vec<(&Bytes, f64)>,
-        mut update: impl FnMut(Option<f64>, f64) -> Run<Option<f64>>,
-    ) -> Run<Self> {
+        mut update: impl FnMut(Option<f64>, f64) -> CommandResult<Option<f64>>,
+    ) -> CommandResult<Self> {
         let all = self.merged(given, |old, score| {
             let new = update(old.map(|old| score_in(old)).transpose()?, score)?;
             Ok(new.map(|new| Bytes::copy_from_slice(&ordered(new))))
         })?;
         let scored = |(member, score): (Bytes, Bytes)| Ok((member, score_in(&score)?));
         let (all, mut set) = (all.into_iter().map(scored), self.emptied());
-        set.set_scores(&all.collect::<Run<Vec<_>>>()?).map(|()| set)
+        set.set_scores(&all.collect::<CommandResult<Vec<_>>>()?)
+            .map(|()| set)
     }
 
-    fn unrank(&mut self, member: &[u8], score: f64) -> Run<()> {
+    fn unrank(&mut self, member: &[u8], score: f64) -> CommandResult<()> {
         let rank = self.rank(member, score)?;
         self.index.remove(rank..rank + 1)
     }
 
     /// Returns whether it was a member.
-    pub(crate) fn remove_member(&mut self, member: &[u8]) -> Run<bool> {
+    pub(crate) fn remove_member(&mut self, member: &[u8]) -> CommandResult<bool> {
         match self.main.unset(member)? {
             Some(score) => self.unrank(member, score_in(&score)?).map(|()| true),
             None => Ok(false),
@@ -118,7 +119,11 @@ impl Collection<'_> {
     }
 
     /// Removes and returns what [`Collection::ranked`] does.
-    pub(crate) fn remove_ranked(&mut self, ranks: Range<u64>, reverse: bool) -> Run<Vec<Scored>> {
+    pub(crate) fn remove_ranked(
+        &mut self,
+        ranks: Range<u64>,
+        reverse: bool,
+    ) -> CommandResult<Vec<Scored>> {
         let removed = self.ranked(ranks.clone(), reverse)?;
         for_each(&removed, |(member, _)| self.main.unset(member).map(drop))?;
         self.index.remove(ranks).map(|()| removed)

@@ -11,7 +11,7 @@
 
 use super::Collection;
 use super::codec::{Reader, malformed, put_bytes, put_number};
-use super::db::{Db, Run, for_each};
+use super::db::{CommandResult, Db, for_each};
 use crate::Kind;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -83,7 +83,7 @@ pub(crate) struct Stream<'a> {
 }
 
 impl Reader<'_> {
-    fn id(&mut self) -> Run<Id> {
+    fn id(&mut self) -> CommandResult<Id> {
         self.array().map(Id::from_be_bytes)
     }
 }
@@ -105,13 +105,13 @@ fn pending_path(group: &Bytes, consumer: Option<&Bytes>, id: Option<Id>) -> Vec<
 }
 
 /// The id that follows a path in its item, and what follows that.
-fn behind(path: &[u8], item: &Bytes) -> Run<(Id, Bytes)> {
+fn behind(path: &[u8], item: &Bytes) -> CommandResult<(Id, Bytes)> {
     let mut reader = Reader(item);
     reader.take(path.len() as u64)?;
     Ok((reader.id()?, item.slice_ref(reader.0)))
 }
 
-fn entry(of: &Collection<'_>, item: Bytes) -> Run<Entry> {
+fn entry(of: &Collection<'_>, item: Bytes) -> CommandResult<Entry> {
     let (mut reader, mut words) = (Reader(&item), Vec::new());
     let id = reader.id()?;
     while !reader.0.is_empty() {
@@ -121,13 +121,13 @@ fn entry(of: &Collection<'_>, item: Bytes) -> Run<Entry> {
     Ok((id, words))
 }
 
-fn group(name: Bytes, value: &[u8]) -> Run<Group> {
+fn group(name: Bytes, value: &[u8]) -> CommandResult<Group> {
     let mut reader = Reader(value);
     let (last, read) = (reader.id()?, reader.number()?.checked_sub(1));
     Ok(Group { name, last, read })
 }
 
-fn pending(id: Id, value: Bytes) -> Run<Pending> {
+fn pending(id: Id, value: Bytes) -> CommandResult<Pending> {
     let mut reader = Reader(&value);
     Ok(Pending {
         id,
@@ -138,7 +138,7 @@ fn pending(id: Id, value: Bytes) -> Run<Pending> {
 }
 
 impl<'a> Stream<'a> {
-    pub(crate) fn open(db: &'a dyn Db, key: &Bytes) -> Run<Stream<'a>> {
+    pub(crate) fn open(db: &'a dyn Db, key: &Bytes) -> CommandResult<Stream<'a>> {
         let mut stored = Collection::open(db, key, Kind::Stream)?;
         let mut totals = Totals::default();
         if stored.exists() {
@@ -153,7 +153,7 @@ impl<'a> Stream<'a> {
         Ok(Stream { stored, totals })
     }
 
-    pub(crate) fn save(mut self) -> Run<()> {
+    pub(crate) fn save(mut self) -> CommandResult<()> {
         let mut rest = [self.totals.last, self.totals.deleted]
             .map(Id::to_be_bytes)
             .concat();
@@ -162,7 +162,7 @@ impl<'a> Stream<'a> {
         self.stored.save()
     }
 
-    pub(crate) fn save_as(self, event: &'static str) -> Run<()> {
+    pub(crate) fn save_as(self, event: &'static str) -> CommandResult<()> {
         self.stored.notify(event);
         self.save()
     }
@@ -172,7 +172,7 @@ impl<'a> Stream<'a> {
     }
 
     /// The positions of the entries with these ids.
-    pub(crate) fn positions(&self, ids: RangeInclusive<Id>) -> Run<Range<u64>> {
+    pub(crate) fn positions(&self, ids: RangeInclusive<Id>) -> CommandResult<Range<u64>> {
         let start = self.stored.main.rank(&ids.start().to_be_bytes())?;
         Ok(start
             ..self
@@ -188,7 +188,7 @@ impl<'a> Stream<'a> {
         ids: RangeInclusive<Id>,
         count: u64,
         reverse: bool,
-    ) -> Run<Vec<Entry>> {
+    ) -> CommandResult<Vec<Entry>> {
         let positions = crate::limits::window(self.positions(ids)?, 0, count, reverse);
         self.stored
             .main
@@ -198,12 +198,12 @@ impl<'a> Stream<'a> {
             .collect()
     }
 
-    pub(crate) fn entry(&self, id: Id) -> Run<Option<Entry>> {
+    pub(crate) fn entry(&self, id: Id) -> CommandResult<Option<Entry>> {
         Ok(self.entries(id..=id, 1, false)?.pop())
     }
 
     /// The id of the first entry, or 0.
-    pub(crate) fn first(&self) -> Run<Id> {
+    pub(crate) fn first(&self) -> CommandResult<Id> {
         self.stored
             .main
             .get_if(0, &[])?
@@ -211,7 +211,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Appends an entry whose id is above all others.
-    pub(crate) fn append(&mut self, id: Id, words: &[Bytes]) -> Run<()> {
+    pub(crate) fn append(&mut self, id: Id, words: &[Bytes]) -> CommandResult<()> {
         let mut item = id.to_be_bytes().to_vec();
         words.iter().for_each(|word| put_bytes(&mut item, word));
         self.stored.entries = None;
@@ -219,7 +219,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Deletes an entry as `XDEL` does. Returns whether it existed.
-    pub(crate) fn remove(&mut self, id: Id) -> Run<bool> {
+    pub(crate) fn remove(&mut self, id: Id) -> CommandResult<bool> {
         let found = self.positions(id..=id)?;
         if !found.is_empty() {
             self.totals.deleted = self.totals.deleted.max(id);
@@ -231,7 +231,7 @@ impl<'a> Stream<'a> {
     }
 
     /// What follows a path in its item.
-    fn lookup(&self, path: &[u8]) -> Run<Option<Bytes>> {
+    fn lookup(&self, path: &[u8]) -> CommandResult<Option<Bytes>> {
         let item = self
             .stored
             .index
@@ -239,24 +239,29 @@ impl<'a> Stream<'a> {
         Ok(item.map(|item| item.slice(path.len()..)))
     }
 
-    fn span(&self, first: &[u8], last: &[u8]) -> Run<Range<u64>> {
+    fn span(&self, first: &[u8], last: &[u8]) -> CommandResult<Range<u64>> {
         let start = self.stored.index.rank(first)?;
         Ok(start..self.stored.index.rank_behind(last)?.max(start))
     }
 
     /// Replaces all items with a path by one, or by none.
-    fn replace(&mut self, path: &[u8], value: Option<&[u8]>) -> Run<()> {
+    fn replace(&mut self, path: &[u8], value: Option<&[u8]>) -> CommandResult<()> {
         let item = value.map(|value| [path, value].concat());
         self.stored.index.splice(self.span(path, path)?, item)
     }
 
     /// Removes all items with a path, however many they are.
-    fn trim(&mut self, path: &[u8]) -> Run<()> {
+    fn trim(&mut self, path: &[u8]) -> CommandResult<()> {
         self.stored.index.trim(self.span(path, path)?)
     }
 
     /// Removes the items of a path that have one of these rising ids. Adds them to `removed`.
-    fn remove_ids(&mut self, path: &[u8], ids: &[Id], removed: &mut Vec<(Id, Bytes)>) -> Run<()> {
+    fn remove_ids(
+        &mut self,
+        path: &[u8],
+        ids: &[Id],
+        removed: &mut Vec<(Id, Bytes)>,
+    ) -> CommandResult<()> {
         let (Some(first), Some(last)) = (ids.first(), ids.last()) else {
             return Ok(());
         };
@@ -280,7 +285,7 @@ impl<'a> Stream<'a> {
     }
 
     /// The names behind a path in their order, each with what follows it.
-    fn named(&self, path: &[u8]) -> Run<Vec<(Bytes, Bytes)>> {
+    fn named(&self, path: &[u8]) -> CommandResult<Vec<(Bytes, Bytes)>> {
         let mut all = Vec::new();
         for item in self.stored.index.items(self.span(path, path)?, false)? {
             let mut reader = Reader(&item);
@@ -291,19 +296,19 @@ impl<'a> Stream<'a> {
         Ok(all)
     }
 
-    pub(crate) fn groups(&self) -> Run<Vec<Group>> {
+    pub(crate) fn groups(&self) -> CommandResult<Vec<Group>> {
         self.named(b"g")?
             .into_iter()
             .map(|(name, value)| group(name, &value))
             .collect()
     }
 
-    pub(crate) fn group(&self, name: &Bytes) -> Run<Option<Group>> {
+    pub(crate) fn group(&self, name: &Bytes) -> CommandResult<Option<Group>> {
         let value = self.lookup(&path(b'g', &[name], None))?;
         value.map(|value| group(name.clone(), &value)).transpose()
     }
 
-    pub(crate) fn put_group(&mut self, group: &Group) -> Run<()> {
+    pub(crate) fn put_group(&mut self, group: &Group) -> CommandResult<()> {
         let mut value = group.last.to_be_bytes().to_vec();
         put_number(
             &mut value,
@@ -312,26 +317,30 @@ impl<'a> Stream<'a> {
         self.replace(&path(b'g', &[&group.name], None), Some(&value))
     }
 
-    pub(crate) fn remove_group(&mut self, name: &Bytes) -> Run<()> {
+    pub(crate) fn remove_group(&mut self, name: &Bytes) -> CommandResult<()> {
         b"cgop"
             .iter()
             .try_for_each(|tag| self.trim(&path(*tag, &[name], None)))
     }
 
     /// The consumers of a group, each with the time at which it was last seen.
-    pub(crate) fn consumers(&self, group: &Bytes) -> Run<Vec<(Bytes, u64)>> {
+    pub(crate) fn consumers(&self, group: &Bytes) -> CommandResult<Vec<(Bytes, u64)>> {
         let all = self.named(&path(b'c', &[group], None))?.into_iter();
         all.map(|(name, value)| Ok((name, Reader(&value).number()?)))
             .collect()
     }
 
-    pub(crate) fn has_consumer(&self, group: &Bytes, consumer: &Bytes) -> Run<bool> {
+    pub(crate) fn has_consumer(&self, group: &Bytes, consumer: &Bytes) -> CommandResult<bool> {
         Ok(self
             .lookup(&path(b'c', &[group, consumer], None))?
             .is_some())
     }
 
-    pub(crate) fn presence(&self, group: &Bytes, consumer: &Bytes) -> Run<Option<Presence>> {
+    pub(crate) fn presence(
+        &self,
+        group: &Bytes,
+        consumer: &Bytes,
+    ) -> CommandResult<Option<Presence>> {
         let Some(value) = self.lookup(&path(b'c', &[group, consumer], None))? else {
             return Ok(None);
         };
@@ -350,7 +359,7 @@ impl<'a> Stream<'a> {
         group: &Bytes,
         consumer: &Bytes,
         of: Presence,
-    ) -> Run<()> {
+    ) -> CommandResult<()> {
         let mut value = Vec::new();
         put_number(&mut value, of.seen_ms);
         put_number(
@@ -365,14 +374,18 @@ impl<'a> Stream<'a> {
         group: &Bytes,
         consumer: &Bytes,
         seen_ms: u64,
-    ) -> Run<()> {
+    ) -> CommandResult<()> {
         let mut value = Vec::new();
         put_number(&mut value, seen_ms);
         self.replace(&path(b'c', &[group, consumer], None), Some(&value))
     }
 
     /// Returns the number of its pending entries, which go with it.
-    pub(crate) fn remove_consumer(&mut self, group: &Bytes, consumer: &Bytes) -> Run<usize> {
+    pub(crate) fn remove_consumer(
+        &mut self,
+        group: &Bytes,
+        consumer: &Bytes,
+    ) -> CommandResult<usize> {
         let count = match self.stored.takes_in_bulk(self.stored.index.len()) {
             true => self.remove_owned(group, consumer)?,
             false => {
@@ -388,7 +401,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Removes the pending entries of a consumer together, and returns their number.
-    fn remove_owned(&mut self, group: &Bytes, consumer: &Bytes) -> Run<usize> {
+    fn remove_owned(&mut self, group: &Bytes, consumer: &Bytes) -> CommandResult<usize> {
         let [all, own] = [None, Some(consumer)].map(|of| pending_path(group, of, None));
         let count = self.pending_count(group, Some(consumer))?;
         if count == self.pending_count(group, None)? {
@@ -396,17 +409,25 @@ impl<'a> Stream<'a> {
         } else {
             let items = self.stored.index.items(self.span(&own, &own)?, false)?;
             let ids = items.iter().map(|item| Ok(behind(&own, item)?.0));
-            self.remove_ids(&all, &ids.collect::<Run<Vec<_>>>()?, &mut Vec::new())?;
+            self.remove_ids(
+                &all,
+                &ids.collect::<CommandResult<Vec<_>>>()?,
+                &mut Vec::new(),
+            )?;
         }
         self.trim(&own).map(|()| count as usize)
     }
 
-    pub(crate) fn pending(&self, group: &Bytes, id: Id) -> Run<Option<Pending>> {
+    pub(crate) fn pending(&self, group: &Bytes, id: Id) -> CommandResult<Option<Pending>> {
         let value = self.lookup(&pending_path(group, None, Some(id)))?;
         value.map(|value| pending(id, value)).transpose()
     }
 
-    pub(crate) fn pending_count(&self, group: &Bytes, consumer: Option<&Bytes>) -> Run<u64> {
+    pub(crate) fn pending_count(
+        &self,
+        group: &Bytes,
+        consumer: Option<&Bytes>,
+    ) -> CommandResult<u64> {
         let path = pending_path(group, consumer, None);
         self.span(&path, &path).map(|span| span.end - span.start)
     }
@@ -414,11 +435,12 @@ impl<'a> Stream<'a> {
     /// Visits pending entries of a group, or of one of its consumers, while `visit` says so.
     pub(crate) fn each_pending(
         &self,
-        (group, consumer): (&Bytes, Option<&Bytes>),
+        group: &Bytes,
+        consumer: Option<&Bytes>,
         ids: RangeInclusive<Id>,
         reverse: bool,
         visit: &mut dyn FnMut(Pending) -> bool,
-    ) -> Run<()> {
+    ) -> CommandResult<()> {
         let [first, last] =
             [ids.start(), ids.end()].map(|id| pending_path(group, consumer, Some(*id)));
         self.stored
@@ -441,9 +463,9 @@ impl<'a> Stream<'a> {
         consumer: Option<&Bytes>,
         ids: RangeInclusive<Id>,
         count: u64,
-    ) -> Run<Vec<Pending>> {
+    ) -> CommandResult<Vec<Pending>> {
         let mut all = Vec::new();
-        self.each_pending((group, consumer), ids, false, &mut |pending| {
+        self.each_pending(group, consumer, ids, false, &mut |pending| {
             all.push(pending);
             (all.len() as u64) < count
         })?;
@@ -451,7 +473,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Adds a pending entry, or takes it from the consumer that has it.
-    pub(crate) fn put_pending(&mut self, group: &Bytes, pending: &Pending) -> Run<()> {
+    pub(crate) fn put_pending(&mut self, group: &Bytes, pending: &Pending) -> CommandResult<()> {
         self.acknowledge(group, pending.id)?;
         let mut value = Vec::new();
         put_number(&mut value, pending.delivered_ms);
@@ -463,7 +485,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Returns whether the entry was pending.
-    pub(crate) fn acknowledge(&mut self, group: &Bytes, id: Id) -> Run<bool> {
+    pub(crate) fn acknowledge(&mut self, group: &Bytes, id: Id) -> CommandResult<bool> {
         let Some(pending) = self.pending(group, id)? else {
             return Ok(false);
         };
@@ -474,7 +496,11 @@ impl<'a> Stream<'a> {
     }
 
     /// Acknowledges many entries together. Returns how many were pending.
-    pub(crate) fn acknowledge_all(&mut self, group: &Bytes, mut ids: Vec<Id>) -> Run<u64> {
+    pub(crate) fn acknowledge_all(
+        &mut self,
+        group: &Bytes,
+        mut ids: Vec<Id>,
+    ) -> CommandResult<u64> {
         let (mut removed, mut owned) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         ids.sort_unstable();
         ids.dedup();

@@ -5,7 +5,7 @@
 //! a scan.
 
 use super::codec::{Reader, put_bytes};
-use super::db::Run;
+use super::db::CommandResult;
 use super::tree::Tree;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -29,7 +29,7 @@ fn item(name: &[u8], value: &[u8]) -> Vec<u8> {
     item
 }
 
-pub(crate) fn pair(item: Bytes) -> Run<Pair> {
+pub(crate) fn pair(item: Bytes) -> CommandResult<Pair> {
     let mut reader = Reader(&item);
     reader.array::<HASH>()?;
     Ok((item.slice_ref(reader.bytes()?), item.slice_ref(reader.0)))
@@ -42,7 +42,7 @@ pub(crate) struct Slot {
 }
 
 impl Tree<'_> {
-    pub(crate) fn slot(&self, name: &[u8]) -> Run<Slot> {
+    pub(crate) fn slot(&self, name: &[u8]) -> CommandResult<Slot> {
         self.spend(4 * name.len())?;
         let named = item(name, &[]);
         let found = |(at, item): (u64, Bytes)| Slot {
@@ -63,12 +63,12 @@ impl Tree<'_> {
         Ok(vacant(at))
     }
 
-    pub(crate) fn value(&self, name: &[u8]) -> Run<Option<Bytes>> {
+    pub(crate) fn value(&self, name: &[u8]) -> CommandResult<Option<Bytes>> {
         Ok(self.slot(name)?.value)
     }
 
     /// Sets a name whose slot was found since the last change. Returns whether it is new.
-    pub(crate) fn fill(&mut self, slot: Slot, name: &[u8], value: &[u8]) -> Run<bool> {
+    pub(crate) fn fill(&mut self, slot: Slot, name: &[u8], value: &[u8]) -> CommandResult<bool> {
         if slot.value.as_deref() != Some(value) {
             let old = slot.at..slot.at + u64::from(slot.value.is_some());
             self.splice(old, [item(name, value)])?;
@@ -77,12 +77,12 @@ impl Tree<'_> {
     }
 
     /// Returns whether the name is new.
-    pub(crate) fn set(&mut self, name: &[u8], value: &[u8]) -> Run<bool> {
+    pub(crate) fn set(&mut self, name: &[u8], value: &[u8]) -> CommandResult<bool> {
         self.fill(self.slot(name)?, name, value)
     }
 
     /// Removes a name, and returns its value.
-    pub(crate) fn unset(&mut self, name: &[u8]) -> Run<Option<Bytes>> {
+    pub(crate) fn unset(&mut self, name: &[u8]) -> CommandResult<Option<Bytes>> {
         let Slot { at, value } = self.slot(name)?;
         self.remove(at..at + u64::from(value.is_some()))?;
         Ok(value)
@@ -92,7 +92,7 @@ impl Tree<'_> {
     pub(crate) fn set_all(
         &mut self,
         pairs: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
-    ) -> Run<()> {
+    ) -> CommandResult<()> {
         let pairs = pairs.into_iter();
         self.splice(
             0..0,
@@ -100,21 +100,26 @@ impl Tree<'_> {
         )
     }
 
-    pub(crate) fn pairs(&self) -> Run<Vec<Pair>> {
+    pub(crate) fn pairs(&self) -> CommandResult<Vec<Pair>> {
         self.items(0..self.len(), false)?
             .into_iter()
             .map(pair)
             .collect()
     }
 
-    pub(crate) fn names(&self) -> Run<Vec<Bytes>> {
+    pub(crate) fn names(&self) -> CommandResult<Vec<Bytes>> {
         let items = self.items(0..self.len(), false)?.into_iter();
         items.map(|item| Ok(pair(item)?.0)).collect()
     }
 
     /// About `count` pairs from a cursor on, and the next cursor: 0 after the last. A cursor has so
     /// many `bits` of a hash. One with more is a whole hash, from before the rise to level 6.
-    pub(crate) fn scan(&self, cursor: u64, count: u64, bits: u32) -> Run<(Vec<Pair>, u64)> {
+    pub(crate) fn scan(
+        &self,
+        cursor: u64,
+        count: u64,
+        bits: u32,
+    ) -> CommandResult<(Vec<Pair>, u64)> {
         if self.is_small() {
             return Ok((self.pairs()?, 0));
         }

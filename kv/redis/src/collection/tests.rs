@@ -13,7 +13,11 @@ fn head(db: &mut Memory) -> Bytes {
     head.unwrap_or_default()
 }
 
-fn with(db: &mut Memory, kind: Kind, change: impl FnOnce(&mut Collection<'_>) -> Run<()>) {
+fn with(
+    db: &mut Memory,
+    kind: Kind,
+    change: impl FnOnce(&mut Collection<'_>) -> CommandResult<()>,
+) {
     let Ok(reply) = writing(db, |db| {
         let mut opened = Collection::open(db, &KEY, kind)?;
         change(&mut opened)?;

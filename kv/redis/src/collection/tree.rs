@@ -5,7 +5,7 @@ mod walk;
 
 use super::MAX_PAGE;
 use super::codec::malformed;
-use super::db::{Run, for_each};
+use super::db::{CommandResult, for_each};
 use super::node::{Cell, KEPT, SHORT, cells, offset, put_cell};
 use super::pages::{Pages, ROW_WORK};
 use bytes::Bytes;
@@ -54,7 +54,7 @@ impl<'a> Tree<'a> {
     }
 
     /// Continues with what [`Tree::parts`] has returned.
-    pub(super) fn resume(&mut self, height: u64, len: u64, root: Bytes) -> Run<()> {
+    pub(super) fn resume(&mut self, height: u64, len: u64, root: Bytes) -> CommandResult<()> {
         (self.height, self.len, self.root) = (height, len, root);
         (height <= MAX_HEIGHT).then_some(()).ok_or_else(malformed)
     }
@@ -72,17 +72,17 @@ impl<'a> Tree<'a> {
         self.height == 0
     }
 
-    pub(super) fn spend(&self, work: usize) -> Run<()> {
+    pub(super) fn spend(&self, work: usize) -> CommandResult<()> {
         self.pages.db.spend(work as u64)
     }
 
-    fn root(&self) -> Run<Bytes> {
+    fn root(&self) -> CommandResult<Bytes> {
         self.pages.db.spend(ITEM_WORK + self.root.len() as u64)?;
         Ok(self.root.clone())
     }
 
     /// The item of a cell in a leaf.
-    fn item(&self, leaf: &Bytes, cell: Cell<'_>) -> Run<Bytes> {
+    fn item(&self, leaf: &Bytes, cell: Cell<'_>) -> CommandResult<Bytes> {
         self.pages.db.spend(ITEM_WORK)?;
         if cell.count == 0 {
             return Ok(leaf.slice_ref(cell.text));
@@ -100,12 +100,12 @@ impl<'a> Tree<'a> {
     }
 
     /// The item at a position below the length.
-    pub(crate) fn get(&self, at: u64) -> Run<Bytes> {
+    pub(crate) fn get(&self, at: u64) -> CommandResult<Bytes> {
         self.get_if(at, &[])?.ok_or_else(malformed)
     }
 
     /// The item at a position, if there is one and it has this beginning.
-    pub(super) fn get_if(&self, at: u64, beginning: &[u8]) -> Run<Option<Bytes>> {
+    pub(super) fn get_if(&self, at: u64, beginning: &[u8]) -> CommandResult<Option<Bytes>> {
         if at >= self.len {
             return Ok(None);
         }
@@ -118,7 +118,7 @@ impl<'a> Tree<'a> {
     }
 
     /// The leaf of a position, and the position in it.
-    fn leaf(&self, mut at: u64) -> Run<(Bytes, u64)> {
+    fn leaf(&self, mut at: u64) -> CommandResult<(Bytes, u64)> {
         if let Some((positions, leaf)) = self.searched.take().filter(|last| last.0.contains(&at)) {
             return Ok((leaf, at - positions.start));
         }
@@ -132,7 +132,7 @@ impl<'a> Tree<'a> {
     }
 
     /// In a small tree, the first item with this beginning.
-    pub(super) fn search_root(&self, beginning: &[u8]) -> Run<Option<(u64, Bytes)>> {
+    pub(super) fn search_root(&self, beginning: &[u8]) -> CommandResult<Option<(u64, Bytes)>> {
         let root = self.root()?;
         for (at, cell) in (0..).zip(cells(&root)) {
             if cell.text.first() == beginning.first()
@@ -147,7 +147,7 @@ impl<'a> Tree<'a> {
     }
 
     /// In a sorted tree, the number of items that are less than `probe`.
-    pub(crate) fn rank(&self, probe: &[u8]) -> Run<u64> {
+    pub(crate) fn rank(&self, probe: &[u8]) -> CommandResult<u64> {
         self.spend(4 * probe.len())?;
         let (mut node, mut within) = (self.root()?, 0..self.len);
         for height in (1..=self.height).rev() {
@@ -171,7 +171,7 @@ impl<'a> Tree<'a> {
         height: u64,
         mut at: u64,
         probe: &[u8],
-    ) -> Run<Option<(u64, Cell<'n>)>> {
+    ) -> CommandResult<Option<(u64, Cell<'n>)>> {
         let (mut below, mut unsure) = (None, Vec::new());
         for cell in cells(node) {
             let is_cut = cell.count > 0 && cell.text.len() >= self.prefix;
@@ -196,24 +196,24 @@ impl<'a> Tree<'a> {
     }
 
     /// In a sorted tree, the position behind all items that have this beginning.
-    pub(crate) fn rank_behind(&self, beginning: &[u8]) -> Run<u64> {
+    pub(crate) fn rank_behind(&self, beginning: &[u8]) -> CommandResult<u64> {
         match beginning.iter().rposition(|byte| *byte < u8::MAX) {
             Some(last) => self.rank(&[&beginning[..last], &[beginning[last] + 1]].concat()),
             None => Ok(self.len),
         }
     }
 
-    pub(crate) fn insert(&mut self, at: u64, item: &[u8]) -> Run<()> {
+    pub(crate) fn insert(&mut self, at: u64, item: &[u8]) -> CommandResult<()> {
         self.splice(at..at, [item])
     }
 
-    pub(crate) fn remove(&mut self, range: Range<u64>) -> Run<()> {
+    pub(crate) fn remove(&mut self, range: Range<u64>) -> CommandResult<()> {
         self.splice(range, None::<Bytes>)
     }
 
     /// Like [`Tree::remove`], for any number of items. A coordinator reads only the pages at both
     /// ends of the range, and [cuts off](super::cuts) what is between.
-    pub(crate) fn trim(&mut self, range: Range<u64>) -> Run<()> {
+    pub(crate) fn trim(&mut self, range: Range<u64>) -> CommandResult<()> {
         self.splice_root(range, (&[], 0), self.pages.cuts())
     }
 
@@ -222,7 +222,7 @@ impl<'a> Tree<'a> {
         &mut self,
         range: Range<u64>,
         items: impl IntoIterator<Item: AsRef<[u8]>>,
-    ) -> Run<()> {
+    ) -> CommandResult<()> {
         let (mut leaf, mut added) = (Vec::new(), 0);
         for item in items {
             self.put_item(&mut leaf, item.as_ref())?;
@@ -231,7 +231,7 @@ impl<'a> Tree<'a> {
         self.splice_root(range, (&leaf, added), false)
     }
 
-    fn put_item(&self, leaf: &mut Vec<u8>, item: &[u8]) -> Run<()> {
+    fn put_item(&self, leaf: &mut Vec<u8>, item: &[u8]) -> CommandResult<()> {
         let (text, rest) = item.split_at(if item.len() > SHORT { KEPT } else { item.len() });
         let (mut first, mut count) = (0, 0);
         for page in rest.chunks(MAX_PAGE) {
@@ -247,7 +247,7 @@ impl<'a> Tree<'a> {
         range: Range<u64>,
         (leaf, added): Counted<'_>,
         cuts: bool,
-    ) -> Run<()> {
+    ) -> CommandResult<()> {
         if range.start > range.end || range.end > self.len {
             return Err(malformed());
         } else if range.is_empty() && added == 0 {
@@ -290,7 +290,7 @@ impl<'a> Tree<'a> {
         range: Range<u64>,
         mut new: Counted<'_>,
         cuts: bool,
-    ) -> Run<Vec<u8>> {
+    ) -> CommandResult<Vec<u8>> {
         if height == 0 {
             let (before, rest) = node.split_at(offset(node, range.start));
             let (removed, behind) = rest.split_at(offset(rest, range.end - range.start));
@@ -362,7 +362,7 @@ impl<'a> Tree<'a> {
         (mut node, mut items): Counted<'_>,
         height: u64,
         mut freed: Freed,
-    ) -> Run<Vec<u8>> {
+    ) -> CommandResult<Vec<u8>> {
         let (mut parent, most) = (Vec::with_capacity(2 * KEPT), Threshold::PageBytes.get());
         while let Some(first) = cells(node).next() {
             let share = node.len() / node.len().div_ceil(most);
@@ -385,7 +385,10 @@ impl<'a> Tree<'a> {
     }
 
     /// Visits all its pages.
-    pub(super) fn each_page(&self, visit: &mut dyn FnMut(u64, Bytes) -> Run<()>) -> Run<()> {
+    pub(super) fn each_page(
+        &self,
+        visit: &mut dyn FnMut(u64, Bytes) -> CommandResult<()>,
+    ) -> CommandResult<()> {
         self.pages_below(&self.root, self.height, visit)
     }
 
@@ -393,8 +396,8 @@ impl<'a> Tree<'a> {
         &self,
         node: &[u8],
         height: u64,
-        visit: &mut dyn FnMut(u64, Bytes) -> Run<()>,
-    ) -> Run<()> {
+        visit: &mut dyn FnMut(u64, Bytes) -> CommandResult<()>,
+    ) -> CommandResult<()> {
         for cell in cells(node) {
             for number in cell.page..cell.page + if height == 0 { cell.count } else { 1 } {
                 let page = self.pages.read(number)?;

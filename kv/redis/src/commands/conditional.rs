@@ -1,7 +1,7 @@
 //! The writes of strings that Redis 8 has added: with comparisons, bounds and shared lifetimes.
 
 use super::base::arguments::{Options, integer, syntax, wrong_number};
-use super::base::context::{Cx, Run, array, at_least, fail, int, integer_or, tally};
+use super::base::context::{CommandResult, Cx, array, at_least, fail, int, integer_or, tally};
 use super::base::movable::Movable;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
@@ -36,14 +36,14 @@ fn digest(value: &[u8]) -> String {
     format!("{:016x}", xxh3_64(value))
 }
 
-pub(super) fn has_digest(value: &[u8], given: &[u8]) -> Run<bool> {
+pub(super) fn has_digest(value: &[u8], given: &[u8]) -> CommandResult<bool> {
     match given.len() {
         16 => Ok(given.eq_ignore_ascii_case(digest(value).as_bytes())),
         _ => fail("must be exactly 16 hexadecimal characters"),
     }
 }
 
-fn string(cx: &Cx, key: &Bytes) -> Run<Option<(Bytes, Stat)>> {
+fn string(cx: &Cx, key: &Bytes) -> CommandResult<Option<(Bytes, Stat)>> {
     match cx.db.stat(key)? {
         Some(stat) if stat.kind != Kind::String => Err(wrong_type()),
         Some(stat) => Ok(Some((cx.db.read(key, stat.len)?, stat))),
@@ -51,7 +51,7 @@ fn string(cx: &Cx, key: &Bytes) -> Run<Option<(Bytes, Stat)>> {
     }
 }
 
-fn remove(cx: &Cx, key: &Bytes) -> Run<bool> {
+fn remove(cx: &Cx, key: &Bytes) -> CommandResult<bool> {
     let existed = cx.db.delete(key)?;
     if existed {
         cx.db.notify(Classes::GENERIC, "del", key);
@@ -60,7 +60,13 @@ fn remove(cx: &Cx, key: &Bytes) -> Run<bool> {
 }
 
 /// Sets a key, or deletes it when its time is over.
-fn store(cx: &Cx, key: &Bytes, value: Bytes, lifetime: Lifetime, event: &'static str) -> Run<()> {
+fn store(
+    cx: &Cx,
+    key: &Bytes,
+    value: Bytes,
+    lifetime: Lifetime,
+    event: &'static str,
+) -> CommandResult<()> {
     let Ok(at) = deadline(cx.db.now(), lifetime, cx.db.stat(key)?) else {
         return remove(cx, key).map(drop);
     };
@@ -72,7 +78,7 @@ fn store(cx: &Cx, key: &Bytes, value: Bytes, lifetime: Lifetime, event: &'static
     Ok(())
 }
 
-fn delete(cx: &Cx) -> Run<Reply> {
+fn delete(cx: &Cx) -> CommandResult<Reply> {
     let (key, condition, given) = match cx.args {
         [key] => return remove(cx, key).map(int),
         [key, condition, given] => (key, condition.to_ascii_lowercase(), given),
@@ -94,7 +100,7 @@ fn delete(cx: &Cx) -> Run<Reply> {
     ))
 }
 
-fn set_all(cx: &Cx) -> Run<Reply> {
+fn set_all(cx: &Cx) -> CommandResult<Reply> {
     at_least(1, &cx.args[0], "invalid numkeys value")?;
     let words @ [_, ..] = cx.movable_keys() else {
         return fail("wrong number of key-value pairs");
@@ -151,7 +157,7 @@ enum By {
 }
 
 impl By {
-    fn parse(text: &Bytes, is_float: bool) -> Run<By> {
+    fn parse(text: &Bytes, is_float: bool) -> CommandResult<By> {
         if !is_float {
             return named_integer(text, "Increment").map(By::Integer);
         }
@@ -160,12 +166,12 @@ impl By {
     }
 }
 
-fn named_integer(text: &Bytes, name: &str) -> Run<i64> {
+fn named_integer(text: &Bytes, name: &str) -> CommandResult<i64> {
     integer_or(text, &format!("{name} is not an integer or out of range"))
 }
 
 /// `None`: it is infinite.
-fn named_float(text: &Bytes, name: &str) -> Run<Option<Extended>> {
+fn named_float(text: &Bytes, name: &str) -> CommandResult<Option<Extended>> {
     match number::float(text) {
         Some(Float::Finite(number)) => Ok(Some(number)),
         Some(_) => Ok(None),
@@ -177,7 +183,7 @@ fn named_float(text: &Bytes, name: &str) -> Run<Option<Extended>> {
 type Sum = ([Reply; 2], Option<String>);
 
 impl<'a> Increment<'a> {
-    fn parse(cx: &Cx<'a>) -> Run<Increment<'a>> {
+    fn parse(cx: &Cx<'a>) -> CommandResult<Increment<'a>> {
         let (mut options, mut own) = (
             Options {
                 rest: &cx.args[1..],
@@ -214,8 +220,8 @@ impl<'a> Increment<'a> {
     /// The bounds, each read with its name.
     fn bounds<T: PartialOrd>(
         &self,
-        read: impl Fn(&Bytes, &str) -> Run<Option<T>>,
-    ) -> Run<[Option<T>; 2]> {
+        read: impl Fn(&Bytes, &str) -> CommandResult<Option<T>>,
+    ) -> CommandResult<[Option<T>; 2]> {
         let bound = |at: usize, name| self.bounds[at].map_or(Ok(None), |text| read(text, name));
         match [bound(0, "LBOUND")?, bound(1, "UBOUND")?] {
             [Some(least), Some(most)] if least > most => fail(CROSSED),
@@ -223,7 +229,11 @@ impl<'a> Increment<'a> {
         }
     }
 
-    fn of_integers(&self, by: i64, before: impl FnOnce() -> Run<Bytes>) -> Run<Sum> {
+    fn of_integers(
+        &self,
+        by: i64,
+        before: impl FnOnce() -> CommandResult<Bytes>,
+    ) -> CommandResult<Sum> {
         let [least, most] = self.bounds(|text, name| named_integer(text, name).map(Some))?;
         let before = integer(&before()?)?;
         let wanted = i128::from(before) + i128::from(by);
@@ -242,7 +252,11 @@ impl<'a> Increment<'a> {
         ))
     }
 
-    fn of_floats(&self, by: &Extended, before: impl FnOnce() -> Run<Bytes>) -> Run<Sum> {
+    fn of_floats(
+        &self,
+        by: &Extended,
+        before: impl FnOnce() -> CommandResult<Bytes>,
+    ) -> CommandResult<Sum> {
         let finite = |number: Option<Extended>, why| number.ok_or_else(|| Reply::error(why));
         let [least, most] = self.bounds(named_float)?;
         let is_negative = |at: usize| self.bounds[at].map(|text| text.starts_with(b"-"));
@@ -270,7 +284,7 @@ impl<'a> Increment<'a> {
     }
 }
 
-fn increment(cx: &Cx) -> Run<Reply> {
+fn increment(cx: &Cx) -> CommandResult<Reply> {
     let (own, key) = (Increment::parse(cx)?, &cx.args[0]);
     // Redis judges the numbers among the options first.
     let before = || match (own.keeps_deadline, own.lifetime) {

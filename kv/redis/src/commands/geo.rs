@@ -1,7 +1,7 @@
 //! Sorted sets whose scores are [places](crate::geohash).
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{Cx, Run, array, each, fail, float, float_or, is};
+use super::base::context::{CommandResult, Cx, array, each, fail, float, float_or, is};
 use super::base::executor::{Function, Revision};
 use super::base::movable::Movable;
 use super::base::operation::Level;
@@ -73,7 +73,7 @@ const fn repeats(run: Function) -> Revision {
     }
 }
 
-fn point(east: &[u8], north: &[u8]) -> Run<Point> {
+fn point(east: &[u8], north: &[u8]) -> CommandResult<Point> {
     let (east, north) = (float(east)?, float(north)?);
     match east.abs() <= LIMITS[0] && north.abs() <= LIMITS[1] {
         true => Ok([east, north]),
@@ -84,7 +84,7 @@ fn point(east: &[u8], north: &[u8]) -> Run<Point> {
 }
 
 /// Metres of a unit.
-fn unit(name: &[u8]) -> Run<f64> {
+fn unit(name: &[u8]) -> CommandResult<f64> {
     match &name.to_ascii_lowercase()[..] {
         b"m" => Ok(1.0),
         b"km" => Ok(1000.0),
@@ -102,11 +102,11 @@ fn length(length: f64) -> Reply {
     Reply::bulk(format!("{length:.4}"))
 }
 
-fn place(set: &Collection<'_>, member: &[u8]) -> Run<Option<Point>> {
+fn place(set: &Collection<'_>, member: &[u8]) -> CommandResult<Option<Point>> {
     Ok(set.score(member)?.map(geohash::point))
 }
 
-fn add(cx: &Cx) -> Run<Reply> {
+fn add(cx: &Cx) -> CommandResult<Reply> {
     let (adding, rest) = Adding::parse(&cx.args[1..], false);
     let ((all @ [_, ..], []), false) = (rest.as_chunks(), adding.absent && adding.present) else {
         return syntax();
@@ -114,17 +114,17 @@ fn add(cx: &Cx) -> Run<Reply> {
     let members = all
         .iter()
         .map(|[east, north, member]| Ok((member, geohash::score(point(east, north)?))));
-    adding.apply(cx, members.collect::<Run<_>>()?)
+    adding.apply(cx, members.collect::<CommandResult<_>>()?)
 }
 
-fn places(cx: &Cx, absent: Reply, show: fn(Point) -> Reply) -> Run<Reply> {
+fn places(cx: &Cx, absent: Reply, show: fn(Point) -> Reply) -> CommandResult<Reply> {
     let set = cx.open(SortedSet)?;
     each(&cx.args[1..], |member| {
         Ok(place(&set, member)?.map_or(absent.clone(), show))
     })
 }
 
-fn distance(cx: &Cx) -> Run<Reply> {
+fn distance(cx: &Cx) -> CommandResult<Reply> {
     let unit = match &cx.args[3..] {
         [] => 1.0,
         [name] => unit(name)?,
@@ -164,7 +164,11 @@ struct Search {
 /// A member, its score and its distance.
 type Found = (Bytes, f64, f64);
 
-fn centre(set: &Collection<'_>, options: &mut Options<'_>, is_member: bool) -> Run<Point> {
+fn centre(
+    set: &Collection<'_>,
+    options: &mut Options<'_>,
+    is_member: bool,
+) -> CommandResult<Point> {
     if !is_member {
         return point(options.value()?, options.value()?);
     }
@@ -174,7 +178,7 @@ fn centre(set: &Collection<'_>, options: &mut Options<'_>, is_member: bool) -> R
     }
 }
 
-fn circle(options: &mut Options<'_>) -> Run<(Shape, f64)> {
+fn circle(options: &mut Options<'_>) -> CommandResult<(Shape, f64)> {
     let radius = float_or(options.value()?, "need numeric radius")?;
     if radius < 0.0 {
         return fail("radius cannot be negative");
@@ -182,7 +186,7 @@ fn circle(options: &mut Options<'_>) -> Run<(Shape, f64)> {
     unit(options.value()?).map(|unit| (Shape::Circle(radius * unit), unit))
 }
 
-fn rectangle(options: &mut Options<'_>) -> Run<(Shape, f64)> {
+fn rectangle(options: &mut Options<'_>) -> CommandResult<(Shape, f64)> {
     let width = float_or(options.value()?, "need numeric width")?;
     let height = float_or(options.value()?, "need numeric height")?;
     if width < 0.0 || height < 0.0 {
@@ -194,10 +198,11 @@ fn rectangle(options: &mut Options<'_>) -> Run<(Shape, f64)> {
 impl Search {
     fn parse(
         cx: &Cx,
-        (form, may_repeat): (Form, bool),
+        form: Form,
+        may_repeat: bool,
         set: &Collection<'_>,
         rest: &[Bytes],
-    ) -> Run<Search> {
+    ) -> CommandResult<Search> {
         let mut given = Vec::new();
         let (options, mut search) = (&mut Options { rest }, Search::default());
         if matches!(form, Form::Point | Form::Member) {
@@ -253,7 +258,7 @@ impl Search {
         Ok(search)
     }
 
-    fn find(&self, cx: &Cx, set: &Collection<'_>) -> Run<Vec<Found>> {
+    fn find(&self, cx: &Cx, set: &Collection<'_>) -> CommandResult<Vec<Found>> {
         let lacks = |which| {
             Reply::error(format!(
                 "exactly one of {which} can be specified for {}",
@@ -308,11 +313,11 @@ impl Search {
     }
 }
 
-fn search(cx: &Cx, form: Form) -> Run<Reply> {
+fn search(cx: &Cx, form: Form) -> CommandResult<Reply> {
     search_with(cx, form, false)
 }
 
-fn search_with(cx: &Cx, form: Form, may_repeat: bool) -> Run<Reply> {
+fn search_with(cx: &Cx, form: Form, may_repeat: bool) -> CommandResult<Reply> {
     let (target, args, name, event) = match form {
         Form::Store => (cx.args.first(), &cx.args[1..], "GEOSEARCHSTORE", cx.name()),
         _ => (
@@ -323,7 +328,7 @@ fn search_with(cx: &Cx, form: Form, may_repeat: bool) -> Run<Reply> {
         ),
     };
     let set = Collection::open(cx.db, &args[0], SortedSet)?;
-    let search = Search::parse(cx, (form, may_repeat), &set, &args[1..])?;
+    let search = Search::parse(cx, form, may_repeat, &set, &args[1..])?;
     if target.is_some() && search.with.contains(&true) {
         return fail(format!(
             "{name} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"

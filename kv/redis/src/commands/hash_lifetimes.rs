@@ -1,7 +1,7 @@
 //! The deadlines of the fields of hashes.
 
 use super::base::arguments::{Options, integer};
-use super::base::context::{Cx, Run, at_least, each, fail, int, is};
+use super::base::context::{CommandResult, Cx, at_least, each, fail, int, is};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::expiry::Unit;
@@ -53,7 +53,7 @@ const NO_FIELD: Reply = Reply::Integer(-2);
 const NO_DEADLINE: Reply = Reply::Integer(-1);
 
 /// The fields of a command that has nothing else behind its key.
-pub(super) fn only_fields<'a>(cx: &Cx<'a>) -> Run<&'a [Bytes]> {
+pub(super) fn only_fields<'a>(cx: &Cx<'a>) -> CommandResult<&'a [Bytes]> {
     if !is(&cx.args[1], "fields") {
         return fail("Mandatory argument FIELDS is missing or not at the right position");
     }
@@ -73,8 +73,8 @@ pub(super) fn only_fields<'a>(cx: &Cx<'a>) -> Run<&'a [Bytes]> {
 fn fields_among<'a>(
     rest: &'a [Bytes],
     (width, no_count): (usize, &str),
-    mut option: impl FnMut(&[u8], &mut Options<'a>) -> Run<bool>,
-) -> Run<&'a [Bytes]> {
+    mut option: impl FnMut(&[u8], &mut Options<'a>) -> CommandResult<bool>,
+) -> CommandResult<&'a [Bytes]> {
     let (mut options, mut fields) = (Options { rest }, None);
     while let ([word, ..], Some(name)) = (options.rest, options.next()) {
         match (&name[..], options.rest) {
@@ -104,7 +104,7 @@ fn fields_among<'a>(
 }
 
 /// The time of day that an argument means.
-fn moment(cx: &Cx, unit: Unit, given: &[u8]) -> Run<u64> {
+fn moment(cx: &Cx, unit: Unit, given: &[u8]) -> CommandResult<u64> {
     match integer(given)? {
         ..0 => fail("invalid expire time, must be >= 0"),
         given => match unit.moment(given, cx.clock()) {
@@ -134,7 +134,7 @@ impl<'a> Timing<'a> {
     }
 
     /// For a field that exists. Returns whether it has changed.
-    fn apply(&mut self, field: &[u8]) -> Run<bool> {
+    fn apply(&mut self, field: &[u8]) -> CommandResult<bool> {
         let is_changed = match self.is_over {
             true => self.hash.remove_field(field)?.is_some(),
             false => self
@@ -155,7 +155,7 @@ impl<'a> Timing<'a> {
         }
     }
 
-    fn save(self, reply: Reply) -> Run<Reply> {
+    fn save(self, reply: Reply) -> CommandResult<Reply> {
         let event = self.event();
         self.hash
             .save_changed(self.is_changed.into(), event)
@@ -163,7 +163,7 @@ impl<'a> Timing<'a> {
     }
 }
 
-fn expire(cx: &Cx, unit: Unit) -> Run<Reply> {
+fn expire(cx: &Cx, unit: Unit) -> CommandResult<Reply> {
     let (hash, new) = (cx.open(Hash)?, moment(cx, unit, &cx.args[1])?);
     let mut conditions = Vec::new();
     let counted = (1, "Parameter `numFields` should be greater than 0");
@@ -195,7 +195,7 @@ fn expire(cx: &Cx, unit: Unit) -> Run<Reply> {
 }
 
 /// The deadlines, counted from a time of day in units of so many milliseconds.
-fn report(cx: &Cx, since: u64, unit: u64) -> Run<Reply> {
+fn report(cx: &Cx, since: u64, unit: u64) -> CommandResult<Reply> {
     let hash = cx.open(Hash)?;
     each(only_fields(cx)?, |field| {
         Ok(match (hash.field(field)?, hash.deadline(field)?) {
@@ -206,7 +206,7 @@ fn report(cx: &Cx, since: u64, unit: u64) -> Run<Reply> {
     })
 }
 
-fn persist(cx: &Cx) -> Run<Reply> {
+fn persist(cx: &Cx) -> CommandResult<Reply> {
     let mut timing = Timing::new(cx, cx.open(Hash)?, None);
     let replies = each(only_fields(cx)?, |field| {
         Ok(match timing.hash.field(field)? {
@@ -221,10 +221,11 @@ fn persist(cx: &Cx) -> Run<Reply> {
 /// Takes an option that names a deadline, or the one that is called `other`, into `given`.
 fn lifetime(
     cx: &Cx,
-    (name, options): (&[u8], &mut Options<'_>),
+    name: &[u8],
+    options: &mut Options<'_>,
     other: &str,
     given: &mut Option<Option<u64>>,
-) -> Run<bool> {
+) -> CommandResult<bool> {
     let unit = Unit::of(name);
     if unit.is_none() && !is(name, other) {
         return Ok(false);
@@ -244,12 +245,12 @@ fn lifetime(
     Ok(true)
 }
 
-fn get_and_expire(cx: &Cx) -> Run<Reply> {
+fn get_and_expire(cx: &Cx) -> CommandResult<Reply> {
     let (hash, mut given) = (cx.open(Hash)?, None);
     let fields = fields_among(
         &cx.args[1..],
         (1, "invalid number of fields"),
-        |name, options| lifetime(cx, (name, options), "PERSIST", &mut given),
+        |name, options| lifetime(cx, name, options, "PERSIST", &mut given),
     )?;
     let mut timing = Timing::new(cx, hash, given.flatten());
     let values = each(fields, |field| {
@@ -262,7 +263,7 @@ fn get_and_expire(cx: &Cx) -> Run<Reply> {
     timing.save(values)
 }
 
-fn set_and_expire(cx: &Cx) -> Run<Reply> {
+fn set_and_expire(cx: &Cx) -> CommandResult<Reply> {
     // Whether the key, and each field, must exist or must not.
     let (mut given, mut of_key, mut of_fields) = (None, None, None);
     let words = fields_among(
@@ -272,7 +273,7 @@ fn set_and_expire(cx: &Cx) -> Run<Reply> {
             let (condition, names) = match name {
                 b"nx" | b"xx" => (&mut of_key, "XX or NX"),
                 b"fnx" | b"fxx" => (&mut of_fields, "FXX or FNX"),
-                _ => return lifetime(cx, (name, options), "KEEPTTL", &mut given),
+                _ => return lifetime(cx, name, options, "KEEPTTL", &mut given),
             };
             match condition.replace(name.ends_with(b"xx")) {
                 Some(_) => fail(format!("Only one of {names} arguments can be specified")),

@@ -1,7 +1,7 @@
 //! Hashes.
 
 use super::base::arguments::{integer, wrong_number};
-use super::base::context::{Cx, Run, bulks, each, fail, int, integer_or, tally};
+use super::base::context::{CommandResult, Cx, bulks, each, fail, int, integer_or, tally};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::hash_lifetimes::only_fields;
@@ -74,16 +74,16 @@ pub(super) const COMMANDS: &[Command] = &[
         .executed(Level(3), |cx| Ok(bulks(cx.open(Hash)?.fields()?.into_iter().map(|pair| pair.1)))),
 ];
 
-fn get(cx: &Cx) -> Run<Option<Bytes>> {
+fn get(cx: &Cx) -> CommandResult<Option<Bytes>> {
     cx.open(Hash)?.field(&cx.args[1])
 }
 
-fn get_some(cx: &Cx) -> Run<Reply> {
+fn get_some(cx: &Cx) -> CommandResult<Reply> {
     let hash = cx.open(Hash)?;
     each(&cx.args[1..], |field| hash.field(field).map(Reply::value))
 }
 
-fn get_all(cx: &Cx) -> Run<Reply> {
+fn get_all(cx: &Cx) -> CommandResult<Reply> {
     let pairs = cx.open(Hash)?.fields()?.into_iter();
     Ok(Reply::Map(
         pairs
@@ -92,7 +92,7 @@ fn get_all(cx: &Cx) -> Run<Reply> {
     ))
 }
 
-fn set(cx: &Cx) -> Run<Reply> {
+fn set(cx: &Cx) -> CommandResult<Reply> {
     let (pairs, []) = cx.args[1..].as_chunks() else {
         return Err(wrong_number(cx.name()));
     };
@@ -114,7 +114,7 @@ fn set(cx: &Cx) -> Run<Reply> {
     hash.save_as("hset").map(|()| int(added))
 }
 
-fn set_absent(cx: &Cx) -> Run<Reply> {
+fn set_absent(cx: &Cx) -> CommandResult<Reply> {
     let mut hash = cx.open(Hash)?;
     hash.vacate(&cx.args[1])?;
     let slot = hash.main.slot(&cx.args[1])?;
@@ -122,7 +122,7 @@ fn set_absent(cx: &Cx) -> Run<Reply> {
     hash.save_changed(added.into(), "hset")
 }
 
-fn delete(cx: &Cx) -> Run<Reply> {
+fn delete(cx: &Cx) -> CommandResult<Reply> {
     let mut hash = cx.open(Hash)?;
     let removed = tally(&cx.args[1..], |field| {
         Ok(hash.remove_field(field)?.is_some())
@@ -130,7 +130,7 @@ fn delete(cx: &Cx) -> Run<Reply> {
     hash.save_changed(removed, "hdel")
 }
 
-fn get_and_delete(cx: &Cx) -> Run<Reply> {
+fn get_and_delete(cx: &Cx) -> CommandResult<Reply> {
     let (mut hash, fields) = (cx.open(Hash)?, only_fields(cx)?);
     let mut removed = 0;
     let values = each(fields, |field| {
@@ -142,7 +142,10 @@ fn get_and_delete(cx: &Cx) -> Run<Reply> {
 }
 
 /// Replaces the number in a field. An absent one has 0.
-fn update<T: ToString>(cx: &Cx, change: impl FnOnce(&[u8]) -> Run<T>) -> Run<T> {
+fn update<T: ToString>(
+    cx: &Cx,
+    change: impl FnOnce(&[u8]) -> CommandResult<T>,
+) -> CommandResult<T> {
     let mut hash = cx.open(Hash)?;
     hash.vacate(&cx.args[1])?;
     let slot = hash.main.slot(&cx.args[1])?;
@@ -152,7 +155,7 @@ fn update<T: ToString>(cx: &Cx, change: impl FnOnce(&[u8]) -> Run<T>) -> Run<T> 
     hash.save_as(cx.name()).map(|()| number)
 }
 
-fn increment(cx: &Cx) -> Run<Reply> {
+fn increment(cx: &Cx) -> CommandResult<Reply> {
     let by = integer(&cx.args[2])?;
     let add = |before: &[u8]| {
         let sum = integer_or(before, "hash value is not an integer")?.checked_add(by);
@@ -161,7 +164,7 @@ fn increment(cx: &Cx) -> Run<Reply> {
     update(cx, add).map(Reply::Integer)
 }
 
-fn increment_float(cx: &Cx) -> Run<Reply> {
+fn increment_float(cx: &Cx) -> CommandResult<Reply> {
     let by = match number::float(&cx.args[2]) {
         Some(Float::Finite(by)) => by,
         Some(_) => return fail("value is NaN or Infinity"),

@@ -145,7 +145,7 @@ pub(crate) fn run_rename<K: KeyspaceMut>(
     if absent && db.stat(to)?.is_some() {
         return Ok(Reply::Integer(0));
     }
-    if let Some(refusal) = transfer(db, (from, stat), to, false)? {
+    if let Some(refusal) = transfer(db, from, stat, to, false)? {
         return Ok(refusal);
     }
     db.notify(Classes::GENERIC, "rename_from", from);
@@ -157,7 +157,8 @@ pub(crate) fn run_rename<K: KeyspaceMut>(
 /// error if that cannot be done.
 fn transfer<K: KeyspaceMut>(
     db: &mut K,
-    (from, stat): (&Bytes, Stat),
+    from: &Bytes,
+    stat: Stat,
     to: &Bytes,
     keeps: bool,
 ) -> Result<Option<Reply>, K::Error> {
@@ -242,7 +243,7 @@ impl Move {
         let (Some(stat), None) = (db.stat(from)?, db.stat(to)?) else {
             return Ok(Reply::Integer(0));
         };
-        if let Some(refusal) = transfer(db, (from, stat), to, false)? {
+        if let Some(refusal) = transfer(db, from, stat, to, false)? {
             return Ok(refusal);
         }
         db.notify(Classes::GENERIC, "move_from", from);
@@ -284,7 +285,7 @@ pub(crate) fn run_copy_key<K: KeyspaceMut>(
     if !replace && db.stat(to)?.is_some() {
         return Ok(Reply::Integer(0));
     }
-    if let Some(refusal) = transfer(db, (from, stat), to, true)? {
+    if let Some(refusal) = transfer(db, from, stat, to, true)? {
         return Ok(refusal);
     }
     db.notify(Classes::GENERIC, "copy_to", to);

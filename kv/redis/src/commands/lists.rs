@@ -2,7 +2,7 @@
 
 use super::base::arguments::{Options, integer, syntax, wrong_number};
 use super::base::context::{
-    Cx, Run, array, at_least, bulks, either, fail, how_many, int, symmetric,
+    CommandResult, Cx, array, at_least, bulks, either, fail, how_many, int, symmetric,
 };
 use super::base::movable::Movable;
 use super::base::operation::Level;
@@ -101,7 +101,7 @@ const ENDS: [&str; 2] = ["left", "right"];
 /// `LTRIM` makes a new list if it removes this many times more than it keeps.
 const MOSTLY: u64 = 64;
 
-fn add(list: &mut Collection<'_>, end: End, elements: &[Bytes]) -> Run<()> {
+fn add(list: &mut Collection<'_>, end: End, elements: &[Bytes]) -> CommandResult<()> {
     list.notify(if end == LEFT { "lpush" } else { "rpush" });
     match end {
         LEFT => list.main.splice(0..0, elements.iter().rev()),
@@ -109,7 +109,7 @@ fn add(list: &mut Collection<'_>, end: End, elements: &[Bytes]) -> Run<()> {
     }
 }
 
-fn take(list: &mut Collection<'_>, end: End, count: u64) -> Run<Vec<Bytes>> {
+fn take(list: &mut Collection<'_>, end: End, count: u64) -> CommandResult<Vec<Bytes>> {
     let taken = window(0..list.len(), 0, count, end);
     let elements = list.main.items(taken.clone(), end)?;
     list.main.remove(taken).map(|()| elements)
@@ -119,13 +119,13 @@ fn popped(end: End) -> &'static str {
     if end == LEFT { "lpop" } else { "rpop" }
 }
 
-fn take_and_save(mut list: Collection<'_>, end: End, count: u64) -> Run<Vec<Bytes>> {
+fn take_and_save(mut list: Collection<'_>, end: End, count: u64) -> CommandResult<Vec<Bytes>> {
     let elements = take(&mut list, end, count)?;
     list.save_changed(elements.len() as u64, popped(end))
         .map(|_| elements)
 }
 
-fn push(cx: &Cx, end: End, creates: bool) -> Run<Reply> {
+fn push(cx: &Cx, end: End, creates: bool) -> CommandResult<Reply> {
     let mut list = cx.open(List)?;
     if creates || list.exists() {
         add(&mut list, end, &cx.args[1..])?;
@@ -134,7 +134,7 @@ fn push(cx: &Cx, end: End, creates: bool) -> Run<Reply> {
     list.save().map(|()| int(len))
 }
 
-fn pop(cx: &Cx, end: End) -> Run<Reply> {
+fn pop(cx: &Cx, end: End) -> CommandResult<Reply> {
     match &cx.args[1..] {
         [] => Ok(Reply::value(take_and_save(cx.open(List)?, end, 1)?.pop())),
         [count] => match (how_many(count)?, cx.open(List)?) {
@@ -145,7 +145,7 @@ fn pop(cx: &Cx, end: End) -> Run<Reply> {
     }
 }
 
-fn pop_any(cx: &Cx, end: End) -> Run<Reply> {
+fn pop_any(cx: &Cx, end: End) -> CommandResult<Reply> {
     let Some((key, list)) = cx.first_of(cx.before_timeout()?, List)? else {
         return Ok(Reply::NullArray);
     };
@@ -155,7 +155,7 @@ fn pop_any(cx: &Cx, end: End) -> Run<Reply> {
     ]))
 }
 
-fn pop_many(cx: &Cx, from: usize) -> Run<Reply> {
+fn pop_many(cx: &Cx, from: usize) -> CommandResult<Reply> {
     let (keys, end, count) = cx.multiple_pop(from, ENDS)?;
     let Some((key, list)) = cx.first_of(keys, List)? else {
         return Ok(Reply::NullArray);
@@ -166,11 +166,11 @@ fn pop_many(cx: &Cx, from: usize) -> Run<Reply> {
     ]))
 }
 
-fn ends(cx: &Cx) -> Run<[End; 2]> {
+fn ends(cx: &Cx) -> CommandResult<[End; 2]> {
     Ok([either(&cx.args[2], ENDS)?, either(&cx.args[3], ENDS)?])
 }
 
-fn move_one(cx: &Cx, [from, to]: [End; 2]) -> Run<Reply> {
+fn move_one(cx: &Cx, [from, to]: [End; 2]) -> CommandResult<Reply> {
     if cx.signature.waits.is_some() {
         cx.before_timeout()?;
     }
@@ -190,11 +190,11 @@ fn move_one(cx: &Cx, [from, to]: [End; 2]) -> Run<Reply> {
         .map(|()| Reply::value(element.pop()))
 }
 
-fn position(list: &Collection<'_>, index: &[u8]) -> Run<Option<u64>> {
+fn position(list: &Collection<'_>, index: &[u8]) -> CommandResult<Option<u64>> {
     integer(index).map(|index| positions(index, index, list.len()).next())
 }
 
-fn get(cx: &Cx) -> Run<Reply> {
+fn get(cx: &Cx) -> CommandResult<Reply> {
     let list = cx.open(List)?;
     if list.exists()
         && let Some(at) = position(&list, &cx.args[1])?
@@ -204,7 +204,7 @@ fn get(cx: &Cx) -> Run<Reply> {
     Ok(Reply::Null)
 }
 
-fn set(cx: &Cx) -> Run<Reply> {
+fn set(cx: &Cx) -> CommandResult<Reply> {
     let mut list = cx.open(List)?;
     if !list.exists() {
         return fail("no such key");
@@ -216,14 +216,14 @@ fn set(cx: &Cx) -> Run<Reply> {
     list.save_as("lset").map(|()| Reply::ok())
 }
 
-fn range(cx: &Cx) -> Run<Reply> {
+fn range(cx: &Cx) -> CommandResult<Reply> {
     let (start, end, list) = (integer(&cx.args[1])?, integer(&cx.args[2])?, cx.open(List)?);
     list.main
         .items(positions(start, end, list.len()), false)
         .map(bulks)
 }
 
-fn trim(cx: &Cx) -> Run<Reply> {
+fn trim(cx: &Cx) -> CommandResult<Reply> {
     let (start, end, mut list) = (integer(&cx.args[1])?, integer(&cx.args[2])?, cx.open(List)?);
     let kept = positions(start, end, list.len());
     if !list.exists() {
@@ -246,7 +246,7 @@ fn search(
     end: End,
     count: u64,
     among: u64,
-) -> Run<Vec<u64>> {
+) -> CommandResult<Vec<u64>> {
     let mut rest = window(
         0..list.len(),
         0,
@@ -266,7 +266,7 @@ fn search(
     Ok(found)
 }
 
-fn insert(cx: &Cx) -> Run<Reply> {
+fn insert(cx: &Cx) -> CommandResult<Reply> {
     let (after, mut list) = (either(&cx.args[1], ["before", "after"])?, cx.open(List)?);
     let Some(at) = search(&list, &cx.args[2], LEFT, 1, 0)?.pop() else {
         return Ok(Reply::Integer(-i64::from(list.exists())));
@@ -275,7 +275,7 @@ fn insert(cx: &Cx) -> Run<Reply> {
     list.save_result("linsert")
 }
 
-fn remove(cx: &Cx) -> Run<Reply> {
+fn remove(cx: &Cx) -> CommandResult<Reply> {
     let (count, mut list) = (integer(&cx.args[1])?, cx.open(List)?);
     let mut found = search(&list, &cx.args[2], count < 0, count.unsigned_abs(), 0)?;
     found.sort_unstable();
@@ -285,7 +285,7 @@ fn remove(cx: &Cx) -> Run<Reply> {
     list.save_changed(found.len() as u64, "lrem")
 }
 
-fn find(cx: &Cx) -> Run<Reply> {
+fn find(cx: &Cx) -> CommandResult<Reply> {
     let (mut options, mut rank, mut count, mut among) = (
         Options {
             rest: &cx.args[2..],

@@ -1,7 +1,7 @@
 //! What hashes, sets and sorted sets do in the same way: scans, and drawing members.
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{Cx, Run, array, bulks, fail, is, score, symmetric};
+use super::base::context::{CommandResult, Cx, array, bulks, fail, is, score, symmetric};
 use super::base::executor::{Function, Revision};
 use super::base::operation::Level;
 use crate::collection::Collection;
@@ -31,7 +31,7 @@ pub(super) fn arrange(kind: Kind, all: &mut [Pair]) {
 }
 
 /// `HSCAN`, `SSCAN`, `ZSCAN`.
-pub(super) fn scan(cx: &Cx, kind: Kind) -> Run<Reply> {
+pub(super) fn scan(cx: &Cx, kind: Kind) -> CommandResult<Reply> {
     scan_with(cx, kind, false)
 }
 
@@ -57,7 +57,7 @@ pub(super) const fn short_cursors(run: Function) -> Revision {
 }
 
 /// `is_new`: it knows the options of [`only_names`].
-pub(super) fn scan_with(cx: &Cx, kind: Kind, is_new: bool) -> Run<Reply> {
+pub(super) fn scan_with(cx: &Cx, kind: Kind, is_new: bool) -> CommandResult<Reply> {
     let Some(cursor) = str::from_utf8(&cx.args[1])
         .ok()
         .and_then(|text| text.parse().ok())
@@ -112,7 +112,11 @@ pub(super) fn scan_with(cx: &Cx, kind: Kind, is_new: bool) -> Run<Reply> {
 }
 
 /// Up to `count` different members, each choice as likely as any other (Floyd's algorithm).
-pub(super) fn draw_distinct(cx: &Cx, from: &Collection<'_>, count: u64) -> Run<Vec<Pair>> {
+pub(super) fn draw_distinct(
+    cx: &Cx,
+    from: &Collection<'_>,
+    count: u64,
+) -> CommandResult<Vec<Pair>> {
     if count >= from.len() {
         let mut all = from.main.pairs()?;
         arrange(from.kind, &mut all);
@@ -130,8 +134,8 @@ pub(super) fn draw_distinct(cx: &Cx, from: &Collection<'_>, count: u64) -> Run<V
 }
 
 /// `HRANDFIELD`, `SRANDMEMBER`, `ZRANDMEMBER`. `with` is the option that asks for the values.
-pub(super) fn random(cx: &Cx, kind: Kind, with: Option<&str>) -> Run<Reply> {
-    let open = || -> Run<_> {
+pub(super) fn random(cx: &Cx, kind: Kind, with: Option<&str>) -> CommandResult<Reply> {
+    let open = || -> CommandResult<_> {
         let mut all = cx.open(kind)?;
         all.remove_expired(u64::MAX).map(|_| all)
     };
@@ -158,7 +162,7 @@ pub(super) fn random(cx: &Cx, kind: Kind, with: Option<&str>) -> Run<Reply> {
         cx.db.spend(count.unsigned_abs().saturating_mul(1024))?;
         (count..0)
             .map(|_| pair(from.main.get(cx.draw(from.len()))?))
-            .collect::<Run<_>>()?
+            .collect::<CommandResult<_>>()?
     } else {
         draw_distinct(cx, &from, count.unsigned_abs())?
     };
@@ -169,5 +173,10 @@ pub(super) fn random(cx: &Cx, kind: Kind, with: Option<&str>) -> Run<Reply> {
         Kind::SortedSet => Ok([Reply::Bulk(name), score(score_in(&value)?)]),
         _ => Ok([name, value].map(Reply::Bulk)),
     };
-    Ok(cx.pairs(drawn.into_iter().map(shown).collect::<Run<Vec<_>>>()?))
+    Ok(cx.pairs(
+        drawn
+            .into_iter()
+            .map(shown)
+            .collect::<CommandResult<Vec<_>>>()?,
+    ))
 }

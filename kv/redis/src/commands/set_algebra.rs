@@ -1,7 +1,7 @@
 //! Unions, intersections and differences of sets and of sorted sets. A set's scores are 1.
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{Cx, Run, at_least, fail, float_or, is};
+use super::base::context::{CommandResult, Cx, at_least, fail, float_or, is};
 use super::base::executor::Revision;
 use super::base::movable::Movable;
 use super::base::operation::Level;
@@ -106,7 +106,7 @@ struct Operand<'a> {
 }
 
 impl Operand<'_> {
-    fn weighted(&self, value: &[u8]) -> Run<f64> {
+    fn weighted(&self, value: &[u8]) -> CommandResult<f64> {
         Ok(self.weight
             * if self.set.kind == Kind::Set || self.is_counted {
                 1.0
@@ -139,7 +139,7 @@ impl<'a> Formula<'a> {
     }
 
     /// Takes sets, and keys of this kind.
-    fn open(mut self, cx: &Cx<'a>, keys: &[Bytes], kind: Kind) -> Run<Formula<'a>> {
+    fn open(mut self, cx: &Cx<'a>, keys: &[Bytes], kind: Kind) -> CommandResult<Formula<'a>> {
         for key in keys {
             let kind = cx
                 .kind(key)?
@@ -160,7 +160,7 @@ impl<'a> Formula<'a> {
         rest: &[Bytes],
         operator: Operator,
         used: Use,
-    ) -> Run<Formula<'a>> {
+    ) -> CommandResult<Formula<'a>> {
         let (mut options, has_scores) = (Options { rest }, operator != Difference && used != Count);
         while let Some(option) = options.next() {
             match &option[..] {
@@ -193,7 +193,7 @@ impl<'a> Formula<'a> {
         Ok(self)
     }
 
-    fn evaluate(&mut self, cx: &Cx, operator: Operator) -> Run<Vec<Scored>> {
+    fn evaluate(&mut self, cx: &Cx, operator: Operator) -> CommandResult<Vec<Scored>> {
         if operator != Difference {
             self.operands.sort_by_key(|operand| operand.set.len());
         }
@@ -203,7 +203,7 @@ impl<'a> Formula<'a> {
         }
     }
 
-    fn union(&self, cx: &Cx) -> Run<Vec<Scored>> {
+    fn union(&self, cx: &Cx) -> CommandResult<Vec<Scored>> {
         // A coordinator finds the pages of all in the same runs, and computes once.
         let mut read = Vec::new();
         for_each(&self.operands, |operand| {
@@ -228,7 +228,7 @@ impl<'a> Formula<'a> {
     }
 
     /// The members of the first operand that are in all others if `common`, and else in none.
-    fn filter(&self, cx: &Cx, common: bool) -> Run<Vec<Scored>> {
+    fn filter(&self, cx: &Cx, common: bool) -> CommandResult<Vec<Scored>> {
         let (first, mut others, mut kept) = (&self.operands[0], Vec::new(), Vec::new());
         let is_read = |set: &Collection| self.limit == 0 && set.len() < LOOKUP * first.set.len();
         let sets = self.operands.iter().map(|operand| &operand.set);
@@ -270,7 +270,7 @@ impl<'a> Formula<'a> {
     }
 }
 
-fn of_sets(cx: &Cx, operator: Operator, used: Use) -> Run<Reply> {
+fn of_sets(cx: &Cx, operator: Operator, used: Use) -> CommandResult<Reply> {
     let keys = &cx.args[usize::from(used == Store)..];
     let members = Formula::new()
         .open(cx, keys, Kind::Set)?
@@ -284,7 +284,7 @@ fn of_sets(cx: &Cx, operator: Operator, used: Use) -> Run<Reply> {
     result.save_result(cx.name())
 }
 
-fn count_common(cx: &Cx) -> Run<Reply> {
+fn count_common(cx: &Cx) -> CommandResult<Reply> {
     at_least(1, &cx.args[0], "numkeys should be greater than 0")?;
     let keys @ [_, ..] = cx.movable_keys() else {
         return fail("Number of keys can't be greater than number of args");
@@ -298,7 +298,7 @@ fn count_common(cx: &Cx) -> Run<Reply> {
     ))
 }
 
-fn of_sorted(cx: &Cx, operator: Operator, used: Use) -> Run<Reply> {
+fn of_sorted(cx: &Cx, operator: Operator, used: Use) -> CommandResult<Reply> {
     let args = &cx.args[usize::from(used == Store)..];
     if integer(&args[0])? < 1 {
         return fail(format!(

@@ -1,7 +1,7 @@
 //! Commands on one set, and `SMOVE`.
 
 use super::base::arguments::syntax;
-use super::base::context::{Cx, Run, each, how_many, int, tally};
+use super::base::context::{CommandResult, Cx, each, how_many, int, tally};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::members::{self, draw_distinct};
@@ -55,16 +55,16 @@ pub(super) fn shown(mut all: Vec<Pair>) -> Reply {
     Reply::Set(all.into_iter().map(|one| Reply::Bulk(one.0)).collect())
 }
 
-fn has(set: &Collection<'_>, member: &[u8]) -> Run<Reply> {
+fn has(set: &Collection<'_>, member: &[u8]) -> CommandResult<Reply> {
     Ok(int(set.main.value(member)?.is_some()))
 }
 
-fn has_each(cx: &Cx) -> Run<Reply> {
+fn has_each(cx: &Cx) -> CommandResult<Reply> {
     let set = cx.open(Set)?;
     each(&cx.args[1..], |member| has(&set, member))
 }
 
-fn add(cx: &Cx) -> Run<Reply> {
+fn add(cx: &Cx) -> CommandResult<Reply> {
     let (members, none) = (cx.args[1..].iter(), Bytes::new());
     let (set, added) = cx
         .open(Set)?
@@ -72,7 +72,7 @@ fn add(cx: &Cx) -> Run<Reply> {
     set.save_changed(added, "sadd")
 }
 
-fn remove(cx: &Cx) -> Run<Reply> {
+fn remove(cx: &Cx) -> CommandResult<Reply> {
     let mut set = cx.open(Set)?;
     let removed = tally(&cx.args[1..], |member| {
         Ok(set.main.unset(member)?.is_some())
@@ -80,7 +80,7 @@ fn remove(cx: &Cx) -> Run<Reply> {
     set.save_changed(removed, "srem")
 }
 
-fn move_one(cx: &Cx) -> Run<Reply> {
+fn move_one(cx: &Cx) -> CommandResult<Reply> {
     let (mut source, member) = (cx.open(Set)?, &cx.args[2]);
     if !source.exists() || cx.args[0] == cx.args[1] {
         return has(&source, member);
@@ -92,7 +92,7 @@ fn move_one(cx: &Cx) -> Run<Reply> {
     target.save_changed(added.into(), "sadd").map(|_| reply)
 }
 
-fn pop(cx: &Cx) -> Run<Reply> {
+fn pop(cx: &Cx) -> CommandResult<Reply> {
     if cx.args.len() > 2 {
         return syntax();
     }

@@ -1,7 +1,7 @@
 //! `SORT`.
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{Cx, Run, array, fail};
+use super::base::context::{CommandResult, Cx, array, fail};
 use super::base::movable::Movable;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
@@ -33,7 +33,7 @@ struct Sorting<'a> {
 }
 
 impl Sorting<'_> {
-    fn parse(args: &[Bytes], may_store: bool) -> Run<Sorting<'_>> {
+    fn parse(args: &[Bytes], may_store: bool) -> CommandResult<Sorting<'_>> {
         let (mut options, mut sorting) = (Options { rest: &args[1..] }, Sorting::default());
         while let Some(option) = options.next() {
             match &option[..] {
@@ -52,7 +52,7 @@ impl Sorting<'_> {
         Ok(sorting)
     }
 
-    fn sorted(&self, cx: &Cx, elements: Vec<Bytes>) -> Run<Vec<Bytes>> {
+    fn sorted(&self, cx: &Cx, elements: Vec<Bytes>) -> CommandResult<Vec<Bytes>> {
         cx.db.spend(2 * ITEM_WORK * elements.len() as u64)?;
         let mut all = Vec::with_capacity(elements.len());
         for element in elements {
@@ -85,7 +85,7 @@ fn roams(args: &[Bytes]) -> bool {
 }
 
 /// The string, or the field behind `->`, that a pattern names for an element.
-fn look_up(cx: &Cx, pattern: &[u8], element: &Bytes) -> Run<Option<Bytes>> {
+fn look_up(cx: &Cx, pattern: &[u8], element: &Bytes) -> CommandResult<Option<Bytes>> {
     cx.db
         .spend(ITEM_WORK + (pattern.len() + element.len()) as u64)?;
     let Some(star) = pattern.iter().position(|byte| *byte == b'*') else {
@@ -110,7 +110,7 @@ fn look_up(cx: &Cx, pattern: &[u8], element: &Bytes) -> Run<Option<Bytes>> {
     }
 }
 
-fn sort(cx: &Cx) -> Run<Reply> {
+fn sort(cx: &Cx) -> CommandResult<Reply> {
     let mut sorting = Sorting::parse(cx.args, cx.signature.writes)?;
     let kind = cx
         .kind(&cx.args[0])?

@@ -1,7 +1,7 @@
 //! Ranges of sorted sets. Each becomes a range of ranks first.
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{Cx, Run, bulks, fail, int, score};
+use super::base::context::{CommandResult, Cx, bulks, fail, int, score};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::Kind::SortedSet;
@@ -69,7 +69,7 @@ enum Cut<'a> {
 }
 
 impl Cut<'_> {
-    fn parse(text: &[u8], by: By, is_upper: bool) -> Run<Cut<'_>> {
+    fn parse(text: &[u8], by: By, is_upper: bool) -> CommandResult<Cut<'_>> {
         let number = |text: &[u8]| match text {
             [] => Ok(0.0),
             _ => double::parse_clamped(text.trim_ascii_start())
@@ -86,7 +86,7 @@ impl Cut<'_> {
         })
     }
 
-    fn rank(&self, set: &Collection<'_>) -> Run<u64> {
+    fn rank(&self, set: &Collection<'_>) -> CommandResult<u64> {
         match *self {
             _ if set.len() == 0 => Ok(0),
             Cut::First => Ok(0),
@@ -115,7 +115,7 @@ fn select<'a>(
     args: &[Bytes],
     by: By,
     reverse: bool,
-) -> Run<(Collection<'a>, Range<u64>)> {
+) -> CommandResult<(Collection<'a>, Range<u64>)> {
     let open = || Collection::open(cx.db, &args[0], SortedSet);
     if by == By::Rank {
         let (start, end, set) = (integer(&args[1])?, integer(&args[2])?, open()?);
@@ -137,11 +137,11 @@ fn select<'a>(
     Ok((set, start..end.max(start)))
 }
 
-fn count(cx: &Cx, by: By) -> Run<Reply> {
+fn count(cx: &Cx, by: By) -> CommandResult<Reply> {
     select(cx, cx.args, by, false).map(|(_, ranks)| int(ranks.end - ranks.start))
 }
 
-fn remove(cx: &Cx, by: By) -> Run<Reply> {
+fn remove(cx: &Cx, by: By) -> CommandResult<Reply> {
     let (mut set, ranks) = select(cx, cx.args, by, false)?;
     let removed = ranks.end - ranks.start;
     if removed > set.len() / 8 * 7 || set.is_rebuilt_for(removed) {
@@ -158,7 +158,7 @@ fn remove(cx: &Cx, by: By) -> Run<Reply> {
 }
 
 /// `fixed`: the kind of the ends and whether it begins at the highest, unless options say so.
-fn range(cx: &Cx, fixed: Option<(By, bool)>) -> Run<Reply> {
+fn range(cx: &Cx, fixed: Option<(By, bool)>) -> CommandResult<Reply> {
     let stores = cx.signature.writes;
     let (args, (mut by, mut reverse)) = (&cx.args[stores.into()..], fixed.unzip());
     let (mut options, mut with_scores, mut limit) = (Options { rest: &args[3..] }, false, (0, -1));
@@ -195,7 +195,12 @@ fn range(cx: &Cx, fixed: Option<(By, bool)>) -> Run<Reply> {
 }
 
 /// Replaces a key by a sorted set.
-pub(super) fn store(cx: &Cx, key: &Bytes, members: &[Scored], event: &'static str) -> Run<Reply> {
+pub(super) fn store(
+    cx: &Cx,
+    key: &Bytes,
+    members: &[Scored],
+    event: &'static str,
+) -> CommandResult<Reply> {
     let mut result = Collection::new(cx.db, key, SortedSet);
     result.set_scores(members)?;
     result.save_result(event)

@@ -1,7 +1,9 @@
 //! Single members of sorted sets, and pops.
 
 use super::base::arguments::{Options, syntax, wrong_number};
-use super::base::context::{Cx, Run, array, each, fail, float, how_many, int, is, score, tally};
+use super::base::context::{
+    CommandResult, Cx, array, each, fail, float, how_many, int, is, score, tally,
+};
 use super::base::executor::{Function, Revision};
 use super::base::movable::Movable;
 use super::base::operation::Level;
@@ -109,7 +111,7 @@ impl Adding {
     }
 
     /// The score that a member gets. `None`: the options leave it alone.
-    fn judge(&self, old: Option<f64>, given: f64) -> Run<Option<f64>> {
+    fn judge(&self, old: Option<f64>, given: f64) -> CommandResult<Option<f64>> {
         let new = old
             .filter(|_| self.increments)
             .map_or(given, |old| old + given);
@@ -122,7 +124,7 @@ impl Adding {
         })
     }
 
-    pub(super) fn apply(&self, cx: &Cx, members: Vec<(&Bytes, f64)>) -> Run<Reply> {
+    pub(super) fn apply(&self, cx: &Cx, members: Vec<(&Bytes, f64)>) -> CommandResult<Reply> {
         let (mut set, mut added, mut changed) = (cx.open(SortedSet)?, 0u64, 0);
         let mut last = None;
         let mut update = |old: Option<f64>, given| {
@@ -148,7 +150,7 @@ impl Adding {
     }
 }
 
-fn add(cx: &Cx, increments: bool) -> Run<Reply> {
+fn add(cx: &Cx, increments: bool) -> CommandResult<Reply> {
     let (mut adding, rest) = Adding::parse(&cx.args[1..], true);
     adding.increments |= increments;
     let (pairs @ [_, ..], []) = rest.as_chunks() else {
@@ -169,25 +171,25 @@ fn add(cx: &Cx, increments: bool) -> Run<Reply> {
     let members = pairs
         .iter()
         .map(|[score, member]| Ok((member, float(score)?)));
-    adding.apply(cx, members.collect::<Run<_>>()?)
+    adding.apply(cx, members.collect::<CommandResult<_>>()?)
 }
 
-fn remove(cx: &Cx) -> Run<Reply> {
+fn remove(cx: &Cx) -> CommandResult<Reply> {
     let mut set = cx.open(SortedSet)?;
     let removed = tally(&cx.args[1..], |member| set.remove_member(member))?;
     set.save_changed(removed, "zrem")
 }
 
-fn score_of(set: &Collection<'_>, member: &[u8]) -> Run<Reply> {
+fn score_of(set: &Collection<'_>, member: &[u8]) -> CommandResult<Reply> {
     Ok(set.score(member)?.map_or(Reply::Null, score))
 }
 
-fn scores(cx: &Cx) -> Run<Reply> {
+fn scores(cx: &Cx) -> CommandResult<Reply> {
     let set = cx.open(SortedSet)?;
     each(&cx.args[1..], |member| score_of(&set, member))
 }
 
-fn rank(cx: &Cx, reverse: bool) -> Run<Reply> {
+fn rank(cx: &Cx, reverse: bool) -> CommandResult<Reply> {
     let (set, member) = (cx.open(SortedSet)?, &cx.args[1]);
     let Some(score) = set.score(member)? else {
         return Ok(Reply::Null);
@@ -210,7 +212,7 @@ const fn with_score(run: Function) -> Revision {
     }
 }
 
-fn rank_and_score(cx: &Cx, reverse: bool) -> Run<Reply> {
+fn rank_and_score(cx: &Cx, reverse: bool) -> CommandResult<Reply> {
     match &cx.args[2..] {
         [option] if is(option, "withscore") => {}
         [_] => return syntax(),
@@ -226,7 +228,7 @@ fn take(
     mut set: Collection<'_>,
     highest: bool,
     count: u64,
-) -> Run<impl Iterator<Item = [Reply; 2]>> {
+) -> CommandResult<impl Iterator<Item = [Reply; 2]>> {
     let taken = set.remove_ranked(window(0..set.len(), 0, count, highest), highest)?;
     set.save_changed(
         taken.len() as u64,
@@ -237,7 +239,7 @@ fn take(
         .map(|(member, own)| [Reply::Bulk(member), score(own)]))
 }
 
-fn pop(cx: &Cx, highest: bool) -> Run<Reply> {
+fn pop(cx: &Cx, highest: bool) -> CommandResult<Reply> {
     match &cx.args[1..] {
         [] => Ok(array(take(cx.open(SortedSet)?, highest, 1)?.flatten())),
         [count] => {
@@ -248,7 +250,7 @@ fn pop(cx: &Cx, highest: bool) -> Run<Reply> {
     }
 }
 
-fn pop_any(cx: &Cx, highest: bool) -> Run<Reply> {
+fn pop_any(cx: &Cx, highest: bool) -> CommandResult<Reply> {
     let Some((key, set)) = cx.first_of(cx.before_timeout()?, SortedSet)? else {
         return Ok(Reply::NullArray);
     };
@@ -259,7 +261,7 @@ fn pop_any(cx: &Cx, highest: bool) -> Run<Reply> {
     ))
 }
 
-fn pop_many(cx: &Cx, from: usize) -> Run<Reply> {
+fn pop_many(cx: &Cx, from: usize) -> CommandResult<Reply> {
     let (keys, highest, count) = cx.multiple_pop(from, ["min", "max"])?;
     let Some((key, set)) = cx.first_of(keys, SortedSet)? else {
         return Ok(Reply::NullArray);

@@ -1,7 +1,9 @@
 //! The pending entries of a group: they are listed, acknowledged, or claimed by another consumer.
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{Cx, Run, array, at_least, bulks, fail, int, integer_or, is, tally};
+use super::base::context::{
+    CommandResult, Cx, array, at_least, bulks, fail, int, integer_or, is, tally,
+};
 use super::base::executor::Revision;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
@@ -32,7 +34,7 @@ pub(super) const COMMANDS: &[Command] = &[
 /// `XAUTOCLAIM` looks at this many pending entries for each that it is to claim.
 const ATTEMPTS: u64 = 10;
 
-fn with_group<'a>(cx: &Cx<'a>) -> Run<(Stream<'a>, Group)> {
+fn with_group<'a>(cx: &Cx<'a>) -> CommandResult<(Stream<'a>, Group)> {
     let stream = open(cx)?;
     let group = stream.group(&cx.args[1])?;
     Ok((
@@ -45,7 +47,7 @@ fn idle(cx: &Cx, pending: &Pending) -> i64 {
     cx.unix_ms().saturating_sub(pending.delivered_ms) as i64
 }
 
-fn acknowledge(cx: &Cx) -> Run<Reply> {
+fn acknowledge(cx: &Cx) -> CommandResult<Reply> {
     let (mut stream, group) = (open(cx)?, &cx.args[1]);
     let ids = if stream.group(group)?.is_some() {
         &cx.args[2..]
@@ -55,7 +57,7 @@ fn acknowledge(cx: &Cx) -> Run<Reply> {
     let count = match stream.stored.takes_in_bulk(ids.len() as u64) {
         true => {
             let ids = ids.iter().map(parse_id);
-            stream.acknowledge_all(group, ids.collect::<Run<_>>()?)?
+            stream.acknowledge_all(group, ids.collect::<CommandResult<_>>()?)?
         }
         false => tally(ids, |id| stream.acknowledge(group, parse_id(id)?))?,
     };
@@ -65,7 +67,7 @@ fn acknowledge(cx: &Cx) -> Run<Reply> {
     Ok(int(count))
 }
 
-fn pending(cx: &Cx) -> Run<Reply> {
+fn pending(cx: &Cx) -> CommandResult<Reply> {
     let (least_idle, rest) = match &cx.args[2..] {
         [] => return summary(cx),
         rest if !(3..=6).contains(&rest.len()) => return syntax(),
@@ -77,7 +79,7 @@ fn pending(cx: &Cx) -> Run<Reply> {
     };
     let (count, ids) = (integer(count)?.max(0) as usize, interval(start, end)?);
     let ((stream, group), mut found) = (with_group(cx)?, Vec::new());
-    stream.each_pending((&group.name, consumer.first()), ids, false, &mut |one| {
+    stream.each_pending(&group.name, consumer.first(), ids, false, &mut |one| {
         let idle = idle(cx, &one);
         if idle >= least_idle && found.len() < count {
             found.push(array([
@@ -92,12 +94,12 @@ fn pending(cx: &Cx) -> Run<Reply> {
     Ok(Reply::Array(found))
 }
 
-fn summary(cx: &Cx) -> Run<Reply> {
+fn summary(cx: &Cx) -> CommandResult<Reply> {
     let ((stream, Group { name, .. }), mut owners) = (with_group(cx)?, Vec::new());
     let end = |reverse| {
         let mut end = Reply::Null;
         stream
-            .each_pending((&name, None), ALL, reverse, &mut |one| {
+            .each_pending(&name, None, ALL, reverse, &mut |one| {
                 end = shown_id(one.id);
                 false
             })
@@ -135,7 +137,7 @@ struct Claims {
 }
 
 impl Claims {
-    fn new(cx: &Cx) -> Run<Claims> {
+    fn new(cx: &Cx) -> CommandResult<Claims> {
         let error = format!(
             "Invalid min-idle-time argument for {}",
             cx.name().to_uppercase()
@@ -146,7 +148,7 @@ impl Claims {
         })
     }
 
-    fn claim(&mut self, cx: &Cx, stream: &mut Stream<'_>, id: Id) -> Run<()> {
+    fn claim(&mut self, cx: &Cx, stream: &mut Stream<'_>, id: Id) -> CommandResult<()> {
         let (group, now) = (&cx.args[1], cx.unix_ms());
         let Some(entry) = stream.entry(id)? else {
             self.dropped
@@ -174,10 +176,10 @@ impl Claims {
         stream.put_pending(group, &pending)
     }
 
-    fn save(&self, cx: &Cx, mut stream: Stream<'_>, has_changed: bool) -> Run<()> {
+    fn save(&self, cx: &Cx, mut stream: Stream<'_>, has_changed: bool) -> CommandResult<()> {
         let is_active = !self.claimed.is_empty();
         if is_active || cx.has_level(5) {
-            see_consumer(cx, &mut stream, (&cx.args[1], &cx.args[2]), is_active)?;
+            see_consumer(cx, &mut stream, &cx.args[1], &cx.args[2], is_active)?;
         } else if self.dropped.is_empty() && !has_changed {
             return Ok(());
         }
@@ -185,7 +187,7 @@ impl Claims {
     }
 }
 
-fn claim(cx: &Cx) -> Run<Reply> {
+fn claim(cx: &Cx) -> CommandResult<Reply> {
     let ((mut stream, mut group), mut claims) = (with_group(cx)?, Claims::new(cx)?);
     let ids: Vec<Id> = cx.args[4..]
         .iter()
@@ -229,7 +231,7 @@ fn claim(cx: &Cx) -> Run<Reply> {
         .map(|()| Reply::Array(claims.claimed))
 }
 
-fn claim_idle(cx: &Cx) -> Run<Reply> {
+fn claim_idle(cx: &Cx) -> CommandResult<Reply> {
     let (mut claims, start) = (Claims::new(cx)?, bound(&cx.args[4], false)?);
     let (mut options, mut count) = (
         Options {

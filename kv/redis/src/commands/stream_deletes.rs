@@ -1,7 +1,7 @@
 //! Removing entries with regard to the groups that read them, and giving pending ones up.
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{Cx, Run, array, at_least, each, fail, int, tally};
+use super::base::context::{CommandResult, Cx, array, at_least, each, fail, int, tally};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::stream_groups::no_key_or_group;
@@ -27,14 +27,17 @@ pub(super) const COMMANDS: &[Command] = &[
 const NO_ENTRY: Reply = Reply::Integer(-1);
 
 /// The words behind `IDS` and their number. The errors are for a wrong number, and too few words.
-fn counted<'a>(options: &mut Options<'a>, [no_count, too_few]: [&str; 2]) -> Run<&'a [Bytes]> {
+fn counted<'a>(
+    options: &mut Options<'a>,
+    [no_count, too_few]: [&str; 2],
+) -> CommandResult<&'a [Bytes]> {
     let count = at_least(1, options.value()?, no_count)?;
     let ids = options.rest.split_off(..count as usize);
     ids.ok_or_else(|| Reply::error(too_few))
 }
 
 /// `XDELEX`, or with a group `XACKDEL`.
-fn delete(cx: &Cx, acknowledged: Option<&Bytes>) -> Run<Reply> {
+fn delete(cx: &Cx, acknowledged: Option<&Bytes>) -> CommandResult<Reply> {
     let mut stream = open(cx)?;
     let mut options = Options {
         rest: &cx.args[1 + usize::from(acknowledged.is_some())..],
@@ -61,7 +64,9 @@ fn delete(cx: &Cx, acknowledged: Option<&Bytes>) -> Run<Reply> {
         return Ok(array(ids.iter().map(|_| NO_ENTRY)));
     }
     let (ids, before) = (
-        ids.iter().map(parse_id).collect::<Run<Vec<Id>>>()?,
+        ids.iter()
+            .map(parse_id)
+            .collect::<CommandResult<Vec<Id>>>()?,
         stream.len(),
     );
     let pending = stream.stored.index.len();
@@ -87,7 +92,7 @@ fn delete(cx: &Cx, acknowledged: Option<&Bytes>) -> Run<Reply> {
 }
 
 /// The entries go to the consumer whose name is empty, and count as idle since 1970.
-fn give_back(cx: &Cx) -> Run<Reply> {
+fn give_back(cx: &Cx) -> CommandResult<Reply> {
     let (mut stream, group) = (open(cx)?, &cx.args[1]);
     if stream.group(group)?.is_none() {
         return Err(no_key_or_group(&cx.args[0], group, ""));
@@ -125,24 +130,29 @@ fn give_back(cx: &Cx) -> Run<Reply> {
         }
     }
     let ids = ids.ok_or_else(|| Reply::error("syntax error, expected IDS keyword"))?;
-    let count = tally(ids.iter().map(parse_id).collect::<Run<Vec<Id>>>()?, |id| {
-        let before = match stream.pending(group, id)? {
-            Some(pending) => pending.deliveries,
-            None if forces && stream.entry(id)?.is_some() => 0,
-            None => return Ok(false),
-        };
-        let deliveries = deliveries.unwrap_or(counts(before));
-        stream
-            .put_pending(
-                group,
-                &Pending {
-                    id,
-                    deliveries,
-                    ..Pending::default()
-                },
-            )
-            .map(|()| true)
-    })?;
+    let count = tally(
+        ids.iter()
+            .map(parse_id)
+            .collect::<CommandResult<Vec<Id>>>()?,
+        |id| {
+            let before = match stream.pending(group, id)? {
+                Some(pending) => pending.deliveries,
+                None if forces && stream.entry(id)?.is_some() => 0,
+                None => return Ok(false),
+            };
+            let deliveries = deliveries.unwrap_or(counts(before));
+            stream
+                .put_pending(
+                    group,
+                    &Pending {
+                        id,
+                        deliveries,
+                        ..Pending::default()
+                    },
+                )
+                .map(|()| true)
+        },
+    )?;
     if count > 0 {
         stream.put_consumer(group, &Bytes::new(), cx.unix_ms())?;
         stream.save()?;

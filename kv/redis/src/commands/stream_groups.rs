@@ -2,7 +2,7 @@
 
 use super::base::action::Local;
 use super::base::arguments::{Options, integer};
-use super::base::context::{Cx, Run, array, each, fail, int, is};
+use super::base::context::{CommandResult, Cx, array, each, fail, int, is};
 use super::base::executor::Revision;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
@@ -76,7 +76,7 @@ pub(super) fn no_key_or_group(key: &[u8], group: &[u8], more: &str) -> Reply {
     ))
 }
 
-fn wrong_options<T>(cx: &Cx) -> Run<T> {
+fn wrong_options<T>(cx: &Cx) -> CommandResult<T> {
     let (name, word) = cx.name().split_once('|').unwrap_or_default();
     fail(format!(
         "unknown subcommand or wrong number of arguments for '{word}'. Try {} HELP.",
@@ -84,14 +84,14 @@ fn wrong_options<T>(cx: &Cx) -> Run<T> {
     ))
 }
 
-fn existing<'a>(cx: &Cx<'a>, error: &str) -> Run<Stream<'a>> {
+fn existing<'a>(cx: &Cx<'a>, error: &str) -> CommandResult<Stream<'a>> {
     Some(open(cx)?)
         .filter(|stream| stream.stored.exists())
         .ok_or_else(|| Reply::error(error))
 }
 
 /// The same, if it has the group in the second argument.
-fn with_group<'a>(cx: &Cx<'a>, error: &str) -> Run<Stream<'a>> {
+fn with_group<'a>(cx: &Cx<'a>, error: &str) -> CommandResult<Stream<'a>> {
     let stream = existing(cx, error)?;
     if stream.group(&cx.args[1])?.is_none() {
         let (key, group) = (text(&cx.args[0]), text(&cx.args[1]));
@@ -106,9 +106,10 @@ fn with_group<'a>(cx: &Cx<'a>, error: &str) -> Run<Stream<'a>> {
 pub(super) fn see_consumer(
     cx: &Cx,
     stream: &mut Stream<'_>,
-    (group, consumer): (&Bytes, &Bytes),
+    group: &Bytes,
+    consumer: &Bytes,
     is_active: bool,
-) -> Run<()> {
+) -> CommandResult<()> {
     let (before, seen_ms) = (stream.presence(group, consumer)?, cx.unix_ms());
     if before.is_none() {
         stream.stored.notify("xgroup-createconsumer");
@@ -126,9 +127,11 @@ pub(super) fn see_consumer(
 fn activity(
     cx: &Cx,
     stream: &Stream<'_>,
-    (group, consumer): (&Bytes, &Bytes),
-    (name, shown): (&'static str, &dyn Fn(u64) -> u64),
-) -> Run<Option<(&'static str, Reply)>> {
+    group: &Bytes,
+    consumer: &Bytes,
+    name: &'static str,
+    shown: &dyn Fn(u64) -> u64,
+) -> CommandResult<Option<(&'static str, Reply)>> {
     if !cx.has_level(5) {
         return Ok(None);
     }
@@ -142,7 +145,7 @@ fn activity(
 }
 
 /// `CREATE` and `SETID`.
-fn place(cx: &Cx, creates: bool) -> Run<Reply> {
+fn place(cx: &Cx, creates: bool) -> CommandResult<Reply> {
     let (mut options, mut makes_stream, mut read) = (
         Options {
             rest: &cx.args[3..],
@@ -186,7 +189,7 @@ fn place(cx: &Cx, creates: bool) -> Run<Reply> {
         .map(|()| Reply::ok())
 }
 
-fn destroy(cx: &Cx) -> Run<Reply> {
+fn destroy(cx: &Cx) -> CommandResult<Reply> {
     let mut stream = existing(cx, NEEDS_KEY)?;
     let exists = stream.group(&cx.args[1])?.is_some();
     if exists {
@@ -196,17 +199,17 @@ fn destroy(cx: &Cx) -> Run<Reply> {
     Ok(int(exists))
 }
 
-fn add_consumer(cx: &Cx) -> Run<Reply> {
+fn add_consumer(cx: &Cx) -> CommandResult<Reply> {
     let mut stream = with_group(cx, NEEDS_KEY)?;
     let is_new = !stream.has_consumer(&cx.args[1], &cx.args[2])?;
     if is_new {
-        see_consumer(cx, &mut stream, (&cx.args[1], &cx.args[2]), false)?;
+        see_consumer(cx, &mut stream, &cx.args[1], &cx.args[2], false)?;
         stream.save()?;
     }
     Ok(int(is_new))
 }
 
-fn remove_consumer(cx: &Cx) -> Run<Reply> {
+fn remove_consumer(cx: &Cx) -> CommandResult<Reply> {
     let mut stream = with_group(cx, NEEDS_KEY)?;
     if !stream.has_consumer(&cx.args[1], &cx.args[2])? {
         return Ok(Reply::Integer(0));
@@ -226,12 +229,12 @@ fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
     )
 }
 
-fn consumers(cx: &Cx) -> Run<Reply> {
+fn consumers(cx: &Cx) -> CommandResult<Reply> {
     let (stream, group) = (with_group(cx, NO_KEY)?, &cx.args[1]);
     each(stream.consumers(group)?, |(name, seen_ms)| {
         let pending = int(stream.pending_count(group, Some(&name))?);
         let since = |ms| cx.unix_ms().saturating_sub(ms);
-        let inactive = activity(cx, &stream, (group, &name), ("inactive", &since))?;
+        let inactive = activity(cx, &stream, group, &name, "inactive", &since)?;
         let fields = [
             ("name", Reply::Bulk(name)),
             ("pending", pending),
@@ -242,7 +245,11 @@ fn consumers(cx: &Cx) -> Run<Reply> {
 }
 
 /// How far a group has read.
-fn progress(cx: &Cx, stream: &Stream<'_>, group: &Group) -> Run<[(&'static str, Reply); 3]> {
+fn progress(
+    cx: &Cx,
+    stream: &Stream<'_>,
+    group: &Group,
+) -> CommandResult<[(&'static str, Reply); 3]> {
     let (first, is_corrected) = (stream.first()?, cx.has_level(5));
     let lag = Lags {
         stream,
@@ -257,7 +264,7 @@ fn progress(cx: &Cx, stream: &Stream<'_>, group: &Group) -> Run<[(&'static str, 
     ])
 }
 
-fn groups(cx: &Cx) -> Run<Reply> {
+fn groups(cx: &Cx) -> CommandResult<Reply> {
     let stream = existing(cx, NO_KEY)?;
     each(stream.groups()?, |group| {
         let sizes = [
@@ -273,8 +280,8 @@ fn groups(cx: &Cx) -> Run<Reply> {
 }
 
 /// A group with up to `count` of its pending entries, and as many of each consumer.
-fn in_full(cx: &Cx, stream: &Stream<'_>, group: &Group, count: u64) -> Run<Reply> {
-    let pending = |consumer: Option<&Bytes>| -> Run<_> {
+fn in_full(cx: &Cx, stream: &Stream<'_>, group: &Group, count: u64) -> CommandResult<Reply> {
+    let pending = |consumer: Option<&Bytes>| -> CommandResult<_> {
         let shown = |one: Pending| {
             let owner = consumer.is_none().then_some(Reply::Bulk(one.consumer));
             array(
@@ -298,7 +305,7 @@ fn in_full(cx: &Cx, stream: &Stream<'_>, group: &Group, count: u64) -> Run<Reply
             ("name", Reply::Bulk(name.clone())),
             ("seen-time", int(seen_ms)),
         ];
-        let active = activity(cx, stream, (&group.name, &name), ("active-time", &|ms| ms))?;
+        let active = activity(cx, stream, &group.name, &name, "active-time", &|ms| ms)?;
         Ok(map(own
             .into_iter()
             .chain(active)
@@ -311,7 +318,7 @@ fn in_full(cx: &Cx, stream: &Stream<'_>, group: &Group, count: u64) -> Run<Reply
         .chain([("consumers", consumers)])))
 }
 
-fn describe(cx: &Cx) -> Run<Reply> {
+fn describe(cx: &Cx) -> CommandResult<Reply> {
     let stream = existing(cx, NO_KEY)?;
     let count = match &cx.args[1..] {
         [] => None,

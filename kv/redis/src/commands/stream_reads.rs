@@ -1,7 +1,7 @@
 //! `XREAD` and `XREADGROUP`, as one try: see [`crate::blocking`].
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{Cx, Run, array, bulks, fail, int, integer_or, tally};
+use super::base::context::{CommandResult, Cx, array, bulks, fail, int, integer_or, tally};
 use super::base::executor::Revision;
 use super::base::movable::Movable;
 use super::base::operation::Level;
@@ -54,7 +54,11 @@ pub(crate) struct Reading<'a> {
 
 impl Reading<'_> {
     /// `in_group`: they are the arguments of `XREADGROUP`. `is_new`: it knows `CLAIM`.
-    pub(crate) fn parse(args: &[Bytes], in_group: bool, is_new: bool) -> Run<Reading<'_>> {
+    pub(crate) fn parse(
+        args: &[Bytes],
+        in_group: bool,
+        is_new: bool,
+    ) -> CommandResult<Reading<'_>> {
         let mut options = Options { rest: args };
         let mut reading = Reading {
             count: u64::MAX,
@@ -105,7 +109,7 @@ impl Reading<'_> {
     }
 
     /// The id behind which a stream is read. `None`: the last one that its group has delivered.
-    fn start(&self, cx: &Cx, key: &Bytes, id: &Bytes) -> Run<Option<Id>> {
+    fn start(&self, cx: &Cx, key: &Bytes, id: &Bytes) -> CommandResult<Option<Id>> {
         if cx.attempt() == Attempt::Again && cx.kind(key)? != Some(Kind::Stream) {
             let gone = || Reply::Error("UNBLOCKED the stream key no longer exists".into());
             return self.group.map_or(Ok(None), |_| Err(gone()));
@@ -139,14 +143,14 @@ impl Reading<'_> {
         }
     }
 
-    fn behind(&self, stream: &Stream<'_>, last: Id) -> Run<Vec<Entry>> {
+    fn behind(&self, stream: &Stream<'_>, last: Id) -> CommandResult<Vec<Entry>> {
         last.checked_add(1).map_or(Ok(Vec::new()), |first| {
             stream.entries(first..=Id::MAX, self.count, false)
         })
     }
 
     /// The entries of one stream, if it has a place in the reply.
-    fn read(&self, cx: &Cx, key: &Bytes, start: Option<Id>) -> Run<Option<Reply>> {
+    fn read(&self, cx: &Cx, key: &Bytes, start: Option<Id>) -> CommandResult<Option<Reply>> {
         let any = |entries: Vec<Entry>| (!entries.is_empty()).then(|| all_shown(entries));
         let Some((name, consumer)) = self.group else {
             return start.map_or(Ok(None), |last| {
@@ -159,12 +163,12 @@ impl Reading<'_> {
                 self.claim_and_deliver(cx, &mut stream, group, consumer)?
             }
             (None, Some(group)) => any(self.deliver(cx, &mut stream, group, consumer)?),
-            _ => Some(self.redeliver(cx, &mut stream, (name, consumer), start.unwrap_or(0))?),
+            _ => Some(self.redeliver(cx, &mut stream, name, consumer, start.unwrap_or(0))?),
         };
         // A later try that finds nothing changes nothing, or waiters would wake each other forever.
         if reply.is_some() || cx.has_level(5) && cx.attempt() == Attempt::First {
             let is_active = reply.is_some() && start.is_none() && !self.without_acks;
-            see_consumer(cx, &mut stream, (name, consumer), is_active)?;
+            see_consumer(cx, &mut stream, name, consumer, is_active)?;
             stream.save()?;
         }
         Ok(reply)
@@ -178,11 +182,11 @@ impl Reading<'_> {
         stream: &Stream<'_>,
         group: &Bytes,
         count: u64,
-    ) -> Run<Vec<(Pending, Entry)>> {
+    ) -> CommandResult<Vec<(Pending, Entry)>> {
         let (Some(least), mut all, mut failure) = (self.claim, Vec::new(), Ok(())) else {
             return Ok(Vec::new());
         };
-        stream.each_pending((group, None), ALL, false, &mut |one| {
+        stream.each_pending(group, None, ALL, false, &mut |one| {
             if cx.unix_ms().saturating_sub(one.delivered_ms) >= least {
                 failure = stream
                     .entry(one.id)
@@ -201,7 +205,7 @@ impl Reading<'_> {
         stream: &mut Stream<'_>,
         group: Group,
         consumer: &Bytes,
-    ) -> Run<Option<Reply>> {
+    ) -> CommandResult<Option<Reply>> {
         let shown = |(id, words): Entry, idle: u64, count: u64| {
             array([shown_id(id), bulks(words), int(idle), int(count)])
         };
@@ -244,7 +248,7 @@ impl Reading<'_> {
         stream: &mut Stream<'_>,
         mut group: Group,
         consumer: &Bytes,
-    ) -> Run<Vec<Entry>> {
+    ) -> CommandResult<Vec<Entry>> {
         let (entries, first) = (self.behind(stream, group.last)?, stream.first()?);
         for &(id, _) in &entries {
             let is_corrected = cx.has_level(5);
@@ -275,9 +279,10 @@ impl Reading<'_> {
         &self,
         cx: &Cx,
         stream: &mut Stream<'_>,
-        (group, consumer): (&Bytes, &Bytes),
+        group: &Bytes,
+        consumer: &Bytes,
         last: Id,
-    ) -> Run<Reply> {
+    ) -> CommandResult<Reply> {
         let (ids, mut replies) = (last.saturating_add(1)..=Id::MAX, Vec::new());
         for mut pending in stream.pending_list(group, Some(consumer), ids, self.count)? {
             let entry = stream.entry(pending.id)?;
@@ -293,14 +298,14 @@ impl Reading<'_> {
     }
 }
 
-fn read(cx: &Cx) -> Run<Reply> {
+fn read(cx: &Cx) -> CommandResult<Reply> {
     let reading = Reading::parse(cx.args, cx.signature.writes, cx.has_level(4))?;
     let keys = cx.movable_keys();
     let starts = keys
         .iter()
         .zip(reading.ids)
         .map(|(key, id)| reading.start(cx, key, id));
-    let (starts, mut found) = (starts.collect::<Run<Vec<_>>>()?, Vec::new());
+    let (starts, mut found) = (starts.collect::<CommandResult<Vec<_>>>()?, Vec::new());
     if matches!(cx.attempt(), Attempt::Probe | Attempt::FirstProbe) {
         let Some((group, consumer)) = reading.group else {
             return Ok(array(starts.into_iter().flatten().map(shown_id)));

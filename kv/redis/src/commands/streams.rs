@@ -1,7 +1,7 @@
 //! The entries of streams.
 
 use super::base::arguments::{Options, integer, syntax, wrong_number};
-use super::base::context::{Cx, Run, array, bulks, fail, int, is, tally};
+use super::base::context::{CommandResult, Cx, array, bulks, fail, int, is, tally};
 use super::base::executor::Revision;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
@@ -48,7 +48,7 @@ pub(super) const NODE: u64 = 100;
 /// Without a `LIMIT` it removes about so many bytes at most.
 const ROUGH_BYTES: u64 = 8 << 20;
 
-pub(super) fn open<'a>(cx: &Cx<'a>) -> Run<Stream<'a>> {
+pub(super) fn open<'a>(cx: &Cx<'a>) -> CommandResult<Stream<'a>> {
     Stream::open(cx.db, &cx.args[0])
 }
 
@@ -64,7 +64,7 @@ pub(super) fn all_shown(entries: Vec<Entry>) -> Reply {
     array(entries.into_iter().map(shown))
 }
 
-fn half(text: &[u8]) -> Run<u64> {
+fn half(text: &[u8]) -> CommandResult<u64> {
     let number = str::from_utf8(text)
         .ok()
         .and_then(|text| text.trim_ascii_start().parse().ok());
@@ -72,19 +72,19 @@ fn half(text: &[u8]) -> Run<u64> {
 }
 
 /// `sequence` is that of an id without one.
-fn parse_with(text: &[u8], sequence: u64) -> Run<Id> {
+fn parse_with(text: &[u8], sequence: u64) -> CommandResult<Id> {
     Ok(match text.iter().position(|byte| *byte == b'-') {
         Some(at) => id(half(&text[..at])?, half(&text[at + 1..])?),
         None => id(half(text)?, sequence),
     })
 }
 
-pub(super) fn parse_id(text: &Bytes) -> Run<Id> {
+pub(super) fn parse_id(text: &Bytes) -> CommandResult<Id> {
     parse_with(text, 0)
 }
 
 /// The first id of an interval, or its last.
-pub(super) fn bound(text: &[u8], is_end: bool) -> Run<Id> {
+pub(super) fn bound(text: &[u8], is_end: bool) -> CommandResult<Id> {
     let (sequence, inward, name) = if is_end {
         (u64::MAX, -1, "end")
     } else {
@@ -99,12 +99,12 @@ pub(super) fn bound(text: &[u8], is_end: bool) -> Run<Id> {
     }
 }
 
-pub(super) fn interval(start: &[u8], end: &[u8]) -> Run<RangeInclusive<Id>> {
+pub(super) fn interval(start: &[u8], end: &[u8]) -> CommandResult<RangeInclusive<Id>> {
     Ok(bound(start, false)?..=bound(end, true)?)
 }
 
 /// An integer that is not negative, or else this error.
-fn unsigned(text: &[u8], error: &str) -> Run<u64> {
+fn unsigned(text: &[u8], error: &str) -> CommandResult<u64> {
     integer(text)?.try_into().or_else(|_| fail(error))
 }
 
@@ -136,7 +136,12 @@ impl References {
     }
 
     /// Returns whether the entry may go.
-    pub(super) fn release(self, stream: &mut Stream<'_>, groups: &[Group], id: Id) -> Run<bool> {
+    pub(super) fn release(
+        self,
+        stream: &mut Stream<'_>,
+        groups: &[Group],
+        id: Id,
+    ) -> CommandResult<bool> {
         for Group { name, last, .. } in groups {
             match self {
                 References::Await if *last < id || stream.pending(name, id)?.is_some() => {
@@ -169,7 +174,7 @@ struct Trimming {
 
 impl Trimming {
     /// Returns the arguments behind them too. `is_new`: it knows [`References`].
-    fn parse(rest: &[Bytes], is_new: bool) -> Run<(Trimming, &[Bytes])> {
+    fn parse(rest: &[Bytes], is_new: bool) -> CommandResult<(Trimming, &[Bytes])> {
         let (mut options, mut trimming) = (Options { rest }, Trimming::default());
         loop {
             let rest = options.rest;
@@ -210,7 +215,7 @@ impl Trimming {
         }
     }
 
-    fn check(&self) -> Run<()> {
+    fn check(&self) -> CommandResult<()> {
         match (self.limit, self.keep) {
             (Some(1..), None) => {
                 fail("syntax error, LIMIT cannot be used without specifying a trimming strategy")
@@ -228,7 +233,7 @@ impl Trimming {
         stream: &mut Stream<'_>,
         references: References,
         count: u64,
-    ) -> Run<u64> {
+    ) -> CommandResult<u64> {
         let groups = stream.groups()?;
         // An entry that some group has yet to read stays in any case.
         let read = groups
@@ -258,7 +263,7 @@ impl Trimming {
     }
 
     /// Returns the number of entries that it removes.
-    fn apply(&self, stream: &mut Stream<'_>) -> Run<u64> {
+    fn apply(&self, stream: &mut Stream<'_>) -> CommandResult<u64> {
         let mut count = match self.keep {
             None => 0,
             Some(Keep::Last(kept)) => stream.len().saturating_sub(kept),
@@ -285,7 +290,7 @@ impl Trimming {
     }
 }
 
-fn add(cx: &Cx) -> Run<Reply> {
+fn add(cx: &Cx) -> CommandResult<Reply> {
     let (trimming, [wanted, words @ ..]) = Trimming::parse(&cx.args[1..], cx.has_level(4))? else {
         return Err(wrong_number("xadd"));
     };
@@ -320,7 +325,7 @@ fn add(cx: &Cx) -> Run<Reply> {
     stream.save().map(|()| shown_id(id))
 }
 
-fn trim(cx: &Cx) -> Run<Reply> {
+fn trim(cx: &Cx) -> CommandResult<Reply> {
     let (
         trimming @ Trimming {
             only_existing: false,
@@ -340,7 +345,7 @@ fn trim(cx: &Cx) -> Run<Reply> {
     Ok(int(removed))
 }
 
-fn delete(cx: &Cx) -> Run<Reply> {
+fn delete(cx: &Cx) -> CommandResult<Reply> {
     let mut stream = open(cx)?;
     let ids = if stream.stored.exists() {
         &cx.args[1..]
@@ -354,7 +359,7 @@ fn delete(cx: &Cx) -> Run<Reply> {
     Ok(int(deleted))
 }
 
-fn range(cx: &Cx, reverse: bool) -> Run<Reply> {
+fn range(cx: &Cx, reverse: bool) -> CommandResult<Reply> {
     let ids = interval(
         &cx.args[1 + usize::from(reverse)],
         &cx.args[2 - usize::from(reverse)],
@@ -383,7 +388,7 @@ fn is_forced(args: &[Bytes]) -> bool {
     args.len() % 2 == 1 && args.last().is_some_and(|word| is(word, "force"))
 }
 
-fn set_id(cx: &Cx) -> Run<Reply> {
+fn set_id(cx: &Cx) -> CommandResult<Reply> {
     let smaller = |what, than| {
         fail(format!(
             "The {what} specified in XSETID is smaller than {than}"

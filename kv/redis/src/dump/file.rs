@@ -247,7 +247,8 @@ pub fn put_end(out: &mut Vec<u8>, sum: u64) {
 pub fn put_key(
     out: &mut Vec<u8>,
     dialect: Dialect,
-    (name, deadline): (&[u8], Option<u64>),
+    name: &[u8],
+    deadline: Option<u64>,
     payload: &[u8],
 ) -> Result<bool, PayloadError> {
     let is_same = !has_deadlines(payload) || matches!(dialect, Dialect::Redis(12..));
@@ -303,12 +304,7 @@ mod tests {
             (Dialect::Redis(10), 4, &Content::Hash(pairs)),
         ] {
             let mut out = Vec::new();
-            let is_whole = put_key(
-                &mut out,
-                dialect,
-                (b"k", Some(5)),
-                &write_collection(&timed),
-            );
+            let is_whole = put_key(&mut out, dialect, b"k", Some(5), &write_collection(&timed));
             assert_eq!((is_whole, out[9]), (Ok(*expected == timed), kind));
             assert_eq!(
                 value(&out, dialect),
@@ -334,7 +330,7 @@ mod tests {
         ] {
             let mut out = Vec::new();
             let payload = write_collection(&stream);
-            assert_eq!(put_key(&mut out, dialect, (b"k", None), &payload), Ok(true));
+            assert_eq!(put_key(&mut out, dialect, b"k", None, &payload), Ok(true));
             assert!(out.windows(behind.len()).any(|bytes| bytes == behind));
         }
     }
@@ -401,7 +397,7 @@ mod tests {
         let key = |rest: &[u8]| [b"\x07\x01k\x81\x45\xe2\x52\x38\xdf\x91\x2c", rest].concat();
         let document = Content::Json("[1]".into());
         let mut out = Vec::new();
-        put_key(&mut out, REDIS, (b"k", None), &write_collection(&document)).unwrap();
+        put_key(&mut out, REDIS, b"k", None, &write_collection(&document)).unwrap();
         assert_eq!(out, key(b"\x03\x05\x03[1]\x00"));
         for bytes in [
             out,

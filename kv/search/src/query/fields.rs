@@ -5,7 +5,7 @@ use super::parser::Parser;
 use super::{Affix, Node, Probe};
 use crate::definition::{Flag, Type};
 use crate::document::ordered;
-use crate::{MAX_RESULTS, Run, arguments, fail, shown, unsupported};
+use crate::{CommandResult, MAX_RESULTS, arguments, fail, shown, unsupported};
 use kv_redis::double;
 use std::ops::RangeInclusive;
 
@@ -38,7 +38,7 @@ fn between((low, above): (f64, bool), (high, below): (f64, bool)) -> RangeInclus
 
 impl Parser<'_> {
     /// The number of a field with this type. In dialect 1, any other matches nothing.
-    pub(super) fn field(&self, name: &[u8], holds: &str) -> Run<Option<usize>> {
+    pub(super) fn field(&self, name: &[u8], holds: &str) -> CommandResult<Option<usize>> {
         let (definition, name) = (self.of.definition, unescaped(name));
         match definition.named(&name) {
             Some(number) if definition.fields[number].holds.name() == holds => Ok(Some(number)),
@@ -49,7 +49,7 @@ impl Parser<'_> {
     }
 
     /// Behind `ismissing(`.
-    pub(super) fn missing(&mut self) -> Run<Node> {
+    pub(super) fn missing(&mut self) -> CommandResult<Node> {
         let Token::Field(name) = self.lexer.next() else {
             return self.syntax_error();
         };
@@ -67,7 +67,7 @@ impl Parser<'_> {
     }
 
     /// Behind `{`. Punctuation in a tag needs no backslash here, though it does in Redis.
-    pub(super) fn tags(&mut self, name: &[u8]) -> Run<Node> {
+    pub(super) fn tags(&mut self, name: &[u8]) -> CommandResult<Node> {
         let number = self.field(name, "TAG")?;
         let field = number.map(|number| &self.of.definition.fields[number]);
         let (mut exact, mut affixes) = (Vec::new(), Vec::new());
@@ -93,7 +93,7 @@ impl Parser<'_> {
     }
 
     /// One tag, and whether it has a star before it and behind it.
-    fn tag(&mut self) -> Run<(Vec<u8>, [bool; 2])> {
+    fn tag(&mut self) -> CommandResult<(Vec<u8>, [bool; 2])> {
         self.lexer.skip_space();
         let rest = self.lexer.rest();
         match rest.strip_prefix(b"*").unwrap_or(rest) {
@@ -118,7 +118,7 @@ impl Parser<'_> {
         }
     }
 
-    fn number(&mut self) -> Run<f64> {
+    fn number(&mut self) -> CommandResult<f64> {
         let is_negated = self.lexer.takes(&Token::Mark(b'-'));
         let token = self.lexer.next();
         let text = self.text_of(&token)?;
@@ -132,7 +132,7 @@ impl Parser<'_> {
     }
 
     /// A number, and whether it is left out.
-    fn bound(&mut self) -> Run<(f64, bool)> {
+    fn bound(&mut self) -> CommandResult<(f64, bool)> {
         if let Token::Parameter(name) = self.lexer.peek()
             && let [b'(', text @ ..] = &self.parameter(name)?[..]
             && let Some(number) = double::parse(text)
@@ -145,7 +145,7 @@ impl Parser<'_> {
     }
 
     /// Behind `[`.
-    pub(super) fn range(&mut self, name: &[u8]) -> Run<Node> {
+    pub(super) fn range(&mut self, name: &[u8]) -> CommandResult<Node> {
         if self.takes_word("VECTOR_RANGE") {
             let radius = self.number()?;
             let probe = self.probe(name)?;
@@ -165,7 +165,7 @@ impl Parser<'_> {
     }
 
     /// What follows a field as in `@price <= 5`, if that does.
-    pub(super) fn comparison(&mut self, name: &[u8]) -> Run<Option<Node>> {
+    pub(super) fn comparison(&mut self, name: &[u8]) -> CommandResult<Option<Node>> {
         self.lexer.skip_space();
         let mut signs = ["==", "!=", ">=", "<=", ">", "<"].into_iter();
         let Some(sign) = signs.find(|sign| self.lexer.takes_text(sign.as_bytes())) else {
@@ -194,7 +194,7 @@ impl Parser<'_> {
     }
 
     /// Reads the parameter with a vector, and returns the number of its probe.
-    fn probe(&mut self, name: &[u8]) -> Run<usize> {
+    fn probe(&mut self, name: &[u8]) -> CommandResult<usize> {
         let Token::Parameter(parameter) = self.lexer.next() else {
             return self.syntax_error();
         };
@@ -216,7 +216,7 @@ impl Parser<'_> {
     }
 
     /// Behind the last `=>`. Returns how many are asked for.
-    pub(super) fn nearest(&mut self) -> Run<usize> {
+    pub(super) fn nearest(&mut self) -> CommandResult<usize> {
         if !self.lexer.takes(&Token::Mark(b'[')) || !self.takes_word("KNN") {
             return self.syntax_error();
         }

@@ -9,7 +9,7 @@
 use super::lexer::{Lexer, Token, unescaped};
 use super::{Affix, Node, Probe, Query, Texts};
 use crate::definition::{Definition, Flag, Type};
-use crate::{MAX_DEPTH, MAX_TERMS, Run, fail, shown, text, unsupported};
+use crate::{CommandResult, MAX_DEPTH, MAX_TERMS, fail, shown, text, unsupported};
 use bytes::Bytes;
 use kv_redis::double;
 use std::collections::BTreeMap;
@@ -46,14 +46,14 @@ enum Open {
 }
 
 /// `None`: it has only stop words, and does not count.
-pub(super) type Parsed = Run<Option<Node>>;
+pub(super) type Parsed = CommandResult<Option<Node>>;
 
 pub(crate) fn parse(
     text: &[u8],
     definition: &Definition,
     parameters: &BTreeMap<Bytes, Bytes>,
     (dialect, is_verbatim): (usize, bool),
-) -> Run<Query> {
+) -> CommandResult<Query> {
     let fields = definition.fields.iter().enumerate();
     let texts = fields.filter(|(_, field)| matches!(field.holds, Type::Text(_)));
     let texts: Texts = texts.map(|(number, _)| number).collect();
@@ -105,20 +105,20 @@ fn joined(left: Option<Node>, right: Option<Node>, is_or: bool) -> Option<Node> 
 }
 
 impl<'a> Parser<'a> {
-    pub(super) fn syntax_error<T>(&self) -> Run<T> {
+    pub(super) fn syntax_error<T>(&self) -> CommandResult<T> {
         let (at, near) = (self.lexer.at, self.lexer.rest().trim_ascii());
         let near = shown(&near[..near.len().min(32)]);
         fail(format_args!("Syntax error at offset {at} near {near}"))
     }
 
-    pub(super) fn expect(&mut self, token: &Token<'_>) -> Run<()> {
+    pub(super) fn expect(&mut self, token: &Token<'_>) -> CommandResult<()> {
         match self.lexer.takes(token) {
             true => Ok(()),
             false => self.syntax_error(),
         }
     }
 
-    pub(super) fn count_term(&mut self) -> Run<()> {
+    pub(super) fn count_term(&mut self) -> CommandResult<()> {
         self.terms += 1;
         match self.terms {
             ..=MAX_TERMS => Ok(()),
@@ -126,7 +126,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    pub(super) fn parameter(&self, name: &[u8]) -> Run<&'a Bytes> {
+    pub(super) fn parameter(&self, name: &[u8]) -> CommandResult<&'a Bytes> {
         match self.of.parameters.get(name) {
             _ if self.of.dialect < 2 => fail("parameters need DIALECT 2"),
             Some(value) => Ok(value),
@@ -216,7 +216,7 @@ impl<'a> Parser<'a> {
     }
 
     /// What a token stands for.
-    pub(super) fn text_of(&self, token: &Token<'_>) -> Run<Vec<u8>> {
+    pub(super) fn text_of(&self, token: &Token<'_>) -> CommandResult<Vec<u8>> {
         match token {
             Token::Word(text) | Token::Number(text) | Token::Quoted(text) => Ok(unescaped(text)),
             Token::Parameter(name) => Ok(self.parameter(name)?.to_vec()),
@@ -256,7 +256,7 @@ impl<'a> Parser<'a> {
         )
     }
 
-    fn phrase(&mut self, phrase: &[u8], texts: &Texts) -> Run<Node> {
+    fn phrase(&mut self, phrase: &[u8], texts: &Texts) -> CommandResult<Node> {
         let mut words = Vec::new();
         for word in text::words(phrase).filter(|word| !self.of.definition.is_stopword(word)) {
             self.count_term().map(|()| words.push(word))?;
@@ -323,7 +323,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Their names, in lower case, and their values.
-    pub(super) fn attributes(&mut self) -> Run<BTreeMap<String, Vec<u8>>> {
+    pub(super) fn attributes(&mut self) -> CommandResult<BTreeMap<String, Vec<u8>>> {
         let (mut ahead, mut all) = (self.lexer.clone(), BTreeMap::new());
         if !ahead.takes(&Token::Arrow) || !ahead.takes(&Token::Mark(b'{')) {
             return Ok(all);

@@ -1,4 +1,4 @@
-//! [`Matches`] and [`Rounds`] in random schedules: each reply is that of some moment of its search.
+//! [`Matches`] and [`ScatterGather`] in random schedules: each reply is that of some moment of its search.
 
 use super::*;
 use kv_redis::Deadline;
@@ -15,7 +15,7 @@ struct Model {
 }
 
 /// A leader's part, with the changes that it has not taken in.
-type Part = (Matches, Edition, Vec<([u8; 2], Option<u64>)>);
+type Part = (Matches, ResultVersion, Vec<([u8; 2], Option<u64>)>);
 
 impl Model {
     fn below(&mut self, end: u64) -> u64 {
@@ -28,7 +28,7 @@ impl Model {
         let entry = self.request.definition.entry(&document).expect("sound");
         match self
             .request
-            .judge((&key, 0), Entry(&entry), None, &Counts::default())
+            .judge(&key, 0, Entry(&entry), None, &Counts::default())
         {
             Ok(Verdict::Hit(hit)) => Some((hit, None)),
             _ => None,
@@ -41,10 +41,10 @@ impl Model {
             matches.put(key, self.hit(*key, Some(*number)));
         }
         let (written, aged) = (self.below(u64::MAX), 0);
-        (matches, Edition { written, aged }, Vec::new())
+        (matches, ResultVersion { written, aged }, Vec::new())
     }
 
-    fn look(&mut self, all: &Documents, group: usize, part: &mut Option<Part>) -> Seen {
+    fn look(&mut self, all: &Documents, group: usize, part: &mut Option<Part>) -> PassResult {
         if let Some((matches, edition, changes)) = part {
             for (key, number) in changes.drain(..) {
                 edition.written += u64::from(matches.put(&key, self.hit(key, number)));
@@ -52,7 +52,7 @@ impl Model {
         }
         part.take_if(|part| part.0.is_spent(Now::default()));
         let (matches, edition, _) = part.get_or_insert_with(|| self.scan(all, group));
-        Seen {
+        PassResult {
             edition: *edition,
             summary: Some(matches.summary()),
             is_settled: true,
@@ -79,7 +79,7 @@ fn a_reply_was_true_at_some_moment_of_its_search() {
     let (request, mut longest) = (Arc::new(request.expect("valid")), 0);
     for chance in 0..2000 {
         let request = request.clone();
-        let mut rounds = Rounds::new(
+        let mut rounds = ScatterGather::new(
             request.clone(),
             (Command::Search, &sent),
             Counts::default(),

@@ -51,7 +51,8 @@ pub enum News {
 /// and the other servers keep running. With `has_spares`, one that is killed stays down.
 pub async fn watch(
     number: usize,
-    (server, has_spares): (Server, bool),
+    server: Server,
+    has_spares: bool,
     dir: Disk,
     news: mpsc::Sender<News>,
     mut stop: oneshot::Receiver<()>,
@@ -91,7 +92,7 @@ pub async fn watch(
                     _ => log.last_words().await,
                 };
                 let again = reason(&words) == reason(&last_words) && reason(&words).is_some();
-                let text = obituary(&server, pid, ended, &dir, pause, (&words, again));
+                let text = obituary(&server, pid, ended, &dir, pause, &words, again);
                 last_words = words;
                 text
             }
@@ -281,7 +282,8 @@ fn obituary(
     ended: io::Result<ExitStatus>,
     dir: &Disk,
     pause: Duration,
-    (words, again): (&[String], bool),
+    words: &[String],
+    again: bool,
 ) -> String {
     let how = match ended {
         Ok(status) => status.to_string(),

@@ -20,7 +20,7 @@ pub async fn assign(servers: &mut [Server], offset: Option<u16>) -> Option<Strin
     let mut page = None;
     if let Some(offset) = offset {
         let without;
-        (page, without) = open(servers.iter_mut(), ("--http", offset), &mut taken).await;
+        (page, without) = open(servers.iter_mut(), "--http", offset, &mut taken).await;
         if !without.is_empty() {
             say(format_args!(
                 "note: no HTTP for {without}: the port {offset} above is not free; choose another --http-offset"
@@ -28,7 +28,7 @@ pub async fn assign(servers: &mut [Server], offset: Option<u16>) -> Option<Strin
         }
     }
     let of_redis = servers.iter_mut().filter(|server| server.redis.is_some());
-    let (_, without) = open(of_redis, ("--sentinel", SENTINEL), &mut taken).await;
+    let (_, without) = open(of_redis, "--sentinel", SENTINEL, &mut taken).await;
     if !without.is_empty() {
         say(format_args!(
             "note: no Sentinel port for {without}: the port {SENTINEL} above is not free"
@@ -41,7 +41,8 @@ pub async fn assign(servers: &mut [Server], offset: Option<u16>) -> Option<Strin
 /// those that have none.
 async fn open(
     servers: impl Iterator<Item = &mut Server>,
-    (flag, offset): (&str, u16),
+    flag: &str,
+    offset: u16,
     taken: &mut BTreeSet<String>,
 ) -> (Option<String>, String) {
     let (mut first, mut without) = (None, Vec::new());

@@ -77,7 +77,8 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
         stops.push(stop);
         let watcher = watch(
             number,
-            (server.clone(), plan.spares > 0),
+            server.clone(),
+            plan.spares > 0,
             dir.clone(),
             sender.clone(),
             stopped,
@@ -88,7 +89,7 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
     let result = tokio::select! {
         biased;
         () = shutdown => Ok(()),
-        failed = live(&plan, &servers, page, (secure, archiving), &dir, &mut news) => Err(failed),
+        failed = live(&plan, &servers, page, secure, archiving, &dir, &mut news) => Err(failed),
     };
     say("stopping");
     drop(stops);
@@ -183,7 +184,8 @@ async fn live(
     plan: &Plan,
     servers: &[Server],
     page: Option<String>,
-    (secure, mut archiving): (Option<Secure>, Option<Archiving>),
+    secure: Option<Secure>,
+    mut archiving: Option<Archiving>,
     dir: &Disk,
     news: &mut mpsc::Receiver<News>,
 ) -> Failure {

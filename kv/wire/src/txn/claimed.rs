@@ -10,12 +10,12 @@ use std::option;
 
 /// Keys in their order, each with whether its value is needed. It is encoded as a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Claimed {
+pub struct ClaimedKeys {
     lowest: Option<(Bytes, bool)>,
     others: BTreeMap<Bytes, bool>,
 }
 
-impl Claimed {
+impl ClaimedKeys {
     /// The number of keys.
     pub fn len(&self) -> usize {
         usize::from(self.lowest.is_some()) + self.others.len()
@@ -64,7 +64,7 @@ impl Claimed {
     }
 }
 
-impl Extend<(Bytes, bool)> for Claimed {
+impl Extend<(Bytes, bool)> for ClaimedKeys {
     fn extend<I: IntoIterator<Item = (Bytes, bool)>>(&mut self, keys: I) {
         for (key, needed) in keys {
             self.insert(key, needed);
@@ -73,27 +73,27 @@ impl Extend<(Bytes, bool)> for Claimed {
 }
 
 /// Of the same key the last one counts. Keys in their order take no search.
-impl FromIterator<(Bytes, bool)> for Claimed {
-    fn from_iter<I: IntoIterator<Item = (Bytes, bool)>>(keys: I) -> Claimed {
+impl FromIterator<(Bytes, bool)> for ClaimedKeys {
+    fn from_iter<I: IntoIterator<Item = (Bytes, bool)>>(keys: I) -> ClaimedKeys {
         let mut keys = keys.into_iter();
         let (first, second) = (keys.next(), keys.next());
         if second.is_none() {
             let (lowest, others) = (first, BTreeMap::new());
-            return Claimed { lowest, others };
+            return ClaimedKeys { lowest, others };
         }
         let mut others = BTreeMap::from_iter(first.into_iter().chain(second).chain(keys));
         let lowest = others.pop_first();
-        Claimed { lowest, others }
+        ClaimedKeys { lowest, others }
     }
 }
 
-impl<const N: usize> From<[(Bytes, bool); N]> for Claimed {
-    fn from(keys: [(Bytes, bool); N]) -> Claimed {
+impl<const N: usize> From<[(Bytes, bool); N]> for ClaimedKeys {
+    fn from(keys: [(Bytes, bool); N]) -> ClaimedKeys {
         keys.into_iter().collect()
     }
 }
 
-impl IntoIterator for Claimed {
+impl IntoIterator for ClaimedKeys {
     type Item = (Bytes, bool);
     type IntoIter = Chain<option::IntoIter<(Bytes, bool)>, btree_map::IntoIter<Bytes, bool>>;
 
@@ -102,7 +102,7 @@ impl IntoIterator for Claimed {
     }
 }
 
-impl Serialize for Claimed {
+impl Serialize for ClaimedKeys {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let mut map = to.serialize_map(Some(self.len()))?;
         (self.iter()).try_for_each(|(key, needed)| map.serialize_entry(key, needed))?;
@@ -110,11 +110,11 @@ impl Serialize for Claimed {
     }
 }
 
-impl<'de> Deserialize<'de> for Claimed {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Claimed, D::Error> {
+impl<'de> Deserialize<'de> for ClaimedKeys {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<ClaimedKeys, D::Error> {
         super::few::<_, _, 2>(from)
             .map(SmallVec::into_iter)
-            .map(Claimed::from_iter)
+            .map(ClaimedKeys::from_iter)
     }
 }
 
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn it_has_the_order_and_the_bytes_of_a_map() {
-        let (mut own, mut map) = (Claimed::default(), BTreeMap::<Bytes, bool>::new());
+        let (mut own, mut map) = (ClaimedKeys::default(), BTreeMap::<Bytes, bool>::new());
         for (key, needed) in [
             ("c", false),
             ("a", true),

@@ -1,6 +1,6 @@
 //! A transaction without locks: what scripts have read and changed. Feature level 4.
 
-use super::{Audience, Parts, Remaining};
+use super::{Audience, Parts, RemainingTtl};
 use bytes::Bytes;
 use kv_redis::channels::Classes;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effects {
     /// Each key that was read or changed, in their order.
-    pub seen: Vec<Seen>,
+    pub seen: Vec<ReadSetEntry>,
     /// The changes. A new deadline counts from their log entry.
     pub parts: Parts,
     /// They do more than move data or change deadlines.
@@ -18,13 +18,13 @@ pub struct Effects {
 
 /// A key as scripts have found it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seen {
+pub struct ReadSetEntry {
     /// The key.
     pub key: Bytes,
     /// See [`Found::version`](super::Found::version).
     pub version: u64,
     /// What was left of its deadline, if it keeps that. A change that names it leaves it exact.
-    pub kept: Option<Remaining>,
+    pub kept: Option<RemainingTtl>,
     /// Who heard of it.
     pub audience: Audience,
     /// The keyspace notifications of its shard.

@@ -7,25 +7,27 @@ mod claimed;
 mod decoding;
 pub mod effects;
 mod fact;
-pub(crate) mod look;
-pub mod scratch;
+pub(crate) mod shard_read;
 pub mod slices;
+pub mod workspace;
 
-pub use claimed::Claimed;
+pub use claimed::ClaimedKeys;
 pub(crate) use decoding::few;
 pub use fact::{Fact, Reading};
-pub use look::{ABSENT, Audience, Claim, Claims, Found, Look, Looks, Remaining};
+pub use shard_read::{
+    ABSENT, Audience, Claim, Claims, KeyState, RemainingTtl, ShardRead, ShardReads,
+};
 
 use crate::capacity::Capacity;
 pub use crate::capacity::{MAX_KEYS, MAX_SHARDS};
 use crate::feed::TransactionId;
 use crate::limits::bounded;
-use crate::line::{NumberedQueue, Queue};
+use crate::lock_queue::{NumberedQueue, QueueRequest};
 use crate::op::{MAX_STRING, MAX_VALUE, Op};
 use crate::per_shard::PerShard;
 pub use crate::question::Presence;
 use crate::question::{Interest, Poll, Questions};
-use crate::round::Jobs;
+use crate::txn_batch::JobsRequest;
 use crate::{limits, slot};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -45,7 +47,7 @@ const DELETED_PAGE: usize = 512;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TxnId {
     /// The lowest shard with which it began, which has its record.
-    pub home: ShardId,
+    pub primary: ShardId,
     /// The version of the entry that began it.
     pub version: u64,
     /// A random number of its coordinator. No other user can end the transaction.
@@ -53,7 +55,13 @@ pub struct TxnId {
 }
 
 impl From<TxnId> for TransactionId {
-    fn from(TxnId { home, version, .. }: TxnId) -> TransactionId {
+    fn from(
+        TxnId {
+            primary: home,
+            version,
+            ..
+        }: TxnId,
+    ) -> TransactionId {
         TransactionId {
             shard: home,
             version,
@@ -67,11 +75,11 @@ pub enum Change {
     /// It is deleted.
     Delete,
     /// It gets this value and this deadline.
-    Set(Bytes, Option<Remaining>),
+    Set(Bytes, Option<RemainingTtl>),
     /// Its collection changes, and it gets this deadline.
-    Patch(Patch, Option<Remaining>),
+    Patch(Patch, Option<RemainingTtl>),
     /// Parts of its string change, and it gets this deadline. Level 4, and never in a record.
-    Write(Overwrite, Option<Remaining>),
+    Write(Overwrite, Option<RemainingTtl>),
 }
 
 /// A change of parts of a string.
@@ -87,7 +95,7 @@ pub struct Overwrite {
 
 impl Change {
     /// When the key expires afterwards.
-    pub fn expires(&self) -> Option<Remaining> {
+    pub fn expires(&self) -> Option<RemainingTtl> {
         match self {
             Change::Delete => None,
             Change::Set(_, at) | Change::Patch(_, at) | Change::Write(_, at) => *at,
@@ -95,7 +103,7 @@ impl Change {
     }
 
     /// The same, to be changed.
-    pub fn expires_mut(&mut self) -> Option<&mut Remaining> {
+    pub fn expires_mut(&mut self) -> Option<&mut RemainingTtl> {
         match self {
             Change::Delete => None,
             Change::Set(_, at) | Change::Patch(_, at) | Change::Write(_, at) => at.as_mut(),
@@ -274,7 +282,7 @@ impl Notice {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
     /// Reads keys.
-    Look {
+    ReadKeys {
         /// The transaction that has locked them. `None`: waits until they are not locked.
         holder: Option<TxnId>,
         /// The keys.
@@ -302,7 +310,7 @@ pub enum Call {
     /// find the group of a shard.
     Await(Bytes, Presence),
     /// Puts notices for several shards of a group into one log entry. Level 4.
-    TellAll(#[serde(deserialize_with = "bounded")] Vec<Addressed>),
+    TellAll(#[serde(deserialize_with = "bounded")] Vec<AddressedNotice>),
     /// Asks the leader questions about any shards of its group.
     Questions(Arc<Questions>),
     /// Tells the leader which keys are awaited. `Over`: it does not have their set.
@@ -312,9 +320,9 @@ pub enum Call {
     /// Like Pages for a string, in blocks of `width` bytes. Zeros at their ends are left out.
     Blocks(Fetch),
     /// Polls the leader's line, which holds that until it has news.
-    Queue(Queue),
+    Queue(QueueRequest),
     /// Lets the leader carry out jobs. Unlike the others it has a number. Level 5.
-    Jobs(Arc<Jobs>),
+    Jobs(Arc<JobsRequest>),
     /// Asks the leader about an index, in all shards of its group. The encoding is the servers'
     /// own. Level 5.
     Search(Bytes),
@@ -323,7 +331,7 @@ pub enum Call {
     /// Jobs, with the microseconds since the command of each has begun. They keep that priority.
     /// Last come the milliseconds for which their sender still waits.
     AgedJobs(
-        Arc<Jobs>,
+        Arc<JobsRequest>,
         #[serde(deserialize_with = "bounded")] Vec<u64>,
         u32,
     ),
@@ -333,7 +341,7 @@ pub enum Call {
 }
 
 /// A notice about a transaction, with the shard that it is for.
-pub type Addressed = (ShardId, TxnId, Notice);
+pub type AddressedNotice = (ShardId, TxnId, Notice);
 
 /// Most pages that one [`Fetch`] names.
 pub const MAX_FETCH: usize = Threshold::FetchPages.usual();

@@ -341,12 +341,12 @@ pub fn steps(slices: Vec<(ShardId, Slice)>) -> Vec<Vec<(ShardId, Slice)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::txn::Remaining;
+    use crate::txn::RemainingTtl;
     use kv_redis::Kind;
 
     #[test]
     fn a_change_that_is_cut_is_fresh_first_and_has_its_deadline_last() {
-        let expires = Some(Remaining {
+        let expires = Some(RemainingTtl {
             ms: 0,
             unix_ms: None,
         });

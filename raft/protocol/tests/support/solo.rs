@@ -154,7 +154,8 @@ impl Solo {
         from: NodeId,
         term: Term,
         prev_index: Index,
-        (hint_index, hint_term): (Index, Term),
+        hint_index: Index,
+        hint_term: Term,
     ) -> Output {
         let verdict = AppendVerdict::Conflict {
             prev_index,

@@ -104,15 +104,7 @@ async fn leader() -> Leader {
     let reader = log.expect("the log opens").0.reader();
     let peers = Peers::new(shared.clone());
     let (inbox, internal) = (ends.inbox, ends.internal);
-    let raft = Consensus::new(
-        shared.clone(),
-        core,
-        peers,
-        (ops, reader),
-        inbox,
-        internal,
-        0,
-    );
+    let raft = Consensus::new(shared.clone(), core, peers, ops, reader, inbox, internal, 0);
     tokio::spawn(raft.run());
     let mut leader = Leader {
         shared,

@@ -204,7 +204,7 @@ impl Consensus {
         }
         let (status, own) = (self.core.status(), self.shared.options.node);
         let handed_over = self.step_aside.answer_until.is_some();
-        if let Some(outcome) = outcome(own, (status.role, status.leader), handed_over)
+        if let Some(outcome) = outcome(own, status.role, status.leader, handed_over)
             && let Some(asked) = self.step_aside.asked.take()
         {
             let _ = asked.send(outcome);
@@ -216,7 +216,8 @@ impl Consensus {
 /// has not been heard yet. It need not be the target, as another member may have been elected.
 fn outcome(
     own: NodeId,
-    (role, leader): (Role, Option<NodeId>),
+    role: Role,
+    leader: Option<NodeId>,
     handed_over: bool,
 ) -> Option<Result<NodeId, TransferError>> {
     match leader {
@@ -234,12 +235,12 @@ mod tests {
 
     #[test]
     fn a_transfer_names_who_leads_not_who_was_asked_to() {
-        let during = |leader| outcome(1, (Role::Follower, leader), true);
+        let during = |leader| outcome(1, Role::Follower, leader, true);
         assert_eq!(during(None), None, "it waits");
         assert_eq!(during(Some(3)), Some(Ok(3)));
-        let refused = outcome(1, (Role::Leader, Some(1)), false);
+        let refused = outcome(1, Role::Leader, Some(1), false);
         assert_eq!(refused, Some(Err(TransferError::Nobody { leader: 1 })));
-        let late = outcome(1, (Role::Follower, None), false);
+        let late = outcome(1, Role::Follower, None, false);
         assert_eq!(late, Some(Err(TransferError::NotLeader { leader: None })));
     }
 }

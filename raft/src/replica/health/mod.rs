@@ -128,7 +128,7 @@ impl Vitals {
         state.usual.take_if(|(.., at)| !is_within(VALID, *at, now));
         state.refused.take_if(|at| !is_within(VALID, *at, now));
         let sync = state.pace.typical();
-        let led = (symptoms.leads).and_then(|members| state.compare(members, (node, sync), now));
+        let led = (symptoms.leads).and_then(|members| state.compare(members, node, sync, now));
         state.usual = led.or(state.usual);
 
         let was_slow = state.own.ailment == Some(Ailment::Slow);
@@ -199,7 +199,8 @@ impl State {
     fn compare(
         &self,
         members: &Membership,
-        (node, own): (NodeId, Option<Duration>),
+        node: NodeId,
+        own: Option<Duration>,
         now: Instant,
     ) -> Option<(u64, bool, Instant)> {
         let peers = self.peers.iter();

@@ -129,7 +129,7 @@ async fn addition(
     };
     if let Some(Goal::Replace(old)) = goal {
         let membership = shared.members.known().membership.clone();
-        check_replacement(shared, &membership, old, (disk, &address))?;
+        check_replacement(shared, &membership, old, disk, &address)?;
     }
     Ok(Change::Add {
         disk,
@@ -144,7 +144,8 @@ fn check_replacement(
     shared: &Shared,
     membership: &Membership,
     old: NodeId,
-    (disk, address): (DiskId, &str),
+    disk: DiskId,
+    address: &str,
 ) -> Result<(), String> {
     let group = shared.options.group;
     let votes = |node: NodeId| membership.voters.contains_key(&node);

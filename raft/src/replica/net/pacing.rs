@@ -75,7 +75,8 @@ impl Pacing {
     pub(super) fn held_until(
         &mut self,
         to: NodeId,
-        (messages, bytes): (&[Message], usize),
+        messages: &[Message],
+        bytes: usize,
         now: Instant,
     ) -> Option<Instant> {
         let prompt = self.0.values().filter(|one| !one.is_spare);
@@ -118,7 +119,7 @@ mod tests {
             commit,
             entries,
         }];
-        pacing.held_until(to, (&append, 10), at)
+        pacing.held_until(to, &append, 10, at)
     }
 
     /// The followers for which an append waits, a moment after the last.
@@ -171,7 +172,7 @@ mod tests {
             id,
             index,
         }];
-        assert_eq!(pacing.held_until(4, (&read, 10), start + 4 * RELAXED), None);
+        assert_eq!(pacing.held_until(4, &read, 10, start + 4 * RELAXED), None);
 
         pacing.lead(1, None);
         assert!(held(&mut pacing, start + 6 * RELAXED).is_empty());

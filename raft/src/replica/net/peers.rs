@@ -147,7 +147,7 @@ impl Peers {
         for (to, peer) in waiting {
             match self
                 .pacing
-                .held_until(*to, (&peer.outbox, peer.outbox_bytes), now)
+                .held_until(*to, &peer.outbox, peer.outbox_bytes, now)
             {
                 Some(until) => {
                     world::mark!("append: it waits for the next batch to a spare follower");

@@ -122,7 +122,7 @@ impl Receiver {
             Ok(Ok(install)) => install,
             Ok(Err(error)) => {
                 self.density.doubt();
-                return refused(shared, (index, bytes), error).await;
+                return refused(shared, index, bytes, error).await;
             }
             Err(_) => return Answer::Refused("shutting down".into()),
         };
@@ -216,7 +216,7 @@ impl Receiver {
 
 /// The answer when a snapshot (its index, and its bytes on disk) cannot be stored. If that is for
 /// lack of space, the old state may have to make way.
-async fn refused(shared: &Arc<Shared>, (index, bytes): (Index, u64), error: StoreError) -> Answer {
+async fn refused(shared: &Arc<Shared>, index: Index, bytes: u64, error: StoreError) -> Answer {
     if error.is_full() {
         old_state::make_way(shared, index, bytes).await;
         note_outgrown(shared, (index, bytes));
@@ -253,7 +253,7 @@ async fn step(
         if error.is_full() {
             density.learn(seen);
         }
-        refused(shared, (index, density.bytes(shared, chunks)), error).await
+        refused(shared, index, density.bytes(shared, chunks), error).await
     };
     if let Some((number, data)) = chunk {
         let add = move || match known.install.add(number, &data) {

@@ -39,7 +39,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let mut ended: Option<Instant> = None;
     let mut refusals = LogBackoff::default();
     let mut if_kept = KEPT_BACKOFF;
-    while wait(&shared, ended, (backoff, if_kept)).await {
+    while wait(&shared, ended, backoff, if_kept).await {
         let Some(attempt) = attempt(&shared).await else {
             break;
         };
@@ -81,7 +81,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
 async fn wait(
     shared: &Shared,
     ended: Option<Instant>,
-    (backoff, if_kept): (Duration, Duration),
+    backoff: Duration,
+    if_kept: Duration,
 ) -> bool {
     let mut timer: Option<(Instant, Pin<Box<Sleep>>)> = None;
     poll_fn(|cx| {

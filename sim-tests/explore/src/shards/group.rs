@@ -9,10 +9,10 @@ use bytes::Bytes;
 use kv_client::api::{ShardState, ShardStatus};
 use kv_machine::command::{Ack, Command};
 use kv_machine::keyspace::View;
+use kv_machine::member_shared::MemberShared;
 use kv_machine::plan::{self, MigrationTask};
 use kv_machine::query::{Page, PendingWork, Query, Timed};
 use kv_machine::state::{Row, ShardRow};
-use kv_machine::wakeup::Wakeup;
 use kv_machine::{KvMachine, keys};
 use kv_redis::Keyspace;
 use raft::store::Rows;
@@ -116,7 +116,7 @@ impl Open {
         for (key, value) in stored {
             rows.put(key, value).map_err(|e| e.to_string())?;
         }
-        let mut machine = KvMachine::new(id(group), Arc::new(Wakeup::default()));
+        let mut machine = KvMachine::new(id(group), Arc::new(MemberShared::default()));
         machine.load(&rows).map_err(|e| e.to_string())?;
         if machine.feature_level() >= 3 {
             machine = machine.with_chunk_bytes(DELTA_BYTES);

@@ -7,9 +7,9 @@ use super::model::{Core, Model};
 use super::scenario::{all, id, info, place};
 use ctrler::cancel::{Cancel, fates};
 use kv_machine::command::Command;
+use kv_machine::copy_passes::{Position, Turn};
 use kv_machine::plan::{self, MigrationTask, Step};
 use kv_machine::query::PullReply;
-use kv_machine::rounds::{Position, Turn};
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use std::rc::Rc;
 

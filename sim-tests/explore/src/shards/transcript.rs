@@ -4,7 +4,7 @@ use super::message::{Msg, MsgId};
 use super::model::{Action, Core, Model, Network, State};
 use super::scenario::{all, letter, place};
 use kv_machine::command::Command;
-use kv_machine::rounds::Position;
+use kv_machine::copy_passes::Position;
 use kv_machine::wire::moves::MoveRequest;
 use std::fmt::Write;
 

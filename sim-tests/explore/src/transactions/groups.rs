@@ -90,7 +90,7 @@ pub(super) struct Groups {
 impl Groups {
     /// Group 1 has shards 0 and 2, and group 2 has shard 1, each with sessions 1 and 2. `moving` is
     /// about to go to the other group.
-    pub(super) fn start(&mut self, group: u64, (moving, level): (Option<u32>, u32)) -> StateId {
+    pub(super) fn start(&mut self, group: u64, moving: Option<u32>, level: u32) -> StateId {
         let enter = |num, moved| {
             let owner = |shard| Some(1 + u64::from((shard == 1) != (moved == Some(shard))));
             let (owners, uids) = (to_runs(&[0, 1, 2].map(owner)), vec![(1, 1), (2, 2)]);
@@ -157,7 +157,8 @@ impl Groups {
     pub(super) fn move_on(
         &mut self,
         mut states: [StateId; 2],
-        (shard, level): (u32, u32),
+        shard: u32,
+        level: u32,
     ) -> Option<[StateId; 2]> {
         let (old, new, num) = (usize::from(shard == 1), usize::from(shard != 1), 2);
         let work: PendingWork = self.states[states[new] as usize].ask(&Query::PendingWork);

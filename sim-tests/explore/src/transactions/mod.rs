@@ -21,9 +21,9 @@ use kv_machine::command::Command;
 use kv_machine::query::Query;
 use kv_machine::txn::Chore;
 use kv_thresholds::Threshold;
-use kv_wire::step::{Obstacle, Step, Stepped};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::step::{Obstacle, Step, StepReply};
 use kv_wire::txn::slices::Slice;
+use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Change, Claims, Notice, Part, Parts, TxnId, claims};
 use raft::session::Seq;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -75,7 +75,7 @@ fn staged(id: TxnId, parts: Parts) -> VecDeque<(u32, Step)> {
         }
     }
     let empty = parts.into_keys().map(|shard| (shard, Default::default()));
-    steps.push_back((id.home, Step::Commit(id, empty.collect())));
+    steps.push_back((id.primary, Step::Commit(id, empty.collect())));
     steps
 }
 
@@ -195,13 +195,13 @@ impl Transactions {
                 }
                 Next::Abort => self.restart(world, n),
                 Next::Compute(id) => {
-                    let mut scratch = Scratch::new(3);
+                    let mut scratch = Workspace::new(3);
                     for (shard, look) in std::mem::take(&mut world.coordinators[n].looks) {
                         scratch.add(shard, &claims[&shard], decode(&look).expect("a look"));
                     }
                     let steps = match scratch.execute(&ops).1 {
                         parts if self.bound.is_staged && n == 0 => staged(id, parts),
-                        parts => [(id.home, Step::Commit(id, parts))].into(),
+                        parts => [(id.primary, Step::Commit(id, parts))].into(),
                     };
                     let steps = steps.iter().map(|(shard, step)| (*shard, encode(step)));
                     world.coordinators[n].steps = steps.collect();
@@ -222,7 +222,7 @@ impl Transactions {
                 world,
                 shard,
                 id,
-                if shard == id.home {
+                if shard == id.primary {
                     Notice::Abort
                 } else {
                     Notice::Release
@@ -236,7 +236,7 @@ impl Transactions {
         for state in world.groups {
             for chore in self.groups.states[state as usize].chores.clone() {
                 match chore {
-                    Chore::Abort(id) => _ = self.tell(world, id.home, id, Notice::Abort),
+                    Chore::Abort(id) => _ = self.tell(world, id.primary, id, Notice::Abort),
                     Chore::Proceed(id, shard) => _ = self.tell(world, shard, id, Notice::Proceed),
                     Chore::Ask(id, shard) => {
                         let ask = |state: StateId| {
@@ -245,7 +245,7 @@ impl Transactions {
                         if world
                             .groups
                             .map(ask)
-                            .contains(&Response::Stepped(Stepped::Over))
+                            .contains(&Response::StepReply(StepReply::Over))
                         {
                             self.tell(world, shard, id, Notice::Release);
                         }
@@ -258,7 +258,7 @@ impl Transactions {
                         let finishes: BTreeSet<_> =
                             parts.into_iter().flatten().map(finish).collect();
                         if finishes.is_subset(&world.confirmed) {
-                            self.tell(world, id.home, id, Notice::Forget);
+                            self.tell(world, id.primary, id, Notice::Forget);
                         }
                     }
                 }
@@ -290,18 +290,18 @@ impl Transactions {
         mut world: World,
         n: usize,
         message: Message,
-        answer: &Stepped,
+        answer: &StepReply,
     ) -> Result<World, String> {
         let own = &mut world.coordinators[n];
         own.unanswered.remove(&message);
         match (answer, &self.groups.commands[message as usize]) {
-            (Stepped::Granted(id, look), Command::Step { shard, .. }) => {
+            (StepReply::Granted(id, look), Command::Step { shard, .. }) => {
                 own.locking.granted(*shard, *id);
                 own.looks.insert(*shard, encode(look));
             }
-            (Stepped::Stopped(Obstacle::Locked(shard)), _) => own.locking.refused(*shard),
-            (Stepped::Done, _) => own.ended = own.steps.is_empty(),
-            (Stepped::Over, _) if !world.order.contains(&n) => self.restart(&mut world, n),
+            (StepReply::Stopped(Obstacle::Locked(shard)), _) => own.locking.refused(*shard),
+            (StepReply::Done, _) => own.ended = own.steps.is_empty(),
+            (StepReply::Over, _) if !world.order.contains(&n) => self.restart(&mut world, n),
             (_, command) => return Err(format!("{command:?} is answered {answer:?}")),
         }
         self.settle(world)
@@ -349,9 +349,9 @@ impl Model for Transactions {
     fn start(&mut self) -> World {
         let mut world = World::default();
         for n in 0..2 {
-            world.groups[n] = self
-                .groups
-                .start(n as u64 + 1, (self.bound.moving, self.bound.level()));
+            world.groups[n] =
+                self.groups
+                    .start(n as u64 + 1, self.bound.moving, self.bound.level());
             world.coordinators[n].locking = Locking::new(self.ops[n].0.keys().copied());
             if self.bound.in_order[n] {
                 world.coordinators[n].locking.keep_order();
@@ -361,10 +361,10 @@ impl Model for Transactions {
     }
 
     fn next(&mut self, world: &World, into: &mut Vec<Result<World, String>>) {
-        let moved = self.bound.moving.and_then(|shard| {
-            self.groups
-                .move_on(world.groups, (shard, self.bound.level()))
-        });
+        let moved = self
+            .bound
+            .moving
+            .and_then(|shard| self.groups.move_on(world.groups, shard, self.bound.level()));
         let mut goes_on = moved.is_some_and(|groups| groups != world.groups);
         into.extend(moved.map(|groups| {
             self.settle(World {
@@ -378,12 +378,12 @@ impl Model for Transactions {
             .flat_map(|message| [(0, *message), (1, *message)])
         {
             let (state, response) = self.groups.apply(world.groups[group], message);
-            let Response::Stepped(answer) = &*response else {
+            let Response::StepReply(answer) = &*response else {
                 continue;
             };
             let mut next = world.clone();
             next.groups[group] = state;
-            if *answer == Stepped::Done {
+            if *answer == StepReply::Done {
                 self.confirm(&mut next, message);
             }
             // The answer is heard only from a repeat, so anything may happen in between.

@@ -15,10 +15,10 @@ use crate::search::{self, Limits, Model, Report, Spent};
 use kv_client::api::{Op, Outcome, Response};
 use kv_machine::command::Command;
 use kv_machine::query::{Answer, Query};
-use kv_wire::round::{self, Fate, Receipt};
-use kv_wire::step::{Ending, Step, Stepped};
+use kv_wire::step::{BatchCommit, Step, StepReply};
 use kv_wire::txn::claims;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
+use kv_wire::txn_batch::{self, JobOutcome, Receipt};
 use raft::session::Seq;
 use std::collections::BTreeSet;
 
@@ -83,8 +83,8 @@ fn append(server: usize) -> [Op; 1] {
 }
 
 /// The reply to its `APPEND`, or 0, which is wrong.
-fn length_in(report: &round::Report) -> u64 {
-    let length = |len| [Fate::Done(vec![Outcome::Written { len }])];
+fn length_in(report: &txn_batch::JobsReport) -> u64 {
+    let length = |len| [JobOutcome::Done(vec![Outcome::Written { len }])];
     (1..=2)
         .find(|len| report.fates == length(*len))
         .unwrap_or(0)
@@ -105,17 +105,17 @@ impl Receipts {
             claim: claim.clone().into(),
             room: 16,
         };
-        let Answer::Timed(_, Response::Stepped(Stepped::Looked(look))) =
+        let Answer::Timed(_, Response::StepReply(StepReply::KeysRead(look))) =
             self.groups.states[state as usize].answer(&query)
         else {
             return None;
         };
-        let mut keys = Scratch::new(LEVEL);
+        let mut keys = Workspace::new(LEVEL);
         keys.add(HOME, &claim, look);
         let run = |(server, number)| Receipt {
             seq: seq(server, number),
-            report: round::Report {
-                fates: vec![Fate::Done(keys.run_write(&append(server)))],
+            report: txn_batch::JobsReport {
+                fates: vec![JobOutcome::Done(keys.run_write(&append(server)))],
                 ..Default::default()
             },
         };
@@ -126,7 +126,7 @@ impl Receipts {
         let receipts = sent.map(run).collect();
         Some(self.propose(
             None,
-            Step::Round(receipts, Ending::Effects(keys.into_effects().into())),
+            Step::CommitBatch(receipts, BatchCommit::Effects(keys.into_effects().into())),
         ))
     }
 
@@ -163,7 +163,7 @@ impl Model for Receipts {
     fn start(&mut self) -> World {
         let moving = self.bound.moves.then_some(HOME);
         World {
-            groups: [1, 2].map(|group| self.groups.start(group, (moving, LEVEL))),
+            groups: [1, 2].map(|group| self.groups.start(group, moving, LEVEL)),
             servers: [(Server::Waits, 1); 2],
             rounds: BTreeSet::new(),
         }
@@ -172,7 +172,7 @@ impl Model for Receipts {
     fn next(&mut self, world: &World, into: &mut Vec<Result<World, String>>) {
         let mut all = Vec::new();
         if self.bound.moves
-            && let Some(groups) = self.groups.move_on(world.groups, (HOME, LEVEL))
+            && let Some(groups) = self.groups.move_on(world.groups, HOME, LEVEL)
         {
             all.push(World {
                 groups,
@@ -203,11 +203,11 @@ impl Model for Receipts {
                 // The answer is heard only from a repeat, so anything may happen in between.
                 if after == state && server == Server::Waits {
                     next.servers[n] = match &*response {
-                        Response::Stepped(Stepped::Nothing) if number < NUMBERS => {
+                        Response::StepReply(StepReply::Nothing) if number < NUMBERS => {
                             (server, number + 1)
                         }
-                        Response::Stepped(Stepped::Nothing) => (Server::GaveUp, number),
-                        Response::Stepped(Stepped::Report(report)) => {
+                        Response::StepReply(StepReply::Nothing) => (Server::GaveUp, number),
+                        Response::StepReply(StepReply::Report(report)) => {
                             (Server::Done(length_in(report)), number)
                         }
                         _ => (server, number),

@@ -12,8 +12,8 @@
 use super::groups::key;
 use crate::search::{self, Limits, Model, Report, Spent};
 use kv_engine::locking::{Locking, Next};
-use kv_machine::line::{Intent, Places, Wish};
-use kv_wire::line::Ticket;
+use kv_machine::lock_queue::{Intent, Places, WaitRequest};
+use kv_wire::lock_queue::Ticket;
 use kv_wire::txn::{Claim, TxnId};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -83,7 +83,7 @@ struct Tickets {
 
 fn id(n: usize) -> TxnId {
     TxnId {
-        home: 0,
+        primary: 0,
         version: 0,
         secret: n as u64 + 1,
     }
@@ -95,9 +95,9 @@ fn ticket(n: usize) -> Ticket {
     Ticket { time, name }
 }
 
-fn wish(group: u32, intent: Intent) -> Wish {
+fn wish(group: u32, intent: Intent) -> WaitRequest {
     let (keys, shards) = ([key(group)].into(), [group].into());
-    Wish {
+    WaitRequest {
         intent,
         keys,
         shards,

@@ -139,10 +139,10 @@ impl Build {
                 if let Some(since) = self.down.take() {
                     self.lane.down.push((since, at, true));
                 }
-                self.role(at, (0, number("term"), 0));
+                self.role(at, 0, number("term"), 0);
                 self.mark(point, thin);
             }
-            "role" => self.role(at, (number("role"), number("term"), number("leader"))),
+            "role" => self.role(at, number("role"), number("term"), number("leader")),
             "commit" => thin.step(&mut self.lane.commit, at, number("index")),
             "apply" => thin.step(&mut self.lane.applied, at, number("index")),
             kind if DOWN.contains(&kind) => {
@@ -156,7 +156,7 @@ impl Build {
         self.last = Some(at);
     }
 
-    fn role(&mut self, at: u64, (role, term, leader): (u64, u64, u64)) {
+    fn role(&mut self, at: u64, role: u64, term: u64, leader: u64) {
         self.end_role(at);
         self.now = Some((at, role, term, leader));
     }

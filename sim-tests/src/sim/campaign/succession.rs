@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Starts the servers that wait to join.
 pub(super) fn start_successors(cluster: &KvCluster, options: &Options) {
     for (number, group) in (1..).zip(&options.successors) {
-        cluster.start_joining_at(*group, (SPARES, number));
+        cluster.start_joining_at(*group, SPARES, number);
     }
 }
 
@@ -56,7 +56,7 @@ pub(super) async fn replace(machines: &Machines, options: &Options, node: u64, b
 }
 
 /// Lets a server that was replaced meet its fate.
-pub(super) async fn retire(machines: &Machines, (group, node): (GroupId, u64), fate: Fate) {
+pub(super) async fn retire(machines: &Machines, group: GroupId, node: u64, fate: Fate) {
     let key = machines.cluster.key(group, node);
     match fate {
         Fate::Runs => {}

@@ -230,7 +230,7 @@ impl Line {
         let leaves = leaves.then(|| between(0, pick(&[5, 30, 300])));
         let (mut is_whole, mut has_left) = (true, false);
         for ((request, commands), ops) in requests.iter().zip(commands).zip(ops) {
-            let replies = self.last_reply((scene, round), request, (commands.len(), ops[0]));
+            let replies = self.last_reply(scene, round, request, commands.len(), ops[0]);
             let reply = match leaves {
                 Some(after) => timeout(after, replies).await.unwrap_or_else(|_| {
                     has_left = true;
@@ -243,7 +243,7 @@ impl Line {
             has_left |= reply.is_none() && blocks && round.state().has_no_jobs;
             let ended = match has_left {
                 true => Err(End::Unknown),
-                false => self.ended(scene, (&round.names, request), called, reply),
+                false => self.ended(scene, &round.names, request, called, reply),
             };
             is_whole &= ended.is_ok();
             if has_left {
@@ -294,9 +294,11 @@ impl Line {
     /// Reads the replies to a request. `None`: the connection is lost, or given up.
     async fn last_reply(
         &mut self,
-        (scene, round): (&Scene, &Round),
+        scene: &Scene,
+        round: &Round,
         request: &Request,
-        (count, op): (usize, usize),
+        count: usize,
+        op: usize,
     ) -> Option<Reply> {
         self.awaited = Some((request.clone(), round.names.prefix.clone()));
         let Way::Blocking(ms) = request.way else {

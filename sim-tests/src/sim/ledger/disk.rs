@@ -86,7 +86,7 @@ impl Group {
                     ..Write::default()
                 };
                 let before = (node.memory.term, node.memory.vote);
-                same_vote(group, me, before, (write.term, write.vote));
+                same_vote(group, me, before, write.term, write.vote);
                 write.put(&mut node.memory);
                 node.pending.push(write);
             }
@@ -192,7 +192,7 @@ impl Group {
         let node = self.nodes.entry(me).or_default();
         for write in node.pending.extract_if(.., |w| w.number <= through) {
             let before = (node.synced.term, node.synced.vote);
-            same_vote(group, me, before, (write.term, write.vote));
+            same_vote(group, me, before, write.term, write.vote);
             // The state was switched before its log began anew.
             node.stateless &= write.reset.is_none();
             let held = node.synced.clone();
@@ -215,7 +215,7 @@ impl Group {
         let pending = std::mem::take(&mut node.pending);
         if excuse != Excuse::Full {
             let before = (node.synced.term, node.synced.vote);
-            same_vote(group, me, before, (found.term, found.vote));
+            same_vote(group, me, before, found.term, found.vote);
             let mut expected = node.synced.clone();
             let mut same = expected.same_behind_bases(&found);
             if same && !pending.is_empty() {
@@ -257,7 +257,7 @@ impl Group {
     }
 }
 
-fn same_vote(group: u64, me: u64, (term, vote): (u64, u64), (new_term, new_vote): (u64, u64)) {
+fn same_vote(group: u64, me: u64, (term, vote): (u64, u64), new_term: u64, new_vote: u64) {
     assert!(
         new_term >= term,
         "I6: {group}/{me}: the term went from {term} to {new_term}"

@@ -21,7 +21,8 @@ pub(super) struct Effort {
 /// CPU time spent. Errors: it does not compile, or that test also fails on the unchanged tree.
 pub(super) fn kill(
     bench: &Bench,
-    (mutant, number): (&Mutant, usize),
+    mutant: &Mutant,
+    number: usize,
     effort: Effort,
 ) -> Result<(Option<String>, Duration), String> {
     let mut spent = Duration::ZERO;

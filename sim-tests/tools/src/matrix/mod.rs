@@ -65,7 +65,7 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     };
     let survivors = on_all_cores(chosen.iter(), |Mutant { id, what, .. }| {
         let number = all.iter().position(|one| one.id == *id).unwrap_or(0);
-        let judged = judge::kill(&bench, (&all[number], number + 1), effort);
+        let judged = judge::kill(&bench, &all[number], number + 1, effort);
         match &judged {
             Ok((Some(kill), cpu)) => println!("{id}: killed after {cpu:.1?} by {kill}"),
             Ok((None, cpu)) => println!("{id}: SURVIVED {cpu:.1?}: {what}"),

@@ -60,7 +60,7 @@ pub fn run<'a>(
         let groups = &find(ctrlers, options.backup.deadline).await?;
         let archiver = Archiver {
             groups,
-            archive: Archive::of(store, (groups.cluster, key), options.backup.deadline),
+            archive: Archive::of(store, groups.cluster, key, options.backup.deadline),
             throttle: Throttle::new(options.backup.rate),
             options,
             report,
@@ -178,7 +178,7 @@ impl Archiver<'_> {
         let fill =
             |writer| -> Boxed<'_, _> { Box::pin(difference::write(source, old, new, writer)) };
         let (data, written) =
-            stream::write(&self.archive, (number, Threshold::ObjectBytes.get()), fill).await?;
+            stream::write(&self.archive, number, Threshold::ObjectBytes.get(), fill).await?;
         let index = Index {
             number,
             parent: old.map_or(0, |old| old.manifest.id),

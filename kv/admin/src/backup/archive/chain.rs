@@ -73,7 +73,7 @@ impl Chain {
             _ => None,
         };
         if let Some(found) = &base
-            && !has_all_edits(archive, (found, number), known).await?
+            && !has_all_edits(archive, found, number, known).await?
         {
             base = None;
         }
@@ -122,7 +122,8 @@ impl Chain {
 /// length. Without one of them, no later cut could be restored.
 async fn has_all_edits(
     archive: &Archive<'_>,
-    (base, last): (&Index, u64),
+    base: &Index,
+    last: u64,
     Known { edits: known, .. }: &mut Known,
 ) -> Result<bool, BackupError> {
     let numbers = base.number + 1..=last;

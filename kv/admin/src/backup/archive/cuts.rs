@@ -306,7 +306,7 @@ impl Archiver<'_> {
                 keep: self.states_to_keep(chain.parent()),
             },
         };
-        let mut cut = attempt_cut(self.groups, (id, &hold), limit, self.report).await?;
+        let mut cut = attempt_cut(self.groups, id, &hold, limit, self.report).await?;
         if cut.all_parts.is_empty() {
             return Err(BackupError::Unavailable("no group has a shard".to_owned()));
         }

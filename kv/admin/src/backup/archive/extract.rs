@@ -19,7 +19,8 @@ use world::disk::Disk;
 /// Writes some keys of a cut that was [found](super::find) into the empty directory `disk`. After a
 /// failure the directory has no keys. `aside` takes temporary objects.
 pub fn extract<'a>(
-    (archive, aside): (&'a Archive<'a>, &'a dyn Store),
+    archive: &'a Archive<'a>,
+    aside: &'a dyn Store,
     (cut, selection): (&'a Index, &'a Selection),
     disk: &'a Disk,
     report: Report<'a>,
@@ -62,7 +63,7 @@ async fn from_any_base(
             let note = format!("warning: {error}; an older base is tried");
             (merger.report)(Progress::Note(note));
         }
-        match from_base(merger, (base, cut.number), disk).await {
+        match from_base(merger, base, cut.number, disk).await {
             Ok(manifest) => return Ok(manifest),
             Err(Failed::Other(error)) => return Err(error),
             Err(_) if archive.has_removed(base).await? => break,
@@ -87,7 +88,8 @@ async fn from_any_base(
 
 async fn from_base(
     merger: &Merger<'_>,
-    (base, until): (u64, u64),
+    base: u64,
+    until: u64,
     disk: &Disk,
 ) -> Result<Manifest, Failed> {
     let (archive, is_damage) = (merger.archive, |error: &_| {

@@ -25,7 +25,7 @@ impl<'a> Archive<'a> {
         key: Option<Key>,
         patience: Duration,
     ) -> Result<Archive<'a>, BackupError> {
-        let mut archive = Archive::of(store, (0, key), patience);
+        let mut archive = Archive::of(store, 0, key, patience);
         let Some(owner) = archive.owner().await? else {
             return Err(BackupError::Refused(format!(
                 "{} has no archive: expected the place of `kvctl archive run`",

@@ -247,7 +247,7 @@ impl<'a> Merger<'a> {
             })
         };
         let object_bytes = RUNS.1.min(Threshold::ObjectBytes.get());
-        let (data, ()) = stream::write(self.aside, (0, object_bytes), fill).await?;
+        let (data, ()) = stream::write(self.aside, 0, object_bytes, fill).await?;
         Ok(Layer { data, emptied })
     }
 

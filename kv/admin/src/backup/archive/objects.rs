@@ -65,7 +65,8 @@ impl<'a> Archive<'a> {
     /// That of a cluster, whether it exists or not.
     pub(super) fn of(
         store: &'a dyn Store,
-        (cluster, key): (u128, Option<Key>),
+        cluster: u128,
+        key: Option<Key>,
         patience: Duration,
     ) -> Archive<'a> {
         let seal = Seal { cluster, key };

@@ -85,7 +85,8 @@ impl Writer {
 /// removed if the store allows it.
 pub(super) async fn write<'a, T>(
     archive: &'a Archive<'a>,
-    (number, object_bytes): (u64, usize),
+    number: u64,
+    object_bytes: usize,
     fill: impl FnOnce(Writer) -> Boxed<'a, Result<T, BackupError>>,
 ) -> Result<(Data, T), BackupError> {
     let ((objects, mut queue), count) = (mpsc::channel(1), AtomicU64::new(0));

@@ -53,7 +53,7 @@ impl Store for Memory {
 
 impl Memory {
     fn of(&self, cluster: u128) -> Archive<'_> {
-        Archive::of(self, (cluster, None), Duration::ZERO)
+        Archive::of(self, cluster, None, Duration::ZERO)
     }
 
     async fn open(&self) -> Archive<'_> {

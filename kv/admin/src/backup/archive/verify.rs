@@ -25,7 +25,8 @@ pub struct Verified {
 /// Checks every object that a restore may need. Of several faults, it reports all but the last as
 /// notes. `aside` takes temporary objects.
 pub fn verify<'a>(
-    (archive, aside): (&'a Archive<'a>, &'a dyn Store),
+    archive: &'a Archive<'a>,
+    aside: &'a dyn Store,
     report: Report<'a>,
 ) -> Boxed<'a, Result<Verified, BackupError>> {
     Box::pin(async move {
@@ -67,7 +68,7 @@ async fn check_all(merger: &Merger<'_>, needed: &AtomicU64) -> Result<Verified, 
     for (at, &base) in bases.iter().enumerate() {
         needed.store(base, Relaxed);
         let next = bases.get(at + 1).copied();
-        match check_chain(merger, (base, next.unwrap_or(last)), next.is_some()).await {
+        match check_chain(merger, base, next.unwrap_or(last), next.is_some()).await {
             Ok((from, to)) => {
                 let from = if verified.bases == 0 {
                     from
@@ -99,7 +100,8 @@ async fn check_all(merger: &Merger<'_>, needed: &AtomicU64) -> Result<Verified, 
 /// Merges a base and the cuts up to `last`, which `has_base` or is the newest. Returns their times.
 async fn check_chain(
     merger: &Merger<'_>,
-    (first, last): (u64, u64),
+    first: u64,
+    last: u64,
     has_base: bool,
 ) -> Result<(u64, u64), BackupError> {
     let archive = merger.archive;

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use kv_client::api::check_key;
 use kv_client::{Client, Op, Outcome, slot};
 use kv_redis::{Keyspace, Read, Reply, database, dump};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Claims, claims};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -302,7 +302,7 @@ impl Pass<'_, '_> {
                 (claims(&ops, shards), Vec::from_iter(record.clone())),
                 record.clone(),
             );
-            let job = move |scratch: &mut Scratch<'static>| {
+            let job = move |scratch: &mut Workspace<'static>| {
                 let lane: Option<Lane> = record
                     .as_ref()
                     .map_or(Ok(None), |key| state::get(scratch, key))?;
@@ -345,7 +345,7 @@ impl Pass<'_, '_> {
                 "the source's functions cannot be read".into(),
             ))?);
             self.catch_up().await?;
-            let read = |keys: &mut Scratch<'static>| {
+            let read = |keys: &mut Workspace<'static>| {
                 Ok(Libraries::read(keys).map_err(Stop::Refused)?.sources())
             };
             let ours = state::transact(
@@ -390,7 +390,7 @@ fn differences(
         };
         Some((
             name.clone(),
-            compare((theirs.as_ref(), own.last()), ours.as_ref(), unix_ms)?,
+            compare(theirs.as_ref(), own.last(), ours.as_ref(), unix_ms)?,
         ))
     };
     names
@@ -401,7 +401,7 @@ fn differences(
         .collect()
 }
 
-fn dumped(scratch: &mut Scratch, key: &Bytes, outcome: Outcome) -> Result<Option<Dumped>, Stop> {
+fn dumped(scratch: &mut Workspace, key: &Bytes, outcome: Outcome) -> Result<Option<Dumped>, Stop> {
     let deadline = scratch
         .stat(key)
         .map_err(Stop::Refused)?

@@ -36,11 +36,11 @@ fn snapshot(is_base: bool) -> Vec<u8> {
     } else {
         b""
     });
-    dump::file::put_key(&mut out, dialect, (b"a", Some(5000)), &dump::write(b"1"))
+    dump::file::put_key(&mut out, dialect, b"a", Some(5000), &dump::write(b"1"))
         .expect("a payload");
     dump::file::put_library(&mut out, LIBRARY.as_bytes());
     dump::file::put_select(&mut out, 3);
-    dump::file::put_key(&mut out, dialect, (b"l", None), &list(&["x"])).expect("a payload");
+    dump::file::put_key(&mut out, dialect, b"l", None, &list(&["x"])).expect("a payload");
     let sum = dump::add_to_checksum(0, &out);
     dump::file::put_end(&mut out, sum);
     out

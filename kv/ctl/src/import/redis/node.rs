@@ -37,7 +37,7 @@ impl<'a> Node<'a> {
             sentinel_password: None,
         };
         let names = follow::Renamed::default();
-        let link = Link::open(login, address, (&user, &names), login.timeout);
+        let link = Link::open(login, address, &user, &names, login.timeout);
         let mut node = Node {
             link: block_on(&runtime, login, link)?,
             runtime,

@@ -1,7 +1,7 @@
 //! How a coordinator ends an attempt: it commits, or gives up its locks.
 
-use super::{Coordinator, Light, Way, refusal};
-use crate::cluster::moments::MAX_SKEW;
+use super::{Coordinator, LockLayout, LockingMode, refusal};
+use crate::cluster::lock_times::MAX_SKEW;
 use crate::failure::Failure;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -10,10 +10,10 @@ use kv_redis::Keyspace;
 use kv_redis::channels::Note;
 use kv_thresholds::Threshold;
 use kv_wire::api::MAX_VALUE;
-use kv_wire::round::Receipt;
-use kv_wire::step::{Ending, Step, Stepped};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::step::{BatchCommit, Step, StepReply};
+use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Call, Fact, Part, Parts, TxnId, check_recorded, slices};
+use kv_wire::txn_batch::Receipt;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::OwnedSemaphorePermit;
@@ -39,7 +39,7 @@ impl Coordinator<'_> {
     /// wrong. `heavy` stands for their memory.
     pub(in crate::cluster) fn commit(
         &mut self,
-        mut scratch: Scratch<'static>,
+        mut scratch: Workspace<'static>,
         mut heavy: Option<OwnedSemaphorePermit>,
     ) -> Boxed<'_, Result<bool, Failure>> {
         Box::pin(async move {
@@ -57,7 +57,7 @@ impl Coordinator<'_> {
             world::show!(&Fact::Computed(id, scratch.readings(), parts.clone()));
             let changes = parts.values().any(|part| part.subjects().next().is_some());
             let (messages, receipts) = (
-                channels(&parts, id.home),
+                channels(&parts, id.primary),
                 std::mem::take(&mut scratch.receipts),
             );
             // With receipts, the servers of its jobs wait for that.
@@ -83,19 +83,19 @@ impl Coordinator<'_> {
                 }
                 // The next attempt may find its group again.
                 Err(Failure::Unavailable(_)) if now() < self.patience.deadline() => {
-                    Ok(Stepped::Over)
+                    Ok(StepReply::Over)
                 }
                 Err(error) => Err(error),
             };
             let result = match answer {
-                Ok(Stepped::Done) => {
+                Ok(StepReply::Done) => {
                     world::show!(&Fact::Told(id, true));
                     self.held.committed();
                     self.pulse.take();
                     if self.turn.is_some() {
                         self.cluster.inner.admission.note_commit();
                     }
-                    if self.patience.is_long() && (is_staged || self.way == Way::Sliced) {
+                    if self.patience.is_long() && (is_staged || self.way == LockingMode::Sliced) {
                         Box::pin(self.until_applied()).await;
                     }
                     if awaits_messages {
@@ -107,7 +107,7 @@ impl Coordinator<'_> {
                 // It may be committed. That is found out once the coordinator is dropped.
                 Err(unknown @ Failure::Unknown(..)) if changes => return Err(unknown),
                 Err(Failure::Unknown(reason, _)) => Err(Failure::Unavailable(reason)),
-                Ok(Stepped::Over | Stepped::Stopped(_)) => Ok(false),
+                Ok(StepReply::Over | StepReply::Stopped(_)) => Ok(false),
                 Ok(other) => Err(refusal(other)),
                 Err(error) => Err(error),
             };
@@ -141,21 +141,21 @@ impl Coordinator<'_> {
         parts: Parts,
         adds: bool,
         receipts: Vec<Receipt>,
-    ) -> Result<Stepped, Failure> {
+    ) -> Result<StepReply, Failure> {
         let cluster = self.cluster.until(self.patience.deadline());
         world::mark!("txn: its commit is sent");
         let step = match receipts.is_empty() {
             true => Step::CommitAll { id, parts, adds },
-            false => Step::Round(receipts, Ending::Commit { id, parts, adds }),
+            false => Step::CommitBatch(receipts, BatchCommit::Commit { id, parts, adds }),
         };
-        cluster.step(id.home, step.into()).await
+        cluster.step(id.primary, step.into()).await
     }
 
     /// Gives up the locks of an attempt that will never commit.
     pub(in crate::cluster) fn abandon(&mut self) -> Boxed<'_, ()> {
         Box::pin(async move {
             self.looks.clear();
-            self.light = Light::default();
+            self.light = LockLayout::default();
             (self.pulse, self.memory) = (OnceLock::new(), None);
             self.locking.restart();
             self.held.release().await;

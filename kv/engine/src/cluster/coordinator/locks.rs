@@ -1,15 +1,15 @@
 //! The steps in which a coordinator asks for locks.
 
-use super::light::LOOSE;
-use super::many_keys::Further;
-use super::{Coordinator, SILENCE, Way, refusal};
-use crate::cluster::line::Waits;
-use crate::cluster::looks::Looks;
+use super::lock_layout::LOOSE;
+use super::many_keys::FurtherKeys;
+use super::{Coordinator, LockingMode, SILENCE, refusal};
+use crate::cluster::lock_queue::WaitPolicy;
+use crate::cluster::shard_reads::ShardReads;
 use crate::failure::Failure;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_thresholds::Threshold;
-use kv_wire::step::{Locker, Obstacle, Step, Stepped};
+use kv_wire::step::{LockOwner, Obstacle, Step, StepReply};
 use kv_wire::txn::{Claim, slices};
 use world::clock::now;
 
@@ -18,7 +18,7 @@ impl Coordinator<'_> {
     pub(super) async fn lock_shards(
         &mut self,
         shards: &[ShardId],
-        by: Locker,
+        by: LockOwner,
     ) -> Result<bool, Failure> {
         self.list_locks(LOOSE).await?;
         let (steps, first) = (self.steps(shards, self.locking.reach()), shards[0]);
@@ -26,7 +26,7 @@ impl Coordinator<'_> {
         if !is_granted || !self.locking.is_in_order() || self.takes_one_step(first) {
             return Ok(true);
         }
-        Box::pin(self.lock_more(Further::Of(first))).await
+        Box::pin(self.lock_more(FurtherKeys::Of(first))).await
     }
 
     /// What the first step in a shard asks for.
@@ -49,10 +49,12 @@ impl Coordinator<'_> {
         missing: impl Iterator<Item = ShardId>,
     ) -> Vec<Vec<ShardId>> {
         let weigh = |shard| match self.way {
-            Way::Usual => 0,
+            LockingMode::Usual => 0,
             // Its slices come before any higher shard.
-            Way::Sliced if self.locking.is_in_order() && !self.takes_one_step(shard) => usize::MAX,
-            Way::Sliced => slices::claim_weight(&self.first_claim(shard)),
+            LockingMode::Sliced if self.locking.is_in_order() && !self.takes_one_step(shard) => {
+                usize::MAX
+            }
+            LockingMode::Sliced => slices::claim_weight(&self.first_claim(shard)),
         };
         let missing = missing.map(|shard| (shard, self.cluster.group_of(shard)));
         self.strides
@@ -63,16 +65,16 @@ impl Coordinator<'_> {
     pub(super) async fn lock_all(
         &mut self,
         steps: Vec<Vec<ShardId>>,
-        by: Locker,
+        by: LockOwner,
     ) -> Result<bool, Failure> {
         let sent = now();
         let locks = join_all(steps.iter().map(|shards| self.lock_step(shards, by)));
         let (answers, mut result, mut all) = (self.alive(locks).await, Ok(()), true);
         let round_trip = sent.elapsed();
         for (answer, shards) in answers.into_iter().zip(&steps) {
-            all &= matches!(answer, Ok(Stepped::GrantedAll(..)));
+            all &= matches!(answer, Ok(StepReply::GrantedAll(..)));
             match answer {
-                Ok(Stepped::GrantedAll(id, looks)) => {
+                Ok(StepReply::GrantedAll(id, looks)) => {
                     world::mark!("txn: it hears that a shard is locked");
                     for &shard in looks.keys() {
                         self.locking.granted(shard, id);
@@ -83,12 +85,12 @@ impl Coordinator<'_> {
                     self.patience.progress();
                     self.looks.extend(looks);
                 }
-                Ok(Stepped::Stopped(Obstacle::Locked(shard)))
+                Ok(StepReply::Stopped(Obstacle::Locked(shard)))
                     if self.claims.contains_key(&shard) =>
                 {
                     self.locking.refused(shard)
                 }
-                Ok(Stepped::Stopped(Obstacle::Split)) => self.strides.split(),
+                Ok(StepReply::Stopped(Obstacle::Split)) => self.strides.split(),
                 Ok(other) => result = Err(refusal(other)),
                 // The shard of its session does not answer.
                 Err(error @ (Failure::Unavailable(_) | Failure::Unknown(..)))
@@ -106,10 +108,12 @@ impl Coordinator<'_> {
     }
 
     /// Locks shards of one group. A grant has the looks at all of them.
-    async fn lock_step(&self, shards: &[ShardId], by: Locker) -> Result<Stepped, Failure> {
+    async fn lock_step(&self, shards: &[ShardId], by: LockOwner) -> Result<StepReply, Failure> {
         let deadline = match (by, &self.waits) {
             // Nobody waits for it yet.
-            (Locker::Begin(_), Waits::Always | Waits::Never) => self.patience.deadline(),
+            (LockOwner::Begin(_), WaitPolicy::Always | WaitPolicy::Never) => {
+                self.patience.deadline()
+            }
             _ => self.patience.deadline().min(now() + SILENCE),
         };
         let (cluster, first) = (self.cluster.until(deadline), shards[0]);
@@ -121,19 +125,19 @@ impl Coordinator<'_> {
                 let step = Step::LockAll(by, claims).into();
                 self.held.step(&cluster, first, step).await?
             }
-            (None, [_, _, ..]) => Stepped::Stopped(Obstacle::Split),
+            (None, [_, _, ..]) => StepReply::Stopped(Obstacle::Split),
             _ => {
                 let step = match by {
-                    Locker::Begin(secret) => Step::Begin(secret, claim(&first)),
-                    Locker::Lock(id) => Step::Lock(id, claim(&first)),
-                    Locker::Widen(id) => Step::Widen(id, claim(&first)),
+                    LockOwner::Begin(secret) => Step::Begin(secret, claim(&first)),
+                    LockOwner::Lock(id) => Step::Lock(id, claim(&first)),
+                    LockOwner::Widen(id) => Step::Widen(id, claim(&first)),
                 };
                 self.held.step(&cluster, first, step.into()).await?
             }
         };
         let (id, mut looks) = match answer {
-            Stepped::Granted(id, look) => (id, Looks::from([(first, look)])),
-            Stepped::GrantedAll(id, looks) => (id, looks),
+            StepReply::Granted(id, look) => (id, ShardReads::from([(first, look)])),
+            StepReply::GrantedAll(id, looks) => (id, looks),
             other => return Ok(other),
         };
         // The answer to a repeated step may lack them.
@@ -145,10 +149,10 @@ impl Coordinator<'_> {
                     .await?
                 {
                     Some(look) => looks.insert(*shard, look),
-                    None => return Ok(Stepped::Over),
+                    None => return Ok(StepReply::Over),
                 };
             }
         }
-        Ok(Stepped::GrantedAll(id, looks))
+        Ok(StepReply::GrantedAll(id, looks))
     }
 }

@@ -4,7 +4,7 @@ use super::{Coordinator, out_of_time, refusal};
 use crate::failure::Failure;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
-use kv_wire::step::{Obstacle, Step, Stepped};
+use kv_wire::step::{Obstacle, Step, StepReply};
 use kv_wire::txn::{Claim, Claims, TxnId, slices};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ const BEHIND_OTHERS: Duration = Duration::from_millis(50);
 
 /// Which keys are locked besides those of the first step in each shard.
 #[derive(Clone, Copy)]
-pub(super) enum Further<'a> {
+pub(super) enum FurtherKeys<'a> {
     /// Those of the highest shard that it holds. So it may wait for them.
     Of(ShardId),
     /// All. Such a wait may be part of a deadlock, so a slice waits only once.
@@ -26,13 +26,13 @@ pub(super) enum Further<'a> {
 }
 
 /// Why not all are locked.
-enum Halt {
+enum LockingFailure {
     Refused,
     Failed(Failure),
 }
 
 /// When the last slice of each shard of one group was sent.
-type Granted = BTreeMap<ShardId, Instant>;
+type GrantTimes = BTreeMap<ShardId, Instant>;
 
 /// What the groups share.
 struct Slicing {
@@ -44,17 +44,17 @@ struct Slicing {
 
 impl Coordinator<'_> {
     /// Locks keys beside those that it holds, in all groups at once. False: the attempt must end.
-    pub(super) async fn lock_more(&mut self, further: Further<'_>) -> Result<bool, Failure> {
+    pub(super) async fn lock_more(&mut self, further: FurtherKeys<'_>) -> Result<bool, Failure> {
         let has_more = |(shard, _): &(&ShardId, &Claim)| !self.takes_one_step(**shard);
         let (claims, waits): (Vec<_>, _) = match further {
-            Further::Of(shard) => {
+            FurtherKeys::Of(shard) => {
                 let own = self.claims.iter().filter(|(own, _)| **own == shard);
                 (own.filter(has_more).collect(), u32::MAX)
             }
-            Further::All => (self.claims.iter().filter(has_more).collect(), 1),
-            Further::Unnamed(claims) => (claims.iter().collect(), 0),
+            FurtherKeys::All => (self.claims.iter().filter(has_more).collect(), 1),
+            FurtherKeys::Unnamed(claims) => (claims.iter().collect(), 0),
         };
-        let mut groups = BTreeMap::<_, (Vec<_>, Granted)>::new();
+        let mut groups = BTreeMap::<_, (Vec<_>, GrantTimes)>::new();
         for (shard, claim) in claims {
             let (own, _) = groups.entry(self.cluster.group_of(*shard)).or_default();
             own.push((*shard, claim));
@@ -78,8 +78,8 @@ impl Coordinator<'_> {
         let mut has_all = true;
         for halt in halts.into_iter().filter_map(Result::err) {
             match halt {
-                Halt::Refused => {}
-                Halt::Failed(error) => return Err(error),
+                LockingFailure::Refused => {}
+                LockingFailure::Failed(error) => return Err(error),
             }
             has_all = false;
         }
@@ -91,14 +91,14 @@ impl Coordinator<'_> {
         &self,
         slicing: &Slicing,
         claims: &[(ShardId, &Claim)],
-        granted: &mut Granted,
-    ) -> Result<(), Halt> {
+        granted: &mut GrantTimes,
+    ) -> Result<(), LockingFailure> {
         for (shard, claim) in claims {
             for slice in slices::of_claim(claim) {
                 if slicing.has_failed.load(Relaxed) {
-                    return Err(Halt::Refused);
+                    return Err(LockingFailure::Refused);
                 }
-                let locked = self.lock_slice(slicing, (*shard, slice), granted).await;
+                let locked = self.lock_slice(slicing, *shard, slice, granted).await;
                 locked.inspect_err(|_| slicing.has_failed.store(true, Relaxed))?;
             }
         }
@@ -108,24 +108,25 @@ impl Coordinator<'_> {
     async fn lock_slice(
         &self,
         slicing: &Slicing,
-        (shard, slice): (ShardId, Claim),
-        granted: &mut Granted,
-    ) -> Result<(), Halt> {
+        shard: ShardId,
+        slice: Claim,
+        granted: &mut GrantTimes,
+    ) -> Result<(), LockingFailure> {
         let (step, mut waits) = (Arc::new(Step::LockMore(slicing.id, slice)), slicing.waits);
         loop {
             let (sent, answer) = (now(), self.send_slice(shard, step.clone()).await);
-            match answer.map_err(Halt::Failed)? {
-                Stepped::Done => {
+            match answer.map_err(LockingFailure::Failed)? {
+                StepReply::Done => {
                     world::mark!("staged: a slice of keys is locked");
                     granted.insert(shard, sent);
                     self.patience.progress();
                     return Ok(());
                 }
-                Stepped::Stopped(Obstacle::Locked(_)) => {
+                StepReply::Stopped(Obstacle::Locked(_)) => {
                     self.patience.stands_in_line();
-                    waits = waits.checked_sub(1).ok_or(Halt::Refused)?;
+                    waits = waits.checked_sub(1).ok_or(LockingFailure::Refused)?;
                 }
-                other => return Err(Halt::Failed(refusal(other))),
+                other => return Err(LockingFailure::Failed(refusal(other))),
             }
             world::mark!("staged: a slice of keys waits for a lock");
             let keys = step.claims().flat_map(|claim| claim.keys.keys().cloned());
@@ -135,7 +136,7 @@ impl Coordinator<'_> {
             )
             .await;
             if now() >= self.patience.deadline() {
-                return Err(Halt::Failed(out_of_time()));
+                return Err(LockingFailure::Failed(out_of_time()));
             }
         }
     }

@@ -1,16 +1,16 @@
 //! What a coordinator does for a large transaction: it waits for room, and stages its changes.
 //! `kv/docs/internals.md` has the rules.
 
-use super::{Coordinator, RENEW, Way, before_the_commit, refusal, tell};
-use crate::cluster::line::Waits;
-use crate::cluster::patience::LONG_RUN;
+use super::{Coordinator, LockingMode, RENEW, before_the_commit, refusal, tell};
+use crate::cluster::lock_queue::WaitPolicy;
+use crate::cluster::txn_deadline::LONG_RUN;
 use crate::failure::Failure;
 use ctrler_client::config::ShardId;
 use futures_util::future::{join_all, try_join_all};
 use kv_redis::channels::Note;
 use kv_wire::capacity::{UNADMITTED_KEYS, are_many};
-use kv_wire::step::{Obstacle, Step, Stepped};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::step::{Obstacle, Step, StepReply};
+use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Claim, Notice, Part, Parts, TxnId, check_claims, slices};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use world::clock::{now, sleep, timeout};
 const PROLONG: u32 = 20;
 
 /// Keeps a record alive, however long its coordinator computes, until this is dropped.
-pub(super) struct Pulse(JoinHandle<()>);
+pub(super) struct Heartbeat(JoinHandle<()>);
 
-impl Drop for Pulse {
+impl Drop for Heartbeat {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -37,9 +37,9 @@ impl Coordinator<'_> {
     /// Chooses how the present claims are locked, and judges their limits.
     pub(super) async fn choose_way(&mut self) -> Result<(), Failure> {
         if are_many(self.count_keys()) || check_claims(&self.claims).is_err() {
-            self.way = Way::Sliced;
+            self.way = LockingMode::Sliced;
         }
-        if self.way == Way::Sliced {
+        if self.way == LockingMode::Sliced {
             self.patience.lengthen().await;
             let checked = self.cluster.capacity().check_claims(&self.claims);
             checked.map_err(Failure::Invalid)?;
@@ -55,8 +55,8 @@ impl Coordinator<'_> {
         }
         self.patience.lengthen().await;
         let period = match self.way {
-            Way::Sliced => LONG_RUN,
-            Way::Usual => self.patience.step(),
+            LockingMode::Sliced => LONG_RUN,
+            LockingMode::Usual => self.patience.step(),
         };
         self.turn = (self
             .cluster
@@ -70,12 +70,12 @@ impl Coordinator<'_> {
 
     /// Whether it had to be admitted, and is no round.
     pub(super) fn is_large_and_alone(&self) -> bool {
-        self.turn.is_some() && !matches!(self.waits, Waits::AsRound(_))
+        self.turn.is_some() && !matches!(self.waits, WaitPolicy::AsRound(_))
     }
 
     /// Takes the memory for its keys. Only one that `waits` for it may hold no locks.
     pub(super) async fn reserve(&mut self, waits: bool) -> bool {
-        if self.way != Way::Sliced {
+        if self.way != LockingMode::Sliced {
             return true;
         }
         self.memory = None;
@@ -110,7 +110,8 @@ impl Coordinator<'_> {
                 sleep(RENEW).await;
             }
         };
-        self.pulse.get_or_init(|| Pulse(world::sync::spawn(beats)));
+        self.pulse
+            .get_or_init(|| Heartbeat(world::sync::spawn(beats)));
     }
 
     /// Sends a step that locks or stages a slice.
@@ -118,7 +119,7 @@ impl Coordinator<'_> {
         &self,
         shard: ShardId,
         step: Arc<Step>,
-    ) -> Result<Stepped, Failure> {
+    ) -> Result<StepReply, Failure> {
         let cluster = self.cluster.until(self.patience.deadline());
         (self.held.step(&cluster, shard, step).await).map_err(before_the_commit)
     }
@@ -128,7 +129,7 @@ impl Coordinator<'_> {
     pub(super) async fn stage(
         &mut self,
         id: TxnId,
-        scratch: Scratch<'static>,
+        scratch: Workspace<'static>,
         parts: Parts,
         is_cut: bool,
     ) -> Result<Parts, Failure> {
@@ -187,9 +188,9 @@ impl Coordinator<'_> {
             let home = slices[0].0;
             let step = Arc::new(Step::Stage { id, slices, adds });
             match (self.send_slice(home, step.clone()).await?, &*step) {
-                (Stepped::Done, _) => self.patience.progress(),
+                (StepReply::Done, _) => self.patience.progress(),
                 // A session follows its own shard wherever that moves.
-                (Stepped::Stopped(Obstacle::Split), Step::Stage { slices, .. })
+                (StepReply::Stopped(Obstacle::Split), Step::Stage { slices, .. })
                     if slices.iter().any(|(shard, _)| *shard != home) =>
                 {
                     let each = slices.chunk_by(|a, b| a.0 == b.0).rev();

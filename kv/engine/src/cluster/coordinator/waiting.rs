@@ -1,15 +1,15 @@
 //! How a coordinator waits for its turn: in the lines of all its groups at once, or in order.
 
-use super::{Coordinator, Way};
-use crate::cluster::line::{BlockedKeys, Seat, Waits, still_locked};
+use super::{Coordinator, LockingMode};
+use crate::cluster::lock_queue::{BatchWaiter, BlockedKeys, WaitPolicy, still_locked};
 use crate::cluster::places::{PlaceRequest, PlaceStatus};
 use crate::failure::Failure;
-use crate::route::Stop;
+use crate::route::RetryReason;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
 use kv_thresholds::Threshold;
-use kv_wire::line::{HOLD, Wants};
+use kv_wire::lock_queue::{HOLD, WaitCondition};
 use kv_wire::txn::check_keys;
 use std::collections::BTreeMap;
 use world::clock::{now, timeout};
@@ -19,7 +19,7 @@ use world::sync::lock;
 const SLICES: usize = 8;
 
 /// Why a poll of all lines ends early.
-enum News {
+enum PollInterruption {
     /// The group of a shard has lasting locks on these keys. None: it is silent.
     Blocked(ShardId, Vec<Bytes>),
     /// It can get its turn only in order.
@@ -30,13 +30,13 @@ enum News {
 impl Coordinator<'_> {
     /// Waits for its turn in these shards, or finds that it has to lock in order.
     pub(super) async fn wait(&mut self, shards: Vec<ShardId>) -> Result<(), Failure> {
-        if let Waits::Never = self.waits {
-            return Err(Stop::Locked(shards[0]).into());
+        if let WaitPolicy::Never = self.waits {
+            return Err(RetryReason::Locked(shards[0]).into());
         }
         world::mark!("txn: it waits for a lock");
         let is_in_order = self.locking.is_in_order();
         let keys = || self.claims.values().flat_map(|claim| claim.keys.keys());
-        let has_place = self.way != Way::Sliced
+        let has_place = self.way != LockingMode::Sliced
             || !is_in_order
                 && self.count_keys() <= SLICES * Threshold::SliceKeys.get()
                 && check_keys(keys()).is_ok();
@@ -82,10 +82,10 @@ impl Coordinator<'_> {
         }
     }
 
-    fn seat(&self) -> Option<&Seat> {
+    fn seat(&self) -> Option<&BatchWaiter> {
         match &self.waits {
-            Waits::AsRound(seat) => Some(seat),
-            Waits::Always | Waits::Never => None,
+            WaitPolicy::AsRound(seat) => Some(seat),
+            WaitPolicy::Always | WaitPolicy::Never => None,
         }
     }
 
@@ -93,7 +93,7 @@ impl Coordinator<'_> {
     pub(super) fn blocked(&self, keys: BlockedKeys, is_silent: bool) -> Option<Failure> {
         let (mut heard, first) = (lock(&self.seat()?.heard), *keys.keys().next()?);
         (heard.blocked, heard.is_silent) = (keys, is_silent);
-        Some(Stop::Blocked(first).into())
+        Some(RetryReason::Blocked(first).into())
     }
 
     /// False: it has to wait in order.
@@ -118,9 +118,9 @@ impl Coordinator<'_> {
                     self.split_at(blocked.filter(|(_, keys)| !keys.is_empty()).collect())?;
                     continue;
                 }
-                Err(News::Overtaken) => return Ok(false),
-                Err(News::Failed(failure)) => return Err(failure),
-                Err(News::Blocked(shard, lasting)) => (shard, lasting),
+                Err(PollInterruption::Overtaken) => return Ok(false),
+                Err(PollInterruption::Failed(failure)) => return Err(failure),
+                Err(PollInterruption::Blocked(shard, lasting)) => (shard, lasting),
             };
             let (keys, is_silent) = (lines.remove(&shard).unwrap_or_default(), lasting.is_empty());
             let blocked = if is_silent { keys.clone() } else { lasting };
@@ -141,7 +141,7 @@ impl Coordinator<'_> {
 
     /// Ends a round if it is to go on without the jobs that need these keys.
     fn split_at(&self, blocked: BlockedKeys) -> Result<(), Failure> {
-        let should_split = |seat: &Seat| {
+        let should_split = |seat: &BatchWaiter| {
             let stalled = {
                 let mut heard = lock(&seat.heard);
                 heard.note_blocked(blocked.values().map(Vec::len).sum());
@@ -156,7 +156,11 @@ impl Coordinator<'_> {
     }
 
     /// Polls its place in one group.
-    async fn news_of(&self, shard: ShardId, keys: &[Bytes]) -> Result<PlaceStatus, News> {
+    async fn news_of(
+        &self,
+        shard: ShardId,
+        keys: &[Bytes],
+    ) -> Result<PlaceStatus, PollInterruption> {
         let mut request = PlaceRequest {
             is_in_order: self.locking.is_in_order(),
             ..PlaceRequest::new(keys.to_vec())
@@ -165,16 +169,16 @@ impl Coordinator<'_> {
             // Each poll doubles the time of a stall, so a long one costs few of them.
             let stalled = lock(&seat.heard).stalled();
             request.hold = stalled.map_or(seat.first_wait, |time| time.max(seat.brief_wait));
-            request.wants = Wants::TurnOrBlockedKeys;
+            request.wants = WaitCondition::TurnOrBlockedKeys;
         }
         match timeout(2 * HOLD, self.poll(shard, request)).await {
-            Err(_) => Err(News::Blocked(shard, Vec::new())),
-            Ok(Err(failure)) => Err(News::Failed(failure)),
+            Err(_) => Err(PollInterruption::Blocked(shard, Vec::new())),
+            Ok(Err(failure)) => Err(PollInterruption::Failed(failure)),
             Ok(Ok(status)) if !status.standing.lasting.is_empty() => {
-                Err(News::Blocked(shard, status.standing.lasting))
+                Err(PollInterruption::Blocked(shard, status.standing.lasting))
             }
             Ok(Ok(status)) if !status.standing.is_overtaken => Ok(status),
-            Ok(Ok(_)) => Err(News::Overtaken),
+            Ok(Ok(_)) => Err(PollInterruption::Overtaken),
         }
     }
 

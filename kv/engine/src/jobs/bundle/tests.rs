@@ -29,7 +29,7 @@ impl Job for Slow {
         false
     }
 
-    fn run_on(&self, _: &mut Scratch<'_>, _: &Allowance) -> Done {
+    fn run_on(&self, _: &mut Workspace<'_>, _: &Allowance) -> Done {
         madsim::time::advance(self.0);
         (Vec::new(), Vec::new())
     }
@@ -62,7 +62,7 @@ fn jobs_in_a_round(each: Duration) -> usize {
         is_light: false,
         room: usize::MAX,
     };
-    let keys = &mut Scratch::new(kv_redis::level::NEWEST);
+    let keys = &mut Workspace::new(kv_redis::level::NEWEST);
     let reports = run(&vec![bundle; 10], 0, keys, allowed);
     reports.iter().filter(|report| report.has_done()).count()
 }

@@ -17,15 +17,15 @@ use crate::features::shards::Shards;
 use crate::features::transactions::Transactions;
 use crate::formats::archive::{Archiving, Stamp};
 use crate::formats::backup::{
-    BackupsRow, Held, History, Hold, HoldState, MAX_HOLD_MS, ShardCopy, Stepped,
+    BackupStepReply, BackupsRow, Held, History, Hold, HoldState, MAX_HOLD_MS, ShardCopy,
 };
 use crate::formats::command::Command;
 use crate::formats::keys;
 use crate::formats::record::Moment;
 use crate::formats::reply::Reply;
 use crate::formats::row::Row;
-use crate::shared::kept::{KeptState, Purpose};
-use crate::shared::wakeup::Wakeup;
+use crate::shared::member_shared::MemberShared;
+use crate::shared::pinned_states::{KeptState, Purpose};
 use ctrler_client::config::ShardId;
 use kv_redis::Now;
 use kv_wire::api::ShardState;
@@ -37,11 +37,11 @@ use std::sync::Arc;
 pub(crate) struct Backups {
     row: BackupsRow,
     archiving: Archiving,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
 }
 
 impl Backups {
-    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Backups {
+    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Backups {
         Backups {
             row: BackupsRow::default(),
             archiving: Archiving::default(),
@@ -79,11 +79,12 @@ impl Backups {
         &mut self,
         rows: &mut Rows,
         stamp: Stamp,
-        (is_on, newest_ms): (bool, Option<u64>),
+        is_on: bool,
+        newest_ms: Option<u64>,
         keep: &[u128],
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<BackupStepReply, StoreError> {
         if stamp < self.archiving.stamp {
-            return Ok(Stepped::Superseded(self.archiving.stamp));
+            return Ok(BackupStepReply::Superseded(self.archiving.stamp));
         }
         self.archiving = Archiving {
             stamp,
@@ -92,13 +93,13 @@ impl Backups {
         };
         rows.put(keys::ARCHIVE, &self.archiving.to_row())?;
         self.wakeup.kept().end_cuts(keep);
-        Ok(Stepped::Done)
+        Ok(BackupStepReply::Done)
     }
 
     /// Notes the backup that the cluster is being filled from.
-    pub(crate) fn restoring(&mut self, backup: Option<u128>) -> Stepped {
+    pub(crate) fn restoring(&mut self, backup: Option<u128>) -> BackupStepReply {
         self.row.history.restoring = backup;
-        Stepped::Done
+        BackupStepReply::Done
     }
 
     /// The reply to a command that a hold refuses. `None`: it may be carried out.
@@ -134,9 +135,9 @@ impl Backups {
         rows: &mut Rows,
         at: LogPosition,
         (id, unix_ms, limit_ms, purpose): (u128, u64, u64, Purpose),
-    ) -> Stepped {
+    ) -> BackupStepReply {
         if self.row.hold.is_some_and(|last| last.id == id) {
-            return Stepped::Invalid("this backup has had its hold".to_owned());
+            return BackupStepReply::Invalid("this backup has had its hold".to_owned());
         }
         self.row.hold = Some(Hold {
             id,
@@ -170,7 +171,7 @@ impl Backups {
             shards: complete.map(|copy| row(copy.shard)).collect(),
         };
         self.wakeup.kept().add((id, at.index), purpose, state);
-        Stepped::Held(Held {
+        BackupStepReply::Held(Held {
             index: at.index,
             unix_ms,
             copies,
@@ -178,21 +179,21 @@ impl Backups {
     }
 
     /// Ends a hold, and says whether it was unbroken.
-    pub(crate) fn resume(&mut self, id: u128, index: u64) -> Stepped {
+    pub(crate) fn resume(&mut self, id: u128, index: u64) -> BackupStepReply {
         match &mut self.row.hold {
             Some(hold) if (hold.id, hold.index) == (id, index) => {
                 if hold.state == HoldState::Broken {
-                    return Stepped::Broken;
+                    return BackupStepReply::Broken;
                 }
                 hold.state = HoldState::Resumed;
-                Stepped::Done
+                BackupStepReply::Done
             }
-            _ => Stepped::Broken,
+            _ => BackupStepReply::Broken,
         }
     }
 
     /// Ends the hold of a backup if that lasts, and the state that is kept for it.
-    pub(crate) fn end_backup(&mut self, id: u128, finished_ms: Option<u64>) -> Stepped {
+    pub(crate) fn end_backup(&mut self, id: u128, finished_ms: Option<u64>) -> BackupStepReply {
         if let Some(hold) = &mut self.row.hold
             && (hold.id, hold.state) == (id, HoldState::Holding)
         {
@@ -201,6 +202,6 @@ impl Backups {
         let last = &mut self.row.history.last_backup_ms;
         *last = finished_ms.max(*last);
         self.wakeup.kept().end(id);
-        Stepped::Done
+        BackupStepReply::Done
     }
 }

@@ -10,7 +10,7 @@ use crate::features::keys::budget::Failure;
 use crate::features::keys::changes::Changes;
 use crate::features::sessions::Sessions;
 use crate::features::shards::Shards;
-use crate::formats::backup::{Load, Loaded, Stepped};
+use crate::formats::backup::{BackupStepReply, Load, Loaded};
 use crate::formats::record::{BATCH_RECORDS, Record, Value};
 use crate::formats::state::Counters;
 use crate::formats::target::Target;
@@ -33,10 +33,10 @@ const REPLACED_BYTES: usize = MAX_VALUE;
 const STAGED_MS: u64 = 600_000;
 
 /// Why a shard takes no keys here, or `None` if it does.
-pub(crate) fn not_here(shards: &Shards, shard: ShardId) -> Option<Stepped> {
+pub(crate) fn not_here(shards: &Shards, shard: ShardId) -> Option<BackupStepReply> {
     shards.refusal(shard).map(|refusal| match refusal {
-        Response::WrongGroup { .. } => Stepped::Elsewhere,
-        _ => Stepped::Busy,
+        Response::WrongGroup { .. } => BackupStepReply::Elsewhere,
+        _ => BackupStepReply::Busy,
     })
 }
 
@@ -46,11 +46,12 @@ pub(crate) fn prepare(
     rows: &mut Rows,
     at: LogPosition,
     shard: ShardId,
-    (floor, renumber): (u64, bool),
-) -> Result<Stepped, StoreError> {
+    floor: u64,
+    renumber: bool,
+) -> Result<BackupStepReply, StoreError> {
     if floor > MAX_FLOOR {
         let reason = format!("versions from {floor} on: the limit is {MAX_FLOOR}");
-        return Ok(Stepped::Invalid(reason));
+        return Ok(BackupStepReply::Invalid(reason));
     }
     if let Some(refusal) = not_here(shards, shard) {
         return Ok(refusal);
@@ -62,8 +63,8 @@ pub(crate) fn prepare(
         sessions.table(shards, shard).renumber(rows, floor)?;
     }
     Ok(match sessions.open(shards, rows, at, shard)? {
-        Response::Session(session) => Stepped::Session(session),
-        _ => Stepped::Busy,
+        Response::Session(session) => BackupStepReply::Session(session),
+        _ => BackupStepReply::Busy,
     })
 }
 
@@ -74,19 +75,19 @@ pub(crate) fn store_records(
     rows: &mut Rows,
     target: Target,
     load: &Load,
-) -> Result<Stepped, StoreError> {
+) -> Result<BackupStepReply, StoreError> {
     keys.changing(feeds, rows, target, |rows, counters, report| {
         let (mut loaded, mut replaced) = (Loaded::default(), 0);
         for record in &load.records {
-            match load_one(rows, target, (counters, report), load, record, &mut loaded) {
+            match load_one(rows, target, counters, report, load, record, &mut loaded) {
                 Ok(bytes) => replaced += bytes,
-                Err(failure) => return Ok((Stepped::Invalid(failure.limit()?), true)),
+                Err(failure) => return Ok((BackupStepReply::Invalid(failure.limit()?), true)),
             }
             if replaced >= REPLACED_BYTES {
                 break;
             }
         }
-        Ok((Stepped::Loaded(loaded), true))
+        Ok((BackupStepReply::Loaded(loaded), true))
     })
 }
 
@@ -122,7 +123,8 @@ pub(crate) fn check_load(load: &Load, shards: u32) -> Result<(), String> {
 fn load_one(
     rows: &mut Rows,
     target: Target,
-    (counters, report): (&mut Counters, &mut Report<'_>),
+    counters: &mut Counters,
+    report: &mut Report<'_>,
     load: &Load,
     record: &Record,
     loaded: &mut Loaded,

@@ -196,7 +196,8 @@ impl Feeds {
         })?;
         self.announce(
             rows,
-            (shard, now_ms),
+            shard,
+            now_ms,
             vec![(vec![since], Entry::Listening(number), None)],
         )?;
         Ok(FeedReply::Done)

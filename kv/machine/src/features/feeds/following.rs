@@ -25,7 +25,7 @@ impl Feeds {
         let (mut found, mut has_all) = (Vec::new(), true);
         for ((shard, told), (_, from)) in all.into_iter().zip(&request.shards) {
             if let (FeedReply::Entries(entries), Some(from)) = (told, from) {
-                has_all &= self.reaches_the_end((shard, topic), from.ordinal, &entries);
+                has_all &= self.reaches_the_end(shard, topic, from.ordinal, &entries);
                 found.extend((!entries.is_empty()).then_some((shard, entries)));
             }
         }
@@ -57,7 +57,7 @@ impl Feeds {
             };
             world::mark!("feed: entries are found by a mark");
             let entries = open.queue.read(rows, from, &mut room)?;
-            has_all &= self.reaches_the_end((shard, topic), from, &entries);
+            has_all &= self.reaches_the_end(shard, topic, from, &entries);
             found.push((shard, entries));
         }
         Ok(FeedReply::Followed(has_all.then(|| held.mark(0)), found))
@@ -66,7 +66,8 @@ impl Feeds {
     /// Whether these are all entries from an ordinal on.
     fn reaches_the_end(
         &self,
-        (shard, topic): (ShardId, &Topic),
+        shard: ShardId,
+        topic: &Topic,
         from: u64,
         entries: &[(Bytes, u64)],
     ) -> bool {

@@ -20,7 +20,7 @@ pub(crate) mod trim;
 
 use crate::features::shards::Shards;
 use crate::formats::feed::pieces;
-use crate::shared::wakeup::Wakeup;
+use crate::shared::member_shared::MemberShared;
 use ctrler_client::config::ShardId;
 use kv_redis::eviction::Limit;
 use kv_wire::feed::Pause;
@@ -41,7 +41,7 @@ pub(crate) struct Feeds {
     totals: Totals,
     /// Rows that the present command has appended.
     appended: usize,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
 }
 
 /// The sizes of all queues.
@@ -85,7 +85,7 @@ impl Totals {
 }
 
 impl Feeds {
-    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Feeds {
+    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Feeds {
         Feeds {
             copies: BTreeMap::new(),
             topics: Topics::default(),
@@ -183,7 +183,8 @@ impl Feeds {
     pub(crate) fn announce(
         &mut self,
         rows: &mut Rows,
-        (shard, now_ms): (ShardId, u64),
+        shard: ShardId,
+        now_ms: u64,
         entries: Vec<Addressed>,
     ) -> Result<(), StoreError> {
         for (readers, entry, grown) in entries {
@@ -197,7 +198,7 @@ impl Feeds {
                         subscription.held.append(shard, subscription.queue.end());
                         subscription
                             .queue
-                            .push(rows, (&pieces, grown.as_ref()), now_ms)
+                            .push(rows, &pieces, grown.as_ref(), now_ms)
                     })?;
             }
         }

@@ -91,7 +91,8 @@ impl Queue {
     pub(super) fn push(
         &mut self,
         rows: &mut Rows,
-        (pieces, grown): (&[Bytes], Option<&Grown>),
+        pieces: &[Bytes],
+        grown: Option<&Grown>,
         time_ms: u64,
     ) -> Result<(), StoreError> {
         let is_first = self.extent.end == 0;

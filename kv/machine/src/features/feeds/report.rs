@@ -20,7 +20,7 @@ pub(crate) type Addressed = (Vec<u64>, Entry, Option<Grown>);
 /// The entries of a command in one shard. Without a feed there, every method returns at once.
 #[derive(Default)]
 pub struct Report<'a> {
-    pub(crate) hearers: Hearers<'a>,
+    pub(crate) hearers: Subscribers<'a>,
     /// Counts the keys that clients change.
     pub(crate) heat: Option<&'a Heat>,
     pub(crate) transaction: Option<TransactionId>,
@@ -43,9 +43,9 @@ pub struct Report<'a> {
 
 /// Who has subscribed in a shard.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Hearers<'a>(Option<&'a Feed>, Option<&'a Topics>);
+pub(crate) struct Subscribers<'a>(Option<&'a Feed>, Option<&'a Topics>);
 
-impl Hearers<'_> {
+impl Subscribers<'_> {
     /// The keyspace notifications that somebody may listen to.
     pub(crate) fn classes(self) -> Classes {
         let heard = self.0.filter(|feed| !feed.servers.is_empty());
@@ -76,7 +76,7 @@ impl Hearers<'_> {
 impl<'a> Report<'a> {
     pub(super) fn new(feed: Option<&'a Feed>, topics: &'a Topics) -> Report<'a> {
         Report {
-            hearers: Hearers(feed, Some(topics)),
+            hearers: Subscribers(feed, Some(topics)),
             ..Report::default()
         }
     }

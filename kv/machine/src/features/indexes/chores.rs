@@ -2,12 +2,12 @@
 
 use super::Indexes;
 use super::reading::State;
-use crate::formats::inquiry::{Chores, Job};
+use crate::formats::index_query::{Chores, Job};
 use crate::formats::target::Target;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::Now;
-use kv_search::Wanted;
+use kv_search::WantedFields;
 use kv_thresholds::Threshold;
 use raft::store::StoreError;
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ impl Indexes {
                 .due
                 .range::<Bytes, _>((from.map_or(Unbounded, Excluded), Unbounded))
             {
-                match self.add_jobs(state, (shard, key), &mut chores.jobs, &mut room) {
+                match self.add_jobs(state, shard, key, &mut chores.jobs, &mut room) {
                     Err(error) if error.is_cold() && keys > 0 => return Ok(chores),
                     added => added?,
                 }
@@ -54,7 +54,8 @@ impl Indexes {
     fn add_jobs(
         &self,
         state: State<'_>,
-        (shard, key): (ShardId, &Bytes),
+        shard: ShardId,
+        key: &Bytes,
         jobs: &mut Vec<Job>,
         room: &mut usize,
     ) -> Result<(), StoreError> {
@@ -90,7 +91,7 @@ impl Indexes {
             if own.is_some_and(|head| label.is_none_or(|label| label.version != head.change))
                 && (*room > 0 || jobs.len() == before)
             {
-                let wanted = (&*index.definition, &Wanted::Indexed(Vec::new()));
+                let wanted = (&*index.definition, &WantedFields::Indexed(Vec::new()));
                 let document = state.document(target, wanted, key)?;
                 *room = room.saturating_sub(key.len() + document.size());
                 let source = Some((id, index.definition.clone(), document));

@@ -2,7 +2,7 @@
 
 use super::Indexes;
 use super::reading::{Reader, State};
-use crate::formats::inquiry::Batch;
+use crate::formats::index_query::Batch;
 use bytes::Bytes;
 use kv_search::messages::Counts;
 use kv_search::posting::{self, Range};

@@ -25,8 +25,8 @@ use crate::features::shards::Shards;
 use crate::formats::index::{self, IndexRows, Phase, Tally};
 use crate::formats::keys::{self, COPY_LEN, DUE, INDEXES};
 use crate::formats::row::{Row, scan};
+use crate::shared::member_shared::MemberShared;
 use crate::shared::searches::Change;
-use crate::shared::wakeup::Wakeup;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_search::{Definition, IndexId};
@@ -38,19 +38,19 @@ use std::sync::Arc;
 
 /// The indexes of the served shards.
 pub(crate) struct Indexes {
-    copies: ByShard<Shelf>,
+    copies: ByShard<ShardIndexes>,
     /// Each with its encoding, and the number of the shards that have it.
     definitions: BTreeMap<IndexId, (Arc<Definition>, Bytes, usize)>,
     /// Number of all due keys.
     due: usize,
     /// That of the last change which a search was told.
     changes: u64,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
 }
 
 /// What one shard has.
 #[derive(Default)]
-struct Shelf {
+struct ShardIndexes {
     generation: u64,
     indexes: BTreeMap<IndexId, Index>,
     /// Their rows are never read as a range, which would walk all that were deleted lately.
@@ -68,7 +68,7 @@ impl Index {
     }
 }
 
-impl Shelf {
+impl ShardIndexes {
     /// The indexes that are kept up, and cover a key.
     fn covering(&self, key: &[u8]) -> impl DoubleEndedIterator<Item = (IndexId, &Index)> {
         let all = self.indexes.iter().map(|(id, index)| (*id, index));
@@ -77,7 +77,7 @@ impl Shelf {
 }
 
 impl Indexes {
-    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Indexes {
+    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Indexes {
         wakeup.searches().lose(None);
         wakeup.searches().set_definitions(Vec::new());
         wakeup.searches().set_due(0);
@@ -113,9 +113,9 @@ impl Indexes {
             old.indexes.keys().for_each(|id| self.release(*id));
         }
         if let Some(generation) = generation {
-            let mut shelf = Shelf {
+            let mut shelf = ShardIndexes {
                 generation,
-                ..Shelf::default()
+                ..ShardIndexes::default()
             };
             // The conversion of level 1 stages keys where later levels have indexes.
             if !shards.is_at_level_1() && index::has_rows(rows, shard, generation) {
@@ -128,7 +128,12 @@ impl Indexes {
         Ok(())
     }
 
-    fn load(&mut self, rows: &Rows, shard: ShardId, shelf: &mut Shelf) -> Result<(), StoreError> {
+    fn load(
+        &mut self,
+        rows: &Rows,
+        shard: ShardId,
+        shelf: &mut ShardIndexes,
+    ) -> Result<(), StoreError> {
         world::mark!("index: it is read from its rows");
         let start = |kind| keys::numbered(shard, shelf.generation, kind, &[]);
         for pair in scan(rows, &start(INDEXES), &start(DUE))?.chunks(2) {

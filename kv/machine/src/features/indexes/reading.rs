@@ -1,12 +1,14 @@
 //! Reads what keys are for an index: by their entries if those are current, and else by themselves.
 
-use super::{Index, Indexes, Shelf};
+use super::{Index, Indexes, ShardIndexes};
 use crate::features::keys::view::View;
 use crate::features::quota::Space;
 use crate::features::shards::Shards;
 use crate::features::transactions::Transactions;
 use crate::formats::index::{IndexRows, Label, Phase};
-use crate::formats::inquiry::{Batch, Census, Found, Inquiry, Overview, Stock};
+use crate::formats::index_query::{
+    Batch, Census, DocumentState, IndexQuery, Overview, StoredDocument,
+};
 use crate::formats::keys::Place;
 use crate::formats::query::Answer;
 use crate::formats::target::Target;
@@ -15,7 +17,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::{Deadline, Kind, Now, Reply, collection};
 use kv_search::messages::{MAX_ANSWER, Status};
-use kv_search::{Definition, Document, IndexId, Wanted};
+use kv_search::{Definition, Document, IndexId, WantedFields};
 use kv_wire::slot;
 use raft::store::{Rows, StoreError};
 
@@ -33,7 +35,7 @@ pub(crate) struct State<'a> {
 /// One index of a served shard.
 pub(super) struct Reader<'a> {
     pub(super) state: State<'a>,
-    pub(super) shelf: &'a Shelf,
+    pub(super) shelf: &'a ShardIndexes,
     pub(super) index: &'a Index,
     pub(super) own: IndexRows,
     target: Target,
@@ -54,12 +56,14 @@ impl State<'_> {
     pub(super) fn document(
         self,
         target: Target,
-        (definition, wanted): (&Definition, &Wanted),
+        (definition, wanted): (&Definition, &WantedFields),
         key: &Bytes,
     ) -> Result<Document, StoreError> {
         let named = match wanted {
-            Wanted::Indexed(further) => Some(Vec::from_iter(definition.paths().chain(further))),
-            Wanted::All => None,
+            WantedFields::Indexed(further) => {
+                Some(Vec::from_iter(definition.paths().chain(further)))
+            }
+            WantedFields::All => None,
         };
         let mut view = View::of(self.rows, target).without_limit_of_work();
         let read = collection::read_document(&mut view, key, definition.kind, named.as_deref());
@@ -80,7 +84,11 @@ impl State<'_> {
 
 impl Reader<'_> {
     /// What a candidate is. `row` is that of its entry, if that has been read.
-    pub(super) fn find(&self, key: &Bytes, row: Option<&Bytes>) -> Result<Found, StoreError> {
+    pub(super) fn find(
+        &self,
+        key: &Bytes,
+        row: Option<&Bytes>,
+    ) -> Result<DocumentState, StoreError> {
         if self.shelf.due.contains(key) {
             world::mark!("search: it meets a due key");
             return self.fetch(key, None, usize::MAX);
@@ -91,13 +99,13 @@ impl Reader<'_> {
         };
         let now = self.target.now;
         Ok(match label {
-            None => Found::Nothing,
+            None => DocumentState::Nothing,
             Some((label, _)) if label.expires().is_some_and(|at| at.remaining(now) == 0) => {
                 world::mark!("search: a candidate has expired");
-                Found::Nothing
+                DocumentState::Nothing
             }
             Some((label, _)) if self.says_too_much(label) => self.fetch(key, None, usize::MAX)?,
-            Some(stored @ (label, _)) => Found::Document(Stock {
+            Some(stored @ (label, _)) => DocumentState::Document(StoredDocument {
                 version: label.version,
                 deadline: self.in_group(label.expires()),
                 until: label.until.filter(|_| !now.is_paused()),
@@ -122,25 +130,27 @@ impl Reader<'_> {
     pub(super) fn fetch(
         &self,
         key: &Bytes,
-        wanted: Option<&Wanted>,
+        wanted: Option<&WantedFields>,
         most: usize,
-    ) -> Result<Found, StoreError> {
+    ) -> Result<DocumentState, StoreError> {
         let (state, target, definition) = (self.state, self.target, &*self.index.definition);
         if state.txns.is_half_changed(target.shard, key) {
             world::mark!("search: a document is half written");
-            return Ok(Found::Unread(None));
+            return Ok(DocumentState::Unread(None));
         }
         let is_document =
             |head: &Head| head.value.kind() == definition.kind && head.lives(target.now);
         let Some(head) = state.head(&target, key)?.filter(is_document) else {
-            return Ok(Found::Nothing);
+            return Ok(DocumentState::Nothing);
         };
         let size = head.size(key) as usize;
         if size > most {
-            return Ok(Found::Unread(Some(head.change)));
-        } else if size > MAX_ANSWER && definition.kind == Kind::Hash && wanted == Some(&Wanted::All)
+            return Ok(DocumentState::Unread(Some(head.change)));
+        } else if size > MAX_ANSWER
+            && definition.kind == Kind::Hash
+            && wanted == Some(&WantedFields::All)
         {
-            return Ok(Found::TooLarge);
+            return Ok(DocumentState::TooLarge);
         }
         let is_current =
             |(label, _): &(Label, _)| label.version == head.change && !self.says_too_much(*label);
@@ -148,11 +158,11 @@ impl Reader<'_> {
         let entry = label
             .map(|label| self.own.entry(state.rows, key, label))
             .transpose()?;
-        let indexed = Wanted::Indexed(Vec::new());
+        let indexed = WantedFields::Indexed(Vec::new());
         let wanted = wanted.or(entry.is_none().then_some(&indexed));
         let content = wanted.map(|wanted| state.document(target, (definition, wanted), key));
         let until = head.value.lifetimes().map(|of| of.first);
-        Ok(Found::Document(Stock {
+        Ok(DocumentState::Document(StoredDocument {
             version: head.change,
             deadline: self.in_group(head.expires()),
             until: until.filter(|_| !target.now.is_paused()),
@@ -180,23 +190,26 @@ impl Indexes {
         })
     }
 
-    pub(crate) fn answer(&self, state: State<'_>, inquiry: &Inquiry) -> Result<Answer, StoreError> {
+    pub(crate) fn answer(
+        &self,
+        state: State<'_>,
+        inquiry: &IndexQuery,
+    ) -> Result<Answer, StoreError> {
         Ok(match inquiry {
-            Inquiry::Overview(id, encoded) => {
+            IndexQuery::Overview(id, encoded) => {
                 Answer::Overview(self.overview(state, *id, encoded).into())
             }
-            Inquiry::Scan(id, plan, from) => Answer::Batch(
-                self.scan(state, (*id, plan.as_deref()), from.clone())?
-                    .into(),
-            ),
-            Inquiry::Fetch(id, keys, wanted, bytes) => {
-                Answer::Batch(self.fetch_all(state, *id, keys, (wanted, *bytes))?.into())
+            IndexQuery::Scan(id, plan, from) => {
+                Answer::Batch(self.scan(state, *id, plan.as_deref(), from.clone())?.into())
             }
-            Inquiry::Count(id, words) => Answer::Batch(self.count(state, *id, words)?.into()),
-            Inquiry::Chores(behind) => {
+            IndexQuery::Fetch(id, keys, wanted, bytes) => {
+                Answer::Batch(self.fetch_all(state, *id, keys, wanted, *bytes)?.into())
+            }
+            IndexQuery::Count(id, words) => Answer::Batch(self.count(state, *id, words)?.into()),
+            IndexQuery::Chores(behind) => {
                 Answer::IndexChores(self.chores(state, behind.as_ref())?.into())
             }
-            Inquiry::Census => Answer::Census(self.census(state)),
+            IndexQuery::Census => Answer::Census(self.census(state)),
         })
     }
 
@@ -205,14 +218,15 @@ impl Indexes {
         state: State<'_>,
         id: IndexId,
         keys: &[Bytes],
-        (wanted, mut room): (&Wanted, usize),
+        wanted: &WantedFields,
+        mut room: usize,
     ) -> Result<Batch, StoreError> {
         let mut batch = Batch::default();
         for key in keys {
             let reader = self.reader(state, slot::shard(key, state.shards.total().max(1)), id);
             let reader = reader.filter(|reader| reader.index.definition.covers(key));
             let found = reader.map(|reader| reader.fetch(key, Some(wanted), usize::MAX));
-            let found = match found.unwrap_or(Ok(Found::Nothing)) {
+            let found = match found.unwrap_or(Ok(DocumentState::Nothing)) {
                 Err(error) if error.is_cold() && !batch.found.is_empty() => break,
                 found => found?,
             };

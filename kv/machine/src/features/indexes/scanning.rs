@@ -3,7 +3,7 @@
 use super::Indexes;
 use super::reading::{Reader, State};
 use crate::formats::index::PREFIX_LEN;
-use crate::formats::inquiry::{Batch, Cursor, Found, Stage};
+use crate::formats::index_query::{Batch, Cursor, DocumentState, Stage};
 use crate::formats::keys::{ENTRIES, POSTINGS};
 use bytes::Bytes;
 use kv_search::posting::{self, Range};
@@ -17,7 +17,7 @@ const RANGE_WORK: usize = 8;
 
 /// One step.
 struct Scan {
-    found: Vec<(Bytes, Found)>,
+    found: Vec<(Bytes, DocumentState)>,
     /// Rows and bytes that it may still read.
     rows: usize,
     bytes: usize,
@@ -32,10 +32,10 @@ impl Scan {
         self.rows = self.rows.saturating_sub(rows);
     }
 
-    fn add(&mut self, key: Bytes, found: Found) {
+    fn add(&mut self, key: Bytes, found: DocumentState) {
         self.spend(1);
         self.bytes = self.bytes.saturating_sub(key.len() + found.size());
-        if !matches!(found, Found::Nothing) {
+        if !matches!(found, DocumentState::Nothing) {
             self.found.push((key, found));
         }
     }
@@ -45,7 +45,8 @@ impl Indexes {
     pub(super) fn scan(
         &self,
         state: State<'_>,
-        (id, plan): (IndexId, Option<&Plan>),
+        id: IndexId,
+        plan: Option<&Plan>,
         mut at: Cursor,
     ) -> Result<Batch, StoreError> {
         let mut scan = Scan {

@@ -77,7 +77,7 @@ impl Indexes {
         let has_it = |index: Option<&Index>| index.is_some_and(|index| !index.is_dropped());
         let having = (self.copies.iter()).filter(|(_, shelf)| has_it(shelf.indexes.get(&id)));
         for shard in Vec::from_iter(having.map(|(shard, _)| *shard).take(SHARDS)) {
-            self.set_phase(rows, (shard, id), Phase::Dropped(Bytes::new()))?;
+            self.set_phase(rows, shard, id, Phase::Dropped(Bytes::new()))?;
         }
         Ok(Ack::Done)
     }
@@ -90,7 +90,8 @@ impl Indexes {
     fn set_phase(
         &mut self,
         rows: &mut Rows,
-        (shard, id): (ShardId, IndexId),
+        shard: ShardId,
+        id: IndexId,
         phase: Phase,
     ) -> Result<(), StoreError> {
         let (row, tally) = (
@@ -122,12 +123,12 @@ impl Indexes {
             let mut phase = Some(phase);
             while left > 0 && self.due < due + Threshold::ScanKeys.get() {
                 let (count, next) = match phase {
-                    Some(Phase::Backfill(cursor)) => self.fill(rows, (shard, id), cursor)?,
-                    Some(Phase::Dropped(swept)) => self.sweep(rows, (shard, id), &swept)?,
+                    Some(Phase::Backfill(cursor)) => self.fill(rows, shard, id, cursor)?,
+                    Some(Phase::Dropped(swept)) => self.sweep(rows, shard, id, &swept)?,
                     Some(Phase::Complete) | None => break,
                 };
                 (left, phase) = (left.saturating_sub(count), next.clone());
-                next.map_or(Ok(()), |next| self.set_phase(rows, (shard, id), next))?;
+                next.map_or(Ok(()), |next| self.set_phase(rows, shard, id, next))?;
             }
         }
         Ok(Ack::Done)
@@ -137,7 +138,8 @@ impl Indexes {
     fn fill(
         &mut self,
         rows: &mut Rows,
-        (shard, id): (ShardId, IndexId),
+        shard: ShardId,
+        id: IndexId,
         cursor: u64,
     ) -> Result<(usize, Option<Phase>), StoreError> {
         let definition = self.index_mut(shard, id).definition.clone();
@@ -161,7 +163,8 @@ impl Indexes {
     fn sweep(
         &mut self,
         rows: &mut Rows,
-        (shard, id): (ShardId, IndexId),
+        shard: ShardId,
+        id: IndexId,
         swept: &[u8],
     ) -> Result<(usize, Option<Phase>), StoreError> {
         let own = self.rows_of(shard, id);

@@ -3,7 +3,7 @@
 use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_FOUND_BYTES, MAX_VALUE};
 use kv_wire::execute::HEAVY;
-use kv_wire::txn::scratch::too_many_values;
+use kv_wire::txn::workspace::too_many_values;
 use raft::store::StoreError;
 
 /// Most keys that one command may access. Every member looks them up in one uninterrupted step.

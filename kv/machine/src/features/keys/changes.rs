@@ -3,7 +3,7 @@
 use super::budget::{Budget, Failure};
 use super::touched::{Touched, Value, client_key};
 use super::view::join;
-use crate::features::feeds::report::Hearers;
+use crate::features::feeds::report::Subscribers;
 use crate::formats::absence;
 use crate::formats::target::Target;
 use crate::formats::value::{self, PIECE_BYTES, Stored, pieces, span};
@@ -26,7 +26,7 @@ pub struct Changes<'a> {
     pub(super) touched: SmallVec<Touched, 1>,
     /// Where each key but the first is in `touched`. Most writes have one, and allocate nothing.
     positions: BTreeMap<Bytes, usize>,
-    hearers: Hearers<'a>,
+    hearers: Subscribers<'a>,
     pub(super) notes: Vec<Note>,
 }
 
@@ -39,13 +39,13 @@ impl<'a> Changes<'a> {
             budget: Budget::new(target.level),
             touched: SmallVec::new(),
             positions: BTreeMap::new(),
-            hearers: Hearers::default(),
+            hearers: Subscribers::default(),
             notes: Vec::new(),
         }
     }
 
     /// Commands reach these subscribers.
-    pub(crate) fn heard_by(mut self, hearers: Hearers<'a>) -> Changes<'a> {
+    pub(crate) fn heard_by(mut self, hearers: Subscribers<'a>) -> Changes<'a> {
         self.hearers = hearers;
         self
     }

@@ -122,11 +122,13 @@ impl Keys {
         &self,
         shards: &Shards,
         rows: &Rows,
-        (shard, database): (ShardId, u8),
-        (from, count): (Place, u64),
+        shard: ShardId,
+        database: u8,
+        from: Place,
+        count: u64,
     ) -> Result<Step, StoreError> {
         let target = shards.target(shard, &shards[shard], 0, 0);
-        let (found, next) = self.rows_of(shards, rows, &target, (from, count as u32), database)?;
+        let (found, next) = self.rows_of(shards, rows, &target, from, count as u32, database)?;
         let mut all = Vec::with_capacity(found.len());
         for (row, value) in found {
             if let Some(key) =
@@ -164,7 +166,7 @@ impl Keys {
                 let weight = weights.entry(database).or_insert(new);
                 if let (Some(from), 1..) = (weight.unweighed, left) {
                     let (found, next) =
-                        self.step(shards, rows, (shard, database), (from, left as u64))?;
+                        self.step(shards, rows, shard, database, from, left as u64)?;
                     weight.bytes += found.iter().map(|(key, head)| head.size(key)).sum::<u64>();
                     left = left.saturating_sub(found.len().max(next.map_or(1, |_| left)));
                     weight.unweighed = next;
@@ -240,8 +242,7 @@ impl Keys {
                     continue;
                 };
                 let own = (count * bytes).div_ceil(sampled);
-                let (found, next) =
-                    self.step(shards, rows, (shard, database), (weight.hand, own))?;
+                let (found, next) = self.step(shards, rows, shard, database, weight.hand, own)?;
                 weight.hand = next.unwrap_or_default();
                 let now = shards
                     .target(shard, &shards[shard], shards[shard].time(now_ms), 0)

@@ -61,7 +61,8 @@ impl Keys {
             front.free_deadlines(
                 rows,
                 (locked, passed),
-                (&from, &to),
+                &from,
+                &to,
                 Threshold::ExpiredKeys.get(),
             )
         };
@@ -85,7 +86,7 @@ impl Keys {
                 return Err(rows.damaged("the row of a deadline is too short"));
             };
             let most = (EXPIRE_PIECES - dropped) * PIECE_FIELDS;
-            if let Some(fields) = trim(rows, target, (key, most), &mut counters, &mut report)? {
+            if let Some(fields) = trim(rows, target, key, most, &mut counters, &mut report)? {
                 world::mark!("expiry: fields that have expired are removed");
                 self.note_rewritten(true, shard, key, false);
                 dropped += fields.div_ceil(PIECE_FIELDS);
@@ -106,7 +107,7 @@ impl Keys {
         }
         self.stock(shard).admit_graves(&report);
         self.weigh_changes(shard, &report);
-        feeds.announce(rows, (shard, at.time_ms), report.entries)?;
+        feeds.announce(rows, shard, at.time_ms, report.entries)?;
         rows.put(&keys::counters(shard), &counters.to_row())?;
         self.stock(shard).counters = counters;
         Ok(Ack::Done)
@@ -146,7 +147,7 @@ impl Keys {
             let (from, to) = keys::deadlines(*shard, here.generation(), index, u64::MAX);
             let front = stock.front(index);
             let locks = (locked(*shard), PASSED_LOCKS);
-            let first = front.free_deadlines(rows, locks, (&from, &to), 1)?.pop();
+            let first = front.free_deadlines(rows, locks, &from, &to, 1)?.pop();
             // Every key that expires is in this index, except hashes of which only fields do.
             if index == DEADLINES {
                 let may_be_dated = || Ledger(*shard, here.incarnation).has_newer(rows);
@@ -176,7 +177,8 @@ impl Keys {
 fn trim(
     rows: &mut Rows,
     target: Target,
-    (key, most): (&[u8], u32),
+    key: &[u8],
+    most: u32,
     counters: &mut Counters,
     report: &mut Report<'_>,
 ) -> Result<Option<u32>, StoreError> {
@@ -223,7 +225,7 @@ fn delete(
     if target.level >= 3 {
         let copy = (target.shard, target.incarnation);
         absence::deleted(rows, copy, absence::bucket(key), head.change)?;
-        target.count(rows, (key, counters.keys), [Some(expires), None])?;
+        target.count(rows, key, counters.keys, [Some(expires), None])?;
         (target.ledger()).count_newer(rows, key, [head.value.newer(), None])?;
     }
     if let Some(collection) = head.value.paged() {

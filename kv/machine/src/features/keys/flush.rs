@@ -27,7 +27,8 @@ impl Keys {
         tombstones: &mut Tombstones,
         feeds: &mut Feeds,
         rows: &mut Rows,
-        (at, shard): (LogPosition, ShardId),
+        at: LogPosition,
+        shard: ShardId,
         op: &Op,
     ) -> Result<Reply, StoreError> {
         let only = match op {
@@ -46,7 +47,7 @@ impl Keys {
         if only.is_some_and(|only| used.any(|used| used != only && used != database::CODE)) {
             return Ok(Reply::Integer(0));
         }
-        self.flush(shards, tombstones, feeds, rows, (at, shard), has_first)
+        self.flush(shards, tombstones, feeds, rows, at, shard, has_first)
             .map(|()| Reply::ok())
     }
 
@@ -57,7 +58,8 @@ impl Keys {
         tombstones: &mut Tombstones,
         feeds: &mut Feeds,
         rows: &mut Rows,
-        (at, shard): (LogPosition, ShardId),
+        at: LogPosition,
+        shard: ShardId,
         is_seen: bool,
     ) -> Result<(), StoreError> {
         let before = self.counters(shard);
@@ -89,7 +91,7 @@ impl Keys {
         if is_seen {
             report.flushed(first..=last, shards[shard].change(at.index));
         }
-        feeds.announce(rows, (shard, at.time_ms), report.entries)
+        feeds.announce(rows, shard, at.time_ms, report.entries)
     }
 }
 

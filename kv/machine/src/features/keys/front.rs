@@ -39,7 +39,8 @@ impl Front {
         &self,
         rows: &Rows,
         (locked, passed): (Locked<'_>, usize),
-        (index, to): (&[u8], &[u8]),
+        index: &[u8],
+        to: &[u8],
         count: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
         let mut first = self.first.borrow_mut();

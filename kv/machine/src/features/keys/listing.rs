@@ -53,7 +53,8 @@ pub(crate) fn largest(
     shards: &Shards,
     rows: &Rows,
     now_ms: u64,
-    (shard, from): (ShardId, u64),
+    shard: ShardId,
+    from: u64,
 ) -> Result<Option<Sizes>, StoreError> {
     let here = shards.get(shard).filter(|here| here.accepts());
     let Some((here, from)) = here.zip(Place::from_cursor(from)) else {
@@ -80,8 +81,11 @@ impl Keys {
         &self,
         shards: &Shards,
         rows: &Rows,
-        (now_ms, locked_at): (u64, impl Fn(&[u8]) -> Option<Now>),
-        (shard, from, count): (ShardId, u64, u32),
+        now_ms: u64,
+        locked_at: impl Fn(&[u8]) -> Option<Now>,
+        shard: ShardId,
+        from: u64,
+        count: u32,
         filter: ScanFilter,
     ) -> Result<Response, StoreError> {
         let here = match shards.served_for_read(shard) {
@@ -92,7 +96,7 @@ impl Keys {
             return Ok(Response::Invalid(format!("{from} is not a cursor")));
         };
         let target = shards.target(shard, here, here.time(now_ms), 0);
-        let (found, next) = self.rows_of(shards, rows, &target, (from, count), filter.database)?;
+        let (found, next) = self.rows_of(shards, rows, &target, from, count, filter.database)?;
         let (mut keys, now) = (Vec::with_capacity(found.len()), target.now);
         for (row, value) in found {
             let row = row.slice(keys::COPY_LEN..);
@@ -115,7 +119,8 @@ impl Keys {
         shards: &Shards,
         rows: &Rows,
         target: &Target,
-        (from, count): (Place, u32),
+        from: Place,
+        count: u32,
         database: u8,
     ) -> Result<Step, StoreError> {
         let (lists, count) = (target.lists(), u64::from(count.max(1)));

@@ -30,7 +30,7 @@ use crate::formats::keys;
 use crate::formats::row::Row;
 use crate::formats::state::Counters;
 use crate::formats::target::Target;
-use crate::shared::wakeup::Wakeup;
+use crate::shared::member_shared::MemberShared;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use eviction::Weight;
@@ -44,7 +44,7 @@ use usage::Usage;
 
 /// The keys of the shards that are not Absent.
 pub(crate) struct Keys {
-    copies: ByShard<Stock>,
+    copies: ByShard<KeySummary>,
     /// Shards whose size differs from its row. Only while an entry is applied.
     unstored: BTreeSet<ShardId>,
     /// Where the row of a plain `SET` is put together.
@@ -56,7 +56,7 @@ pub(crate) struct Keys {
     pub(crate) returns: Returns,
     /// No result depends on it, so members may differ.
     usage: RefCell<Usage>,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
 }
 
 /// A key that has held a hash or a JSON document before its change, or does so now.
@@ -68,7 +68,7 @@ pub(crate) struct Rewritten {
 }
 
 /// What is known of the keys of one copy without reading them.
-struct Stock {
+struct KeySummary {
     counters: Counters,
     /// False once the index of deadlines was found empty, until a key gets a deadline. The leader
     /// asks for the next one every second, and reading a range sorts all changed rows.
@@ -83,7 +83,7 @@ struct Stock {
     weights: RefCell<BTreeMap<u8, Weight>>,
 }
 
-impl Stock {
+impl KeySummary {
     fn front(&self, index: u8) -> &Front {
         &self.fronts[usize::from(index == keys::DATES)]
     }
@@ -95,7 +95,7 @@ impl Stock {
 }
 
 impl Keys {
-    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Keys {
+    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Keys {
         Keys {
             copies: ByShard::default(),
             unstored: BTreeSet::new(),
@@ -127,7 +127,7 @@ impl Keys {
 
     /// Begins a copy with this size. The caller stores it.
     pub(crate) fn insert(&mut self, shard: ShardId, counters: Counters) {
-        let stock = Stock {
+        let stock = KeySummary {
             counters,
             may_expire: Cell::new(true),
             reaped_ms: 0,
@@ -165,7 +165,7 @@ impl Keys {
         rows.put(&keys::counters(shard), &self.counters(shard).to_row())
     }
 
-    fn stock(&mut self, shard: ShardId) -> &mut Stock {
+    fn stock(&mut self, shard: ShardId) -> &mut KeySummary {
         self.copies.get_mut(&shard).expect("ownership was judged")
     }
 
@@ -209,7 +209,7 @@ impl Keys {
             self.note_rewritten(is_document, shard, &key, false);
             self.wakeup.awaited().ring(&key);
         }
-        feeds.announce(rows, (shard, now.log_ms), report.entries)?;
+        feeds.announce(rows, shard, now.log_ms, report.entries)?;
         Ok(changed)
     }
 }

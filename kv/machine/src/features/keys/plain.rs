@@ -17,7 +17,8 @@ const SIZE_ROW: u64 = 128;
 pub(crate) fn set_plainly(
     rows: &mut Rows,
     target: &Target,
-    (counters, row): (&mut Counters, &mut Vec<u8>),
+    counters: &mut Counters,
+    row: &mut Vec<u8>,
     PlainSet { key, value }: PlainSet<'_>,
 ) -> Result<Option<bool>, StoreError> {
     let data = target.data(key);
@@ -37,7 +38,7 @@ pub(crate) fn set_plainly(
         Some(len) => counters.remove((key.len() + len) as u64, false),
         None => {
             counters.more.created = target.change.max(counters.more.created);
-            target.count(rows, (key, counters.keys), [None, Some(false)])?;
+            target.count(rows, key, counters.keys, [None, Some(false)])?;
         }
     }
     Ok(Some(true))
@@ -54,7 +55,7 @@ impl Keys {
     ) -> Result<bool, StoreError> {
         let stock = self.copies.get_mut(&target.shard);
         let counters = &mut stock.expect("ownership was judged").counters;
-        let has_resized = set_plainly(rows, target, (counters, &mut self.row), set)?;
+        let has_resized = set_plainly(rows, target, counters, &mut self.row, set)?;
         if has_resized.is_some() {
             self.wakeup.heat.note(set.key, true);
         }

@@ -13,9 +13,9 @@ use ctrler_client::config::ShardId;
 use kv_redis::{Deadline, Keyspace, Kind, Read, Reply};
 use kv_wire::api::{MAX_VALUE, Response};
 use kv_wire::execute::long_value;
-use kv_wire::question::Stock;
+use kv_wire::question::AwaitedKeyState;
 use kv_wire::slot;
-use kv_wire::step::Stepped;
+use kv_wire::step::StepReply;
 use kv_wire::txn::{Fetch, MAX_FETCH};
 use raft::store::{Rows, StoreError};
 use world::{Event, observe};
@@ -57,7 +57,8 @@ impl Keys {
         &self,
         (shards, shard): (&Shards, ShardId),
         locked: Locked<'_>,
-        (key, row): (&Bytes, &[u8]),
+        key: &Bytes,
+        row: &[u8],
         limit: u64,
     ) -> Option<Reply> {
         let fits = |value: &&[u8]| (Reply::Null.size() + value.len()) as u64 <= limit;
@@ -176,7 +177,7 @@ pub(crate) fn fetch_pages(
     match shards.served_for_read(shard) {
         Ok(here) => Pages(shard, here.generation())
             .fetch(rows, asked)
-            .map(Response::Stepped),
+            .map(Response::StepReply),
         Err(refusal) => Ok(refusal),
     }
 }
@@ -203,14 +204,15 @@ pub(crate) fn fetch_blocks(
         match view.block(
             &asked.key,
             Some(asked.version),
-            (number, asked.width as usize),
+            number,
+            asked.width as usize,
         ) {
             Ok(Some(block)) => blocks.push((number, block)),
-            Ok(None) => return Ok(Response::Stepped(Stepped::Over)),
+            Ok(None) => return Ok(Response::StepReply(StepReply::Over)),
             Err(failure) => return failure.limit().map(Response::Invalid),
         }
     }
-    Ok(Response::Stepped(Stepped::Pages(blocks)))
+    Ok(Response::StepReply(StepReply::Pages(blocks)))
 }
 
 /// The answer to [`kv_wire::txn::Call::Await`]. It is a hint, and may be of an older state.
@@ -225,22 +227,26 @@ pub(crate) fn presence(
     }
     let head = Pages(shard, shards[shard].generation()).head(rows, key)?;
     let seen = head.map(|head| (head.change, head.value.kind()));
-    Ok(Response::Stepped(Stepped::Seen(
+    Ok(Response::StepReply(StepReply::Seen(
         seen.filter(|(_, kind)| *kind != Kind::String),
     )))
 }
 
 /// The same with the number of elements, for [`kv_wire::txn::Call::Poll`].
-pub(crate) fn stock(shards: &Shards, rows: &Rows, key: &[u8]) -> Result<Stock, StoreError> {
+pub(crate) fn stock(
+    shards: &Shards,
+    rows: &Rows,
+    key: &[u8],
+) -> Result<AwaitedKeyState, StoreError> {
     let shard = slot::shard(key, shards.total().max(1));
     if !shards.serves(shard) {
-        return Ok(Stock::Elsewhere);
+        return Ok(AwaitedKeyState::Elsewhere);
     }
     let head = Pages(shard, shards[shard].generation()).head(rows, key)?;
     Ok(match head.map(|head| (head.change, head.value)) {
         Some((version, value::Stored::Collection(kind, _, head))) => {
-            Stock::Here(Some((version, kind)), kv_redis::collection::len(&head))
+            AwaitedKeyState::Here(Some((version, kind)), kv_redis::collection::len(&head))
         }
-        _ => Stock::Here(None, 0),
+        _ => AwaitedKeyState::Here(None, 0),
     })
 }

@@ -151,7 +151,7 @@ impl Returns {
             return Ok(None);
         };
         if let Some(stamp) = words.pop_stamp() {
-            self.note_pop(shards, rows, at, (op, words), stamp)?;
+            self.note_pop(shards, rows, at, op, words, stamp)?;
         }
         let Some(stamp) = words.return_stamp() else {
             return Ok(None);
@@ -178,7 +178,8 @@ impl Returns {
         shards: &Shards,
         rows: &mut Rows,
         at: LogPosition,
-        (op, pop): (&Op, &Words),
+        op: &Op,
+        pop: &Words,
         stamp: u64,
     ) -> Result<(), StoreError> {
         for key in op.key_list() {
@@ -199,7 +200,8 @@ impl Returns {
         shards: &Shards,
         rows: &mut Rows,
         at: LogPosition,
-        (ops, outcomes): (&[Op], &[Outcome]),
+        ops: &[Op],
+        outcomes: &[Outcome],
     ) -> Result<(), StoreError> {
         if self.0.is_empty() {
             return Ok(());

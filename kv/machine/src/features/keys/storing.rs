@@ -100,7 +100,7 @@ impl Changes<'_> {
             touched.now.as_ref().map(|of| of.deadline.is_some()),
         ];
         self.target
-            .count(self.rows, (key, counters.keys), deadlines)?;
+            .count(self.rows, key, counters.keys, deadlines)?;
         let was_newer = before.and_then(|before| before.value.newer());
         let is_paged = touched.now.as_ref().is_some_and(|now| now.is_paged);
         let is_timed = touched.now.as_ref().and_then(Value::lifetimes).is_some();

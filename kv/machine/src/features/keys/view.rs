@@ -170,7 +170,8 @@ impl<'a> View<'a> {
         &mut self,
         key: &Bytes,
         version: Option<u64>,
-        (number, width): (u64, usize),
+        number: u64,
+        width: usize,
     ) -> Result<Option<Bytes>, Failure> {
         let is_meant = |head: &&Head| version.is_none_or(|version| version == head.change);
         let Some(value) = self

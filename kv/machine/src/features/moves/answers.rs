@@ -48,9 +48,11 @@ impl Moves {
         shards: &Shards,
         txns: &Transactions,
         rows: &Rows,
-        (shard, num): (ShardId, ConfigNum),
+        shard: ShardId,
+        num: ConfigNum,
         from: &Cursor,
-        (by, level): ((GroupId, u128), u32),
+        by: (GroupId, u128),
+        level: u32,
     ) -> Result<PullReply, StoreError> {
         let row = match asked_for(shards, shard, num, by) {
             Ok(row) => row,

@@ -50,7 +50,8 @@ pub(crate) fn abandon(
 /// Names the group that really has an Arriving shard. The other one has never had a row to send.
 pub(crate) fn redirect(
     shards: &mut Shards,
-    (shard, num): (ShardId, ConfigNum),
+    shard: ShardId,
+    num: ConfigNum,
     from: GroupId,
 ) -> Result<Ack, StoreError> {
     match shards.fenced(shard, num, ShardState::Arriving) {

@@ -6,7 +6,7 @@ use crate::features::shards::Shards;
 use crate::features::tombstones::Tombstones;
 use crate::formats::absence;
 use crate::formats::command::{Ack, Enter, Skip, refused};
-use crate::formats::state::{Counters, Layout, Run, ShardRow, from_runs};
+use crate::formats::state::{Counters, Layout, ShardRange, ShardRow, from_runs};
 use ctrler_client::config::{GroupId, SHARDS, ShardId};
 use kv_wire::api::ShardState;
 use raft::LogPosition;
@@ -144,7 +144,7 @@ pub(crate) fn skip(
 }
 
 /// Decodes a group for each shard, and checks that the number of shards has not changed.
-fn all_shards(shards: &Shards, runs: &[Run]) -> Result<Vec<Option<GroupId>>, String> {
+fn all_shards(shards: &Shards, runs: &[ShardRange]) -> Result<Vec<Option<GroupId>>, String> {
     let groups = from_runs(runs).ok_or("too many shards")?;
     let total = shards.layout().owners.len();
     if !SHARDS.contains(&(groups.len() as u32)) || (total > 0 && total != groups.len()) {

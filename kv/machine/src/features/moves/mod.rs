@@ -18,7 +18,7 @@ use crate::features::keys::Keys;
 use crate::features::shards::Shards;
 use crate::formats::chunk::CHUNK_BYTES;
 use crate::formats::state::ShardRow;
-use crate::shared::wakeup::Wakeup;
+use crate::shared::member_shared::MemberShared;
 use ctrler_client::config::ShardId;
 use kv_wire::api::ShardState;
 use moving::Moving;
@@ -32,11 +32,11 @@ pub(crate) struct Moves {
     moving: Moving,
     /// Limit for the chunks that this member sends. Members may have different ones.
     chunk_bytes: usize,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
 }
 
 impl Moves {
-    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Moves {
+    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Moves {
         Moves {
             moving: Moving::default(),
             chunk_bytes: CHUNK_BYTES,

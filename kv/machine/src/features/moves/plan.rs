@@ -2,8 +2,8 @@
 
 use crate::formats::chunk::Chunk;
 use crate::formats::command::{Command, Enter, LEAST_LEVEL, Skip};
+use crate::formats::copy_passes::{LOST_CHANGES, Next, Position};
 use crate::formats::query::{PendingWork, PullReply, Query};
-use crate::formats::rounds::{LOST_CHANGES, Next, Position};
 use crate::formats::state::Cursor;
 use crate::formats::wire::moves::{GroupRef, MAX_SHARDS, MoveCall, MoveReply, MoveRequest};
 use ctrler_client::cancel::{Cancel, Fates};

@@ -5,8 +5,8 @@ use crate::features::tombstones::{SWEEP_BYTES, SWEEP_ROWS};
 use crate::features::transactions::Transactions;
 use crate::formats::chunk::{CopiedRow, MAX_CHANGES, check_row, replace};
 use crate::formats::command::{Ack, refused};
-use crate::formats::rounds::{Delta, Next, Position};
-use crate::formats::state::{Counters, Rounds, ShardRow};
+use crate::formats::copy_passes::{Delta, Next, Position};
+use crate::formats::state::{CopyPasses, Counters, ShardRow};
 use crate::formats::{absence, feed, keys};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
@@ -67,10 +67,10 @@ pub(crate) fn update(
 fn begin_attempt(apply: &mut Apply<'_>, shard: ShardId, attempt: u8) -> Result<(), StoreError> {
     let empty = Counters::empty(apply.shards.level());
     let here = apply.shards.row_mut(shard);
-    here.rounds = Rounds {
+    here.rounds = CopyPasses {
         attempt,
         began_ms: apply.at.time_ms,
-        ..Rounds::default()
+        ..CopyPasses::default()
     };
     let (old, incarnation) = (here.generation(), here.incarnation);
     let before = std::mem::replace(apply.keys.counters_mut(shard), empty);

@@ -3,14 +3,14 @@
 use super::Moves;
 use crate::features::shards::Shards;
 use crate::formats::chunk::{self, sent_rows};
+use crate::formats::copy_passes::{
+    Delta, FROZEN_FIRST, MAX_ATTEMPTS, MAX_ROUNDS, Next, Position, Turn, row_bytes,
+};
 use crate::formats::feed;
 use crate::formats::keys::{self, COPY_LEN};
 use crate::formats::query::PullReply;
-use crate::formats::rounds::{
-    Delta, FROZEN_FIRST, MAX_ATTEMPTS, MAX_ROUNDS, Next, Position, Turn, row_bytes,
-};
 use crate::formats::row::number;
-use crate::formats::state::{Cursor, Rounds, ShardRow};
+use crate::formats::state::{CopyPasses, Cursor, ShardRow};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
@@ -38,17 +38,17 @@ impl Moves {
         now_ms: u64,
         shard: ShardId,
         row: &ShardRow,
-        (asked, level): (&Position, u32),
+        asked: &Position,
+        level: u32,
     ) -> Result<PullReply, StoreError> {
         if shards.level() < 3 {
             return Ok(PullReply::NoRounds);
         }
-        let Rounds {
+        let CopyPasses {
             attempt, mut round, ..
         } = row.rounds;
-        let is_beyond = feed::is_beyond(rows, (shard, row.incarnation), level)?;
-        if is_beyond && !row.frozen || chunk::is_beyond(rows, shard, row, (shards.level(), level))?
-        {
+        let is_beyond = feed::is_beyond(rows, shard, row.incarnation, level)?;
+        if is_beyond && !row.frozen || chunk::is_beyond(rows, shard, row, shards.level(), level)? {
             return Ok(PullReply::NotYet);
         }
         if row.frozen && (is_beyond || asked.attempt == FROZEN_FIRST) {

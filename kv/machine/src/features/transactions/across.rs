@@ -11,7 +11,7 @@ use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_FOUND_BYTES, Op, Outcome};
 use kv_wire::execute::{failed, is_heavy};
 use kv_wire::feed::TransactionId;
-use kv_wire::txn::scratch::{Lack, Scratch};
+use kv_wire::txn::workspace::{MissingData, Workspace};
 use kv_wire::txn::{Claims, Parts, check_keys};
 use raft::store::StoreError;
 
@@ -36,7 +36,7 @@ pub(crate) fn run_across(
             shard,
             version: target.change,
         });
-        store_changes(apply, target, id, (&part, false), |_| true)?;
+        store_changes(apply, target, id, &part, false, |_| true)?;
         apply.shards.observe_execute(apply.at, shard);
     }
     Ok(outcomes)
@@ -49,7 +49,7 @@ fn compute(
     allowance: &mut Allowance,
 ) -> Result<(Vec<Outcome>, Parts), Failure> {
     check_keys(claims.values().flat_map(|claim| claim.keys.keys())).map_err(Failure::TooLarge)?;
-    let (mut scratch, mut left) = (Scratch::new(apply.shards.level()), MAX_FOUND_BYTES as u64);
+    let (mut scratch, mut left) = (Workspace::new(apply.shards.level()), MAX_FOUND_BYTES as u64);
     let block = Threshold::StringBlock.get();
     for (shard, claim) in claims {
         let target = apply.target(*shard);
@@ -76,7 +76,9 @@ fn compute(
         let outcomes = run.run(ops);
         allowance.work = light - run.work;
         let lacking = match run.lack() {
-            Some(Lack::Pages(pages)) if run.work > ROW_WORK * run.count_lacking_pages() as u64 => {
+            Some(MissingData::Pages(pages))
+                if run.work > ROW_WORK * run.count_lacking_pages() as u64 =>
+            {
                 pages
             }
             None => {
@@ -96,7 +98,7 @@ fn compute(
             let (mut view, mut pages) = (View::of(apply.rows, apply.target(shard)), Vec::new());
             for &number in &asked.numbers {
                 let page = match scratch.has_blocks(&asked.key) {
-                    true => view.block(&asked.key, None, (number, block))?,
+                    true => view.block(&asked.key, None, number, block)?,
                     false => view.page(&asked.key, number)?,
                 };
                 pages.extend(page.map(|page| (number, page)));

@@ -4,8 +4,8 @@ use super::Transactions;
 use super::table::Table;
 use crate::features::shards::Shards;
 use crate::formats::record::BATCH_BYTES;
-use crate::formats::txn::{Backlog, Chore, Fate, Lock, Unfinished};
-use crate::shared::kept::KeptSlices;
+use crate::formats::txn::{Backlog, Chore, KnownOutcome, Lock, Unfinished};
+use crate::shared::pinned_states::KeptSlices;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use ctrler_client::report::OldLock;
@@ -57,7 +57,7 @@ impl Transactions {
             let decided = table
                 .stagings
                 .iter()
-                .filter(|(_, of)| of.fate != Fate::Open);
+                .filter(|(_, of)| of.fate != KnownOutcome::Open);
             chores.extend(decided.map(|(id, _)| Chore::Proceed(*id, *shard)));
         }
         for (shard, Lock { id, since, .. }) in self.locks() {
@@ -65,7 +65,9 @@ impl Transactions {
             let is_old = shards[shard].time(log_ms).saturating_sub(since.0) >= DOUBT_MS;
             if (is_old || world::perhaps!("txn: a lock counts as old"))
                 && shards.serves(shard)
-                && self.fate(shard, id).is_none_or(|fate| fate == Fate::Open)
+                && self
+                    .fate(shard, id)
+                    .is_none_or(|fate| fate == KnownOutcome::Open)
                 && !self.tables.get(&shard).is_some_and(has_record)
             {
                 world::mark!("txn: a shard asks about an old lock");
@@ -81,7 +83,10 @@ impl Transactions {
         let (mut all, mut light) = (Vec::new(), Vec::new());
         let slice = Threshold::SliceBytes.get();
         for (shard, table) in self.tables.iter() {
-            let decided = table.stagings.get(&id).filter(|of| of.fate != Fate::Open);
+            let decided = table
+                .stagings
+                .get(&id)
+                .filter(|of| of.fate != KnownOutcome::Open);
             let Some(staging) = decided.filter(|_| shards[*shard].accepts()) else {
                 continue;
             };
@@ -103,7 +108,7 @@ impl Transactions {
         let locks = self.locks().map(|(shard, lock)| OldLock {
             age_ms: (shards[shard].time(log_ms)).saturating_sub(lock.now().log_ms),
             shard,
-            home: lock.id.home,
+            home: lock.id.primary,
         });
         backlog.oldest = locks.max();
         backlog.locked = self.grants.iter().map(|grant| grant.keys.len()).sum();
@@ -116,7 +121,7 @@ impl Transactions {
 
     /// The changes of a committed transaction outside its home.
     pub(crate) fn parts(&self, id: TxnId) -> Option<Parts> {
-        let record = self.tables.get(&id.home)?.records.get(&id)?;
+        let record = self.tables.get(&id.primary)?.records.get(&id)?;
         record.committed.as_ref().map(|(parts, _)| parts.clone())
     }
 
@@ -158,7 +163,10 @@ impl Transactions {
                     });
                     bytes = 0;
                 }
-                if let Some(staging) = table.stagings.get(id).filter(|of| of.fate != Fate::Dropped)
+                if let Some(staging) = table
+                    .stagings
+                    .get(id)
+                    .filter(|of| of.fate != KnownOutcome::Dropped)
                 {
                     staged.push(KeptSlices {
                         shard: *shard,

@@ -10,9 +10,9 @@ use kv_wire::api::MAX_FOUND_BYTES;
 use kv_wire::feed::TransactionId;
 use kv_wire::read_only::refuses_part;
 use kv_wire::slot;
-use kv_wire::step::{Obstacle, Ran};
+use kv_wire::step::{Obstacle, ShareResult};
 use kv_wire::txn::effects::Effects;
-use kv_wire::txn::{ABSENT, Fact, Found, Part};
+use kv_wire::txn::{ABSENT, Fact, KeyState, Part};
 use raft::store::StoreError;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ impl Transactions {
         &self,
         apply: &mut Apply<'_>,
         effects: &Effects,
-    ) -> Result<Ran, StoreError> {
+    ) -> Result<ShareResult, StoreError> {
         let stopped = |obstacle| Ok((Vec::new(), Some(obstacle)));
         let found = match self.find_again(apply, effects)? {
             Ok(found) => found,
@@ -73,7 +73,7 @@ impl Transactions {
             let total = apply.shards.total();
             let holds =
                 |key: &Bytes| effects.place_of(key).is_some() && slot::shard(key, total) == shard;
-            store_part(apply, target, id, (&part, false), holds)?;
+            store_part(apply, target, id, &part, false, holds)?;
             apply.shards.observe_execute(apply.at, shard);
         }
         Ok((vec![Ok(Vec::new())], None))
@@ -84,7 +84,7 @@ impl Transactions {
         &self,
         apply: &Apply<'_>,
         effects: &Effects,
-    ) -> Result<Result<Vec<Found>, Obstacle>, StoreError> {
+    ) -> Result<Result<Vec<KeyState>, Obstacle>, StoreError> {
         let (mut all, mut bytes) = (Vec::with_capacity(effects.seen.len()), 0);
         for seen in &effects.seen {
             let shard = slot::shard(&seen.key, apply.shards.total());
@@ -119,7 +119,11 @@ impl Transactions {
 }
 
 /// A part in which the deadlines that keys keep count from now, as the new ones do.
-fn with_exact_deadlines<'a>(part: &'a Part, effects: &Effects, found: &[Found]) -> Cow<'a, Part> {
+fn with_exact_deadlines<'a>(
+    part: &'a Part,
+    effects: &Effects,
+    found: &[KeyState],
+) -> Cow<'a, Part> {
     let mut exact = Cow::Borrowed(part);
     for (number, (key, change)) in part.changes.iter().enumerate() {
         if let Some(place) = effects.place_of(key)

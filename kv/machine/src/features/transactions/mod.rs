@@ -24,8 +24,8 @@ use crate::features::shards::Shards;
 use crate::formats::locked::Locked;
 use crate::formats::query::Query;
 use crate::formats::target::Target;
-use crate::formats::txn::{Fate, Lock};
-use crate::shared::wakeup::Wakeup;
+use crate::formats::txn::{KnownOutcome, Lock};
+use crate::shared::member_shared::MemberShared;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use grants::{Grant, Grants};
@@ -45,11 +45,11 @@ pub(crate) struct Transactions {
     /// The sums of [`Table::counts`].
     totals: Counts,
     grants: Grants,
-    wakeup: Arc<Wakeup>,
+    wakeup: Arc<MemberShared>,
 }
 
 impl Transactions {
-    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Transactions {
+    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Transactions {
         Transactions {
             tables: ByShard::default(),
             totals: Counts::default(),
@@ -205,7 +205,7 @@ impl Transactions {
             .tables
             .get(&shard)
             .and_then(|table| table.keys.get(key));
-        holder.is_some_and(|id| self.fate(shard, id) == Some(Fate::Committed))
+        holder.is_some_and(|id| self.fate(shard, id) == Some(KnownOutcome::Committed))
     }
 
     /// Keys that are free only when all present locks of these shards are gone, or those in one

@@ -7,15 +7,17 @@ use super::values::{check_claim, look_to_change, store_part};
 use crate::features::apply::Apply;
 use crate::features::shards::Shards;
 use crate::formats::row::Row;
-use crate::formats::txn::{Fate, Lock, Record};
+use crate::formats::txn::{KnownOutcome, Lock, Record};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_FOUND_BYTES, Response};
 use kv_wire::read_only::{READ_ONLY, refuses_part};
-use kv_wire::step::{Locker, Obstacle, Stepped};
+use kv_wire::step::{LockOwner, Obstacle, StepReply};
 use kv_wire::txn::slices::AT_ONCE;
-use kv_wire::txn::{Addressed, Claim, Claims, Fact, Notice, Part, Parts, TxnId, check_recorded};
+use kv_wire::txn::{
+    AddressedNotice, Claim, Claims, Fact, Notice, Part, Parts, TxnId, check_recorded,
+};
 use raft::store::{Rows, StoreError};
 
 /// Most records of a group. Shards that arrive may bring more.
@@ -57,7 +59,7 @@ impl Transactions {
             renewed_ms: now_ms,
             committed: None,
         };
-        self.with_table(shards, id.home, |table| table.put(rows, record))
+        self.with_table(shards, id.primary, |table| table.put(rows, record))
     }
 
     fn is_crowded(&self, more_bytes: usize) -> bool {
@@ -71,19 +73,19 @@ impl Transactions {
         home: ShardId,
         secret: u64,
         claim: &Claim,
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<StepReply, StoreError> {
         if !self.has_room_for_a_record() {
-            return Ok(Stepped::Stopped(Obstacle::Crowded));
+            return Ok(StepReply::Stopped(Obstacle::Crowded));
         }
         let target = apply.target(home);
         let (version, now_ms) = (target.change, target.now.log_ms);
         let id = TxnId {
-            home,
+            primary: home,
             version,
             secret,
         };
         let answer = self.lock_keys(apply, home, id, claim)?;
-        if matches!(answer, Stepped::Granted(..)) {
+        if matches!(answer, StepReply::Granted(..)) {
             self.open(apply.shards, apply.rows, id, now_ms)?;
         }
         Ok(answer)
@@ -96,9 +98,9 @@ impl Transactions {
         shard: ShardId,
         id: TxnId,
         claim: &Claim,
-    ) -> Result<Stepped, StoreError> {
-        if id.home > shard || self.target_of(apply.shards, shard, id).is_some() {
-            return Ok(Stepped::Invalid("a lock out of its order".to_owned()));
+    ) -> Result<StepReply, StoreError> {
+        if id.primary > shard || self.target_of(apply.shards, shard, id).is_some() {
+            return Ok(StepReply::Invalid("a lock out of its order".to_owned()));
         }
         self.take_locks(apply, shard, id, claim)
     }
@@ -108,45 +110,45 @@ impl Transactions {
         &mut self,
         apply: &mut Apply<'_>,
         home: ShardId,
-        locker: Locker,
+        locker: LockOwner,
         claims: &Claims,
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<StepReply, StoreError> {
         if !claims.contains_key(&home) {
-            return Ok(Stepped::Invalid(format!("expected keys of shard {home}")));
+            return Ok(StepReply::Invalid(format!("expected keys of shard {home}")));
         } else if !claims.keys().all(|shard| apply.shards.serves(*shard)) {
-            return Ok(Stepped::Stopped(Obstacle::Split));
+            return Ok(StepReply::Stopped(Obstacle::Split));
         }
         let first = apply.target(home);
         let id = match locker {
-            Locker::Lock(id) | Locker::Widen(id) => id,
-            Locker::Begin(secret) if self.has_room_for_a_record() => {
+            LockOwner::Lock(id) | LockOwner::Widen(id) => id,
+            LockOwner::Begin(secret) if self.has_room_for_a_record() => {
                 let version = first.change;
                 TxnId {
-                    home,
+                    primary: home,
                     version,
                     secret,
                 }
             }
-            Locker::Begin(_) => return Ok(Stepped::Stopped(Obstacle::Crowded)),
+            LockOwner::Begin(_) => return Ok(StepReply::Stopped(Obstacle::Crowded)),
         };
         if self.is_crowded(claims.values().map(lock_bytes).sum()) {
-            return Ok(Stepped::Stopped(Obstacle::Crowded));
+            return Ok(StepReply::Stopped(Obstacle::Crowded));
         }
         let room = Threshold::ShortValues.get() * ROOM_OF_ALL.div_ceil(claims.len());
         let mut looks = Vec::with_capacity(claims.len());
         for (shard, claim) in claims {
             match self.judge_claim(apply, *shard, id, claim, room)? {
-                Stepped::Granted(_, look) => looks.push((*shard, look)),
+                StepReply::Granted(_, look) => looks.push((*shard, look)),
                 refusal => return Ok(refusal),
             }
         }
         for (shard, claim) in claims {
             self.grant(apply, *shard, id, claim)?;
         }
-        if matches!(locker, Locker::Begin(_)) {
+        if matches!(locker, LockOwner::Begin(_)) {
             self.open(apply.shards, apply.rows, id, first.now.log_ms)?;
         }
-        Ok(Stepped::GrantedAll(id, looks.into_iter().collect()))
+        Ok(StepReply::GrantedAll(id, looks.into_iter().collect()))
     }
 
     /// Locks all keys of a claim, or none, in the place of those that the transaction holds in the
@@ -157,9 +159,9 @@ impl Transactions {
         shard: ShardId,
         id: TxnId,
         claim: &Claim,
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<StepReply, StoreError> {
         let answer = self.judge_claim(apply, shard, id, claim, Threshold::ShortValues.get())?;
-        if matches!(answer, Stepped::Granted(..)) {
+        if matches!(answer, StepReply::Granted(..)) {
             self.grant(apply, shard, id, claim)?;
         }
         Ok(answer)
@@ -173,13 +175,13 @@ impl Transactions {
         id: TxnId,
         claim: &Claim,
         room: usize,
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<StepReply, StoreError> {
         let target = apply.target(shard);
         if let Err(reason) = check_claim(apply.shards, shard, claim) {
-            return Ok(Stepped::Invalid(reason));
+            return Ok(StepReply::Invalid(reason));
         }
         if self.fate(shard, id).is_some() {
-            return Ok(Stepped::Invalid(
+            return Ok(StepReply::Invalid(
                 "its locks here are taken in slices".to_owned(),
             ));
         }
@@ -190,22 +192,22 @@ impl Transactions {
             .filter_map(holder)
             .any(|holder| holder != id)
         {
-            return Ok(Stepped::Stopped(Obstacle::Locked(shard)));
+            return Ok(StepReply::Stopped(Obstacle::Locked(shard)));
         }
         if self.is_crowded(lock_bytes(claim)) {
-            return Ok(Stepped::Stopped(Obstacle::Crowded));
+            return Ok(StepReply::Stopped(Obstacle::Crowded));
         }
         if let Some(reason) = claim.stores.and_then(|bytes| {
             apply
                 .space
                 .lacks_space_to(apply.rows, target.level, bytes, bytes > 0)
         }) {
-            return Ok(Stepped::Full(reason));
+            return Ok(StepReply::Full(reason));
         }
         let mut left = MAX_FOUND_BYTES as u64;
         match look_to_change(apply, target, claim, room as u64, &mut left) {
-            Ok(look) => Ok(Stepped::Granted(id, look)),
-            Err(failure) => failure.limit().map(Stepped::Invalid),
+            Ok(look) => Ok(StepReply::Granted(id, look)),
+            Err(failure) => failure.limit().map(StepReply::Invalid),
         }
     }
 
@@ -244,19 +246,19 @@ impl Transactions {
         id: TxnId,
         parts: &Parts,
         commit: Commit,
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<StepReply, StoreError> {
         if self.open_record(home, id).is_none() {
             world::mark!("txn: a commit finds no open record");
-            return Ok(Stepped::Over);
+            return Ok(StepReply::Over);
         }
         if !parts.keys().all(|shard| *shard < apply.shards.total()) {
-            return Ok(Stepped::Invalid(
+            return Ok(StepReply::Invalid(
                 "a change in a shard that cannot be locked".to_owned(),
             ));
         }
         // The other shards may be of other groups, and get their pauses at about the same time.
         if apply.shards.is_read_only(home) && parts.values().any(|of| refuses_part(of, Some(id))) {
-            return Ok(Stepped::Full(READ_ONLY.to_owned()));
+            return Ok(StepReply::Full(READ_ONLY.to_owned()));
         }
         let adds = commit != Commit::InGroup { adds: false };
         let stored = parts
@@ -268,7 +270,7 @@ impl Transactions {
                 .space
                 .lacks_space_to(apply.rows, apply.shards.level(), n, adds)
         }) {
-            return Ok(Stepped::Full(reason));
+            return Ok(StepReply::Full(reason));
         }
         let (nothing, mut others) = (Part::default(), Vec::new());
         let mut own = vec![(home, parts.get(&home).map_or(&nothing, |part| part))];
@@ -280,7 +282,7 @@ impl Transactions {
         }
         let others = Parts::from_iter(others);
         if self.is_crowded(others.values().map(|part| part.bytes()).sum()) {
-            return Ok(Stepped::Stopped(Obstacle::Crowded));
+            return Ok(StepReply::Stopped(Obstacle::Crowded));
         }
         world::show!(&Fact::Decided(id));
         let mut left = AT_ONCE;
@@ -297,7 +299,7 @@ impl Transactions {
             });
             self.wakeup.has_chores();
         }
-        Ok(Stepped::Done)
+        Ok(StepReply::Done)
     }
 
     fn open_record(&self, home: ShardId, id: TxnId) -> Option<&Record> {
@@ -317,18 +319,18 @@ impl Transactions {
             return Ok(());
         };
         if let Some(staging) = self.staging(shard, id) {
-            if let Some(part) = part.filter(|_| staging.fate == Fate::Open) {
+            if let Some(part) = part.filter(|_| staging.fate == KnownOutcome::Open) {
                 let holds = |key: &Bytes| self.tables[&shard].keys.get(key) == Some(id);
-                store_part(apply, target, id.into(), (part, false), holds)?;
+                store_part(apply, target, id.into(), part, false, holds)?;
             }
-            let fate = part.map_or(Fate::Dropped, |_| Fate::Committed);
-            return self.decide_staging(apply.shards, apply.rows, (shard, id), fate);
+            let fate = part.map_or(KnownOutcome::Dropped, |_| KnownOutcome::Committed);
+            return self.decide_staging(apply.shards, apply.rows, shard, id, fate);
         }
         let held = self.unlock(apply.shards, apply.rows, (shard, id))?;
         // They were locked, and are loaded, in their order.
         let holds = |key: &Bytes| held.binary_search(key).is_ok();
         if let Some(part) = part {
-            store_part(apply, target, id.into(), (part, false), holds)?;
+            store_part(apply, target, id.into(), part, false, holds)?;
         }
         self.wakeup.lock_queue().unlock(held.iter());
         Ok(())
@@ -339,7 +341,7 @@ impl Transactions {
     pub(crate) fn notice(
         &mut self,
         apply: &mut Apply<'_>,
-        (shard, id, notice): &Addressed,
+        (shard, id, notice): &AddressedNotice,
         now_ms: u64,
         left: &mut usize,
     ) -> Result<Response, StoreError> {
@@ -347,8 +349,8 @@ impl Transactions {
         if let Some(refusal) = apply.shards.refusal(shard) {
             return Ok(refusal);
         }
-        world::show!(&kv_wire::activity::Noticed(shard, id, notice.clone()));
-        let was_open = self.fate(shard, id) == Some(Fate::Open);
+        world::show!(&kv_wire::activity::AppliedNotice(shard, id, notice.clone()));
+        let was_open = self.fate(shard, id) == Some(KnownOutcome::Open);
         match (notice, self.open_record(shard, id).cloned()) {
             (Notice::Renew, Some(mut record)) => {
                 record.renewed_ms = now_ms;
@@ -360,9 +362,9 @@ impl Transactions {
             }
             (Notice::Proceed, _) => {
                 let is_over = self.proceed(apply, shard, id)?;
-                let more = Stepped::Stopped(Obstacle::Heavy);
-                return Ok(Response::Stepped(if is_over {
-                    Stepped::Done
+                let more = StepReply::Stopped(Obstacle::Heavy);
+                return Ok(Response::StepReply(if is_over {
+                    StepReply::Done
                 } else {
                     more
                 }));
@@ -384,21 +386,21 @@ impl Transactions {
             },
             _ => {}
         }
-        if was_open && self.fate(shard, id) != Some(Fate::Open) {
+        if was_open && self.fate(shard, id) != Some(KnownOutcome::Open) {
             self.hasten(apply, shard, id, left)?;
         }
-        Ok(Response::Stepped(Stepped::Done))
+        Ok(Response::StepReply(StepReply::Done))
     }
 
     /// The answer to [`kv_wire::txn::Call::Ask`]. A home that is not served here knows nothing.
     pub(crate) fn has_record(&self, shards: &Shards, id: TxnId) -> Response {
-        let table = self.tables.get(&id.home);
-        match shards.served_for_read(id.home) {
+        let table = self.tables.get(&id.primary);
+        match shards.served_for_read(id.primary) {
             Err(refusal) => refusal,
             Ok(_) if table.is_some_and(|table| table.records.contains_key(&id)) => {
-                Response::Stepped(Stepped::Done)
+                Response::StepReply(StepReply::Done)
             }
-            Ok(_) => Response::Stepped(Stepped::Over),
+            Ok(_) => Response::StepReply(StepReply::Over),
         }
     }
 }

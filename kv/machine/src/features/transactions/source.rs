@@ -16,11 +16,11 @@ use kv_redis::channels::Classes;
 use kv_redis::collection::MAX_PAGE;
 use kv_redis::{Keyspace, Kind, Now};
 use kv_thresholds::Threshold;
-use kv_wire::question::Answered;
+use kv_wire::question::QuestionReply;
 use kv_wire::slot;
 use kv_wire::step::Obstacle;
-use kv_wire::txn::Found;
-use kv_wire::txn::scratch::{Scratch, Source};
+use kv_wire::txn::KeyState;
+use kv_wire::txn::workspace::{Source, Workspace};
 use raft::store::{Rows, StoreError};
 use std::sync::Mutex;
 use world::sync::lock;
@@ -57,7 +57,7 @@ impl Here<'_> {
         target
     }
 
-    fn find(&self, shard: ShardId, key: &Bytes) -> Result<(Classes, Found), Failure> {
+    fn find(&self, shard: ShardId, key: &Bytes) -> Result<(Classes, KeyState), Failure> {
         let audiences = Audiences::new(self.feeds, self.returns, shard);
         let mut view = View::of(self.rows, self.target(shard));
         let room = match view
@@ -87,7 +87,7 @@ impl Here<'_> {
 }
 
 impl Source for Here<'_> {
-    fn key(&self, key: &Bytes) -> Option<(ShardId, Classes, Found)> {
+    fn key(&self, key: &Bytes) -> Option<(ShardId, Classes, KeyState)> {
         let shard = slot::shard(key, self.shards.total().max(1));
         let obstacle = match self.shards.served_for_read(shard) {
             Ok(_) => self.txns.obstacle(self.shards, shard, [key].into_iter()),
@@ -103,7 +103,7 @@ impl Source for Here<'_> {
 
     fn page(&self, shard: ShardId, key: &Bytes, number: u64) -> Option<Option<Bytes>> {
         let mut view = View::of(self.rows, self.target(shard));
-        let block = view.block(key, None, (number, Threshold::StringBlock.get()));
+        let block = view.block(key, None, number, Threshold::StringBlock.get());
         self.noting(
             block
                 .transpose()
@@ -121,9 +121,10 @@ impl Transactions {
         keys: &Keys,
         feeds: &Feeds,
         rows: &Rows,
-        (state_ms, now): (u64, Now),
+        state_ms: u64,
+        now: Now,
         programs: &Programs,
-    ) -> Result<Answered, StoreError> {
+    ) -> Result<QuestionReply, StoreError> {
         let now = Now {
             log_ms: now.log_ms.max(state_ms),
             unix_ms: now.unix_ms.max(shards.unix_ms()),
@@ -139,7 +140,7 @@ impl Transactions {
             now,
             trouble,
         };
-        let mut scratch = Scratch::of(&here, shards.level(), now.unix_ms);
+        let mut scratch = Workspace::of(&here, shards.level(), now.unix_ms);
         let outcomes = (programs.0)(&mut scratch);
         let effects = scratch.into_effects();
         keys.note_reads(effects.keys());
@@ -147,12 +148,12 @@ impl Transactions {
         if let Some(error) = trouble.error {
             return Err(error);
         } else if outcomes.is_empty() {
-            return Ok(Answered::Stopped(
+            return Ok(QuestionReply::Stopped(
                 trouble.obstacle.unwrap_or(Obstacle::Heavy),
             ));
         }
         let needs_entry = trouble.is_ahead || !effects.parts.is_empty();
-        Ok(Answered::Computed(
+        Ok(QuestionReply::Computed(
             outcomes,
             needs_entry.then(|| effects.into()),
         ))

@@ -15,13 +15,13 @@ use crate::features::apply::Apply;
 use crate::features::shards::Shards;
 use crate::formats::keys;
 use crate::formats::row::Row;
-use crate::formats::txn::{Fate, Lock, Stage, Staging};
+use crate::formats::txn::{KnownOutcome, Lock, Stage, Staging};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::Note;
 use kv_thresholds::Threshold;
 use kv_wire::read_only::{READ_ONLY, refuses_part};
-use kv_wire::step::{Obstacle, Stepped};
+use kv_wire::step::{Obstacle, StepReply};
 use kv_wire::txn::slices::Slice;
 use kv_wire::txn::{Claim, TxnId};
 use raft::store::{Rows, StoreError};
@@ -36,20 +36,20 @@ impl Transactions {
     }
 
     /// What a shard knows of the outcome of a transaction, if that is a large one there.
-    pub(super) fn fate(&self, shard: ShardId, id: TxnId) -> Option<Fate> {
+    pub(super) fn fate(&self, shard: ShardId, id: TxnId) -> Option<KnownOutcome> {
         Some(self.staging(shard, id)?.fate)
     }
 
     /// That of a transaction which may go on, with its lock. `None`: the shard knows its outcome.
     fn open_staging(&self, shard: ShardId, lock: Lock) -> Option<Staging> {
         match self.staging(shard, lock.id) {
-            Some(known) => (known.fate == Fate::Open).then(|| Staging {
+            Some(known) => (known.fate == KnownOutcome::Open).then(|| Staging {
                 lock,
                 ..known.clone()
             }),
             None => Some(Staging {
                 lock,
-                fate: Fate::Open,
+                fate: KnownOutcome::Open,
                 slices: 0..0,
                 bytes: 0,
                 lists: 0,
@@ -66,26 +66,26 @@ impl Transactions {
         shard: ShardId,
         id: TxnId,
         claim: &Claim,
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<StepReply, StoreError> {
         let target = apply.target(shard);
         let lock = Lock::of(id, &target);
         if let Err(reason) = check_claim(apply.shards, shard, claim) {
-            return Ok(Stepped::Invalid(reason));
+            return Ok(StepReply::Invalid(reason));
         }
         let Some(staging) = self.open_staging(shard, lock) else {
-            return Ok(Stepped::Over);
+            return Ok(StepReply::Over);
         };
         let mut free = Vec::with_capacity(claim.keys.len());
         for key in claim.keys.keys() {
             match self.locked(shard).holder(key) {
                 None => free.push(key.clone()),
                 Some(holder) if holder == id => {}
-                Some(_) => return Ok(Stepped::Stopped(Obstacle::Locked(shard))),
+                Some(_) => return Ok(StepReply::Stopped(Obstacle::Locked(shard))),
             }
         }
         let held = self.totals.staged_bytes;
         if held + lock_bytes(claim) > MAX_STAGED_LOCKS {
-            return Ok(Stepped::Stopped(Obstacle::Crowded));
+            return Ok(StepReply::Stopped(Obstacle::Crowded));
         }
         let lacks = |bytes| {
             apply
@@ -93,9 +93,9 @@ impl Transactions {
                 .lacks_space_to(apply.rows, target.level, bytes, bytes > 0)
         };
         if let Some(reason) = claim.stores.and_then(lacks) {
-            return Ok(Stepped::Full(reason));
+            return Ok(StepReply::Full(reason));
         }
-        self.keep_open(apply.shards, apply.rows, (shard, staging), &free)
+        self.keep_open(apply.shards, apply.rows, shard, staging, &free)
     }
 
     /// Stores the staging of a transaction that goes on, and locks further keys that are free.
@@ -103,9 +103,10 @@ impl Transactions {
         &mut self,
         shards: &Shards,
         rows: &mut Rows,
-        (shard, staging): (ShardId, Staging),
+        shard: ShardId,
+        staging: Staging,
         further: &[Bytes],
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<StepReply, StoreError> {
         let of = (shard, staging.lock.id);
         // What it has held before its first staging moves into its lists.
         let earlier = self.unlock(shards, rows, of)?;
@@ -116,7 +117,7 @@ impl Transactions {
         line.list(of, earlier.iter());
         line.list(of, further.iter());
         line.unlock(earlier.iter());
-        Ok(Stepped::Done)
+        Ok(StepReply::Done)
     }
 
     /// See [`Step::Stage`](kv_wire::step::Step::Stage).
@@ -126,17 +127,17 @@ impl Transactions {
         id: TxnId,
         slices: &[(ShardId, Slice)],
         adds: bool,
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<StepReply, StoreError> {
         if !slices.iter().all(|(shard, _)| apply.shards.serves(*shard)) {
-            return Ok(Stepped::Stopped(Obstacle::Split));
+            return Ok(StepReply::Stopped(Obstacle::Split));
         }
         for (shard, slice) in slices {
             match self.stage(apply, *shard, id, slice, adds)? {
-                Stepped::Done => {}
+                StepReply::Done => {}
                 refusal => return Ok(refusal),
             }
         }
-        Ok(Stepped::Done)
+        Ok(StepReply::Done)
     }
 
     /// Here the quota is judged: nothing refuses a slice once it is committed.
@@ -147,13 +148,13 @@ impl Transactions {
         id: TxnId,
         slice: &Slice,
         adds: bool,
-    ) -> Result<Stepped, StoreError> {
+    ) -> Result<StepReply, StoreError> {
         let held = self.lock_of(shard, id);
         let Some(mut staging) = held.and_then(|lock| self.open_staging(shard, lock)) else {
-            return Ok(Stepped::Over);
+            return Ok(StepReply::Over);
         };
         if apply.shards.is_read_only(shard) && refuses_part(&slice.part, Some(id)) {
-            return Ok(Stepped::Full(READ_ONLY.to_owned()));
+            return Ok(StepReply::Full(READ_ONLY.to_owned()));
         }
         let stored = slice.part.stores().then(|| slice.part.bytes() as u64);
         let lacks = |bytes| {
@@ -162,13 +163,13 @@ impl Transactions {
                 .lacks_space_to(apply.rows, apply.shards.level(), bytes, adds)
         };
         if let Some(reason) = stored.and_then(lacks) {
-            return Ok(Stepped::Full(reason));
+            return Ok(StepReply::Full(reason));
         }
         world::mark!("staged: a slice is kept");
         let stage = Stage(keys::copy(shard, apply.shards[shard].incarnation), id);
         staging.bytes += stage.put(apply.rows, staging.slices.end, slice) as u64;
         staging.slices.end += 1;
-        self.keep_open(apply.shards, apply.rows, (shard, staging), &[])
+        self.keep_open(apply.shards, apply.rows, shard, staging, &[])
     }
 
     /// Takes in the outcome of a large transaction, unless the shard knows it.
@@ -176,12 +177,13 @@ impl Transactions {
         &mut self,
         shards: &Shards,
         rows: &mut Rows,
-        (shard, id): (ShardId, TxnId),
-        fate: Fate,
+        shard: ShardId,
+        id: TxnId,
+        fate: KnownOutcome,
     ) -> Result<(), StoreError> {
         let open = self
             .staging(shard, id)
-            .filter(|staging| staging.fate == Fate::Open);
+            .filter(|staging| staging.fate == KnownOutcome::Open);
         let Some(staging) = open.map(|open| Staging {
             fate,
             ..open.clone()
@@ -234,14 +236,14 @@ impl Transactions {
     ) -> Result<bool, StoreError> {
         let decided = self
             .staging(shard, id)
-            .filter(|staging| staging.fate != Fate::Open);
+            .filter(|staging| staging.fate != KnownOutcome::Open);
         let Some(mut staging) = decided.cloned() else {
             return Ok(true);
         };
         let (table, mut below) = (&self.tables[&shard], None);
         if let Some(number) = staging.slices.next() {
             let encoded = table.stage(id).take(apply.rows, number)?;
-            if staging.fate == Fate::Dropped {
+            if staging.fate == KnownOutcome::Dropped {
                 world::mark!("staged: a slice is deleted");
             } else if let Some(target) = self.target_of(apply.shards, shard, id) {
                 world::mark!("staged: a slice is applied");
@@ -253,7 +255,7 @@ impl Transactions {
                     let found = guessed.or_else(|| held.binary_search(key).ok());
                     found.map(|place| next.set(place + 1)).is_some()
                 };
-                store_part(apply, target, id.into(), (&part, is_cut), holds)?;
+                store_part(apply, target, id.into(), &part, is_cut, holds)?;
                 // The last key may have further changes. From level 5 on, messages come in the
                 // order in which they were sent, and so say nothing of those that follow.
                 let counts =

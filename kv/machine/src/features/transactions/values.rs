@@ -3,7 +3,7 @@
 use super::Transactions;
 use crate::features::apply::Apply;
 use crate::features::feeds::Feeds;
-use crate::features::feeds::report::Hearers;
+use crate::features::feeds::report::Subscribers;
 use crate::features::keys::budget::Failure;
 use crate::features::keys::changes::Changes;
 use crate::features::keys::plain::set_plainly;
@@ -22,10 +22,11 @@ use kv_wire::api::{MAX_FOUND_BYTES, MAX_VALUE, Response};
 use kv_wire::execute::long_value;
 use kv_wire::feed::TransactionId;
 use kv_wire::slot;
-use kv_wire::step::Stepped;
-use kv_wire::txn::scratch::too_many_values;
+use kv_wire::step::StepReply;
+use kv_wire::txn::workspace::too_many_values;
 use kv_wire::txn::{
-    ABSENT, Audience, Change, Claim, Fact, Found, Look, Overwrite, Part, Remaining, TxnId,
+    ABSENT, Audience, Change, Claim, Fact, KeyState, Overwrite, Part, RemainingTtl, ShardRead,
+    TxnId,
 };
 use raft::store::{Rows, StoreError};
 
@@ -45,7 +46,7 @@ pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Res
 /// Those who must hear of changes to the keys of a shard: subscribers, and the returns of pops.
 #[derive(Clone, Copy)]
 pub(crate) struct Audiences<'a> {
-    pub(super) hearers: Hearers<'a>,
+    pub(super) hearers: Subscribers<'a>,
     returns: &'a Returns,
 }
 
@@ -73,10 +74,10 @@ pub(super) fn look_at_key(
     audiences: Audiences<'_>,
     key: &Bytes,
     room: Option<u64>,
-) -> Result<Found, Failure> {
+) -> Result<KeyState, Failure> {
     let (now, stat) = (view.now(), view.stat(key)?);
     let len = stat.map_or(0, |stat| stat.len as u64);
-    Ok(Found {
+    Ok(KeyState {
         value: match Some(len) <= room {
             true => view.get(key)?,
             false => None,
@@ -87,7 +88,7 @@ pub(super) fn look_at_key(
         },
         expires: stat
             .and_then(|stat| stat.deadline)
-            .map(|at| Remaining::of(at, now)),
+            .map(|at| RemainingTtl::of(at, now)),
         len,
         audience: audiences.of(view.target(), key),
         kind: stat.map(|stat| stat.kind).unwrap_or_default(),
@@ -101,7 +102,7 @@ fn look(
     claim: &Claim,
     version: u64,
     mut room: u64,
-) -> Result<Look, Failure> {
+) -> Result<ShardRead, Failure> {
     let (now, mut found) = (view.now(), Vec::with_capacity(claim.keys.len()));
     for (key, needed) in claim.keys.iter() {
         let one = look_at_key(view, audiences, key, needed.then_some(room))?;
@@ -109,7 +110,7 @@ fn look(
         found.push(one);
     }
     let unix_ms = now.unix_ms;
-    Ok(Look {
+    Ok(ShardRead {
         version,
         unix_ms,
         found,
@@ -118,7 +119,7 @@ fn look(
 }
 
 /// The bytes that a change of a key reads. Pages are deleted later.
-pub(super) fn replaced_bytes(found: &Found) -> u64 {
+pub(super) fn replaced_bytes(found: &KeyState) -> u64 {
     if found.len > MAX_VALUE as u64 {
         0
     } else {
@@ -134,7 +135,7 @@ pub(super) fn look_to_change(
     claim: &Claim,
     room: u64,
     left: &mut u64,
-) -> Result<Look, Failure> {
+) -> Result<ShardRead, Failure> {
     let look = look(
         &mut View::of(apply.rows, target),
         Audiences::new(apply.feeds, &apply.keys.returns, target.shard),
@@ -180,7 +181,8 @@ pub(super) fn store_part(
     apply: &mut Apply<'_>,
     target: Target,
     id: TransactionId,
-    (part, is_cut): (&Part, bool),
+    part: &Part,
+    is_cut: bool,
     holds: impl Fn(&Bytes) -> bool,
 ) -> Result<(), StoreError> {
     for note in &part.notes {
@@ -190,7 +192,7 @@ pub(super) fn store_part(
             (apply.keys.returns).note(apply.shards, apply.rows, &target, key, event)?;
         }
     }
-    store_changes(apply, target, id, (part, is_cut), holds)
+    store_changes(apply, target, id, part, is_cut, holds)
 }
 
 /// Stores a part of a transaction, for the keys that it `holds`. No limit refuses that. `is_cut`:
@@ -201,7 +203,8 @@ pub(super) fn store_changes(
     }: &mut Apply<'_>,
     target: Target,
     id: TransactionId,
-    (part, is_cut): (&Part, bool),
+    part: &Part,
+    is_cut: bool,
     holds: impl Fn(&Bytes) -> bool,
 ) -> Result<(), StoreError> {
     let mut row = std::mem::take(&mut keys.row);
@@ -218,7 +221,7 @@ pub(super) fn store_changes(
             if let Change::Set(value, None) = change
                 && value.len() <= PIECE_BYTES
                 && !report.is_heard()
-                && set_plainly(rows, &target, (counters, &mut row), PlainSet { key, value })?
+                && set_plainly(rows, &target, counters, &mut row, PlainSet { key, value })?
                     .is_some()
             {
                 continue;
@@ -253,7 +256,7 @@ pub(super) fn store_changes(
 }
 
 impl Transactions {
-    /// The answer to [`kv_wire::txn::Call::Look`].
+    /// The answer to [`kv_wire::txn::Call::ShardRead`].
     pub(crate) fn look_at(
         &self,
         shards: &Shards,
@@ -261,19 +264,20 @@ impl Transactions {
         rows: &Rows,
         (shard, now_ms): (ShardId, u64),
         holder: Option<TxnId>,
-        (claim, room): (&Claim, u64),
+        claim: &Claim,
+        room: u64,
     ) -> Result<Answer, StoreError> {
-        let answer = |stepped| Ok(Answer::Timed(None, Response::Stepped(stepped)));
+        let answer = |stepped| Ok(Answer::Timed(None, Response::StepReply(stepped)));
         let here = match shards.served_for_read(shard) {
             Ok(here) => here,
             Err(refusal) => return Ok(Answer::Timed(None, refusal)),
         };
         if let Err(reason) = check_claim(shards, shard, claim) {
-            return answer(Stepped::Invalid(reason));
+            return answer(StepReply::Invalid(reason));
         }
         let target = match holder.map(|id| self.target_of(shards, shard, id)) {
             Some(Some(target)) => target,
-            Some(None) => return answer(Stepped::Over),
+            Some(None) => return answer(StepReply::Over),
             None if self.locked(shard).has_any(claim.keys.keys()) => {
                 return Ok(Answer::Locked(claim.keys.keys().cloned().collect()));
             }
@@ -293,16 +297,16 @@ impl Transactions {
                 if room >= MAX_VALUE as u64
                     && let Some((_, long)) = needed.find(|one| one.1.len > MAX_VALUE as u64)
                 {
-                    return answer(Stepped::Invalid(long_value(long.len)));
+                    return answer(StepReply::Invalid(long_value(long.len)));
                 }
                 let deadline = view.deadline().filter(|_| holder.is_none());
                 let deadline = deadline.map(|at| here.log_deadline(at));
                 Ok(Answer::Timed(
                     deadline,
-                    Response::Stepped(Stepped::Looked(look)),
+                    Response::StepReply(StepReply::KeysRead(look)),
                 ))
             }
-            Err(failure) => answer(Stepped::Invalid(failure.limit()?)),
+            Err(failure) => answer(StepReply::Invalid(failure.limit()?)),
         }
     }
 }

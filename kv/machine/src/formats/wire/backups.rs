@@ -3,7 +3,7 @@
 //! They are encoded with postcard: the order of variants and fields is the wire format.
 
 use crate::formats::archive::{Compared, Wanted};
-use crate::formats::backup::{History, Step, Stepped};
+use crate::formats::backup::{BackupStepReply, History, Step};
 use crate::formats::record::{Batch, Mark};
 use crate::formats::txn::Unfinished;
 use bytes::Bytes;
@@ -59,7 +59,7 @@ pub enum Response {
     /// To Look.
     Standing(Standing),
     /// To Step.
-    Stepped(Stepped),
+    Stepped(BackupStepReply),
     /// To Keep.
     Kept,
     /// To Read.

@@ -2,7 +2,7 @@
 //! builds talk to each other, so variants are only appended (`tests/machine/golden.rs`).
 
 use crate::formats::chunk::Chunk;
-use crate::formats::rounds::{Delta, Position};
+use crate::formats::copy_passes::{Delta, Position};
 use crate::formats::state::Cursor;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use ctrler_client::config::GroupId;
 use kv_machine::KvMachine;
 use kv_machine::command::Command;
+use kv_machine::member_shared::MemberShared;
 use kv_machine::reply::Reply;
-use kv_machine::wakeup::Wakeup;
 use kv_wire::api::Response;
 use raft::store::{Rows, StoreError};
 use raft::{LogPosition, Machine, TypedMachine};
@@ -29,7 +29,7 @@ pub struct Member {
     group: GroupId,
     index: u64,
     pub machine: KvMachine,
-    pub wakeup: Arc<Wakeup>,
+    pub wakeup: Arc<MemberShared>,
     pub rows: Rows,
 }
 
@@ -42,7 +42,7 @@ impl Member {
     }
 }
 
-fn machine(group: GroupId, wakeup: &Arc<Wakeup>) -> KvMachine {
+fn machine(group: GroupId, wakeup: &Arc<MemberShared>) -> KvMachine {
     KvMachine::new(group, wakeup.clone()).with_chunk_bytes(CHUNK_BYTES)
 }
 

@@ -10,7 +10,7 @@ pub(super) use check::{Denial, INVALIDATE};
 pub(crate) use check::{check, check_native, has_prefix, may_hear, may_listen, needs};
 pub(super) use show::{categories, describe, genpass, list, with_default};
 
-use super::store::Store;
+use super::command_context::CommandContext;
 use bytes::Bytes;
 use ctrler::access::Guard;
 use ctrler_client::users::{DEFAULT, Users, check_name};
@@ -56,7 +56,7 @@ impl Acl {
     /// Changes the users of these names, and returns them when this server has them too.
     async fn change(
         &self,
-        store: &Store,
+        store: &CommandContext,
         names: &[String],
         change: impl FnMut(&mut Users) -> Result<(), String>,
     ) -> Result<Users, Reply> {
@@ -81,7 +81,11 @@ impl Acl {
     }
 
     /// `ACL SETUSER`.
-    pub(super) async fn set_user(&self, store: &Store, args: &[Bytes]) -> Result<Users, Reply> {
+    pub(super) async fn set_user(
+        &self,
+        store: &CommandContext,
+        args: &[Bytes],
+    ) -> Result<Users, Reply> {
         let name = String::from_utf8_lossy(&args[0]).into_owned();
         check_name(&name).map_err(Reply::error)?;
         let (rules, _turn) = (
@@ -124,7 +128,7 @@ impl Acl {
     /// `ACL DELUSER`.
     pub(super) async fn delete_users(
         &self,
-        store: &Store,
+        store: &CommandContext,
         names: &[Bytes],
     ) -> Result<Reply, Reply> {
         if names.iter().any(|name| name == DEFAULT) {
@@ -147,7 +151,7 @@ impl Acl {
     }
 }
 
-fn refusal(store: &Store, error: ClientError) -> Reply {
+fn refusal(store: &CommandContext, error: ClientError) -> Reply {
     match error {
         ClientError::Invalid(why) => Reply::error(why),
         ClientError::Unknown(why) => Reply::Error(format!(

@@ -1,19 +1,19 @@
 //! When a connection begins a request, and what that waits for.
 
-use super::ahead::Request;
 use super::intake::Intake;
 use super::pending::Work;
-use super::{COMMAND_BYTES, Served};
+use super::retry_queue::Request;
+use super::{COMMAND_BYTES, ConnectionTask};
+use crate::redis::client_state::{ClientState, Completion, Dispatched, Phase, SHORT};
+use crate::redis::command_context::PriorAttempt;
 use crate::redis::pubsub::Announced;
-use crate::redis::session::{Begun, Done, Phase, SHORT, Session};
-use crate::redis::store::Tried;
 use bytes::Bytes;
 use kv_thresholds::Threshold;
 use std::task::Context;
 use world::clock::now;
 use world::net::FLOOR;
 
-impl Served<'_> {
+impl ConnectionTask<'_> {
     /// Whether another command may be begun. One at a time always may, whatever others hold, unless
     /// it adds to a transaction.
     fn has_room(&mut self, cx: &mut Context<'_>) -> bool {
@@ -66,14 +66,14 @@ impl Served<'_> {
                 }
                 (Ok(_), _) => self.refused += 1,
                 (Err(error), Intake::Open) if request.is_too_large => {
-                    if let Begun::Now(done) = self.session.refuse(error) {
+                    if let Dispatched::Now(done) = self.session.refuse(error) {
                         self.push_done(done);
                     }
                 }
                 (Err(_), _) if request.is_too_large => self.refused += 1,
                 (Err(error), Intake::Open) => {
                     self.close_intake();
-                    self.push_done(Done::reply(error));
+                    self.push_done(Completion::reply(error));
                 }
                 (Err(_), _) => self.close_intake(),
             }
@@ -111,8 +111,8 @@ impl Served<'_> {
     /// Whether a request must wait before it is begun.
     fn is_early(&self, request: &Request) -> bool {
         request.words.as_ref().is_ok_and(|words| {
-            self.hearing.is_some() && Session::needs_users(words)
-                || self.is_under_way() && Session::changes_replies(words)
+            self.hearing.is_some() && ClientState::needs_users(words)
+                || self.is_under_way() && ClientState::changes_replies(words)
         })
     }
 
@@ -120,7 +120,7 @@ impl Served<'_> {
         &mut self,
         request: Vec<Bytes>,
         announced: Option<Announced>,
-        tried: Option<Tried>,
+        tried: Option<PriorAttempt>,
     ) {
         let argument = |argument: &Bytes| argument.len() + size_of::<Bytes>();
         let size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
@@ -131,17 +131,17 @@ impl Served<'_> {
         // A transaction takes its memory along.
         let size = size + held.saturating_sub(self.session.held());
         match begun {
-            Begun::Now(done) => self.push_done(done),
-            Begun::Quit(done) => {
+            Dispatched::Now(done) => self.push_done(done),
+            Dispatched::Quit(done) => {
                 self.close_intake();
                 self.push_done(done);
             }
-            Begun::Later(phase, command) => self.queue(phase, Work::Future(command), size),
-            Begun::Write(write) => {
+            Dispatched::Later(phase, command) => self.queue(phase, Work::Future(command), size),
+            Dispatched::Write(write) => {
                 self.queue(self.session.phase_of(&write.ops), Work::Write(write), size)
             }
-            Begun::Read(read, tried) => self.queue(Phase::Read, Work::Read(read, tried), size),
-            Begun::Script(script) => self.queue(Phase::Script, Work::Script(script), size),
+            Dispatched::Read(read, tried) => self.queue(Phase::Read, Work::Read(read, tried), size),
+            Dispatched::Script(script) => self.queue(Phase::Script, Work::Script(script), size),
         }
         let hoards = self.session.held() > FLOOR;
         self.watch.hoards = hoards.then(|| self.watch.hoards.unwrap_or_else(now));
@@ -169,7 +169,7 @@ impl Served<'_> {
         self.pending.push(command, &self.session);
     }
 
-    pub(super) fn push_done(&mut self, mut done: Done) {
+    pub(super) fn push_done(&mut self, mut done: Completion) {
         if self.sizes.is_empty() && self.takes_reply() {
             return self.finish(done, now());
         }

@@ -1,10 +1,10 @@
 //! The usual way of a command: what one read has brought is one burst, and its replies are one
 //! write. A burst is begun when nothing is under way, and nothing else is until it has ended.
 
-use super::ahead::Request;
 use super::departure::LOOK;
-use super::{COMMAND_BYTES, IDLE_ROOM, Intake, Served};
-use crate::redis::session::{Done, Left, SHORT};
+use super::retry_queue::Request;
+use super::{COMMAND_BYTES, ConnectionTask, IDLE_ROOM, Intake};
+use crate::redis::client_state::{Completion, SHORT, Unexecuted};
 use kv_engine::Joined;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
@@ -17,7 +17,7 @@ use world::net::FLOOR;
 /// times its bytes, so without memory the rest stays in the inbox.
 const CHARGED_AHEAD: usize = 16;
 
-impl Served<'_> {
+impl ConnectionTask<'_> {
     /// Offers a request to the burst. Returns it if it is to be begun by itself, and now.
     pub(super) fn gather(&mut self, mut request: Request) -> Option<Request> {
         let may_join = request.tried.is_none()
@@ -110,7 +110,7 @@ impl Served<'_> {
         let left = self.session.answer_burst(results, now(), has_room, put);
         self.burst_replies = 0;
         (others.into_iter())
-            .for_each(|(reply, pop)| self.push_done(Done::reply(reply).of_pop(pop)));
+            .for_each(|(reply, pop)| self.push_done(Completion::reply(reply).of_pop(pop)));
         self.put_back(left);
         true
     }
@@ -121,7 +121,7 @@ impl Served<'_> {
         requests * COMMAND_BYTES + bytes + self.burst_replies
     }
 
-    fn put_back(&mut self, left: Vec<Left>) {
+    fn put_back(&mut self, left: Vec<Unexecuted>) {
         if matches!(self.intake, Intake::Closed) {
             return;
         }

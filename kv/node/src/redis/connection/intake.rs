@@ -1,10 +1,10 @@
 //! When a connection reads, and what it does with the requests.
 
-use super::Served;
-use super::ahead::Request;
+use super::ConnectionTask;
 use super::departure::Departure;
 use super::inbox::Filled;
-use crate::redis::store::NO_MEMORY;
+use super::retry_queue::Request;
+use crate::redis::command_context::NO_MEMORY;
 use kv_redis::Reply;
 use kv_redis::request::ProtocolError::{LongArgument, LongInline, ManyArguments};
 use raft::measure::Limit;
@@ -25,7 +25,7 @@ pub(super) enum Intake {
     Closed,
 }
 
-impl Served<'_> {
+impl ConnectionTask<'_> {
     pub(super) fn is_open(&self) -> bool {
         matches!(self.intake, Intake::Open)
     }

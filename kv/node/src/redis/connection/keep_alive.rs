@@ -8,8 +8,8 @@
 //! more time. So it outlasts a short outage: a worker that cannot record the job which it has just
 //! popped drops that job.
 
-use super::Served;
-use crate::redis::session::SPACED;
+use super::ConnectionTask;
+use crate::redis::client_state::SPACED;
 use std::task::Context;
 use world::clock::{Duration, Instant, now};
 
@@ -20,7 +20,7 @@ const MANY: usize = 1024;
 /// After such a pause the client is taken to wait for its replies.
 const PAUSE: Duration = Duration::from_millis(20);
 
-impl Served<'_> {
+impl ConnectionTask<'_> {
     /// Holds back the first replies of the burst that was just sent, if it begins with a
     /// transaction. They are known in advance.
     pub(super) fn anticipate_replies(&mut self) {

@@ -1,9 +1,9 @@
 //! The commands of a connection that are under way, in the order of their replies.
 
 use super::in_order::InOrder;
+use crate::redis::client_state::{ClientState, Completion, PipelinedWrite, Reads, Script, Slot};
+use crate::redis::command_context::PriorAttempt;
 use crate::redis::scripts::Pipeline;
-use crate::redis::session::{Done, Piped, Reads, Script, Session, Slot};
-use crate::redis::store::Tried;
 use futures_util::FutureExt;
 use kv_engine::RunSize;
 use kv_redis::Read;
@@ -17,12 +17,12 @@ use world::net::BoxFuture;
 
 /// What a command has yet to do.
 pub(super) enum Work {
-    Future(BoxFuture<Done>),
-    Read(Read, Option<Tried>),
-    Write(Piped),
+    Future(BoxFuture<Completion>),
+    Read(Read, Option<PriorAttempt>),
+    Write(PipelinedWrite),
     Script(Box<Script>),
     /// Nothing.
-    Ready(Done),
+    Ready(Completion),
 }
 
 #[derive(Default)]
@@ -40,20 +40,20 @@ pub(super) struct Pending {
 enum Series {
     Reads(Reads),
     Scripts(Pipeline),
-    Ready(Box<Done>),
+    Ready(Box<Completion>),
 }
 
 enum Running {
-    One(BoxFuture<Done>),
-    Many(BoxFuture<Vec<Done>>),
-    Reads(BoxFuture<(Vec<Done>, Option<Reads>)>),
-    Scripts(BoxFuture<(Vec<Done>, Option<Pipeline>)>),
+    One(BoxFuture<Completion>),
+    Many(BoxFuture<Vec<Completion>>),
+    Reads(BoxFuture<(Vec<Completion>, Option<Reads>)>),
+    Scripts(BoxFuture<(Vec<Completion>, Option<Pipeline>)>),
 }
 
 enum Ended {
-    One(Done),
+    One(Completion),
     /// With those that are left to do.
-    Many(Vec<Done>, Option<Series>),
+    Many(Vec<Completion>, Option<Series>),
 }
 
 impl Future for Running {
@@ -85,7 +85,7 @@ impl Pending {
         self.is_empty() && !self.has_series
     }
 
-    pub(super) fn push(&mut self, work: Work, session: &Session) {
+    pub(super) fn push(&mut self, work: Work, session: &ClientState) {
         match work {
             Work::Future(future) => self.running.push_back(Running::One(future)),
             Work::Read(read, tried) => {
@@ -120,10 +120,10 @@ impl Pending {
 
     /// Begins as many writes as one step takes, if nothing runs and no long replies wait. Returns
     /// whether it has.
-    fn start_writes(&mut self, session: &Session, done: &VecDeque<Done>) -> bool {
+    fn start_writes(&mut self, session: &ClientState, done: &VecDeque<Completion>) -> bool {
         if !self.running.is_empty()
             || self.writes.is_empty()
-            || done.iter().map(Done::size).sum::<usize>() > Threshold::RunBytes.get()
+            || done.iter().map(Completion::size).sum::<usize>() > Threshold::RunBytes.get()
         {
             return false;
         }
@@ -146,15 +146,15 @@ impl Pending {
     /// repeated. Returns whether anything has changed.
     fn start_series(
         &mut self,
-        session: &Session,
-        done: &mut VecDeque<Done>,
+        session: &ClientState,
+        done: &mut VecDeque<Completion>,
         repeats: bool,
     ) -> bool {
         if !self.running.is_empty() || !self.has_series {
             return false;
         }
         self.has_series = !self.series.is_empty();
-        if repeats || done.iter().any(Done::is_unread) {
+        if repeats || done.iter().any(Completion::is_unread) {
             return false;
         }
         match self.series.pop_front() {
@@ -181,8 +181,9 @@ impl Pending {
     /// before all of them has yet to be repeated.
     pub(super) fn drive(
         &mut self,
-        session: &Session,
-        (done, repeats): (&mut VecDeque<Done>, bool),
+        session: &ClientState,
+        done: &mut VecDeque<Completion>,
+        repeats: bool,
         cx: &mut Context<'_>,
     ) {
         let before = done.len();

@@ -1,6 +1,6 @@
 //! What a connection is sent without a request: the lines of MONITOR, messages and invalidations.
 
-use super::{Intake, SHORT, Served};
+use super::{ConnectionTask, Intake, SHORT};
 use kv_redis::Reply;
 use raft::measure::Limit;
 use std::task::{Context, Poll};
@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 /// Bytes of lines that go to the outbox at once.
 const BATCH: usize = 64 << 10;
 
-impl Served<'_> {
+impl ConnectionTask<'_> {
     /// Puts the next lines into the outbox, when all before them are sent. Returns false if the
     /// connection has fallen behind, or lost its right, and must end.
     pub(super) fn feed(&mut self, cx: &mut Context<'_>) -> bool {
@@ -45,7 +45,7 @@ impl Served<'_> {
         }
     }
 
-    /// Like [`Served::feed`] for invalidations and the messages of a subscriber, which may come
+    /// Like [`ConnectionTask::feed`] for invalidations and the messages of a subscriber, which may come
     /// between replies.
     pub(super) fn deliver(&mut self, cx: &Context<'_>) -> bool {
         self.invalidate(cx);

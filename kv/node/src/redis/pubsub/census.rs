@@ -1,8 +1,8 @@
 //! `PUBSUB`: the subscribers of the whole cluster on the proxy port, and of this server on the
 //! cluster port, whose clients add up the answers of all servers.
 
+use crate::redis::command_context::{self, CommandContext};
 use crate::redis::port::Port;
-use crate::redis::store::{self, Store};
 use bytes::Bytes;
 use kv_redis::Reply;
 use kv_redis::channels::{Kind, plain};
@@ -13,7 +13,7 @@ use world::glob;
 
 pub(in crate::redis) struct Census<'a>(
     pub(in crate::redis) &'a Port,
-    pub(in crate::redis) &'a Store,
+    pub(in crate::redis) &'a CommandContext,
 );
 
 impl Census<'_> {
@@ -62,7 +62,7 @@ impl Census<'_> {
     ) -> Result<BTreeMap<Bytes, u64>, Reply> {
         let Census(port, store) = self;
         let mut sums = BTreeMap::new();
-        if port.kind == store::Kind::Cluster {
+        if port.kind == command_context::Kind::Cluster {
             sums.extend(port.shared.hub.registry().counts(kind));
         } else {
             let total = store.shards().await?;

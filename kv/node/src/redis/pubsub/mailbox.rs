@@ -19,21 +19,25 @@ const OVERHEAD: usize = 256;
 const IDLE_ROOM: usize = 4;
 
 /// A message, which its mailboxes share.
-pub(in crate::redis) struct Letter {
+pub(in crate::redis) struct SharedMessage {
     pub(in crate::redis) message: Message,
     /// The key or channel that a subscriber must have the right to read, if any.
     pub(in crate::redis) subject: Option<Bytes>,
     memory: Charge,
 }
 
-impl Letter {
-    pub(super) fn new(account: &Account, message: Message, subject: Option<Bytes>) -> Arc<Letter> {
+impl SharedMessage {
+    pub(super) fn new(
+        account: &Account,
+        message: Message,
+        subject: Option<Bytes>,
+    ) -> Arc<SharedMessage> {
         let texts = [&message.channel, &message.payload]
             .into_iter()
             .chain(&subject);
         let mut memory = account.charge(Use::Messages);
         memory.set(OVERHEAD + texts.map(Bytes::len).sum::<usize>());
-        Arc::new(Letter {
+        Arc::new(SharedMessage {
             message,
             subject,
             memory,
@@ -50,12 +54,12 @@ impl Letter {
 /// A message, and why connections get it. Those with the same filter share it.
 pub(in crate::redis) struct Delivery {
     pub(in crate::redis) filter: Filter,
-    pub(in crate::redis) letter: Arc<Letter>,
+    pub(in crate::redis) letter: Arc<SharedMessage>,
     _memory: Charge,
 }
 
 impl Delivery {
-    pub(super) fn new(filter: &Filter, letter: &Arc<Letter>) -> Arc<Delivery> {
+    pub(super) fn new(filter: &Filter, letter: &Arc<SharedMessage>) -> Arc<Delivery> {
         let mut memory = letter.memory.account().charge(Use::Messages);
         memory.set(size_of::<Delivery>());
         Arc::new(Delivery {

@@ -4,7 +4,7 @@
 //! exactly those that `PUBLISH` has counted it for.
 
 use super::announcements::{Announcements, NOTIFICATIONS};
-use super::mailbox::{Delivery, Letter, Mailbox};
+use super::mailbox::{Delivery, Mailbox, SharedMessage};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::{Filter, Kind, Message, matching, ordered};
@@ -356,11 +356,7 @@ impl Registry {
 
     /// Whether a shard lacks subscribers that began to join by a `moment`, and within the last
     /// `time`. Unless `any` count, only those of keyspace notifications do.
-    pub(in crate::redis) fn is_joining(
-        &self,
-        (moment, time): (Instant, Duration),
-        any: bool,
-    ) -> bool {
+    pub(in crate::redis) fn is_joining(&self, moment: Instant, time: Duration, any: bool) -> bool {
         let newest = self.joins.values().rev();
         let mut recent = newest.take_while(|(since, _)| since.elapsed() < time);
         recent.any(|(since, notifies)| *since <= moment && (any || *notifies))
@@ -424,7 +420,7 @@ impl Registry {
         message.channel = message.name();
         let heard = self.heard.get(&shard).copied().unwrap_or(0);
         let (channel, sharded) = (message.channel.clone(), message.sharded);
-        let letter = Letter::new(&self.account, message, Some(subject));
+        let letter = SharedMessage::new(&self.account, message, Some(subject));
         for (filter, members) in matching(&self.filters, &channel, sharded) {
             // Clients of Sentinel would take their passwords to any address that a publisher names.
             if filter.kind == Kind::Channel && filter.name == crate::redis::names::SWITCH {
@@ -455,7 +451,7 @@ impl Registry {
     /// Sends those an event, which every user may read.
     pub(in crate::redis) fn tell_listeners(&self, channel: &'static [u8], payload: Bytes) {
         let (channel, sharded) = (Bytes::from(channel), false);
-        let letter = Letter::new(
+        let letter = SharedMessage::new(
             &self.account,
             Message {
                 channel,

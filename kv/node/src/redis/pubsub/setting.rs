@@ -1,7 +1,7 @@
 //! `notify-keyspace-events`, which every shard keeps for itself.
 
+use crate::redis::command_context::CommandContext;
 use crate::redis::errors::set_failed;
-use crate::redis::store::Store;
 use bytes::Bytes;
 use kv_redis::Reply;
 use kv_redis::channels::Classes;
@@ -14,7 +14,7 @@ pub(in crate::redis) const NAME: &str = "notify-keyspace-events";
 const WAIT: Duration = Duration::from_secs(1);
 
 /// The highest setting of the first `shards`.
-async fn newest(store: &Store, shards: u32) -> Result<Setting, Reply> {
+async fn newest(store: &CommandContext, shards: u32) -> Result<Setting, Reply> {
     let all = store
         .ask_feeds(FeedRequest::new(Call::Setting, 0..shards))
         .await?;
@@ -26,7 +26,7 @@ async fn newest(store: &Store, shards: u32) -> Result<Setting, Reply> {
 }
 
 /// Its letters, if they are known in time.
-pub(in crate::redis) async fn get(store: &Store) -> Option<String> {
+pub(in crate::redis) async fn get(store: &CommandContext) -> Option<String> {
     Some(
         timeout(WAIT, newest(store, 1))
             .await
@@ -37,7 +37,10 @@ pub(in crate::redis) async fn get(store: &Store) -> Option<String> {
     )
 }
 
-pub(in crate::redis) async fn set(store: &Store, classes: Classes) -> Result<Reply, Reply> {
+pub(in crate::redis) async fn set(
+    store: &CommandContext,
+    classes: Classes,
+) -> Result<Reply, Reply> {
     let shards = store.shards().await?;
     let stamp = newest(store, shards).await?.stamp.saturating_add(1);
     let call = Call::Set(Setting { stamp, classes });

@@ -2,7 +2,7 @@
 
 use super::program::Program;
 use super::{Request, Scripts};
-use crate::redis::store::Kind;
+use crate::redis::command_context::Kind;
 use bytes::Bytes;
 use ctrler::access::Rights;
 use kv_engine::{Job, are_spread};
@@ -15,7 +15,9 @@ impl Scripts {
     pub(in crate::redis) fn at_once(
         &self,
         request: Request,
-        (port, rights, level): (Kind, &Rights, u32),
+        port: Kind,
+        rights: &Rights,
+        level: u32,
         (at, seed): (Instant, u64),
     ) -> Option<(impl Job + use<>, SmallVec<Bytes, 2>)> {
         let request = request.authorize(rights).ok()?;

@@ -5,7 +5,7 @@
 //! FLUSH` waits that long before it replies.
 
 use super::library::{self, FLUSHED, FUNCTIONS, SCRIPTS};
-use crate::redis::store::{Store, Unread};
+use crate::redis::command_context::{CommandContext, ReadFailure};
 use bytes::Bytes;
 use kv_redis::{Op, Reply};
 use kv_script::Code;
@@ -92,7 +92,7 @@ impl Cache {
     }
 
     /// Whether the library has a script that it once had. Reading that adds nothing to the log.
-    pub(super) async fn is_still_stored(&self, store: &Store, code: &Arc<Code>) -> bool {
+    pub(super) async fn is_still_stored(&self, store: &CommandContext, code: &Arc<Code>) -> bool {
         let was_stored = matches!(lock(&self.known).all.peek(&code.digest), Some((_, Some(_))));
         let digest = code.digest.clone().into();
         was_stored
@@ -138,7 +138,7 @@ impl Cache {
 
     /// Forgets the scripts if they were flushed. Without an answer they stay: a digest means the
     /// same script whatever was flushed.
-    pub(super) async fn refresh(&self, store: &Store) {
+    pub(super) async fn refresh(&self, store: &CommandContext) {
         let called = now();
         let holds = || {
             let trusted = lock(&self.known).trusted;
@@ -170,7 +170,7 @@ impl Cache {
 
     pub(super) async fn script(
         &self,
-        store: &Store,
+        store: &CommandContext,
         digest: &str,
     ) -> Result<Option<Arc<Code>>, Reply> {
         self.refresh(store).await;
@@ -196,7 +196,7 @@ impl Cache {
     /// Whether a function writes, and its library. Each call asks: it may have been replaced.
     pub(super) async fn function(
         &self,
-        store: &Store,
+        store: &CommandContext,
         name: &str,
     ) -> Result<Option<(bool, Arc<Code>)>, Reply> {
         let mut last = None;
@@ -222,14 +222,18 @@ impl Cache {
     }
 }
 
-async fn field(store: &Store, hash: &'static str, field: Bytes) -> Result<Option<Bytes>, Reply> {
+async fn field(
+    store: &CommandContext,
+    hash: &'static str,
+    field: Bytes,
+) -> Result<Option<Bytes>, Reply> {
     let Op::Read(read) = library::op("hget", hash, &[field])? else {
         unreachable!("HGET only reads");
     };
     world::mark!("script: the library is asked");
     match Box::pin(store.read(read, true, &store.room(usize::MAX))).await {
         Ok(Reply::Bulk(value)) => Ok(Some(value)),
-        Ok(error @ Reply::Error(_)) | Err(Unread::Error(error)) => Err(error),
+        Ok(error @ Reply::Error(_)) | Err(ReadFailure::Error(error)) => Err(error),
         _ => Ok(None),
     }
 }

@@ -13,7 +13,7 @@ use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, Command, Local, Parser, Remote};
 use kv_redis::{Keyspace, Op, Protocol, Reply, database};
 use kv_script::Limits;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use std::sync::OnceLock;
 use world::rng::Rng;
 
@@ -22,7 +22,7 @@ const MUCH: usize = 8 << 20;
 const NOT_AT_A_LEADER: &str = "a leader does not run such a script";
 
 pub(super) struct Host<'a, 'source> {
-    pub(super) keys: &'a mut Scratch<'source>,
+    pub(super) keys: &'a mut Workspace<'source>,
     pub(super) rights: &'a Rights,
     pub(super) listings: &'a Listings,
     pub(super) inquiries: &'a Inquiries,

@@ -1,7 +1,7 @@
 //! What a program asks of other servers besides keys. It cannot wait, so a run that asks something
 //! new is undone, the reply is fetched, and it runs again.
 
-use crate::redis::store::is_temporary;
+use crate::redis::command_context::is_temporary;
 use bytes::Bytes;
 use kv_redis::Reply;
 use kv_redis::table::Remote;

@@ -12,7 +12,7 @@ use kv_wire::api::{MAX_BATCH_BYTES, Outcome};
 use kv_wire::capacity::are_many;
 use kv_wire::execute::failed;
 use kv_wire::slot;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Claim, Claims};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 impl Program {
     /// About the memory that its scripts need for their arguments and keys.
-    fn input_bytes(&self, keys: &Scratch<'_>) -> usize {
+    fn input_bytes(&self, keys: &Workspace<'_>) -> usize {
         let arguments = |step: &Step| match step {
             Step::Script { invocation, .. } => {
                 let all = invocation.keys.iter().chain(&invocation.args);
@@ -63,7 +63,7 @@ impl Job for Program {
             own.push((key, true));
         }
         let claim = |(shard, keys)| {
-            let keys = kv_wire::txn::Claimed::from_iter(keys);
+            let keys = kv_wire::txn::ClaimedKeys::from_iter(keys);
             (shard, Claim { keys, ..*unknown })
         };
         all.into_iter().map(claim).collect()
@@ -98,7 +98,7 @@ impl Job for Program {
     }
 
     /// With as much memory as it turns out to need.
-    fn run_on(&self, keys: &mut Scratch<'_>, allowed: &Allowance) -> Done {
+    fn run_on(&self, keys: &mut Workspace<'_>, allowed: &Allowance) -> Done {
         let (unix_us, deadline) = (allowed.unix_us, allowed.deadline);
         if allowed.is_light {
             return self.run_within(keys, &self.light_limits(), unix_us, Some(allowed));

@@ -10,12 +10,12 @@ use ctrler_client::users::Right;
 use kv_redis::table::{AllKeys, Remote};
 use kv_redis::{KeyspaceMut, Reply, database};
 use kv_wire::api::ScanFilter;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use std::collections::BTreeSet;
 
 /// Each error ends the run.
 pub(super) struct Keyless<'a, 'source> {
-    pub(super) keys: &'a mut Scratch<'source>,
+    pub(super) keys: &'a mut Workspace<'source>,
     pub(super) rights: &'a Rights,
     pub(super) listings: &'a Listings,
     pub(super) inquiries: &'a Inquiries,

@@ -11,7 +11,7 @@ use kv_redis::table::Library;
 use kv_redis::{Keyspace, Op, Reply, collection, database, dump};
 use kv_script::stored::{Function, MAX_BYTES, function_field, library_field};
 use kv_script::{Code, Limits, Registered};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use world::codec::{decode, encode};
 use world::glob;
 
@@ -53,9 +53,14 @@ fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
 }
 
 /// Carries out a subcommand. One that fails changes nothing.
-pub(super) fn answer(keys: &mut Scratch, limits: &Limits, asked: Library, args: &[Bytes]) -> Reply {
+pub(super) fn answer(
+    keys: &mut Workspace,
+    limits: &Limits,
+    asked: Library,
+    args: &[Bytes],
+) -> Reply {
     let (before, hash) = (keys.clone(), hash_of(asked));
-    (Shelf { keys, limits, hash })
+    (Catalogue { keys, limits, hash })
         .answer(asked, args)
         .unwrap_or_else(|error| {
             keys.roll_back(before);
@@ -64,13 +69,13 @@ pub(super) fn answer(keys: &mut Scratch, limits: &Limits, asked: Library, args: 
 }
 
 /// One of the two hashes.
-struct Shelf<'a, 'source> {
-    keys: &'a mut Scratch<'source>,
+struct Catalogue<'a, 'source> {
+    keys: &'a mut Workspace<'source>,
     limits: &'a Limits,
     hash: &'static str,
 }
 
-impl Shelf<'_, '_> {
+impl Catalogue<'_, '_> {
     fn answer(&mut self, asked: Library, args: &[Bytes]) -> Result<Reply, Reply> {
         let is = |word: &Bytes, option: &str| word.eq_ignore_ascii_case(option.as_bytes());
         match (asked, args) {

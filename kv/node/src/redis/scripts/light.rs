@@ -14,8 +14,8 @@ use kv_machine::query::Programs;
 use kv_redis::Keyspace;
 use kv_script::{Code, Invocation};
 use kv_thresholds::Threshold;
-use kv_wire::program::{Shipped, ShippedStep};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::program::{EncodedProgram, ShippedStep};
+use kv_wire::txn::workspace::Workspace;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -53,7 +53,7 @@ pub(super) fn ship(program: &Program, with_source: bool) -> Bytes {
             Step::Library(..) | Step::Keyless(_) | Step::Share(_) => return None,
         })
     });
-    encode(&Shipped {
+    encode(&EncodedProgram {
         grants: program.rights.grants(),
         level: program.level,
         steps: steps.collect(),
@@ -103,7 +103,7 @@ impl LightRuns {
     }
 
     fn program(&self, shipped: &Bytes) -> Option<Program> {
-        let Shipped {
+        let EncodedProgram {
             grants,
             level,
             steps,
@@ -165,7 +165,7 @@ impl Runner for LightRuns {
         if programs.is_empty() {
             return None;
         }
-        Some(Programs(Box::new(move |keys: &mut Scratch<'_>| {
+        Some(Programs(Box::new(move |keys: &mut Workspace<'_>| {
             let (began, unix_us) = (now(), 1000 * keys.now().unix_ms as i64);
             let mut all = Vec::new();
             for program in &programs {

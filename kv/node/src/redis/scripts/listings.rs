@@ -2,13 +2,13 @@
 //! undone, the keys are listed, and it runs again.
 
 use crate::redis::all_keys;
-use crate::redis::store::Store;
+use crate::redis::command_context::CommandContext;
 use bytes::Bytes;
 use kv_redis::{Reply, database};
 use kv_thresholds::Threshold;
 use kv_wire::api::ScanFilter;
-use kv_wire::txn::Found;
-use kv_wire::txn::scratch::{Scratch, values_above};
+use kv_wire::txn::KeyState;
+use kv_wire::txn::workspace::{Workspace, values_above};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -46,7 +46,7 @@ pub(super) struct Listings {
 }
 
 impl Pattern {
-    fn takes(&self, key: &[u8], found: &Found) -> bool {
+    fn takes(&self, key: &[u8], found: &KeyState) -> bool {
         let ScanFilter { database, kind } = self.filter;
         database::of(key) == database
             && found.exists()
@@ -64,7 +64,7 @@ impl Listings {
     /// and those that it has written come last, or once more. The error ends the run.
     pub(super) fn page(
         &self,
-        keys: &mut Scratch,
+        keys: &mut Workspace,
         asked: Pattern,
         cursor: u64,
     ) -> Result<Page, String> {
@@ -98,7 +98,7 @@ impl Listings {
     }
 
     /// Lists what a run has lacked. False: nothing.
-    pub(super) async fn supply(&self, store: &Store) -> Result<bool, Reply> {
+    pub(super) async fn supply(&self, store: &CommandContext) -> Result<bool, Reply> {
         let Some((pattern, cursor)) = lock(&self.wanted).take() else {
             return Ok(false);
         };
@@ -113,14 +113,8 @@ impl Listings {
         };
         let (filter, glob) = (pattern.filter, &pattern.glob);
         let memory = &mut store.account().charge(world::account::Use::Listings);
-        let mut more = Box::pin(all_keys::pages(
-            store,
-            (filter, glob),
-            cursor,
-            steps,
-            memory,
-        ))
-        .await?;
+        let mut more =
+            Box::pin(all_keys::pages(store, filter, glob, cursor, steps, memory)).await?;
         let sorted = move || {
             more.values_mut().for_each(|page| page.0.sort_unstable());
             more

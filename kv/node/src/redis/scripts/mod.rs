@@ -26,8 +26,8 @@ pub(super) use pipeline::Pipeline;
 pub(super) use request::Request;
 
 use super::acl::Denial;
+use super::command_context::{CommandContext, Kind, Outcomes, is_slotless};
 use super::errors::noperm;
-use super::store::{Kind, Outcomes, Store, is_slotless};
 use bytes::Bytes;
 use cache::{Cache, STORED};
 use ctrler::access::{Rights, audit};
@@ -40,7 +40,7 @@ use kv_redis::{Reply, Words, number};
 use kv_script::Code;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::capacity::{MAX_KEYS, are_many};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use listings::Listings;
 use program::{Program, Step};
 use runs::Runs;
@@ -61,7 +61,7 @@ pub(super) struct Scripts {
 /// The connection that has sent tasks.
 pub(super) struct Caller {
     /// All keys, as the proxy port sees them.
-    pub(super) store: Store,
+    pub(super) store: CommandContext,
     pub(super) rights: Rights,
     pub(super) from: IpAddr,
     pub(super) port: Kind,
@@ -164,7 +164,7 @@ impl Scripts {
     /// Carries out tasks as one transaction.
     pub(super) async fn perform(&self, caller: Caller, tasks: Vec<Task>) -> Outcomes {
         if caller.port == Kind::Cluster && are_spread(tasks.iter().flat_map(Task::named_keys)) {
-            return Err(super::store::cross_slot());
+            return Err(super::command_context::cross_slot());
         }
         // Without scripts it needs neither a second copy of its keys nor one to undo them.
         let is_plain =
@@ -219,7 +219,11 @@ impl Scripts {
             listings: Listings::default(),
             inquiries: Default::default(),
             runs: self.runs.clone(),
-            fate: program::Fate::followed(caller.monitored.is_some(), footprint, caller.is_full),
+            fate: program::ExecutionHistory::followed(
+                caller.monitored.is_some(),
+                footprint,
+                caller.is_full,
+            ),
         })
     }
 
@@ -237,7 +241,7 @@ impl Scripts {
         // What a transaction will ask is known, so it need not take its locks to find that out.
         for step in &program.steps {
             while let Step::Keyless(asked) = step
-                && (program.keyless(&mut Scratch::new(program.level), asked)).is_err()
+                && (program.keyless(&mut Workspace::new(program.level), asked)).is_err()
                 && supply(caller, program).await?
             {}
         }
@@ -298,7 +302,7 @@ impl Scripts {
     /// Answers what needs no lock, and keeps this server's cache.
     async fn about_code(
         &self,
-        store: &Store,
+        store: &CommandContext,
         asked: Library,
         args: Vec<Bytes>,
     ) -> Result<Step, Reply> {

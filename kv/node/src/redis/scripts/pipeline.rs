@@ -2,7 +2,7 @@
 
 use super::program::{Program, Step};
 use super::{Caller, Request, Scripts, Task, supply};
-use crate::redis::store::{Kind, Outcomes};
+use crate::redis::command_context::{Kind, Outcomes};
 use futures_util::FutureExt;
 use futures_util::future::join;
 use kv_engine::{Job, are_spread};

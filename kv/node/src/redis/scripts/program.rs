@@ -17,7 +17,7 @@ use kv_script::{Code, Invocation, Limits};
 use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_BATCH, Op, Outcome};
 use kv_wire::execute::{self, failed};
-use kv_wire::txn::scratch::{Lack, Scratch};
+use kv_wire::txn::workspace::{MissingData, Workspace};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use world::clock::{now, unix_ms};
@@ -34,12 +34,12 @@ pub(super) struct Program {
     /// The feature level of the cluster.
     pub(super) level: u32,
     pub(super) runs: Arc<Runs>,
-    pub(super) fate: Fate,
+    pub(super) fate: ExecutionHistory,
 }
 
 /// What has become of the runs of a program so far.
 #[derive(Default)]
-pub(super) struct Fate {
+pub(super) struct ExecutionHistory {
     /// How often it has run out of memory.
     pub(super) failures: AtomicUsize,
     pub(super) killed: Arc<AtomicBool>,
@@ -53,17 +53,17 @@ pub(super) struct Fate {
     pub(super) is_full: bool,
 }
 
-impl Fate {
+impl ExecutionHistory {
     pub(super) fn followed(
         is_traced: bool,
         footprint: Option<Arc<Footprint>>,
         is_full: bool,
-    ) -> Fate {
-        Fate {
+    ) -> ExecutionHistory {
+        ExecutionHistory {
             trace: is_traced.then(Trace::default),
             footprint,
             is_full,
-            ..Fate::default()
+            ..ExecutionHistory::default()
         }
     }
 }
@@ -131,7 +131,7 @@ impl Program {
     /// counts as named: it tells the program's group, and which earlier runs were like it.
     pub(super) fn find_first_key(&self) {
         if self.keys().next().is_none() && self.steps.iter().all(Step::is_light) {
-            let mut nothing = Scratch::new(self.level);
+            let mut nothing = Workspace::new(self.level);
             self.run_lightly(&mut nothing, 1000 * unix_ms());
             if let Some(key) = nothing.first_lacking {
                 world::mark!("script: it names no key, and its first is found");
@@ -143,19 +143,19 @@ impl Program {
     /// See [`Listings::try_out`].
     pub(super) fn try_listed_keys(&self) {
         self.listings.try_out(|| {
-            let mut nothing = Scratch::new(self.level);
+            let mut nothing = Workspace::new(self.level);
             let outcomes = self.run_lightly(&mut nothing, 1000 * unix_ms());
             let is_error = |outcome: &Outcome| matches!(outcome, Outcome::Reply(Reply::Error(_)));
             let has_failed = outcomes.iter().flatten().any(is_error);
             match nothing.lack() {
-                Some(Lack::Keys(keys)) => (keys, has_failed),
+                Some(MissingData::Keys(keys)) => (keys, has_failed),
                 _ => Default::default(),
             }
         });
     }
 
     /// Answers one of its commands without keys. The error ends the run.
-    pub(super) fn keyless(&self, keys: &mut Scratch, asked: &Inquiry) -> Result<Reply, String> {
+    pub(super) fn keyless(&self, keys: &mut Workspace, asked: &Inquiry) -> Result<Reply, String> {
         let mut keyless = Keyless {
             keys,
             rights: &self.rights,
@@ -193,7 +193,11 @@ impl Program {
     }
 
     /// One such run, beside the rows of a group. `None`: that was not enough.
-    pub(super) fn run_lightly(&self, keys: &mut Scratch<'_>, unix_us: i64) -> Option<Vec<Outcome>> {
+    pub(super) fn run_lightly(
+        &self,
+        keys: &mut Workspace<'_>,
+        unix_us: i64,
+    ) -> Option<Vec<Outcome>> {
         let (outcomes, _) = self.run_within(keys, &self.light_limits(), unix_us, None);
         let is_too_large = |outcome: &Outcome| matches!(outcome, Outcome::TooLarge(_));
         (!outcomes.iter().any(is_too_large)).then_some(outcomes)
@@ -201,7 +205,7 @@ impl Program {
 
     pub(super) fn run_within(
         &self,
-        keys: &mut Scratch,
+        keys: &mut Workspace,
         limits: &Limits,
         unix_us: i64,
         allowed: Option<&Allowance>,
@@ -254,7 +258,7 @@ impl Program {
     fn step(
         &self,
         step: &Step,
-        keys: &mut Scratch,
+        keys: &mut Workspace,
         limits: &Limits,
         unix_us: i64,
     ) -> Result<Outcome, String> {

@@ -2,15 +2,15 @@
 //! *whole* when the answers have each shard once.
 
 use super::Index;
-use crate::redis::store::Store;
+use crate::redis::command_context::CommandContext;
 use crate::server::service::search::check_size;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
 use kv_engine::{Cluster, Failure};
 use kv_redis::Reply;
-use kv_search::messages::{Answer, Ask, Counts, Status, Task, Told};
-use kv_search::{Command, Request, Rounds, Run, shown};
+use kv_search::messages::{Answer, Counts, IndexReply, IndexRequest, Status, Task};
+use kv_search::{Command, CommandResult, Request, ScatterGather, shown};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use world::account::Charge;
@@ -27,7 +27,7 @@ const FAREWELL: Duration = Duration::from_secs(1);
 const LATE: &str = "Timeout limit was reached, which a search can raise with TIMEOUT";
 
 pub(super) struct Groups<'a> {
-    store: &'a Store,
+    store: &'a CommandContext,
     index: &'a Index,
     /// A shard of each group. Requests follow these.
     anchors: Vec<ShardId>,
@@ -43,7 +43,10 @@ impl Drop for Groups<'_> {
             return;
         };
         let (definition, task) = (Bytes::new(), Task::End(id));
-        let (cluster, end) = (self.store.cluster(), encode(&Ask { definition, task }));
+        let (cluster, end) = (
+            self.store.cluster(),
+            encode(&IndexRequest { definition, task }),
+        );
         for anchor in std::mem::take(&mut self.anchors) {
             let (cluster, end) = (cluster.with_timeout(FAREWELL), end.clone());
             world::sync::spawn(async move { drop(cluster.search(anchor, end).await) });
@@ -52,7 +55,7 @@ impl Drop for Groups<'_> {
 }
 
 impl<'a> Groups<'a> {
-    pub(super) fn new(store: &'a Store, index: &'a Index) -> Groups<'a> {
+    pub(super) fn new(store: &'a CommandContext, index: &'a Index) -> Groups<'a> {
         Groups {
             store,
             index,
@@ -72,13 +75,13 @@ impl<'a> Groups<'a> {
     }
 
     /// What the groups have told, and whether that is whole.
-    async fn round(&mut self, task: Task) -> Run<(Vec<Told>, bool)> {
+    async fn round(&mut self, task: Task) -> CommandResult<(Vec<IndexReply>, bool)> {
         let (store, total) = (self.store, self.store.shards().await?);
         if self.anchors.is_empty() {
             self.anchor(0..total);
         }
         let definition = self.index.encoded.clone();
-        let (ask, anchors) = (encode(&Ask { definition, task }), &self.anchors);
+        let (ask, anchors) = (encode(&IndexRequest { definition, task }), &self.anchors);
         let call = |cluster: Cluster| async move {
             try_join_all(anchors.iter().map(|own| cluster.search(*own, ask.clone()))).await
         };
@@ -90,7 +93,7 @@ impl<'a> Groups<'a> {
         for (anchor, answer) in std::mem::take(&mut self.anchors).into_iter().zip(answers) {
             let unreadable = || store.unavailable("the answer of a group is unreadable");
             let Answer { shards, told } = decode(&answer).ok_or_else(unreadable)?;
-            if let Told::Refused(error) = told {
+            if let IndexReply::Refused(error) = told {
                 self.anchors.push(anchor);
                 return Err(Reply::Error(error));
             }
@@ -110,7 +113,7 @@ impl<'a> Groups<'a> {
         self.anchor((0..total).filter(|shard| !is_covered[*shard as usize]));
         let mut sum = Status::default();
         for told in &all {
-            if let Told::Status(own) = told {
+            if let IndexReply::Status(own) = told {
                 sum.add(own.clone());
             }
         }
@@ -121,11 +124,11 @@ impl<'a> Groups<'a> {
     }
 
     /// The sums of all shards.
-    pub(super) async fn status(&mut self) -> Run<Status> {
+    pub(super) async fn status(&mut self) -> CommandResult<Status> {
         loop {
             let (mut sum, (all, is_whole)) = (Status::default(), self.round(Task::Status).await?);
             for told in all {
-                if let Told::Status(own) = told {
+                if let IndexReply::Status(own) = told {
                     sum.add(own);
                 }
             }
@@ -135,7 +138,7 @@ impl<'a> Groups<'a> {
         }
     }
 
-    async fn count(&mut self, words: &[Bytes]) -> Run<Counts> {
+    async fn count(&mut self, words: &[Bytes]) -> CommandResult<Counts> {
         let mut is_whole = words.is_empty();
         let mut sum = Counts::default();
         while !is_whole {
@@ -146,7 +149,7 @@ impl<'a> Groups<'a> {
             );
             for told in all {
                 match told {
-                    Told::Counts(own) => sum.add(&own),
+                    IndexReply::Counts(own) => sum.add(&own),
                     _ => is_whole = false,
                 }
             }
@@ -159,16 +162,16 @@ impl<'a> Groups<'a> {
         request: Arc<Request>,
         sent: (Command, &[Bytes]),
         memory: &mut Charge,
-    ) -> Run<Rounds> {
+    ) -> CommandResult<ScatterGather> {
         let counts = self.count(request.scored_words()).await?;
         let id = *self.search.insert(world::random::random_u64());
-        let mut rounds = Rounds::new(request, sent, counts, id);
+        let mut rounds = ScatterGather::new(request, sent, counts, id);
         loop {
-            let look = Task::Look(rounds.look().clone().into());
+            let look = Task::Pass(rounds.look().clone().into());
             let (all, is_whole) = self.round(look).await?;
             let groups = all.len();
             let seen = Vec::from_iter(all.into_iter().filter_map(|told| match told {
-                Told::Seen(seen) => Some(seen),
+                IndexReply::Pass(seen) => Some(seen),
                 _ => None,
             }));
             let is_whole = is_whole && seen.len() == groups;
@@ -184,12 +187,12 @@ impl<'a> Groups<'a> {
 
 /// Carries a search out to its end. It has no result unless that is complete.
 pub(super) async fn search(
-    store: &Store,
+    store: &CommandContext,
     index: &Index,
     command: Command,
     args: &[Bytes],
     memory: &mut Charge,
-) -> Run<Rounds> {
+) -> CommandResult<ScatterGather> {
     let request = Arc::new(Request::parse(index.definition.clone(), command, args)?);
     let own = request.timeout.map(|time| time.min(LONGEST));
     let longer = own

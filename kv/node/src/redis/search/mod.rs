@@ -2,7 +2,7 @@
 
 mod groups;
 
-use super::store::Store;
+use super::command_context::CommandContext;
 use crate::catalogue;
 use crate::server::service::search::LEVEL;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use ctrler_client::users::Right;
 use groups::Groups;
 use kv_redis::table::{self, Search};
 use kv_redis::{Op, Protocol, Reply};
-use kv_search::{Command, Definition, MAX_CATALOGUE_BYTES, MAX_INDEXES, Run, shown};
+use kv_search::{Command, CommandResult, Definition, MAX_CATALOGUE_BYTES, MAX_INDEXES, shown};
 use std::sync::Arc;
 use world::account::{Charge, Use};
 use world::clock::{Duration, timeout};
@@ -32,7 +32,7 @@ struct Index {
 /// One of these commands, as a connection has sent it.
 pub(super) struct Call {
     /// As the proxy port sees the keys.
-    pub(super) store: Store,
+    pub(super) store: CommandContext,
     pub(super) command: &'static table::Command,
     pub(super) asked: Search,
     pub(super) database: u8,
@@ -40,7 +40,7 @@ pub(super) struct Call {
 }
 
 /// Clients compare these errors word for word, so they have no code.
-fn exactly<T>(text: impl Into<String>) -> Run<T> {
+fn exactly<T>(text: impl Into<String>) -> CommandResult<T> {
     Err(Reply::Error(text.into()))
 }
 
@@ -75,7 +75,7 @@ impl Call {
         definition.prefixes.iter().all(may)
     }
 
-    fn check(&self, right: Right, definition: &Definition) -> Run<()> {
+    fn check(&self, right: Right, definition: &Definition) -> CommandResult<()> {
         match self.may(right, definition) {
             true => Ok(()),
             false => Err(super::errors::noperm(
@@ -84,14 +84,14 @@ impl Call {
         }
     }
 
-    async fn all(&self) -> Run<std::collections::BTreeMap<Bytes, Bytes>> {
+    async fn all(&self) -> CommandResult<std::collections::BTreeMap<Bytes, Bytes>> {
         let read = |cluster| async move { catalogue::all(&cluster).await };
         self.store
             .told(self.store.context().call_everywhere(read).await)
     }
 
     /// One that the user may read.
-    async fn index(&self, name: &Bytes) -> Run<Index> {
+    async fn index(&self, name: &Bytes) -> CommandResult<Index> {
         let read = |cluster| async move {
             catalogue::read(&cluster, catalogue::op("hget", &[name])).await
         };
@@ -115,7 +115,7 @@ impl Call {
         })
     }
 
-    async fn list(&self) -> Run<Reply> {
+    async fn list(&self) -> CommandResult<Reply> {
         let is_seen = |encoded: &Bytes| {
             Definition::from_bytes(encoded).is_some_and(|own| self.may(Right::Read, &own))
         };
@@ -126,7 +126,7 @@ impl Call {
         ))
     }
 
-    async fn create(&self, name: &Bytes, args: &[Bytes]) -> Run<Reply> {
+    async fn create(&self, name: &Bytes, args: &[Bytes]) -> CommandResult<Reply> {
         if self.database != 0 {
             return exactly("Cannot create index on db != 0");
         } else if !self.store.has_level(LEVEL).await? {
@@ -160,7 +160,7 @@ impl Call {
         Ok(Reply::ok())
     }
 
-    async fn info(&self, name: &Bytes) -> Run<Reply> {
+    async fn info(&self, name: &Bytes) -> CommandResult<Reply> {
         let index = self.index(name).await?;
         let status = Groups::new(&self.store, &index).status().await?;
         Ok(index.definition.info(name, &status, self.protocol))
@@ -172,14 +172,14 @@ impl Call {
         command: Command,
         args: &[Bytes],
         memory: &mut Charge,
-    ) -> Run<Reply> {
+    ) -> CommandResult<Reply> {
         let index = self.index(name).await?;
         let rounds = groups::search(&self.store, &index, command, args, memory).await?;
         Ok(rounds.reply(self.protocol))
     }
 
     /// The documents go first, so one that fails halfway can be repeated.
-    async fn drop(&self, name: &Bytes, with_documents: bool) -> Run<Reply> {
+    async fn drop(&self, name: &Bytes, with_documents: bool) -> CommandResult<Reply> {
         let (index, mut deleted) = (self.index(name).await?, 0);
         self.check(Right::Write, &index.definition)?;
         let dropping = async {
@@ -190,12 +190,12 @@ impl Call {
         };
         match dropping.await {
             Ok(_) => Ok(Reply::ok()),
-            Err(Reply::Error(why)) if deleted > 0 => Err(super::store::in_part(&why)),
+            Err(Reply::Error(why)) if deleted > 0 => Err(super::command_context::in_part(&why)),
             Err(error) => Err(error),
         }
     }
 
-    async fn delete_documents(&self, index: &Index, deleted: &mut i64) -> Run<()> {
+    async fn delete_documents(&self, index: &Index, deleted: &mut i64) -> CommandResult<()> {
         let (mut count, mut has_documents) = (DELETED, true);
         while has_documents {
             let (store, page) = (self.store.apart(), count.to_string().into());
@@ -229,15 +229,15 @@ impl Call {
 }
 
 /// Carries out a write whose reply is a number.
-async fn write(store: &Store, op: Op) -> Run<i64> {
-    match super::store::only_reply(store.write(vec![kv_wire::Op::Redis(op)]).await?) {
+async fn write(store: &CommandContext, op: Op) -> CommandResult<i64> {
+    match super::command_context::only_reply(store.write(vec![kv_wire::Op::Redis(op)]).await?) {
         Reply::Integer(count) => Ok(count),
         other => Err(other),
     }
 }
 
 /// Drops all indexes, as a flush of database 0 does in Redis. Returns whether there were any.
-pub(super) async fn drop_all(store: &Store) -> Run<bool> {
+pub(super) async fn drop_all(store: &CommandContext) -> CommandResult<bool> {
     let read =
         |cluster| async move { catalogue::read(&cluster, catalogue::op("exists", &[])).await };
     let has_any = store.told(store.context().call_everywhere(read).await)? != Reply::Integer(0);

@@ -77,7 +77,7 @@ impl Chooser {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::peers::Standing;
+    use crate::server::peers::SentinelState;
 
     /// The members of one group: `.` answers, `h` also hears the first, `t` turns clients away, `r`
     /// refuses connections, and `s` is silent.
@@ -90,10 +90,10 @@ mod tests {
                 's' => Reach::Silent,
                 _ => Reach::Answers,
             },
-            standing: Standing {
+            standing: SentinelState {
                 turns_away: letter == 't',
                 hears: Vec::from_iter((letter == 'h').then_some(1)),
-                ..Standing::default()
+                ..SentinelState::default()
             },
         };
         (1..).zip(letters.chars()).map(member).collect()

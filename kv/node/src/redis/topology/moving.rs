@@ -1,6 +1,6 @@
 //! Shards that another group than their owner serves, until the owner has copied them.
 
-use super::{Told, Topology, View};
+use super::{ControllerReport, Topology, View};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
 use kv_wire::api::{Request, Response, ShardState};
@@ -41,7 +41,7 @@ impl View {
 impl Topology {
     /// Asks the groups that have not completed the configuration which shards they serve. A group
     /// that has left stays in the view only while it serves one.
-    pub(super) async fn follow_moves(&self, told: &Told, view: &mut View) {
+    pub(super) async fn follow_moves(&self, told: &ControllerReport, view: &mut View) {
         let is_behind = |group: &GroupId| {
             let record = told.records.get(group);
             record.is_some_and(|record| record.settled < told.config.num)

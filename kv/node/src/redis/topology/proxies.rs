@@ -1,7 +1,7 @@
 //! The servers as a Sentinel sees them.
 
 use super::{ANSWER, Member, Topology};
-use crate::server::peers::{self, Standing};
+use crate::server::peers::{self, SentinelState};
 use ctrler_client::config::GroupId;
 use futures_util::future::join_all;
 use raft::protocol::NodeId;
@@ -24,7 +24,7 @@ pub(in crate::redis) struct Candidate {
     pub(in crate::redis) proxy: Option<String>,
     pub(in crate::redis) reach: Reach,
     /// Empty if it does not answer.
-    pub(in crate::redis) standing: Standing,
+    pub(in crate::redis) standing: SentinelState,
 }
 
 impl Topology {
@@ -56,7 +56,7 @@ impl Topology {
             } else {
                 Reach::Silent
             },
-            standing: Standing::default(),
+            standing: SentinelState::default(),
         };
         if member.answers || doubted == Some(place) {
             let (began, question) = (now(), encode_versioned(&peers::Request::Standing));

@@ -92,7 +92,7 @@ impl Tracker {
         for name in footprint.read() {
             table.track_late(self.1, name, footprint.since);
         }
-        table.shrink((most, self.0.room));
+        table.shrink(most, self.0.room);
     }
 
     pub(super) fn follow(&self, prefix: &Bytes) {
@@ -128,7 +128,7 @@ impl Tracking {
         let mut table = lock(&self.table);
         keys.iter()
             .for_each(|key| table.track(id, database::name(key)));
-        table.shrink((most, self.room));
+        table.shrink(most, self.room);
     }
 
     pub(super) fn now(&self) -> Moment {
@@ -148,7 +148,7 @@ impl Tracking {
 
     /// Invalidates names until the table has at most so many.
     pub(super) fn shrink(&self, most: usize) {
-        lock(&self.table).shrink((most, self.room));
+        lock(&self.table).shrink(most, self.room);
     }
 
     /// Its lines of INFO.

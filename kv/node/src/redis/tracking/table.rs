@@ -125,7 +125,7 @@ impl Table {
     }
 
     /// Invalidates names until at most so many are left, in so many bytes.
-    pub(super) fn shrink(&mut self, (names, bytes): (usize, usize)) {
+    pub(super) fn shrink(&mut self, names: usize, bytes: usize) {
         while (self.names.len() > names || self.bytes > bytes)
             && let Some((name, _)) = self
                 .names
@@ -214,7 +214,7 @@ mod tests {
         let id = table.add(inbox.clone());
         for n in 0..1000 {
             table.track(id, n.to_string().as_bytes());
-            table.shrink((usize::MAX, 10_000));
+            table.shrink(usize::MAX, 10_000);
         }
         assert!(table.bytes <= 10_000 && table.names.len() > 40);
         let gone = told(&inbox).into_iter().flatten().flatten();

@@ -3,14 +3,14 @@
 //! Each key has one follower at a time, which alone may forget it. That is the task of its group,
 //! or of its shard while the group is being found.
 
-use super::lines::{Lines, UNSEEN};
+use super::queues::{UNSEEN, WaitQueues};
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::select;
 use kv_engine::Cluster;
-use kv_wire::question::{Interest, MAX_QUESTIONS, Poll, Stock};
+use kv_wire::question::{AwaitedKeyState, Interest, MAX_QUESTIONS, Poll};
 use kv_wire::slot;
-use kv_wire::step::Stepped;
+use kv_wire::step::StepReply;
 use kv_wire::txn::Call;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -33,7 +33,7 @@ const INTEREST_BYTES: usize = 1 << 20;
 type Inbox = (Arc<Notify>, Vec<Bytes>);
 
 pub(super) struct Following {
-    pub(super) lines: Mutex<Lines>,
+    pub(super) lines: Mutex<WaitQueues>,
     /// The one that the commands use. It knows best where the leaders are.
     commands: Cluster,
     groups: Mutex<BTreeMap<GroupId, Inbox>>,
@@ -77,10 +77,7 @@ impl Following {
             Some(group) => {
                 let begin = || {
                     let bell = Arc::<Notify>::default();
-                    spawn(
-                        self.clone()
-                            .follow_group((group, home, shards), bell.clone()),
-                    );
+                    spawn(self.clone().follow_group(group, home, shards, bell.clone()));
                     (bell, Vec::new())
                 };
                 let mut groups = lock(&self.groups);
@@ -120,7 +117,9 @@ impl Following {
     /// Ends when the leader has lost the set, or nobody waits. Its keys then find other followers.
     fn follow_group(
         self: Arc<Self>,
-        (group, home, shards): (GroupId, ShardId, u32),
+        group: GroupId,
+        home: ShardId,
+        shards: u32,
         bell: Arc<Notify>,
     ) -> world::Boxed<'static, ()> {
         Box::pin(async move {
@@ -162,7 +161,7 @@ impl Following {
     }
 
     /// `None`: the set is of no more use.
-    async fn call(&self, set: &Set, call: Call) -> Option<Stepped> {
+    async fn call(&self, set: &Set, call: Call) -> Option<StepReply> {
         match self.commands.call(set.home, call).await {
             Ok(_) if self.commands.group_of(set.home) != Some(set.group) => None,
             Ok(answer) => Some(answer),
@@ -191,7 +190,7 @@ impl Following {
                 },
             };
             let answer = self.call(set, Call::Interest(interest)).await?;
-            (answer == Stepped::Done).then(|| set.number.store(number, Relaxed))?;
+            (answer == StepReply::Done).then(|| set.number.store(number, Relaxed))?;
         }
         Some(())
     }
@@ -217,7 +216,7 @@ impl Following {
         let mut heard = 0;
         loop {
             let (id, number) = (set.id, set.number.load(Relaxed));
-            let Stepped::Changed(last, stocks) = self
+            let StepReply::Changed(last, stocks) = self
                 .call(set, Call::Poll(Poll { id, number, heard }))
                 .await?
             else {
@@ -227,8 +226,10 @@ impl Following {
             for (key, stock) in stocks {
                 match stock {
                     _ if !lock(&set.keys).contains(&key) => {}
-                    Stock::Here(seen, elements) => lock(&self.lines).saw(&key, seen, elements),
-                    Stock::Elsewhere => {
+                    AwaitedKeyState::Here(seen, elements) => {
+                        lock(&self.lines).saw(&key, seen, elements)
+                    }
+                    AwaitedKeyState::Elsewhere => {
                         lock(&set.keys).remove(&key);
                         lock(&set.removed).push(key.clone());
                         self.stray(key, set.shards);

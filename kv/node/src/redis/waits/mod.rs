@@ -3,7 +3,7 @@
 
 mod following;
 mod interrupt;
-mod lines;
+mod queues;
 
 pub(super) use interrupt::Interrupt;
 
@@ -58,7 +58,7 @@ impl Waits {
             .map(|(reach, key)| (reach, Bytes::copy_from_slice(key)))
             .unzip();
         let following = &self.following;
-        let new = lock(&following.lines).join(ticket, keys, (command.kind, rivalry), woken.clone());
+        let new = lock(&following.lines).join(ticket, keys, command.kind, rivalry, woken.clone());
         new.into_iter()
             .for_each(|key| following.assign(key, shards));
         Place {

@@ -8,8 +8,8 @@ use kv_engine::SenderTimes;
 use kv_machine::command::Command;
 use kv_machine::query::Query;
 use kv_wire::api::Response;
-use kv_wire::round::Jobs;
-use kv_wire::step::Stepped;
+use kv_wire::step::StepReply;
+use kv_wire::txn_batch::JobsRequest;
 use raft::measure::Stopwatch;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ impl KvService {
     pub(super) async fn take_jobs(
         &self,
         shard: ShardId,
-        jobs: Arc<Jobs>,
+        jobs: Arc<JobsRequest>,
         times: SenderTimes,
         deadline: Duration,
         watch: &Stopwatch,
@@ -36,8 +36,8 @@ impl KvService {
             .inspect_typed(Query::Presence(shard, Bytes::new()))
             .await;
         match Served::of_read(here.map_err(|_| Response::Busy)).into_response() {
-            Response::Stepped(_) if self.wakeup.level() >= 5 => {}
-            Response::Stepped(_) => {
+            Response::StepReply(_) if self.wakeup.level() >= 5 => {}
+            Response::StepReply(_) => {
                 return Response::Malformed("jobs need feature level 5".into()).into();
             }
             refusal => return refusal.into(),
@@ -46,7 +46,7 @@ impl KvService {
         let report = match timeout(deadline / 2, home.carry_out(shard, jobs, times)).await {
             Err(_) => return Response::Unknown.into(),
             Ok(Some(report)) if report.has_done() => {
-                return Response::Stepped(Stepped::Report(report.into())).into();
+                return Response::StepReply(StepReply::Report(report.into())).into();
             }
             Ok(report) => report,
         };
@@ -56,10 +56,10 @@ impl KvService {
         let left = deadline.saturating_sub(began.elapsed());
         let answer = self.write(command, false, left, watch).await;
         Served::from(match (answer.into_response(), report) {
-            (Response::Stepped(Stepped::Nothing), Some(why)) => {
-                Response::Stepped(Stepped::Report(why.into()))
+            (Response::StepReply(StepReply::Nothing), Some(why)) => {
+                Response::StepReply(StepReply::Report(why.into()))
             }
-            (receipt @ (Response::Stepped(_) | Response::Written(_)), _) | (receipt, None) => {
+            (receipt @ (Response::StepReply(_) | Response::Written(_)), _) | (receipt, None) => {
                 receipt
             }
             // A refusal would say that nothing has happened, and the round may yet commit.

@@ -7,7 +7,7 @@ use crate::server::{clocks, measuring};
 use ctrler_client::config::ShardId;
 use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::command::Command;
-use kv_machine::line::Intent;
+use kv_machine::lock_queue::Intent;
 use kv_machine::query::{Answer, Query};
 use kv_redis::Deadline;
 use kv_wire::api::Response;
@@ -242,7 +242,8 @@ impl KvService {
     pub(crate) async fn execute(
         &self,
         command: &Command,
-        (grows, waits): (bool, bool),
+        grows: bool,
+        waits: bool,
         deadline: Duration,
     ) -> Response {
         let (shard, command) = (command.changes(), Cow::Borrowed(command));

@@ -9,12 +9,12 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kv_engine::SenderTimes;
 use kv_machine::command::Command;
-use kv_machine::line::Intent;
+use kv_machine::lock_queue::Intent;
 use kv_machine::query::{Answer, Query};
 use kv_machine::reply::Reply;
 use kv_machine::write::is_flush;
 use kv_wire::api::Response;
-use kv_wire::step::{Locker, Obstacle, Step, Stepped};
+use kv_wire::step::{LockOwner, Obstacle, Step, StepReply};
 use kv_wire::txn::{Call, TxnId, check_keys};
 use raft::measure::Stopwatch;
 use raft::session::Seq;
@@ -67,7 +67,8 @@ impl KvService {
     /// Proposes a step. It never waits, because its session has others behind it.
     pub(super) async fn take_step(
         &self,
-        (shard, seq): (ShardId, Seq),
+        shard: ShardId,
+        seq: Seq,
         mut step: Arc<Step>,
         deadline: Duration,
         watch: &Stopwatch,
@@ -77,7 +78,10 @@ impl KvService {
             Step::Begin(secret, claim) | Step::Lock(TxnId { secret, .. }, claim) => {
                 (Some(*secret), vec![(shard, claim)])
             }
-            Step::LockAll(Locker::Begin(secret) | Locker::Lock(TxnId { secret, .. }), claims) => {
+            Step::LockAll(
+                LockOwner::Begin(secret) | LockOwner::Lock(TxnId { secret, .. }),
+                claims,
+            ) => {
                 let each = claims.iter().map(|(shard, claim)| (*shard, claim));
                 (Some(*secret), each.collect())
             }
@@ -101,7 +105,7 @@ impl KvService {
         if let Some(name) = name
             && let Served::Reply(Reply::Client(response) | Reply::Written(response, _)) = &served
             && let Response::WrongGroup { .. }
-            | Response::Stepped(Stepped::Stopped(Obstacle::Split)) = response
+            | Response::StepReply(StepReply::Stopped(Obstacle::Split)) = response
         {
             line.give_up(name);
         }
@@ -154,7 +158,7 @@ impl KvService {
         let end = now() + deadline / 2;
         while self.replica.is_leader() {
             match self.replica.time_of_day() {
-                Some(reached) if reached > unix_ms => return Response::Stepped(Stepped::Done),
+                Some(reached) if reached > unix_ms => return Response::StepReply(StepReply::Done),
                 Some(reached) if now() < end => {
                     let behind = Duration::from_millis((unix_ms - reached).saturating_add(1));
                     sleep(behind.min(end.saturating_duration_since(now()))).await;
@@ -173,7 +177,7 @@ impl KvService {
         watch: &Stopwatch,
     ) -> Served {
         match call {
-            Call::Look {
+            Call::ReadKeys {
                 holder,
                 claim,
                 room,

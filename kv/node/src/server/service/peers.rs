@@ -1,7 +1,7 @@
 //! Answers what [other kv servers tell and ask](crate::server::peers).
 
 use super::KvService;
-use crate::server::peers::{Request, Standing};
+use crate::server::peers::{Request, SentinelState};
 use bytes::Bytes;
 use world::codec::{decode_versioned, encode_versioned};
 
@@ -25,7 +25,7 @@ impl KvService {
                     .map(|member| member.node);
                 let hears = hears.filter(|node| *node != group.node).collect();
                 let own = world::sync::lock(&self.standing).clone();
-                return encode_versioned(&Standing { hears, ..own });
+                return encode_versioned(&SentinelState { hears, ..own });
             }
             None => {}
         }

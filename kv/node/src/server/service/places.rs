@@ -4,17 +4,17 @@ use super::KvService;
 use crate::server::served::Served;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_machine::line::{Intent, Wish};
+use kv_machine::lock_queue::{Intent, WaitRequest};
 use kv_wire::api::Response;
-use kv_wire::line::{HOLD, NumberedQueue, Queue, Standing, Ticket, Wants};
+use kv_wire::lock_queue::{HOLD, NumberedQueue, QueueRequest, QueueStatus, Ticket, WaitCondition};
 use kv_wire::slot;
-use kv_wire::step::{Obstacle, Stepped};
+use kv_wire::step::{Obstacle, StepReply};
 use kv_wire::txn::check_keys;
 use std::time::Duration;
 use world::clock::now;
 
 /// Whether a poll must end although it is not its turn.
-fn is_news(standing: &Standing, is_patient: bool) -> bool {
+fn is_news(standing: &QueueStatus, is_patient: bool) -> bool {
     match standing.lasting.is_empty() {
         true => standing.is_overtaken,
         false => !is_patient,
@@ -42,26 +42,26 @@ impl KvService {
         if let Some(refusal) = self.without_a_place(&keys) {
             return refusal;
         }
-        let wish = Wish {
+        let wish = WaitRequest {
             intent: name.map_or(Intent::Use, |_| Intent::Lock),
             keys: keys.into_iter().collect(),
             shards: [shard].into(),
         };
         let place = self.wakeup.lock_queue().queue(name, None, wish);
         let answer = match place.turn(now() + deadline / 2).await {
-            true => Stepped::Done,
-            false => Stepped::Stopped(Obstacle::Locked(shard)),
+            true => StepReply::Done,
+            false => StepReply::Stopped(Obstacle::Locked(shard)),
         };
         if name.is_some() {
             place.keep();
         }
-        Response::Stepped(answer).into()
+        Response::StepReply(answer).into()
     }
 
-    fn wish_of(&self, queue: Queue) -> Wish {
+    fn wish_of(&self, queue: QueueRequest) -> WaitRequest {
         let shards = self.wakeup.shards();
         let shard_of = |key: &Bytes| slot::shard(key, shards);
-        Wish {
+        WaitRequest {
             intent: match queue.is_in_order {
                 true => Intent::LockNext,
                 false => Intent::LockAll,
@@ -72,7 +72,7 @@ impl KvService {
     }
 
     /// Answers the poll of a coordinator of 0.5.0.
-    pub(super) async fn poll_line(&self, queue: Queue, deadline: Duration) -> Served {
+    pub(super) async fn poll_line(&self, queue: QueueRequest, deadline: Duration) -> Served {
         if let Some(refusal) = self.without_a_place(&queue.keys) {
             return refusal;
         }
@@ -84,7 +84,7 @@ impl KvService {
         if comes_back {
             place.keep();
         }
-        Response::Stepped(Stepped::Standing(standing.into())).into()
+        Response::StepReply(StepReply::Standing(standing.into())).into()
     }
 
     /// Takes, keeps or frees a place, and answers when there is news of it.
@@ -104,15 +104,15 @@ impl KvService {
         );
         let (line, keys) = (self.wakeup.lock_queue(), wish.keys.len());
         let Some(place) = line.poll(ticket, poll.number, wish) else {
-            return Response::Stepped(Stepped::Waiting(Box::default(), Vec::new())).into();
+            return Response::StepReply(StepReply::Waiting(Box::default(), Vec::new())).into();
         };
-        let has_a_key = || wants == Wants::AnyKey && place.blocked().len() < keys;
+        let has_a_key = || wants == WaitCondition::AnyKey && place.blocked().len() < keys;
         let standing = (place.wait(until, |it| is_news(it, is_patient) || has_a_key())).await;
-        let blocked = match wants == Wants::Turn || standing.is_turn {
+        let blocked = match wants == WaitCondition::Turn || standing.is_turn {
             true => Vec::new(),
             false => place.blocked(),
         };
         place.keep();
-        Response::Stepped(Stepped::Waiting(standing.into(), blocked)).into()
+        Response::StepReply(StepReply::Waiting(standing.into(), blocked)).into()
     }
 }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use kv_machine::query::{Answer, Asked, Programs, Query};
 use kv_redis::{Deadline, Now};
 use kv_wire::api::Response;
-use kv_wire::question::{Answered, MAX_QUESTIONS, Question, Questions};
-use kv_wire::step::Stepped;
+use kv_wire::question::{MAX_QUESTIONS, Question, QuestionReply, Questions};
+use kv_wire::step::StepReply;
 use raft::measure::{Kind, Operation, Stopwatch};
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,11 +66,11 @@ impl KvService {
             None => at.unix_ms.is_some_and(|date| date as i64 <= unix_ms()),
         };
         let judge = |(until, answered): (Option<Deadline>, _)| match until.is_some_and(has_come) {
-            true => Answered::Open,
+            true => QuestionReply::Open,
             false => answered,
         };
-        let answers = Stepped::Answered(answers.into_iter().map(judge).collect());
-        Served::Read(Response::Stepped(answers), charge)
+        let answers = StepReply::Answered(answers.into_iter().map(judge).collect());
+        Served::Read(Response::StepReply(answers), charge)
     }
 
     /// The time of a command that is proposed now.

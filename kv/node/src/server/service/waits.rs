@@ -5,8 +5,8 @@ use kv_machine::awaited::Untaken;
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
 use kv_wire::api::Response;
-use kv_wire::question::{Interest, POLL, Poll, Stock};
-use kv_wire::step::Stepped;
+use kv_wire::question::{AwaitedKeyState, Interest, POLL, Poll};
+use kv_wire::step::StepReply;
 use std::time::Duration;
 use world::clock::timeout;
 
@@ -14,15 +14,15 @@ impl KvService {
     /// See [`kv_wire::txn::Call::Interest`].
     pub(super) fn take_interest(&self, interest: &Interest) -> Response {
         match self.wakeup.awaited().take_in(interest) {
-            Ok(()) => Response::Stepped(Stepped::Done),
-            Err(Untaken::Unknown) => Response::Stepped(Stepped::Over),
+            Ok(()) => Response::StepReply(StepReply::Done),
+            Err(Untaken::Unknown) => Response::StepReply(StepReply::Over),
             Err(Untaken::Full) => Response::Invalid("too many keys are awaited".to_owned()),
         }
     }
 
     /// See [`kv_wire::txn::Call::Poll`].
     pub(super) async fn poll_awaited(&self, poll: Poll, deadline: Duration) -> Response {
-        let (awaited, over) = (self.wakeup.awaited(), Response::Stepped(Stepped::Over));
+        let (awaited, over) = (self.wakeup.awaited(), Response::StepReply(StepReply::Over));
         let Some(bell) = awaited.bell(poll.id) else {
             return over;
         };
@@ -37,9 +37,10 @@ impl KvService {
             return over;
         };
         // After their numbers, so that it has each of those changes.
-        let stocks: Option<Vec<Stock>> = inspect(&self.replica, Query::Stocks(keys.clone())).await;
+        let stocks: Option<Vec<AwaitedKeyState>> =
+            inspect(&self.replica, Query::Stocks(keys.clone())).await;
         stocks.map_or(Response::Busy, |stocks| {
-            Response::Stepped(Stepped::Changed(
+            Response::StepReply(StepReply::Changed(
                 last,
                 keys.into_iter().zip(stocks).collect(),
             ))

@@ -5,7 +5,7 @@
 
 use super::{ITEM_WORK, Tree};
 use crate::Reply;
-use crate::collection::db::{Run, for_each};
+use crate::collection::db::{CommandResult, for_each};
 use crate::collection::node::cells;
 use bytes::Bytes;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use std::ops::Range;
 const AHEAD: u64 = 3;
 
 /// Takes an item, and says whether it wants the next.
-type Visit<'v> = &'v mut dyn FnMut(Bytes) -> Run<bool>;
+type Visit<'v> = &'v mut dyn FnMut(Bytes) -> CommandResult<bool>;
 
 struct Walk<'v> {
     reverse: bool,
@@ -26,7 +26,7 @@ struct Walk<'v> {
 
 impl Tree<'_> {
     /// The items in a range, from its end if `reverse`.
-    pub(crate) fn items(&self, range: Range<u64>, reverse: bool) -> Run<Vec<Bytes>> {
+    pub(crate) fn items(&self, range: Range<u64>, reverse: bool) -> CommandResult<Vec<Bytes>> {
         let mut items = Vec::new();
         self.walk(range, reverse, self.len, &mut |item| {
             items.push(item);
@@ -36,19 +36,24 @@ impl Tree<'_> {
     }
 
     /// Visits the items in a range, from its end if `reverse`. Before an error some may be skipped.
-    pub(crate) fn each(&self, range: Range<u64>, reverse: bool, visit: Visit<'_>) -> Run<()> {
+    pub(crate) fn each(
+        &self,
+        range: Range<u64>,
+        reverse: bool,
+        visit: Visit<'_>,
+    ) -> CommandResult<()> {
         self.walk(range, reverse, AHEAD, visit)
     }
 
     /// On a coordinator, reads all pages of a range. So one run finds those that it lacks.
-    pub(crate) fn prefetch(&self, range: Range<u64>) -> Run<()> {
+    pub(crate) fn prefetch(&self, range: Range<u64>) -> CommandResult<()> {
         match self.pages.db.is_copy() {
             true => self.prefetch_below(&self.root, self.height, range),
             false => Ok(()),
         }
     }
 
-    fn prefetch_below(&self, node: &[u8], height: u64, range: Range<u64>) -> Run<()> {
+    fn prefetch_below(&self, node: &[u8], height: u64, range: Range<u64>) -> CommandResult<()> {
         let mut end = 0u64;
         for_each(cells(node), |cell| {
             let start = end;
@@ -65,7 +70,13 @@ impl Tree<'_> {
         })
     }
 
-    fn walk(&self, range: Range<u64>, reverse: bool, ahead: u64, visit: Visit<'_>) -> Run<()> {
+    fn walk(
+        &self,
+        range: Range<u64>,
+        reverse: bool,
+        ahead: u64,
+        visit: Visit<'_>,
+    ) -> CommandResult<()> {
         let mut walk = Walk {
             reverse,
             visit,
@@ -87,7 +98,7 @@ impl Walk<'_> {
         node: &Bytes,
         height: u64,
         range: Range<u64>,
-    ) -> Run<bool> {
+    ) -> CommandResult<bool> {
         let (mut within, mut start) = (Vec::new(), 0);
         for cell in cells(node) {
             let end = start + cell.items(height);
@@ -133,7 +144,7 @@ impl Walk<'_> {
 
     /// Passes items that it cannot read. They cost their work, so a range that is too long is
     /// refused before its pages are fetched.
-    fn skip(&mut self, tree: &Tree<'_>, error: Reply, items: u64) -> Run<bool> {
+    fn skip(&mut self, tree: &Tree<'_>, error: Reply, items: u64) -> CommandResult<bool> {
         if error != Reply::Null {
             return Err(error);
         }

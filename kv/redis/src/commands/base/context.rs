@@ -10,7 +10,7 @@ use bytes::Bytes;
 use std::cell::Cell;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(crate) use crate::collection::db::Run;
+pub(crate) use crate::collection::db::CommandResult;
 
 /// A command while it runs.
 pub(crate) struct Cx<'a> {
@@ -44,7 +44,7 @@ impl<'a> Cx<'a> {
     }
 
     /// The collection of the first argument.
-    pub(crate) fn open(&self, kind: Kind) -> Run<Collection<'a>> {
+    pub(crate) fn open(&self, kind: Kind) -> CommandResult<Collection<'a>> {
         Collection::open(self.db, &self.args[0], kind)
     }
 
@@ -53,7 +53,7 @@ impl<'a> Cx<'a> {
         &self,
         keys: &'k [Bytes],
         kind: Kind,
-    ) -> Run<Option<(&'k Bytes, Collection<'a>)>> {
+    ) -> CommandResult<Option<(&'k Bytes, Collection<'a>)>> {
         for key in keys {
             // A key of another kind ends no wait.
             if self.attempt() == Attempt::Again && self.kind(key)? != Some(kind) {
@@ -67,7 +67,7 @@ impl<'a> Cx<'a> {
         Ok(None)
     }
 
-    pub(crate) fn kind(&self, key: &Bytes) -> Run<Option<Kind>> {
+    pub(crate) fn kind(&self, key: &Bytes) -> CommandResult<Option<Kind>> {
         Ok(self.db.stat(key)?.map(|stat| stat.kind))
     }
 
@@ -117,7 +117,7 @@ impl<'a> Cx<'a> {
         &self,
         from: usize,
         ends: [&str; 2],
-    ) -> Run<(&'a [Bytes], bool, u64)> {
+    ) -> CommandResult<(&'a [Bytes], bool, u64)> {
         at_least(1, &self.args[from], "numkeys should be greater than 0")?;
         let keys = self.movable_keys();
         let ([_, ..], [end, options @ ..]) = (keys, &self.args[from + 1 + keys.len()..]) else {
@@ -140,13 +140,13 @@ impl<'a> Cx<'a> {
     }
 
     /// The keys of `BLPOP` and its like, which a timeout follows.
-    pub(crate) fn before_timeout(&self) -> Run<&'a [Bytes]> {
+    pub(crate) fn before_timeout(&self) -> CommandResult<&'a [Bytes]> {
         let (keys, seconds) = self.args.split_at(self.args.len() - 1);
         timeout(&seconds[0]).map(|_| keys)
     }
 }
 
-pub(crate) fn fail<T>(text: impl std::fmt::Display) -> Run<T> {
+pub(crate) fn fail<T>(text: impl std::fmt::Display) -> CommandResult<T> {
     Err(Reply::error(text))
 }
 
@@ -155,7 +155,7 @@ pub(crate) fn is(word: &[u8], option: &str) -> bool {
 }
 
 /// Whether a word is the second of two.
-pub(crate) fn either(word: &[u8], [first, second]: [&str; 2]) -> Run<bool> {
+pub(crate) fn either(word: &[u8], [first, second]: [&str; 2]) -> CommandResult<bool> {
     match is(word, first) || is(word, second) {
         true => Ok(is(word, second)),
         false => syntax(),
@@ -163,12 +163,12 @@ pub(crate) fn either(word: &[u8], [first, second]: [&str; 2]) -> Run<bool> {
 }
 
 /// An integer, or this error.
-pub(crate) fn integer_or(text: &[u8], error: &str) -> Run<i64> {
+pub(crate) fn integer_or(text: &[u8], error: &str) -> CommandResult<i64> {
     number::integer(text).ok_or_else(|| Reply::error(error))
 }
 
 /// An integer from `least` on, or this error.
-pub(crate) fn at_least(least: u64, text: &[u8], error: &str) -> Run<u64> {
+pub(crate) fn at_least(least: u64, text: &[u8], error: &str) -> CommandResult<u64> {
     let number = u64::try_from(integer_or(text, error)?).ok();
     number
         .filter(|number| *number >= least)
@@ -176,12 +176,12 @@ pub(crate) fn at_least(least: u64, text: &[u8], error: &str) -> Run<u64> {
 }
 
 /// The count of a pop.
-pub(crate) fn how_many(text: &Bytes) -> Run<u64> {
+pub(crate) fn how_many(text: &Bytes) -> CommandResult<u64> {
     at_least(0, text, "value is out of range, must be positive")
 }
 
 /// An integer that has a negative.
-pub(crate) fn symmetric(text: &[u8]) -> Run<i64> {
+pub(crate) fn symmetric(text: &[u8]) -> CommandResult<i64> {
     match super::arguments::integer(text)? {
         i64::MIN => fail(format!(
             "value is out of range, value must between -{0} and {0}",
@@ -191,11 +191,11 @@ pub(crate) fn symmetric(text: &[u8]) -> Run<i64> {
     }
 }
 
-pub(crate) fn float_or(text: &[u8], error: &str) -> Run<f64> {
+pub(crate) fn float_or(text: &[u8], error: &str) -> CommandResult<f64> {
     double::parse(text).ok_or_else(|| Reply::error(error))
 }
 
-pub(crate) fn float(text: &[u8]) -> Run<f64> {
+pub(crate) fn float(text: &[u8]) -> CommandResult<f64> {
     float_or(text, "value is not a valid float")
 }
 
@@ -218,8 +218,8 @@ pub(crate) fn bulks(all: impl IntoIterator<Item = Bytes>) -> Reply {
 /// A list with the reply for each.
 pub(crate) fn each<T>(
     all: impl IntoIterator<Item = T>,
-    mut reply: impl FnMut(T) -> Run<Reply>,
-) -> Run<Reply> {
+    mut reply: impl FnMut(T) -> CommandResult<Reply>,
+) -> CommandResult<Reply> {
     let mut replies = Vec::new();
     for_each(all, |one| reply(one).map(|reply| replies.push(reply)))?;
     Ok(Reply::Array(replies))
@@ -228,8 +228,8 @@ pub(crate) fn each<T>(
 /// For how many something is true.
 pub(crate) fn tally<T>(
     all: impl IntoIterator<Item = T>,
-    mut test: impl FnMut(T) -> Run<bool>,
-) -> Run<u64> {
+    mut test: impl FnMut(T) -> CommandResult<bool>,
+) -> CommandResult<u64> {
     let mut count = 0;
     for_each(all, |one| test(one).map(|is| count += u64::from(is)))?;
     Ok(count)
@@ -237,7 +237,7 @@ pub(crate) fn tally<T>(
 
 impl Collection<'_> {
     /// Stores it if a command has changed any elements, and returns their number.
-    pub(crate) fn save_changed(self, changed: u64, event: &'static str) -> Run<Reply> {
+    pub(crate) fn save_changed(self, changed: u64, event: &'static str) -> CommandResult<Reply> {
         if changed > 0 {
             self.save_as(event)?;
         }

@@ -3,7 +3,7 @@
 //! Members of different builds apply the same words, so a released function never changes what it
 //! does. A new option or a corrected result is a further function: a [`Revision`].
 
-use super::context::{Cx, Run};
+use super::context::{CommandResult, Cx};
 use super::operation::Level;
 use super::sent::{Attempt, Stamp};
 use super::signature::{Predicate, Signature};
@@ -11,7 +11,7 @@ use crate::Reply;
 use bytes::Bytes;
 
 /// Reads the arguments of a request, and carries it out.
-pub(crate) type Function = fn(&Cx) -> Run<Reply>;
+pub(crate) type Function = fn(&Cx) -> CommandResult<Reply>;
 
 /// A command at each of its levels.
 #[derive(Clone, Copy, Debug)]

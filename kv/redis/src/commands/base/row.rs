@@ -95,7 +95,6 @@ pub(crate) struct Row {
 }
 
 /// Begins a row. The columns are the fields of [`Command`] with these names.
-#[expect(clippy::too_many_arguments, reason = "a row has as many columns")]
 pub(crate) const fn command(
     name: &'static str,
     arity: i32,

@@ -3,7 +3,7 @@
 use super::document::{Document, Done, Lacks, no_key, no_path, replies, text, wrong_value};
 use crate::Reply;
 use crate::commands::base::arguments::integer;
-use crate::commands::base::context::{Cx, Run, fail};
+use crate::commands::base::context::{CommandResult, Cx, fail};
 use bytes::Bytes;
 use kv_json::Value;
 
@@ -17,16 +17,16 @@ fn nearest(index: i64, len: usize) -> usize {
 fn each_array(
     cx: &Cx,
     added: &[Bytes],
-    change: impl for<'t> Fn(&mut Vec<Value<'t>>, &[Value<'t>]) -> Run<Done>,
-) -> Run<Reply> {
+    change: impl for<'t> Fn(&mut Vec<Value<'t>>, &[Value<'t>]) -> CommandResult<Done>,
+) -> CommandResult<Reply> {
     let (document, path) = (Document::open(cx)?, cx.path()?);
     let before = document.needed()?;
     let added = added
         .iter()
         .map(|text| cx.parse(text))
-        .collect::<Run<Vec<_>>>()?;
+        .collect::<CommandResult<Vec<_>>>()?;
     let weight = added.iter().map(Value::weight).sum();
-    let all = document.change((&before, &path), weight, |value| match value {
+    let all = document.change(&before, &path, weight, |value| match value {
         Value::Array(elements) => {
             cx.db.spend(size_of_val(&elements[..]) as u64)?;
             change(elements, &added)
@@ -36,14 +36,14 @@ fn each_array(
     replies(all, &path, "not an array")
 }
 
-pub(super) fn append(cx: &Cx) -> Run<Reply> {
+pub(super) fn append(cx: &Cx) -> CommandResult<Reply> {
     each_array(cx, &cx.args[2..], |elements, added| {
         elements.extend_from_slice(added);
         Ok(Done::Changed(Reply::count(elements.len())))
     })
 }
 
-pub(super) fn insert(cx: &Cx) -> Run<Reply> {
+pub(super) fn insert(cx: &Cx) -> CommandResult<Reply> {
     let index = integer(&cx.args[2])?;
     each_array(cx, &cx.args[3..], |elements, added| {
         let len = elements.len() as i64;
@@ -56,7 +56,7 @@ pub(super) fn insert(cx: &Cx) -> Run<Reply> {
     })
 }
 
-pub(super) fn pop(cx: &Cx) -> Run<Reply> {
+pub(super) fn pop(cx: &Cx) -> CommandResult<Reply> {
     cx.at_most(3)?;
     let index = cx.args.get(2).map_or(Ok(-1), |index| integer(index))?;
     each_array(cx, &[], |elements, _| match elements.len() {
@@ -65,7 +65,7 @@ pub(super) fn pop(cx: &Cx) -> Run<Reply> {
     })
 }
 
-pub(super) fn trim(cx: &Cx) -> Run<Reply> {
+pub(super) fn trim(cx: &Cx) -> CommandResult<Reply> {
     let (start, stop) = (integer(&cx.args[2])?, integer(&cx.args[3])?);
     each_array(cx, &[], |elements, _| {
         let len = elements.len();
@@ -81,7 +81,7 @@ pub(super) fn trim(cx: &Cx) -> Run<Reply> {
 }
 
 /// The end is not included, and 0 stands for none.
-pub(super) fn index(cx: &Cx) -> Run<Reply> {
+pub(super) fn index(cx: &Cx) -> CommandResult<Reply> {
     cx.at_most(5)?;
     let bound = |at: usize| cx.args.get(at).map_or(Ok(0), |bound| integer(bound));
     let (sought, start, end) = (cx.parse(&cx.args[2])?, bound(3)?, bound(4)?);
@@ -107,7 +107,7 @@ pub(super) fn index(cx: &Cx) -> Run<Reply> {
     })
 }
 
-pub(super) fn len(cx: &Cx) -> Run<Reply> {
+pub(super) fn len(cx: &Cx) -> CommandResult<Reply> {
     let lacks = Lacks {
         key: no_key,
         path: no_path,

@@ -5,7 +5,7 @@ use crate::channels::Classes;
 use crate::collection::Collection;
 use crate::collection::tree::ITEM_WORK;
 use crate::commands::base::arguments::wrong_number;
-use crate::commands::base::context::{Cx, Run, fail};
+use crate::commands::base::context::{CommandResult, Cx, fail};
 use crate::{Kind, Reply};
 use bytes::Bytes;
 use kv_json::{Error, MAX_BYTES, Match, Path, Style, Value};
@@ -35,21 +35,21 @@ impl From<Error> for Reply {
     }
 }
 
-pub(super) fn no_key<T>() -> Run<T> {
+pub(super) fn no_key<T>() -> CommandResult<T> {
     fail("could not perform this operation on a key that doesn't exist")
 }
 
-pub(super) fn no_path<T>() -> Run<T> {
+pub(super) fn no_path<T>() -> CommandResult<T> {
     fail("Path does not exist")
 }
 
-pub(super) fn wrong_value<T>(expected: &str) -> Run<T> {
+pub(super) fn wrong_value<T>(expected: &str) -> CommandResult<T> {
     let text = format!("WRONGTYPE wrong type of path value - expected {expected}");
     Err(Reply::Error(text))
 }
 
 /// Refuses to put a value of this weight, which is at most twice its bytes, in so many places.
-pub(super) fn fits(weight: usize, places: usize) -> Run<()> {
+pub(super) fn fits(weight: usize, places: usize) -> CommandResult<()> {
     match weight.saturating_mul(places) <= 2 * MAX_BYTES {
         true => Ok(()),
         false => fail(format!(
@@ -60,30 +60,30 @@ pub(super) fn fits(weight: usize, places: usize) -> Run<()> {
 }
 
 /// The text of a value, for a reply.
-pub(super) fn text(value: &Value<'_>) -> Run<Reply> {
+pub(super) fn text(value: &Value<'_>) -> CommandResult<Reply> {
     Ok(Reply::bulk(Style::default().print(value, MAX_REPLY)?))
 }
 
 impl<'a> Cx<'a> {
     /// The path behind the key. Without one it is the root, in the older dialect.
-    pub(super) fn path(&self) -> Run<Path<'a>> {
+    pub(super) fn path(&self) -> CommandResult<Path<'a>> {
         self.parse_path(self.args.get(1).map_or(b".", |path| path))
     }
 
-    pub(super) fn parse_path<'t>(&self, text: &'t [u8]) -> Run<Path<'t>> {
+    pub(super) fn parse_path<'t>(&self, text: &'t [u8]) -> CommandResult<Path<'t>> {
         self.db.spend(PARSE_WORK * text.len() as u64)?;
         Ok(Path::parse(text)?)
     }
 
     /// Refuses more than so many arguments.
-    pub(super) fn at_most(&self, args: usize) -> Run<()> {
+    pub(super) fn at_most(&self, args: usize) -> CommandResult<()> {
         match self.args.len() <= args {
             true => Ok(()),
             false => Err(wrong_number(self.name())),
         }
     }
 
-    pub(super) fn parse<'t>(&self, text: &'t [u8]) -> Run<Value<'t>> {
+    pub(super) fn parse<'t>(&self, text: &'t [u8]) -> CommandResult<Value<'t>> {
         self.db.spend(PARSE_WORK * text.len() as u64)?;
         if text.len() > SHORT_TEXT {
             self.db.allocate(parsed_bytes(text))?;
@@ -92,13 +92,13 @@ impl<'a> Cx<'a> {
     }
 
     /// The compact text of a document, which has about `expected` bytes.
-    pub(super) fn print(&self, root: &Value<'_>, expected: usize) -> Run<Bytes> {
+    pub(super) fn print(&self, root: &Value<'_>, expected: usize) -> CommandResult<Bytes> {
         let text = root.to_document(expected)?;
         self.copies(text.len()).map(|()| text.into())
     }
 
     /// Counts the work for so many bytes.
-    pub(super) fn copies(&self, bytes: usize) -> Run<()> {
+    pub(super) fn copies(&self, bytes: usize) -> CommandResult<()> {
         self.db.spend(ITEM_WORK + COPY_WORK * bytes as u64)
     }
 
@@ -106,7 +106,7 @@ impl<'a> Cx<'a> {
         &self,
         path: &Path<'_>,
         root: &'v Value<'t>,
-    ) -> Run<Vec<Match<'v, 't>>> {
+    ) -> CommandResult<Vec<Match<'v, 't>>> {
         let refusal = Cell::new(None);
         let meter = |work| {
             let spent = self
@@ -125,7 +125,7 @@ impl<'a> Cx<'a> {
         path: &Path<'_>,
         root: &'v Value<'t>,
         is_legacy: bool,
-    ) -> Run<Vec<&'v Value<'t>>> {
+    ) -> CommandResult<Vec<&'v Value<'t>>> {
         let found =
             self.select(path, root)?
                 .into_iter()
@@ -139,11 +139,11 @@ impl<'a> Cx<'a> {
 /// What a read answers when it finds nothing to look at.
 pub(super) struct Lacks {
     /// With `$`, if the key does not exist. The older dialect has no value then.
-    pub(super) key: fn() -> Run<Reply>,
+    pub(super) key: fn() -> CommandResult<Reply>,
     /// In the older dialect, if the path matches nothing.
-    pub(super) path: fn() -> Run<Reply>,
+    pub(super) path: fn() -> CommandResult<Reply>,
     /// In the older dialect, if the match is of another type.
-    pub(super) kind: fn() -> Run<Reply>,
+    pub(super) kind: fn() -> CommandResult<Reply>,
 }
 
 /// What a write has done to one match.
@@ -161,11 +161,11 @@ pub(super) struct Document<'a, 'c> {
 
 impl<'a, 'c> Document<'a, 'c> {
     /// That of the first argument.
-    pub(super) fn open(cx: &'c Cx<'a>) -> Run<Document<'a, 'c>> {
+    pub(super) fn open(cx: &'c Cx<'a>) -> CommandResult<Document<'a, 'c>> {
         Document::of(cx, &cx.args[0])
     }
 
-    pub(super) fn of(cx: &'c Cx<'a>, key: &'c Bytes) -> Run<Document<'a, 'c>> {
+    pub(super) fn of(cx: &'c Cx<'a>, key: &'c Bytes) -> CommandResult<Document<'a, 'c>> {
         let stored = Collection::open(cx.db, key, Kind::Json)?;
         Ok(Document { cx, key, stored })
     }
@@ -174,24 +174,24 @@ impl<'a, 'c> Document<'a, 'c> {
         self.stored.exists()
     }
 
-    pub(super) fn text(&self) -> Run<Option<Bytes>> {
+    pub(super) fn text(&self) -> CommandResult<Option<Bytes>> {
         self.stored.document()
     }
 
     /// The text of a key that must exist.
-    pub(super) fn needed(&self) -> Run<Bytes> {
+    pub(super) fn needed(&self) -> CommandResult<Bytes> {
         self.text()?.map_or_else(no_key, Ok)
     }
 
     /// Stores a text, with a notification.
-    pub(super) fn save(&self, text: Bytes, event: &'static str) -> Run<()> {
+    pub(super) fn save(&self, text: Bytes, event: &'static str) -> CommandResult<()> {
         self.stored
             .save_document(text)
             .map(|()| self.stored.notify(event))
     }
 
     /// Deletes the key. Redis tells only the module's event.
-    pub(super) fn delete(&self) -> Run<()> {
+    pub(super) fn delete(&self) -> CommandResult<()> {
         self.cx.db.delete(self.key)?;
         self.cx
             .db
@@ -203,8 +203,8 @@ impl<'a, 'c> Document<'a, 'c> {
     pub(super) fn read(
         &self,
         lacks: Lacks,
-        look: impl Fn(&Value<'_>) -> Run<Option<Reply>>,
-    ) -> Run<Reply> {
+        look: impl Fn(&Value<'_>) -> CommandResult<Option<Reply>>,
+    ) -> CommandResult<Reply> {
         let path = self.cx.path()?;
         let text = match self.text()? {
             Some(text) => text,
@@ -222,7 +222,7 @@ impl<'a, 'c> Document<'a, 'c> {
                 .map_or_else(lacks.path, |one| one?.map_or_else(lacks.kind, Ok)),
             false => found
                 .map(|one| Ok(one?.unwrap_or(Reply::Null)))
-                .collect::<Run<_>>()
+                .collect::<CommandResult<_>>()
                 .map(Reply::Array),
         }
     }
@@ -230,10 +230,11 @@ impl<'a, 'c> Document<'a, 'c> {
     /// Changes each match of a path in its `text`, by `weight` at most. Returns their replies.
     pub(super) fn change<'t>(
         &self,
-        (text, path): (&'t Bytes, &Path<'_>),
+        text: &'t Bytes,
+        path: &Path<'_>,
         weight: usize,
-        mut change: impl FnMut(&mut Value<'t>) -> Run<Done>,
-    ) -> Run<Vec<Option<Reply>>> {
+        mut change: impl FnMut(&mut Value<'t>) -> CommandResult<Done>,
+    ) -> CommandResult<Vec<Option<Reply>>> {
         let mut root = self.cx.parse(text)?;
         let found = self.cx.select(path, &root)?.into_iter();
         let mut places = Vec::from_iter(found.map(|(place, _)| place).zip(0..));
@@ -260,7 +261,11 @@ impl<'a, 'c> Document<'a, 'c> {
 }
 
 /// The reply of a write. The older dialect has that of the last match, which must not be `missing`.
-pub(super) fn replies(all: Vec<Option<Reply>>, path: &Path<'_>, missing: &str) -> Run<Reply> {
+pub(super) fn replies(
+    all: Vec<Option<Reply>>,
+    path: &Path<'_>,
+    missing: &str,
+) -> CommandResult<Reply> {
     match path.is_legacy() {
         true => (all.into_iter().flatten().next_back())
             .map_or_else(|| fail(format!("Path does not exist or {missing}")), Ok),

@@ -2,7 +2,7 @@
 
 use super::document::{Document, Lacks, MAX_REPLY, no_key, no_path, wrong_value};
 use crate::commands::base::arguments::wrong_number;
-use crate::commands::base::context::{Cx, Run, array, each, fail, is};
+use crate::commands::base::context::{CommandResult, Cx, array, each, fail, is};
 use crate::{Kind, Reply};
 use bytes::Bytes;
 use kv_json::{Number, Path, Style, Value};
@@ -15,7 +15,7 @@ const NULL: Lacks = Lacks {
     kind: no_path,
 };
 
-pub(super) fn get(cx: &Cx) -> Run<Reply> {
+pub(super) fn get(cx: &Cx) -> CommandResult<Reply> {
     let (mut style, mut paths, mut named) = (Style::default(), Vec::new(), BTreeSet::new());
     let (mut words, mut are_several) = (cx.args[1..].iter(), false);
     while let Some(word) = words.next() {
@@ -49,7 +49,12 @@ pub(super) fn get(cx: &Cx) -> Run<Reply> {
 }
 
 /// `None`: the path is of the older dialect, and matches nothing.
-fn at_path(cx: &Cx, text: &Bytes, path: &Path<'_>, style: Style<'_>) -> Run<Option<Bytes>> {
+fn at_path(
+    cx: &Cx,
+    text: &Bytes,
+    path: &Path<'_>,
+    style: Style<'_>,
+) -> CommandResult<Option<Bytes>> {
     if path.is_root() && style == Style::default() {
         return Ok(Some(match path.is_legacy() {
             true => text.clone(),
@@ -71,7 +76,7 @@ fn at_path(cx: &Cx, text: &Bytes, path: &Path<'_>, style: Style<'_>) -> Run<Opti
 }
 
 /// An object with a member for each path. One with `$` makes all of that dialect.
-fn by_paths(cx: &Cx, text: &Bytes, paths: &[Path<'_>], style: Style<'_>) -> Run<Bytes> {
+fn by_paths(cx: &Cx, text: &Bytes, paths: &[Path<'_>], style: Style<'_>) -> CommandResult<Bytes> {
     let (root, is_legacy) = (cx.parse(text)?, paths.iter().all(Path::is_legacy));
     let mut members = Vec::new();
     for path in paths {
@@ -84,7 +89,7 @@ fn by_paths(cx: &Cx, text: &Bytes, paths: &[Path<'_>], style: Style<'_>) -> Run<
     cx.db.spend(printed.len() as u64).map(|()| printed.into())
 }
 
-pub(super) fn get_several(cx: &Cx) -> Run<Reply> {
+pub(super) fn get_several(cx: &Cx) -> CommandResult<Reply> {
     let (keys, path) = cx.args.split_at(cx.args.len() - 1);
     let path = cx.parse_path(&path[0])?;
     each(keys, |key| {
@@ -97,7 +102,7 @@ pub(super) fn get_several(cx: &Cx) -> Run<Reply> {
     })
 }
 
-pub(super) fn kind(cx: &Cx) -> Run<Reply> {
+pub(super) fn kind(cx: &Cx) -> CommandResult<Reply> {
     let lacks = Lacks {
         path: NULL.key,
         ..NULL
@@ -107,15 +112,18 @@ pub(super) fn kind(cx: &Cx) -> Run<Reply> {
     Ok(if cx.is_v3() { array([reply]) } else { reply })
 }
 
-pub(super) fn resp(cx: &Cx) -> Run<Reply> {
+pub(super) fn resp(cx: &Cx) -> CommandResult<Reply> {
     Document::open(cx)?.read(NULL, |value| nested(cx, value).map(Some))
 }
 
-fn nested(cx: &Cx, value: &Value<'_>) -> Run<Reply> {
+fn nested(cx: &Cx, value: &Value<'_>) -> CommandResult<Reply> {
     let string = |text: &str| cx.copies(text.len()).map(|()| Reply::bulk(text));
-    let list = |first: &str, rest: &mut dyn Iterator<Item = Run<Reply>>| {
+    let list = |first: &str, rest: &mut dyn Iterator<Item = CommandResult<Reply>>| {
         let first = std::iter::once(Ok(Reply::Simple(first.into())));
-        first.chain(rest).collect::<Run<_>>().map(Reply::Array)
+        first
+            .chain(rest)
+            .collect::<CommandResult<_>>()
+            .map(Reply::Array)
     };
     // It limits the memory of a reply, which has an allocation or two for each value.
     cx.copies(128)?;
@@ -146,7 +154,7 @@ pub(super) fn number(number: Number) -> Reply {
     }
 }
 
-pub(super) fn names(cx: &Cx) -> Run<Reply> {
+pub(super) fn names(cx: &Cx) -> CommandResult<Reply> {
     let lacks = Lacks {
         key: no_key,
         path: NULL.key,
@@ -161,7 +169,7 @@ pub(super) fn names(cx: &Cx) -> Run<Reply> {
     })
 }
 
-pub(super) fn members(cx: &Cx) -> Run<Reply> {
+pub(super) fn members(cx: &Cx) -> CommandResult<Reply> {
     let lacks = Lacks {
         key: || fail("Path does not exist or not an object"),
         path: NULL.key,
@@ -173,7 +181,7 @@ pub(super) fn members(cx: &Cx) -> Run<Reply> {
 }
 
 /// The bytes of the compact text.
-pub(super) fn memory(cx: &Cx) -> Run<Reply> {
+pub(super) fn memory(cx: &Cx) -> CommandResult<Reply> {
     let lacks = Lacks {
         key: || Ok(array([])),
         ..NULL

@@ -3,16 +3,16 @@
 use super::document::{Document, Done, Lacks, no_key, no_path, replies, text, wrong_value};
 use super::reads::number;
 use crate::Reply;
-use crate::commands::base::context::{Cx, Run, array, fail, int};
+use crate::commands::base::context::{CommandResult, Cx, array, fail, int};
 use kv_json::Value;
 
 /// `JSON.NUMINCRBY`, or else `JSON.NUMMULTBY`. RESP2 has the results as JSON.
-pub(super) fn combine(cx: &Cx, adds: bool) -> Run<Reply> {
+pub(super) fn combine(cx: &Cx, adds: bool) -> CommandResult<Reply> {
     let (document, path) = (Document::open(cx)?, cx.path()?);
     let Value::Number(by) = cx.parse(&cx.args[2])? else {
         return fail("bad input number");
     };
-    let all = document.change((&document.needed()?, &path), 0, |value| {
+    let all = document.change(&document.needed()?, &path, 0, |value| {
         let Value::Number(old) = value else {
             return Ok(Done::OtherType);
         };
@@ -35,9 +35,9 @@ pub(super) fn combine(cx: &Cx, adds: bool) -> Run<Reply> {
     Ok(Reply::bulk([b"[", &texts.join(&b',')[..], b"]"].concat()))
 }
 
-pub(super) fn toggle(cx: &Cx) -> Run<Reply> {
+pub(super) fn toggle(cx: &Cx) -> CommandResult<Reply> {
     let (document, path) = (Document::open(cx)?, cx.path()?);
-    let all = document.change((&document.needed()?, &path), 0, |value| {
+    let all = document.change(&document.needed()?, &path, 0, |value| {
         let Value::Bool(is) = value else {
             return Ok(Done::OtherType);
         };
@@ -52,7 +52,7 @@ pub(super) fn toggle(cx: &Cx) -> Run<Reply> {
 }
 
 /// Its path may be left out.
-pub(super) fn append(cx: &Cx) -> Run<Reply> {
+pub(super) fn append(cx: &Cx) -> CommandResult<Reply> {
     cx.at_most(3)?;
     let (path, more) = match cx.args {
         [_, path, more] => (&path[..], more),
@@ -62,7 +62,7 @@ pub(super) fn append(cx: &Cx) -> Run<Reply> {
     let Value::String(more) = cx.parse(more)? else {
         return wrong_value("string");
     };
-    let all = document.change((&document.needed()?, &path), more.len(), |value| {
+    let all = document.change(&document.needed()?, &path, more.len(), |value| {
         let Value::String(old) = value else {
             return Ok(Done::OtherType);
         };
@@ -73,7 +73,7 @@ pub(super) fn append(cx: &Cx) -> Run<Reply> {
 }
 
 /// In bytes.
-pub(super) fn len(cx: &Cx) -> Run<Reply> {
+pub(super) fn len(cx: &Cx) -> CommandResult<Reply> {
     let lacks = Lacks {
         key: no_key,
         path: no_path,

@@ -4,7 +4,7 @@ use super::document::{Document, fits};
 use crate::Reply;
 use crate::collection::db::for_each;
 use crate::commands::base::arguments::{syntax, wrong_number};
-use crate::commands::base::context::{Cx, Run, fail, is};
+use crate::commands::base::context::{CommandResult, Cx, fail, is};
 use bytes::Bytes;
 use kv_json::{Last, Number, Path, Place, Value, outermost};
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ enum Put {
     Merged,
 }
 
-fn refuse<T>(option: &[u8]) -> Run<T> {
+fn refuse<T>(option: &[u8]) -> CommandResult<T> {
     match ["FORMAT", "FPHA"]
         .into_iter()
         .find(|known| is(option, known))
@@ -28,7 +28,7 @@ fn refuse<T>(option: &[u8]) -> Run<T> {
     }
 }
 
-fn places(cx: &Cx, path: &Path<'_>, root: &Value<'_>) -> Run<Vec<Place>> {
+fn places(cx: &Cx, path: &Path<'_>, root: &Value<'_>) -> CommandResult<Vec<Place>> {
     Ok(cx
         .select(path, root)?
         .into_iter()
@@ -40,10 +40,10 @@ fn places(cx: &Cx, path: &Path<'_>, root: &Value<'_>) -> Run<Vec<Place>> {
 /// for only if it is needed.
 fn put(
     cx: &Cx,
-    (exists, before): (bool, &dyn Fn() -> Run<Bytes>),
+    (exists, before): (bool, &dyn Fn() -> CommandResult<Bytes>),
     [path, given]: [&Bytes; 2],
     how: Put,
-) -> Run<Option<Bytes>> {
+) -> CommandResult<Option<Bytes>> {
     let (path, value) = (cx.parse_path(path)?, cx.parse(given)?);
     match (exists, path.is_root(), how) {
         (false, _, Put::IfPresent) | (true, true, Put::IfAbsent) => return Ok(None),
@@ -80,7 +80,7 @@ fn put(
 }
 
 /// Adds the member that a path names, if its parent is an object. Returns whether it has.
-fn add<'t>(cx: &Cx, root: &mut Value<'t>, path: Path<'t>, value: Value<'t>) -> Run<bool> {
+fn add<'t>(cx: &Cx, root: &mut Value<'t>, path: Path<'t>, value: Value<'t>) -> CommandResult<bool> {
     let (parent, name) = match path.split_last() {
         None => return fail("wrong static path"),
         Some((_, Last::Index)) => return fail("array index out of range"),
@@ -94,7 +94,7 @@ fn add<'t>(cx: &Cx, root: &mut Value<'t>, path: Path<'t>, value: Value<'t>) -> R
     Ok(true)
 }
 
-fn put_one(cx: &Cx, how: Put) -> Run<Reply> {
+fn put_one(cx: &Cx, how: Put) -> CommandResult<Reply> {
     let document = Document::open(cx)?;
     let before = (document.exists(), &(|| document.needed()) as _);
     match put(cx, before, [&cx.args[1], &cx.args[2]], how)? {
@@ -103,7 +103,7 @@ fn put_one(cx: &Cx, how: Put) -> Run<Reply> {
     }
 }
 
-pub(super) fn set(cx: &Cx) -> Run<Reply> {
+pub(super) fn set(cx: &Cx) -> CommandResult<Reply> {
     let mut how = Put::Always;
     for option in &cx.args[3..] {
         how = match how {
@@ -115,14 +115,14 @@ pub(super) fn set(cx: &Cx) -> Run<Reply> {
     put_one(cx, how)
 }
 
-pub(super) fn merge(cx: &Cx) -> Run<Reply> {
+pub(super) fn merge(cx: &Cx) -> CommandResult<Reply> {
     cx.args
         .get(3)
         .map_or_else(|| put_one(cx, Put::Merged), |option| refuse(option))
 }
 
 /// After an error nothing has changed.
-pub(super) fn set_several(cx: &Cx) -> Run<Reply> {
+pub(super) fn set_several(cx: &Cx) -> CommandResult<Reply> {
     let (all, []) = cx.args.as_chunks::<3>() else {
         return Err(wrong_number(cx.name()));
     };
@@ -150,7 +150,7 @@ pub(super) fn set_several(cx: &Cx) -> Run<Reply> {
 }
 
 /// As in Redis, the key goes with the last element or member of its root.
-pub(super) fn delete(cx: &Cx) -> Run<Reply> {
+pub(super) fn delete(cx: &Cx) -> CommandResult<Reply> {
     cx.at_most(2)?;
     let (document, path) = (Document::open(cx)?, cx.path()?);
     if !document.exists() {
@@ -170,7 +170,7 @@ pub(super) fn delete(cx: &Cx) -> Run<Reply> {
     Ok(Reply::count(found.len()))
 }
 
-pub(super) fn clear(cx: &Cx) -> Run<Reply> {
+pub(super) fn clear(cx: &Cx) -> CommandResult<Reply> {
     cx.at_most(2)?;
     let (document, path) = (Document::open(cx)?, cx.path()?);
     let before = document.needed()?;

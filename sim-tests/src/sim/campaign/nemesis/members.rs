@@ -48,7 +48,7 @@ impl Nemesis {
                 let options = &self.plan.options;
                 succession::replace(&self.machines, options, *node, *by).await;
                 let group = options.successors[*by as usize - 1];
-                succession::retire(&self.machines, (group, *node), *fate).await;
+                succession::retire(&self.machines, group, *node, *fate).await;
                 self.works(running, true);
             }
             Fault::HandOver { group } => self.hand_over(running, *group).await,

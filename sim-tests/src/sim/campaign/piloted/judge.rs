@@ -143,7 +143,7 @@ impl<'a> Judge<'a> {
         let named = Vec::from_iter(entry.text.split(' ').filter_map(place));
         match (&entry.action[..], &named[..]) {
             _ if entry.is_dry => Ok(()),
-            ("replace", &[old, new]) => self.replace(at, group, (old, new), &entry.reason),
+            ("replace", &[old, new]) => self.replace(at, group, old, new, &entry.reason),
             ("add", &[new]) => self.assign(at, new).and(self.begin(at, group, None, new)),
             ("finish", _) => self.finish(group),
             ("abandon", &[new]) => self.abandon(at, group, new, &entry.reason),
@@ -198,7 +198,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    fn replace(&mut self, at: i64, group: u64, (old, new): (Place, Place), why: &str) -> Verdict {
+    fn replace(&mut self, at: i64, group: u64, old: Place, new: Place, why: &str) -> Verdict {
         let drain = self.story.drains.get(&self.options.location(old).1);
         let is_suspended = drain.is_some_and(|end| end.is_some_and(|end| at < end - SURVEY));
         demand(!is_suspended, "its machine is drained for a while")?;

@@ -68,7 +68,8 @@ impl Line {
     pub(super) fn ended(
         &mut self,
         scene: &Scene,
-        (names, request): (&Names, &Request),
+        names: &Names,
+        request: &Request,
         called: u64,
         reply: Option<Reply>,
     ) -> Result<Vec<Seen>, End> {

@@ -2,7 +2,7 @@
 
 use super::recorder::{Recorder, claim, seq};
 use kv_machine::archive::Stamp;
-use kv_machine::backup::{Load, Step, Stepped};
+use kv_machine::backup::{BackupStepReply, Load, Step};
 use kv_machine::command::{Command, LEVEL};
 use kv_machine::record::{Record, Value};
 use kv_machine::value::PIECE_BYTES;
@@ -38,7 +38,7 @@ fn long_string() -> Vec<Record> {
     values.map(record).into()
 }
 
-fn step(log: &mut Recorder, step: Step) -> Stepped {
+fn step(log: &mut Recorder, step: Step) -> BackupStepReply {
     decode(&log.log(Command::Backup(step))).expect("a reply to a step")
 }
 
@@ -53,7 +53,7 @@ fn hold(log: &mut Recorder, id: u128) -> Option<u64> {
             limit_ms,
         },
     ) {
-        Stepped::Held(held) => Some(held.index),
+        BackupStepReply::Held(held) => Some(held.index),
         _ => None,
     }
 }
@@ -115,7 +115,7 @@ fn cuts(log: &mut Recorder) {
         let held = step(log, cut.clone());
         step(log, cut);
         log.redis(0, "incr {b}k1");
-        if let Stepped::Held(held) = held {
+        if let BackupStepReply::Held(held) = held {
             step(
                 log,
                 Step::Resume {
@@ -146,7 +146,7 @@ fn restore(log: &mut Recorder, records: &[Record]) {
     step(log, prepare(2, 1, false));
     step(log, prepare(0, u64::MAX, false));
     step(log, prepare(0, 1000, false));
-    let Stepped::Session(session) = step(log, prepare(0, 1 << 50, true)) else {
+    let BackupStepReply::Session(session) = step(log, prepare(0, 1 << 50, true)) else {
         panic!("the shard is served");
     };
     let load = |log: &mut Recorder, shard, seq, keep_existing, records: &[Record]| {

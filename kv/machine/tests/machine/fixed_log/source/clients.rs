@@ -8,8 +8,8 @@ use kv_redis::channels::{Classes, Filter, Kind};
 use kv_redis::{Patch, Read, Reply, Write};
 use kv_wire::api::{Op, Outcome, Response};
 use kv_wire::feed::{Call, FeedReply, FeedRequest, Position, Setting, Topic};
-use kv_wire::step::{Batch, Step};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::step::{AtomicWrite, Step};
+use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{ABSENT, Change, Notice, Part, Parts, claims};
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ fn read(read: Read) -> Op {
 }
 
 fn run(writes: &[&str]) -> Step {
-    Step::Run(writes.iter().map(|write| Batch(ops(write))).collect())
+    Step::Run(writes.iter().map(|write| AtomicWrite(ops(write))).collect())
 }
 
 fn sessions(log: &mut Recorder) {
@@ -137,7 +137,7 @@ fn commit(log: &mut Recorder) {
          set {c}t v exat 1900000000; rpush {c}paged 30@#^100; sadd {c}s m; zadd {c}z 1 m; \
          xadd {c}x * f v",
     );
-    let (claims, mut scratch) = (claims(&all, SHARDS), Scratch::new(LEVEL));
+    let (claims, mut scratch) = (claims(&all, SHARDS), Workspace::new(LEVEL));
     let (id, look) = log.lock(0, Step::Begin(11, claims[&0].clone()));
     scratch.add(0, &claims[&0], look);
     log.lock(1, Step::Lock(id, claim("mget {c}n {c}m")));

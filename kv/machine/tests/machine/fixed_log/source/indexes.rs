@@ -7,7 +7,7 @@ use super::requests::words;
 use bytes::Bytes;
 use kv_machine::command::{Command, LEVEL};
 use kv_machine::index::{Step, Update};
-use kv_machine::inquiry::{Chores, Inquiry, Job};
+use kv_machine::index_query::{Chores, IndexQuery, Job};
 use kv_machine::query::Query;
 use kv_search::Definition;
 use kv_wire::step;
@@ -89,7 +89,7 @@ fn changes(log: &mut Recorder) {
 }
 
 fn chores(log: &mut Recorder) -> Box<Chores> {
-    log.ask_typed(&Query::Index(Inquiry::Chores(None).into()))
+    log.ask_typed(&Query::Index(IndexQuery::Chores(None).into()))
 }
 
 fn update(job: Job) -> Update {

@@ -5,11 +5,11 @@ use super::requests::ops;
 use bytes::Bytes;
 use kv_machine::command::{Command, LEVEL};
 use kv_wire::api::{Outcome, Response};
-use kv_wire::step::{Batch, Locker, Share, Step, Stepped};
-use kv_wire::txn::effects::{Effects, Seen};
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::step::{AtomicWrite, LockOwner, Share, Step, StepReply};
+use kv_wire::txn::effects::{Effects, ReadSetEntry};
 use kv_wire::txn::slices::Slice;
-use kv_wire::txn::{Change, Notice, Overwrite, Part, Parts, Remaining, TxnId, claims};
+use kv_wire::txn::workspace::Workspace;
+use kv_wire::txn::{Change, Notice, Overwrite, Part, Parts, RemainingTtl, TxnId, claims};
 use std::sync::Arc;
 
 pub fn record(log: &mut Recorder) {
@@ -27,20 +27,20 @@ pub fn record(log: &mut Recorder) {
 }
 
 pub fn run(writes: &[&str]) -> Share {
-    Share::Run(writes.iter().map(|write| Batch(ops(write))).collect())
+    Share::Run(writes.iter().map(|write| AtomicWrite(ops(write))).collect())
 }
 
 /// Locks the keys of these requests, and executes them. `None`: the locks are refused.
 pub fn prepare(
     log: &mut Recorder,
-    locker: Locker,
+    locker: LockOwner,
     requests: &str,
-) -> Option<(TxnId, Scratch<'static>)> {
+) -> Option<(TxnId, Workspace<'static>)> {
     let all = ops(requests);
-    let (claims, mut scratch) = (claims(&all, SHARDS), Scratch::new(LEVEL));
+    let (claims, mut scratch) = (claims(&all, SHARDS), Workspace::new(LEVEL));
     let home = *claims.keys().next().expect("a key");
     let granted = log.step(home, None, Step::LockAll(locker, claims.clone()));
-    let Some(Response::Stepped(Stepped::GrantedAll(id, looks))) = granted else {
+    let Some(Response::StepReply(StepReply::GrantedAll(id, looks))) = granted else {
         return None;
     };
     for (shard, look) in looks {
@@ -49,7 +49,7 @@ pub fn prepare(
     Some((id, scratch))
 }
 
-pub fn changes(scratch: Scratch<'_>, requests: &str) -> Parts {
+pub fn changes(scratch: Workspace<'_>, requests: &str) -> Parts {
     let (outcomes, parts) = scratch.execute(&ops(requests));
     assert!(!outcomes.iter().any(Outcome::fails), "{outcomes:?}");
     parts
@@ -57,10 +57,10 @@ pub fn changes(scratch: Scratch<'_>, requests: &str) -> Parts {
 
 /// What a script with these requests has seen and changed.
 pub fn effects(log: &mut Recorder, requests: &str) -> Box<Effects> {
-    let (id, scratch) = prepare(log, Locker::Begin(1), requests).expect("free keys");
+    let (id, scratch) = prepare(log, LockOwner::Begin(1), requests).expect("free keys");
     let released = [(0, id, Notice::Abort), (1, id, Notice::Release)];
     log.propose(Command::Notices(released.into()));
-    let see = |(key, found): (&Bytes, &kv_wire::txn::Found)| Seen {
+    let see = |(key, found): (&Bytes, &kv_wire::txn::KeyState)| ReadSetEntry {
         key: key.clone(),
         version: found.version,
         kept: found.expires,
@@ -94,12 +94,12 @@ fn shared(log: &mut Recorder) {
 
 fn commit_all(log: &mut Recorder) {
     let requests = "rename {b}date {c}date; incr {c}n; publish {b}news hi; sadd {c}s m";
-    let (id, _) = prepare(log, Locker::Begin(11), "get {b}k1").expect("a free key");
-    prepare(log, Locker::Lock(id), "get {c}n").expect("a free key");
+    let (id, _) = prepare(log, LockOwner::Begin(11), "get {b}k1").expect("a free key");
+    prepare(log, LockOwner::Lock(id), "get {c}n").expect("a free key");
     for refused in ["mget {b}k2 {c}n", "mget {b}k2 {a}n"] {
-        assert!(prepare(log, Locker::Begin(12), refused).is_none());
+        assert!(prepare(log, LockOwner::Begin(12), refused).is_none());
     }
-    let (_, scratch) = prepare(log, Locker::Widen(id), requests).expect("its own keys");
+    let (_, scratch) = prepare(log, LockOwner::Widen(id), requests).expect("its own keys");
     let shares = vec![run(&["incr {c}n", "incr {b}n"]), run(&["incr {b}n"])];
     log.step(0, None, Step::Shared(shares));
     let mut parts = changes(scratch, requests);
@@ -120,7 +120,7 @@ fn slice(key: &'static str, change: Change, is_cut: bool) -> Slice {
     Slice { part, is_cut }
 }
 
-fn overwrite(fresh: bool, len: u64, at: u64, expires: Option<Remaining>) -> Change {
+fn overwrite(fresh: bool, len: u64, at: u64, expires: Option<RemainingTtl>) -> Change {
     let runs = vec![(at, "part".into())];
     Change::Write(Overwrite { fresh, len, runs }, expires)
 }
@@ -131,7 +131,7 @@ pub fn stage(log: &mut Recorder, secret: u64) -> TxnId {
     log.notice(0, id, Notice::Prolong);
     log.step(0, None, Step::LockMore(id, claim("mset {b}k6 v {b}long v")));
     let (ms, unix_ms) = (900_000, None);
-    let expires = Some(Remaining { ms, unix_ms });
+    let expires = Some(RemainingTtl { ms, unix_ms });
     let slices = [
         slice("{b}big", overwrite(true, 9 << 20, 70_000, None), true),
         slice("{b}big", overwrite(false, 9 << 20, 8 << 20, expires), false),
@@ -169,7 +169,7 @@ pub fn decide(log: &mut Recorder, id: TxnId, commits: bool) {
 /// What only moves data may exceed it a little.
 fn quota(log: &mut Recorder) {
     let requests = "rename {b}k7 {c}k7";
-    let (id, scratch) = prepare(log, Locker::Begin(31), requests).expect("free keys");
+    let (id, scratch) = prepare(log, LockOwner::Begin(31), requests).expect("free keys");
     let (parts, bytes) = (changes(scratch, requests), log.member().rows.bytes());
     let disks = [(1, bytes)].into();
     log.log(Command::Quota { disks });

@@ -199,7 +199,7 @@ fn copy_part(log: &mut Recorder, num: ConfigNum, [old, new]: [GroupId; 2], way: 
     let Some(arrival) = log.ask::<PendingWork>(&Query::PendingWork).arriving.pop() else {
         return false;
     };
-    let mut position = kv_machine::rounds::Position::start(arrival.attempt, arrival.round);
+    let mut position = kv_machine::copy_passes::Position::start(arrival.attempt, arrival.round);
     let from = arrival.cursor;
     position.cursor = from.clone();
     let query = match way {

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_machine::command::{Command, Enter};
 use kv_machine::query::{Answer, Query};
-use kv_machine::state::Run;
+use kv_machine::state::ShardRange;
 use kv_redis::channels::{Classes, Filter, Kind};
 use kv_wire::api::{Op, Response};
 use kv_wire::feed::{Call, FeedRequest, Setting, Topic};
-use kv_wire::step::{Step, Stepped};
-use kv_wire::txn::{Claim, Look, Notice, TxnId, claims};
+use kv_wire::step::{Step, StepReply};
+use kv_wire::txn::{Claim, Notice, ShardRead, TxnId, claims};
 use raft::session::Seq;
 use raft::{Machine, TypedMachine};
 use serde::de::DeserializeOwned;
@@ -156,9 +156,9 @@ impl Recorder {
     }
 
     /// Logs a step that gets its locks.
-    pub fn lock(&mut self, shard: ShardId, step: Step) -> (TxnId, Look) {
+    pub fn lock(&mut self, shard: ShardId, step: Step) -> (TxnId, ShardRead) {
         match self.step(shard, None, step) {
-            Some(Response::Stepped(Stepped::Granted(id, look))) => (id, look),
+            Some(Response::StepReply(StepReply::Granted(id, look))) => (id, look),
             other => panic!("{other:?}"),
         }
     }
@@ -235,8 +235,8 @@ impl Recorder {
 }
 
 /// Group 0 stands for no owner.
-pub fn runs(owners: &[GroupId]) -> Vec<Run> {
-    let run = |same: &[GroupId]| Run {
+pub fn runs(owners: &[GroupId]) -> Vec<ShardRange> {
+    let run = |same: &[GroupId]| ShardRange {
         shards: same.len() as u32,
         owner: (same[0] > 0).then_some(same[0]),
     };

@@ -7,10 +7,10 @@ use kv_machine::command::LEVEL;
 use kv_redis::Reply;
 use kv_redis::channels::{Message, Note};
 use kv_wire::api::Outcome;
-use kv_wire::round::{Fate, Home, Receipt, Report};
-use kv_wire::step::{Ending, Locker, Step};
+use kv_wire::step::{BatchCommit, LockOwner, Step};
 use kv_wire::txn::slices::Slice;
 use kv_wire::txn::{Change, Notice, Part};
+use kv_wire::txn_batch::{BatchLeader, JobOutcome, JobsReport, Receipt};
 
 pub fn record(log: &mut Recorder) {
     log.start(25, LEVEL, &[25, 25, 19]);
@@ -57,18 +57,18 @@ fn outcomes() -> Vec<Outcome> {
 
 fn receipt(session: u64, number: u64) -> Receipt {
     let (shard, locks) = (1, true);
-    let report = Report {
+    let report = JobsReport {
         fates: vec![
-            Fate::Done(outcomes()),
-            Fate::Again,
-            Fate::NoSource,
-            Fate::Blocked(shard),
-            Fate::Heavy,
-            Fate::Long,
-            Fate::Free,
+            JobOutcome::Done(outcomes()),
+            JobOutcome::Again,
+            JobOutcome::NoSource,
+            JobOutcome::Blocked(shard),
+            JobOutcome::Heavy,
+            JobOutcome::Long,
+            JobOutcome::Free,
         ],
         channels: vec![(0, "{b}news".into())],
-        homes: vec![None, Some(Home { shard, locks })],
+        homes: vec![None, Some(BatchLeader { shard, locks })],
         hot: vec![7],
     };
     let seq = seq(session, number);
@@ -87,15 +87,15 @@ fn rounds(log: &mut Recorder) {
         vec![receipt(one, 1)],
         vec![receipt(one, 2)],
     ] {
-        let ending = Ending::Effects(script.clone());
-        log.step(0, None, Step::Round(receipts, ending));
+        let ending = BatchCommit::Effects(script.clone());
+        log.step(0, None, Step::CommitBatch(receipts, ending));
     }
     let requests = "json.arrappend {b}j $.a 300@#; json.set {c}new $ {}; incr {c}n";
-    let (id, scratch) = prepare(log, Locker::Begin(2), requests).expect("free keys");
+    let (id, scratch) = prepare(log, LockOwner::Begin(2), requests).expect("free keys");
     let (parts, adds) = (changes(scratch, requests), true);
-    let commit = Ending::Commit { id, parts, adds };
+    let commit = BatchCommit::Commit { id, parts, adds };
     for (number, receipt) in (1..).zip([receipt(own, 1), receipt(one, 2), receipt(one, 3)]) {
-        let step = Step::Round(vec![receipt], commit.clone());
+        let step = Step::CommitBatch(vec![receipt], commit.clone());
         log.step(0, Some(seq(own, number)), step.clone());
         log.step(0, Some(seq(own, number)), step);
     }

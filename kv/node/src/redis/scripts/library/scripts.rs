@@ -1,12 +1,12 @@
 //! The hash of scripts. It is a cache: a client that gets `NOSCRIPT` sends its script again. So
 //! when it is full, scripts make room, first of all those that only `EVAL` has brought.
 
-use super::{SCRIPTS, Shelf};
+use super::{Catalogue, SCRIPTS};
 use bytes::Bytes;
 use kv_redis::{Reply, number};
 use kv_script::{Code, Limits};
 use kv_thresholds::Threshold;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use std::collections::VecDeque;
 use world::codec::{decode, encode};
 
@@ -25,16 +25,20 @@ pub(in crate::redis::scripts) fn max_shared_bytes() -> usize {
 type Shared = VecDeque<(String, usize)>;
 
 /// Adds a script that `EVAL` has brought.
-pub(in crate::redis::scripts) fn share(keys: &mut Scratch, limits: &Limits, code: &Code) -> Reply {
+pub(in crate::redis::scripts) fn share(
+    keys: &mut Workspace,
+    limits: &Limits,
+    code: &Code,
+) -> Reply {
     let (before, hash) = (keys.clone(), SCRIPTS);
-    let shared = Shelf { keys, limits, hash }.share(code);
+    let shared = Catalogue { keys, limits, hash }.share(code);
     shared.unwrap_or_else(|error| {
         keys.roll_back(before);
         error
     })
 }
 
-impl Shelf<'_, '_> {
+impl Catalogue<'_, '_> {
     /// Stores the number of flushes, which was `last`.
     pub(super) fn count_flush(&mut self, last: Reply) -> Result<(), Reply> {
         let last = match last {

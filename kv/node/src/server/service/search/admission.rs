@@ -4,7 +4,7 @@
 //! together. So only a few are [admitted](world::admission), and the others wait only while they
 //! could finish.
 
-use super::{Asked, LONG_SCANS, Stop};
+use super::{EarlyExit, LONG_SCANS, RequestContext};
 use kv_engine::timeouts::TIMEOUT;
 use kv_redis::Reply;
 use std::fmt::Display;
@@ -26,13 +26,17 @@ pub(crate) fn check_size(bytes: usize, limit: usize) -> Result<(), Reply> {
     )))
 }
 
-fn refused(why: impl Display) -> Stop {
+fn refused(why: impl Display) -> EarlyExit {
     let error = format!("UNAVAILABLE the command was not carried out: {why}");
-    Stop::Refused(error)
+    EarlyExit::Refused(error)
 }
 
 /// Lets the charge of a search have so many bytes.
-pub(super) async fn hold(asked: &Asked<'_>, memory: &mut Charge, bytes: usize) -> Result<(), Stop> {
+pub(super) async fn hold(
+    asked: &RequestContext<'_>,
+    memory: &mut Charge,
+    bytes: usize,
+) -> Result<(), EarlyExit> {
     check_size(bytes, asked.service.capacity.read)?;
     // The nodes of a B-tree are about two thirds full.
     let (bytes, deadline) = (bytes + bytes / 2, now() + asked.left() / 2);
@@ -57,7 +61,7 @@ pub(super) enum Turn {
 
 impl Turn {
     /// Waits for it, at most until the end of the request's slice.
-    pub(super) async fn take(&mut self, asked: &Asked<'_>) -> Result<(), Stop> {
+    pub(super) async fn take(&mut self, asked: &RequestContext<'_>) -> Result<(), EarlyExit> {
         if let Turn::None = self {
             let last = *lock(&asked.service.searcher.last_scan);
             let patience = TIMEOUT.saturating_sub(last * 5 / 4).min(TIMEOUT / 2);
@@ -77,14 +81,14 @@ impl Turn {
         if let Turn::Awaited(permit) = self {
             let slice = asked.until.saturating_duration_since(now());
             let permit = timeout(slice, permit).await;
-            let permit = permit.map_err(|_| Stop::Working)?;
+            let permit = permit.map_err(|_| EarlyExit::Working)?;
             *self = Turn::Held(permit.map_err(|_| refused(Refusal::Overloaded))?, now());
         }
         Ok(())
     }
 
     /// Takes in that the scan is complete.
-    pub(super) fn finish(&mut self, asked: &Asked<'_>) {
+    pub(super) fn finish(&mut self, asked: &RequestContext<'_>) {
         if let Turn::Held(permit, since) = std::mem::take(self) {
             *lock(&asked.service.searcher.last_scan) = since.elapsed();
             permit.finish(1);

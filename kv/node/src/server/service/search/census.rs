@@ -4,7 +4,7 @@ use crate::catalogue;
 use crate::server::service::KvService;
 use bytes::Bytes;
 use ctrler::report::{IndexSums, Indexes};
-use kv_machine::inquiry::{Census, Inquiry};
+use kv_machine::index_query::{Census, IndexQuery};
 use kv_machine::inspect::inspect;
 use kv_machine::query::{Answer, Query};
 use kv_search::Definition;
@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 
 impl KvService {
     pub(in crate::server::service) async fn indexes(&self) -> Option<Indexes> {
-        let census: Census = inspect(&self.replica, Query::Index(Inquiry::Census.into())).await?;
+        let census: Census =
+            inspect(&self.replica, Query::Index(IndexQuery::Census.into())).await?;
         let named = |(name, encoded): (Bytes, Bytes)| {
             let prefixes = Definition::from_bytes(&encoded)?.prefixes;
             Some((name, Definition::id(&encoded), prefixes))

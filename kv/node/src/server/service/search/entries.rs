@@ -1,7 +1,7 @@
 //! Makes the entries of due documents. The indexer and all searches share that work.
 
 use bytes::Bytes;
-use kv_machine::inquiry::Found;
+use kv_machine::index_query::DocumentState;
 use kv_search::{Definition, Document, IndexId};
 use lru::LruCache;
 use rustc_hash::FxBuildHasher;
@@ -15,7 +15,7 @@ pub(super) const LIGHT: usize = 32 << 10;
 const OVERHEAD: usize = 160;
 
 /// An entry, or why there is none.
-pub(super) type Made = Result<Bytes, String>;
+pub(super) type EntryResult = Result<Bytes, String>;
 
 /// A document that needs an entry.
 pub(super) struct Source {
@@ -27,7 +27,7 @@ pub(super) struct Source {
 }
 
 struct Cache {
-    all: LruCache<(IndexId, Bytes), (u64, Made), FxBuildHasher>,
+    all: LruCache<(IndexId, Bytes), (u64, EntryResult), FxBuildHasher>,
     bytes: usize,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Entries {
     heavy: Arc<Semaphore>,
 }
 
-fn size(key: &Bytes, made: &Made) -> usize {
+fn size(key: &Bytes, made: &EntryResult) -> usize {
     OVERHEAD + key.len() + made.as_ref().map_or(0, Bytes::len)
 }
 
@@ -66,13 +66,13 @@ impl Entries {
         aside(move || (work(), drop(turn)).0).await
     }
 
-    fn known(&self, source: &Source) -> Option<Made> {
+    fn known(&self, source: &Source) -> Option<EntryResult> {
         let mut cache = lock(&self.cache);
         let (version, made) = cache.all.get(&(source.index.0, source.key.clone()))?;
         (Some(*version) == source.version).then(|| made.clone())
     }
 
-    fn keep(&self, source: &Source, made: &Made) {
+    fn keep(&self, source: &Source, made: &EntryResult) {
         let (Some(version), Cache { all, bytes }) = (source.version, &mut *lock(&self.cache))
         else {
             return;
@@ -89,7 +89,7 @@ impl Entries {
     }
 
     /// Those of some documents.
-    pub(super) async fn make(&self, sources: Vec<Source>) -> Vec<Made> {
+    pub(super) async fn make(&self, sources: Vec<Source>) -> Vec<EntryResult> {
         let mut all = Vec::from_iter(sources.iter().map(|source| self.known(source)));
         let lacking = sources
             .into_iter()
@@ -110,11 +110,11 @@ impl Entries {
     pub(super) async fn complete(
         &self,
         index: (IndexId, Arc<Definition>),
-        mut all: Vec<(Bytes, Found)>,
-    ) -> Vec<(Bytes, Found)> {
+        mut all: Vec<(Bytes, DocumentState)>,
+    ) -> Vec<(Bytes, DocumentState)> {
         let (mut places, mut sources) = (Vec::new(), Vec::new());
         for (key, found) in &mut all {
-            if let Found::Document(stock) = found
+            if let DocumentState::Document(stock) = found
                 && let (None, Some(document)) = (&stock.entry, &stock.content)
             {
                 sources.push(Source {

@@ -8,10 +8,10 @@ use futures_util::future::join;
 use kv_engine::Cluster;
 use kv_machine::command::{Ack, Command};
 use kv_machine::index::{Step, Update};
-use kv_machine::inquiry::{Census, Chores, Inquiry, Job};
+use kv_machine::index_query::{Census, Chores, IndexQuery, Job};
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
-use kv_search::messages::{Answer, Ask, Task};
+use kv_search::messages::{Answer, IndexRequest, Task};
 use kv_search::{Definition, Entry, IndexId};
 use kv_thresholds::Threshold;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +40,7 @@ pub(in crate::server) async fn run(service: KvService, cluster: Cluster) -> Infa
 
 async fn chores(service: &KvService, behind: Option<(u32, bytes::Bytes)>) -> Option<Box<Chores>> {
     let is_at_work = service.replica.is_leader() && service.wakeup.searches().has_work();
-    let query = Query::Index(Inquiry::Chores(behind).into());
+    let query = Query::Index(IndexQuery::Chores(behind).into());
     inspect(&service.replica, is_at_work.then_some(query)?).await
 }
 
@@ -151,13 +151,13 @@ async fn review(service: &KvService, cluster: &Cluster) -> Infallible {
 /// after a restore. Otherwise their first searches would. Its own turn is the last, so that it
 /// tries again if another group is down.
 async fn begin_lacking(service: &KvService, cluster: &Cluster) -> Option<()> {
-    let query = (service.replica.is_leader()).then(|| Query::Index(Inquiry::Census.into()))?;
+    let query = (service.replica.is_leader()).then(|| Query::Index(IndexQuery::Census.into()))?;
     let Census { total, sums } = inspect(&service.replica, query).await?;
     let named = service.catalogue(total).await?.into_values();
     for definition in named.filter(|own| !sums.contains_key(&Definition::id(own))) {
         let task = Task::Status;
         let (ask, mut left) = (
-            encode(&Ask { definition, task }),
+            encode(&IndexRequest { definition, task }),
             BTreeSet::from_iter(0..total),
         );
         let is_own = |shard: &u32| cluster.group_of(*shard) == Some(service.group);

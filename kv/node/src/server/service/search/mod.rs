@@ -4,10 +4,10 @@
 mod admission;
 mod census;
 mod entries;
-mod gate;
+mod group_search;
 pub(in crate::server) mod indexer;
-mod part;
 mod scan;
+mod write_throttle;
 
 pub(crate) use admission::check_size;
 
@@ -16,18 +16,17 @@ use crate::server::served::Served;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use entries::Entries;
-use gate::Gate;
+use group_search::GroupSearch;
 use kv_machine::command::Command;
 use kv_machine::index::Step;
-use kv_machine::inquiry::{Batch, Found, Inquiry, Overview};
+use kv_machine::index_query::{Batch, DocumentState, IndexQuery, Overview};
 use kv_machine::inspect::inspect;
 use kv_machine::query::{self, Query};
 use kv_redis::Reply;
-use kv_search::messages::{Answer, Ask, Counts, Look, Status, Task, Told};
+use kv_search::messages::{Answer, Counts, IndexReply, IndexRequest, SearchPass, Status, Task};
 use kv_search::{Definition, Entry, IndexId};
 use kv_wire::api::Response;
-use kv_wire::step::Stepped;
-use part::Part;
+use kv_wire::step::StepReply;
 use raft::measure::Stopwatch;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -35,6 +34,7 @@ use tokio::sync::Semaphore;
 use world::clock::{Duration, Instant, now, timeout};
 use world::codec::{decode, encode};
 use world::sync::lock;
+use write_throttle::WriteThrottle;
 
 /// The feature level that has indexes.
 pub(crate) const LEVEL: u32 = 5;
@@ -50,13 +50,13 @@ const MAX_COUNTED: usize = 512;
 const LONG_SCANS: usize = 2;
 
 /// When a part was last used, and the part once it has begun.
-type Known = (Instant, Arc<tokio::sync::Mutex<Option<Part>>>);
+type SearchSlot = (Instant, Arc<tokio::sync::Mutex<Option<GroupSearch>>>);
 
 /// What the searches of a server share.
 pub(crate) struct Searcher {
-    parts: Mutex<BTreeMap<u64, Known>>,
+    parts: Mutex<BTreeMap<u64, SearchSlot>>,
     entries: Entries,
-    pub(super) gate: Gate,
+    pub(super) gate: WriteThrottle,
     /// How long the last long scan has taken.
     last_scan: Mutex<Duration>,
     long_scans: Semaphore,
@@ -64,7 +64,7 @@ pub(crate) struct Searcher {
 }
 
 /// Why a request ends early.
-enum Stop {
+enum EarlyExit {
     /// The caller tries again, here or elsewhere.
     Retry(Box<Response>),
     /// The work has had its time slice, and goes on with the caller's next request.
@@ -75,15 +75,15 @@ enum Stop {
     Refused(String),
 }
 
-impl Stop {
-    fn retry(response: Response) -> Stop {
-        Stop::Retry(Box::new(response))
+impl EarlyExit {
+    fn retry(response: Response) -> EarlyExit {
+        EarlyExit::Retry(Box::new(response))
     }
 }
 
-impl From<Reply> for Stop {
-    fn from(reply: Reply) -> Stop {
-        Stop::Refused(match reply {
+impl From<Reply> for EarlyExit {
+    fn from(reply: Reply) -> EarlyExit {
+        EarlyExit::Refused(match reply {
             Reply::Error(text) => text,
             other => format!("ERR {other:?}"),
         })
@@ -91,7 +91,7 @@ impl From<Reply> for Stop {
 }
 
 /// One request about an index.
-struct Asked<'a> {
+struct RequestContext<'a> {
     service: &'a KvService,
     /// The shard by which it has found this group.
     anchor: ShardId,
@@ -111,7 +111,7 @@ impl Searcher {
         Searcher {
             parts: Mutex::default(),
             entries: Entries::new(memory / 8),
-            gate: Gate::default(),
+            gate: WriteThrottle::default(),
             last_scan: Mutex::default(),
             long_scans: Semaphore::new(LONG_SCANS),
             installing: tokio::sync::Mutex::default(),
@@ -134,10 +134,10 @@ impl KvService {
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
-        let Some(Ask { definition, task }) = decode(ask) else {
+        let Some(IndexRequest { definition, task }) = decode(ask) else {
             return Response::Malformed("a search that this version does not know".into()).into();
         };
-        let mut asked = Asked {
+        let mut asked = RequestContext {
             service: self,
             anchor,
             id: Definition::id(&definition),
@@ -148,27 +148,27 @@ impl KvService {
             shards: Vec::new(),
         };
         let told = match task {
-            Task::Status => asked.status().await.map(Told::Status),
-            Task::Count(words) => asked.count(words).await.map(Told::Counts),
-            Task::Look(look) => asked.look(&look).await,
+            Task::Status => asked.status().await.map(IndexReply::Status),
+            Task::Count(words) => asked.count(words).await.map(IndexReply::Counts),
+            Task::Pass(look) => asked.look(&look).await,
             Task::End(id) => {
                 lock(&self.searcher.parts).remove(&id);
-                Ok(Told::Ended)
+                Ok(IndexReply::Ended)
             }
         };
         let told = match told {
             Ok(told) => told,
-            Err(Stop::Working) => Told::Working,
-            Err(Stop::Backfilling(status)) => Told::Status(*status),
-            Err(Stop::Refused(error)) => Told::Refused(error),
-            Err(Stop::Retry(response)) => return (*response).into(),
+            Err(EarlyExit::Working) => IndexReply::Working,
+            Err(EarlyExit::Backfilling(status)) => IndexReply::Status(*status),
+            Err(EarlyExit::Refused(error)) => IndexReply::Refused(error),
+            Err(EarlyExit::Retry(response)) => return (*response).into(),
         };
         let shards = asked.shards;
-        Response::Stepped(Stepped::Searched(encode(&Answer { shards, told }))).into()
+        Response::StepReply(StepReply::Searched(encode(&Answer { shards, told }))).into()
     }
 }
 
-impl Asked<'_> {
+impl RequestContext<'_> {
     fn left(&self) -> Duration {
         self.deadline.saturating_duration_since(now())
     }
@@ -183,14 +183,17 @@ impl Asked<'_> {
         definition.map(Arc::new).ok_or_else(unknown)
     }
 
-    async fn inspect<T: TryFrom<query::Answer>>(&self, inquiry: Inquiry) -> Result<T, Stop> {
+    async fn inspect<T: TryFrom<query::Answer>>(
+        &self,
+        inquiry: IndexQuery,
+    ) -> Result<T, EarlyExit> {
         let answer = inspect(&self.service.replica, Query::Index(inquiry.into())).await;
-        answer.ok_or_else(|| Stop::retry(Response::Busy))
+        answer.ok_or_else(|| EarlyExit::retry(Response::Busy))
     }
 
     /// The same for a further step of long work. The runtime first looks at its sockets and timers:
     /// tasks that wake each other would keep it from that for dozens of steps.
-    async fn step(&self, inquiry: Inquiry, is_further: bool) -> Result<Box<Batch>, Stop> {
+    async fn step(&self, inquiry: IndexQuery, is_further: bool) -> Result<Box<Batch>, EarlyExit> {
         if is_further {
             tokio::task::yield_now().await;
         }
@@ -198,29 +201,29 @@ impl Asked<'_> {
     }
 
     /// The index in the present state of this member.
-    async fn glance(&self) -> Result<Box<Overview>, Stop> {
-        self.inspect(Inquiry::Overview(self.id, self.encoded.clone()))
+    async fn glance(&self) -> Result<Box<Overview>, EarlyExit> {
+        self.inspect(IndexQuery::Overview(self.id, self.encoded.clone()))
             .await
     }
 
     /// The same with all that was committed before now.
-    async fn overview(&mut self) -> Result<Box<Overview>, Stop> {
+    async fn overview(&mut self) -> Result<Box<Overview>, EarlyExit> {
         let service = self.service;
-        let query = Query::Index(Inquiry::Overview(self.id, self.encoded.clone()).into());
+        let query = Query::Index(IndexQuery::Overview(self.id, self.encoded.clone()).into());
         let answer = service.read(query, self.left(), self.watch).await;
-        let query::Answer::Overview(overview) = answer.map_err(Stop::retry)?.0 else {
-            return Err(Stop::retry(Response::Busy));
+        let query::Answer::Overview(overview) = answer.map_err(EarlyExit::retry)?.0 else {
+            return Err(EarlyExit::retry(Response::Busy));
         };
         if overview.shards.binary_search(&self.anchor).is_err() {
             let here = Query::Presence(self.anchor, Bytes::new());
             let here = Served::of_read(service.read(here, self.left(), self.watch).await);
-            return Err(Stop::retry(match here.into_response() {
-                Response::Stepped(_) => Response::Busy,
+            return Err(EarlyExit::retry(match here.into_response() {
+                Response::StepReply(_) => Response::Busy,
                 refusal => refusal,
             }));
         } else if let (level @ ..LEVEL, group) = (service.wakeup.level(), service.group) {
             let reason = format!("it needs feature level {LEVEL}, and group {group} has {level}");
-            return Err(Stop::retry(Response::Malformed(reason)));
+            return Err(EarlyExit::retry(Response::Malformed(reason)));
         } else if overview.is_taken {
             let reason = "another index has the hash of this one: change its definition";
             return Err(Reply::error(reason).into());
@@ -230,11 +233,11 @@ impl Asked<'_> {
     }
 
     /// Begins the index where it is lacking, and waits for a step of its backfill.
-    async fn await_backfill(&self, overview: Box<Overview>) -> Result<(), Stop> {
+    async fn await_backfill(&self, overview: Box<Overview>) -> Result<(), EarlyExit> {
         let (service, progress) = (self.service, self.service.wakeup.searches().next_progress());
         if self.is_over() {
             world::mark!("search: it waits for a backfill");
-            return Err(Stop::Backfilling(Box::new(overview.status)));
+            return Err(EarlyExit::Backfilling(Box::new(overview.status)));
         } else if overview.is_lacking
             && let Ok(_turn) = service.searcher.installing.try_lock()
         {
@@ -248,7 +251,7 @@ impl Asked<'_> {
     }
 
     /// That of the index when it is complete.
-    async fn complete(&mut self) -> Result<Box<Overview>, Stop> {
+    async fn complete(&mut self) -> Result<Box<Overview>, EarlyExit> {
         loop {
             match self.overview().await? {
                 overview if overview.status.is_complete() => return Ok(overview),
@@ -258,7 +261,7 @@ impl Asked<'_> {
     }
 
     /// It counts what was written just now, unless writes keep coming.
-    async fn status(&mut self) -> Result<Status, Stop> {
+    async fn status(&mut self) -> Result<Status, EarlyExit> {
         let mut overview = self.complete().await?;
         let until = self.until.min(now() + POLL);
         while overview.status.due > 0 && now() < until {
@@ -269,14 +272,16 @@ impl Asked<'_> {
         Ok(overview.status)
     }
 
-    async fn count(&mut self, mut words: Vec<Bytes>) -> Result<Counts, Stop> {
+    async fn count(&mut self, mut words: Vec<Bytes>) -> Result<Counts, EarlyExit> {
         self.complete().await?;
         words.truncate(MAX_COUNTED);
-        let batch: Box<Batch> = self.inspect(Inquiry::Count(self.id, words.clone())).await?;
+        let batch: Box<Batch> = self
+            .inspect(IndexQuery::Count(self.id, words.clone()))
+            .await?;
         let (mut counts, index) = (batch.counts, (self.id, self.definition()?));
         let entries = &self.service.searcher.entries;
         for (_, found) in entries.complete(index, batch.found).await {
-            if let Found::Document(stock) = found
+            if let DocumentState::Document(stock) = found
                 && let Some(entry) = stock.entry.filter(|entry| !entry.is_empty())
             {
                 let has = |word: &Bytes| Entry(&entry).has_word(word).into();
@@ -290,7 +295,7 @@ impl Asked<'_> {
         Ok(counts)
     }
 
-    async fn look(&mut self, look: &Look) -> Result<Told, Stop> {
+    async fn look(&mut self, look: &SearchPass) -> Result<IndexReply, EarlyExit> {
         let parts = &self.service.searcher.parts;
         let known = (lock(parts).entry(look.id))
             .or_insert_with(|| (now(), Arc::default()))
@@ -299,10 +304,10 @@ impl Asked<'_> {
         let mut part = known.lock().await;
         let part = match &mut *part {
             Some(part) => part,
-            none => none.insert(Part::new(self.definition()?, look)?),
+            none => none.insert(GroupSearch::new(self.definition()?, look)?),
         };
         let seen = part.look(self, look).await;
         lock(parts).entry(look.id).and_modify(|own| own.0 = now());
-        seen.map(Told::Seen)
+        seen.map(IndexReply::Pass)
     }
 }

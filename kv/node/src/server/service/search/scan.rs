@@ -2,13 +2,13 @@
 
 use super::admission::{Turn, hold};
 use super::entries::LIGHT;
-use super::{Asked, Stop};
+use super::{EarlyExit, RequestContext};
 use bytes::Bytes;
-use kv_machine::inquiry::{Cursor, Found, Inquiry};
+use kv_machine::index_query::{Cursor, DocumentState, IndexQuery};
 use kv_machine::searches::Watch;
 use kv_redis::{Deadline, Now};
 use kv_search::messages::{Counts, Hit};
-use kv_search::{Entry, Matches, Plan, Request, Run, Verdict};
+use kv_search::{CommandResult, Entry, Matches, Plan, Request, Verdict};
 use kv_thresholds::Threshold;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use world::account::{Charge, Use};
 const LIGHT_TERMS: usize = 16 << 10;
 
 /// What a key is for a search.
-enum Judged {
+enum MatchState {
     Known(Option<(Hit, Option<Deadline>)>),
     /// Its document has to be fetched.
     Unread(Option<u64>),
@@ -48,9 +48,10 @@ pub(super) struct Scan {
 impl Scan {
     /// `watch` has begun before the index was found complete, at `now`.
     pub(super) fn new(
-        asked: &Asked<'_>,
+        asked: &RequestContext<'_>,
         (request, counts): (Arc<Request>, Arc<Counts>),
-        (watch, now): (Arc<Watch>, Now),
+        watch: Arc<Watch>,
+        now: Now,
     ) -> Scan {
         Scan {
             plan: request.plan().map(Arc::new),
@@ -73,7 +74,7 @@ impl Scan {
     }
 
     /// Reads the candidates that are left. False: its watch is lost.
-    pub(super) async fn complete(&mut self, asked: &Asked<'_>) -> Result<bool, Stop> {
+    pub(super) async fn complete(&mut self, asked: &RequestContext<'_>) -> Result<bool, EarlyExit> {
         while let Some(cursor) = self.cursor.clone() {
             let is_long = cursor != Cursor::default();
             let turns = &asked.service.searcher.long_scans;
@@ -83,14 +84,14 @@ impl Scan {
             } else {
                 None
             };
-            let inquiry = Inquiry::Scan(asked.id, self.plan.clone(), cursor);
+            let inquiry = IndexQuery::Scan(asked.id, self.plan.clone(), cursor);
             let batch = asked.step(inquiry, is_long).await?;
             self.cursor = batch.next;
             self.absorb(asked, batch.found, false).await?;
             if !self.follow(asked, u64::MAX).await? {
                 return Ok(false);
             } else if asked.is_over() && !self.is_complete() {
-                return Err(Stop::Working);
+                return Err(EarlyExit::Working);
             }
         }
         self.turn.finish(asked);
@@ -98,7 +99,11 @@ impl Scan {
     }
 
     /// Takes in the changes up to a number. False: its watch is lost.
-    pub(super) async fn follow(&mut self, asked: &Asked<'_>, last: u64) -> Result<bool, Stop> {
+    pub(super) async fn follow(
+        &mut self,
+        asked: &RequestContext<'_>,
+        last: u64,
+    ) -> Result<bool, EarlyExit> {
         let Some(changes) = self.watch.take(last) else {
             return Ok(false);
         };
@@ -116,7 +121,7 @@ impl Scan {
         let all = keys.len();
         while !keys.is_empty() {
             let (wanted, bytes) = (self.request.wanted_to_judge(), Threshold::SearchBytes.get());
-            let fetch = Inquiry::Fetch(asked.id, keys.clone(), wanted, bytes);
+            let fetch = IndexQuery::Fetch(asked.id, keys.clone(), wanted, bytes);
             let batch = asked.step(fetch, keys.len() < all).await?;
             keys.drain(..batch.found.len());
             self.absorb(asked, batch.found, true).await?;
@@ -127,10 +132,10 @@ impl Scan {
     /// Judges keys, in their order. `are_fetched`: they have what the request wants of them.
     async fn absorb(
         &mut self,
-        asked: &Asked<'_>,
-        found: Vec<(Bytes, Found)>,
+        asked: &RequestContext<'_>,
+        found: Vec<(Bytes, DocumentState)>,
         are_fetched: bool,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), EarlyExit> {
         if found.is_empty() {
             return Ok(());
         }
@@ -144,19 +149,19 @@ impl Scan {
             || request.terms() * (found.len() + bytes / 4096) > LIGHT_TERMS;
         let work = move || {
             let each = found.into_iter().map(|(key, found)| {
-                let judged = judge((&request, &counts), (&key, &found), are_fetched)?;
+                let judged = judge(&request, &counts, &key, &found, are_fetched)?;
                 Ok((key, found, judged))
             });
-            each.collect::<Run<Vec<_>>>()
+            each.collect::<CommandResult<Vec<_>>>()
         };
         for (key, found, judged) in entries.compute(is_heavy, work).await? {
             let version = match found {
-                Found::Document(stock) => {
+                DocumentState::Document(stock) => {
                     self.until = self.until.into_iter().chain(stock.until).min();
                     Some(stock.version)
                 }
-                Found::Unread(version) => version,
-                Found::Nothing | Found::TooLarge => None,
+                DocumentState::Unread(version) => version,
+                DocumentState::Nothing | DocumentState::TooLarge => None,
             };
             // A state that is gone unread may have matched.
             if (self.unread.remove(&key)).is_some_and(|own| own.is_none() || own != version) {
@@ -164,8 +169,8 @@ impl Scan {
                 (self.is_written, self.is_ahead) = (true, self.is_ahead || are_fetched);
             }
             match judged {
-                Judged::Known(hit) => self.is_written |= self.matches.put(&key, hit),
-                Judged::Unread(version) => _ = self.unread.insert(key, version),
+                MatchState::Known(hit) => self.is_written |= self.matches.put(&key, hit),
+                MatchState::Unread(version) => _ = self.unread.insert(key, version),
             }
         }
         hold(asked, &mut self.memory, self.matches.size()).await
@@ -173,22 +178,24 @@ impl Scan {
 }
 
 fn judge(
-    (request, counts): (&Request, &Counts),
-    (key, found): (&Bytes, &Found),
+    request: &Request,
+    counts: &Counts,
+    key: &Bytes,
+    found: &DocumentState,
     is_fetched: bool,
-) -> Run<Judged> {
+) -> CommandResult<MatchState> {
     let (stock, entry) = match found {
-        Found::Document(stock) => (stock, stock.entry.as_deref().unwrap_or_default()),
-        Found::Unread(version) => return Ok(Judged::Unread(*version)),
-        Found::TooLarge => return Err(kv_search::too_large(key)),
-        Found::Nothing => return Ok(Judged::Known(None)),
+        DocumentState::Document(stock) => (stock, stock.entry.as_deref().unwrap_or_default()),
+        DocumentState::Unread(version) => return Ok(MatchState::Unread(*version)),
+        DocumentState::TooLarge => return Err(kv_search::too_large(key)),
+        DocumentState::Nothing => return Ok(MatchState::Known(None)),
     };
     let document = stock.content.as_ref().filter(|_| is_fetched);
     Ok(
-        match request.judge((key, stock.version), Entry(entry), document, counts)? {
-            Verdict::Miss => Judged::Known(None),
-            Verdict::Hit(hit) => Judged::Known(Some((hit, stock.deadline))),
-            Verdict::NeedsDocument => Judged::Unread(Some(stock.version)),
+        match request.judge(key, stock.version, Entry(entry), document, counts)? {
+            Verdict::Miss => MatchState::Known(None),
+            Verdict::Hit(hit) => MatchState::Known(Some((hit, stock.deadline))),
+            Verdict::NeedsDocument => MatchState::Unread(Some(stock.version)),
         },
     )
 }

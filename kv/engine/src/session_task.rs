@@ -1,0 +1,296 @@
+//! The task of one shard: sends what the shard's [`WriteSession`] wants sent, and brings back the
+//! answers.
+
+use crate::answer::{Answer, RouteError};
+use crate::router::{self, Destination, Router};
+use crate::write_handle::{Pending, WriteHandle};
+use crate::write_session::{Attempt, Payload, Sending, Step, WriteSession};
+use ctrler_client::config::ShardId;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use kv_wire::api::Request;
+use raft_api::Seq;
+use std::future::Future;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use world::admission::Refusal;
+use world::clock::{Instant, now};
+use world::net::BoxFuture;
+use world::sync::lock;
+
+/// Capacity of the task's inbox. When it is full, callers wait.
+pub const INBOX: usize = 256;
+/// A session that was idle for longer is replaced before the next write. The outcome of a write
+/// whose session the server has dropped is unknown, and a server may drop an idle session after an
+/// hour, or after a minute when it has too many.
+const SESSION_IDLE: Duration = Duration::from_secs(50);
+
+/// A request to the task.
+pub enum Message<P: Payload> {
+    /// Execute a write.
+    Write(Arc<P>, Pending<P::Done>),
+    /// Close the session, unless a caller waits for a write. Sends or drops the sender when done.
+    Close(oneshot::Sender<()>),
+}
+
+/// The errors of a shard's stream, read by callers whose timeout has passed.
+pub type SharedErrors = Arc<Mutex<RecentErrors>>;
+
+/// Failed attempts since the last success.
+#[derive(Clone, Default)]
+pub struct RecentErrors {
+    /// The newest.
+    last: Option<String>,
+    /// The newest of those that may have had an effect.
+    in_doubt: Option<String>,
+}
+
+impl RecentErrors {
+    /// Why a write was not executed.
+    pub fn unavailable(self) -> Option<String> {
+        self.last
+    }
+
+    /// Why the outcome of a write is unknown. `unanswered` describes it when no attempt has failed
+    /// yet.
+    pub fn unknown(self, unanswered: String) -> String {
+        match (self.in_doubt, self.last) {
+            (Some(doubt), Some(last)) if doubt != last => format!("{doubt}; afterwards {last}"),
+            (Some(doubt), _) => doubt,
+            (None, Some(last)) => format!("{unanswered}; the last attempt: {last}"),
+            (None, None) => unanswered,
+        }
+    }
+}
+
+/// A call in flight.
+enum Call {
+    /// The epoch in which a session was requested.
+    Open(u64),
+    /// An attempt, and when it was sent.
+    Write(Attempt, Instant),
+    Close(oneshot::Sender<()>),
+}
+
+type Answered = (Call, Destination, Answer);
+
+struct Task<P: Payload> {
+    shard: ShardId,
+    router: Arc<Router>,
+    stream: WriteSession<Pending<P::Done>, P>,
+    calls: FuturesUnordered<BoxFuture<Answered>>,
+    /// While the stream is halted: completes when it may continue.
+    pause: Option<BoxFuture<()>>,
+    errors: SharedErrors,
+    /// Time of the last write.
+    used: Instant,
+}
+
+/// Runs the stream of a shard until every sender of `inbox` is dropped.
+pub async fn run<P: Payload>(
+    shard: ShardId,
+    router: Arc<Router>,
+    mut inbox: mpsc::Receiver<Message<P>>,
+    errors: SharedErrors,
+) {
+    let mut task = Task {
+        shard,
+        router,
+        stream: WriteSession::default(),
+        calls: FuturesUnordered::new(),
+        pause: None,
+        errors,
+        used: now(),
+    };
+    loop {
+        task.send();
+        let paused = task.pause.is_some();
+        tokio::select! {
+            biased;
+            answered = task.calls.next(), if !task.calls.is_empty() => {
+                if let Some(answered) = answered {
+                    task.answered(answered);
+                }
+                // Takes everything that is ready before it sends again: one wake-up, one batch.
+                while let Some(Some(answered)) = ready(task.calls.next()).await {
+                    task.answered(answered);
+                }
+            }
+            _ = async { if let Some(pause) = &mut task.pause { pause.await } }, if paused => {
+                task.pause = None;
+                task.stream.resume();
+            }
+            message = inbox.recv(), if task.stream.accepts() => {
+                let Some(message) = message else { return };
+                task.message(message);
+                while task.stream.accepts() && let Ok(message) = inbox.try_recv() {
+                    task.message(message);
+                }
+            }
+        }
+    }
+}
+
+/// Polls a future once. `None` when it is not ready.
+async fn ready<F: Future + Unpin>(mut future: F) -> Option<F::Output> {
+    std::future::poll_fn(|cx| {
+        std::task::Poll::Ready(match std::pin::Pin::new(&mut future).poll(cx) {
+            std::task::Poll::Ready(output) => Some(output),
+            std::task::Poll::Pending => None,
+        })
+    })
+    .await
+}
+
+impl<P: Payload> Task<P> {
+    fn message(&mut self, message: Message<P>) {
+        match message {
+            Message::Write(_, handle) if handle.is_late(self.router.latency.needed()) => {
+                world::mark!("client: a write has waited too long for those before it");
+                handle.finish(Err(Refusal::Overloaded.into()));
+            }
+            Message::Write(ops, handle) => {
+                if self.stream.is_idle()
+                    && self.stream.session().is_some()
+                    && self.used.elapsed() > SESSION_IDLE
+                {
+                    self.stream.expire("the session was idle for too long");
+                }
+                // Or one silent member could take all the time of the first write after an outage.
+                if self.stream.is_idle() && self.used.elapsed() > router::MEMORY {
+                    self.stream.forget_failures();
+                }
+                self.used = now();
+                self.stream.submit(ops, handle);
+            }
+            Message::Close(done) => self.close(done),
+        }
+    }
+
+    /// Carries out the stream's steps until it is idle.
+    fn send(&mut self) {
+        loop {
+            match self.stream.step() {
+                Step::Idle => return,
+                Step::Open => {
+                    let request = Request::Open { shard: self.shard };
+                    let epoch = self.stream.epoch();
+                    if let Some(route) = self.route() {
+                        self.call(Call::Open(epoch), route, request);
+                    }
+                }
+                Step::Send(writes) => self.send_writes(writes),
+            }
+        }
+    }
+
+    fn send_writes(&mut self, writes: Vec<Sending<P>>) {
+        let Some(route) = self.route() else {
+            // Nothing was sent, so every attempt certainly had no effect.
+            for Sending { attempt, .. } in writes {
+                let answer = Answer::RouteError(RouteError::NoConfig);
+                self.stream.answer(attempt, answer);
+            }
+            return;
+        };
+        for Sending {
+            attempt,
+            acked,
+            ops,
+        } in writes
+        {
+            let seq = Seq {
+                session: attempt.session,
+                seq: attempt.seq,
+                acked,
+            };
+            let request = ops.request(self.shard, seq);
+            self.call(Call::Write(attempt, now()), route.clone(), request);
+        }
+    }
+
+    /// Where to send the next request. Halts the stream when that is not known.
+    fn route(&mut self) -> Option<Destination> {
+        match self.router.route(self.shard) {
+            Ok(route) => Some(route),
+            Err(error) => {
+                self.stream.halt();
+                self.pause(None, error);
+                None
+            }
+        }
+    }
+
+    /// Queues a call. New calls are polled in the order in which they were queued, so they enter
+    /// the connection, or the local server, in that order.
+    fn call(&mut self, call: Call, route: Destination, request: Request) {
+        let router = self.router.clone();
+        // Failures lengthen an attempt, and the next caller would find one that only settles a
+        // withdrawn write still under way.
+        let failures = match call {
+            Call::Write(..) if self.stream.is_idle() => 0,
+            _ => self.stream.failures(),
+        };
+        self.calls.push(Box::pin(async move {
+            let answer = router.ask(&route, request, failures).await;
+            (call, route, answer)
+        }));
+    }
+
+    fn answered(&mut self, (call, route, answer): Answered) {
+        let error = match call {
+            Call::Write(attempt, sent) => {
+                if !matches!(answer, Answer::RouteError(_)) {
+                    self.router.latency.note(sent.elapsed());
+                }
+                self.stream.answer(attempt, answer)
+            }
+            Call::Open(epoch) => self.stream.opened(epoch, answer),
+            Call::Close(done) => {
+                let _ = done.send(());
+                return;
+            }
+        };
+        match error {
+            Some(error) => self.pause(Some(route), error),
+            None if self.stream.failures() == 0 => {
+                *lock(&self.errors) = RecentErrors::default();
+            }
+            None => {}
+        }
+    }
+
+    /// Records why the stream is halted, and pauses it until the next attempt should start.
+    fn pause(&mut self, at: Option<Destination>, error: RouteError) {
+        let report = router::report(at.as_ref(), &error);
+        let mut errors = lock(&self.errors);
+        if !error.harmless() {
+            errors.in_doubt = Some(report.clone());
+        }
+        errors.last = Some(report);
+        drop(errors);
+        let (shard, router, failures) = (self.shard, self.router.clone(), self.stream.failures());
+        self.pause = Some(Box::pin(async move {
+            router.recover(shard, at.as_ref(), &error, failures).await;
+        }));
+    }
+
+    fn close(&mut self, done: oneshot::Sender<()>) {
+        // Each early return drops `done`, which also ends the caller's wait.
+        if !self.stream.is_idle() {
+            return;
+        }
+        let Some(session) = self.stream.session() else {
+            return;
+        };
+        self.stream.expire("the client is closing");
+        if let Ok(route) = self.router.route(self.shard) {
+            let request = Request::Close {
+                shard: self.shard,
+                session,
+            };
+            self.call(Call::Close(done), route, request);
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! What a stream carries: the operations of writes, steps, or jobs.
+
+use crate::answer::Answer;
+use ctrler_client::config::ShardId;
+use kv_redis::Words;
+use kv_wire::api::{Op, Outcome, Request};
+use kv_wire::limits::size;
+use kv_wire::step::{Share, Step, StepReply};
+use kv_wire::txn::Call;
+use kv_wire::txn_batch::{EncodedJob, JobsReport, JobsRequest};
+use raft_api::Seq;
+use std::sync::{Arc, Weak};
+use world::clock::Instant;
+
+/// The content of a numbered request. The default one is a filler, which does nothing.
+pub trait Payload: Default + Send + Sync + 'static {
+    /// What it results in.
+    type Done: Send;
+
+    /// Whether it is a filler.
+    fn is_empty(&self) -> bool;
+    /// Bytes of its keys and values.
+    fn bytes(&self) -> usize;
+    /// Whether it may make the stored data grow.
+    fn stores(&self) -> bool;
+    /// The request that carries it.
+    fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request;
+    /// The result in an answer. The error is any other answer.
+    fn done(answer: Answer) -> Result<Self::Done, Answer>;
+    /// Whether a result is that of a filler.
+    fn did_nothing(done: &Self::Done) -> bool;
+}
+
+impl Payload for Vec<Op> {
+    type Done = Vec<Outcome>;
+
+    fn is_empty(&self) -> bool {
+        self[..].is_empty()
+    }
+
+    fn bytes(&self) -> usize {
+        size(self)
+    }
+
+    fn stores(&self) -> bool {
+        self.iter().any(Op::stores)
+    }
+
+    fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request {
+        let ops = self.to_vec();
+        Request::Write { shard, seq, ops }
+    }
+
+    fn done(answer: Answer) -> Result<Vec<Outcome>, Answer> {
+        match answer {
+            Answer::Written(outcomes) => Ok(outcomes),
+            other => Err(other),
+        }
+    }
+
+    fn did_nothing(outcomes: &Vec<Outcome>) -> bool {
+        outcomes.is_empty()
+    }
+}
+
+/// A step, whose shares may be withdrawn while it is under way.
+///
+/// Its copies then differ. Whichever comes first uses the number, and has a result for each share
+/// that is still wanted.
+#[derive(Default)]
+pub struct RevocableStep {
+    /// The step with all its shares.
+    pub step: Arc<Step>,
+    /// For the first shares: each is wanted as long as this lives.
+    pub wanted: Vec<Weak<()>>,
+}
+
+impl RevocableStep {
+    /// The step with empty runs in the places of the withdrawn shares.
+    fn rest(&self) -> Arc<Step> {
+        let is_gone = |wanted: &Weak<()>| wanted.strong_count() == 0;
+        match &*self.step {
+            Step::Shared(shares) if self.wanted.iter().any(is_gone) => {
+                let mut shares = shares.clone();
+                for (share, _) in shares
+                    .iter_mut()
+                    .zip(&self.wanted)
+                    .filter(|of| is_gone(of.1))
+                {
+                    *share = Share::Run(Default::default());
+                }
+                Arc::new(Step::Shared(shares))
+            }
+            _ => self.step.clone(),
+        }
+    }
+}
+
+impl Payload for RevocableStep {
+    type Done = StepReply;
+
+    fn is_empty(&self) -> bool {
+        *self.step == Step::Nothing
+    }
+
+    fn bytes(&self) -> usize {
+        self.step.bytes()
+    }
+
+    fn stores(&self) -> bool {
+        self.step.stores()
+    }
+
+    fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request {
+        if self.is_empty() {
+            let ops = Vec::new();
+            return Request::Write { shard, seq, ops };
+        }
+        let step = self.rest();
+        Request::Step { shard, seq, step }
+    }
+
+    fn done(answer: Answer) -> Result<StepReply, Answer> {
+        match answer {
+            Answer::Stepped(stepped) => Ok(stepped),
+            Answer::Written(outcomes) if outcomes.is_empty() => Ok(StepReply::Nothing),
+            other => Err(other),
+        }
+    }
+
+    fn did_nothing(stepped: &StepReply) -> bool {
+        *stepped == StepReply::Nothing
+    }
+}
+
+/// Jobs for their home. One whose caller is gone is left out of further copies.
+#[derive(Default)]
+pub struct JobsPayload {
+    /// Each is wanted as long as its second part lives.
+    pub all: Vec<(EncodedJob, Weak<()>)>,
+    /// For each job, when it was packed, and the microseconds for which its command had run then.
+    pub ages: Vec<(Instant, u64)>,
+    /// When the first of their commands runs out of time.
+    pub deadline: Option<Instant>,
+    /// For each job, its words if it is a [pop](crate::pops).
+    pub pops: Vec<Option<Words>>,
+    /// See [`JobsRequest::locks`].
+    pub locks: bool,
+}
+
+impl Payload for JobsPayload {
+    type Done = JobsReport;
+
+    fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    fn bytes(&self) -> usize {
+        self.all.iter().map(|(own, _)| own.program.len()).sum()
+    }
+
+    /// A full disk shows in their fates.
+    fn stores(&self) -> bool {
+        false
+    }
+
+    fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request {
+        if self.is_empty() {
+            let ops = Vec::new();
+            return Request::Write { shard, seq, ops };
+        }
+        let wanted = |(parcel, wanted): &(EncodedJob, Weak<()>)| EncodedJob {
+            program: wanted
+                .upgrade()
+                .map(|_| parcel.program.clone())
+                .unwrap_or_default(),
+            ..*parcel
+        };
+        let (all, locks) = (self.all.iter().map(wanted).collect(), self.locks);
+        let age = |(packed, age): &(Instant, u64)| age + packed.elapsed().as_micros() as u64;
+        let ages = self.ages.iter().map(age).collect();
+        let left = self
+            .deadline
+            .map(|at| at.saturating_duration_since(world::clock::now()));
+        let left_ms = left.and_then(|left| u32::try_from(left.as_millis()).ok());
+        let jobs = JobsRequest { seq, all, locks }.into();
+        let call = Call::AgedJobs(jobs, ages, left_ms.unwrap_or(u32::MAX)).into();
+        Request::Txn { shard, call }
+    }
+
+    fn done(answer: Answer) -> Result<JobsReport, Answer> {
+        match answer {
+            Answer::Stepped(StepReply::Report(report)) => Ok(*report),
+            Answer::Stepped(StepReply::Nothing) => Ok(JobsReport::default()),
+            Answer::Written(outcomes) if outcomes.is_empty() => Ok(JobsReport::default()),
+            other => Err(other),
+        }
+    }
+
+    fn did_nothing(report: &JobsReport) -> bool {
+        !report.has_done()
+    }
+}

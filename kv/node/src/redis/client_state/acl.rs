@@ -1,0 +1,126 @@
+//! `ACL`, and the log of what a connection is denied.
+
+use super::change::Change;
+use super::login::check_command;
+use super::user::Login;
+use super::{ClientState, Completion, Dispatched, Phase};
+use crate::access;
+use crate::redis::acl::{self, Denial};
+use bytes::Bytes;
+use ctrler::access::{Rights, audit, ticket};
+use kv_redis::Reply;
+use kv_redis::table::{self, Acl, Action};
+
+impl ClientState {
+    /// What records a denial of this connection's user, in a context of `ACL LOG`.
+    pub(super) fn denials(&self, context: &'static str) -> impl Fn(&Denial) + Send + Sync + use<> {
+        let (port, client) = (self.port.clone(), self.client.clone());
+        move |denial| {
+            let (line, user) = (client.line(None), client.user());
+            port.shared.acl.log().add(denial, context, &user, line);
+        }
+    }
+
+    /// Records a denial, and returns its reply.
+    pub(super) fn deny(&self, denial: &Denial) -> Reply {
+        self.denials(if self.transaction.is_some() {
+            "multi"
+        } else {
+            "toplevel"
+        })(denial);
+        denial.reply(&self.rights)
+    }
+
+    /// A subcommand that changes no user.
+    pub(super) fn answer_acl(&self, asked: Acl, args: &[Bytes]) -> Reply {
+        let users = || acl::with_default(&self.guard().users().unwrap_or_default());
+        match asked {
+            Acl::WhoAmI => Reply::bulk(self.user()),
+            Acl::Users => Reply::Array(users().by_name.into_keys().map(Reply::bulk).collect()),
+            Acl::List => acl::list(&users()),
+            Acl::GetUser => users()
+                .by_name
+                .get(&*String::from_utf8_lossy(&args[0]))
+                .map_or(Reply::Null, acl::describe),
+            Acl::Cat => acl::categories(args),
+            Acl::GenPass => acl::genpass(args),
+            Acl::Log => self.port.shared.acl.log().answer(args),
+            Acl::DryRun => {
+                let name = String::from_utf8_lossy(&args[0]);
+                self.try_as(&Rights::of_user(users().into(), &name), &name, &args[1..])
+            }
+            Acl::SetUser | Acl::DelUser => Reply::error("Command not allowed inside a transaction"),
+        }
+    }
+
+    /// `ACL DRYRUN`.
+    fn try_as(&self, rights: &Rights, name: &str, request: &[Bytes]) -> Reply {
+        let command = match table::resolve(request) {
+            _ if rights.user().is_none() => {
+                return Reply::error(format_args!("User '{}' not found", name.escape_debug()));
+            }
+            _ if table::named(request).is_none() => {
+                return Reply::error(format_args!(
+                    "Command '{}' not found",
+                    request[0].escape_ascii()
+                ));
+            }
+            Ok(command) => command,
+            Err(error) => return error,
+        };
+        let op = match command.action {
+            Action::Parse(parser) => self.parse(parser, request).ok(),
+            _ => None,
+        };
+        let of_op = || {
+            op.map_or(Ok(()), |op| {
+                access::check_redis(rights, &op).map_err(Denial::Grant)
+            })
+        };
+        match check_command(rights, command, request).and_then(|()| of_op()) {
+            Ok(()) => Reply::ok(),
+            Err(denial) => Reply::bulk(denial.text(name)),
+        }
+    }
+
+    /// `ACL SETUSER` and `DELUSER`.
+    pub(super) fn change_users(&self, asked: Acl, args: &[Bytes]) -> Dispatched {
+        let (port, store, args, own) = (
+            self.port.clone(),
+            self.store(),
+            args.to_vec(),
+            self.user().to_owned(),
+        );
+        let by = audit::who_at(self.login.as_ref().map(|login| &*login.name), self.from);
+        let change = async move {
+            let mut change = None;
+            let result = match asked {
+                Acl::DelUser => port.shared.acl.delete_users(&store, &args).await,
+                _ => port.shared.acl.set_user(&store, &args).await.map(|users| {
+                    // Who gives itself a password stays logged in.
+                    let user = users.by_name.get(&own).filter(|_| args[0] == own);
+                    change = user.map(|user| {
+                        Box::new(Change::Login(
+                            Login {
+                                name: own,
+                                ticket: Some(ticket(user)),
+                            },
+                            None,
+                        ))
+                    });
+                    Reply::ok()
+                }),
+            };
+            if result.is_ok() {
+                let user = String::from_utf8_lossy(&args[0]);
+                tracing::info!(target: "audit", by, "ACL {asked:?} {}", user.escape_debug());
+            }
+            Completion {
+                change,
+                counted: true,
+                ..Completion::reply(result.unwrap_or_else(|error| error))
+            }
+        };
+        Dispatched::Later(Phase::Alone, Box::pin(change))
+    }
+}

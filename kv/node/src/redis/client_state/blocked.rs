@@ -1,0 +1,398 @@
+//! A command that blocks: its tries, and the [waits](crate::redis::waits) between them.
+
+use super::user::{Login, rights_of};
+use super::{ClientState, Completion, Dispatched, Phase};
+use crate::access;
+use crate::redis::acl;
+use crate::redis::clients::Client;
+use crate::redis::command_context::{CommandContext, Kind as PortKind, only_reply};
+use crate::redis::errors::noperm;
+use crate::redis::port::Port;
+use crate::redis::waits::{PAUSE, Place};
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use kv_engine::pops::{self, Pop};
+use kv_engine::timeouts::Timeouts;
+use kv_engine::{Failure, ReplyBudget};
+use kv_redis::blocking::Blocking;
+use kv_redis::{Kind, Op, Read, Reply, Words, Write, database, table};
+use kv_wire::api::MAX_FOUND_BYTES;
+use raft::measure::Measures;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use world::clock::{Duration, Instant, now, sleep, timeout, unix_ms};
+use world::sync::lock;
+
+/// The next waiter tries when a try has taken this long.
+const TURN: Duration = Duration::from_millis(50);
+/// Longest time for a try that only reads.
+const LONGEST_READ: Duration = Duration::from_secs(60);
+/// For this long a pop goes on after its client has hung up, which may have closed only its own
+/// direction.
+const GRACE: Duration = Duration::from_secs(1);
+/// The prefix of the queues of RQ. Its workers give their connections a timeout of minutes, and
+/// quit at the error of any command.
+const RQ_QUEUE: &[u8] = b"rq:queue:";
+/// In the place of no timeout.
+const FOREVER: Duration = Duration::from_secs(1 << 30);
+
+struct Blocked {
+    command: Blocking,
+    port: Arc<Port>,
+    client: Arc<Client>,
+    login: Option<Login>,
+    from: std::net::IpAddr,
+    store: CommandContext,
+    /// Pops take this way on both ports: after a change of leader only a session has the outcome.
+    relay: CommandContext,
+    /// Those of its connection.
+    timeouts: Arc<Timeouts>,
+    is_pipelined: bool,
+    read_only: bool,
+    /// Time between its tries, which makes no command slow.
+    waited: Duration,
+    /// One operation on all its keys has found nothing.
+    was_empty: bool,
+    /// The pop of its last try.
+    pop: Mutex<Option<Pop>>,
+}
+
+/// The error of a try.
+enum Failed {
+    /// Its group was not reached in time. A command that is waiting goes on with that.
+    Outage(Reply),
+    Otherwise(Reply),
+}
+
+impl Failed {
+    fn new(store: &CommandContext, failure: Failure) -> Failed {
+        // A client of the cluster port looks for the group by itself.
+        let is_late = matches!(failure, Failure::Unavailable(_) | Failure::Overdue);
+        match is_late && store.kind() == PortKind::Proxy {
+            true => Failed::Outage(store.refusal(failure)),
+            false => Failed::Otherwise(store.refusal(failure)),
+        }
+    }
+}
+
+impl From<Reply> for Failed {
+    fn from(error: Reply) -> Failed {
+        Failed::Otherwise(error)
+    }
+}
+
+impl From<Failed> for Reply {
+    fn from((Failed::Outage(error) | Failed::Otherwise(error)): Failed) -> Reply {
+        error
+    }
+}
+
+/// Counts a command as blocked while it exists.
+struct Counted<'a>(&'a Measures);
+
+impl Counted<'_> {
+    fn new(measures: &Measures) -> Counted<'_> {
+        measures.blocks.add(1);
+        Counted(measures)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.unblocks.add(1);
+    }
+}
+
+impl ClientState {
+    pub(super) fn block(&self, command: Blocking) -> Dispatched {
+        let is_rq = |key: &Bytes| database::name(key).starts_with(RQ_QUEUE);
+        if self.port.kind == PortKind::Proxy && command.keys.iter().all(is_rq) {
+            self.timeouts.extend();
+        }
+        let mut blocked = Blocked {
+            command,
+            port: self.port.clone(),
+            client: self.client.clone(),
+            login: self.login.clone(),
+            from: self.from,
+            store: self.store(),
+            relay: self.relay(),
+            timeouts: self.timeouts.clone(),
+            is_pipelined: self.is_pipelined,
+            read_only: self.read_only,
+            waited: Duration::ZERO,
+            was_empty: false,
+            pop: Mutex::default(),
+        };
+        let command = async move {
+            let (Ok(reply) | Err(reply)) = blocked.try_and_wait().await;
+            blocked.client.interrupt.set_blocked(false);
+            let pop = lock(&blocked.pop).take();
+            Completion {
+                waited: blocked.waited,
+                ..Completion::counted(reply).of_pop(pop)
+            }
+        };
+        Dispatched::Later(Phase::Alone, Box::pin(command))
+    }
+
+    pub(in crate::redis) fn is_blocked(&self) -> bool {
+        self.client.interrupt.is_blocked()
+    }
+
+    /// See [`Interrupt::unblock`](crate::redis::waits::Interrupt::unblock).
+    pub(in crate::redis) fn end_wait_with(&self, reply: Reply) {
+        self.client.interrupt.unblock(reply);
+    }
+
+    /// See [`Interrupt::hang_up`](crate::redis::waits::Interrupt::hang_up).
+    pub(in crate::redis) fn hang_up(&self) {
+        self.client.interrupt.hang_up();
+    }
+
+    /// The server stops.
+    pub(in crate::redis) fn stop(&self) {
+        self.client.interrupt.stop();
+    }
+
+    /// See [`Interrupt::end_waits`](crate::redis::waits::Interrupt::end_waits).
+    pub(in crate::redis) fn end_waits(&self) {
+        self.client.interrupt.end_waits();
+    }
+}
+
+impl Blocked {
+    async fn try_and_wait(&mut self) -> Result<Reply, Reply> {
+        let op = kv_wire::Op::Redis(self.command.op(false));
+        self.store.check_slots(&[op])?;
+
+        let ticket = self.port.shared.waits.ticket();
+        let end = now()
+            + self
+                .command
+                .timeout
+                .map_or(FOREVER, |time| time.min(FOREVER));
+        if let Some(reply) = self.first_try().await? {
+            return Ok(reply);
+        }
+        let shards = self.store.shards().await?;
+        let (place, interrupt) = (
+            self.port
+                .shared
+                .waits
+                .line_up(&self.command, ticket, shards),
+            &self.client.interrupt,
+        );
+        let _counted = Counted::new(self.port.instruments.measures());
+        world::mark!("blocked: a command begins to wait");
+        interrupt.set_blocked(true);
+        loop {
+            let since = now();
+            let until = self.command.polls.map_or(end, |time| end.min(since + time));
+            let turn = tokio::select! {
+                biased;
+                reply = interrupt.reply() => Err(reply),
+                turn = timeout(until.saturating_duration_since(since), place.next_turn()) => {
+                    Ok(turn.ok().filter(|_| since < end))
+                }
+            };
+            self.waited += since.elapsed();
+            let keys = match turn? {
+                Some(keys) => keys,
+                None if until < end => self.command.keys.len(),
+                None => match Box::pin(self.time_out(&place, end)).await {
+                    // Nothing says yet that its keys were empty, so it stays blocked.
+                    Err(Failed::Outage(_)) => {
+                        place.let_pass();
+                        sleep(PAUSE).await;
+                        continue;
+                    }
+                    reply => return Ok(reply?),
+                },
+            };
+
+            world::mark!("blocked: a waiter is woken");
+            match self.try_again(&place, keys, end).await {
+                Ok(reply) if Blocking::is_nothing(&reply) => {
+                    place.found_nothing();
+                    self.was_empty |= keys >= self.command.keys.len();
+                }
+                Err(Failed::Outage(_)) => {
+                    place.let_pass();
+                    sleep(PAUSE).await;
+                    place.failed();
+                }
+                reply => return Ok(reply?),
+            }
+        }
+    }
+
+    /// Repeats [`Blocked::try_at_once`] through an outage, because workers stop at an error. One in
+    /// a pipeline fails in time, or its client would send the earlier ones again.
+    async fn first_try(&mut self) -> Result<Option<Reply>, Reply> {
+        let may_wait = !self.is_pipelined;
+        loop {
+            match self.try_at_once().await {
+                Err(Failed::Outage(_)) if may_wait && self.client.interrupt.may_wait() => {
+                    world::mark!("blocked: a command has arrived in an outage");
+                    sleep(PAUSE).await;
+                    // The commands behind it have their whole time.
+                    self.timeouts.caught_up();
+                    self.store = self.store.anew(Duration::ZERO);
+                }
+                reply => return Ok(reply?),
+            }
+        }
+    }
+
+    /// Whether a key may exist. A locked one may.
+    async fn probe(&self, key: &Bytes) -> Result<bool, Failed> {
+        let found = self.store.context().probe(key, self.read_only).await;
+        match found.map_err(|failure| Failed::new(&self.store, failure))? {
+            error @ Reply::Error(_) => Err(error.into()),
+            found => Ok(found != Reply::Integer(0)),
+        }
+    }
+
+    /// The reply, if there is one without waiting. It reads first, so that a worker at an empty
+    /// queue costs no log entry. And a pop leaves out the keys behind the first that may have an
+    /// element: they may be of other groups, and would need locks.
+    async fn try_at_once(&mut self) -> Result<Option<Reply>, Failed> {
+        let (mut tries, keys) = (Vec::new(), Vec::from_iter(&self.command.keys));
+        if self.command.kind != Kind::Stream && self.store.context().is_noted(keys.iter().copied())
+        {
+            // Its neighbours' locks would make every key seem to have an element.
+            tries.push(keys.len());
+        } else if self.command.kind != Kind::Stream {
+            let probe = |key| self.probe(key);
+            let found = try_join_all(self.command.keys.iter().map(probe)).await?;
+            tries.extend(
+                (1..)
+                    .zip(found)
+                    .filter_map(|(keys, exists)| exists.then_some(keys)),
+            );
+        } else if let Some(probe) = self.command.first_probe_at(unix_ms()) {
+            let reply = self.perform(&self.store, Op::Read(probe)).await?;
+            tries.extend(self.command.probed(reply)?.then_some(usize::MAX));
+        } else {
+            tries.push(usize::MAX);
+        }
+        // If the first is empty by now, the second try has all the others.
+        let last = tries.last().filter(|_| tries.len() > 1);
+        for keys in tries.first().into_iter().chain(last) {
+            let op = self.command.op_of_first(*keys, false);
+            let reply = self.perform(&self.store, op).await?;
+            if !Blocking::is_nothing(&reply) {
+                return Ok(Some(reply));
+            }
+            self.was_empty |= *keys >= self.command.keys.len();
+        }
+        Ok(None)
+    }
+
+    /// Its time is over. It may say so only if all its keys were empty at one moment.
+    async fn time_out(&self, place: &Place<'_>, end: Instant) -> Result<Reply, Failed> {
+        let keys = &self.command.keys;
+        if self.was_empty || keys.len() == 1 || self.command.kind == Kind::Stream {
+            return Ok(Reply::NullArray);
+        }
+        let (store, exist) = (self.store.anew(Duration::ZERO), Read::Exists(keys.clone()));
+        match self.perform(&store, Op::Read(exist)).await? {
+            Reply::Integer(0) => Ok(Reply::NullArray),
+            Reply::Integer(_) => self.try_again(place, keys.len(), end).await,
+            error => Err(error.into()),
+        }
+    }
+
+    /// Tries the first `keys`. Only the end of the connection ends a try that is under way.
+    async fn try_again(
+        &self,
+        place: &Place<'_>,
+        keys: usize,
+        end: Instant,
+    ) -> Result<Reply, Failed> {
+        let (op, rights) = (
+            self.command.op(true),
+            rights_of(self.store.guard(), self.login.as_ref(), self.from),
+        );
+        let rights = rights.map_err(|denied| Reply::Error(format!("NOAUTH {denied}")))?;
+        access::check_redis(&rights, &op).map_err(noperm)?;
+        if let Some(request) = op.words().map(Words::request)
+            && let Some(row) = table::named(request)
+        {
+            acl::check(&rights, row, request).map_err(|denial| denial.reply(&rights))?;
+        }
+        let op = self.command.op_of_first(keys, true);
+        let store = self
+            .store
+            .anew(end.saturating_duration_since(now()).min(LONGEST_READ));
+        // Most changes of a stream bring a group nothing.
+        if self.command.kind == Kind::Stream
+            && let Some(probe) = self.command.probe_at(unix_ms())
+            && let Ok(Reply::Integer(0)) = self.perform(&store, Op::Read(probe)).await
+        {
+            return Ok(Reply::NullArray);
+        }
+        let mut tried = pin!(self.perform(&store, op));
+        if let Ok(reply) = timeout(TURN, &mut tried).await {
+            return reply;
+        }
+        place.let_pass();
+        tried.await
+    }
+
+    /// Waits for the outcome while the connection lives. After that, the elements go back.
+    async fn pop(&self, write: Write) -> Result<Reply, Failed> {
+        // The end of its stream has waited with the request, so its grace may be long over.
+        if self.client.interrupt.has_hung_up() && self.port.shared.stalls.is_recent() {
+            let error = "not executed: the client has hung up while the server stood still";
+            return Err(Reply::error(error).into());
+        }
+        world::mark!("blocked: a pop begins");
+        let store = self.relay.anew(pops::LONGEST);
+        let gone = async {
+            let interrupt = &self.client.interrupt;
+            interrupt.gone().await;
+            let grace = match interrupt.is_stopped() {
+                true => self.store.timeout(),
+                false => GRACE,
+            };
+            sleep(grace).await;
+            self.client.killed().notify_one();
+            std::future::pending().await
+        };
+        let mut op = Op::Write(write);
+        *lock(&self.pop) = self.port.follow_pop(&mut op);
+        let write = kv_engine::Write(vec![kv_wire::Op::Redis(op)]);
+        let outcomes = tokio::select! {
+            biased;
+            outcomes = store.execute(write) => outcomes,
+            never = gone => never,
+        };
+        outcomes
+            .map(only_reply)
+            .map_err(|failure| Failed::new(&store, failure))
+    }
+
+    async fn perform(&self, store: &CommandContext, op: Op) -> Result<Reply, Failed> {
+        // Boxed, so that a connection that waits is small.
+        match op {
+            Op::Write(write) => Box::pin(self.pop(write)).await,
+            Op::Read(read) => {
+                let (read_only, room) = (self.read_only, &ReplyBudget::new(MAX_FOUND_BYTES, None));
+                match Box::pin(store.execute(kv_engine::Read {
+                    read,
+                    read_only,
+                    room,
+                }))
+                .await
+                {
+                    Err(Failure::ReplyTooLong(bytes)) => Ok(Reply::error(format_args!(
+                        "the reply has {bytes} bytes, and the limit is {MAX_FOUND_BYTES}: give a COUNT"
+                    ))),
+                    reply => reply.map_err(|failure| Failed::new(store, failure)),
+                }
+            }
+        }
+    }
+}

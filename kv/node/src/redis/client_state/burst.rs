@@ -1,0 +1,427 @@
+//! Makes a [burst](kv_engine::Burst) of the requests that have arrived together, and their replies
+//! of its results. What all of them depend on is looked up once: rights, clocks, and who listens.
+//!
+//! A burst has only commands of which nothing but the reply is special. Of any other it says
+//! nothing, not even what is wrong with it: [`ClientState::begin`] takes that.
+
+use super::login::check_command;
+use super::requests::{Requests, Unexecuted};
+use super::{ClientState, SPACED, TINY};
+use crate::access;
+use crate::redis::command_context::{CommandContext, Kind, PriorAttempt};
+use crate::redis::scripts::Task;
+use bytes::Bytes;
+use ctrler::access::Rights;
+use kv_engine::pops::Pop;
+use kv_engine::route::RetryReason;
+use kv_engine::{BurstResult, BurstResults, Joined, SentBurst};
+use kv_redis::blocking::Blocking;
+use kv_redis::parse::Clock;
+use kv_redis::table::{self, Action, Command, Control, InTransaction};
+use kv_redis::{Reply, Words};
+use kv_thresholds::Threshold;
+use kv_wire::api::{Op, Outcome};
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::sync::LazyLock;
+use std::task::{Context, Poll};
+use world::clock::{Instant, now};
+use world::random::random_u64;
+use world::rng::Rng;
+use world::sync::lock;
+
+static OK: LazyLock<Reply> = LazyLock::new(Reply::ok);
+static QUEUED: LazyLock<Reply> = LazyLock::new(|| Reply::Simple("QUEUED".into()));
+
+/// Pops for which an idle connection keeps room.
+const IDLE_POPS: usize = 4;
+
+/// The one burst of a connection.
+pub(super) struct Burst {
+    store: CommandContext,
+    /// On the cluster port: the keys as its scripts see them, if it has any.
+    relay: Option<Box<CommandContext>>,
+    /// For those scripts. One system call is enough for all.
+    seeds: Option<Rng>,
+    state: State,
+    began: Instant,
+    requests: Requests,
+    /// The engine has so many of them. Any others are of a transaction without its `EXEC`.
+    joined: usize,
+    /// Those that are pops, each with its place.
+    pops: VecDeque<(usize, Pop)>,
+}
+
+enum State {
+    Idle,
+    Open(Open),
+    Sent(SentBurst),
+}
+
+struct Open {
+    burst: kv_engine::Burst,
+    moment: (Clock, u32),
+    /// Behind a `MULTI`.
+    queued: Option<Vec<Op>>,
+}
+
+impl Burst {
+    /// `store` has the time and the doubts of its connection.
+    pub(super) fn new(store: CommandContext) -> Burst {
+        Burst {
+            store,
+            relay: None,
+            seeds: None,
+            state: State::Idle,
+            began: now(),
+            requests: Requests::default(),
+            joined: 0,
+            pops: VecDeque::new(),
+        }
+    }
+
+    /// Ends it. The requests from `first` on have no reply, and those up to `last` for this reason.
+    fn end(
+        &mut self,
+        first: usize,
+        last: usize,
+        stop: Option<RetryReason>,
+        long: Option<usize>,
+    ) -> Vec<Unexecuted> {
+        let began = self.began;
+        let left = self.requests.split_off(first, |place| {
+            let stop = stop.filter(|_| place <= last);
+            Some(PriorAttempt { began, stop, long })
+        });
+        self.requests.clear();
+        self.pops.clear();
+        self.pops.shrink_to(IDLE_POPS);
+        (self.state, self.joined, self.relay) = (State::Idle, 0, None);
+        left
+    }
+}
+
+impl ClientState {
+    /// Whether a burst takes further requests.
+    pub(in crate::redis) fn is_gathering(&self) -> bool {
+        matches!(self.burst.state, State::Open(_))
+    }
+
+    /// Whether one is under way.
+    pub(in crate::redis) fn has_sent_burst(&self) -> bool {
+        matches!(self.burst.state, State::Sent(_))
+    }
+
+    /// When that one was begun.
+    pub(in crate::redis) fn burst_began(&self) -> Option<Instant> {
+        self.has_sent_burst().then_some(self.burst.began)
+    }
+
+    /// The number of its requests, and the bytes of their words.
+    pub(in crate::redis) fn burst_size(&self) -> (usize, usize) {
+        (self.burst.requests.len(), self.burst.requests.bytes)
+    }
+
+    /// Of one that is open: the number of its scripts, whose replies have to be kept.
+    pub(in crate::redis) fn gathered_scripts(&self) -> usize {
+        match &self.burst.state {
+            State::Open(open) => open.burst.scripts(),
+            _ => 0,
+        }
+    }
+
+    /// If one is under way on the proxy port and begins with `MULTI`: the replies before `EXEC`'s.
+    pub(in crate::redis) fn known_replies(&self) -> usize {
+        match self.has_sent_burst() && self.port.kind == Kind::Proxy {
+            true => self.burst.requests.last_from(0),
+            false => 0,
+        }
+    }
+
+    /// Offers a request to the burst, which takes its words if it joins. Nothing is under way.
+    pub(in crate::redis) fn join(&mut self, request: &mut Vec<Bytes>) -> Joined {
+        let may_join = |command: &&Command| {
+            matches!(
+                command.action,
+                Action::Parse(_)
+                    | Action::Script(..)
+                    | Action::Control(Control::Multi | Control::Exec)
+            ) && command.takes(request.len())
+        };
+        let Some(command) = table::named(request).filter(may_join) else {
+            return Joined::No;
+        };
+        let bytes: usize = request
+            .iter()
+            .map(|word| word.len() + size_of::<Bytes>())
+            .sum();
+        if bytes > Threshold::RunBytes.get() || !self.is_gathering() && !self.open_burst() {
+            return Joined::No;
+        } else if self.burst_size().0 >= Threshold::PendingCommands.get() {
+            return Joined::Next;
+        }
+        let joined = self.add_to_burst(command, request).unwrap_or(Joined::No);
+        if joined == Joined::Yes {
+            let Burst {
+                requests,
+                state,
+                joined,
+                ..
+            } = &mut self.burst;
+            requests.push(command, request, bytes);
+            if matches!(state, State::Open(Open { queued: None, .. })) {
+                *joined = requests.len();
+            }
+        }
+        joined
+    }
+
+    /// False: this connection, or somebody who follows it, needs to see each command.
+    fn open_burst(&mut self) -> bool {
+        let is_plain = self.transaction.is_none()
+            && (self.tracked.is_none() && self.subscriber.is_none() && self.feed.is_none())
+            && (!self.mute && self.skip == 0 && !self.closing)
+            && (!self.port.is_sentinel && !self.port.instruments.monitors.any());
+        let Some(rights) = is_plain.then(|| self.present_rights().ok()).flatten() else {
+            return false;
+        };
+        (self.rights, self.burst.began) = (rights, now());
+        self.burst.store.begin_at(self.burst.began);
+        self.burst.store.keep_waiting(None);
+        self.burst.state = State::Open(Open {
+            burst: Default::default(),
+            moment: self.moment(),
+            queued: None,
+        });
+        true
+    }
+
+    /// `None`: like [`Joined::No`].
+    fn add_to_burst(&mut self, command: &Command, request: &[Bytes]) -> Option<Joined> {
+        let State::Open(Open { moment, burst, .. }) = &self.burst.state else {
+            return None;
+        };
+        check_command(&self.rights, command, request).ok()?;
+        let op = match command.action {
+            Action::Parse(parser) => {
+                let words = command.in_database(self.database, request);
+                let op = self.parse_at(parser, &words, *moment).ok()?;
+                self.is_ordinary(&op, command, request)
+                    .then_some(Some(op))?
+            }
+            _ => None,
+        };
+        // Tracking and subscribers may have to hear of a write before or after it.
+        if burst.is_empty() && !matches!(op, Some(kv_redis::Op::Read(_))) {
+            let shared = &self.port.shared;
+            (!shared.tracking.is_used() && shared.hub.registry().is_settled()).then_some(())?;
+        }
+        if let Action::Script(script, only_reads) = command.action {
+            let task = Task::script(script, only_reads, self.database, command.args(request));
+            return self.add_script(task.ok()?);
+        }
+        let is_multi = matches!(command.action, Action::Control(Control::Multi));
+        if is_multi && self.burst.requests.len() == 0 && self.port.kind == Kind::Proxy {
+            let until = self.burst.began + SPACED * self.port.store.timeout();
+            self.burst.store.keep_waiting(Some(until));
+        }
+        let (context, State::Open(Open { burst, queued, .. })) =
+            (self.burst.store.context(), &mut self.burst.state)
+        else {
+            return None;
+        };
+        Some(match (op, command.action, &mut *queued) {
+            (Some(kv_redis::Op::Read(read)), _, None) => {
+                context.join_read(burst, read, self.read_only)
+            }
+            (Some(mut op), _, None) => {
+                let pop = self.port.follow_pop(&mut op);
+                let joined = context.join_write(burst, vec![Op::Redis(op)]);
+                let place = (joined == Joined::Yes).then_some(self.burst.requests.len());
+                self.burst.pops.extend(place.zip(pop));
+                joined
+            }
+            (Some(op @ kv_redis::Op::Write(_)), _, Some(ops))
+                if command.in_transaction == InTransaction::Queued =>
+            {
+                ops.push(Op::Redis(op));
+                Joined::Yes
+            }
+            (None, Action::Control(Control::Multi), None) if self.watched.is_empty() => {
+                *queued = Some(Vec::with_capacity(2));
+                Joined::Yes
+            }
+            (None, Action::Control(Control::Exec), Some(_)) => {
+                context.join_write(burst, queued.take()?)
+            }
+            _ => Joined::No,
+        })
+    }
+
+    fn add_script(&mut self, task: Task) -> Option<Joined> {
+        let (Task::Script(request), State::Open(open @ Open { queued: None, .. })) =
+            (task, &mut self.burst.state)
+        else {
+            return None;
+        };
+        let seeds = self
+            .burst
+            .seeds
+            .get_or_insert_with(|| Rng::new(random_u64()));
+        let (port, drawn) = (&self.port, (self.burst.began, seeds.next_u64()));
+        (!port.store.has_binding_limits()).then_some(())?;
+        let (script, keys) =
+            port.shared
+                .scripts
+                .at_once(request, port.kind, &self.rights, open.moment.1, drawn)?;
+        // Any server takes a script, on either port.
+        if port.kind == Kind::Cluster && open.burst.is_empty() {
+            let relay = port
+                .relay
+                .within(&self.timeouts, self.doubts.clone(), Rights::none());
+            self.burst.relay = Some(relay.into());
+        }
+        let store = self.burst.relay.as_deref().unwrap_or(&self.burst.store);
+        Some(store.context().join_script(&mut open.burst, &script, &keys))
+    }
+
+    /// Whether it needs nothing but its group, and its user may send it.
+    fn is_ordinary(&self, op: &kv_redis::Op, command: &Command, request: &[Bytes]) -> bool {
+        access::check_redis(&self.rights, op).is_ok()
+            && (Blocking::of(op).is_none() && !op.words().is_some_and(Words::roams))
+            && (self.port.kind == Kind::Proxy || op.message().is_none())
+            && self.doubtful_bytes(command, request).is_none()
+    }
+
+    /// Gives up the open burst.
+    pub(in crate::redis) fn dissolve_burst(&mut self) -> Vec<Unexecuted> {
+        self.burst.end(0, 0, None, None)
+    }
+
+    /// Sends the open burst. Returns the requests that are not part of it.
+    pub(in crate::redis) fn send_burst(&mut self) -> Vec<Unexecuted> {
+        let Burst {
+            store,
+            state,
+            requests,
+            joined,
+            began,
+            ..
+        } = &mut self.burst;
+        let sent = match std::mem::replace(state, State::Idle) {
+            State::Open(open) if *joined > 0 => store.context().send(open.burst),
+            _ => None,
+        };
+        let Some(sent) = sent else {
+            return self.dissolve_burst();
+        };
+        world::mark!("burst: it is sent");
+        *state = State::Sent(sent);
+        let mut shown = lock(&self.client.shown);
+        (shown.last_command, shown.active) =
+            (Some(requests.get(*joined - 1).command.name), Some(*began));
+        requests.split_off(*joined, |_| None)
+    }
+
+    /// The results of the burst that is under way. [`ClientState::answer_burst`] must follow.
+    pub(in crate::redis) fn poll_burst(&mut self, cx: &mut Context<'_>) -> Poll<BurstResults> {
+        match &mut self.burst.state {
+            State::Sent(sent) => self.burst.store.context().poll_burst(sent, cx),
+            _ => Poll::Pending,
+        }
+    }
+
+    /// Ends that burst at a moment. `put` gets the replies to its first requests, whose errors are
+    /// not counted yet. Returns the other requests. `has_room` tells whether a read's reply of so
+    /// many bytes may be kept too. Otherwise the read is repeated, like one with a long reply.
+    pub(in crate::redis) fn answer_burst(
+        &mut self,
+        mut results: BurstResults,
+        at: Instant,
+        mut has_room: impl FnMut(usize) -> bool,
+        mut put: impl FnMut(Cow<'static, Reply>, Option<Pop>),
+    ) -> Vec<Unexecuted> {
+        let Burst {
+            store,
+            relay,
+            requests,
+            began,
+            pops,
+            ..
+        } = &mut self.burst;
+        let mut tally = self.calls.tally(*began, at);
+        let (mut first, mut last, mut stop, mut long) = (0, 0, None, None);
+        while first < requests.len()
+            && let Some(came) = results.next()
+        {
+            last = requests.last_from(first);
+            let reply = match came {
+                BurstResult::Reply(reply) => match if first > 0 { reply.size() } else { 0 } {
+                    bytes if bytes > TINY && !has_room(bytes) => {
+                        (stop, long) = (Some(RetryReason::Long), Some(bytes));
+                        break;
+                    }
+                    _ => Cow::Owned(reply),
+                },
+                BurstResult::Written(outcomes) => reply_to(outcomes, last > first),
+                BurstResult::Failed(failure) => {
+                    Cow::Owned(relay.as_deref().unwrap_or(store).refusal(failure))
+                }
+                BurstResult::Stopped(why) => {
+                    stop = Some(why);
+                    break;
+                }
+                BurstResult::Long(bytes) => {
+                    (stop, long) = (Some(RetryReason::Long), Some(bytes));
+                    break;
+                }
+            };
+            if last > first {
+                world::mark!("burst: it has a transaction");
+                tally.add_instant(requests.get(first), &OK);
+                put(Cow::Borrowed(&OK), None);
+                (first + 1..last).for_each(|_| put(Cow::Borrowed(&QUEUED), None));
+            }
+            tally.add(requests.get(last), requests.between(first, last), &reply);
+            let is_pop = pops.front().is_some_and(|(place, _)| *place == last);
+            let pop = is_pop.then(|| pops.pop_front()).flatten();
+            let pop = pop.and_then(|(_, pop)| pop.replied(&reply));
+            put(reply, pop);
+            first = last + 1;
+        }
+        drop(tally);
+        if first < requests.len() {
+            world::mark!("burst: a command goes on alone");
+            // The time of the next command counts from the last reply.
+            if first > 0 {
+                self.timeouts.replied(at);
+            }
+        }
+        self.burst.end(first, last, stop, long)
+    }
+
+    /// Counts the commands of a burst that is under way when its connection ends.
+    pub(super) fn abandon_burst(&self) {
+        let (requests, mut first) = (&self.burst.requests, 0);
+        while self.has_sent_burst() && first < requests.len() {
+            let (tally, last) = (
+                self.calls.tally(self.burst.began, now()),
+                requests.last_from(first),
+            );
+            tally.abandon(requests.get(last), requests.between(first, last));
+            first = last + 1;
+        }
+    }
+}
+
+/// The reply to a write. A plain `SET` has no outcome, also if it is alone in its transaction.
+fn reply_to(mut outcomes: Vec<Outcome>, is_transaction: bool) -> Cow<'static, Reply> {
+    match (outcomes.is_empty(), is_transaction) {
+        (true, false) => Cow::Borrowed(&OK),
+        (true, true) => Cow::Owned(Reply::Array(vec![Reply::ok()])),
+        (false, false) => Cow::Owned(CommandContext::reply(outcomes.swap_remove(0))),
+        (false, true) => Cow::Owned(Reply::Array(
+            outcomes.into_iter().map(CommandContext::reply).collect(),
+        )),
+    }
+}

@@ -1,0 +1,138 @@
+//! Lets a command that sends messages wait until the shards have the subscribers of this server.
+//! Clients such as redis-py do not await the confirmation of a SUBSCRIBE before they publish.
+
+use super::{ClientState, Completion, Dispatched, Phase};
+use crate::redis::command_context::CommandContext;
+use crate::redis::pubsub::{Hub, Registry};
+use kv_redis::Reply;
+use kv_redis::channels::Message;
+use kv_redis::table::{Action, Command, Control};
+use kv_wire::Op;
+use world::clock::{Duration, Instant, now, timeout};
+
+/// Longest time for which a PUBLISH lets a subscriber leave first.
+const LEAVING: Duration = Duration::from_millis(100);
+/// Longest time for which a new subscriber holds up commands that only may send it a message. It
+/// may wait for a group that is down, and that they do not need.
+const JOINING: Duration = Duration::from_millis(250);
+
+/// Longest time for which a SUBSCRIBE that has not begun holds up a message. Its client may have
+/// stopped taking the replies before it.
+const WAITING: Duration = Duration::from_secs(2);
+
+/// The messages that a command may send.
+struct PossibleMessages {
+    /// Those that it names.
+    messages: Vec<Message>,
+    /// Others too. If not, only keyspace notifications.
+    any: bool,
+    /// When it was read.
+    since: Instant,
+    /// The number of the last SUBSCRIBE that was read before.
+    announced: u64,
+}
+
+impl PossibleMessages {
+    fn may_overtake_unnamed(&self, registry: &Registry) -> bool {
+        registry.is_joining(self.since, JOINING, self.any)
+    }
+
+    fn may_overtake(&self, registry: &Registry) -> bool {
+        let overtakes = |message| {
+            let changes = registry.last_changes(message);
+            changes.iter().any(|last| registry.lacks(message, *last))
+        };
+        self.messages.iter().any(overtakes)
+            || self.may_overtake_unnamed(registry)
+            || self.is_wanted(registry)
+            || self.may_be_wanted(registry)
+    }
+
+    /// Whether a SUBSCRIBE that is not in the registry yet is for one of its messages.
+    fn is_wanted(&self, registry: &Registry) -> bool {
+        let want = |message| registry.announced.want((self.announced, WAITING), message);
+        self.messages.iter().any(want)
+    }
+
+    /// The same for the messages that it does not name.
+    fn may_be_wanted(&self, registry: &Registry) -> bool {
+        registry
+            .announced
+            .want_some((self.announced, JOINING), self.any)
+    }
+
+    /// The error: a subscriber would miss a message, and the command's time is over.
+    async fn wait(mut self, hub: &Hub, store: &CommandContext) -> Result<(), Reply> {
+        let _ = timeout(JOINING, hub.until(|registry| !self.may_be_wanted(registry))).await;
+        let is_unwanted = || hub.until(|registry| !self.is_wanted(registry));
+        if timeout(WAITING, is_unwanted()).await.is_err() {
+            // By now only those count that have begun.
+            store.in_time(is_unwanted()).await?;
+        }
+        self.since = now();
+        for message in &self.messages {
+            let [joined, left] = hub.registry().last_changes(message);
+            let has = |number| hub.until(move |registry| !registry.lacks(message, number));
+            store.in_time(has(joined)).await?;
+            let _ = timeout(LEAVING, has(left)).await;
+        }
+        let joined = hub.until(|registry| !self.may_overtake_unnamed(registry));
+        let _ = timeout(JOINING, joined).await;
+        Ok(())
+    }
+}
+
+impl ClientState {
+    /// Puts off a command that was begun, if it could overtake a change of the subscribers.
+    pub(super) fn behind_subscribers(&self, command: &Command, begun: Dispatched) -> Dispatched {
+        let any = matches!(
+            command.action,
+            Action::Script(..) | Action::Control(Control::Exec)
+        );
+        let (ops, any) = match &begun {
+            Dispatched::Write(write) => (&write.ops[..], false),
+            Dispatched::Later(..) | Dispatched::Script(_) if any || command.has("write") => {
+                (&[][..], any)
+            }
+            _ => return begun,
+        };
+        let hub = &self.port.shared.hub;
+        let sends = {
+            let registry = hub.registry();
+            if registry.is_settled() {
+                return begun;
+            }
+            let message = |op: &Op| match op {
+                Op::Redis(op) => op.message().cloned(),
+                _ => None,
+            };
+            let sends = PossibleMessages {
+                messages: ops.iter().filter_map(message).collect(),
+                any,
+                since: now(),
+                announced: registry.announced.last(),
+            };
+            if !sends.may_overtake(&registry) {
+                return begun;
+            }
+            sends
+        };
+        world::mark!("pubsub: a write waits for a change of the subscribers");
+        let command = match self.alone(begun) {
+            Dispatched::Write(write) => self.write_one(write),
+            Dispatched::Later(_, command) => command,
+            other => return other,
+        };
+        let (hub, store) = (hub.clone(), self.store());
+        let command = async move {
+            match sends.wait(&hub, &store).await {
+                Ok(()) => command.await,
+                Err(refusal) => Completion {
+                    counted: true,
+                    ..Completion::reply(refusal)
+                },
+            }
+        };
+        Dispatched::Later(Phase::Alone, Box::pin(command))
+    }
+}

@@ -1,0 +1,297 @@
+//! SUBSCRIBE and its relatives: the channels of one connection.
+
+use super::change::Change;
+use super::{ClientState, Completion, Dispatched, Output, Phase};
+use crate::redis::acl;
+use crate::redis::names::SWITCH;
+use crate::redis::port::Port;
+use crate::redis::pubsub::{Announced, Hub, Mailbox};
+use bytes::Bytes;
+use ctrler::access::{Denied, Rights};
+
+use kv_redis::channels::{Filter, Kind};
+use kv_redis::table::{self, Action, Command, Control, Pubsub, Remote};
+use kv_redis::{Protocol, Reply};
+use kv_wire::api::check_key;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::task::Context;
+use world::sync::lock;
+
+/// Longest pattern, bytes. Every member matches it against each message of its shards.
+const MAX_PATTERN: usize = 1 << 10;
+
+/// A connection's part in the hub.
+pub(super) struct Subscriber {
+    hub: Arc<Hub>,
+    mailbox: Arc<Mailbox>,
+    filters: BTreeSet<Filter>,
+    /// How many it has of each [`Kind`].
+    counts: [usize; 3],
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        self.give_up(self.filters.iter().cloned().collect());
+    }
+}
+
+impl Subscriber {
+    fn give_up(&mut self, filters: Vec<Filter>) {
+        for filter in &filters {
+            self.counts[filter.kind as usize] -= usize::from(self.filters.remove(filter));
+        }
+        self.hub
+            .change(|all| drop(all.leave(&self.mailbox, filters)));
+    }
+
+    /// The number in a confirmation.
+    fn count(&self, kind: Kind) -> usize {
+        let [patterns, channels, sharded] = self.counts;
+        if kind == Kind::Sharded {
+            sharded
+        } else {
+            patterns + channels
+        }
+    }
+}
+
+fn confirmation(word: String, name: Option<Bytes>, count: usize) -> Vec<Reply> {
+    vec![Reply::bulk(word), Reply::value(name), Reply::count(count)]
+}
+
+/// A command that shows this, and after which the connection lacks these filters.
+fn done(reply: Output, dropped: Vec<Filter>) -> Completion {
+    Completion {
+        reply,
+        change: Some(Box::new(Change::Channels(dropped))),
+        counted: true,
+        ..Completion::reply(Reply::Null)
+    }
+}
+
+/// Every user may have the events of a Sentinel port.
+fn check_filter(port: &Port, rights: &Rights, kind: Kind, name: &[u8]) -> Result<(), Reply> {
+    check_key(name).map_err(Reply::error)?;
+    match kind {
+        Kind::Pattern if name.len() > MAX_PATTERN => Err(Reply::error(format_args!(
+            "a pattern may have {MAX_PATTERN} bytes, not {}",
+            name.len()
+        ))),
+        _ if port.is_sentinel => Ok(()),
+        _ => acl::may_listen(rights, kind, name),
+    }
+}
+
+fn asked(request: &[Bytes]) -> Option<Pubsub> {
+    match table::named(request)?.action {
+        Action::Remote(Remote::Pubsub(asked)) => Some(asked),
+        _ => None,
+    }
+}
+
+impl ClientState {
+    /// Whether a request subscribes or unsubscribes.
+    pub(in crate::redis) fn changes_subscriptions(request: &[Bytes]) -> bool {
+        matches!(
+            asked(request),
+            Some(Pubsub::Subscribe(_) | Pubsub::Unsubscribe(_))
+        )
+    }
+
+    /// Lets publishers know of a request that subscribes, and cannot begin yet.
+    pub(in crate::redis) fn announce(&self, request: &[Bytes]) -> Option<Announced> {
+        let Pubsub::Subscribe(kind) = asked(request)? else {
+            return None;
+        };
+        let names = request[1..].iter().cloned();
+        // At a server that does not know the users yet, the request waits for them.
+        let rights = self.present_rights();
+        let allowed = names.filter(|name| match &rights {
+            Ok(rights) => check_filter(&self.port, rights, kind, name).is_ok(),
+            Err(denied) => matches!(denied, Denied::NotYet),
+        });
+        Some((self.port.hub).announce(allowed.map(|name| Filter { kind, name })))
+    }
+
+    fn subscriber(&mut self) -> &mut Subscriber {
+        self.subscriber.get_or_insert_with(|| {
+            Box::new(Subscriber {
+                hub: self.port.hub.clone(),
+                mailbox: self.port.hub.registry().mailbox(),
+                filters: BTreeSet::new(),
+                counts: [0; 3],
+            })
+        })
+    }
+
+    pub(super) fn subscribe(&mut self, kind: Kind, names: &[Bytes]) -> Dispatched {
+        if let Err(refusal) = names
+            .iter()
+            .try_for_each(|name| check_filter(&self.port, &self.rights, kind, name))
+        {
+            return self.now(refusal);
+        }
+        let is_sentinel = self.port.is_sentinel;
+        let is_told =
+            is_sentinel || kind == Kind::Channel && names.iter().any(|name| name == SWITCH);
+        let sentinel = is_told.then(|| self.port.shared.sentinel.clone());
+        let (store, own) = (self.store(), self.subscriber());
+        let (mut new, mut confirmations) = (Vec::new(), Vec::new());
+        for name in names {
+            // A copy: the request's buffer is not kept.
+            let filter = Filter {
+                kind,
+                name: Bytes::copy_from_slice(name),
+            };
+            if own.filters.insert(filter.clone()) {
+                own.counts[kind as usize] += 1;
+                new.push(filter);
+            }
+            confirmations.push(confirmation(
+                kind.word("subscribe"),
+                Some(name.clone()),
+                own.count(kind),
+            ));
+        }
+        let (hub, mailbox) = (own.hub.clone(), own.mailbox.clone());
+        mailbox.pause(new.iter().cloned());
+        let announced =
+            (self.announced.take()).unwrap_or_else(|| hub.announce(new.iter().cloned()));
+        let command = async move {
+            announced.begin();
+            let join = async {
+                let shards = if is_sentinel {
+                    1
+                } else {
+                    store.shards().await?
+                };
+                let registered = hub.change(|all| all.join(&mailbox, new.clone(), shards));
+                drop(announced);
+                sentinel.inspect(|sentinel| sentinel.watch());
+                let (mut registered, mut later) = (registered.map_err(Reply::error)?, None);
+                // The timeout begins anew as long as the shards work off a backlog.
+                let outcome = loop {
+                    let before = hub.registry().backlog();
+                    match later
+                        .as_ref()
+                        .unwrap_or(&store)
+                        .in_time(&mut registered)
+                        .await
+                    {
+                        Err(_) if before.is_some() && before != hub.registry().backlog() => {
+                            later = Some(store.anew(store.timeout()));
+                        }
+                        outcome => break outcome?,
+                    }
+                };
+                outcome.map_err(Reply::error)?.map_err(Reply::error)
+            };
+            match join.await {
+                Ok(()) => {
+                    mailbox.drained().await;
+                    done(Output::Pushes(confirmations), Vec::new())
+                }
+                Err(error) => done(Output::Reply(error), new),
+            }
+        };
+        Dispatched::Later(Phase::Alone, Box::pin(command))
+    }
+
+    pub(super) fn unsubscribe(&mut self, kind: Kind, mut names: Vec<Bytes>) -> Dispatched {
+        let (store, own) = (self.store(), self.subscriber());
+        if names.is_empty() {
+            let all = own.filters.iter().filter(|filter| filter.kind == kind);
+            names.extend(all.map(|filter| filter.name.clone()));
+        }
+        let (word, mut dropped) = (kind.word("unsubscribe"), BTreeSet::new());
+        let mut confirmations = Vec::new();
+        for name in names {
+            dropped.extend(
+                own.filters
+                    .get(&Filter {
+                        kind,
+                        name: name.clone(),
+                    })
+                    .cloned(),
+            );
+            confirmations.push(confirmation(
+                word.clone(),
+                Some(name),
+                own.count(kind) - dropped.len(),
+            ));
+        }
+        if confirmations.is_empty() {
+            confirmations.push(confirmation(word, None, own.count(kind)));
+        }
+        let (dropped, mailbox) = (Vec::from_iter(dropped), own.mailbox.clone());
+        let registered = own.hub.change(|all| all.leave(&mailbox, dropped.clone()));
+        let command = async move {
+            // It holds for the client in any case. A group that is down hears of it later.
+            let _ = store.in_time(registered).await;
+            mailbox.drained().await;
+            done(Output::Pushes(confirmations), dropped)
+        };
+        Dispatched::Later(Phase::Alone, Box::pin(command))
+    }
+
+    /// Ends a command about channels, after which the connection lacks these filters.
+    pub(super) fn confirm(&mut self, dropped: Vec<Filter>) {
+        let own = self.subscriber();
+        own.give_up(dropped);
+        own.mailbox.resume();
+        let counts = own.counts;
+        lock(&self.client.shown).filters = counts;
+        self.subscriber.take_if(|own| own.filters.is_empty());
+    }
+
+    /// The reply to a command that a subscriber of RESP2 could not tell from a message.
+    pub(super) fn while_subscribed(&self, command: &Command, request: &[Bytes]) -> Option<Reply> {
+        match (command.action, request) {
+            _ if self.subscriber.is_none() || self.protocol == Protocol::V3 => None,
+            (Action::Remote(Remote::Pubsub(Pubsub::Subscribe(_) | Pubsub::Unsubscribe(_))), _)
+            | (Action::Control(Control::Quit | Control::Reset), _) => None,
+            (_, [_] | [_, _]) if command.name == "ping" => {
+                let text = request.get(1).cloned().unwrap_or_default();
+                Some(Reply::Array(vec![Reply::bulk("pong"), Reply::Bulk(text)]))
+            }
+            _ => Some(Reply::error(format_args!(
+                "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
+                 are allowed in this context",
+                command.name
+            ))),
+        }
+    }
+
+    pub(in crate::redis) fn is_subscriber(&self) -> bool {
+        self.subscriber.is_some()
+    }
+
+    /// Whether it has lost no message. The task is woken by the next one.
+    pub(in crate::redis) fn keeps_up(&self, cx: &Context<'_>) -> bool {
+        self.subscriber
+            .as_ref()
+            .is_none_or(|own| own.mailbox.is_open(cx))
+    }
+
+    /// The next message that the user may read. The error: it may not listen any more.
+    pub(in crate::redis) fn next_message(&self) -> Option<Result<Output, ()>> {
+        let own = self.subscriber.as_ref()?;
+        loop {
+            let delivery = own.mailbox.take()?;
+            let Some(Filter { kind, name }) = own.filters.get(&delivery.filter) else {
+                continue;
+            };
+            let may_listen =
+                |rights: &Rights| check_filter(&self.port, rights, *kind, name).is_ok();
+            let Some(rights) = self.present_rights().ok().filter(may_listen) else {
+                return Some(Err(()));
+            };
+            if (delivery.letter.subject.iter())
+                .all(|subject| acl::may_hear(&rights, &delivery.letter.message.channel, subject))
+            {
+                return Some(Ok(Output::Pushes(vec![delivery.to_push()])));
+            }
+        }
+    }
+}

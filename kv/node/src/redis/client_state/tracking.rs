@@ -1,0 +1,355 @@
+//! `CLIENT TRACKING` and its relatives: the modes of a connection, and its messages.
+
+use super::change::Change;
+use super::echoes::{Mode, Tracked};
+use super::{ClientState, Completion, Dispatched, Output, Phase};
+use crate::redis::acl::INVALIDATE;
+use crate::redis::errors::not_an_integer;
+use crate::redis::tracking::{Names, Origin};
+use bytes::Bytes;
+use ctrler_client::users::Right;
+use kv_redis::{Protocol, Reply, number};
+use std::collections::{BTreeSet, VecDeque};
+use std::task::Context;
+use world::account::Use;
+use world::net::FLOOR;
+use world::sync::lock;
+
+/// Most bytes of the prefixes of a connection, with some on top of each.
+const MAX_PREFIXES: usize = 64 << 10;
+/// Bytes of memory that a prefix takes besides its text.
+const PREFIX_BYTES: usize = 256;
+
+/// The options of `CLIENT TRACKING ON`.
+#[derive(Default)]
+struct TrackingOptions {
+    redirect: Option<u64>,
+    prefixes: Vec<Bytes>,
+    broadcast: bool,
+    opt_in: bool,
+    opt_out: bool,
+    is_quiet: bool,
+}
+
+fn refuse<T>(why: impl std::fmt::Display) -> Result<T, Reply> {
+    Err(Reply::error(why))
+}
+
+impl TrackingOptions {
+    fn parse(args: &[Bytes]) -> Result<TrackingOptions, Reply> {
+        let (mut asked, mut rest) = (TrackingOptions::default(), args.iter());
+        while let Some(option) = rest.next() {
+            let mut value = || rest.next().ok_or_else(|| Reply::error("syntax error"));
+            match &option.to_ascii_lowercase()[..] {
+                b"redirect" if asked.redirect.is_some() => {
+                    return refuse("A client can only redirect to a single other client");
+                }
+                b"redirect" => {
+                    asked.redirect =
+                        Some(number::integer(value()?).ok_or_else(not_an_integer)? as u64)
+                }
+                b"prefix" => asked.prefixes.push(Bytes::copy_from_slice(value()?)),
+                b"bcast" => asked.broadcast = true,
+                b"optin" => asked.opt_in = true,
+                b"optout" => asked.opt_out = true,
+                b"noloop" => asked.is_quiet = true,
+                _ => return refuse("syntax error"),
+            }
+        }
+        Ok(asked)
+    }
+
+    /// Its mode, for a connection that is in one already, or in none.
+    fn mode(&self, before: Option<Mode>) -> Result<Mode, Reply> {
+        let switch = |what| {
+            refuse(format_args!(
+                "You can't switch {what} before disabling tracking for this client, and then re-enabling it with a different mode."
+            ))
+        };
+        match (self.broadcast, self.opt_in, self.opt_out, before) {
+            (false, ..) if !self.prefixes.is_empty() => {
+                refuse("PREFIX option requires BCAST mode to be enabled")
+            }
+            (.., Some(before)) if (before == Mode::Broadcast) != self.broadcast => {
+                switch("BCAST mode on/off")
+            }
+            (true, false, false, _) => Ok(Mode::Broadcast),
+            (true, ..) => refuse("OPTIN and OPTOUT are not compatible with BCAST"),
+            (_, true, true, _) => refuse("You can't specify both OPTIN mode and OPTOUT mode"),
+            (_, true, _, Some(Mode::OptOut)) | (_, _, true, Some(Mode::OptIn)) => {
+                switch("OPTIN/OPTOUT mode")
+            }
+            (_, true, ..) => Ok(Mode::OptIn),
+            (_, _, true, _) => Ok(Mode::OptOut),
+            _ => Ok(Mode::Reads),
+        }
+    }
+
+    /// Its prefixes, and those of before.
+    fn prefixes(&self, mut all: BTreeSet<Bytes>) -> Result<BTreeSet<Bytes>, Reply> {
+        let bytes: usize = all
+            .iter()
+            .chain(&self.prefixes)
+            .map(|prefix| prefix.len() + 16)
+            .sum();
+        if bytes > MAX_PREFIXES {
+            return refuse(format_args!(
+                "the prefixes of a connection may have {MAX_PREFIXES} bytes, not {bytes}"
+            ));
+        }
+        for (at, own) in self.prefixes.iter().enumerate() {
+            let earlier = all.iter().map(|other| ("an existing", other));
+            let mut others = earlier.chain(
+                self.prefixes[at + 1..]
+                    .iter()
+                    .map(|other| ("another provided", other)),
+            );
+            if let Some((which, other)) =
+                others.find(|(_, other)| own.starts_with(other) || other.starts_with(own))
+            {
+                let (own, other) = (own.escape_ascii(), other.escape_ascii());
+                return refuse(format_args!(
+                    "Prefix '{own}' overlaps with {which} prefix '{other}'. Prefixes for a single client must not overlap."
+                ));
+            }
+        }
+        all.extend(self.prefixes.iter().cloned());
+        all.extend((self.broadcast && self.prefixes.is_empty()).then(Bytes::new));
+        Ok(all)
+    }
+}
+
+fn shown(names: Names) -> Reply {
+    names.map_or(Reply::Null, |names| {
+        Reply::Array(names.into_iter().map(Reply::Bulk).collect())
+    })
+}
+
+impl ClientState {
+    /// `CLIENT TRACKING`. It replies when the shards tell of their changes, so that no needless
+    /// invalidation follows.
+    pub(super) fn begin_tracking(&mut self, args: &[Bytes]) -> Dispatched {
+        if let Err(error) = self.set_tracking(args) {
+            return self.now(error);
+        } else if self.tracked.is_none() {
+            return self.now(Reply::ok());
+        }
+        let tracking = self.port.shared.tracking.clone();
+        let ready = async move {
+            tracking.ready().await;
+            Completion {
+                change: Some(Box::new(Change::Tracking)),
+                counted: true,
+                ..Completion::reply(Reply::ok())
+            }
+        };
+        Dispatched::Later(Phase::Alone, Box::pin(ready))
+    }
+
+    pub(super) fn set_tracking(&mut self, args: &[Bytes]) -> Result<(), Reply> {
+        let asked = TrackingOptions::parse(&args[1..])?;
+        if asked
+            .redirect
+            .is_some_and(|id| self.port.clients.get(id).is_none())
+        {
+            return refuse("The client ID you want redirect to does not exist");
+        }
+        match &args[0].to_ascii_lowercase()[..] {
+            b"on" => {}
+            b"off" => {
+                self.stop_tracking();
+                return Ok(());
+            }
+            _ => return refuse("syntax error"),
+        }
+        let before = self.tracked.as_ref();
+        let mode = asked.mode(before.map(|own| own.mode))?;
+        let prefixes =
+            asked.prefixes(before.map(|own| own.prefixes.clone()).unwrap_or_default())?;
+        let held: usize = prefixes.iter().map(|own| own.len() + PREFIX_BYTES).sum();
+        let (bytes, had) = (
+            held.saturating_sub(FLOOR),
+            before.map_or(0, |own| own.memory.bytes()),
+        );
+        // Prefixes stay, so they take at most half of what is left for messages.
+        if bytes > had.max(self.account().left_for_messages(had).unwrap_or(0) / 2) {
+            return refuse("the server has no memory for further prefixes");
+        }
+        let mut memory = self.account().charge(Use::Messages);
+        memory.set(bytes);
+        let add = || {
+            self.port
+                .shared
+                .tracking
+                .add(self.client.invalidations.clone())
+        };
+        let (tracker, awaited, is_excepted) = match self.tracked.take() {
+            Some(own) => (own.tracker, own.awaited, own.is_excepted),
+            None => (add(), VecDeque::new(), false),
+        };
+        let TrackingOptions {
+            redirect, is_quiet, ..
+        } = asked;
+        self.tracked = Some(Box::new(Tracked {
+            tracker,
+            mode,
+            prefixes,
+            memory,
+            redirect,
+            is_broken: false,
+            is_quiet,
+            is_excepted,
+            awaited,
+        }));
+        lock(&self.client.shown).tracks = Some((redirect, mode == Mode::Broadcast));
+        Ok(())
+    }
+
+    /// The reply to `CLIENT TRACKING`, from which on its prefixes count.
+    pub(super) fn confirm_tracking(&self) -> Reply {
+        if let Some(own) = &self.tracked {
+            own.prefixes
+                .iter()
+                .for_each(|prefix| own.tracker.follow(prefix));
+        }
+        Reply::ok()
+    }
+
+    pub(super) fn stop_tracking(&mut self) {
+        (self.tracked, lock(&self.client.shown).tracks) = (None, None);
+    }
+
+    /// `CLIENT CACHING`.
+    pub(super) fn set_caching(&mut self, choice: &[u8]) -> Reply {
+        let own = self.tracked.as_mut();
+        let Some(own) = own else {
+            return Reply::error(
+                "CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
+            );
+        };
+        match (&choice.to_ascii_lowercase()[..], own.mode) {
+            (b"yes", Mode::OptIn) | (b"no", Mode::OptOut) => own.is_excepted = true,
+            (b"yes", _) => {
+                return Reply::error(
+                    "CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.",
+                );
+            }
+            (b"no", _) => {
+                return Reply::error(
+                    "CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
+                );
+            }
+            _ => return Reply::error("syntax error"),
+        }
+        Reply::ok()
+    }
+
+    /// `CLIENT TRACKINGINFO`.
+    pub(super) fn describe_tracking(&self) -> Reply {
+        let flags = self.tracked.as_ref().map_or(vec!["off"], |own| {
+            let all = [
+                (true, "on"),
+                (own.mode == Mode::Broadcast, "bcast"),
+                (own.mode == Mode::OptIn, "optin"),
+                (own.mode == Mode::OptIn && own.is_excepted, "caching-yes"),
+                (own.mode == Mode::OptOut, "optout"),
+                (own.mode == Mode::OptOut && own.is_excepted, "caching-no"),
+                (own.is_quiet, "noloop"),
+                (own.is_broken, "broken_redirect"),
+            ];
+            all.into_iter()
+                .filter_map(|(has, flag)| has.then_some(flag))
+                .collect()
+        });
+        let prefixes = self
+            .tracked
+            .iter()
+            .flat_map(|own| own.prefixes.iter().cloned());
+        let pairs = [
+            (
+                "flags",
+                Reply::Set(flags.into_iter().map(Reply::bulk).collect()),
+            ),
+            (
+                "redirect",
+                Reply::Integer(lock(&self.client.shown).redirect()),
+            ),
+            ("prefixes", shown(Some(prefixes.collect()))),
+        ];
+        Reply::Map(pairs.map(|(name, value)| (Reply::bulk(name), value)).into())
+    }
+
+    /// Whether invalidations may wait for it. The task is woken by the next one.
+    pub(in crate::redis) fn gets_invalidations(&self, cx: &Context<'_>) -> bool {
+        self.client.invalidations.is_used(cx)
+    }
+
+    pub(in crate::redis) fn has_invalidations(&self) -> bool {
+        self.client.invalidations.has_any()
+    }
+
+    /// The next one that may be sent now. Those that are redirected go on to their connection.
+    pub(in crate::redis) fn next_invalidation(&mut self) -> Option<Output> {
+        // Nothing of a blocked command is cached, and it may never end.
+        let finished = if self.is_blocked() {
+            u64::MAX
+        } else {
+            self.finished
+        };
+        let inbox = self.client.invalidations.clone();
+        while let Some(names) = inbox.take(Origin::Own, finished) {
+            if let Some(push) = self.own_invalidation(names) {
+                return Some(Output::Pushes(vec![push]));
+            }
+        }
+        while let Some(names) = inbox.take(Origin::Other, u64::MAX) {
+            if let Some(push) = self.push_of(names) {
+                return Some(Output::Pushes(vec![push]));
+            }
+        }
+        None
+    }
+
+    fn own_invalidation(&mut self, mut names: Names) -> Option<Vec<Reply>> {
+        let rights = self.present_rights();
+        let own = self.tracked.as_mut()?;
+        if let Some(names) = names.as_mut().filter(|_| own.mode == Mode::Broadcast) {
+            names.retain(|name| {
+                rights
+                    .as_ref()
+                    .is_ok_and(|rights| rights.may_by_any_rule(Right::Read, name))
+            });
+        }
+        if names.as_ref().is_some_and(Vec::is_empty) {
+            return None;
+        }
+        let Some(id) = own.redirect else {
+            return self.push_of(names);
+        };
+        if let Some(other) = self.port.clients.get(id) {
+            other.invalidations.put(Origin::Other, names);
+            return None;
+        }
+        own.is_broken = true;
+        (self.protocol == Protocol::V3).then(|| {
+            vec![
+                Reply::bulk("tracking-redir-broken"),
+                Reply::Integer(id as i64),
+            ]
+        })
+    }
+
+    /// `None`: the client could not tell it from a reply.
+    fn push_of(&self, names: Names) -> Option<Vec<Reply>> {
+        match self.protocol {
+            Protocol::V3 => Some(vec![Reply::bulk("invalidate"), shown(names)]),
+            Protocol::V2 => self.is_subscriber().then(|| {
+                vec![
+                    Reply::bulk("message"),
+                    Reply::bulk(INVALIDATE),
+                    shown(names),
+                ]
+            }),
+        }
+    }
+}

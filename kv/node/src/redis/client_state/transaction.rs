@@ -1,0 +1,420 @@
+//! MULTI, EXEC and WATCH: commands that take effect together, or not at all when a watched key has
+//! changed.
+
+use super::change::{Change, Local};
+use super::login::check_command;
+use super::queued::Queued;
+use super::{ClientState, Completion, Dispatched, Phase, PipelinedWrite};
+use crate::access;
+use crate::redis::acl::Denial;
+use crate::redis::command_context::ReadFailure;
+use crate::redis::instruments::Request;
+use crate::redis::scripts::{Inquiry, Task};
+use bytes::Bytes;
+use kv_engine::are_spread;
+
+use kv_redis::table::{self, Action, Command, InTransaction, Remote};
+use kv_redis::{Reply, Words, database};
+use kv_wire::api::{MAX_BATCH, MAX_BATCH_BYTES, Op};
+use raft::measure::Limit;
+use std::collections::BTreeMap;
+
+/// Keys that a connection may watch.
+const MAX_WATCHED: usize = 1024;
+/// Commands of a transaction, with the least memory. More than those of one write run under locks.
+const MAX_QUEUED: usize = 64 << 10;
+/// Bytes that a queued command takes besides its words, with the spare room of the lists.
+const STEP_BYTES: usize = (size_of::<Step>() + size_of::<Request>()) * 3 / 2;
+
+/// What the next transaction of a connection depends on.
+#[derive(Default)]
+pub(super) struct Watch {
+    /// Each key with the version that it had when it was first watched.
+    versions: BTreeMap<Bytes, Option<u64>>,
+    /// A WATCH was refused. A client that sends its commands at once has not seen that.
+    pub(super) refused: bool,
+}
+
+impl Watch {
+    pub(super) fn clear(&mut self) {
+        *self = Watch::default();
+    }
+
+    /// Whether the next transaction depends on nothing.
+    pub(super) fn is_empty(&self) -> bool {
+        self.versions.is_empty() && !self.refused
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        match self.versions.is_empty() {
+            true => 0,
+            false => self.versions.keys().map(Bytes::len).sum(),
+        }
+    }
+}
+
+/// Commands between MULTI and EXEC.
+#[derive(Default)]
+pub(super) struct Transaction {
+    steps: Vec<Step>,
+    /// The request of each step, for the instruments.
+    requests: Vec<Request>,
+    /// One of them was refused: EXEC refuses all.
+    broken: bool,
+    commands: usize,
+    pub(super) bytes: usize,
+    /// That of the next command.
+    database: u8,
+}
+
+impl Transaction {
+    pub(super) fn new(database: u8) -> Transaction {
+        Transaction {
+            database,
+            ..Transaction::default()
+        }
+    }
+
+    /// Bytes of its memory. One within the least limits counts as what any connection may hold.
+    pub(super) fn held(&self) -> usize {
+        match (self.broken, self.is_within(MAX_QUEUED)) {
+            (true, _) => 0,
+            (_, true) => self.memory().min(MAX_BATCH_BYTES),
+            (_, false) => self.memory(),
+        }
+    }
+
+    fn memory(&self) -> usize {
+        self.bytes + STEP_BYTES * self.commands
+    }
+
+    fn is_within(&self, commands: usize) -> bool {
+        self.commands <= commands && self.bytes <= MAX_BATCH_BYTES
+    }
+
+    /// Lets EXEC refuse it. Its commands are only counted from now on.
+    pub(super) fn refuse(&mut self) {
+        (self.broken, self.steps, self.requests) = (true, Vec::new(), Vec::new());
+    }
+
+    pub(super) fn requests(&self) -> &[Request] {
+        &self.requests
+    }
+
+    /// Number of commands that are queued.
+    pub(super) fn commands(&self) -> usize {
+        self.commands
+    }
+}
+
+enum Step {
+    Op(kv_redis::Op),
+    Task(Task),
+    Local(Local),
+    /// Its reply follows from its arguments, which may be wrong.
+    Reply(Reply),
+}
+
+impl ClientState {
+    /// A command between MULTI and EXEC.
+    pub(super) fn enqueue(&mut self, command: &'static Command, arguments: &[Bytes]) -> Reply {
+        let selected = self
+            .transaction
+            .as_ref()
+            .map_or(0, |queued| queued.database);
+        // A copy: the request's buffer is not kept.
+        let copies: Vec<Bytes> = arguments
+            .iter()
+            .map(|a| Bytes::copy_from_slice(a))
+            .collect();
+        let step = match (command.in_transaction, command.action) {
+            (_, Action::Remote(Remote::Library(asked))) => Ok(Step::Task(Task::Library(
+                asked,
+                command.args(&copies).to_vec(),
+            ))),
+            (_, Action::Script(script, only_reads)) => {
+                Ok(
+                    Task::script(script, only_reads, selected, command.args(&copies))
+                        .map_or_else(Step::Reply, Step::Task),
+                )
+            }
+            (InTransaction::Queued, Action::Remote(remote)) => {
+                Ok(Step::Task(Task::Keyless(Inquiry {
+                    remote,
+                    database: selected,
+                    args: command.args(&copies).to_vec(),
+                })))
+            }
+            (InTransaction::Refused | InTransaction::AtOnce, _)
+            | (_, Action::Control(_) | Action::Container | Action::Search(_)) => {
+                Err(Reply::error("Command not allowed inside a transaction"))
+            }
+            // Redis queues a command with wrong arguments, and fails it in EXEC.
+            (InTransaction::Queued, Action::Parse(parser)) => Ok(self
+                .parse(parser, &command.in_database(selected, &copies))
+                .map_or_else(Step::Reply, Step::Op)),
+            (InTransaction::Queued, Action::Answer(answer)) => {
+                Ok(Step::Reply(answer(command.args(&copies))))
+            }
+            (InTransaction::Queued, Action::Local(local)) => {
+                Ok(Step::Local((local, command, copies.clone())))
+            }
+        };
+        let step = step.and_then(|step| self.check_step(command, arguments, &step).map(|()| step));
+        let Some(transaction) = &mut self.transaction else {
+            return Reply::error("EXEC without MULTI");
+        };
+        transaction.bytes += copies
+            .iter()
+            .map(|a| a.len() + size_of::<Bytes>())
+            .sum::<usize>();
+        transaction.commands += 1;
+        let (most, bytes) = (MAX_QUEUED, self.port.limits.large_memory);
+        let step = step.and_then(|step| {
+            if transaction.is_within(most) || transaction.memory() <= bytes {
+                return Ok(step);
+            }
+            self.port.instruments.measures().hit(Limit::Transaction);
+            let (number, own, all) = (transaction.commands, transaction.bytes, transaction.memory());
+            Err(Reply::error(match bytes > MAX_BATCH_BYTES {
+                true => format!(
+                    "a transaction may have {bytes} bytes, with {STEP_BYTES} on top of each command: \
+                     this is command {number}, with {all} bytes so far"
+                ),
+                false => format!(
+                    "a transaction may have {most} commands and {MAX_BATCH_BYTES} bytes: this is \
+                     command {number}, with {own} bytes so far"
+                ),
+            }))
+        });
+        match step {
+            Ok(step) => {
+                if let Step::Local((table::Local::Select, ..)) = step {
+                    transaction.database = database::parse(&copies[1]).unwrap_or(selected);
+                }
+                if !transaction.broken {
+                    transaction.steps.push(step);
+                    transaction.requests.push(Request {
+                        command,
+                        words: copies,
+                    });
+                }
+                Reply::Simple("QUEUED".into())
+            }
+            Err(error) => {
+                transaction.refuse();
+                error
+            }
+        }
+    }
+
+    /// Checks the rights for a command of a transaction.
+    fn check_step(&self, command: &Command, request: &[Bytes], step: &Step) -> Result<(), Reply> {
+        let checked = check_command(&self.rights, command, request).and_then(|()| match step {
+            Step::Op(op) => access::check_redis(&self.rights, op).map_err(Denial::Grant),
+            _ => Ok(()),
+        });
+        checked.map_err(|denial| {
+            self.denials("multi")(&denial);
+            denial.reply(&self.rights)
+        })
+    }
+
+    pub(super) fn exec(&mut self) -> Dispatched {
+        let Some(transaction) = self.transaction.take() else {
+            return self.now(Reply::error("EXEC without MULTI"));
+        };
+        let watched = std::mem::take(&mut self.watched);
+        if watched.refused {
+            return self.now(Reply::Error(
+                "EXECABORT Transaction discarded because a WATCH before it was refused.".into(),
+            ));
+        }
+        if transaction.broken {
+            return self.now(Reply::Error(
+                "EXECABORT Transaction discarded because of previous errors.".into(),
+            ));
+        }
+        // Rights may have been revoked since the commands were queued.
+        let mut steps = transaction.steps.iter().zip(&transaction.requests);
+        if let Err(refusal) = steps
+            .try_for_each(|(step, request)| self.check_step(request.command, &request.words, step))
+        {
+            return self.now(refusal);
+        }
+        let footprint = self.footprint_of(&transaction.requests);
+        self.calls.executes(transaction.requests);
+        let mut ops: Vec<Op> = watched
+            .versions
+            .into_iter()
+            .map(|(key, version)| Op::Expect { key, version })
+            .collect();
+        let expectations = ops.len();
+        let mut replies = Vec::with_capacity(transaction.steps.len());
+        let (mut local, mut tasks) = (Vec::new(), Vec::new());
+        for (place, step) in transaction.steps.into_iter().enumerate() {
+            replies.push(match step {
+                Step::Op(op) => {
+                    ops.push(Op::Redis(op));
+                    None
+                }
+                Step::Task(task) => {
+                    tasks.extend(ops.drain(..).map(Task::Op).chain([task]));
+                    None
+                }
+                Step::Local(command) => {
+                    local.push((place, command));
+                    Some(Reply::Null)
+                }
+                Step::Reply(reply) => Some(reply),
+            });
+        }
+        let queued = Queued {
+            replies,
+            expectations,
+        };
+        let is_long = ops.len() > MAX_BATCH;
+        let begun = if tasks.is_empty()
+            && !is_long
+            && !ops.iter().filter_map(Op::words).any(Words::roams)
+        {
+            let may_share = local.is_empty() && self.kept_waiting.is_none();
+            self.write_queued(ops, queued, may_share)
+        } else {
+            tasks.extend(ops.into_iter().map(Task::Op));
+            let outcomes = self.compute(tasks);
+            self.later(Phase::Alone, async {
+                outcomes
+                    .await
+                    .map_or_else(|error| error, |all| queued.reply(all))
+            })
+        };
+        match begun {
+            Dispatched::Later(_, done) if !local.is_empty() => {
+                let change = Some(Box::new(Change::Commands(local, footprint)));
+                Dispatched::Later(
+                    Phase::Alone,
+                    Box::pin(async {
+                        Completion {
+                            change,
+                            ..done.await
+                        }
+                    }),
+                )
+            }
+            begun => begun,
+        }
+    }
+
+    /// Begins a transaction that is one write. `may_share`: an entry with its neighbours.
+    fn write_queued(&self, ops: Vec<Op>, queued: Queued, may_share: bool) -> Dispatched {
+        let returns_value = ops.iter().any(|op| match op {
+            Op::Redis(kv_redis::Op::Write(write)) => write.returns_value(),
+            Op::Redis(kv_redis::Op::Read(read)) => !read.is_short(),
+            _ => false,
+        });
+        let reads = (ops.iter()).any(|op| matches!(op, Op::Redis(kv_redis::Op::Read(_))));
+        let is_spread = are_spread(ops.iter().flat_map(Op::key_list));
+        if !returns_value && !reads && !is_spread && may_share && !ops.is_empty() {
+            let queued = Some(Box::new(queued));
+            return Dispatched::Write(PipelinedWrite {
+                pop: None,
+                ops,
+                queued,
+                tried: self.tried,
+            });
+        }
+        if let Err(refusal) = self.port.store.check_slots(&ops) {
+            return self.now(refusal);
+        }
+        if returns_value {
+            return self.write_with_value(ops, |outcomes| queued.reply(outcomes));
+        }
+        let store = self.store_for(&ops);
+        self.later(Phase::Alone, async move {
+            if ops.is_empty() {
+                return queued.reply(Vec::new());
+            }
+            match store.write(ops).await {
+                Ok(outcomes) => queued.reply(outcomes),
+                Err(error) => error,
+            }
+        })
+    }
+
+    pub(super) fn watch(&mut self, keys: &[Bytes]) -> Dispatched {
+        if self.transaction.is_some() {
+            return self.now(Reply::error("WATCH inside MULTI is not allowed"));
+        }
+        if let Err(why) = access::check_named(&self.rights, keys) {
+            self.watched.refused = true;
+            return self.now(self.deny(&Denial::Grant(why)));
+        }
+        let keys: Vec<Bytes> = keys
+            .iter()
+            .map(|key| database::key(self.database, &Bytes::copy_from_slice(key)))
+            .collect();
+        let added = keys
+            .iter()
+            .filter(|key| !self.watched.versions.contains_key(*key));
+        let count = self.watched.versions.len() + added.count();
+        if count > MAX_WATCHED {
+            self.watched.refused = true;
+            self.port.instruments.measures().hit(Limit::Transaction);
+            let text = format!("a connection may watch {MAX_WATCHED} keys, not {count}");
+            return self.now(Reply::error(text));
+        }
+        let (store, read_only) = (self.store(), self.read_only);
+        let command = async move {
+            let (read, room) = (kv_redis::Read::Watch(keys.clone()), store.room(usize::MAX));
+            let reply = match store.read(read, read_only, &room).await {
+                Ok(reply) | Err(ReadFailure::Error(reply)) => reply,
+                Err(ReadFailure::Long(_)) => Reply::error("too many keys"),
+            };
+            Completion {
+                change: Some(Box::new(Change::Watch(keys))),
+                counted: true,
+                ..Completion::reply(reply)
+            }
+        };
+        Dispatched::Later(Phase::Alone, Box::pin(command))
+    }
+
+    /// Takes in what a command does to the connection, and returns its final reply.
+    pub(super) fn change(&mut self, change: Option<Box<Change>>, reply: Reply) -> Reply {
+        match (change.map(|change| *change), reply) {
+            (Some(Change::Watch(keys)), Reply::Array(versions)) => {
+                for (key, version) in keys.into_iter().zip(versions) {
+                    self.watched.versions.entry(key).or_insert(match version {
+                        Reply::Integer(version) => Some(version as u64),
+                        _ => None,
+                    });
+                }
+                Reply::ok()
+            }
+            (Some(Change::Watch(_)), refusal) => {
+                self.watched.refused = true;
+                refusal
+            }
+            (Some(Change::Commands(commands, footprint)), Reply::Array(mut replies)) => {
+                for (place, (local, command, request)) in commands {
+                    replies[place] = self.answer(local, command, &request);
+                }
+                if let Some(footprint) = footprint {
+                    self.track_after(&footprint);
+                }
+                Reply::Array(replies)
+            }
+            (Some(Change::Login(login, hello)), reply) => {
+                self.set_login(Some(login));
+                hello.map_or(reply, |args| self.hello(&args))
+            }
+            (Some(Change::Tracking), _) => self.confirm_tracking(),
+            (Some(Change::Channels(dropped)), reply) => {
+                self.confirm(dropped);
+                reply
+            }
+            (_, reply) => reply,
+        }
+    }
+}

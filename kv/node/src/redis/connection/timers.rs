@@ -1,0 +1,390 @@
+//! What the clock decides about a connection: whether its client is too slow or idle, and when it
+//! is closed because the server stops, is cut off or has stood still.
+//!
+//! # Closing a connection that is in use
+//!
+//! A client that loses its connection sends its last pipeline again, whole. The protocol does not
+//! say where a pipeline ends, but a client that waits for a reply sends nothing. So a connection
+//! that is to end holds its last replies back until the client has been silent for [`QUIET`]. Then
+//! it takes no further request, and sends them and the end of the stream. What the client sends
+//! next is not executed, so it can be sent again.
+//!
+//! A client that sends without waiting is never silent. It sends again only what has no reply, so
+//! after [`STREAMING`] its connection ends between two requests. A pipeline that takes longer than
+//! [`REFUSE`] gets an error for each remaining command, on which clients do not send it again.
+
+use super::departure::{self, Departure};
+use super::{ConnectionTask, Intake};
+use bytes::Bytes;
+use kv_redis::table::{self, Action, Control};
+use std::task::Context;
+use std::time::Duration;
+use world::clock::{Alarm, Instant, now};
+use world::net::socket::READ_BYTES;
+use world::net::{FLOOR, Limited};
+
+/// How often a connection that is not idle is checked.
+const CHECK: Duration = Duration::from_secs(1);
+/// The same for one that is to end.
+const CHECK_LEAVING: Duration = Duration::from_millis(50);
+
+/// A client that has taken nothing for this time may be sending its whole pipeline first.
+const STALL: Duration = Duration::from_millis(20);
+/// One that has taken nothing for this time, and whose backlog is full, has the rest refused. It is
+/// less than the 5 s after which common clients give up.
+const STALL_FULL: Duration = Duration::from_secs(3);
+
+/// A client whose replies do not move for this time is disconnected, and one whose long request is
+/// not complete after it.
+const SLOW: Duration = Duration::from_secs(20);
+/// The same while others wait for the connection's memory.
+const SLOW_CONTENDED: Duration = Duration::from_secs(5);
+/// Least time for the rest of a request after the connection did not read.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// Bytes of requests that a blocked client may hold whoever needs memory.
+const BLOCKED_BYTES: usize = READ_BYTES;
+
+/// Silence after which a connection that does not read asks whether it was reset.
+const UNREAD: Duration = Duration::from_millis(50);
+
+/// A client that has heard nothing for this time may have given a pop up. It is less than the
+/// shortest default timeout of a common client, which is 250 ms.
+const SLOW_POP: Duration = Duration::from_millis(200);
+
+/// Silence after which a client is taken to have sent all of its pipeline.
+const QUIET: Duration = Duration::from_millis(250);
+/// Bytes of the last replies that are held back until then.
+const HELD_BACK: usize = 64 << 10;
+/// Time after a stop from which a connection ends as soon as it has caught up with its client.
+const STREAMING: Duration = Duration::from_secs(1);
+/// Time after a stop from which requests are refused.
+const REFUSE: Duration = Duration::from_secs(3);
+/// Time after a stop from which requests are not answered.
+const CUT: Duration = Duration::from_secs(6);
+
+const STOOD_STILL: &str = "the server has stood still, and the request may be old";
+
+/// What the clock has decided.
+pub(super) enum Verdict {
+    Continue,
+    /// The connection takes requests in another way now.
+    Changed,
+    /// It ends at once.
+    Close(Limited),
+}
+
+/// The times that a connection remembers.
+pub(super) struct ConnectionTimers {
+    /// Since when the connection is to end, and why.
+    pub(super) stops: Option<Instant>,
+    reason: &'static str,
+    /// When bytes last passed.
+    pub(super) active: Instant,
+    /// When the connection last did not read, for reasons of its own.
+    pub(super) held_back: Instant,
+    /// Since when a transaction, or watched keys, take memory of the budget.
+    pub(super) hoards: Option<Instant>,
+    /// Since when it holds more than [`BLOCKED_BYTES`], counted from a moment at which it was
+    /// blocked. Further blocking commands of a pipeline do not begin the time again.
+    blocked_with_memory: Option<Instant>,
+    pub(super) departure: Departure,
+    /// The number of the server's long stalls before the connection was made.
+    stalls: u64,
+    /// The server has had a long stall since the connection was made.
+    pub(super) is_stale: bool,
+    alarm: Alarm,
+}
+
+impl ConnectionTimers {
+    pub(super) fn new(stalls: u64) -> ConnectionTimers {
+        ConnectionTimers {
+            stops: None,
+            reason: "",
+            active: now(),
+            held_back: now(),
+            hoards: None,
+            blocked_with_memory: None,
+            departure: Departure::new(now()),
+            stalls,
+            is_stale: false,
+            alarm: Alarm::default(),
+        }
+    }
+
+    /// The connection is to end.
+    pub(super) fn leave(&mut self, reason: &'static str) {
+        (self.stops, self.reason) = (Some(now()), reason);
+    }
+
+    /// Has the task woken at `due`, or before.
+    pub(super) fn wake_by(&mut self, due: Instant, cx: &mut Context<'_>) {
+        if self.alarm.poll_by(due, cx).is_ready() {
+            cx.waker().wake_by_ref();
+        }
+    }
+}
+
+fn longer(since: Option<Instant>, time: Duration) -> bool {
+    since.is_some_and(|since| since.elapsed() >= time)
+}
+
+impl ConnectionTask<'_> {
+    /// Whether the client takes no replies, perhaps because it is still sending.
+    pub(super) fn is_stalled(&self) -> bool {
+        longer(self.outbox.blocked(), STALL)
+    }
+
+    /// Whether the client has reset the connection, which no read has shown: the reset lies behind
+    /// requests that wait for a long command, or behind the end of the stream.
+    pub(super) fn is_reset(&self) -> bool {
+        !self.is_drained
+            && self.is_under_way()
+            && self.watch.active.elapsed() >= UNREAD
+            && (self.socket.socket()).is_some_and(|socket| socket.peer_addr().is_err())
+    }
+
+    /// Whether the client has given up on a command that is under way. That is then aborted unless
+    /// it has committed, so that a copy which the client sends again is the only one.
+    pub(super) fn has_left(&mut self) -> bool {
+        let is_closed = self.inbox.is_closed();
+        let is_waiting = self.is_under_way() && !self.session.is_blocked();
+        if !is_waiting || !is_closed && !self.watch.departure.is_due(now()) {
+            return false;
+        }
+        let (unread, has_ended) = self.socket.unread();
+        let (found, closing) = (
+            (unread, has_ended || is_closed),
+            self.socket.closing_bytes(),
+        );
+        let has_left = self.watch.departure.has_left(found, closing, now());
+        if has_left {
+            world::mark!("connection: its client has given up on a command");
+        }
+        has_left
+    }
+
+    /// Whether the client has ended its stream after a wait, or during a stall of the server. It
+    /// then gets no reply to a pop. One that has only closed its own direction loses nothing by
+    /// that, so a short wait is enough.
+    pub(super) fn has_given_up(&mut self) -> bool {
+        let has_waited = self.watch.departure.has_waited()
+            || self.watch.is_stale
+            || self.watch.active.elapsed() >= SLOW_POP
+            || self.port.shared.stalls.is_recent()
+            || (self.inbox.silent()).is_some_and(|since| since.elapsed() >= departure::WAITS);
+        has_waited && (self.inbox.is_closed() || self.socket.unread().1)
+    }
+
+    /// Lets a connection end that has lasted through a long stall of the server. A subscriber would
+    /// miss messages, so it stays until it sends a write.
+    pub(super) fn note_stalls(&mut self, is_woken: bool) {
+        self.watch.is_stale = is_woken || self.port.shared.stalls.long() != self.watch.stalls;
+        if self.watch.is_stale && !self.session.is_subscriber() {
+            self.leave_stale();
+        }
+    }
+
+    fn leave_stale(&mut self) {
+        if self.watch.stops.is_none() {
+            self.watch.leave(STOOD_STILL);
+            // Requests may have arrived of which the runtime has not heard yet.
+            self.inbox.forget_silence();
+            self.session.end_waits();
+        }
+    }
+
+    /// Refuses a request that may write, and all behind it, if it may have waited through a long
+    /// stall. The end of its stream need not have arrived, although its client has given it up.
+    pub(super) fn refuse_if_stale(&mut self, request: &[Bytes]) {
+        let may_write = |row: &table::Command| {
+            row.has("write")
+                || row.has("may_replicate")
+                || matches!(
+                    row.action,
+                    Action::Script(..) | Action::Remote(_) | Action::Control(Control::Exec)
+                )
+        };
+        let subscribes = |row: &table::Command| row.name.ends_with("subscribe");
+        if self.watch.is_stale
+            && self.is_open()
+            && table::named(request).is_some_and(|row| may_write(row) && !subscribes(row))
+        {
+            world::mark!("connection: a write is refused after a stall");
+            self.leave_stale();
+            self.refuse(STOOD_STILL);
+        }
+    }
+
+    /// Bytes of the last replies that are not sent yet.
+    pub(super) fn held_back(&self) -> usize {
+        let last = self.inbox.is_dry() && self.long.is_none() && !self.starved;
+        match self.is_leaving() && last && self.is_between_requests() {
+            true => HELD_BACK,
+            false => 0,
+        }
+    }
+
+    /// Whether the connection is to end, and still takes requests.
+    fn is_leaving(&self) -> bool {
+        match self.intake {
+            Intake::Open => self.watch.stops.is_some(),
+            Intake::Refusing => true,
+            Intake::Closed => false,
+        }
+    }
+
+    /// Whether the client could be at the end of a pipeline.
+    fn is_between_requests(&self) -> bool {
+        let open = matches!(self.intake, Intake::Open) && self.session.is_in_transaction();
+        !open && self.inbox.half().is_none() && self.ahead.is_empty()
+    }
+
+    pub(super) fn judge(&mut self) -> Verdict {
+        if self.is_leaving() && self.may_end() {
+            self.close_intake();
+            return Verdict::Changed;
+        }
+        if matches!(self.intake, Intake::Open) && longer(self.watch.stops, REFUSE) {
+            self.refuse(self.watch.reason);
+            return Verdict::Changed;
+        }
+        if matches!(self.intake, Intake::Open) && self.has_overflowed() {
+            self.port.pressure.note(Limited::LongPipeline);
+            let most = self.port.limits.large_memory >> 20;
+            self.refuse(format_args!(
+                "the pipeline is too long: a connection may send {most} MiB before it reads \
+                 replies, and less while other clients take the memory"
+            ));
+            if self.session.is_blocked() {
+                self.session.end_waits();
+            }
+            return Verdict::Changed;
+        }
+        if self.is_open() && self.inbox.backlog() == 0 && self.keeps_others_waiting() {
+            self.session.end_wait_with(self.port.store.no_memory());
+            return Verdict::Changed;
+        }
+        let is_request_starved = self.is_open() && self.starved && self.is_answered();
+        if is_request_starved && self.has_waited_for_memory() {
+            self.refuse_for_lack_of_memory();
+            return Verdict::Changed;
+        }
+        if self.is_stuck() {
+            return Verdict::Close(Limited::Slow);
+        }
+        let timeout = self.idle_timeout().filter(|_| self.is_idle());
+        match timeout.is_some_and(|timeout| self.watch.active.elapsed() >= timeout) {
+            true => Verdict::Close(Limited::Idle),
+            false => Verdict::Continue,
+        }
+    }
+
+    /// Whether a connection that is to end takes no further request from now on.
+    fn may_end(&self) -> bool {
+        let quiet = longer(self.inbox.silent(), QUIET);
+        let streams = longer(self.watch.stops, STREAMING) && self.inbox.is_caught_up();
+        longer(self.watch.stops, CUT)
+            || match self.intake {
+                // Some of its requests may come back.
+                _ if self.session.has_sent_burst() => false,
+                Intake::Open => (quiet || streams) && self.is_between_requests(),
+                _ => quiet && self.refused == 0 && self.ahead.is_empty(),
+            }
+    }
+
+    fn is_contended(&self) -> bool {
+        self.memory.is_contended()
+    }
+
+    /// Whether it has waited for memory for so long that its client should hear of it. The rest of
+    /// the timeout is for the next check.
+    pub(super) fn has_waited_for_memory(&self) -> bool {
+        longer(self.memory.waits_since(), self.port.store.timeout() * 3 / 4)
+    }
+
+    /// Takes in the bytes of its requests, with its backlog.
+    pub(super) fn note_blocked_bytes(&mut self, bytes: usize) {
+        let since = &mut self.watch.blocked_with_memory;
+        if bytes <= BLOCKED_BYTES {
+            *since = None;
+        } else if self.session.is_blocked() {
+            since.get_or_insert_with(now);
+        }
+    }
+
+    /// The time for which a blocked client may hold memory that others need, and that between two
+    /// checks of it. Both together are less than those others wait.
+    fn blocked_patience(&self) -> Duration {
+        self.port.store.timeout() / 4
+    }
+
+    /// Whether a blocked client holds memory for which others wait.
+    fn keeps_others_waiting(&self) -> bool {
+        longer(self.watch.blocked_with_memory, self.blocked_patience())
+            && self.session.is_blocked()
+            && self.is_contended()
+    }
+
+    /// Whether the client waits until it has sent everything and the server cannot read that, or a
+    /// backlog waits behind a blocked command while its memory is needed.
+    fn has_overflowed(&self) -> bool {
+        if self.session.is_blocked() && self.outbox.blocked().is_none() {
+            // The end of the stream may be behind what is not read, even in the client's socket.
+            let is_in_the_way = longer(self.watch.blocked_with_memory, STALL_FULL)
+                && (self.backlog_full || self.memory.is_scarce());
+            return self.backlog_starved && self.has_waited_for_memory()
+                || self.inbox.backlog() > 0 && (is_in_the_way || self.keeps_others_waiting());
+        }
+        // A client that cannot send gives up as one that gets no reply does, and sends everything
+        // again. A quarter of the timeout is left for the next check.
+        let starved = longer(Some(self.watch.active), self.port.store.timeout() * 3 / 4);
+        (self.backlog_full && longer(self.outbox.blocked(), STALL_FULL))
+            || (self.backlog_starved && starved)
+    }
+
+    /// Whether the client leaves its replies, or does not finish a request or a transaction: what
+    /// they take is needed by others.
+    fn is_stuck(&self) -> bool {
+        let contended = self.is_contended();
+        let limit = if contended { SLOW_CONTENDED } else { SLOW };
+        let allowed = if contended { FLOOR } else { READ_BYTES };
+        let half = self.inbox.held() > allowed && longer(self.inbox.half(), limit);
+        let hoards = contended && longer(self.watch.hoards, SLOW);
+        let unfinished = (half || hoards) && self.watch.held_back.elapsed() >= GRACE;
+        // Messages and invalidations cannot be refused.
+        let misses_pushes = self.long.is_some() && longer(self.memory.waits_since(), SLOW);
+        unfinished || misses_pushes || longer(self.outbox.unmoved(), limit)
+    }
+
+    /// Has the task woken when the clock may decide something. A blocked connection that holds
+    /// little is never woken, and an idle one only if it has a timeout.
+    pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
+        let stalls = self.outbox.blocked().map(|since| since + STALL);
+        let due =
+            if let Some(stalls) = stalls.filter(|_| self.may_read_ahead() && !self.reads_ahead) {
+                stalls
+            } else if self.is_leaving() {
+                now() + CHECK_LEAVING
+            } else if self.is_under_way() && !self.session.is_blocked() {
+                // The end of the stream wakes a connection that reads, and thousands may wait.
+                match self.is_drained && self.inbox.silent().is_some() && self.outbox.is_empty() {
+                    true => now() + SLOW_CONTENDED,
+                    false => now() + departure::LOOK,
+                }
+            } else if self.watch.blocked_with_memory.is_some() {
+                now() + CHECK.min(self.blocked_patience())
+            } else if self.session.is_blocked() && self.is_drained && self.outbox.is_empty() {
+                return;
+            } else if !self.is_idle() || self.starved || self.held() > FLOOR {
+                now() + CHECK
+            } else {
+                let timeout = self.idle_timeout();
+                let Some(due) = timeout.and_then(|time| self.watch.active.checked_add(time)) else {
+                    return;
+                };
+                due
+            };
+        self.watch.wake_by(due, cx);
+    }
+}

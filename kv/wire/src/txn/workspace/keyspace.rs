@@ -1,0 +1,283 @@
+//! What commands see of a copy.
+
+use super::{Key, MAX_REPLACED, TOO_MUCH, Workspace};
+use crate::capacity::Capacity;
+use crate::execute::{Atomic, check_length};
+use crate::op::{MAX_STRING, MAX_VALUE};
+use crate::txn::{ABSENT, KeyState, RemainingTtl};
+use bytes::{Bytes, BytesMut};
+use kv_redis::channels::{Classes, Message, Note};
+use kv_redis::popped::PopEvent;
+use kv_redis::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat, size_seen};
+use kv_thresholds::Threshold;
+use std::convert::Infallible;
+use std::ops::Range;
+use std::sync::Arc;
+
+impl Keyspace for Workspace<'_> {
+    /// The limit that is exceeded.
+    type Error = String;
+
+    fn now(&self) -> Now {
+        self.now
+    }
+
+    fn level(&self) -> u32 {
+        self.level
+    }
+
+    fn longest(&self) -> usize {
+        if self.is_whole { MAX_VALUE } else { MAX_STRING }
+    }
+
+    fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, String> {
+        let (now, found) = (self.now, &self.key(key)?.found);
+        Ok(found.exists().then(|| Stat {
+            kind: found.kind,
+            len: found.len as usize,
+            deadline: found.expires.map(|left| left.after(now)),
+            version: found.version,
+        }))
+    }
+
+    fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, String> {
+        if self.key(key)?.found.kind == Kind::String {
+            self.count(range.len())?;
+        }
+        if self.key(key)?.blocks.is_some() {
+            return self.read_blocks(key, range);
+        }
+        let value = self.value(key)?;
+        // A short reply must not keep a long value in memory.
+        Ok(match range.len() < value.len() / 2 {
+            true => Bytes::copy_from_slice(&value[range]),
+            false => value.slice(range),
+        })
+    }
+
+    fn page(&mut self, name: &Bytes, number: u64) -> Result<Option<Bytes>, String> {
+        let Key { patch, fetched, .. } = self.key(name)?;
+        let page = match (patch, fetched) {
+            (Some(patch), _) if patch.fresh || patch.pages.contains_key(&number) => {
+                return Ok(patch.pages.get(&number).cloned().flatten());
+            }
+            (_, Some(fetched)) => {
+                (fetched.pages.get(&number).cloned()).or(fetched.is_whole.then_some(None))
+            }
+            (_, None) => return Ok(None),
+        };
+        let page = page.or_else(|| self.take_page(name, number));
+        page.ok_or_else(|| {
+            self.lack_page(name, number);
+            "a page is not fetched yet".to_owned()
+        })
+    }
+
+    fn spend(&mut self, work: u64) -> Result<(), String> {
+        self.work = self.work.saturating_sub(work);
+        (self.work > 0)
+            .then_some(())
+            .ok_or_else(|| TOO_MUCH.to_owned())
+    }
+
+    fn allocate(&mut self, bytes: usize) -> Result<(), String> {
+        if self.heap.is_some_and(|heap| bytes > heap) {
+            self.lacking_heap = self.lacking_heap.max(bytes);
+            return Err("its memory is not granted yet".to_owned());
+        }
+        Ok(())
+    }
+
+    fn roam(&mut self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+impl KeyspaceMut for Workspace<'_> {
+    fn set(&mut self, key: &Bytes, value: Bytes, at: Option<Deadline>) -> Result<(), String> {
+        check_length(value.len(), self.longest())?;
+        self.replace(key, Some(value), at)
+    }
+
+    fn write(&mut self, key: &Bytes, offset: usize, bytes: &[u8]) -> Result<(), String> {
+        let end = offset + bytes.len();
+        check_length(end, self.longest())?;
+        let len = end.max(self.key(key)?.found.len as usize);
+        if !self.is_whole && len > Threshold::StringBlock.get() {
+            return self.write_blocks(key, offset, bytes);
+        }
+        let (value, stat) = (self.value(key)?, self.stat(key)?);
+        self.count(end.saturating_sub(value.len()))?;
+        // Without a second owner it changes in place.
+        self.key(key)?.found.value = None;
+        let mut value = BytesMut::from(value);
+        value.resize(value.len().max(end), 0);
+        value[offset..end].copy_from_slice(bytes);
+        self.replace(
+            key,
+            Some(value.freeze()),
+            stat.and_then(|stat| stat.deadline),
+        )
+    }
+
+    fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> Result<(), String> {
+        let Some(Stat { kind, .. }) = self.stat(key)? else {
+            return Ok(());
+        };
+        let expires = deadline.map(|at| RemainingTtl::of(at, self.now));
+        if let own @ Key {
+            blocks: Some(_), ..
+        } = self.key(key)?
+        {
+            (own.changed, own.found.version, own.found.expires) = (true, own.next_version, expires);
+            return Ok(());
+        }
+        let value = self.value(key)?;
+        if kind == Kind::String {
+            return self.replace(key, Some(value), deadline);
+        }
+        self.key(key)?.found.expires = expires;
+        self.patch(
+            key,
+            Patch {
+                kind,
+                head: value,
+                ..Patch::default()
+            },
+        )
+    }
+
+    fn patch(&mut self, key: &Bytes, next: Patch) -> Result<(), String> {
+        self.replaced += self.key(key)?.replaced_by(&next);
+        if self.replaced > MAX_REPLACED && self.capacity == Capacity::ENTRY {
+            let size = size_seen(self.replaced, self.level);
+            return Err(format!(
+                "the command removes more than {MAX_REPLACED} bytes of pages{size}: use smaller ranges"
+            ));
+        }
+        self.resizing(key, |key| {
+            (key.changed, key.found.version, key.found.kind) = (true, key.next_version, next.kind);
+            (key.found.len, key.found.value) = (next.head.len() as u64, Some(next.head.clone()));
+            key.blocks = None;
+            match &mut key.patch {
+                Some(patch) if !next.fresh => {
+                    (patch.head, patch.grows) = (next.head, patch.grows || next.grows);
+                    patch.pages.extend(next.pages);
+                }
+                patch => *patch = Some(Box::new(next)),
+            }
+        })
+    }
+
+    fn renew(&mut self, key: &Bytes) {
+        if let Some(key) = self.keys.get_mut(key) {
+            key.kept = None;
+        }
+    }
+
+    fn is_copy(&self) -> bool {
+        self.level > 3
+    }
+
+    fn may_cut(&self) -> bool {
+        self.is_heavy && !self.is_whole
+    }
+
+    fn capacity(&self) -> usize {
+        if self.is_whole {
+            MAX_VALUE
+        } else {
+            self.capacity.bytes
+        }
+    }
+
+    fn give_up(&mut self, reason: &str) -> Result<(), String> {
+        Err(reason.to_owned())
+    }
+
+    fn delete(&mut self, key: &Bytes) -> Result<bool, String> {
+        let exists = self.key(key)?.found.exists();
+        if exists {
+            self.replace(key, None, None)?;
+        }
+        Ok(exists)
+    }
+
+    fn notify(&mut self, class: Classes, event: &'static str, name: &Bytes) {
+        // A command that replaces a key may not have used it yet.
+        if let Ok(&mut Key { shard, classes, .. }) = self.key(name)
+            && classes.has(class)
+        {
+            let note = Note::Happened(class, event.into(), name.clone());
+            Arc::make_mut(self.parts.entry(shard).or_default())
+                .notes
+                .push(note);
+        }
+    }
+
+    fn has_popped_keys(&self) -> bool {
+        self.has_popped_keys
+    }
+
+    fn is_popped(&self, name: &Bytes) -> bool {
+        self.keys.get(name).is_some_and(|key| key.is_popped)
+    }
+
+    fn note_for_returns(&mut self, name: &Bytes, event: PopEvent) {
+        let Ok(key) = self.key(name) else {
+            return;
+        };
+        match event {
+            PopEvent::Removed(_) if key.removals == u8::MAX => return,
+            PopEvent::Removed(_) => key.removals += 1,
+            _ => key.is_popped = event != PopEvent::Cancelled,
+        }
+        let (shard, note) = (key.shard, Note::Returns(name.clone(), event.into()));
+        Arc::make_mut(self.parts.entry(shard).or_default())
+            .notes
+            .push(note);
+    }
+
+    fn publish(&mut self, message: &Message) -> u64 {
+        let Ok(&mut Key {
+            shard,
+            found: KeyState { audience, .. },
+            ..
+        }) = self.key(&message.channel)
+        else {
+            // Whoever adds it is told the limit.
+            self.lacking_keys.insert(message.channel.clone());
+            return 0;
+        };
+        let note = Note::Published(message.clone());
+        Arc::make_mut(self.parts.entry(shard).or_default())
+            .notes
+            .push(note);
+        audience.reached(message.sharded)
+    }
+}
+
+impl Atomic for Workspace<'_> {
+    type Fatal = Infallible;
+
+    fn limit(reason: String) -> Result<String, Infallible> {
+        Ok(reason)
+    }
+
+    fn most_replied(&self) -> usize {
+        self.capacity.bytes
+    }
+
+    fn begins(&mut self, op: &kv_redis::Op) {
+        self.allow_for(op);
+    }
+
+    fn is_unchanged(&mut self, key: &Bytes, version: Option<u64>) -> Result<bool, String> {
+        let Key { found, changed, .. } = self.key(key)?;
+        Ok(match version {
+            Some(seen @ ABSENT..) => !*changed && (ABSENT..=seen).contains(&found.version),
+            Some(seen) => found.version == seen,
+            None => !found.exists(),
+        })
+    }
+}

@@ -1,0 +1,191 @@
+//! Makes the parts of a transaction of the changes of its copy.
+
+use super::{Key, Workspace};
+use crate::op::MAX_BATCH_BYTES;
+use crate::txn::effects::{Effects, ReadSetEntry};
+use crate::txn::{Change, Part, Parts, RemainingTtl, check_parts, slices};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_redis::channels::Note;
+use kv_redis::popped::Expiry;
+use kv_thresholds::Threshold;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+impl Key {
+    fn hand_in(&mut self, name: &Bytes, part: &mut Arc<Part>) {
+        if std::mem::take(&mut self.changed) {
+            let set = |value| Change::Set(value, self.found.expires);
+            let change = match (self.patch.take(), &mut self.blocks) {
+                (Some(patch), _) => Change::Patch(*patch, self.found.expires),
+                (_, Some(blocks)) => {
+                    Change::Write(blocks.hand_in(self.found.len), self.found.expires)
+                }
+                (None, None) => self.found.value.clone().map_or(Change::Delete, set),
+            };
+            Arc::make_mut(part).changes.push((name.clone(), change));
+        }
+    }
+
+    /// Lets later writes find the pages of its patch after that is handed in.
+    fn keep_pages(&mut self) {
+        let Some(patch) = &self.patch else {
+            return;
+        };
+        let fetched = Arc::make_mut(self.fetched.get_or_insert_default());
+        if patch.fresh {
+            (fetched.is_whole, fetched.pages) = (true, Default::default());
+        }
+        fetched.pages.extend(patch.pages.clone());
+    }
+}
+
+impl Workspace<'_> {
+    /// Lets the watchers of these keys get an event for what has changed so far. A key that was
+    /// created is stored even if a later write deletes it, so that a `WATCH` notices.
+    ///
+    /// # Errors
+    /// The reason names the limit of their bytes.
+    pub fn end_write<'a>(&mut self, names: impl Iterator<Item = &'a Bytes>) -> Result<(), String> {
+        let places = Vec::from_iter(names.filter_map(|name| self.keys.get_index_of(name)));
+        places
+            .into_iter()
+            .try_for_each(|place| self.end_write_at(place))
+    }
+
+    /// The same for the key at a place.
+    pub(super) fn end_write_at(&mut self, place: usize) -> Result<(), String> {
+        if let Some((name, key)) = self.keys.get_index_mut(place)
+            && let is_watched = key.found.audience.watched
+            && (is_watched || key.is_new && key.found.exists())
+            && key.changed
+        {
+            key.is_new = false;
+            key.keep_pages();
+            key.hand_in(name, self.parts.entry(key.shard).or_default());
+            let is_copied = is_watched && key.blocks.is_none();
+            let kept = if is_copied { key.found.len } else { 0 };
+            self.count(kept as usize)?;
+        }
+        Ok(())
+    }
+
+    /// The keys that have changed since their look, and the channels that get messages.
+    pub fn changed(&self) -> BTreeSet<&Bytes> {
+        let keys = self.keys.iter();
+        let keys = keys.filter_map(|(name, key)| (key.found.version != key.seen).then_some(name));
+        keys.chain(self.parts.values().flat_map(|part| part.subjects()))
+            .collect()
+    }
+
+    /// Its messages, and the changes that are handed in so far.
+    pub fn parts(&self) -> &Parts {
+        &self.parts
+    }
+
+    /// Whether its changes may make the stored data grow.
+    pub fn stores(&self) -> bool {
+        self.clone().into_parts().values().any(|part| part.stores())
+    }
+
+    /// Drops its changes. It is not run again.
+    pub fn discard(&mut self) {
+        self.keys.values_mut().for_each(|key| key.changed = false);
+        self.parts
+            .values_mut()
+            .for_each(|part| *part = Part::none());
+    }
+
+    /// Its changes, with the keys that they rest on.
+    pub fn into_effects(mut self) -> Effects {
+        self.keys.sort_unstable_keys();
+        let seen = |(name, key): (&Bytes, &Key)| ReadSetEntry {
+            key: name.clone(),
+            version: key.seen,
+            kept: key.kept,
+            audience: key.found.audience.at_any_level(),
+            classes: key.classes,
+        };
+        let (seen, adds) = (self.keys.iter().map(seen).collect(), self.adds);
+        let mut parts = self.into_parts();
+        parts.retain(|_, part| part.subjects().next().is_some());
+        Effects { seen, parts, adds }
+    }
+
+    /// Its changes, if all keys were looked at just now.
+    pub fn into_parts(mut self) -> Parts {
+        self.take_parts_after(|_| 0)
+    }
+
+    /// Tells the length that the value of a key had at its look. One that weighs less than the key
+    /// itself is not looked up, and counts as 0.
+    pub fn stored_lens(&self) -> impl Fn(&Bytes) -> usize + Copy + '_ {
+        let short = Threshold::SliceBytes.get() / Threshold::SliceKeys.get();
+        let has_long = self.keys.values().any(|key| key.stored as usize > short);
+        move |name| {
+            let key = has_long.then(|| self.keys.get(name)).flatten();
+            key.map_or(0, |key| key.stored as usize)
+        }
+    }
+
+    /// The weight of its changes, if one log entry can take them.
+    pub fn weight_in_one_entry(&self, parts: &Parts) -> Option<usize> {
+        let stored = self.stored_lens();
+        let weigh = |part: &Arc<Part>| slices::weight_of(part, stored);
+        let weight = self.replaced / 2 + parts.values().map(weigh).sum::<usize>();
+        let fits =
+            weight <= MAX_BATCH_BYTES && check_parts(parts.values().map(|part| &**part)).is_ok();
+        fits.then_some(weight)
+    }
+
+    /// Drops the notes for returns if a key's group is below level 6. Any group of a transaction
+    /// may have to store the parts of the others, and that one would refuse the notes.
+    fn drop_notes_for_low_levels(&mut self) {
+        if (self.keys.values()).all(|key| key.found.audience.takes_pop_events()) {
+            return;
+        }
+        let is_for_returns = |note: &Note| matches!(note, Note::Returns(..));
+        for part in self.parts.values_mut() {
+            if part.notes.iter().any(is_for_returns) {
+                (Arc::make_mut(part).notes).retain(|note| !is_for_returns(note));
+            }
+        }
+    }
+
+    /// Its changes, if each shard was locked at most `age` milliseconds ago. A shard counts
+    /// deadlines from its lock, so a new one gets that time on top. One that is kept stays exact.
+    pub fn take_parts_after(&mut self, age: impl Fn(ShardId) -> u64) -> Parts {
+        for (name, key) in &mut self.keys {
+            key.hand_in(name, self.parts.entry(key.shard).or_default());
+        }
+        self.drop_notes_for_low_levels();
+        for (shard, part) in self.parts.iter_mut() {
+            for (name, change) in &mut Arc::make_mut(part).changes {
+                let is_kept = |left| {
+                    self.keys
+                        .get(name)
+                        .is_some_and(|key| key.kept == Some(left))
+                };
+                if let Some(left) = change.expires_mut().filter(|left| !is_kept(**left)) {
+                    left.ms = left.ms.saturating_add(age(*shard));
+                }
+            }
+            for note in &mut Arc::make_mut(part).notes {
+                if let Note::Returns(name, event) = note
+                    && let Some(Expiry { ms, unix_ms }) = event.expiry_mut()
+                    && let left = (RemainingTtl {
+                        ms: *ms,
+                        unix_ms: *unix_ms,
+                    })
+                    && self
+                        .keys
+                        .get(&*name)
+                        .is_none_or(|key| key.kept != Some(left))
+                {
+                    *ms = ms.saturating_add(age(*shard));
+                }
+            }
+        }
+        std::mem::take(&mut self.parts)
+    }
+}
