@@ -4,7 +4,8 @@
 use crate::plan::Plan;
 use ctrler::machine::{self as controller, CommandV1, Controller};
 use kv_machine::KvMachine;
-use kv_machine::command::{Command, LEVEL};
+use kv_machine::command::Command;
+use kv_redis::level::NEWEST;
 use raft::replica::{Options, rehearse};
 use raft::store::StoreError;
 use std::path::Path;
@@ -58,7 +59,7 @@ fn of_controller(command: &[u8]) -> Result<(), StoreError> {
     match decode(command) {
         Some(controller::Command::V1(
             CommandV1::Level(level) | CommandV1::BootstrapAt(_, level),
-        )) => StoreError::check_level(level, 0..=LEVEL),
+        )) => StoreError::check_level(level, 0..=NEWEST),
         _ => Ok(()),
     }
 }
@@ -66,7 +67,7 @@ fn of_controller(command: &[u8]) -> Result<(), StoreError> {
 /// The same in the log of a group.
 fn of_group(command: &[u8]) -> Result<(), StoreError> {
     match Command::from_bytes(command) {
-        Some(Command::Level { level }) => StoreError::check_level(level, 0..=LEVEL),
+        Some(Command::Level { level }) => StoreError::check_level(level, 0..=NEWEST),
         _ => Ok(()),
     }
 }

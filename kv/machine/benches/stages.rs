@@ -6,9 +6,10 @@
 
 use bytes::{Bytes, BytesMut};
 use kv_machine::KvMachine;
-use kv_machine::command::{Command, Enter, LEVEL};
+use kv_machine::command::{Command, Enter};
 use kv_machine::query::Query;
 use kv_machine::state::ShardRange;
+use kv_redis::level::NEWEST;
 use kv_redis::parse::{self, Clock};
 use kv_redis::request::{Limits, Parser};
 use kv_redis::{Protocol, Reply};
@@ -90,7 +91,7 @@ impl Member {
         let (num, owners, uids) = (1, vec![ShardRange { shards, owner }], vec![(1, 1)]);
         for command in [
             Command::Bootstrap { id: 1 },
-            Command::Level { level: LEVEL },
+            Command::Level { level: NEWEST },
             Command::Enter(Enter { num, owners, uids }),
         ] {
             member.apply(&command.to_bytes());

@@ -5,6 +5,7 @@ use crate::commands::base::arguments::timeout;
 use crate::commands::base::sent::Attempt;
 use crate::commands::base::signature::Wait;
 use crate::commands::stream_reads::Reading;
+use crate::level::CORRECTED_STREAMS;
 use crate::{Kind, Op, Read, Reply, Words};
 use bytes::Bytes;
 use std::time::Duration;
@@ -75,7 +76,9 @@ impl Blocking {
 
     /// The same before its first try.
     pub fn first_probe_at(&self, unix_ms: i64) -> Option<Read> {
-        if self.kind != Kind::Stream || self.rivals.is_none() || self.words.sent().stamp.level.0 < 5
+        if self.kind != Kind::Stream
+            || self.rivals.is_none()
+            || self.words.sent().stamp.level.0 < CORRECTED_STREAMS
         {
             return self.probe_at(unix_ms);
         }

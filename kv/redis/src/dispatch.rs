@@ -9,7 +9,7 @@ use crate::commands::{
 };
 use crate::op::BitOperation::{And, Not, Or, Xor};
 use crate::op::{Condition, Lifetime, Op, Read, SetReply, Write};
-use crate::{Keyspace, KeyspaceMut, Protocol, Reply, Words};
+use crate::{Keyspace, KeyspaceMut, Protocol, Reply, Words, level};
 use bytes::Bytes;
 use std::iter::once;
 
@@ -74,7 +74,7 @@ impl Op {
             words.correct(Level(reached));
         } else if let Op::Write(Write::Family(FamilyWrite::Pubsub(pubsub::Writes::Message(sent)))) =
             &mut self
-            && reached >= 4
+            && reached >= level::ORDERED_CHANNELS
             && !sent.sharded
             && let Some(channel) = crate::channels::ordered(&sent.channel)
         {
@@ -224,8 +224,8 @@ impl Write {
             names_time_of_day: false,
             value_bytes,
         };
-        let growing = |value_bytes| of_level(2, true, value_bytes);
-        let not_growing = |value_bytes| of_level(2, false, value_bytes);
+        let growing = |value_bytes| of_level(level::BASELINE, true, value_bytes);
+        let not_growing = |value_bytes| of_level(level::BASELINE, false, value_bytes);
         let living = |lifetime: &Lifetime, others| Properties {
             level: lifetime.level(),
             names_time_of_day: lifetime.names_time_of_day(),
@@ -251,7 +251,7 @@ impl Write {
                 };
                 let mut set = living(lifetime, growing(value.len() + compared));
                 if matches!(condition, Condition::Digest(..)) {
-                    set.level = Level(4);
+                    set.level = Level(level::FURTHER_OPTIONS);
                 }
                 returning(*reply == SetReply::Before, set)
             }
@@ -267,7 +267,7 @@ impl Write {
             | Write::SetBit(..)
             | Write::BitOp(And | Or | Xor | Not, ..)
             | Write::PfMerge(..) => growing(0),
-            Write::BitOp(..) => of_level(4, true, 0),
+            Write::BitOp(..) => of_level(level::FURTHER_OPTIONS, true, 0),
             Write::BitField(_, operations) => growing(size_of_val(&operations[..])),
             Write::PfAdd(_, elements) => growing(elements.iter().map(Bytes::len).sum()),
             Write::Restore {
@@ -279,17 +279,18 @@ impl Write {
             Write::DeleteEqual(_, value) => not_growing(value.len()),
             Write::ExpireAt { .. } => Properties {
                 names_time_of_day: true,
-                ..of_level(3, false, 0)
+                ..of_level(level::TIMES_OF_DAY, false, 0)
             },
-            Write::Flush | Write::FlushDatabase(_) => of_level(3, false, 0),
+            Write::Flush | Write::FlushDatabase(_) => of_level(level::BULK_DELETES, false, 0),
             Write::Words(words) => words.properties(),
             Write::Family(family) => match family.held() {
-                Held::Move(_) => of_level(3, true, 0),
+                Held::Move(_) => of_level(level::DATABASES, true, 0),
                 Held::Restore(write, level) => Properties {
-                    names_time_of_day: level == 4 || write.lifetime.names_time_of_day(),
+                    names_time_of_day: level == level::EXTENDED_VALUES
+                        || write.lifetime.names_time_of_day(),
                     ..of_level(level, true, write.payload.len())
                 },
-                Held::Message(message) => of_level(3, true, message.payload.len()),
+                Held::Message(message) => of_level(level::FEEDS, true, message.payload.len()),
             },
         }
     }
@@ -415,8 +416,9 @@ impl Read {
     fn level(&self) -> Level {
         match self {
             Read::Words(words) => words.properties().level,
-            Read::Sizes | Read::Watch(_) => Level(3),
-            _ => Level(2),
+            Read::Sizes => Level(level::DATABASES),
+            Read::Watch(_) => Level(level::ABSENT_VERSIONS),
+            _ => Level(level::BASELINE),
         }
     }
 

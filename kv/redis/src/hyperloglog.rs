@@ -16,6 +16,7 @@
 //! by everything but the writes of that level.
 
 use crate::Reply;
+use crate::level::WHOLE_HYPERLOGLOGS;
 use bytes::Bytes;
 
 /// Number of registers.
@@ -95,7 +96,7 @@ impl Registers {
             (b"HYLL", 0) if value.len() == DENSE => registers.read_dense(rest),
             (b"HYLL", 1) => match registers.read_sparse(rest) {
                 Some([]) => {}
-                _ if level < 3 => return Err(wrong_type()),
+                _ if level < WHOLE_HYPERLOGLOGS => return Err(wrong_type()),
                 Some(rest) if header == SPARSE_HEADER && registers.has_remnant(rest) => {}
                 _ => {
                     let error = "INVALIDOBJ Corrupted HLL object detected";

@@ -2,6 +2,7 @@
 //! over its rows, tests over a map.
 
 use crate::channels::{Classes, Message};
+use crate::level::PAGED_STRINGS;
 use crate::popped::PopEvent;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -105,7 +106,7 @@ pub trait Keyspace {
     /// Longest string, bytes.
     fn longest(&self) -> usize {
         match self.level() {
-            ..=3 => crate::MAX_VALUE,
+            ..PAGED_STRINGS => crate::MAX_VALUE,
             _ => crate::MAX_STRING,
         }
     }

@@ -1,6 +1,7 @@
 //! `LCS`: the longest common subsequence of two values.
 
 use crate::Reply;
+use crate::level::SIZES_IN_ERRORS;
 use serde::{Deserialize, Serialize};
 
 /// Cells of the table that is worked with: more are refused, since it is filled while others wait.
@@ -26,7 +27,7 @@ pub(crate) fn reply(a: &[u8], b: &[u8], options: &Options, level: u32) -> Reply 
     if cells > MAX_CELLS {
         let words = "Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
         return match level {
-            ..=3 => Reply::error(words),
+            ..SIZES_IN_ERRORS => Reply::error(words),
             _ => Reply::error(format_args!(
                 "{words}: the product of the lengths is {cells}, and the limit {MAX_CELLS}"
             )),

@@ -1,5 +1,6 @@
 //! What pairs of indices mean in a value, and the limit of a value's length.
 
+use crate::level::SIZES_IN_ERRORS;
 use crate::{Keyspace, Reply};
 use std::ops::Range;
 
@@ -8,7 +9,7 @@ pub(crate) fn too_long(db: &impl Keyspace, len: u64) -> Option<Reply> {
     let words = "string exceeds maximum allowed size (proto-max-bulk-len)";
     let limit = db.longest();
     (len > limit as u64).then(|| match db.level() {
-        ..=3 => Reply::error(words),
+        ..SIZES_IN_ERRORS => Reply::error(words),
         _ => Reply::error(format_args!(
             "{words}: {len} bytes, and the limit is {limit}"
         )),
@@ -19,7 +20,7 @@ pub(crate) fn too_long(db: &impl Keyspace, len: u64) -> Option<Reply> {
 /// words of a refusal are those of a release.
 pub fn size_seen(size: usize, level: u32) -> String {
     match level {
-        ..=3 => String::new(),
+        ..SIZES_IN_ERRORS => String::new(),
         _ => format!(" (at least {size} bytes)"),
     }
 }

@@ -1,13 +1,14 @@
 //! Which operations take only strings. They are refused before they see a collection's head.
 
 use crate::collection::wrong_type;
+use crate::level::COLLECTIONS;
 use crate::op::{Condition, SetReply};
 use crate::{Keyspace, Kind, Read, Reply, Write};
 use bytes::Bytes;
 
 fn refusal<K: Keyspace>(db: &mut K, keys: &[&Bytes]) -> Result<Option<Reply>, K::Error> {
     // Below level 3 there are only strings, and a look at a key would count against its limits.
-    for key in if db.level() < 3 { &[] } else { keys } {
+    for key in if db.level() < COLLECTIONS { &[] } else { keys } {
         if db.stat(key)?.is_some_and(|stat| stat.kind != Kind::String) {
             return Ok(Some(wrong_type()));
         }

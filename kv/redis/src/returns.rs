@@ -7,14 +7,12 @@
 use crate::commands::base::arguments::Clock;
 use crate::commands::keys::Writes;
 use crate::commands::{FamilyWrite, Held};
+use crate::level::POP_RETURNS;
 use crate::popped::{self, Expiry, MOST_REMOVED, PopEvent};
 use crate::table::{self, Action};
 use crate::{Deadline, KeyspaceMut, Kind, Now, Op, Reply, Words, Write, database};
 use bytes::Bytes;
 use smallvec::SmallVec;
-
-/// The first feature level that has returns.
-pub const LEVEL: u32 = crate::commands::base::sent::RETURN_LEVEL;
 
 /// A command that undoes a pop.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -141,7 +139,9 @@ impl Write {
         db: &mut K,
     ) -> Result<Reply, K::Error> {
         let popped = match self {
-            Write::Words(words) if db.is_copy() && db.level() >= LEVEL => words.pop_event(db)?,
+            Write::Words(words) if db.is_copy() && db.level() >= POP_RETURNS => {
+                words.pop_event(db)?
+            }
             _ => None,
         };
         let reply = self.execute(db)?;
@@ -306,7 +306,7 @@ mod tests {
                 assert_ne!(show(keys), before, "{pop}");
                 let undo = op.words().and_then(|words| words.return_of(&reply));
                 let undo = undo.expect(pop);
-                assert!(!undo.grows() && undo.level() == LEVEL, "{pop}");
+                assert!(!undo.grows() && undo.level() == POP_RETURNS, "{pop}");
                 run(keys, &undo);
                 assert_eq!(show(keys), before, "{pop}");
             }

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use world::disk::Disk;
 
 /// The feature level of the release before.
-pub const PREVIOUS: u32 = kv_machine::command::LEVEL - 1;
+pub const PREVIOUS: u32 = kv_redis::level::NEWEST - 1;
 
 /// A server that reads only lower levels than this build. Stopped when dropped.
 pub struct Older(Option<(oneshot::Sender<()>, JoinHandle<()>)>);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ctrler_client::level::LOWEST_SERVED;
 use kv_client::api::{Request, Response};
 use kv_client::{Client, Op, Outcome, TimeToLive};
-use kv_machine::command::LEVEL;
+use kv_redis::level::NEWEST;
 use raft_api::Seq;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -77,7 +77,7 @@ fn upgrade_with_features(level: u16) {
     is_whole(&mut golden);
     features.watch.resumes(&golden);
     continue_sessions(&mut golden, 3);
-    is_at(&mut golden, LEVEL);
+    is_at(&mut golden, NEWEST);
 }
 
 fn upgrade(level: u16) {
@@ -100,7 +100,7 @@ fn upgrade(level: u16) {
     settle(&mut golden, [2, 2, 1, 1]);
     is_whole(&mut golden);
     continue_sessions(&mut golden, 4);
-    is_at(&mut golden, LEVEL);
+    is_at(&mut golden, NEWEST);
 }
 
 fn finish_upgrade(golden: &Golden) {

@@ -6,7 +6,8 @@ use crate::older::{Older, PREVIOUS, options};
 use crate::program::{KVCTL, Server, bare, say};
 use kv_ctl::plan::Plan;
 use kv_machine::KvMachine;
-use kv_machine::command::{Command, LEVEL};
+use kv_machine::command::Command;
+use kv_redis::level::NEWEST;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -106,7 +107,7 @@ fn only_finish_raises_the_level_and_only_when_all_servers_are_new() {
         mixed.as_newer(name);
     }
     assert_eq!(
-        mixed.shows(1, PREVIOUS, [LEVEL, LEVEL, PREVIOUS])["upgrade_finish_due"],
+        mixed.shows(1, PREVIOUS, [NEWEST, NEWEST, PREVIOUS])["upgrade_finish_due"],
         false
     );
     let third = format!("node 3 of group 1 ({})", mixed.plan.groups()[0].servers[2]);
@@ -122,9 +123,9 @@ fn only_finish_raises_the_level_and_only_when_all_servers_are_new() {
         mixed.as_newer(name);
     }
     join(&mixed.plan, 2);
-    mixed.shows(2, PREVIOUS, [LEVEL; 3]);
+    mixed.shows(2, PREVIOUS, [NEWEST; 3]);
     std::thread::sleep(Duration::from_secs(1));
-    let status = mixed.shows(1, PREVIOUS, [LEVEL; 3]);
+    let status = mixed.shows(1, PREVIOUS, [NEWEST; 3]);
     assert_eq!(status["level"], PREVIOUS);
     assert_eq!(status["upgrade_finish_due"], true);
     assert_eq!(status["ctrlers"][0]["build"], env!("CARGO_PKG_VERSION"));
@@ -135,18 +136,18 @@ fn only_finish_raises_the_level_and_only_when_all_servers_are_new() {
         )),
         "{text}"
     );
-    let levels = format!(", level {PREVIOUS}, reads levels up to {LEVEL}\n");
+    let levels = format!(", level {PREVIOUS}, reads levels up to {NEWEST}\n");
     assert!(text.contains(&levels), "{text}");
     assert!(text.lines().all(|line| line.len() <= 100), "{text}");
 
     let said = mixed.kvctl(&finish).ok();
     assert_eq!(
         said,
-        format!("the cluster has risen from feature level {PREVIOUS} to {LEVEL}\n")
+        format!("the cluster has risen from feature level {PREVIOUS} to {NEWEST}\n")
     );
     let status: Value = serde_json::from_str(&mixed.kvctl(&["status", "--json"]).ok()).unwrap();
     for (group, member) in [0, 1].into_iter().flat_map(|g| [0, 1, 2].map(|m| (g, m))) {
-        assert_eq!(status["groups"][group]["members"][member]["level"], LEVEL);
+        assert_eq!(status["groups"][group]["members"][member]["level"], NEWEST);
     }
     assert_eq!(mixed.kvctl(&["get", "k"]).ok(), "v\n");
 
@@ -154,7 +155,7 @@ fn only_finish_raises_the_level_and_only_when_all_servers_are_new() {
     mixed.stop("kv-1-3");
     let again: Value =
         serde_json::from_str(&mixed.kvctl(&["upgrade", "finish", "--json"]).ok()).unwrap();
-    assert_eq!(again, json!({ "level": LEVEL, "previous_level": LEVEL }));
+    assert_eq!(again, json!({ "level": NEWEST, "previous_level": NEWEST }));
 
     fs::remove_dir_all(mixed.dir.path().join("kv-1-3")).expect("its directory");
     mixed.as_older("kv-1-3");
@@ -162,7 +163,7 @@ fn only_finish_raises_the_level_and_only_when_all_servers_are_new() {
         crate::cluster::page(&mixed.plan.groups()[0].servers[2])
     });
     let replace = mixed.kvctl(&["member", "replace", "1", "3"]);
-    replace.fails(1, &format!("expected a build that reads level {LEVEL}"));
+    replace.fails(1, &format!("expected a build that reads level {NEWEST}"));
 }
 
 #[test]
@@ -172,15 +173,15 @@ fn a_group_that_joins_takes_the_level_of_the_cluster_as_its_members_allow() {
     for name in ["ctrler-1", "kv-1-1", "kv-1-2", "kv-1-3", "kv-2-1", "kv-2-2"] {
         mixed.as_newer(name);
     }
-    mixed.shows(1, PREVIOUS, [LEVEL; 3]);
+    mixed.shows(1, PREVIOUS, [NEWEST; 3]);
     mixed.kvctl(&["upgrade", "finish"]).ok();
     mixed.as_older("kv-2-3");
     join(&mixed.plan, 2);
-    mixed.shows(2, PREVIOUS, [LEVEL, LEVEL, PREVIOUS]);
+    mixed.shows(2, PREVIOUS, [NEWEST, NEWEST, PREVIOUS]);
     let finish = mixed.kvctl(&["upgrade", "finish"]);
     finish.fails(1, "node 3 of group 2");
     mixed.as_newer("kv-2-3");
-    mixed.shows(2, LEVEL, [LEVEL; 3]);
+    mixed.shows(2, NEWEST, [NEWEST; 3]);
 }
 
 fn stop(up: &mut Up) -> Plan {
@@ -193,7 +194,7 @@ fn stop(up: &mut Up) -> Plan {
 fn up_finishes_an_upgrade_before_it_is_ready() {
     let _turn = turn();
     let mut up = Up::start(1, 1, 1);
-    assert_eq!(up.status()["groups"][0]["members"][0]["level"], LEVEL);
+    assert_eq!(up.status()["groups"][0]["members"][0]["level"], NEWEST);
     assert!(!up.said().contains("upgraded"), "{}", up.said());
     let plan = stop(&mut up);
     let older = ["ctrler-1", "kv-1-1"].map(|name| {
@@ -206,9 +207,9 @@ fn up_finishes_an_upgrade_before_it_is_ready() {
 
     up.again();
     let said = up.said();
-    let upgraded = format!("upgraded from feature level {PREVIOUS} to {LEVEL}\n\nready\n");
+    let upgraded = format!("upgraded from feature level {PREVIOUS} to {NEWEST}\n\nready\n");
     assert!(said.contains(&upgraded), "{said}");
-    assert_eq!(up.status()["groups"][0]["members"][0]["level"], LEVEL);
+    assert_eq!(up.status()["groups"][0]["members"][0]["level"], NEWEST);
     assert_eq!(up.kvctl(&["get", "k"]).ok(), "v\n");
 }
 
@@ -275,7 +276,7 @@ fn up_changes_no_directory_if_it_has_to_refuse_one() {
         let running = tokio::spawn(running);
         while !running.is_finished() {
             // A term takes no command before the clocks.
-            let raise = Command::Level { level: LEVEL + 1 };
+            let raise = Command::Level { level: NEWEST + 1 };
             for command in [Command::Clocks(Default::default()), raise] {
                 let _ = (replica.propose(command.to_bytes(), Duration::from_secs(1))).await;
             }
@@ -284,6 +285,6 @@ fn up_changes_no_directory_if_it_has_to_refuse_one() {
     });
     refused(&format!(
         "kv-2-1: state: it is at feature level {}",
-        LEVEL + 1
+        NEWEST + 1
     ));
 }

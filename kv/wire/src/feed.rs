@@ -8,8 +8,8 @@ use crate::slot;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::{Classes, Filter, KEYEVENT, Kind, Message, subject};
-use kv_redis::database;
 use kv_redis::eviction::Limit;
+use kv_redis::{database, level};
 use serde::{Deserialize, Serialize};
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
@@ -265,17 +265,16 @@ impl FeedRequest {
 
     /// The lowest feature level whose log may have it.
     pub fn level(&self) -> u32 {
-        3 + u32::from(matches!(
-            self.call,
+        match self.call {
             Call::Join(Topic::Names)
-                | Call::End(_)
-                | Call::Follow(..)
-                | Call::Limit(_)
-                | Call::SetLimit(..)
-                | Call::Timed
-                | Call::Pause
-                | Call::SetPause(_)
-        ))
+            | Call::End(_)
+            | Call::Follow(..)
+            | Call::Pause
+            | Call::SetPause(_) => level::EXTENDED_FEEDS,
+            Call::Limit(_) | Call::SetLimit(..) => level::EVICTION,
+            Call::Timed => level::FIELD_DEADLINES,
+            _ => level::FEEDS,
+        }
     }
 
     /// Its limits, whatever the state is.

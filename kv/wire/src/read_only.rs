@@ -8,9 +8,6 @@ use crate::op::Op;
 use crate::txn::{Part, TxnId};
 use kv_redis::database;
 
-/// The first feature level that refuses.
-pub const LEVEL: u32 = 6;
-
 /// The reason for the refusal, which is also the error of the Redis ports. A copier of 0.5.0 cannot
 /// be told from other writers, and prints it.
 pub const READ_ONLY: &str = "READONLY You can't write against a cluster that follows a Redis: \

@@ -16,6 +16,7 @@ use crate::txn::{check_claims, check_keys, check_parts, check_recorded};
 use crate::txn_batch::{JobsReport, MAX_REPORT, Receipt};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_redis::level;
 use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -240,10 +241,12 @@ impl Step {
             | Step::Lock(..)
             | Step::Yield
             | Step::Widen(..)
-            | Step::Commit(..) => 3,
-            Step::Shared(_) | Step::LockAll(..) | Step::CommitAll { .. } | Step::YieldIn(_) => 4,
-            Step::LockMore(..) | Step::Stage { .. } | Step::Flush(..) => 4,
-            Step::CommitBatch(..) => return 5,
+            | Step::Commit(..) => level::TRANSACTIONS,
+            Step::Shared(_) | Step::LockAll(..) | Step::CommitAll { .. } | Step::YieldIn(_) => {
+                level::SHARED_STEPS
+            }
+            Step::LockMore(..) | Step::Stage { .. } | Step::Flush(..) => level::STAGED_WRITES,
+            Step::CommitBatch(..) => return level::JOBS,
         };
         self.parts().map(Part::level).fold(own, u32::max)
     }

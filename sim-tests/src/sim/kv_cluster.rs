@@ -6,8 +6,8 @@ use crate::campaign::plan::SPARES;
 use ctrler_client::config::{Config, ConfigNum, Group, GroupId, ShardId};
 use kv_client::Client;
 use kv_client::api;
-use kv_machine::command::LEVEL;
 use kv_node::redis::RedisOptions;
+use kv_redis::level::NEWEST;
 use raft::replica::Options;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -19,7 +19,7 @@ use world::net::{Hello, Limits, Link};
 use world::sync::lock;
 
 /// The highest feature level that the previous release reads.
-pub const PREVIOUS: u32 = LEVEL - 1;
+pub const PREVIOUS: u32 = NEWEST - 1;
 /// The Sentinel port of every kv server.
 pub const SENTINEL_PORT: u16 = 26379;
 /// The port of every server.

@@ -1,7 +1,7 @@
 //! Groups of the first release, whose rows are converted when this build starts.
 
 use ctrler_client::level::LOWEST_SERVED;
-use kv_machine::command::{LEAST_LEVEL, LEVEL};
+use kv_redis::level::{BASELINE, NEWEST};
 use raft::replica::Options;
 use sim_tests::sim::first_release::Keys;
 use sim_tests::sim::kv_cluster::small;
@@ -36,7 +36,7 @@ async fn a_group_is_converted_through_power_failures() {
     cluster.settled().await;
     cluster.are_whole(&mut keys).await;
     cluster.agreed(1).await;
-    let follows = || async { cluster.level(1, 1).await == Some(LEVEL) };
+    let follows = || async { cluster.level(1, 1).await == Some(NEWEST) };
     eventually("the level of the cluster", LONG, follows).await;
     cluster.nodes.finish().await;
 }
@@ -49,7 +49,7 @@ async fn a_group_rises_through_power_failures_while_a_member_is_dead() {
     let start_two = || (1..=2).for_each(|node| cluster.nodes.start(cluster.key(1, node)));
     start_two();
     // The first step leads to level 2, and the second to the lowest one that is served.
-    for level in [LEAST_LEVEL, LOWEST_SERVED] {
+    for level in [BASELINE, LOWEST_SERVED] {
         let began = world::clock::now();
         while cluster.level(1, 1).await.max(cluster.level(1, 2).await) < Some(level) {
             assert!(
@@ -63,7 +63,7 @@ async fn a_group_rises_through_power_failures_while_a_member_is_dead() {
     cluster.are_whole(&mut keys).await;
     cluster.nodes.start(cluster.key(1, 3));
     cluster.agreed(1).await;
-    let follows = || async { cluster.level(1, 3).await == Some(LEVEL) };
+    let follows = || async { cluster.level(1, 3).await == Some(NEWEST) };
     eventually("the level of the cluster", LONG, follows).await;
     cluster.are_whole(&mut keys).await;
     cluster.nodes.finish().await;

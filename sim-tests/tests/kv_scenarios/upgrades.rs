@@ -1,7 +1,7 @@
 //! Upgrades from the previous release: forward, back, and forward for good.
 
 use kv_admin::upgrade::{Finished, UpgradeError};
-use kv_machine::command::LEVEL;
+use kv_redis::level::NEWEST;
 use kv_wire::step::{Step, Stepped};
 use kv_wire::txn::{Call, Claim, Notice};
 use sim_tests::sim::faults::between;
@@ -80,14 +80,14 @@ async fn a_cluster_of_level_4_can_go_back_until_the_upgrade_is_finished() {
 #[simulated::test]
 async fn a_member_takes_nothing_from_peers_that_are_older_than_the_previous_release() {
     let cluster = cluster_of_level(4).await;
-    restart(&cluster, (1, 1), LEVEL).await;
+    restart(&cluster, (1, 1), NEWEST).await;
     let load = Load::start(&cluster, Mix::default());
     load.recorder().progress(50).await;
     sleep(Duration::from_secs(3)).await;
     let leader = async || cluster.status(1, 1).await.and_then(|it| it.replica.leader);
     assert_eq!(leader().await, None);
     for node in [2, 3] {
-        restart(&cluster, (1, node), LEVEL).await;
+        restart(&cluster, (1, node), NEWEST).await;
     }
     eventually("it has a leader", LONG, || async {
         leader().await.is_some()
@@ -114,7 +114,7 @@ async fn cluster_of_level(level: u32) -> KvCluster {
 /// Upgrades a cluster of the level `from` under load, with one way back in between.
 async fn back_and_forth(cluster: KvCluster, from: u32) {
     let load = Load::start(&cluster, Mix::default());
-    for (shard, reads) in [(0, LEVEL), (9, PREVIOUS), (1, LEVEL)] {
+    for (shard, reads) in [(0, NEWEST), (9, PREVIOUS), (1, NEWEST)] {
         roll(&cluster, &[0, 1], reads).await;
         // Between groups of different builds.
         cluster.move_shard(shard, 2 - u64::from(shard) / 5).await;
@@ -124,8 +124,8 @@ async fn back_and_forth(cluster: KvCluster, from: u32) {
         are_at(&cluster, &[0, 1, 2], from).await;
     }
     let finished = finish(&cluster).await.expect("all servers are new");
-    assert_eq!((finished.from, finished.to), (from, LEVEL));
-    are_at(&cluster, &[0, 1, 2], LEVEL).await;
+    assert_eq!((finished.from, finished.to), (from, NEWEST));
+    are_at(&cluster, &[0, 1, 2], NEWEST).await;
     load.recorder().progress(50).await;
     let recorder = load.finish().await;
     assert!(recorder.errors().is_empty(), "{:#?}", recorder.errors());
@@ -135,7 +135,7 @@ async fn back_and_forth(cluster: KvCluster, from: u32) {
 #[simulated::test]
 async fn one_old_or_silent_server_keeps_the_level_and_is_named() {
     let cluster = cluster().await;
-    roll(&cluster, &[0, 1, 2], LEVEL).await;
+    roll(&cluster, &[0, 1, 2], NEWEST).await;
     for (server, name) in [((2, 3), "node 3 of group 2"), ((0, 2), "controller 2")] {
         restart(&cluster, server, PREVIOUS).await;
         for is_silent in [false, true] {
@@ -153,7 +153,7 @@ async fn one_old_or_silent_server_keeps_the_level_and_is_named() {
                 other => panic!("{name}: {other:?}"),
             }
         }
-        restart(&cluster, server, LEVEL).await;
+        restart(&cluster, server, NEWEST).await;
     }
     are_at(&cluster, &[0, 1, 2], PREVIOUS).await;
     cluster.nodes.finish().await;
@@ -162,25 +162,25 @@ async fn one_old_or_silent_server_keeps_the_level_and_is_named() {
 #[simulated::test]
 async fn a_group_that_joins_takes_the_level_of_the_cluster_as_far_as_its_members_read_it() {
     let cluster = cluster().await;
-    roll(&cluster, &[0, 1, 2, 3], LEVEL).await;
+    roll(&cluster, &[0, 1, 2, 3], NEWEST).await;
     cluster.join(&[3]).await;
     cluster.settled().await;
     are_at(&cluster, &[3], PREVIOUS).await;
     finish(&cluster).await.expect("group 4 has not joined");
-    are_at(&cluster, &[3], LEVEL).await;
+    are_at(&cluster, &[3], NEWEST).await;
 
     // Its leader is new, and has not met the member that is old.
     cluster.nodes.kill(cluster.key(4, 3));
-    restart(&cluster, (4, 1), LEVEL).await;
-    restart(&cluster, (4, 2), LEVEL).await;
+    restart(&cluster, (4, 1), NEWEST).await;
+    restart(&cluster, (4, 2), NEWEST).await;
     cluster.join(&[4]).await;
     cluster.settled().await;
     sleep(Duration::from_secs(3)).await;
     cluster.nodes.start(cluster.key(4, 3));
     sleep(Duration::from_secs(3)).await;
     are_at(&cluster, &[4], PREVIOUS).await;
-    restart(&cluster, (4, 3), LEVEL).await;
-    are_at(&cluster, &[4], LEVEL).await;
+    restart(&cluster, (4, 3), NEWEST).await;
+    are_at(&cluster, &[4], NEWEST).await;
     cluster.nodes.finish().await;
 }
 

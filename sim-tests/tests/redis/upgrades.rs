@@ -1,8 +1,8 @@
 //! Commands during the last step of an upgrade.
 
 use super::{at_level, pipe, proxy};
-use kv_machine::command::LEVEL;
 use kv_redis::Reply;
+use kv_redis::level::NEWEST;
 use sim_tests::sim::nodes::eventually;
 use std::time::Duration;
 use world::clock::sleep;
@@ -14,7 +14,7 @@ async fn a_command_waits_for_a_group_that_has_yet_to_take_the_level_of_the_clust
     let cluster = at_level(4, 2).await;
     for (group, node) in (0..=2).flat_map(|group| [(group, 1), (group, 2), (group, 3)]) {
         cluster.nodes.stop(cluster.key(group, node)).await;
-        cluster.install(group, node, LEVEL);
+        cluster.install(group, node, NEWEST);
         cluster.nodes.start(cluster.key(group, node));
     }
     cluster.settled().await;
@@ -33,7 +33,7 @@ async fn a_command_waits_for_a_group_that_has_yet_to_take_the_level_of_the_clust
             }
         }
         let reads = async {
-            let has_risen = || async { at.level(1, 1).await == Some(LEVEL) };
+            let has_risen = || async { at.level(1, 1).await == Some(NEWEST) };
             eventually("group 1 rises", Duration::from_secs(5), has_risen).await;
             assert_eq!(at.level(2, 1).await, Some(4));
             let read_all = async {
@@ -51,7 +51,7 @@ async fn a_command_waits_for_a_group_that_has_yet_to_take_the_level_of_the_clust
             tokio::join!(read_all, heal);
         };
         let (finished, ()) = tokio::join!(at.finish_upgrade(), reads);
-        assert_eq!(finished.expect("all servers are new").to, LEVEL);
+        assert_eq!(finished.expect("all servers are new").to, NEWEST);
     };
     cluster.nodes.run(work).await;
     cluster.nodes.finish().await;

@@ -8,6 +8,7 @@ use kv_client::Client;
 use kv_redis::channels::Classes;
 use kv_redis::database;
 use kv_redis::eviction::{Limit, Policy};
+use kv_redis::level::BINDING_LIMITS;
 use kv_wire::feed::{Call, FeedReply, FeedRequest, Setting};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -118,7 +119,8 @@ pub(super) async fn restore(groups: &Groups<'_>, saved: &Settings) -> Result<(),
             .filter(|_| database < database::COUNT)
             .ok_or_else(unknown)?;
         let stamp = shards.limit(database, total).await?.stamp.saturating_add(1);
-        let binds = saved.refuses_writes && groups.ctrlers.level(groups.deadline).await? >= Some(5);
+        let binds = saved.refuses_writes
+            && groups.ctrlers.level(groups.deadline).await? >= Some(BINDING_LIMITS);
         let limit = Limit {
             stamp: stamp | if binds { Limit::BINDING } else { 0 },
             bytes: saved.maxmemory,

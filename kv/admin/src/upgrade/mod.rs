@@ -6,13 +6,13 @@ mod obstacles;
 
 use crate::survey::{Survey, Surveyor};
 use ctrler_client::{Client, ClientError};
-use kv_machine::command::LEVEL;
+use kv_redis::level::NEWEST;
 use std::time::Duration;
 use world::Boxed;
 use world::clock::Retry;
 
 // The controllers keep the level of the cluster, so they must know each that a group does.
-const _: () = assert!(ctrler::machine::LEVEL == LEVEL);
+const _: () = assert!(ctrler::machine::LEVEL == NEWEST);
 
 /// Pause between two looks at the groups.
 const POLL: Duration = Duration::from_millis(100);
@@ -69,7 +69,7 @@ pub fn finish(ctrlers: &Client, deadline: Duration) -> Boxed<'_, Result<Finished
 async fn raise_and_wait(ctrlers: &Client, deadline: Duration) -> Result<Finished, UpgradeError> {
     let from = ctrlers.level(deadline).await?.unwrap_or_default();
     let mut survey = take_survey(ctrlers, deadline).await?;
-    let to = obstacles::newest(&survey).max(LEVEL);
+    let to = obstacles::newest(&survey).max(NEWEST);
     let obstacles = match from < to {
         true => obstacles::to_raising(&survey, to),
         // The step is taken. A silent member does not undo it, but an older one holds its group.

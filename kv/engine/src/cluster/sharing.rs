@@ -4,6 +4,7 @@ use super::Cluster;
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
+use kv_redis::level::JOBS;
 use kv_wire::slot;
 use kv_wire::step::StepReply;
 use kv_wire::txn::{AddressedNotice, Call};
@@ -42,7 +43,7 @@ impl Cluster {
 
     /// Whether it may send jobs to other groups. That needs level 5, and the rights of a server.
     pub(crate) fn may_send_jobs(&self) -> bool {
-        self.level() >= 5 && self.inner.router.server().is_some()
+        self.level() >= JOBS && self.inner.router.server().is_some()
     }
 
     /// Whether the cluster seems to have no further group.

@@ -8,11 +8,12 @@
 
 use super::machine::KvMachine;
 use crate::features::level_1::{convert, replay};
-use crate::formats::command::{Ack, Command, LEAST_LEVEL, LEVEL};
+use crate::formats::command::{Ack, Command};
 use crate::formats::keys;
 use crate::formats::level_1::{INSTALL, Install};
 use crate::formats::query::{Answer, PullReply, Query};
 use crate::formats::reply::Reply;
+use kv_redis::level::{BASELINE, NEWEST};
 use kv_wire::api::{Op, Response};
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
@@ -27,7 +28,7 @@ impl KvMachine {
         at: LogPosition,
         command: &[u8],
     ) -> Result<Reply, StoreError> {
-        let step = Command::Level { level: LEAST_LEVEL };
+        let step = Command::Level { level: BASELINE };
         if *command == step.to_bytes() {
             convert::convert_some(&mut self.shards, &mut self.keys, rows, at)?;
             return Ok(Reply::Ack(Ack::Done));
@@ -73,7 +74,7 @@ impl KvMachine {
             | Command::Freeze { .. }
             | Command::Release { .. }) => self.carry_out(rows, at, command, &[]),
             Command::Level { level } => {
-                StoreError::check_level(level, 0..=LEVEL)?;
+                StoreError::check_level(level, 0..=NEWEST)?;
                 Ok(Reply::Ack(Ack::Refused("the level is 1".to_owned())))
             }
             // Of a leader that had not applied the beginning of the log yet.

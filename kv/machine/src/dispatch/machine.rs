@@ -14,6 +14,7 @@ use crate::features::tombstones::Tombstones;
 use crate::features::transactions::Transactions;
 use crate::shared::member_shared::MemberShared;
 use ctrler_client::config::GroupId;
+use kv_redis::level::TRANSACTIONS;
 use kv_wire::api::ShardState;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
@@ -92,7 +93,7 @@ impl KvMachine {
         for shard in Vec::from_iter(self.shards.iter().map(|(shard, _)| *shard)) {
             self.keys.load(rows, shard)?;
             let is_complete = self.shards[shard].state != ShardState::Arriving;
-            if is_complete && self.shards.level() >= 3 {
+            if is_complete && self.shards.level() >= TRANSACTIONS {
                 self.txns.load(&self.shards, rows, shard)?;
                 let incarnation = self.shards[shard].incarnation;
                 self.keys.returns.load(rows, shard, incarnation)?;

@@ -2,12 +2,13 @@
 
 use super::machine::KvMachine;
 use crate::features::keys::reading;
-use crate::formats::command::{Command, LEAST_LEVEL};
+use crate::formats::command::Command;
 use crate::formats::query::{Answer, Query};
 use crate::formats::reply::Reply;
 use crate::formats::row::encoded_len;
 use crate::formats::sets;
 use bytes::Bytes;
+use kv_redis::level::BASELINE;
 use kv_wire::api::Response;
 use kv_wire::txn::Fact;
 use raft::store::{Key, Rows, StoreError};
@@ -86,7 +87,7 @@ impl TypedMachine for KvMachine {
         }
         world::show!(&Fact::Entry(self.shards.group(), at.index));
         // A group has no level until it is bootstrapped: that command sets it.
-        let level = self.shards.level().max(LEAST_LEVEL);
+        let level = self.shards.level().max(BASELINE);
         let unreadable = StoreError::Unreadable { index: at.index };
         let (command, sets) = sets::decode(command).ok_or(unreadable)?;
         let command = match command {

@@ -6,6 +6,7 @@ use crate::features::transactions::across;
 use crate::formats::row::encoded_len;
 use crate::formats::sets::{PlainSet, Sets};
 use ctrler_client::config::ShardId;
+use kv_redis::level::STAGED_WRITES;
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::execute::is_heavy;
@@ -190,7 +191,7 @@ impl KvMachine {
             .map(|room| room.checked_sub(encoded_len(&result)));
         // From level 4 on, a coordinator has higher limits than an entry.
         let is_beyond = |all: &[Outcome]| match self.shards.level() {
-            ..=3 => is_heavy(all),
+            ..STAGED_WRITES => is_heavy(all),
             _ => all.iter().any(|one| matches!(one, Outcome::TooLarge(_))),
         };
         if room == Some(None) || result.as_deref().is_ok_and(is_beyond) {

@@ -7,6 +7,7 @@ use crate::features::transactions::protocol::Commit;
 use crate::formats::reply::Reply;
 use crate::formats::sets::Sets;
 use ctrler_client::config::ShardId;
+use kv_redis::level::STAGED_WRITES;
 use kv_wire::api::{Outcome, Response};
 use kv_wire::step::{Obstacle, Step, StepReply, WriteResult};
 use kv_wire::txn::slices::AT_ONCE;
@@ -50,7 +51,7 @@ impl KvMachine {
                 // What is popped must not be forgotten, be it for a neighbour's long reply. From
                 // level 4 on nothing is: a coordinator computes a longer one before its commit.
                 let keeps_all = step.ops().any(|op| op.words().is_some())
-                    || seq.is_some() && self.shards.level() >= 4;
+                    || seq.is_some() && self.shards.level() >= STAGED_WRITES;
                 let room = keeps_all.then_some(MAX_REPLY - FRAME);
                 let allowance = &mut Allowance { work: 0, room };
                 let (written, obstacle) =

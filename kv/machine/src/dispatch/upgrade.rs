@@ -3,12 +3,13 @@
 
 use super::inspect::inspect;
 use super::machine::KvMachine;
-use crate::formats::command::{Ack, Command, LEAST_LEVEL};
+use crate::formats::command::{Ack, Command};
 use crate::formats::level_1::LEVEL_1;
 use crate::formats::query::{Page, Query};
 use crate::shared::member_shared::MemberShared;
 use ctrler_client::config::GroupId;
 use ctrler_client::level::LOWEST_SERVED;
+use kv_redis::level::BASELINE;
 use kv_wire::api::ShardState;
 use raft::Replica;
 use raft::replica::Class;
@@ -41,7 +42,7 @@ pub async fn rise_to_lowest_served(
             reported = Some(now());
         }
         let level = match present {
-            LEVEL_1 => LEAST_LEVEL,
+            LEVEL_1 => BASELINE,
             _ => LOWEST_SERVED,
         };
         // Before its bootstrap a group has no level, and refuses the command.

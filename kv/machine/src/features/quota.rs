@@ -12,6 +12,7 @@ use crate::formats::keys;
 use crate::formats::quota::{Quota, Usage};
 use crate::formats::row::{Row, number, scan};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use kv_redis::level::QUOTA_OVERDRAFT;
 use kv_wire::api::{Op, ShardState};
 use raft::protocol::NodeId;
 use raft::store::{Rows, StoreError};
@@ -116,7 +117,7 @@ impl Space {
     ) -> Option<String> {
         let has_overdraft =
             |limit| self.used(rows).saturating_add(bytes) <= limit + limit / OVERDRAFT;
-        match !adds && level >= 4 && self.limit().is_some_and(has_overdraft) {
+        match !adds && level >= QUOTA_OVERDRAFT && self.limit().is_some_and(has_overdraft) {
             true => None,
             false => self.lacks_space(rows, bytes),
         }

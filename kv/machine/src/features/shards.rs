@@ -15,7 +15,7 @@
 //! state that is read.
 
 use super::by_shard::ByShard;
-use crate::formats::command::{Ack, LEAST_LEVEL, LEVEL};
+use crate::formats::command::Ack;
 use crate::formats::keys;
 use crate::formats::level_1::{LEVEL_1, decode_shard, encode_shard};
 use crate::formats::row::{Row, number, scan};
@@ -24,6 +24,7 @@ use crate::formats::target::Target;
 use crate::shared::member_shared::MemberShared;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_redis::Now;
+use kv_redis::level::{BASELINE, GUARDED_FOLLOWING, NEWEST};
 use kv_wire::api::{Response, ShardState};
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
@@ -70,7 +71,7 @@ impl Shards {
             group,
             site: Site { group, node: 0 },
             wakeup,
-            first_level: LEAST_LEVEL,
+            first_level: BASELINE,
             meta: Meta::default(),
             layout: Layout::default(),
             kept: Vec::new(),
@@ -97,7 +98,7 @@ impl Shards {
             None => Meta::default(),
         };
         if self.meta.uid.is_some() {
-            StoreError::check_level(self.meta.level, LEVEL_1..=LEVEL)?;
+            StoreError::check_level(self.meta.level, LEVEL_1..=NEWEST)?;
         }
         self.layout = match rows.get(keys::LAYOUT)? {
             Some(row) => Layout::from_row(&row)?,
@@ -160,7 +161,7 @@ impl Shards {
 
     /// Whether a shard refuses the writes of all but the [copier](kv_wire::read_only).
     pub(crate) fn is_read_only(&self, shard: ShardId) -> bool {
-        self.is_paused(shard) && self.level() >= kv_wire::read_only::LEVEL
+        self.is_paused(shard) && self.level() >= GUARDED_FOLLOWING
     }
 
     pub(crate) fn set_paused(&mut self, shard: ShardId, is_paused: bool) {
@@ -350,7 +351,7 @@ impl Shards {
     /// Raises the feature level. A build that does not know the level stops here with an error: it
     /// may not be able to read the entries that follow.
     pub(crate) fn raise_level(&mut self, rows: &mut Rows, level: u32) -> Result<Ack, StoreError> {
-        StoreError::check_level(level, 0..=LEVEL)?;
+        StoreError::check_level(level, 0..=NEWEST)?;
         if self.meta.uid.is_none() || level <= self.meta.level {
             return Ok(Ack::Refused(format!("the level is {}", self.meta.level)));
         }
@@ -363,7 +364,7 @@ impl Shards {
 
     /// Raises the level to the first that serves, at the end of the conversion from level 1.
     pub(crate) fn leave_level_1(&mut self, rows: &mut Rows) -> Result<(), StoreError> {
-        self.meta.level = LEAST_LEVEL;
+        self.meta.level = BASELINE;
         self.put_meta(rows)
     }
 

@@ -9,6 +9,7 @@ use crate::formats::{chunk, keys};
 use crate::shared::member_shared::MemberShared;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
+use kv_redis::level::BULK_DELETES;
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,7 +110,7 @@ impl Tombstones {
             _ => keys::copy_end(shard, incarnation).to_vec(),
         };
         let mut found = Vec::new();
-        if shards.level() >= 3 {
+        if shards.level() >= BULK_DELETES {
             for (family, _) in rows.families(&prefix, &end) {
                 rows.drop_family(family);
             }

@@ -4,6 +4,7 @@ use super::archive::Stamp;
 use super::record::Record;
 use super::row::row;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use kv_redis::level;
 use raft::session::Seq;
 use serde::{Deserialize, Serialize};
 
@@ -79,11 +80,13 @@ impl Step {
     /// The lowest feature level of a group in which it may be proposed.
     pub fn level(&self) -> u32 {
         match self {
-            Step::Cut { .. } | Step::Archived { .. } => 5,
-            Step::Load(load) if load.records.iter().any(Record::is_json) => 5,
-            Step::Load(load) if load.records.iter().any(Record::is_of_level_4) => 4,
-            Step::Hold { .. } | Step::Resume { .. } | Step::End { .. } => 3,
-            Step::Restoring(_) | Step::Prepare { .. } | Step::Load(_) => 3,
+            Step::Cut { .. } | Step::Archived { .. } => level::ARCHIVES,
+            Step::Load(load) if load.records.iter().any(Record::is_json) => level::JSON,
+            Step::Load(load) if load.records.iter().any(Record::is_of_level_4) => {
+                level::EXTENDED_VALUES
+            }
+            Step::Hold { .. } | Step::Resume { .. } | Step::End { .. } => level::BACKUPS,
+            Step::Restoring(_) | Step::Prepare { .. } | Step::Load(_) => level::BACKUPS,
         }
     }
 }

@@ -20,6 +20,10 @@ use super::{feed, index, ledger, pops, txn};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_redis::Now;
+use kv_redis::level::{
+    ABSENT_VERSIONS, COLLECTIONS, CUT_PAGES, DATABASES, EXTENDED_VALUES, FEEDS, JSON, POP_RETURNS,
+    SEARCH_INDEXES, TIMES_OF_DAY, TRANSACTIONS,
+};
 use kv_thresholds::Threshold;
 use raft::session;
 use raft::store::{Rows, StoreError};
@@ -62,7 +66,7 @@ fn outgoing(value: &Bytes, now: Now, level: u32) -> Result<Bytes, String> {
         return Ok(value.clone());
     };
     head.deadline = Some(deadline.remaining(now));
-    head.unix_ms = head.unix_ms.filter(|_| level >= 3);
+    head.unix_ms = head.unix_ms.filter(|_| level >= TIMES_OF_DAY);
     Ok(head.to_row())
 }
 
@@ -76,7 +80,7 @@ pub(crate) fn sent_rows(
     max_bytes: usize,
 ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
     let ends: &[(u8, &[u8])] = match level {
-        ..3 => &[(SESSIONS, &[DELETIONS])],
+        ..ABSENT_VERSIONS => &[(SESSIONS, &[DELETIONS])],
         // In one step, so that a level that rises meanwhile brings all subscriptions or none.
         _ if feed::is_beyond(rows, shard, here.incarnation, level)? => &[
             (SESSIONS, &[keys::FEED, feed::LEASE]),
@@ -123,21 +127,21 @@ pub(crate) fn is_beyond(
     let ledger = ledger::Ledger(shard, here.incarnation);
     let copy = keys::copy(shard, here.incarnation);
     // Any transaction may have a note for the returns of pops.
-    if (level < 6 && own >= 6)
+    if (level < POP_RETURNS && own >= POP_RETURNS)
         && (pops::has_rows(rows, shard, here.incarnation)?
             || !here.frozen && txn::has_changes(rows, &copy)?)
     {
         return Ok(true);
     }
     // The changes of any transaction may have JSON. Those of a frozen copy have passed this check.
-    if (level < 5 && own >= 5)
+    if (level < JSON && own >= JSON)
         && (ledger.has_documents(rows)?
             || index::has_rows(rows, shard, here.generation())
             || !here.frozen && txn::has_changes(rows, &copy)?)
     {
         return Ok(true);
     }
-    Ok(level < 4
+    Ok(level < EXTENDED_VALUES
         && (ledger.has_newer(rows)?
             || !Pages(shard, here.generation())
                 .cut_keys(rows, 1)?
@@ -205,13 +209,13 @@ pub(crate) fn check_row(
     match row.key.first() {
         Some(&DATA) => {
             let head = Head::from_row(&row.value)?;
-            if head.unix_ms.is_some() && level < 3 {
+            if head.unix_ms.is_some() && level < TIMES_OF_DAY {
                 return Err("a time of day below level 3".to_owned());
             }
-            if head.value.is_of_level_4() && level < 4 {
+            if head.value.is_of_level_4() && level < EXTENDED_VALUES {
                 return Err("a value of level 4 below that level".to_owned());
             }
-            if head.value.kind() == kv_redis::Kind::Json && level < 5 {
+            if head.value.kind() == kv_redis::Kind::Json && level < JSON {
                 return Err("JSON below level 5".to_owned());
             }
             if head.change > changes {
@@ -231,7 +235,7 @@ pub(crate) fn check_row(
             session::incoming(&row.key[1..], &row.value, now_ms)
                 .map_err(|_| "a session that cannot be read".to_owned())?;
         }
-        Some(kind @ (&DELETIONS | &FROZEN_AT)) if level >= 3 => {
+        Some(kind @ (&DELETIONS | &FROZEN_AT)) if level >= ABSENT_VERSIONS => {
             let number = u64::from_row(&row.value).map_err(|error| error.to_string())?;
             let fits = match *kind {
                 DELETIONS => row.key.len() == 3 && number <= changes,
@@ -242,16 +246,18 @@ pub(crate) fn check_row(
             }
         }
         Some(&keys::PAGES)
-            if level >= 3 && row.key.len() == 17 && row.value.len() <= PIECE_BYTES => {}
+            if level >= COLLECTIONS && row.key.len() == 17 && row.value.len() <= PIECE_BYTES => {}
         Some(&keys::GRAVES)
-            if level >= 3 && row.key.len() == 9 && u64::from_row(&row.value).is_ok() => {}
-        Some(&keys::GRAVES) if level >= 4 && row.key[1..].starts_with(&[0; 8]) => {}
+            if level >= COLLECTIONS && row.key.len() == 9 && u64::from_row(&row.value).is_ok() => {}
+        Some(&keys::GRAVES) if level >= CUT_PAGES && row.key[1..].starts_with(&[0; 8]) => {}
         Some(keys::INDEXES..=keys::POSTINGS)
-            if level >= 5 && index::is_sound(&row.key, &row.value) => {}
-        Some(&keys::LEDGER) if level >= 3 && ledger::is_sound(&row.key, &row.value, level) => {}
-        Some(&keys::TRANSACTIONS) if level >= 3 && txn::is_sound(&row.key, &row.value, level) => {}
-        Some(&keys::FEED) if level >= 3 && feed::is_sound(&row.key, &row.value, level) => {}
-        Some(&keys::POPS) if level >= 6 && pops::is_sound(&row.key, &row.value) => {}
+            if level >= SEARCH_INDEXES && index::is_sound(&row.key, &row.value) => {}
+        Some(&keys::LEDGER)
+            if level >= DATABASES && ledger::is_sound(&row.key, &row.value, level) => {}
+        Some(&keys::TRANSACTIONS)
+            if level >= TRANSACTIONS && txn::is_sound(&row.key, &row.value, level) => {}
+        Some(&keys::FEED) if level >= FEEDS && feed::is_sound(&row.key, &row.value, level) => {}
+        Some(&keys::POPS) if level >= POP_RETURNS && pops::is_sound(&row.key, &row.value) => {}
         _ => return Err("a row of no known kind".to_owned()),
     }
     Ok(())

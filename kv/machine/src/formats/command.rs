@@ -13,6 +13,7 @@ use super::query::Victim;
 use super::state::{Cursor, ShardRange, to_runs};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
+use kv_redis::level;
 use kv_wire::api::Op;
 use kv_wire::feed::FeedRequest;
 use kv_wire::txn::{AddressedNotice, Notice, TxnId};
@@ -23,11 +24,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use world::codec::{encode, try_decode};
-
-/// The highest feature level that this build can read.
-pub const LEVEL: u32 = kv_redis::level::NEWEST;
-/// The lowest feature level at which a group serves. One of level 1 is converted first.
-pub const LEAST_LEVEL: u32 = 2;
 
 /// The number of the variant [`Command::Dated`].
 pub(super) const DATED: u32 = 13;
@@ -305,7 +301,7 @@ impl Command {
         // No wildcard here or in `op_level`: a new variant has to name its level.
         match self {
             Command::Write { ops, .. } | Command::Execute { ops, .. } => {
-                ops.iter().map(op_level).fold(LEAST_LEVEL, u32::max)
+                ops.iter().map(op_level).fold(level::BASELINE, u32::max)
             }
             Command::Bootstrap { .. }
             | Command::Level { .. }
@@ -317,24 +313,25 @@ impl Command {
             | Command::Release { .. }
             | Command::Sweep { .. }
             | Command::Skip(_)
-            | Command::Expire { .. } => LEAST_LEVEL,
+            | Command::Expire { .. } => level::BASELINE,
             Command::Step { step, .. } => step.ops().map(op_level).fold(step.level(), u32::max),
-            Command::FreezePlain { .. } | Command::Notices(_) => 4,
-            Command::FreezeOlder { .. } | Command::List { .. } | Command::Evict(_) => 4,
-            Command::Cancel { .. } | Command::Redirect { .. } => 4,
-            Command::FreezeFor { .. } | Command::Index(_) => 5,
-            Command::Clocks(_) => 6,
+            Command::FreezePlain { .. } | Command::FreezeOlder { .. } => level::GUARDED_FREEZES,
+            Command::Notices(_) => level::SHARED_STEPS,
+            Command::List { .. } => level::DATABASE_LISTS,
+            Command::Evict(_) => level::EVICTION,
+            Command::Cancel { .. } | Command::Redirect { .. } => level::CANCELLED_MOVES,
+            Command::FreezeFor { .. } => level::FREEZES_BY_LEVEL,
+            Command::Index(_) => level::SEARCH_INDEXES,
+            Command::Clocks(_) => level::LOGGED_CLOCKS,
             Command::Feed(request) => request.level(),
             Command::Notice { notice, .. } => notice.level(),
-            Command::Dated { command, .. } => command.level().max(3),
+            Command::Dated { command, .. } => command.level().max(level::TIMES_OF_DAY),
             Command::Backup(step) => step.level(),
-            Command::Turn(_)
-            | Command::Update { .. }
-            | Command::Salvage { .. }
-            | Command::Quota { .. }
-            | Command::Trim
-            | Command::EndFeeds
-            | Command::Reserve { .. } => 3,
+            Command::Turn(_) | Command::Update { .. } | Command::Salvage { .. } => {
+                level::COPY_PASSES
+            }
+            Command::Quota { .. } | Command::Reserve { .. } => level::QUOTAS,
+            Command::Trim | Command::EndFeeds => level::FEEDS,
         }
     }
 
@@ -474,14 +471,18 @@ fn op_level(op: &Op) -> u32 {
         | Op::Append { .. }
         | Op::Delete { .. }
         | Op::CompareAndSet { .. }
-        | Op::Expect { .. } => LEAST_LEVEL,
+        | Op::Expect { .. } => level::BASELINE,
         Op::Redis(op) => op.level(),
     };
     let has_database = op
         .key_list()
         .iter()
         .any(|key| kv_redis::database::of(key) > 0);
-    if has_database { own.max(3) } else { own }
+    if has_database {
+        own.max(level::DATABASES)
+    } else {
+        own
+    }
 }
 
 /// The reply to a command that did not come from a client.

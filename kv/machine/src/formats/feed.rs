@@ -21,6 +21,7 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_redis::channels::Filter;
 use kv_redis::eviction::Limit;
+use kv_redis::level::{EXTENDED_FEEDS, FEEDS};
 use kv_thresholds::Threshold;
 use kv_wire::feed::{Entry, Pause, Setting, Topic};
 use raft::store::{Rows, StoreError};
@@ -167,11 +168,11 @@ pub(crate) fn parse(key: &[u8], value: &[u8]) -> Option<Parsed> {
         (EXTENT, 0) => Parsed::Extent(since, Extent::from_row(value).ok()?),
         (FILTER, _) => Parsed::Filter(since, decode(rest)?, u64::from_row(value).ok()?),
         (PIECE, 8) => match piece(value)?.next {
-            Next::Piece | Next::Entry => Parsed::Queued(3),
-            Next::Value { .. } => Parsed::Queued(4),
+            Next::Piece | Next::Entry => Parsed::Queued(FEEDS),
+            Next::Value { .. } => Parsed::Queued(EXTENDED_FEEDS),
         },
-        (SHARED, 8) if shared(value).is_some() => Parsed::Queued(4),
-        (LATEST, 8) if u64::from_row(value).is_ok() => Parsed::Queued(4),
+        (SHARED, 8) if shared(value).is_some() => Parsed::Queued(EXTENDED_FEEDS),
+        (LATEST, 8) if u64::from_row(value).is_ok() => Parsed::Queued(EXTENDED_FEEDS),
         _ => return None,
     })
 }
@@ -180,7 +181,7 @@ pub(crate) fn parse(key: &[u8], value: &[u8]) -> Option<Parsed> {
 /// of the copy.
 pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
     parse(key, value).is_some_and(|row| !matches!(row, Parsed::Queued(from) if from > level))
-        && (level >= 4 || key[1] < LIMIT)
+        && (level >= EXTENDED_FEEDS || key[1] < LIMIT)
 }
 
 /// Whether the feed of a copy has rows that a group of this level cannot read.
@@ -191,7 +192,7 @@ pub(crate) fn is_beyond(
     level: u32,
 ) -> Result<bool, StoreError> {
     let key = |kind| [&keys::copy(shard, incarnation)[..], &[FEED, kind]].concat();
-    Ok(level < 4 && !rows.range(&key(SHARED), &key(PAUSE + 1), 1, 1)?.is_empty())
+    Ok(level < EXTENDED_FEEDS && !rows.range(&key(SHARED), &key(PAUSE + 1), 1, 1)?.is_empty())
 }
 
 /// Deletes the feed of a copy that is not served, unread.

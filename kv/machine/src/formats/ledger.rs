@@ -13,6 +13,7 @@
 use super::keys::{self, LEDGER};
 use super::row::{Row, number};
 use ctrler_client::config::{ConfigNum, ShardId};
+use kv_redis::level::{EXTENDED_VALUES, JSON};
 use kv_redis::{Kind, database};
 use raft::store::{Rows, StoreError};
 
@@ -183,9 +184,9 @@ impl Ledger {
 pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
     match key {
         [_, 0] => u64::from_row(value).is_ok(),
-        [_, DOCUMENTS] => level >= 5 && u64::from_row(value).is_ok(),
+        [_, DOCUMENTS] => level >= JSON && u64::from_row(value).is_ok(),
         [_, line] if *line == NEWER || (TIMED.0..=TIMED.1).contains(line) => {
-            level >= 4 && u64::from_row(value).is_ok()
+            level >= EXTENDED_VALUES && u64::from_row(value).is_ok()
         }
         [_, 1..=database::STAGED] => Count::from_row(value).is_ok(),
         _ => false,

@@ -6,6 +6,7 @@ use super::row::{Nothing, Row, decode, encode, row, unreadable};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_redis::Deadline;
+use kv_redis::level::DATABASES;
 use kv_wire::api::ShardState;
 use raft::LogPosition;
 use raft::store::StoreError;
@@ -262,7 +263,7 @@ impl Counters {
     /// Those of a shard without keys, in a group of this feature level.
     pub fn empty(level: u32) -> Counters {
         let mut counters = Counters::default();
-        counters.more.expiring = (level >= 3).then_some(0);
+        counters.more.expiring = (level >= DATABASES).then_some(0);
         counters
     }
 

@@ -6,6 +6,7 @@ use super::pages::Pages;
 use super::{keys, value};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
+use kv_redis::level::DATABASE_LISTS;
 use kv_redis::{Now, database};
 use kv_thresholds::Threshold;
 use raft::store::{Key, Rows, StoreError};
@@ -61,7 +62,7 @@ impl Target {
         keys: u64,
         change @ [before, after]: [Option<bool>; 2],
     ) -> Result<(), StoreError> {
-        if self.level >= 4 && before.is_some() != after.is_some() {
+        if self.level >= DATABASE_LISTS && before.is_some() != after.is_some() {
             let (database, is_large) = (database::of(key), keys > Threshold::ScanKeys.get() as u64);
             // The first key of a database is all that its list needs.
             if (1..database::COUNT).contains(&database)

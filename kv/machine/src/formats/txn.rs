@@ -18,6 +18,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use ctrler_client::report::OldLock;
 use kv_redis::Now;
+use kv_redis::level::STAGED_WRITES;
 use kv_wire::txn::slices::Slice;
 use kv_wire::txn::{Part, Parts, TxnId};
 use raft::store::{Rows, StoreError};
@@ -229,9 +230,9 @@ pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
         (Some(&LOCK), _) => Lock::from_row(value).is_ok(),
         (Some(&RECORD), 10) => Record::from_row(value).is_ok(),
         (Some(&RECORD), 14) => value.len() <= PIECE,
-        (Some(&STAGING), 22) => level >= 4 && Staging::from_row(value).is_ok(),
-        (Some(&SLICE), 30) => level >= 4 && value.len() <= PIECE,
-        (Some(&KEYS), 26) => level >= 4 && KeyList::from_row(value).is_ok(),
+        (Some(&STAGING), 22) => level >= STAGED_WRITES && Staging::from_row(value).is_ok(),
+        (Some(&SLICE), 30) => level >= STAGED_WRITES && value.len() <= PIECE,
+        (Some(&KEYS), 26) => level >= STAGED_WRITES && KeyList::from_row(value).is_ok(),
         _ => false,
     }
 }

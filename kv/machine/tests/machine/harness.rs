@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use kv_machine::KvMachine;
-use kv_machine::command::{Ack, Command, Enter, LEAST_LEVEL};
+use kv_machine::command::{Ack, Command, Enter};
 use kv_machine::member_shared::MemberShared;
 use kv_machine::query::{Page, Query, Timed};
 use kv_machine::state::ShardRange;
+use kv_redis::level::BASELINE;
 use kv_wire::api::{Op, Response};
 use raft::session::Seq;
 use raft::store::{Rows, StoreError};
@@ -36,14 +37,14 @@ impl One {
 
     /// A group of level 2 that has entered configuration 1 and owns its only shard.
     pub fn new() -> One {
-        One::at_level(LEAST_LEVEL)
+        One::at_level(BASELINE)
     }
 
     /// The same at another level.
     pub fn at_level(level: u32) -> One {
         let mut one = One::not_bootstrapped();
         one.apply(&Command::Bootstrap { id: 7 }.to_bytes());
-        if level > LEAST_LEVEL {
+        if level > BASELINE {
             one.apply(&Command::Level { level }.to_bytes());
         }
         let owners = vec![ShardRange {

@@ -2,13 +2,14 @@
 //!
 //! Members of different builds apply the same log. So every answer and every row that follows from
 //! a log must stay the same, limits included. Different behaviour belongs to a new level
-//! (`kv_machine::command::LEVEL`): the machine then has both, and `Meta::level` decides. Digests
+//! (`kv_redis::level::NEWEST`): the machine then has both, and `Meta::level` decides. Digests
 //! are added here, and never changed.
 
 use super::harness::One;
 use super::redis::op;
 use bytes::Bytes;
-use kv_machine::command::{Command, LEVEL};
+use kv_machine::command::Command;
+use kv_redis::level::NEWEST;
 use kv_wire::api::{Op, Response};
 use raft::session::Seq;
 use raft::store::Rows;
@@ -264,7 +265,7 @@ fn redis_commands_do_at_level_2_what_they_always_did() {
 #[test]
 fn a_log_does_at_level_2_what_it_always_did() {
     assert_eq!(
-        LEVEL, 6,
+        NEWEST, 6,
         "a level that is released adds its own log to `fixed_log`"
     );
     let digests = [drawn(), limits(), sessions(), full_table()].map(|run| run.digests());

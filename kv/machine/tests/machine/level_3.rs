@@ -5,9 +5,10 @@ mod growth;
 
 use super::harness::{One, append};
 use super::redis::{op, parsed};
-use kv_machine::command::{Command, LEVEL};
+use kv_machine::command::Command;
 use kv_machine::query::{PendingWork, Query, Timed};
 use kv_machine::{KvMachine, keys};
+use kv_redis::level::NEWEST;
 use kv_redis::memory::Memory;
 use kv_redis::{Read, Reply, Write};
 use kv_wire::ShardSize;
@@ -83,7 +84,7 @@ impl One {
 
 #[test]
 fn keys_that_grow_in_small_steps_stay_readable() {
-    let (mut one, mut memory, mut rng) = (One::at_level(LEVEL), Memory::default(), Rng::new(1));
+    let (mut one, mut memory, mut rng) = (One::at_level(NEWEST), Memory::default(), Rng::new(1));
     for age in 0..growth::LIFE {
         for arguments in growth::step(&mut rng, age) {
             let op = parsed(&arguments).expect("a valid command");
@@ -152,7 +153,7 @@ fn level_2_takes_no_command_of_level_3() {
 
 #[test]
 fn a_time_of_day_is_kept_by_everything_that_keeps_a_deadline() {
-    let mut one = One::at_level(LEVEL);
+    let mut one = One::at_level(NEWEST);
     let at = NOON + 60_123;
     one.redis_at(NOON, &format!("set k 1 pxat {at}"));
     let keeping = [
@@ -195,7 +196,7 @@ fn a_time_of_day_is_kept_by_everything_that_keeps_a_deadline() {
 
 #[test]
 fn a_key_goes_at_its_time_of_day_though_the_log_time_stood_still() {
-    let mut one = One::at_level(LEVEL);
+    let mut one = One::at_level(NEWEST);
     one.redis_at(NOON, &format!("set token v pxat {}", NOON + 5000));
     assert_eq!(one.size(), (1, 1));
     assert_eq!(one.redis_at(NOON + 4999, "pttl token"), Reply::Integer(1));
@@ -214,7 +215,7 @@ fn a_watched_key_that_comes_and_goes_has_changed() {
     let expire = |one: &mut One| drop(one.apply(&Command::Expire { shard: 0 }.to_bytes()));
     type Story = fn(&mut One);
     let unchanged = |before: Story, between: &dyn Fn(&mut One)| {
-        let mut one = One::at_level(LEVEL);
+        let mut one = One::at_level(NEWEST);
         one.redis("set other v");
         before(&mut one);
         let expect = one.watch("k");
@@ -274,7 +275,7 @@ fn a_watched_key_that_comes_and_goes_has_changed() {
 
 #[test]
 fn a_flush_drops_keys_and_their_rows_at_once() {
-    let mut one = One::at_level(LEVEL);
+    let mut one = One::at_level(NEWEST);
     let session = one.open();
     let mut seq = 0;
     for round in 0..3 {

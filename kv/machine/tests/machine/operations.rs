@@ -3,11 +3,12 @@
 use super::harness::{One, append, cas, delete, put};
 use bytes::Bytes;
 use kv_machine::KvMachine;
-use kv_machine::command::{Ack, Command, Enter, LEAST_LEVEL, LEVEL};
+use kv_machine::command::{Ack, Command, Enter};
 use kv_machine::keys::{LAYOUT, META};
 use kv_machine::member_shared::MemberShared;
 use kv_machine::query::{Query, Timed};
 use kv_machine::state::{Meta, Row, ShardRange};
+use kv_redis::level::{BASELINE, NEWEST};
 use kv_wire::api::{
     MAX_BATCH, MAX_FOUND_BYTES, MAX_KEY, MAX_VALUE, Op, Outcome, Response, ShardState, check_write,
 };
@@ -263,8 +264,8 @@ fn a_level_above_this_builds_ends_it_and_is_refused_at_the_next_start() {
     let level = |level| Command::Level { level }.to_bytes();
     // A new group has the level of its first command, whatever level its members know.
     let meta = Meta::from_row(&one.rows.get(META).unwrap().unwrap()).unwrap();
-    assert_eq!(meta.level, LEAST_LEVEL);
-    let same = Ack::from_bytes(&one.apply(&level(LEAST_LEVEL)));
+    assert_eq!(meta.level, BASELINE);
+    let same = Ack::from_bytes(&one.apply(&level(BASELINE)));
     assert!(matches!(same, Ack::Refused(_)), "the group has this level");
 
     // The command that raises it further is an error, which stops the replica.
@@ -275,10 +276,10 @@ fn a_level_above_this_builds_ends_it_and_is_refused_at_the_next_start() {
     };
     let refused = one
         .machine
-        .apply(&mut one.rows, at, &level(LEVEL + 1))
+        .apply(&mut one.rows, at, &level(NEWEST + 1))
         .expect_err("unknown here");
     assert!(
-        matches!(refused, StoreError::Newer { level, known } if (level, known) == (LEVEL + 1, LEVEL)),
+        matches!(refused, StoreError::Newer { level, known } if (level, known) == (NEWEST + 1, NEWEST)),
         "{refused}"
     );
     let unchanged = one.rows.get(META).unwrap().unwrap();
@@ -286,7 +287,7 @@ fn a_level_above_this_builds_ends_it_and_is_refused_at_the_next_start() {
 
     // It does not load a state of that level either, and does not try to read its rows.
     let newer = Meta {
-        level: LEVEL + 1,
+        level: NEWEST + 1,
         ..meta
     };
     one.rows.put(META, &newer.to_row()).unwrap();
@@ -362,7 +363,7 @@ proptest! {
     #[test]
     fn any_bytes_are_a_command_or_unreadable(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
         let command = Command::from_bytes(&bytes);
-        prop_assume!(!matches!(command, Some(Command::Level { level }) if level > LEVEL));
+        prop_assume!(!matches!(command, Some(Command::Level { level }) if level > NEWEST));
         for mut one in [One::new(), One::not_bootstrapped()] {
             prop_assert_eq!(one.try_apply(&bytes).is_ok(), command.is_some());
             let _ = one.machine.read(&one.rows, 0, &bytes).expect("rows in memory");

@@ -5,10 +5,11 @@ mod commands;
 
 use super::harness::One;
 use bytes::Bytes;
-use kv_machine::command::{Ack, Command, LEVEL};
+use kv_machine::command::{Ack, Command};
 use kv_machine::keys;
 use kv_machine::query::{Deadline, Query, Timed};
 use kv_machine::value::PIECE_BYTES;
+use kv_redis::level::NEWEST;
 use kv_redis::memory::Memory;
 use kv_redis::parse::{self, Clock};
 use kv_redis::{Read, Reply, table};
@@ -101,7 +102,7 @@ impl One {
 fn commands_do_to_rows_what_they_do_to_a_map() {
     for seed in 1..=20 {
         let (mut one, mut memory, mut rng) =
-            (One::at_level(LEVEL), Memory::default(), Rng::new(seed));
+            (One::at_level(NEWEST), Memory::default(), Rng::new(seed));
         for number in 0..600 {
             let mut arguments = commands::command(&mut rng);
             if rng.one_in(20) {

@@ -4,7 +4,7 @@ use super::harness::One;
 use super::redis::op;
 use kv_machine::command::Command;
 use kv_redis::Reply;
-use kv_redis::returns::LEVEL;
+use kv_redis::level::POP_RETURNS;
 use kv_wire::api::{Op, Outcome, Response};
 use raft::Machine;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ fn revives(one: &mut One, undo: Op, key: &str) -> bool {
 
 #[test]
 fn a_full_shard_forgets_only_its_oldest_keys_and_a_restart_none() {
-    let one = &mut One::at_level(LEVEL);
+    let one = &mut One::at_level(POP_RETURNS);
     let keys = Vec::from_iter((0..=32 << 10).map(|n| format!("k{n}")));
     let returns = Vec::from_iter(keys.iter().map(|key| {
         let undo = pop(one, key);
@@ -58,7 +58,7 @@ fn the_deadline_of_an_emptied_key_follows_the_commands_that_would_have_changed_i
         ("expire k 50;expire k 5 gt", true),
         ("expire k 5 xx", true),
     ] {
-        let one = &mut One::at_level(LEVEL);
+        let one = &mut One::at_level(POP_RETURNS);
         let undo = pop(one, "k");
         for line in lines.split(';') {
             run(one, op(line));

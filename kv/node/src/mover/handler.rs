@@ -12,6 +12,7 @@ use kv_machine::member_shared::MemberShared;
 use kv_machine::plan::{self, Step};
 use kv_machine::query::{Answer, PendingWork, PullReply, Query};
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply, MoveRequest};
+use kv_redis::level::COPY_PASSES;
 use kv_thresholds::Threshold;
 use raft::Replica;
 use raft::protocol::NodeId;
@@ -174,8 +175,8 @@ impl MoveHandler<'_> {
     /// The command that freezes a shard only if the group that asks can read all its rows.
     fn guarded(&self, command: Command, asked: &MoveRequest) -> Command {
         let level = match asked {
-            MoveRequest::CopyAt { level, .. } => (*level).max(3),
-            _ => 3,
+            MoveRequest::CopyAt { level, .. } => (*level).max(COPY_PASSES),
+            _ => COPY_PASSES,
         };
         let (shard, num, turn) = match command {
             _ if level >= self.wakeup.level() => return command,
@@ -184,7 +185,7 @@ impl MoveHandler<'_> {
             _ => return command,
         };
         match level {
-            3 => Command::FreezeOlder { shard, num, turn },
+            COPY_PASSES => Command::FreezeOlder { shard, num, turn },
             _ => Command::FreezeFor {
                 shard,
                 num,

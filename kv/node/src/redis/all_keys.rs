@@ -4,10 +4,10 @@
 
 use super::command_context::{CommandContext, Kind};
 use super::errors::not_an_integer;
-use crate::server::service::search::LEVEL;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
+use kv_redis::level::SEARCH_INDEXES;
 use kv_redis::table::AllKeys;
 use kv_redis::{Reply, number};
 use kv_wire::api::ScanFilter;
@@ -380,8 +380,9 @@ async fn flush(store: &CommandContext, database: Option<u8>) -> Result<Reply, Re
         Kind::Cluster => store.present_shards().await?,
     };
     let catalogue = slot::shard(&crate::catalogue::key(), store.shards().await?);
-    let has_indexes =
-        database.unwrap_or(0) == 0 && shards.contains(&catalogue) && store.has_level(LEVEL).await?;
+    let has_indexes = database.unwrap_or(0) == 0
+        && shards.contains(&catalogue)
+        && store.has_level(SEARCH_INDEXES).await?;
     // A group that is down fails the command here, before it has changed anything.
     let sizes = store.sizes(shards.clone()).await?;
     if let Some(first) = sizes.first() {

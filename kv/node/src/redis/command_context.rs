@@ -16,12 +16,13 @@ use kv_engine::route::RetryReason;
 use kv_engine::timeouts::{CommandTime, StepDeadline, Timeouts, WaitTarget};
 use kv_engine::{Caller, Context, Engine, Failure, InDoubtWrites, Port, ReplyBudget};
 use kv_redis::Reply;
+use kv_redis::level::GUARDED_FOLLOWING;
 use kv_thresholds::Threshold;
 use kv_wire::ShardSize;
 use kv_wire::api::{MAX_KEY, MAX_STRING, Op, Outcome};
 use kv_wire::capacity::Capacity;
 use kv_wire::feed::{Call, FeedReply, FeedRequest};
-use kv_wire::read_only::{self, READ_ONLY};
+use kv_wire::read_only::READ_ONLY;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -315,7 +316,7 @@ impl CommandContext {
 
     /// The refusal of a write of several steps, if a shard follows a Redis.
     pub(super) async fn check_writable(&self, shard: ShardId) -> Result<(), Reply> {
-        if self.level() < read_only::LEVEL {
+        if self.level() < GUARDED_FOLLOWING {
             return Ok(());
         }
         match self

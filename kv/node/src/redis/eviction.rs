@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use kv_redis::Reply;
 use kv_redis::database::COUNT;
 use kv_redis::eviction::{Limit, Policy};
+use kv_redis::level::BINDING_LIMITS;
 use kv_wire::feed::{Call, FeedReply, FeedRequest};
 use std::convert::Infallible;
 use std::time::Duration;
@@ -161,7 +162,7 @@ impl Change {
             policy: self.policy.unwrap_or(old.policy),
             ..old
         };
-        if new.bytes > 0 && store.has_level(5).await? {
+        if new.bytes > 0 && store.has_level(BINDING_LIMITS).await? {
             new.stamp |= Limit::BINDING;
         }
         if new == old && all.iter().all(|(limit, _)| *limit == old) {

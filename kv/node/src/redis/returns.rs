@@ -4,6 +4,7 @@ use super::stop::Running;
 use bytes::Bytes;
 use kv_engine::pops::{LONGEST, Pop, Return, Returner};
 use kv_engine::{Engine, Failure};
+use kv_redis::level::POP_RETURNS;
 use kv_redis::{Op, Words};
 use raft::measure::Counter;
 use std::cmp::Reverse;
@@ -52,8 +53,7 @@ impl Returns {
     /// Begins to follow an operation if it is a pop, and the cluster has the level for its return.
     pub(super) fn follow(&self, op: &mut Op, level: u32) -> Option<Pop> {
         let is_pop = op.words().and_then(Words::popped_kind).is_some();
-        (is_pop && level >= kv_redis::returns::LEVEL)
-            .then(|| Pop::follow(op, unix_ms(), &self.returner))?
+        (is_pop && level >= POP_RETURNS).then(|| Pop::follow(op, unix_ms(), &self.returner))?
     }
 }
 

@@ -5,14 +5,13 @@ use kv_machine::KvMachine;
 use kv_machine::clocks::Readings;
 use kv_machine::command::{Ack, Command};
 use kv_machine::member_shared::MemberShared;
+use kv_redis::level::LOGGED_CLOCKS;
 use raft::Replica;
 use raft::replica::Class;
 use std::convert::Infallible;
 use std::time::Duration;
 use world::clock::sleep;
 
-/// The first feature level that logs clocks.
-pub(super) const LEVEL: u32 = 6;
 /// Time between two looks of a leader at the clocks.
 const LOOK: Duration = Duration::from_millis(100);
 /// Time limit for one command.
@@ -20,7 +19,7 @@ const PROPOSE: Duration = Duration::from_secs(1);
 
 /// Whether this member's state may still lack the outage before the present term.
 pub(crate) fn are_awaited(replica: &Replica<KvMachine>, wakeup: &MemberShared) -> bool {
-    wakeup.level() >= LEVEL && wakeup.clocks_term() < replica.leader().1
+    wakeup.level() >= LOGGED_CLOCKS && wakeup.clocks_term() < replica.leader().1
 }
 
 /// Runs until the future is dropped. Does nothing on a member that does not lead.
@@ -31,7 +30,7 @@ pub(super) async fn run(replica: &Replica<KvMachine>, wakeup: &MemberShared) -> 
             replica.next_election().await;
         }
         if let Some(readings) = replica.clock_offsets().map(Readings)
-            && wakeup.level() >= LEVEL
+            && wakeup.level() >= LOGGED_CLOCKS
             && readings.has_majority()
             && (are_awaited(replica, wakeup) || readings.differ_from(&logged))
         {

@@ -35,11 +35,11 @@ use forwarder::Forwarder;
 use futures_util::future::join;
 use guarded::Guarded;
 use kv_engine::{BatchLeaderQueue, Cluster, ClusterLevel};
-use kv_machine::command::LEVEL;
 use kv_machine::inspect::inspect;
 use kv_machine::member_shared::MemberShared;
 use kv_machine::query::{Page, Query};
 use kv_machine::{KvMachine, rise_to_lowest_served};
+use kv_redis::level::NEWEST;
 use local::Local;
 use proposer::Proposer;
 use raft::Replica;
@@ -159,8 +159,8 @@ async fn start(
     let machine =
         KvMachine::new(group, wakeup.clone()).with_chunk_bytes(options.replica.store.chunk_bytes);
     let reads = match options.replica.level {
-        older @ LOWEST_SERVED..LEVEL => older,
-        _ => LEVEL,
+        older @ LOWEST_SERVED..NEWEST => older,
+        _ => NEWEST,
     };
     let own = Options {
         level: reads,
@@ -270,7 +270,7 @@ impl Member {
         let mut following = Box::pin(mover.follow_era());
         let mut rising = Box::pin(mover.follow_level());
         let level = service.level.clone();
-        let mut learning = Box::pin(level.follow(LEVEL));
+        let mut learning = Box::pin(level.follow(NEWEST));
         let mut sizing = Box::pin(mover.follow_disks());
         let mut cancelling = Box::pin(mover.follow_cancels());
         let mut counting = Box::pin(count_uses(self.wakeup.clone()));

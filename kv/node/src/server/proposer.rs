@@ -7,6 +7,7 @@ use ctrler_client::level::LOWEST_SERVED;
 use kv_machine::KvMachine;
 use kv_machine::command::Command;
 use kv_machine::member_shared::MemberShared;
+use kv_redis::level::LOGGED_CLOCKS;
 use raft::Replica;
 use raft::replica::{Class, Proposal};
 use std::sync::Arc;
@@ -89,7 +90,7 @@ impl Proposer {
     /// Whether this member was elected, and has yet to log the clocks. Below their level it has to
     /// apply the earlier entries, which may raise the level.
     fn is_beginning(&self) -> bool {
-        let is_ready = match self.wakeup.level() >= clocks::LEVEL {
+        let is_ready = match self.wakeup.level() >= LOGGED_CLOCKS {
             true => !clocks::are_awaited(&self.replica, &self.wakeup),
             false => self.replica.is_leader(),
         };

@@ -5,6 +5,7 @@ use super::db::{CommandResult, Db};
 use super::sorted::Scored;
 use super::stream::{ALL, Entry, Group, Pending, Presence, Stream, Totals, id_text};
 use super::table::Pair;
+use crate::level::CORRECTED_STREAMS;
 use crate::{Kind, double};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -146,7 +147,7 @@ impl Content {
 
     /// The same as a group of this feature level stores it.
     pub(crate) fn at_level(mut self, level: u32) -> Content {
-        if let (Content::Stream(History { groups, .. }), ..5) = (&mut self, level) {
+        if let (Content::Stream(History { groups, .. }), ..CORRECTED_STREAMS) = (&mut self, level) {
             groups.iter_mut().for_each(|readers| readers.active.clear());
         }
         self

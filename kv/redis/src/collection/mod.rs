@@ -34,6 +34,7 @@ pub use fields::{Lifetimes, expire_fields};
 pub use pages::ROW_WORK;
 
 use crate::channels::Classes;
+use crate::level::CUT_PAGES;
 use crate::{Kind, Patch, Reply};
 use bytes::Bytes;
 use codec::{Reader, put_bytes, put_number};
@@ -250,7 +251,7 @@ pub(crate) fn copy(
         })?;
     }
     // What was cut off stays behind.
-    if level >= 4 {
+    if level >= CUT_PAGES {
         let (mut own, mut rest) = (Vec::new(), Reader(&head));
         rest.count()?;
         put_number(

@@ -6,6 +6,7 @@ use super::base::op::{BitOperation, Op, Read, Span, Write, if_present, read};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::Classes;
+use crate::level::PRECISE_WATCHES;
 use crate::limits::{clamped, range, too_long};
 use crate::{Keyspace, KeyspaceMut, MAX_STRING, Reply, number};
 use bytes::Bytes;
@@ -70,7 +71,10 @@ pub(crate) fn run_set_bit<K: KeyspaceMut>(
     let mask = 0x80 >> (offset % 8);
     let byte = if bit { before | mask } else { before & !mask };
     // One that changes nothing breaks no `WATCH`.
-    if db.level() < 5 || byte != before || db.stat(key)?.is_none_or(|stat| stat.len <= at) {
+    if db.level() < PRECISE_WATCHES
+        || byte != before
+        || db.stat(key)?.is_none_or(|stat| stat.len <= at)
+    {
         db.write(key, at, &[byte])?;
         db.notify(Classes::STRING, "setbit", key);
     }

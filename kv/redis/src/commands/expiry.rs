@@ -5,6 +5,7 @@ use super::base::op::{ExpireCondition, Lifetime, Op, Read, Write, read, write};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::Classes;
+use crate::level::{BASELINE, GUARDED_FOLLOWING, TIMES_OF_DAY};
 use crate::{Deadline, Keyspace, KeyspaceMut, Now, Reply, Stat};
 use bytes::Bytes;
 
@@ -164,7 +165,7 @@ pub(crate) fn run_remaining<K: Keyspace>(
     seconds: bool,
 ) -> Result<Reply, K::Error> {
     let now = db.now();
-    let stands_still = now.is_paused() && db.level() >= 6;
+    let stands_still = now.is_paused() && db.level() >= GUARDED_FOLLOWING;
     report(db, key, |at| match (at.remaining(now) as i64, at.unix_ms) {
         (_, Some(end)) if stands_still => Reply::Until {
             unix_ms: end as i64,
@@ -279,7 +280,11 @@ impl Lifetime {
 
     /// The level of an operation of level 2 that has this lifetime.
     pub(crate) fn level(self) -> Level {
-        Level(if self.names_time_of_day() { 3 } else { 2 })
+        Level(if self.names_time_of_day() {
+            TIMES_OF_DAY
+        } else {
+            BASELINE
+        })
     }
 }
 

@@ -13,6 +13,7 @@ use crate::collection::Collection;
 use crate::collection::sorted::scored;
 use crate::collection::tree::ITEM_WORK;
 use crate::geohash::{self, LIMITS, Point, Shape};
+use crate::level::FURTHER_OPTIONS;
 use crate::{Reply, double};
 use bytes::Bytes;
 
@@ -59,7 +60,7 @@ pub(super) const COMMANDS: &[Command] = &[
 /// A search may name its centre, or its shape, several times in the same way. The last one counts.
 const fn repeats(run: Function) -> Revision {
     Revision {
-        level: Level(4),
+        level: Level(FURTHER_OPTIONS),
         needed_by: |args| {
             let is_repeated =
                 |option: &&str| args.iter().filter(|word| is(word, option)).count() > 1;

@@ -5,6 +5,7 @@ use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::Classes;
 use crate::hyperloglog::Registers;
+use crate::level::WHOLE_HYPERLOGLOGS;
 use crate::{Keyspace, KeyspaceMut, Reply};
 use bytes::Bytes;
 
@@ -83,7 +84,7 @@ fn union<'a, K: Keyspace>(
 /// Replaces the value of a key, which keeps its deadline.
 fn store<K: KeyspaceMut>(db: &mut K, key: &Bytes, registers: &Registers) -> Result<(), K::Error> {
     db.notify(Classes::STRING, "pfadd", key);
-    if db.level() < 3 {
+    if db.level() < WHOLE_HYPERLOGLOGS {
         return db.write(key, 0, &registers.to_bytes());
     }
     let deadline = db.stat(key)?.and_then(|stat| stat.deadline);

@@ -12,6 +12,7 @@ use super::base::row::{Command, command};
 use super::{FamilyWrite, expiry};
 use crate::channels::Classes;
 use crate::collection::{self, db::writing};
+use crate::level::EXTENDED_VALUES;
 use crate::{Keyspace, KeyspaceMut, Kind, MAX_VALUE, Reply, Stat, database};
 use bytes::Bytes;
 use payloads::restore;
@@ -92,8 +93,8 @@ impl From<RestoreCollection> for Op {
     fn from(mut write: RestoreCollection) -> Op {
         write.payload = crate::dump::for_log(write.payload);
         let write = match crate::dump::level(&write.payload) {
-            ..=3 => Writes::RestoreCollection(write),
-            4 => Writes::RestoreNewer(write),
+            ..EXTENDED_VALUES => Writes::RestoreCollection(write),
+            EXTENDED_VALUES => Writes::RestoreNewer(write),
             _ => Writes::RestoreJson(write),
         };
         Op::Write(Write::Family(FamilyWrite::Keys(write)))

@@ -7,6 +7,7 @@ use super::base::operation::Level;
 use crate::collection::Collection;
 use crate::collection::sorted::score_in;
 use crate::collection::table::{CURSOR_BITS, HASH_BITS, Pair, pair};
+use crate::level::{FURTHER_OPTIONS, SHORT_CURSORS};
 use crate::{Kind, Reply, double, number};
 use std::collections::BTreeSet;
 use world::glob;
@@ -38,7 +39,7 @@ pub(super) fn scan(cx: &Cx, kind: Kind) -> CommandResult<Reply> {
 /// `NOVALUES` of `HSCAN`, and `NOSCORES` of `ZSCAN`.
 pub(super) const fn only_names(run: Function) -> Revision {
     Revision {
-        level: Level(4),
+        level: Level(FURTHER_OPTIONS),
         needed_by: |args| {
             let mut options = args.iter().skip(2).step_by(2);
             options.any(|word| is(word, "novalues") || is(word, "noscores"))
@@ -51,7 +52,7 @@ pub(super) const fn only_names(run: Function) -> Revision {
 /// Cursors of [`CURSOR_BITS`].
 pub(super) const fn short_cursors(run: Function) -> Revision {
     Revision {
-        level: Level(6),
+        level: Level(SHORT_CURSORS),
         ..Revision::corrected(run)
     }
 }
@@ -88,7 +89,7 @@ pub(super) fn scan_with(cx: &Cx, kind: Kind, is_new: bool) -> CommandResult<Repl
             return syntax();
         }
     }
-    let bits = match cx.has_level(6) {
+    let bits = match cx.has_level(SHORT_CURSORS) {
         true => CURSOR_BITS,
         false => HASH_BITS,
     };

@@ -44,6 +44,8 @@ mod stream_lags;
 pub(crate) mod stream_reads;
 mod streams;
 
+use crate::level::{COLLECTIONS, EXTENDED_VALUES, JSON};
+
 /// The rows of each family.
 pub(crate) const FAMILIES: &[&[base::row::Command]] = &[
     acl::COMMANDS,
@@ -125,9 +127,9 @@ impl FamilyWrite {
         use FamilyWrite as Of;
         match self {
             Of::Keys(keys::Writes::Move(write)) => Held::Move(write),
-            Of::Keys(keys::Writes::RestoreCollection(write)) => Held::Restore(write, 3),
-            Of::Keys(keys::Writes::RestoreNewer(write)) => Held::Restore(write, 4),
-            Of::Keys(keys::Writes::RestoreJson(write)) => Held::Restore(write, 5),
+            Of::Keys(keys::Writes::RestoreCollection(write)) => Held::Restore(write, COLLECTIONS),
+            Of::Keys(keys::Writes::RestoreNewer(write)) => Held::Restore(write, EXTENDED_VALUES),
+            Of::Keys(keys::Writes::RestoreJson(write)) => Held::Restore(write, JSON),
             Of::Pubsub(pubsub::Writes::Message(message)) => Held::Message(message),
             Of::Strings(vacant)
             | Of::Substrings(vacant)

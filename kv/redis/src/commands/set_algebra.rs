@@ -12,6 +12,7 @@ use crate::collection::db::for_each;
 use crate::collection::sorted::{Scored, score_in};
 use crate::collection::table::pair;
 use crate::collection::tree::ITEM_WORK;
+use crate::level::FURTHER_OPTIONS;
 use crate::{Kind, Reply};
 use Operator::{Difference, Intersection, Union};
 use Use::{Count, Return, Store};
@@ -171,7 +172,8 @@ impl<'a> Formula<'a> {
                 }
                 b"aggregate" if has_scores => {
                     let name = options.next();
-                    let is_counted = cx.has_level(4) && name.as_deref() == Some(b"count");
+                    let is_counted =
+                        cx.has_level(FURTHER_OPTIONS) && name.as_deref() == Some(b"count");
                     self.operands
                         .iter_mut()
                         .for_each(|one| one.is_counted = is_counted);

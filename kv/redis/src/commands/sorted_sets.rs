@@ -13,6 +13,7 @@ use super::members;
 use crate::Kind::SortedSet;
 use crate::collection::Collection;
 use crate::collection::db::for_each;
+use crate::level::FURTHER_OPTIONS;
 use crate::limits::window;
 use crate::{Reply, database};
 use bytes::Bytes;
@@ -205,7 +206,7 @@ fn rank(cx: &Cx, reverse: bool) -> CommandResult<Reply> {
 /// The option of `ZRANK` and `ZREVRANK`.
 const fn with_score(run: Function) -> Revision {
     Revision {
-        level: Level(4),
+        level: Level(FURTHER_OPTIONS),
         needed_by: |args| args.len() > 2,
         corrects: false,
         run,

@@ -11,6 +11,7 @@ use super::stream_groups::{no_key_or_group, see_consumer, text};
 use super::streams::{bound, interval, open, parse_id, shown, shown_id};
 use crate::Reply;
 use crate::collection::stream::{ALL, Group, Id, Pending, Stream};
+use crate::level::CORRECTED_STREAMS;
 
 /// The rows of this family.
 #[rustfmt::skip]
@@ -178,7 +179,7 @@ impl Claims {
 
     fn save(&self, cx: &Cx, mut stream: Stream<'_>, has_changed: bool) -> CommandResult<()> {
         let is_active = !self.claimed.is_empty();
-        if is_active || cx.has_level(5) {
+        if is_active || cx.has_level(CORRECTED_STREAMS) {
             see_consumer(cx, &mut stream, &cx.args[1], &cx.args[2], is_active)?;
         } else if self.dropped.is_empty() && !has_changed {
             return Ok(());

@@ -9,6 +9,7 @@ use super::base::row::{Command, command};
 use super::stream_lags::Lags;
 use super::streams::{NODE, all_shown, bound, open, parse_id, shown, shown_id};
 use crate::collection::stream::{ALL, Group, Pending, Presence, Stream};
+use crate::level::CORRECTED_STREAMS;
 use crate::{Reply, database};
 use bytes::Bytes;
 
@@ -114,7 +115,7 @@ pub(super) fn see_consumer(
     if before.is_none() {
         stream.stored.notify("xgroup-createconsumer");
     }
-    if !cx.has_level(5) {
+    if !cx.has_level(CORRECTED_STREAMS) {
         return stream.put_consumer(group, consumer, seen_ms);
     }
     let active_ms = is_active
@@ -132,7 +133,7 @@ fn activity(
     name: &'static str,
     shown: &dyn Fn(u64) -> u64,
 ) -> CommandResult<Option<(&'static str, Reply)>> {
-    if !cx.has_level(5) {
+    if !cx.has_level(CORRECTED_STREAMS) {
         return Ok(None);
     }
     let active_ms = stream
@@ -250,7 +251,7 @@ fn progress(
     stream: &Stream<'_>,
     group: &Group,
 ) -> CommandResult<[(&'static str, Reply); 3]> {
-    let (first, is_corrected) = (stream.first()?, cx.has_level(5));
+    let (first, is_corrected) = (stream.first()?, cx.has_level(CORRECTED_STREAMS));
     let lag = Lags {
         stream,
         first,

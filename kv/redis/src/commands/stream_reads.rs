@@ -12,6 +12,7 @@ use super::stream_groups::{no_key_or_group, see_consumer};
 use super::stream_lags::Lags;
 use super::streams::{all_shown, parse_id, shown, shown_id};
 use crate::collection::stream::{ALL, Entry, Group, Id, Pending, Presence, Stream};
+use crate::level::{CORRECTED_STREAMS, FURTHER_OPTIONS};
 use crate::{Kind, Reply, database};
 use bytes::Bytes;
 use std::time::Duration;
@@ -123,7 +124,7 @@ impl Reading<'_> {
                 _ => no_key_or_group(key, group, " in XREADGROUP with GROUP option"),
             }),
             (None, b"$") => Ok(Some(stream.totals.last)),
-            (None, b"+") if cx.has_level(4) => {
+            (None, b"+") if cx.has_level(FURTHER_OPTIONS) => {
                 Ok(Some(match stream.entries(ALL, 1, true)?.pop() {
                     Some((last, _)) => last.saturating_sub(1),
                     None => stream.totals.last,
@@ -166,7 +167,7 @@ impl Reading<'_> {
             _ => Some(self.redeliver(cx, &mut stream, name, consumer, start.unwrap_or(0))?),
         };
         // A later try that finds nothing changes nothing, or waiters would wake each other forever.
-        if reply.is_some() || cx.has_level(5) && cx.attempt() == Attempt::First {
+        if reply.is_some() || cx.has_level(CORRECTED_STREAMS) && cx.attempt() == Attempt::First {
             let is_active = reply.is_some() && start.is_none() && !self.without_acks;
             see_consumer(cx, &mut stream, name, consumer, is_active)?;
             stream.save()?;
@@ -251,7 +252,7 @@ impl Reading<'_> {
     ) -> CommandResult<Vec<Entry>> {
         let (entries, first) = (self.behind(stream, group.last)?, stream.first()?);
         for &(id, _) in &entries {
-            let is_corrected = cx.has_level(5);
+            let is_corrected = cx.has_level(CORRECTED_STREAMS);
             let lags = Lags {
                 stream,
                 first,
@@ -299,7 +300,7 @@ impl Reading<'_> {
 }
 
 fn read(cx: &Cx) -> CommandResult<Reply> {
-    let reading = Reading::parse(cx.args, cx.signature.writes, cx.has_level(4))?;
+    let reading = Reading::parse(cx.args, cx.signature.writes, cx.has_level(FURTHER_OPTIONS))?;
     let keys = cx.movable_keys();
     let starts = keys
         .iter()

@@ -7,6 +7,7 @@ use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::Reply;
 use crate::collection::stream::{ALL, Entry, Group, Id, Stream, id, id_text};
+use crate::level::{CORRECTED_STREAMS, FURTHER_OPTIONS};
 use bytes::Bytes;
 use std::ops::RangeInclusive;
 
@@ -291,7 +292,9 @@ impl Trimming {
 }
 
 fn add(cx: &Cx) -> CommandResult<Reply> {
-    let (trimming, [wanted, words @ ..]) = Trimming::parse(&cx.args[1..], cx.has_level(4))? else {
+    let (trimming, [wanted, words @ ..]) =
+        Trimming::parse(&cx.args[1..], cx.has_level(FURTHER_OPTIONS))?
+    else {
         return Err(wrong_number("xadd"));
     };
     let allowed = match wanted.strip_suffix(b"-*") {
@@ -332,7 +335,7 @@ fn trim(cx: &Cx) -> CommandResult<Reply> {
             ..
         },
         [],
-    ) = Trimming::parse(&cx.args[1..], cx.has_level(4))?
+    ) = Trimming::parse(&cx.args[1..], cx.has_level(FURTHER_OPTIONS))?
     else {
         return syntax();
     };
@@ -395,7 +398,7 @@ fn set_id(cx: &Cx) -> CommandResult<Reply> {
         ))
     };
     let (last, mut added, mut deleted) = (parse_id(&cx.args[1])?, None, 0);
-    let is_forced = cx.has_level(5) && is_forced(cx.args);
+    let is_forced = cx.has_level(CORRECTED_STREAMS) && is_forced(cx.args);
     let mut options = Options {
         rest: &cx.args[2..cx.args.len() - usize::from(is_forced)],
     };

@@ -17,6 +17,7 @@ mod streams;
 pub use modules::is_json;
 
 use crate::collection::Content;
+use crate::level::{COLLECTIONS, EXTENDED_VALUES, JSON};
 use bytes::Bytes;
 use packed::BackLength;
 use rdb::{Input, Met, Reading, put_string};
@@ -120,9 +121,12 @@ pub fn is_newer(payload: &[u8]) -> bool {
 
 /// The feature level that the encoding needs which a payload claims. At least 3.
 pub(crate) fn level(payload: &[u8]) -> u32 {
-    match modules::is_json(payload) {
-        true => 5,
-        false => 3 + u32::from(is_newer(payload)),
+    if modules::is_json(payload) {
+        JSON
+    } else if is_newer(payload) {
+        EXTENDED_VALUES
+    } else {
+        COLLECTIONS
     }
 }
 

@@ -34,7 +34,7 @@ use ctrler_client::config::ShardId;
 use kv_redis::channels::Note;
 use kv_redis::collection::{Lifetimes, MAX_PAGE};
 use kv_redis::op::{Condition, SetReply};
-use kv_redis::{Kind, Patch, Read, Write};
+use kv_redis::{Kind, Patch, Read, Write, level};
 use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -227,17 +227,18 @@ impl Part {
     /// The lowest feature level that has all its changes.
     pub fn level(&self) -> u32 {
         if (self.notes.iter()).any(|note| matches!(note, Note::Returns(..))) {
-            return kv_redis::returns::LEVEL;
+            return level::POP_RETURNS;
         }
         let is_json =
             |change: &Change| matches!(change, Change::Patch(patch, _) if patch.kind == Kind::Json);
         if self.each().any(is_json) {
-            return 5;
+            return level::JSON;
         }
-        3 + u32::from(
-            self.each()
-                .any(|change| change.is_partial() || change.is_timed()),
-        )
+        let is_extended = |change: &Change| change.is_partial() || change.is_timed();
+        match self.each().any(is_extended) {
+            true => level::EXTENDED_VALUES,
+            false => level::TRANSACTIONS,
+        }
     }
 
     /// Whether a key or a field gets a time of day for its deadline.
@@ -271,9 +272,9 @@ impl Notice {
     /// The lowest feature level that has it.
     pub fn level(&self) -> u32 {
         match self {
-            Notice::Renew | Notice::Abort | Notice::Release | Notice::Forget => 3,
+            Notice::Renew | Notice::Abort | Notice::Release | Notice::Forget => level::TRANSACTIONS,
             Notice::Finish(part) => part.level(),
-            Notice::Proceed | Notice::Prolong => 4,
+            Notice::Proceed | Notice::Prolong => level::STAGED_WRITES,
         }
     }
 }

@@ -27,6 +27,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use indexmap::IndexMap;
 use kv_redis::channels::Classes;
+use kv_redis::level::STAGED_WRITES;
 use kv_redis::{Deadline, Kind, Now, Patch, collection, size_seen};
 use kv_thresholds::Threshold;
 use missing_data::FetchedPages;
@@ -207,7 +208,7 @@ impl Workspace<'_> {
         Workspace {
             work: Threshold::LightWork.get() as u64,
             level,
-            is_whole: level < 4,
+            is_whole: level < STAGED_WRITES,
             ..Workspace::default()
         }
     }

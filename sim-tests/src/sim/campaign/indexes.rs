@@ -113,7 +113,7 @@ fn anew(
         generation,
         change: 0,
         now: Default::default(),
-        level: kv_machine::command::LEVEL,
+        level: kv_redis::level::NEWEST,
     };
     let mut view = View::of(rows, target).without_limit_of_work();
     let pair = |pair| match pair {

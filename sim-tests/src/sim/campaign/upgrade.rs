@@ -4,7 +4,7 @@ use super::machines::Machines;
 use crate::campaign::fault::Down;
 use crate::sim::KvCluster;
 use crate::sim::upgrades::PREVIOUS;
-use kv_machine::command::LEVEL;
+use kv_redis::level::NEWEST;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -32,7 +32,7 @@ pub(super) async fn from_the_first_release(cluster: &KvCluster) {
     };
     cluster.nodes.run(delete).await;
     let risen = async {
-        while cluster.level(1, 1).await != Some(LEVEL) {
+        while cluster.level(1, 1).await != Some(NEWEST) {
             sleep(Duration::from_millis(20)).await;
         }
     };
@@ -47,7 +47,7 @@ pub(super) async fn install_everywhere(machines: &Machines) {
     for key in machines.all() {
         let (group, place) = machines.site(key);
         machines.hold(key, Down::Process).await;
-        machines.cluster.install(group, place, LEVEL);
+        machines.cluster.install(group, place, NEWEST);
         if spoiled.contains(&key) {
             machines.lose(key);
         }

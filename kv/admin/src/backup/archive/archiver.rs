@@ -12,6 +12,7 @@ use crate::backup::{BackupError, BackupOptions, Progress, Report};
 use ctrler_client::Client;
 use kv_machine::archive::Stamp;
 use kv_machine::backup::Step;
+use kv_redis::level::ARCHIVES;
 use kv_thresholds::Threshold;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
@@ -21,8 +22,6 @@ use world::Boxed;
 use world::clock::{sleep, timeout};
 use world::sync::lock;
 
-/// The feature level that an archive needs.
-const LEVEL: u32 = 5;
 /// A base is made at least this often.
 const BASE_EVERY: Duration = Duration::from_secs(86_400);
 /// And when the cuts since the last have so many times its bytes.
@@ -100,9 +99,9 @@ pub fn stop(ctrlers: &Client, deadline: Duration) -> Boxed<'_, Result<(), Backup
 async fn find(ctrlers: &Client, deadline: Duration) -> Result<Groups<'_>, BackupError> {
     let groups = Groups::find(ctrlers, deadline).await?;
     match ctrlers.level(deadline).await? {
-        Some(LEVEL..) => Ok(groups),
+        Some(ARCHIVES..) => Ok(groups),
         _ => Err(BackupError::Refused(format!(
-            "an archive needs feature level {LEVEL}: run `kvctl upgrade finish`"
+            "an archive needs feature level {ARCHIVES}: run `kvctl upgrade finish`"
         ))),
     }
 }

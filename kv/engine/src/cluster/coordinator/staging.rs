@@ -8,6 +8,7 @@ use crate::failure::Failure;
 use ctrler_client::config::ShardId;
 use futures_util::future::{join_all, try_join_all};
 use kv_redis::channels::Note;
+use kv_redis::level::ORDERED_STAGED_MESSAGES;
 use kv_wire::capacity::{UNADMITTED_KEYS, are_many};
 use kv_wire::step::{Obstacle, Step, StepReply};
 use kv_wire::txn::workspace::Workspace;
@@ -146,7 +147,7 @@ impl Coordinator<'_> {
         }
         let lacks_level = is_cut && parts.values().any(|part| slices::needs_level_5(part)) && {
             let level = &self.cluster.inner.level;
-            let has_it = level.has_reached(5, self.cluster.timeout() / 4);
+            let has_it = level.has_reached(ORDERED_STAGED_MESSAGES, self.cluster.timeout() / 4);
             !self.alive(has_it).await
         };
         let (adds, empty) = (scratch.adds, Arc::<Part>::default());

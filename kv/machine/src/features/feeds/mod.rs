@@ -23,6 +23,7 @@ use crate::formats::feed::pieces;
 use crate::shared::member_shared::MemberShared;
 use ctrler_client::config::ShardId;
 use kv_redis::eviction::Limit;
+use kv_redis::level::FEEDS;
 use kv_wire::feed::Pause;
 use raft::store::{Rows, StoreError};
 use report::{Addressed, Report};
@@ -161,7 +162,7 @@ impl Feeds {
                 topics.release(&gone.held);
                 self.wakeup.bells().ring(gone.topic());
             }
-        } else if shards.level() >= 3
+        } else if shards.level() >= FEEDS
             && !copies.contains_key(&shard)
             && let Some(feed) = Feed::load(rows, shard, row.incarnation, topics)?
         {

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_redis::level::EXTENDED_FEEDS;
 use kv_wire::feed::{Mark, Topic};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicUsize;
@@ -149,7 +150,7 @@ impl Topics {
     /// had its topic to itself.
     pub(super) fn weight(&self, level: u32) -> usize {
         let (topics, names) = match level {
-            ..4 => (self.subscriptions, self.names[1]),
+            ..EXTENDED_FEEDS => (self.subscriptions, self.names[1]),
             _ => (self.all.len(), self.names[0]),
         };
         topics * TOPIC + names + self.subscriptions * SUBSCRIPTION
@@ -158,7 +159,7 @@ impl Topics {
     /// What so many further subscriptions of a topic add to that.
     pub(super) fn weight_of(&self, topic: &Topic, count: usize, level: u32) -> usize {
         let topics = match level {
-            ..4 => count,
+            ..EXTENDED_FEEDS => count,
             _ => count.min((!self.all.contains_key(topic)).into()),
         };
         topics * (TOPIC + topic.name().len()) + count * SUBSCRIPTION

@@ -9,6 +9,7 @@ use crate::formats::target::Target;
 use crate::formats::value::{self, PIECE_BYTES, Stored, pieces, span};
 use bytes::{Bytes, BytesMut};
 use kv_redis::channels::{Classes, Message, Note};
+use kv_redis::level::{ABSENT_VERSIONS, PAGED_STRINGS, PRECISE_WATCHES, STAGED_WRITES};
 use kv_redis::{Deadline, Keyspace, KeyspaceMut, Now, Patch, Stat};
 use kv_thresholds::Threshold;
 use kv_wire::api::MAX_VALUE;
@@ -139,7 +140,7 @@ impl<'a> Changes<'a> {
     pub fn is_unchanged(&mut self, key: &Bytes, version: Option<u64>) -> Result<bool, Failure> {
         let found = self.stat(key)?.map(|stat| stat.version);
         match (found, version) {
-            (None, Some(seen @ absence::ABSENT..)) if self.target.level >= 3 => {
+            (None, Some(seen @ absence::ABSENT..)) if self.target.level >= ABSENT_VERSIONS => {
                 let position = self.position(key)?;
                 let Touched {
                     before, changed, ..
@@ -147,7 +148,7 @@ impl<'a> Changes<'a> {
                 let last = absence::last_version(self.rows, &self.target, key, before.as_ref())?;
                 Ok(!changed && last <= seen - absence::ABSENT)
             }
-            (Some(found), Some(seen)) if seen < found && self.target.level >= 5 => {
+            (Some(found), Some(seen)) if seen < found && self.target.level >= PRECISE_WATCHES => {
                 Ok(self.touch(key)?.noticed().is_some_and(|last| last <= seen))
             }
             _ => Ok(found == version),
@@ -242,7 +243,7 @@ impl KeyspaceMut for Changes<'_> {
         touched.created |= touched.now.is_none();
         let now = touched.now.get_or_insert_default();
         let (before, len) = (now.len, now.len.max(end));
-        if target.level >= 4 && len > Threshold::PagedString.get() && !now.is_paged {
+        if target.level >= PAGED_STRINGS && len > Threshold::PagedString.get() && !now.is_paged {
             self.budget.bytes(now.make_paged(rows, &target, key)?)?;
         }
         if now.is_paged {
@@ -306,7 +307,8 @@ impl KeyspaceMut for Changes<'_> {
     }
 
     fn patch_groups(&mut self, key: &Bytes, patch: Patch) -> Result<(), Failure> {
-        let only_groups = self.touch(key)?.noticed().is_some() && self.target.level >= 5;
+        let only_groups =
+            self.touch(key)?.noticed().is_some() && self.target.level >= PRECISE_WATCHES;
         self.patch(key, patch)?;
         self.touch(key)?.only_groups = only_groups;
         Ok(())
@@ -321,7 +323,7 @@ impl KeyspaceMut for Changes<'_> {
 
     /// From level 4 on, a coordinator has a way.
     fn give_up(&mut self, _: &str) -> Result<(), Failure> {
-        (self.target.level < 4)
+        (self.target.level < STAGED_WRITES)
             .then_some(())
             .ok_or_else(Failure::heavy)
     }

@@ -20,6 +20,7 @@ use crate::formats::{absence, value};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::collection;
+use kv_redis::level::{ABSENT_VERSIONS, CUT_PAGES, FIELD_DEADLINES, REFINED_EXPIRY};
 use kv_thresholds::Threshold;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
@@ -46,14 +47,14 @@ impl Keys {
             return Ok(Ack::Refused("the shard is not served here".to_owned()));
         };
         let target = shards.target(shard, here, at.time_ms, here.change(at.index));
-        if target.level >= 4 {
+        if target.level >= CUT_PAGES {
             self.free_cut_pages(feeds, rows, target, locked)?;
         }
         let mut counters = self.counters(shard);
         let due = |index, until_ms| {
             let (from, to) = keys::deadlines(shard, target.generation, index, until_ms);
             let front = self.copies[&shard].front(index);
-            let passed = if shards.level() >= 4 {
+            let passed = if shards.level() >= REFINED_EXPIRY {
                 PASSED_LOCKS
             } else {
                 usize::MAX
@@ -182,7 +183,7 @@ fn trim(
     counters: &mut Counters,
     report: &mut Report<'_>,
 ) -> Result<Option<u32>, StoreError> {
-    if target.level < 4 {
+    if target.level < FIELD_DEADLINES {
         return Ok(None);
     }
     let head = target.pages().head(rows, key)?;
@@ -222,7 +223,7 @@ fn delete(
         rows.delete(&row)?;
     }
     counters.remove((key.len() + head.value.counted()) as u64, expires);
-    if target.level >= 3 {
+    if target.level >= ABSENT_VERSIONS {
         let copy = (target.shard, target.incarnation);
         absence::deleted(rows, copy, absence::bucket(key), head.change)?;
         target.count(rows, key, counters.keys, [Some(expires), None])?;

@@ -13,6 +13,7 @@ use crate::formats::pages::Pages;
 use crate::formats::state::Counters;
 use crate::formats::{absence, keys, value};
 use ctrler_client::config::ShardId;
+use kv_redis::level::SEARCH_INDEXES;
 use kv_redis::{Reply, Write, database};
 use kv_wire::api::Op;
 use kv_wire::slot;
@@ -104,7 +105,7 @@ fn keep_libraries(
     [old, new]: [u64; 2],
     counters: &mut Counters,
 ) -> Result<(), StoreError> {
-    let catalogue = (level >= 5).then_some(database::INDEXES);
+    let catalogue = (level >= SEARCH_INDEXES).then_some(database::INDEXES);
     for name in database::LIBRARIES.into_iter().chain(catalogue) {
         let key = database::key(database::CODE, &name.into());
         let Some(row) = rows.get(&keys::data(shard, old, &key))? else {

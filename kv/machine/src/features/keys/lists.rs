@@ -8,6 +8,7 @@ use crate::formats::ledger::Ledger;
 use crate::formats::lists::{Lists, bit};
 use ctrler_client::config::ShardId;
 use kv_redis::database;
+use kv_redis::level::DATABASE_LISTS;
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 
@@ -52,7 +53,10 @@ impl Keys {
         rows: &Rows,
     ) -> Result<Vec<ShardId>, StoreError> {
         let mut all = Vec::new();
-        for (shard, _) in shards.all_served().filter(|_| shards.level() >= 4) {
+        for (shard, _) in shards
+            .all_served()
+            .filter(|_| shards.level() >= DATABASE_LISTS)
+        {
             if self.unlisted(shards, rows, *shard)? != 0 {
                 all.push(*shard);
             }

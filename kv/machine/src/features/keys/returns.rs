@@ -13,9 +13,9 @@ use crate::formats::target::Target;
 use crate::formats::value::Head;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
+use kv_redis::level::POP_RETURNS;
 use kv_redis::op::{ExpireCondition, Write};
 use kv_redis::popped::{Expiry, PopEvent};
-use kv_redis::returns::LEVEL;
 use kv_redis::{Deadline, Words};
 use kv_wire::api::{Op, Outcome};
 use kv_wire::slot;
@@ -113,7 +113,7 @@ impl Returns {
         event: &PopEvent,
     ) -> Result<(), StoreError> {
         let is_pop = matches!(event, PopEvent::Popped(..));
-        if target.level < LEVEL || !is_pop && !self.is_popped(target, key) {
+        if target.level < POP_RETURNS || !is_pop && !self.is_popped(target, key) {
             return Ok(());
         }
         if self.0.get(&target.shard).is_none() {
@@ -144,7 +144,7 @@ impl Returns {
         at: LogPosition,
         ops: &[Op],
     ) -> Result<Option<Vec<Op>>, StoreError> {
-        let ([op], true) = (ops, shards.level() >= LEVEL) else {
+        let ([op], true) = (ops, shards.level() >= POP_RETURNS) else {
             return Ok(None);
         };
         let Some(words) = op.words() else {

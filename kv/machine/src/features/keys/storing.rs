@@ -11,6 +11,7 @@ use crate::formats::{absence, keys};
 use bytes::Bytes;
 use kv_redis::Kind;
 use kv_redis::collection::CUT_PAGE;
+use kv_redis::level::{COLLECTIONS, CUT_PAGES, REFINED_EXPIRY};
 use raft::store::StoreError;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -39,7 +40,7 @@ impl Changes<'_> {
                 if let Some(new) = touched.now.as_mut().and_then(|now| now.deadline.as_mut())
                     && new.unix_ms.is_some()
                     && Some(*new) != before
-                    && self.target.level >= 4
+                    && self.target.level >= REFINED_EXPIRY
                 {
                     new.log_ms = new.log_ms.saturating_add(BEHIND_THE_DATE_MS);
                 }
@@ -52,7 +53,7 @@ impl Changes<'_> {
                 if new != old {
                     report.expires(new);
                 }
-                if self.target.level >= 3 {
+                if self.target.level >= COLLECTIONS {
                     self.store_existence(&touched, counters)?;
                     self.store_pages(&mut touched, counters, report)?;
                 }
@@ -125,7 +126,8 @@ impl Changes<'_> {
             ledger.open(self.rows)?;
         }
         let (pages, changed) = (self.target.pages(), std::mem::take(&mut now.pages));
-        let may_be_cut = self.target.level >= 4 && (is_renamed || changed.contains_key(&CUT_PAGE));
+        let may_be_cut =
+            self.target.level >= CUT_PAGES && (is_renamed || changed.contains_key(&CUT_PAGE));
         pages.store(self.rows, now.collection, changed, counters)?;
         if may_be_cut && (self.rows.get(&pages.row(now.collection, CUT_PAGE))?).is_some() {
             report.has_graves = true;

@@ -7,6 +7,7 @@ use crate::formats::value::{Head, PIECE_BYTES, Stored, pieces, span};
 use bytes::Bytes;
 use kv_redis::channels::Classes;
 use kv_redis::collection::{Lifetimes, paged};
+use kv_redis::level::EXTENDED_FEEDS;
 use kv_redis::{Deadline, Kind};
 use kv_thresholds::Threshold;
 use kv_wire::feed::Event;
@@ -169,17 +170,21 @@ impl Touched {
         }
         match &self.now {
             Some(_) if report.is_cut => {}
-            Some(now) => report.put(key, target.level >= 4 && self.has_grown(now), |key| {
-                let first = now.pieces.first().map(|(_, piece)| piece.clone());
-                let value = (now.len <= PIECE_BYTES && now.kind == Kind::String)
-                    .then(|| first.unwrap_or_default());
-                Event::Put {
-                    key,
-                    value,
-                    version,
-                    transaction,
-                }
-            }),
+            Some(now) => report.put(
+                key,
+                target.level >= EXTENDED_FEEDS && self.has_grown(now),
+                |key| {
+                    let first = now.pieces.first().map(|(_, piece)| piece.clone());
+                    let value = (now.len <= PIECE_BYTES && now.kind == Kind::String)
+                        .then(|| first.unwrap_or_default());
+                    Event::Put {
+                        key,
+                        value,
+                        version,
+                        transaction,
+                    }
+                },
+            ),
             None if existed => report.changed(key, |key| Event::Delete {
                 key,
                 version,

@@ -2,11 +2,11 @@
 
 use super::budget::{Budget, Failure};
 use crate::formats::absence;
-use crate::formats::command::{LEAST_LEVEL, LEVEL};
 use crate::formats::target::Target;
 use crate::formats::value::{self, Head, PIECE_BYTES, Stored};
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::{ConfigNum, ShardId};
+use kv_redis::level::{ABSENT_VERSIONS, BASELINE, NEWEST};
 use kv_redis::{Deadline, Keyspace, Now, Stat};
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;
@@ -73,7 +73,7 @@ impl<'a> View<'a> {
                 log_ms: now_ms,
                 unix_ms: 0,
             },
-            level: LEAST_LEVEL,
+            level: BASELINE,
         };
         View::of(rows, target)
     }
@@ -218,12 +218,12 @@ impl Keyspace for View<'_> {
 
     /// No other member repeats a read, so it has the newest behaviour at every level.
     fn level(&self) -> u32 {
-        LEVEL
+        NEWEST
     }
 
     fn absence(&mut self, key: &Bytes) -> Result<Option<u64>, Failure> {
         let target = self.target;
-        if target.level < 3 {
+        if target.level < ABSENT_VERSIONS {
             return Ok(None);
         }
         let last = self.last_version(key)?;

@@ -10,6 +10,7 @@ use crate::formats::state::Counters;
 use crate::formats::target::Target;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_redis::level::COUNTED_COPIES;
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::execute::{self, Atomic};
@@ -45,14 +46,14 @@ impl Allowance {
     /// Counts the long values that a write has read or made against the writes behind it, from
     /// level 6 on. Otherwise one entry of short commands such as `COPY` could make gigabytes.
     pub(crate) fn count_copies(&mut self, level: u32, bytes: usize) {
-        if level >= 6 && bytes > Threshold::StringBlock.usual() {
+        if level >= COUNTED_COPIES && bytes > Threshold::StringBlock.usual() {
             self.work += 2 * bytes as u64;
         }
     }
 
     /// Whether no further write may begin in this entry.
     pub(crate) fn is_spent(&self, level: u32) -> bool {
-        level >= 6 && self.work >= Threshold::LightWork.get() as u64
+        level >= COUNTED_COPIES && self.work >= Threshold::LightWork.get() as u64
     }
 
     /// The outcomes of a write that is not stored yet, or its failure if they could not be kept.

@@ -8,6 +8,7 @@ use crate::formats::absence;
 use crate::formats::command::{Ack, Enter, Skip, refused};
 use crate::formats::state::{Counters, Layout, ShardRange, ShardRow, from_runs};
 use ctrler_client::config::{GroupId, SHARDS, ShardId};
+use kv_redis::level::ABSENT_VERSIONS;
 use kv_wire::api::ShardState;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
@@ -214,7 +215,7 @@ pub(crate) fn change(
                 Change::Arrive(from) => ShardRow::arriving(num, from),
                 _ => ShardRow::serving(num),
             };
-            if row.accepts() && apply.shards.level() >= 3 {
+            if row.accepts() && apply.shards.level() >= ABSENT_VERSIONS {
                 absence::deleted(apply.rows, (shard, num), absence::ALL_KEYS, 0)?;
             }
             apply.shards.insert(shard, row);

@@ -8,6 +8,7 @@ use crate::formats::command::{Ack, refused};
 use crate::formats::state::Cursor;
 use crate::formats::{absence, keys};
 use ctrler_client::config::{ConfigNum, ShardId};
+use kv_redis::level::ABSENT_VERSIONS;
 use kv_wire::api::ShardState;
 use raft::store::StoreError;
 
@@ -62,7 +63,7 @@ pub(crate) fn install(
         apply.keys.counters_mut(shard),
     )?;
     here.changes = here.changes.max(chunk.changes);
-    if level >= 3 {
+    if level >= ABSENT_VERSIONS {
         apply.keys.counters_mut(shard).more.created = here.changes;
         // From a group of level 2 no deletions arrive: any key may have been deleted there.
         let (copy, all) = ((shard, incarnation), absence::ALL_KEYS);

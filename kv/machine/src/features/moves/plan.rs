@@ -1,13 +1,14 @@
 //! The decisions of the mover, as pure functions. The tests' model of migrations uses them, too.
 
 use crate::formats::chunk::Chunk;
-use crate::formats::command::{Command, Enter, LEAST_LEVEL, Skip};
+use crate::formats::command::{Command, Enter, Skip};
 use crate::formats::copy_passes::{LOST_CHANGES, Next, Position};
 use crate::formats::query::{PendingWork, PullReply, Query};
 use crate::formats::state::Cursor;
 use crate::formats::wire::moves::{GroupRef, MAX_SHARDS, MoveCall, MoveReply, MoveRequest};
 use ctrler_client::cancel::{Cancel, Fates};
 use ctrler_client::config::{Config, ConfigNum, GroupId, Record, ShardId};
+use kv_redis::level::BASELINE;
 use kv_wire::api::{ShardState, ShardStatus};
 use std::collections::BTreeMap;
 
@@ -208,7 +209,7 @@ pub fn position(pending_work: &PendingWork, shard: ShardId, num: ConfigNum) -> O
 /// The request with which a group of this level asks for rows. A copy that has begun goes on in the
 /// same way: in rounds, or in the chunks of a frozen copy, as at level 2.
 pub fn request(shard: ShardId, from: Position, level: u32) -> MoveRequest {
-    if level > LEAST_LEVEL && (from.attempt > 0 || from == Position::default()) {
+    if level > BASELINE && (from.attempt > 0 || from == Position::default()) {
         return MoveRequest::CopyAt { shard, from, level };
     }
     let from = from.cursor;
@@ -299,7 +300,7 @@ pub fn judge(ask: &MoveCall, me: Option<GroupRef>) -> Step {
                 MAX_SHARDS
             )))
         }
-        MoveRequest::Pull { shard, from } => pull(*shard, from, LEAST_LEVEL),
+        MoveRequest::Pull { shard, from } => pull(*shard, from, BASELINE),
         MoveRequest::PullAt { shard, from, level } => pull(*shard, from, *level),
         MoveRequest::Copy { shard, from } => copy(*shard, from, 3),
         MoveRequest::CopyAt { shard, from, level } => copy(*shard, from, *level),

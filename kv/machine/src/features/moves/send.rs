@@ -13,6 +13,7 @@ use crate::formats::row::number;
 use crate::formats::state::{CopyPasses, Cursor, ShardRow};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_redis::level::COPY_PASSES;
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 
@@ -41,7 +42,7 @@ impl Moves {
         asked: &Position,
         level: u32,
     ) -> Result<PullReply, StoreError> {
-        if shards.level() < 3 {
+        if shards.level() < COPY_PASSES {
             return Ok(PullReply::NoRounds);
         }
         let CopyPasses {

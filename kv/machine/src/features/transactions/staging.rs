@@ -19,6 +19,7 @@ use crate::formats::txn::{KnownOutcome, Lock, Stage, Staging};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::Note;
+use kv_redis::level::ORDERED_STAGED_MESSAGES;
 use kv_thresholds::Threshold;
 use kv_wire::read_only::{READ_ONLY, refuses_part};
 use kv_wire::step::{Obstacle, StepReply};
@@ -258,8 +259,10 @@ impl Transactions {
                 store_part(apply, target, id.into(), &part, is_cut, holds)?;
                 // The last key may have further changes. From level 5 on, messages come in the
                 // order in which they were sent, and so say nothing of those that follow.
-                let counts =
-                    |note: &&Note| apply.shards.level() < 5 || !matches!(note, Note::Published(_));
+                let counts = |note: &&Note| {
+                    apply.shards.level() < ORDERED_STAGED_MESSAGES
+                        || !matches!(note, Note::Published(_))
+                };
                 let noted = part.notes.iter().filter(counts).map(Note::subject);
                 let changed = part.changes.iter().map(|(key, _)| key);
                 let last = changed.chain(noted).max().cloned().unwrap_or_default();

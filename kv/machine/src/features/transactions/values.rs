@@ -17,6 +17,7 @@ use crate::formats::value::PIECE_BYTES;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::Note;
+use kv_redis::level::{POP_RETURNS, REFINED_TRANSACTIONS, TRANSACTIONS};
 use kv_redis::{Keyspace, KeyspaceMut, Kind};
 use kv_wire::api::{MAX_FOUND_BYTES, MAX_VALUE, Response};
 use kv_wire::execute::long_value;
@@ -31,7 +32,7 @@ use kv_wire::txn::{
 use raft::store::{Rows, StoreError};
 
 pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Result<(), String> {
-    if shards.level() < 3 {
+    if shards.level() < TRANSACTIONS {
         let (group, level) = (shards.group(), shards.level());
         let reason = format!("it needs feature level 3, and group {group} has {level}");
         return Err(kv_wire::too_new::refusal(&reason));
@@ -58,7 +59,7 @@ impl<'a> Audiences<'a> {
 
     fn of(self, target: &Target, key: &Bytes) -> Audience {
         let audience = self.hearers.of(key);
-        if target.level < kv_redis::returns::LEVEL {
+        if target.level < POP_RETURNS {
             return audience;
         }
         match self.returns.is_popped(target, key) {
@@ -152,7 +153,7 @@ pub(super) fn look_to_change(
 
 /// Deletes a key. If it is absent, the transaction has created it too, which a `WATCH` must notice.
 fn delete(changes: &mut Changes<'_>, key: &Bytes) -> Result<(), Failure> {
-    if !changes.delete(key)? && changes.level() >= 4 {
+    if !changes.delete(key)? && changes.level() >= REFINED_TRANSACTIONS {
         changes.set(key, Bytes::new(), None)?;
         changes.delete(key)?;
     }

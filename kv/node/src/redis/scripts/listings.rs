@@ -128,7 +128,7 @@ impl Listings {
             bytes => Err(Reply::error(values_above(
                 store.capacity().read,
                 bytes,
-                kv_machine::command::LEVEL,
+                kv_redis::level::NEWEST,
             ))),
         }
     }

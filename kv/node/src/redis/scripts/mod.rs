@@ -35,6 +35,7 @@ use futures_util::future::join;
 use inquiries::Ask;
 use kv_engine::Plain;
 use kv_engine::are_spread;
+use kv_redis::level::JSON;
 use kv_redis::table::{Killed, Library, Script};
 use kv_redis::{Reply, Words, number};
 use kv_script::Code;
@@ -47,9 +48,6 @@ use runs::Runs;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The first feature level that has the commands of JSON.
-const JSON_LEVEL: u32 = 5;
 
 /// What the scripts of a server share.
 pub(super) struct Scripts {
@@ -177,7 +175,7 @@ impl Scripts {
             return caller.store.compute(Plain::new(ops.collect())).await;
         }
         // A script finds out only while it runs whether it needs the commands of JSON.
-        caller.store.has_level(JSON_LEVEL).await?;
+        caller.store.has_level(JSON).await?;
         let flushes = |task: &Task| matches!(task, Task::Library(Library::ScriptFlush, _));
         let flushes = tasks.iter().any(flushes);
         let (mut steps, mut unshared) = (Vec::with_capacity(tasks.len()), Vec::new());

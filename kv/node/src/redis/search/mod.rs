@@ -4,10 +4,10 @@ mod groups;
 
 use super::command_context::CommandContext;
 use crate::catalogue;
-use crate::server::service::search::LEVEL;
 use bytes::Bytes;
 use ctrler_client::users::Right;
 use groups::Groups;
+use kv_redis::level::SEARCH_INDEXES;
 use kv_redis::table::{self, Search};
 use kv_redis::{Op, Protocol, Reply};
 use kv_search::{Command, CommandResult, Definition, MAX_CATALOGUE_BYTES, MAX_INDEXES, shown};
@@ -129,9 +129,10 @@ impl Call {
     async fn create(&self, name: &Bytes, args: &[Bytes]) -> CommandResult<Reply> {
         if self.database != 0 {
             return exactly("Cannot create index on db != 0");
-        } else if !self.store.has_level(LEVEL).await? {
+        } else if !self.store.has_level(SEARCH_INDEXES).await? {
             let level = self.store.level();
-            let reason = format!("it needs feature level {LEVEL}, and the cluster has {level}");
+            let reason =
+                format!("it needs feature level {SEARCH_INDEXES}, and the cluster has {level}");
             return Err(self.store.refusal(kv_engine::Failure::too_new(&reason)));
         }
         let definition = Arc::new(Definition::parse(args)?);

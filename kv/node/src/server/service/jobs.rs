@@ -7,6 +7,7 @@ use ctrler_client::config::ShardId;
 use kv_engine::SenderTimes;
 use kv_machine::command::Command;
 use kv_machine::query::Query;
+use kv_redis::level::JOBS;
 use kv_wire::api::Response;
 use kv_wire::step::StepReply;
 use kv_wire::txn_batch::JobsRequest;
@@ -36,7 +37,7 @@ impl KvService {
             .inspect_typed(Query::Presence(shard, Bytes::new()))
             .await;
         match Served::of_read(here.map_err(|_| Response::Busy)).into_response() {
-            Response::StepReply(_) if self.wakeup.level() >= 5 => {}
+            Response::StepReply(_) if self.wakeup.level() >= JOBS => {}
             Response::StepReply(_) => {
                 return Response::Malformed("jobs need feature level 5".into()).into();
             }

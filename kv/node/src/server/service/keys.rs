@@ -10,6 +10,7 @@ use kv_machine::command::Command;
 use kv_machine::lock_queue::Intent;
 use kv_machine::query::{Answer, Query};
 use kv_redis::Deadline;
+use kv_redis::level::LOGGED_CLOCKS;
 use kv_wire::api::Response;
 use kv_wire::step::Share;
 use raft::measure::{Kind, Limit, Operation, Stopwatch};
@@ -91,7 +92,7 @@ impl KvService {
         let reply = read.map_err(|error| self.unread(error))?;
         let level = self.wakeup.level();
         // A term has begun meanwhile, and the state that was read may lack the outage before it.
-        let lacks_outage = level >= clocks::LEVEL && clocks_term < self.replica.leader().1;
+        let lacks_outage = level >= LOGGED_CLOCKS && clocks_term < self.replica.leader().1;
         match lacks_outage || level < LOWEST_SERVED {
             true => Err(Response::Busy),
             false => Ok(reply),

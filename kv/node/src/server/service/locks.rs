@@ -13,6 +13,7 @@ use kv_machine::lock_queue::Intent;
 use kv_machine::query::{Answer, Query};
 use kv_machine::reply::Reply;
 use kv_machine::write::is_flush;
+use kv_redis::level::REFINED_WAITS;
 use kv_wire::api::Response;
 use kv_wire::step::{LockOwner, Obstacle, Step, StepReply};
 use kv_wire::txn::{Call, TxnId, check_keys};
@@ -221,7 +222,9 @@ impl KvService {
                 self.write(command, false, deadline, watch).await
             }
             // In the simulation such a member stands for one of release 0.5.0.
-            Call::NumberedQueue(_) | Call::AgedJobs(..) | Call::AwaitTime(_) if self.reads < 6 => {
+            Call::NumberedQueue(_) | Call::AgedJobs(..) | Call::AwaitTime(_)
+                if self.reads < REFINED_WAITS =>
+            {
                 Response::Malformed("a request that this version does not know".into()).into()
             }
             Call::AwaitTime(unix_ms) => self.await_time(unix_ms, deadline).await.into(),

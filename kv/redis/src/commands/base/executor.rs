@@ -8,6 +8,7 @@ use super::operation::Level;
 use super::sent::{Attempt, Stamp};
 use super::signature::{Predicate, Signature};
 use crate::Reply;
+use crate::level::{CORRECTED_STREAMS, FURTHER_OPTIONS};
 use bytes::Bytes;
 
 /// Reads the arguments of a request, and carries it out.
@@ -40,7 +41,7 @@ impl Revision {
     /// New options of level 4.
     pub(crate) const fn of_options(needed_by: Predicate, run: Function) -> Revision {
         Revision {
-            level: Level(4),
+            level: Level(FURTHER_OPTIONS),
             needed_by,
             corrects: false,
             run,
@@ -50,7 +51,7 @@ impl Revision {
     /// A corrected result of level 5.
     pub(crate) const fn corrected(run: Function) -> Revision {
         Revision {
-            level: Level(5),
+            level: Level(CORRECTED_STREAMS),
             needed_by: |_| false,
             corrects: true,
             run,

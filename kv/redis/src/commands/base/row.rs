@@ -8,7 +8,6 @@ use super::executor::{Executor, Function, Revision};
 use super::movable::Movable;
 use super::op::Op;
 use super::operation::Level;
-use super::sent::FIRST_LEVEL;
 use super::signature::{self, Predicate, Signature, Wait};
 use crate::{Reply, database, level};
 use bytes::Bytes;
@@ -256,7 +255,7 @@ impl Row {
         revisions: &'static [Revision],
     ) -> Command {
         let signature = self.signature;
-        assert!(level.0 >= FIRST_LEVEL, "no lower level has words");
+        assert!(level.0 >= level::COLLECTIONS, "no lower level has words");
         assert!(
             signature.waits.is_some() == has_word(self.row.flags, "blocking"),
             "a row has `waits` if it blocks"

@@ -2,13 +2,10 @@
 
 use super::operation::Level;
 use crate::Protocol;
+use crate::level::{COLLECTIONS, CORRECTED_STREAMS, POP_RETURNS};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The first level that has such commands.
-pub(crate) const FIRST_LEVEL: u32 = 3;
-/// The level of an [`Attempt::Return`].
-pub(crate) const RETURN_LEVEL: u32 = 6;
 /// The bits of an encoded [`Stamp`] that hold its attempt.
 const ATTEMPT_BITS: u32 = 4;
 
@@ -54,7 +51,7 @@ pub(crate) struct Stamp {
 
 impl From<Stamp> for u32 {
     fn from(Stamp { level, attempt }: Stamp) -> u32 {
-        (level.0 - FIRST_LEVEL) << ATTEMPT_BITS | attempt as u32
+        (level.0 - COLLECTIONS) << ATTEMPT_BITS | attempt as u32
     }
 }
 
@@ -66,11 +63,11 @@ impl TryFrom<u32> for Stamp {
             0 => Attempt::First,
             1 => Attempt::Again,
             2 => Attempt::Probe,
-            3 if FIRST_LEVEL + (number >> ATTEMPT_BITS) >= 5 => Attempt::FirstProbe,
-            4 if FIRST_LEVEL + (number >> ATTEMPT_BITS) == RETURN_LEVEL => Attempt::Return,
+            3 if COLLECTIONS + (number >> ATTEMPT_BITS) >= CORRECTED_STREAMS => Attempt::FirstProbe,
+            4 if COLLECTIONS + (number >> ATTEMPT_BITS) == POP_RETURNS => Attempt::Return,
             _ => return Err("not an attempt"),
         };
-        let level = Level(FIRST_LEVEL + (number >> ATTEMPT_BITS));
+        let level = Level(COLLECTIONS + (number >> ATTEMPT_BITS));
         Ok(Stamp { level, attempt })
     }
 }

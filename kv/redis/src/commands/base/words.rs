@@ -6,9 +6,10 @@ use super::arguments::{Call, Parsed, wrong_number};
 use super::context::Cx;
 use super::executor::Executor;
 use super::operation::{Level, Properties};
-use super::sent::{Attempt, RETURN_LEVEL, Sent, Stamp};
+use super::sent::{Attempt, Sent, Stamp};
 use super::signature::{Signature, places, takes};
 use crate::collection::db::{Db, reading, writing};
+use crate::level::POP_RETURNS;
 use crate::memory::Memory;
 use crate::{Keyspace, KeyspaceMut, Protocol, Reply};
 use bytes::Bytes;
@@ -154,7 +155,7 @@ impl Words {
     pub(crate) fn as_return(&self, stamp: u64) -> Words {
         let mut words = self.in_attempt(Attempt::Return);
         let sent = &mut Arc::make_mut(&mut words.0).sent;
-        (sent.stamp.level, sent.unix_ms) = (Level(RETURN_LEVEL), stamp);
+        (sent.stamp.level, sent.unix_ms) = (Level(POP_RETURNS), stamp);
         words
     }
 

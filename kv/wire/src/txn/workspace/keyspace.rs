@@ -7,6 +7,7 @@ use crate::op::{MAX_STRING, MAX_VALUE};
 use crate::txn::{ABSENT, KeyState, RemainingTtl};
 use bytes::{Bytes, BytesMut};
 use kv_redis::channels::{Classes, Message, Note};
+use kv_redis::level::REFINED_TRANSACTIONS;
 use kv_redis::popped::PopEvent;
 use kv_redis::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat, size_seen};
 use kv_thresholds::Threshold;
@@ -176,7 +177,7 @@ impl KeyspaceMut for Workspace<'_> {
     }
 
     fn is_copy(&self) -> bool {
-        self.level > 3
+        self.level >= REFINED_TRANSACTIONS
     }
 
     fn may_cut(&self) -> bool {

@@ -4,7 +4,7 @@ use super::{Nemesis, Running};
 use crate::campaign::fault::{Down, Fault};
 use crate::sim::upgrades::PREVIOUS;
 use kv_admin::upgrade::UpgradeError;
-use kv_machine::command::LEVEL;
+use kv_redis::level::NEWEST;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -15,7 +15,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 impl Nemesis {
     pub(super) async fn upgrade(&self, running: &Running<'_>) {
         match running.fault {
-            Fault::Upgrade { how, .. } => self.install(running, *how, LEVEL).await,
+            Fault::Upgrade { how, .. } => self.install(running, *how, NEWEST).await,
             Fault::Downgrade { how, .. } => self.install(running, *how, PREVIOUS).await,
             Fault::Finish => self.finish(running).await,
             other => unreachable!("no step of an upgrade: {other:?}"),
@@ -26,7 +26,7 @@ impl Nemesis {
         for key in &running.hit {
             self.machines.hold(*key, how).await;
             let is_down = !self.machines.cluster.nodes.is_up(*key);
-            if reads == LEVEL || is_down && self.finishing.load(Ordering::Relaxed) == 0 {
+            if reads == NEWEST || is_down && self.finishing.load(Ordering::Relaxed) == 0 {
                 let (group, place) = self.machines.site(*key);
                 self.machines.cluster.install(group, place, reads);
                 self.works(running, true);

@@ -3,21 +3,22 @@
 use super::recorder::{Recorder, claim, seq};
 use kv_machine::archive::Stamp;
 use kv_machine::backup::{BackupStepReply, Load, Step};
-use kv_machine::command::{Command, LEVEL};
+use kv_machine::command::Command;
 use kv_machine::record::{Record, Value};
 use kv_machine::value::PIECE_BYTES;
+use kv_redis::level::NEWEST;
 use kv_wire::feed::Call;
 use world::codec::decode;
 
 pub fn record(log: &mut Recorder) {
-    log.start(3, LEVEL, &[3, 3, 19]);
+    log.start(3, NEWEST, &[3, 3, 19]);
     log.fill();
     // Its records would have megabytes of zeros.
     log.redis(0, "del {b}sparse");
     let records = [backup(log), long_string()].concat();
     broken_holds(log);
     cuts(log);
-    log.start(4, LEVEL, &[4, 4, 19]);
+    log.start(4, NEWEST, &[4, 4, 19]);
     log.subscribe();
     restore(log, &records);
 }

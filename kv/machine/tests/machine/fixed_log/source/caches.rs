@@ -2,14 +2,15 @@
 //! the pause of its time of day, and the lists of small databases.
 
 use super::recorder::{Recorder, claim};
-use kv_machine::command::{Command, LEVEL};
+use kv_machine::command::Command;
 use kv_redis::eviction::{Limit, Policy};
+use kv_redis::level::NEWEST;
 use kv_wire::feed::{Call, Pause, Topic};
 use kv_wire::step::Step;
 use kv_wire::txn::Notice;
 
 pub fn record(log: &mut Recorder) {
-    log.start(14, LEVEL, &[14, 14, 19]);
+    log.start(14, NEWEST, &[14, 14, 19]);
     log.subscribe();
     log.feed(Call::Join(Topic::Names));
     log.fill();

@@ -3,8 +3,9 @@
 use super::recorder::{Recorder, SHARDS, claim, seq};
 use super::requests::ops;
 use bytes::Bytes;
-use kv_machine::command::{Command, LEVEL};
+use kv_machine::command::Command;
 use kv_redis::channels::{Classes, Filter, Kind};
+use kv_redis::level::NEWEST;
 use kv_redis::{Patch, Read, Reply, Write};
 use kv_wire::api::{Op, Outcome, Response};
 use kv_wire::feed::{Call, FeedReply, FeedRequest, Position, Setting, Topic};
@@ -14,7 +15,7 @@ use kv_wire::txn::{ABSENT, Change, Notice, Part, Parts, claims};
 use std::sync::Arc;
 
 pub fn record(log: &mut Recorder) {
-    log.start(2, LEVEL, &[2, 2, 19]);
+    log.start(2, NEWEST, &[2, 2, 19]);
     log.subscribe();
     log.fill();
     sessions(log);
@@ -137,7 +138,7 @@ fn commit(log: &mut Recorder) {
          set {c}t v exat 1900000000; rpush {c}paged 30@#^100; sadd {c}s m; zadd {c}z 1 m; \
          xadd {c}x * f v",
     );
-    let (claims, mut scratch) = (claims(&all, SHARDS), Workspace::new(LEVEL));
+    let (claims, mut scratch) = (claims(&all, SHARDS), Workspace::new(NEWEST));
     let (id, look) = log.lock(0, Step::Begin(11, claims[&0].clone()));
     scratch.add(0, &claims[&0], look);
     log.lock(1, Step::Lock(id, claim("mget {c}n {c}m")));

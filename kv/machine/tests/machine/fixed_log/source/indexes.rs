@@ -5,10 +5,11 @@ use super::moves::{self, Way};
 use super::recorder::{Recorder, claim};
 use super::requests::words;
 use bytes::Bytes;
-use kv_machine::command::{Command, LEVEL};
+use kv_machine::command::Command;
 use kv_machine::index::{Step, Update};
 use kv_machine::index_query::{Chores, IndexQuery, Job};
 use kv_machine::query::Query;
+use kv_redis::level::NEWEST;
 use kv_search::Definition;
 use kv_wire::step;
 use kv_wire::txn::Notice;
@@ -21,7 +22,7 @@ const ON_JSON: &str = "on json stopwords 1 of schema $.title as title text noste
 pub fn record(log: &mut Recorder) {
     let (old, new) = (23, 24);
     for group in [new, old] {
-        log.start(group, LEVEL, &[old, old, new]);
+        log.start(group, NEWEST, &[old, old, new]);
     }
     documents(log, 1);
     log.redis(0, "mset 1100@{b}other#,v");

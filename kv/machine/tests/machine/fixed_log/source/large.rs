@@ -3,7 +3,8 @@
 use super::recorder::{Recorder, SHARDS, claim, seq};
 use super::requests::ops;
 use bytes::Bytes;
-use kv_machine::command::{Command, LEVEL};
+use kv_machine::command::Command;
+use kv_redis::level::NEWEST;
 use kv_wire::api::{Outcome, Response};
 use kv_wire::step::{AtomicWrite, LockOwner, Share, Step, StepReply};
 use kv_wire::txn::effects::{Effects, ReadSetEntry};
@@ -13,7 +14,7 @@ use kv_wire::txn::{Change, Notice, Overwrite, Part, Parts, RemainingTtl, TxnId, 
 use std::sync::Arc;
 
 pub fn record(log: &mut Recorder) {
-    log.start(13, LEVEL, &[13, 13, 19]);
+    log.start(13, NEWEST, &[13, 13, 19]);
     log.subscribe();
     log.fill();
     shared(log);
@@ -37,7 +38,7 @@ pub fn prepare(
     requests: &str,
 ) -> Option<(TxnId, Workspace<'static>)> {
     let all = ops(requests);
-    let (claims, mut scratch) = (claims(&all, SHARDS), Workspace::new(LEVEL));
+    let (claims, mut scratch) = (claims(&all, SHARDS), Workspace::new(NEWEST));
     let home = *claims.keys().next().expect("a key");
     let granted = log.step(home, None, Step::LockAll(locker, claims.clone()));
     let Some(Response::StepReply(StepReply::GrantedAll(id, looks))) = granted else {

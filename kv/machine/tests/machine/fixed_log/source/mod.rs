@@ -13,7 +13,7 @@ mod rounds;
 
 pub use redis::GROUP as REDIS_GROUP;
 
-use kv_machine::command::LEVEL;
+use kv_redis::level::NEWEST;
 use recorder::Recorder;
 
 /// The source still yields a log, which does the same again on new groups. It is left in the
@@ -30,5 +30,5 @@ fn record() {
     rounds::record(log);
     indexes::record(log);
     log.check_replay();
-    log.save(&format!("{}/level-{LEVEL}", env!("CARGO_TARGET_TMPDIR")));
+    log.save(&format!("{}/level-{NEWEST}", env!("CARGO_TARGET_TMPDIR")));
 }

@@ -3,9 +3,10 @@
 use super::recorder::{Recorder, claim, runs, seq};
 use super::requests::ops;
 use ctrler_client::config::{ConfigNum, GroupId};
-use kv_machine::command::{Command, LEAST_LEVEL, LEVEL, Skip};
+use kv_machine::command::{Command, Skip};
 use kv_machine::query::{PendingWork, PullReply, Query};
 use kv_redis::Write;
+use kv_redis::level::{BASELINE, NEWEST};
 use kv_wire::api::Op;
 use kv_wire::step::Step;
 use kv_wire::txn::Notice;
@@ -24,11 +25,11 @@ pub enum Way {
 }
 
 pub fn record(log: &mut Recorder) {
-    log.start(6, LEVEL, &[5, 5, 6]);
+    log.start(6, NEWEST, &[5, 5, 6]);
     log.log(Command::Quota {
         disks: [(1, 1 << 20)].into(),
     });
-    log.start(5, LEVEL, &[5, 5, 6]);
+    log.start(5, NEWEST, &[5, 5, 6]);
     log.subscribe();
     log.fill();
     let session = log.open(0);
@@ -61,9 +62,9 @@ pub fn record(log: &mut Recorder) {
         log.redis(0, "incr {b}n");
     }
 
-    in_chunks(log, [7, 8], [LEAST_LEVEL, LEVEL]);
-    in_chunks(log, [9, 10], [LEVEL, LEAST_LEVEL]);
-    in_chunks(log, [11, 12], [LEVEL, LEVEL]);
+    in_chunks(log, [7, 8], [BASELINE, NEWEST]);
+    in_chunks(log, [9, 10], [NEWEST, BASELINE]);
+    in_chunks(log, [11, 12], [NEWEST, NEWEST]);
     to_older(log);
     cancelled(log);
 }
@@ -77,7 +78,7 @@ fn to_older(log: &mut Recorder) {
         (17, "hsetex {b}k ex 900 fields 1 f v"),
         (26, "json.set {b}k $ 1"),
     ] {
-        log.start(group, LEVEL, &[group, group, 19]);
+        log.start(group, NEWEST, &[group, group, 19]);
         log.redis(shard, request);
         log.enter(num, &[19, group, 19]);
         log.twice(Command::FreezePlain { shard, num });
@@ -88,10 +89,10 @@ fn to_older(log: &mut Recorder) {
         (27, "hsetex {b}k ex 900 fields 1 f v"),
         (28, "json.set {b}k $ 1"),
     ] {
-        log.start(group, LEVEL, &[group, group, 19]);
+        log.start(group, NEWEST, &[group, group, 19]);
         log.redis(shard, request);
         log.enter(num, &[19, group, 19]);
-        for level in LEAST_LEVEL..=LEVEL {
+        for level in BASELINE..=NEWEST {
             log.log(Command::FreezeFor {
                 shard,
                 num,
@@ -108,7 +109,7 @@ fn to_older(log: &mut Recorder) {
 fn cancelled(log: &mut Recorder) {
     let (shard, num, [keeper, dropper, next]) = (0, 2, [20, 21, 22]);
     for group in [next, dropper, keeper] {
-        log.start(group, LEVEL, &[keeper, dropper, next]);
+        log.start(group, NEWEST, &[keeper, dropper, next]);
     }
     log.subscribe();
     log.fill();
@@ -144,7 +145,7 @@ fn in_chunks(log: &mut Recorder, [old, new]: [GroupId; 2], levels: [u32; 2]) {
     let session = log.open(0);
     log.write(0, seq(session, 1), ops("del {b}k3"));
     hand_over(log, 2, [new, old, new], Way::Chunks);
-    log.log(Command::Level { level: LEVEL });
+    log.log(Command::Level { level: NEWEST });
     log.write(0, seq(session, 1), ops("del {b}k3"));
     log.read_back();
 }

@@ -4,8 +4,9 @@ use super::recorder::Recorder;
 use super::requests::{choices, ops, parse, words};
 use bytes::Bytes;
 use ctrler_client::config::GroupId;
-use kv_machine::command::{Command, LEVEL};
+use kv_machine::command::Command;
 use kv_redis::blocking::Blocking;
+use kv_redis::level::NEWEST;
 use kv_redis::{Protocol, Reply};
 use kv_wire::api::{Op, Outcome, Response};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,7 @@ struct Script<'a> {
 }
 
 pub fn record(log: &mut Recorder) {
-    log.start(GROUP, LEVEL, &[GROUP]);
+    log.start(GROUP, NEWEST, &[GROUP]);
     log.subscribe();
     let mut script = Script {
         log,
@@ -70,7 +71,7 @@ impl Script<'_> {
         let Some(op) = parse(&words, self.log.unix_ms()) else {
             return false;
         };
-        let op = op.corrected(LEVEL);
+        let op = op.corrected(NEWEST);
         let keys: Vec<&str> = request.split(' ').filter(|word| is_key(word)).collect();
         for key in &keys {
             if self.forms.insert(key.to_string(), form) != Some(form) {

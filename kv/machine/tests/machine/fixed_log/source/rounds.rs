@@ -3,9 +3,9 @@
 
 use super::large::{changes, decide, effects, prepare, run};
 use super::recorder::{Recorder, claim, seq};
-use kv_machine::command::LEVEL;
 use kv_redis::Reply;
 use kv_redis::channels::{Message, Note};
+use kv_redis::level::NEWEST;
 use kv_wire::api::Outcome;
 use kv_wire::step::{BatchCommit, LockOwner, Step};
 use kv_wire::txn::slices::Slice;
@@ -13,7 +13,7 @@ use kv_wire::txn::{Change, Notice, Part};
 use kv_wire::txn_batch::{BatchLeader, JobOutcome, JobsReport, Receipt};
 
 pub fn record(log: &mut Recorder) {
-    log.start(25, LEVEL, &[25, 25, 19]);
+    log.start(25, NEWEST, &[25, 25, 19]);
     log.subscribe();
     log.fill();
     rounds(log);

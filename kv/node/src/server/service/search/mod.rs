@@ -23,6 +23,7 @@ use kv_machine::index_query::{Batch, DocumentState, IndexQuery, Overview};
 use kv_machine::inspect::inspect;
 use kv_machine::query::{self, Query};
 use kv_redis::Reply;
+use kv_redis::level::SEARCH_INDEXES;
 use kv_search::messages::{Answer, Counts, IndexReply, IndexRequest, SearchPass, Status, Task};
 use kv_search::{Definition, Entry, IndexId};
 use kv_wire::api::Response;
@@ -36,8 +37,6 @@ use world::codec::{decode, encode};
 use world::sync::lock;
 use write_throttle::WriteThrottle;
 
-/// The feature level that has indexes.
-pub(crate) const LEVEL: u32 = 5;
 /// A request is answered after about so long, with what has been done.
 const SLICE: Duration = Duration::from_millis(250);
 /// A search is forgotten when it has not been asked about for so long.
@@ -221,8 +220,9 @@ impl RequestContext<'_> {
                 Response::StepReply(_) => Response::Busy,
                 refusal => refusal,
             }));
-        } else if let (level @ ..LEVEL, group) = (service.wakeup.level(), service.group) {
-            let reason = format!("it needs feature level {LEVEL}, and group {group} has {level}");
+        } else if let (level @ ..SEARCH_INDEXES, group) = (service.wakeup.level(), service.group) {
+            let reason =
+                format!("it needs feature level {SEARCH_INDEXES}, and group {group} has {level}");
             return Err(EarlyExit::retry(Response::Malformed(reason)));
         } else if overview.is_taken {
             let reason = "another index has the hash of this one: change its definition";
