@@ -14,6 +14,9 @@ use ctrler_client::config::{
 use std::collections::{BTreeMap, BTreeSet};
 use world::net::address::check_address;
 
+/// Follows the group in the refusal of a change that needs it as a member. `kvctl cancel` reads it.
+pub const NOT_A_MEMBER: &str = "is not a member";
+
 /// The record of every group that ever joined.
 pub type Records = BTreeMap<GroupId, Record>;
 
@@ -433,9 +436,9 @@ fn not_a_member(group: GroupId, latest: &Version) -> String {
         ""
     };
     match members.is_empty() {
-        true => format!("group {group} is not a member: there are no members"),
+        true => format!("group {group} {NOT_A_MEMBER}: there are no members"),
         false => format!(
-            "group {group} is not a member: expected one of {}{more}",
+            "group {group} {NOT_A_MEMBER}: expected one of {}{more}",
             members.join(", ")
         ),
     }

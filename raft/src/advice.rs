@@ -1,11 +1,13 @@
 //! What an operator is told about a server that its group refuses. The remedy comes first, then the
 //! reason. `kvctl status` begins a new line at each "; ".
 
+use raft_api::phrases::{MEMBER_COMMAND, START_EMPTY, split_at_member_command};
+
 /// For a server that shows up as member `node` with another disk than that member's.
 pub(crate) fn emptied(group: u64, node: u64) -> String {
     format!(
-        "run `kvctl member replace {group} {node}`; the directory of node {node} was emptied, and it \
-         does not come back under its old number"
+        "run `{MEMBER_COMMAND} replace {group} {node}`; the directory of node {node} was emptied, \
+         and it does not come back under its old number"
     )
 }
 
@@ -23,19 +25,19 @@ pub(crate) fn emptied_again(
             emptied(group, node)
         ),
         None => format!(
-            "run `kvctl member add {group} {address}`; its directory was emptied, and its flags name \
-             node {former}, which is no member any more"
+            "run `{MEMBER_COMMAND} add {group} {address}`; its directory was emptied, and its \
+             flags name node {former}, which is no member any more"
         ),
     }
 }
 
 /// For a member whose directory lacks what the member has promised, for this reason.
 pub(crate) fn outdated(group: u64, node: u64, reason: &str) -> String {
-    format!("start it empty and run `kvctl member replace {group} {node}`; {reason}")
+    format!("{START_EMPTY} and run `{MEMBER_COMMAND} replace {group} {node}`; {reason}")
 }
 
 /// Whether a reason says what to do. Every peer gives the same one, so it is shown once, and
 /// without those that only follow from it.
 pub(crate) fn has_remedy(reason: &str) -> bool {
-    reason.contains("`kvctl member ")
+    split_at_member_command(reason).is_some()
 }

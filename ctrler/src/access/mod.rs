@@ -17,7 +17,7 @@ pub mod secret;
 pub mod sessions;
 
 pub use native::Refusal;
-pub use rights::{Caller, Denied, Rights, ticket};
+pub use rights::{Caller, Denied, LACKS_RIGHT, Rights, ticket};
 
 use ctrler_client::users::Users;
 use ctrler_client::users::patch::News;

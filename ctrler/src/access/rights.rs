@@ -7,6 +7,8 @@ use std::sync::Arc;
 use world::net::Hello;
 use world::net::credentials::{DENIED, Login};
 
+/// Stands between the user and the right in a refusal. `kvctl` tells it from a bad login by this.
+pub const LACKS_RIGHT: &str = " lacks the right ";
 /// Most bytes of a key that a refusal repeats.
 const SHOWN: usize = 128;
 
@@ -199,7 +201,7 @@ impl Rights {
             return Ok(());
         }
         let name = self.user().map_or("", |(name, _)| name);
-        let lacks = format!("{DENIED}the user {name} lacks the right {right}");
+        let lacks = format!("{DENIED}the user {name}{LACKS_RIGHT}{right}");
         Err(match (right, &key[..key.len().min(SHOWN)]) {
             (Right::Admin, _) => lacks,
             (_, []) => format!("{lacks} on all keys"),

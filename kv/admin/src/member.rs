@@ -1,6 +1,7 @@
 //! Asks one member of a group, and reads its answer.
 
 use kv_client::api::{CHANNEL, Request, Response};
+use raft_api::phrases::MEMBER_COMMAND;
 use raft_api::{Member, MemberKind, ReplicaStatus};
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +61,8 @@ pub fn advise(at: &str, page: &mut ReplicaStatus, members: &[Member]) {
     {
         let (group, node) = (page.group, was.node);
         page.not_voting = Some(format!(
-            "run `kvctl member replace {group} {node}`; the directory of node {node} was emptied"
+            "run `{MEMBER_COMMAND} replace {group} {node}`; the directory of node {node} was \
+             emptied"
         ));
     }
 }

@@ -4,6 +4,7 @@ use super::args::{Common, autopilot::Cancel};
 use super::table::shards;
 use super::{Failure, Io, exit};
 use ctrler::cancel::{self, Step};
+use ctrler::change::NOT_A_MEMBER;
 use ctrler_client::ClientError;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_admin::survey::{Survey, Surveyor};
@@ -149,11 +150,9 @@ pub(super) async fn cancel(
 
 fn advised(error: ClientError) -> ClientError {
     match error {
-        ClientError::Invalid(why) if why.contains("is not a member") => {
-            ClientError::Invalid(format!(
-                "{why}. It is leaving, so first give its shards to another one with `kvctl move`"
-            ))
-        }
+        ClientError::Invalid(why) if why.contains(NOT_A_MEMBER) => ClientError::Invalid(format!(
+            "{why}. It is leaving, so first give its shards to another one with `kvctl move`"
+        )),
         error => error,
     }
 }

@@ -3,6 +3,7 @@
 use super::{Failure, exit};
 use bytes::Bytes;
 use clap::Args;
+use ctrler::access::LACKS_RIGHT;
 use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -149,7 +150,7 @@ pub(super) fn password(text: &[u8]) -> Result<Bytes, String> {
 
 /// Whether this is a server's refusal of a user who is logged in, and has too few rights.
 pub(super) fn lacks_right(refusal: &str) -> bool {
-    refusal.starts_with(DENIED) && refusal.contains(" lacks the right ")
+    refusal.starts_with(DENIED) && refusal.contains(LACKS_RIGHT)
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ pub(super) async fn controllers(client: &Client, common: &Common) -> Result<bool
             chosen.map_err(|error| Failure::no(format!("{error}\n{hint}")))?;
             return Ok(true);
         };
-        if let Some(denial) = errors.iter().find(|error| is_denial(error)) {
+        if let Some(denial) = errors.iter().find(|error| error.is_denial()) {
             return Err(Failure::no(denial.to_string()));
         }
         let strangers = errors.iter().all(is_refusal);
@@ -61,7 +61,7 @@ pub(super) async fn explain(client: &Client, failure: Failure, was_admitted: boo
 
 /// What `failure` becomes when no controller has let the user in, for these reasons.
 fn denied(errors: &[CallError], failure: Failure) -> Failure {
-    match errors.iter().find(|error| is_denial(error)) {
+    match errors.iter().find(|error| error.is_denial()) {
         Some(denial) => Failure::no(format!("{denial}\n{}", failure.message).trim_end()),
         // Repeated refusals come ever more slowly, so the command's own may be the last one.
         None if failure.message.contains(DENIED) => Failure::no(failure.message),
@@ -71,11 +71,6 @@ fn denied(errors: &[CallError], failure: Failure) -> Failure {
 
 fn is_refusal(error: &CallError) -> bool {
     matches!(error, CallError::Refused { .. })
-}
-
-/// True if TLS or a login stands in the way.
-fn is_denial(error: &CallError) -> bool {
-    matches!(error, CallError::Refused { reason, .. } if reason.starts_with(DENIED))
 }
 
 /// True for a refused connection. The reason is the text of the system's error.

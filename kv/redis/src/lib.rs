@@ -48,3 +48,6 @@ pub use reply::{Protocol, Reply};
 pub const MAX_VALUE: usize = 8 << 20;
 /// Longest string from feature level 4 on, bytes.
 pub const MAX_STRING: usize = 128 << 20;
+
+/// The line that `INFO keyspace` has in the place of the databases if a group does not answer.
+pub const KEYSPACE_UNAVAILABLE: &str = "keyspace_unavailable:1";

@@ -7,7 +7,7 @@ use crate::entry::{Entry, Section};
 use crate::messages::{Counts, Hit, MAX_ANSWER};
 use crate::query::Node;
 use crate::request::{Output, Page, Request};
-use crate::{CommandResult, fail, text};
+use crate::{CommandResult, TOO_LARGE_UNIT, fail, text};
 use bytes::Bytes;
 use kv_redis::double;
 
@@ -120,7 +120,10 @@ impl Request {
         }
         match row.size() <= MAX_ROW {
             true => Ok(()),
-            false => fail(format_args!("one result has at most {} MiB", MAX_ROW >> 20)),
+            false => fail(format_args!(
+                "one result has at most {} {TOO_LARGE_UNIT}",
+                MAX_ROW >> 20
+            )),
         }
     }
 

@@ -65,6 +65,10 @@ pub const MAX_DEPTH: usize = 128;
 /// Most results up to the end of a page, and most nearest neighbours.
 pub const MAX_RESULTS: usize = 1_000_000;
 
+/// The unit in every error of a search whose results are too large. These errors travel as text,
+/// and `FT.DROPINDEX … DD` knows by this word that it has to ask for fewer results.
+pub const TOO_LARGE_UNIT: &str = "MiB";
+
 /// The error is the command's reply.
 pub type CommandResult<T> = Result<T, Reply>;
 
@@ -81,7 +85,8 @@ fn unsupported<T>(what: impl std::fmt::Display) -> CommandResult<T> {
 pub fn too_large(key: &[u8]) -> Reply {
     let (key, mib) = (shown(key), messages::MAX_ANSWER >> 20);
     Reply::error(format_args!(
-        "`{key}` has more than {mib} MiB: name the fields that you need, with RETURN or LOAD"
+        "`{key}` has more than {mib} {TOO_LARGE_UNIT}: name the fields that you need, \
+         with RETURN or LOAD"
     ))
 }
 

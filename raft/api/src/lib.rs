@@ -4,6 +4,7 @@
 
 mod health;
 mod members;
+pub mod phrases;
 mod session;
 mod status;
 

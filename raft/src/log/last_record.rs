@@ -142,9 +142,10 @@ pub(super) fn restore(disk: &Disk, segments: &mut [Found]) -> Result<bool, LogEr
     };
     match decode(&bytes) {
         Contents::Record(place, record) => Ok(put_back(place, record, segments)?),
-        Contents::UnknownVersion(version) => Err(LogError::Damaged {
+        Contents::UnknownVersion(version) => Err(LogError::UnknownFormat {
             path: disk.path(PATH),
-            reason: format!("format {version} is not known to this program"),
+            format: "format",
+            version,
         }),
         Contents::Bad => Ok(false),
     }

@@ -168,6 +168,16 @@ pub enum LogError {
         /// What is wrong with it.
         reason: String,
     },
+    /// A file is intact, and of a format that another build reads.
+    #[error("{path}: {format} {version} is not known to this program")]
+    UnknownFormat {
+        /// The file.
+        path: PathBuf,
+        /// What the message calls the format of such files.
+        format: &'static str,
+        /// The version in its header.
+        version: u32,
+    },
     /// The segments belong to another group, node or disk.
     #[error("{path} belongs to {found}, not to {expected}")]
     Foreign {
@@ -181,16 +191,6 @@ pub enum LogError {
     /// The disk failed. The log must not be used again.
     #[error(transparent)]
     Io(#[from] std::io::Error),
-}
-
-/// How the reason ends for which an intact segment of another build is refused.
-const UNKNOWN_FORMAT: &str = "is not known to this program";
-
-impl LogError {
-    /// Whether the log is intact, and of a format that another build reads.
-    pub(crate) fn is_unknown_format(&self) -> bool {
-        matches!(self, LogError::Damaged { reason, .. } if reason.ends_with(UNKNOWN_FORMAT))
-    }
 }
 
 /// The error for a write that the caller should not have asked for.

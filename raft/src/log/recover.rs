@@ -28,7 +28,8 @@ impl Log {
     /// # Errors
     ///
     /// [`LogError::Damaged`] when the node's last term cannot be known, [`LogError::Foreign`] when
-    /// the log belongs to another owner.
+    /// the log belongs to another owner, [`LogError::UnknownFormat`] when only another build reads
+    /// it.
     pub fn open(
         disk: impl Into<Ledger>,
         owner: LogOwner,

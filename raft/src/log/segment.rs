@@ -283,9 +283,10 @@ fn read_header(reader: &Reader, number: u64, path: &Path) -> Result<HeaderCopies
                 good.get_or_insert((id, *header));
             }
             HeaderCopy::UnknownVersion(version) => {
-                return Err(LogError::Damaged {
+                return Err(LogError::UnknownFormat {
                     path: path.to_path_buf(),
-                    reason: format!("log format {version} {}", super::UNKNOWN_FORMAT),
+                    format: "log format",
+                    version,
                 });
             }
             HeaderCopy::Valid(..) | HeaderCopy::Bad => bad = Some(at),

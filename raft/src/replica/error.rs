@@ -1,6 +1,7 @@
 //! Why a command, a read or a whole replica failed.
 
 use super::space::FullDisk;
+use raft_api::phrases::MEMBER_COMMAND;
 use raft_protocol::{Index, NodeId};
 
 /// Who leads, in words.
@@ -134,8 +135,8 @@ pub enum Fatal {
     /// The group continued without this server, after a majority of its members was lost.
     #[error(
         "group {group} continued without a majority, and without this server, in era {era}: its data may \
-         contradict the group's; start it with an empty directory, and `kvctl member add` admits it as a \
-         new member"
+         contradict the group's; start it with an empty directory, and `{MEMBER_COMMAND} add` \
+         admits it as a new member"
     )]
     LeftBehind {
         /// The group.

@@ -77,7 +77,10 @@ fn is_refusal(error: &Fatal, disk: &Disk) -> bool {
         ),
         Fatal::Store(StoreError::Io { source, .. }) => source.kind() == ErrorKind::Unsupported,
         Fatal::Store(error) => !matches!(error, StoreError::Damaged { .. }),
-        Fatal::Log(error) => matches!(error, LogError::Foreign { .. }) || error.is_unknown_format(),
+        Fatal::Log(error) => matches!(
+            error,
+            LogError::Foreign { .. } | LogError::UnknownFormat { .. }
+        ),
         _ => false,
     }
 }

@@ -5,6 +5,7 @@ use super::members::roster::CATCHING_UP;
 use super::space::FullDisk;
 use crate::machine::Machine;
 use raft_api::ReplicaStatus;
+use raft_api::phrases::{ARE_FREE, NOT_STORED, REFUSED};
 
 /// `ReplicaStatus::writes_limited` also reports when writes of this many bytes are refused and
 /// shorter ones are not.
@@ -57,17 +58,17 @@ impl<M: Machine> Replica<M> {
             let applied = self.shared.apply.applied();
             let advice = self.shared.transfers.outgrown(applied)?;
             let node = self.shared.options.node;
-            return Some(format!("not stored by node {node}: {advice}"));
+            return Some(format!("{NOT_STORED} by node {node}: {advice}"));
         }
         let free = |full: FullDisk| {
             let FullDisk { node, free } = full;
-            format!("{free} bytes are free on the disk of node {node}")
+            format!("{free} bytes {ARE_FREE} on the disk of node {node}")
         };
         if self.is_catching_up() {
-            return Some(format!("refused: {}", CATCHING_UP));
+            return Some(format!("{REFUSED} {CATCHING_UP}"));
         }
         if let Some(full) = self.full_disk(0) {
-            return Some(format!("refused: {}", free(full)));
+            return Some(format!("{REFUSED} {}", free(full)));
         }
         if let Some(full) = self.full_disk(LONG_WRITE) {
             return Some(format!("refused when they are long: {}", free(full)));

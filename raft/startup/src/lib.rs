@@ -49,6 +49,9 @@ const MULTI_THREAD_CORES: usize = 4;
 /// More threads for connections would only wait for those that run the tasks.
 const MAX_IO_THREADS: usize = 8;
 
+/// Begins the last line of a server that fails. `kvctl up` finds the reason by it.
+pub const ERROR_PREFIX: &str = "error: ";
+
 /// Exit code after a panic: that of any Rust program whose main thread panics.
 const PANICKED: i32 = 101;
 
@@ -146,7 +149,7 @@ fn exit_on_panic() {
         if trace.status() == BacktraceStatus::Captured {
             log::last_words(&trace.to_string());
         }
-        log::last_words(&format!("error: {panic}").replace('\n', " "));
+        log::last_words(&format!("{ERROR_PREFIX}{panic}").replace('\n', " "));
         std::process::exit(PANICKED);
     }));
 }
@@ -154,7 +157,7 @@ fn exit_on_panic() {
 /// Prints an error to standard error and returns the exit code 1.
 pub fn fail(error: impl Display) -> i32 {
     // Standard error may be closed. The exit code still reports the failure.
-    log::last_words(&format!("error: {error}"));
+    log::last_words(&format!("{ERROR_PREFIX}{error}"));
     1
 }
 

@@ -6,6 +6,7 @@ use crate::survey::{Group, Server, Survey};
 use crate::table::size;
 use ctrler::report::{Ailment, Quota};
 use kv_machine::quota::BY_QUOTA;
+use raft_api::phrases::{ARE_FREE, NOT_STORED, REFUSED};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -78,12 +79,11 @@ fn quota(group: &Group, server: &Server) -> Option<Finding> {
 fn disk(group: &Group, server: &Server) -> Option<Finding> {
     let status = &server.said()?.status;
     // Only a follower says this, and only for lack of space.
-    let is_outgrown = |why: &&String| why.starts_with("not stored");
+    let is_outgrown = |why: &&String| why.starts_with(NOT_STORED);
     let limited = group
         .leader()
         .and_then(|leader| leader.said()?.status.writes_limited.as_ref());
-    let refuses =
-        limited.is_some_and(|why| why.starts_with("refused:") && why.contains("are free"));
+    let refuses = limited.is_some_and(|why| why.starts_with(REFUSED) && why.contains(ARE_FREE));
     let effect = match status.writes_limited.as_ref().filter(is_outgrown) {
         Some(why) => format!("Writes are {why}."),
         None if status.disk_short && refuses => {

@@ -5,12 +5,11 @@ use super::{Check, Finding};
 use crate::survey::{Group, Phase, Server, Survey};
 use crate::table::{count, shards};
 use raft_api::MemberKind;
+use raft_api::phrases::{MEMBER_COMMAND, START_EMPTY, split_at_member_command};
+use world::net::tls::RENEW_COMMAND;
 
 /// A member that lacks this many entries is far behind: seconds of writes at full speed.
 const FAR_BEHIND: u64 = 100_000;
-
-/// The command that a link names when the certificate of its peer has expired.
-const RENEW: &str = "kvctl certs renew";
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -98,10 +97,12 @@ fn reserve(group: &Group) -> String {
 
 fn down(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
     let why = server.answer.as_ref().err()?;
-    if why.contains(RENEW) {
+    if why.contains(RENEW_COMMAND) {
         let problem = format!("{} cannot be asked: {why}.", group.name_of(server));
         let remedy = "Renew the certificate, and put the new file in place of the old one:";
-        return Some(Finding::new(Check::Certificate, &problem, (remedy, RENEW)).critical_if(true));
+        return Some(
+            Finding::new(Check::Certificate, &problem, (remedy, RENEW_COMMAND)).critical_if(true),
+        );
     }
     // Without a leader, the finding about that names it.
     group.leader()?;
@@ -164,16 +165,16 @@ fn vote(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
 /// Splits a server's own advice, such as "run `kvctl member replace 1 3`; the directory …", into
 /// the remedy, its command and the reason.
 fn advice(why: &str) -> Option<(&'static str, String, &str)> {
-    let (before, rest) = why.split_once("`kvctl member ")?;
+    let (before, rest) = split_at_member_command(why)?;
     let (arguments, reason) = rest.split_once("`; ")?;
     let arguments: Vec<String> = arguments.split(' ').map(quoted).collect();
-    let remedy = match before.contains("start it empty") {
+    let remedy = match before.contains(START_EMPTY) {
         true => "Stop it, empty its directory, start it, and admit it as a new member:",
         false => "Admit it as a new member:",
     };
     Some((
         remedy,
-        format!("kvctl member {}", arguments.join(" ")),
+        format!("{MEMBER_COMMAND} {}", arguments.join(" ")),
         reason,
     ))
 }

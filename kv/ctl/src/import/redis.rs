@@ -70,7 +70,7 @@ pub(crate) fn databases(node: &mut Node<'_>) -> Result<Option<Vec<(i64, u64)>>, 
     };
     let info = node.ask_if_allowed("INFO keyspace", [])?;
     let info = info.as_ref().map(text);
-    if (info.as_ref()).is_some_and(|info| info.contains("keyspace_unavailable:1")) {
+    if (info.as_ref()).is_some_and(|info| info.contains(kv_redis::KEYSPACE_UNAVAILABLE)) {
         return Err(node.refusal("it cannot tell its keys, because one of its groups is down"));
     }
     Ok(info.map(|info| info.lines().filter_map(parse).collect()))

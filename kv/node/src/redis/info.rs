@@ -362,7 +362,7 @@ async fn keyspace(port: &Port) -> Vec<String> {
             };
             sizes.into_iter().map(line).collect()
         }
-        _ => vec!["keyspace_unavailable:1".to_owned()],
+        _ => vec![kv_redis::KEYSPACE_UNAVAILABLE.to_owned()],
     }
 }
 

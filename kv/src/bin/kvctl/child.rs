@@ -271,7 +271,7 @@ fn log(name: &str) -> String {
 /// The error with which a server exited: its last line.
 fn reason(words: &[String]) -> Option<&str> {
     let last = words.last().map(String::as_str);
-    last.filter(|line| line.starts_with("error: "))
+    last.filter(|line| line.starts_with(startup::ERROR_PREFIX))
 }
 
 /// What is printed when a server exits. `words`: the end of its log; `again`: its error is the same

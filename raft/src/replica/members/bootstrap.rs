@@ -17,6 +17,7 @@ use crate::replica::apply::events::Apply;
 use crate::replica::consensus::events::Internal;
 use crate::replica::net::wire::{Answer, Call, decode, encode};
 use crate::replica::shared::Shared;
+use raft_api::phrases::MEMBER_COMMAND;
 use raft_protocol::{DiskId, Membership, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,8 +42,6 @@ const MEMBERS_PAUSE: Duration = Duration::from_millis(250);
 const DEADLINE: Duration = Duration::from_secs(2);
 /// The status of a member that has not met all others.
 const NOT_BOOTSTRAPPED: &str = "start all members in --peers; not a voter yet: every initial member must be met once before the first vote";
-/// The status of a server that was started to join a group.
-const NOT_ADMITTED: &str = "admit it with `kvctl member add` or `replace`; it is no member yet";
 
 /// The first membership of a group: all initial members, with the disks they had when they met.
 pub(crate) fn initial_membership(own: &Identity) -> Membership {
@@ -189,11 +188,11 @@ pub(crate) fn bootstrap(
     // votes.
     let joins = shared.options.node == 0;
     let reason = if joins {
-        NOT_ADMITTED
+        format!("admit it with `{MEMBER_COMMAND} add` or `replace`; it is no member yet")
     } else {
-        NOT_BOOTSTRAPPED
+        NOT_BOOTSTRAPPED.to_owned()
     };
-    shared.standing.set_not_voting(Some(reason.to_owned()));
+    shared.standing.set_not_voting(Some(reason));
     async move {
         if joins {
             return std::future::pending().await;

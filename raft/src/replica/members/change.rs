@@ -22,6 +22,7 @@ use crate::replica::error::{ChangeError, Fatal};
 use crate::replica::net::wire::{Admission, Answer, Call, decode, encode};
 use crate::replica::shared::Shared;
 use bytes::Bytes;
+use raft_api::phrases::MEMBER_COMMAND;
 use raft_api::{Goal, MemberChange};
 use raft_protocol::{Change, ChangeRefusal, DiskId, Membership, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -168,7 +169,8 @@ fn check_replacement(
                 None => format!("add {group} {address}"),
             };
             Err(format!(
-                "run `kvctl member {command}`: node {old} is no member of group {group} any more"
+                "run `{MEMBER_COMMAND} {command}`: node {old} is no member of group {group} \
+                 any more"
             ))
         }
         _ => Ok(()),

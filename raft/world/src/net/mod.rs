@@ -260,3 +260,10 @@ pub enum CallError {
         limit: usize,
     },
 }
+
+impl CallError {
+    /// Whether TLS or a login stands in the way.
+    pub fn is_denial(&self) -> bool {
+        matches!(self, CallError::Refused { reason, .. } if reason.starts_with(credentials::DENIED))
+    }
+}

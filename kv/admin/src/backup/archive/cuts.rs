@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use world::clock::{Instant, now, sleep_until};
 use world::net::CallError;
-use world::net::credentials::DENIED;
 use world::random::random_u128;
 use world::sync::lock;
 
@@ -132,11 +131,7 @@ impl Archiver<'_> {
         }
         // A login is refused slowly.
         let reached = self.groups.ctrlers.reach(deadline.max(ATTEMPT)).await;
-        let is_denial = |error: &CallError| match error {
-            CallError::Refused { reason, .. } => reason.starts_with(DENIED),
-            _ => false,
-        };
-        let denial = reached.err()?.into_iter().find(is_denial)?;
+        let denial = reached.err()?.into_iter().find(CallError::is_denial)?;
         Some(denial.to_string())
     }
 

@@ -10,7 +10,9 @@ use groups::Groups;
 use kv_redis::level::SEARCH_INDEXES;
 use kv_redis::table::{self, Search};
 use kv_redis::{Op, Protocol, Reply};
-use kv_search::{Command, CommandResult, Definition, MAX_CATALOGUE_BYTES, MAX_INDEXES, shown};
+use kv_search::{
+    Command, CommandResult, Definition, MAX_CATALOGUE_BYTES, MAX_INDEXES, TOO_LARGE_UNIT, shown,
+};
 use std::sync::Arc;
 use world::account::{Charge, Use};
 use world::clock::{Duration, timeout};
@@ -211,7 +213,7 @@ impl Call {
             let found = groups::search(&store, index, Command::Search, &args, &mut memory).await;
             let (keys, total) = match found {
                 // Keys may be so long that the page exceeds a limit.
-                Err(Reply::Error(why)) if why.contains("MiB") && count > 1 => {
+                Err(Reply::Error(why)) if why.contains(TOO_LARGE_UNIT) && count > 1 => {
                     count = count.div_ceil(16);
                     continue;
                 }

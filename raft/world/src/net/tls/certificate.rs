@@ -17,6 +17,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use x509_parser::extensions::GeneralName;
 
+/// The command that a link names when the certificate of its peer has expired.
+pub const RENEW_COMMAND: &str = "kvctl certs renew";
+
 const GROUP: &str = "urn:holdfast:group:";
 const PORT: &str = "urn:holdfast:port:";
 
@@ -172,7 +175,7 @@ pub(super) fn fault(why: &CertificateError) -> String {
     use CertificateError::*;
     match why {
         Expired | ExpiredContext { .. } => {
-            "has expired: `kvctl certs renew` makes a new one".into()
+            format!("has expired: `{RENEW_COMMAND}` makes a new one")
         }
         NotValidYet | NotValidYetContext { .. } => "is not valid yet: compare the clocks".into(),
         UnknownIssuer | BadSignature => "is of another authority than those in --tls-ca".into(),

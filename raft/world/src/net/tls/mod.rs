@@ -8,7 +8,7 @@ pub(super) mod certificate;
 mod config;
 mod handshake;
 
-pub use certificate::{Certificate, group_uri, port_uri};
+pub use certificate::{Certificate, RENEW_COMMAND, group_uri, port_uri};
 pub use handshake::{NotAccepted, accept};
 pub(super) use handshake::{NotConnected, explain};
 

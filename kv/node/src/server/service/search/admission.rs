@@ -7,6 +7,7 @@
 use super::{EarlyExit, LONG_SCANS, RequestContext};
 use kv_engine::timeouts::TIMEOUT;
 use kv_redis::Reply;
+use kv_search::TOO_LARGE_UNIT;
 use std::fmt::Display;
 use world::account::{Charge, SMALL};
 use world::admission::{Permit, Refusal, Request, Work};
@@ -19,8 +20,8 @@ pub(crate) fn check_size(bytes: usize, limit: usize) -> Result<(), Reply> {
         return Ok(());
     }
     Err(Reply::error(format_args!(
-        "this search needs more than {} MiB, and one may have {} MiB: narrow it, ask for less, or \
-         raise --memory",
+        "this search needs more than {} {TOO_LARGE_UNIT}, and one may have {} {TOO_LARGE_UNIT}: \
+         narrow it, ask for less, or raise --memory",
         bytes >> 20,
         limit >> 20
     )))

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kv_machine::index_query::{DocumentState, IndexQuery, Overview};
 use kv_redis::{Deadline, Reply};
 use kv_search::messages::{Counts, MAX_ANSWER, PassResult, ResultVersion, SearchPass};
-use kv_search::{CommandResult, Definition, Request, Row};
+use kv_search::{CommandResult, Definition, Request, Row, TOO_LARGE_UNIT};
 use kv_thresholds::Threshold;
 use kv_wire::slot;
 use std::sync::Arc;
@@ -73,7 +73,8 @@ impl GroupSearch {
         let used = with_encoded(&summary, <[u8]>::len);
         let room = MAX_ANSWER.checked_sub(used).ok_or_else(|| {
             Reply::error(format_args!(
-                "the results of one group have more than {} MiB: narrow the search, or ask for fewer",
+                "the results of one group have more than {} {TOO_LARGE_UNIT}: narrow the search, \
+                 or ask for fewer",
                 MAX_ANSWER >> 20
             ))
         })?;
