@@ -61,7 +61,7 @@ fn opaque(text: &str) -> Option<usize> {
 }
 
 /// The words of a source, its `::`, and its other signs one by one.
-fn tokens(mut text: &str) -> Vec<&str> {
+pub fn tokens(mut text: &str) -> Vec<&str> {
     let mut tokens = Vec::new();
     loop {
         text = text.trim_ascii_start();

@@ -92,6 +92,8 @@
 //!   members and at the end.
 //! - I51: after healing, spares that fit restore every group, and then decisions cease. Checked
 //!   likewise.
+//! - I52: a leader whose process dies is replaced early, and one whose connections break is not.
+//!   Checked by `campaign::failover`, at the end.
 //! - I53: after any replacements, clients, proxy ports and movers find every group, and a removed
 //!   server says where its group is. Checked by the campaign, after healing.
 //! - I54: one sick disk of three neither stops nor slows its group, and is named. Checked by
