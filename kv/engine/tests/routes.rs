@@ -131,7 +131,8 @@ fn an_unknown_outcome_reaches_all_writes_of_a_burst_and_keeps_the_next_out() {
         let came = world
             .run(burst_of(&world, 2), vec![("shared", None); 3])
             .await;
-        let is_unknown = |came: &BurstResult| matches!(came, BurstResult::Failed(Failure::Unknown(..)));
+        let is_unknown =
+            |came: &BurstResult| matches!(came, BurstResult::Failed(Failure::Unknown(..)));
         assert!(came.len() == 2 && came.iter().all(is_unknown));
         let context = world.engine.context(&world.caller);
         assert_eq!(

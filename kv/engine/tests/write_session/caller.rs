@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use kv_engine::Failure;
 use kv_engine::answer::Answer;
-use kv_engine::write_session::{Sending, Step, WriteSession, WINDOW};
 use kv_engine::write_handle::{WriteHandle, WriteResult};
+use kv_engine::write_session::{Sending, Step, WINDOW, WriteSession};
 use kv_wire::api::{Op, Outcome};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

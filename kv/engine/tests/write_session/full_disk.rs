@@ -5,8 +5,8 @@
 use super::caller::{Caller, numbers, put, sends, sent, written};
 use kv_engine::Failure;
 use kv_engine::answer::{Answer, RouteError};
-use kv_engine::write_session::Step;
 use kv_engine::write_handle::WriteResult;
+use kv_engine::write_session::Step;
 use kv_wire::api::{Op, Outcome};
 use raft_api::Refusal;
 

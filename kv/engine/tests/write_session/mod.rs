@@ -8,7 +8,7 @@ use bytes::Bytes;
 use caller::{Caller, State, numbers, put, sends, sent, written};
 use kv_engine::Failure;
 use kv_engine::answer::{Answer, RouteError};
-use kv_engine::write_session::{Attempt, Step, WriteSession, WINDOW};
+use kv_engine::write_session::{Attempt, Step, WINDOW, WriteSession};
 use kv_wire::api::{Op, Outcome};
 use raft_api::{Refusal, WINDOW_REPLIES};
 
