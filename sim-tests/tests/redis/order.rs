@@ -204,7 +204,7 @@ async fn a_message_does_not_overtake_that_of_a_transaction_which_was_answered_fi
                 let (mut publisher, mut subscriber) = (proxy(well).await, proxy(well).await);
                 ask(&mut subscriber, "psubscribe *").await;
                 let pause = async {
-                    sleep(steps * Duration::from_micros(300)).await;
+                    sleep(steps * Duration::from_micros(900)).await;
                     (cluster.group(paused).into_iter()).for_each(|key| cluster.nodes.pause(key));
                 };
                 let began = world::clock::now();

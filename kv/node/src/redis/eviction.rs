@@ -54,11 +54,11 @@ pub(super) async fn get(store: &Store, database: u8) -> Limit {
 pub(super) async fn follow_limits(store: Store, group: GroupId) -> Infallible {
     loop {
         sleep(WAIT).await;
-        let config = store.cluster().config().await;
-        let is_without = |owners: &[Option<GroupId>]| {
-            owners.first().is_some_and(Option::is_some) && !owners.contains(&Some(group))
-        };
-        if config.is_ok_and(|config| is_without(&config.shards)) {
+        // A configuration that was fetched before the first command would be stale by then.
+        if store.cluster().group_of(0).is_some()
+            && let Ok(config) = store.cluster().config().await
+            && !config.shards.contains(&Some(group))
+        {
             join_all((0..COUNT).map(|database| get(&store, database))).await;
         }
     }
