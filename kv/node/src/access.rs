@@ -109,7 +109,7 @@ pub(crate) fn check_feed(rights: &Rights, call: &feed::Call) -> Result<(), Strin
         | Follow(topic @ (Topic::Key(key) | Topic::Prefix(key)), _)
         | Pull(topic @ (Topic::Key(key) | Topic::Prefix(key))) => {
             acl::check_native(rights, "read", false)?;
-            // A pattern that matches a prefix need not match the keys behind it.
+            // A pattern that matches a prefix need not match the keys that begin with it.
             let is_partial = matches!(topic, Topic::Prefix(_))
                 && rights.user().is_some_and(|(_, user)| {
                     user.rules().is_some_and(|rules| {
@@ -131,7 +131,8 @@ pub(crate) fn check_redis(rights: &Rights, op: &kv_redis::Op) -> Result<(), Stri
     }
 }
 
-/// The same for the keys of `WATCH` or of a script.
+/// Checks that the user may read the keys that `WATCH` or a script names. A user with ACL rules
+/// passes, because those have [judged](acl::check) the keys already.
 pub(crate) fn check_named(rights: &Rights, keys: &[Bytes]) -> Result<(), String> {
     match rights.rules() {
         Some(_) => Ok(()),

@@ -39,7 +39,8 @@ pub(crate) async fn all(cluster: &Cluster) -> Result<BTreeMap<Bytes, Bytes>, Fai
         .ok_or_else(|| Failure::Invalid("the catalogue of indexes is no hash".into()))
 }
 
-/// The same in the reply to `HGETALL`.
+/// Extracts the names and encoded definitions from the reply to `HGETALL`. `None` if the reply is
+/// not a map.
 pub(crate) fn pairs(reply: Reply) -> Option<BTreeMap<Bytes, Bytes>> {
     let Reply::Map(pairs) = reply else {
         return None;

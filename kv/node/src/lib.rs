@@ -8,6 +8,11 @@
 //!
 //! The package `kv` re-exports these modules, and has the program that runs them.
 
+#![allow(
+    missing_docs,
+    reason = "a comment that only repeats a name helps nobody"
+)]
+
 mod access;
 mod catalogue;
 pub mod mover;

@@ -10,9 +10,11 @@ use world::clock::sleep;
 
 /// The addresses are compared with those reported this often.
 const POLL: Duration = Duration::from_millis(50);
-/// First and longest pause after a failed report. Even a refused one takes an entry in the log of
-/// the controllers.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
+/// First pause after a failed report. Even a refused one takes an entry in the log of the
+/// controllers.
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+/// The pause doubles with each failed report, up to this.
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// Time limit for one report.
 const CONTROL: Duration = Duration::from_secs(5);
 
@@ -39,7 +41,7 @@ impl Mover {
     pub async fn report_addresses(&self) {
         // Era and addresses of the last report. (The index rises with the log.)
         let mut reported = None;
-        let mut pause = PAUSE.0;
+        let mut pause = FIRST_PAUSE;
         loop {
             sleep(POLL).await;
             let present = self.replica.committed_addresses();
@@ -70,14 +72,14 @@ impl Mover {
             match self.ctrlers.addresses(group, info, Some(at), CONTROL).await {
                 Ok(()) => {
                     reported = present;
-                    pause = PAUSE.0;
+                    pause = FIRST_PAUSE;
                     continue;
                 }
                 Err(ClientError::Invalid(reason)) => warn!(group, reason, "addresses refused"),
                 Err(error) => debug!(group, %error, "addresses not reported"),
             }
             sleep(pause).await;
-            pause = (2 * pause).min(PAUSE.1);
+            pause = (2 * pause).min(LONGEST_PAUSE);
         }
     }
 }

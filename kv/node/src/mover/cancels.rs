@@ -1,4 +1,4 @@
-//! Carries out the [cancellations](ctrler::cancel) that an operator has asked the controllers for.
+//! Executes the [cancellations](ctrler::cancel) that an operator has asked the controllers for.
 
 use super::Mover;
 use ctrler::cancel::{self, Step};
@@ -37,10 +37,10 @@ impl Mover {
         let Some(PendingWork { config, kept, .. }) = self.pending_work().await else {
             return false;
         };
-        let Ok(fates) = cancel::read(&self.ctrlers, config, CONTROL).await else {
+        let Ok(outcomes) = cancel::read(&self.ctrlers, config, CONTROL).await else {
             return false;
         };
-        let is_new = |shard: &_| fates.cancels.get(shard).is_some_and(|of| !of.is_kept);
+        let is_new = |shard: &_| outcomes.cancels.get(shard).is_some_and(|of| !of.is_kept);
         let shards = BTreeSet::from_iter(kept.into_iter().filter(is_new));
         let is_reported = shards.is_empty();
         if !is_reported {
@@ -51,15 +51,15 @@ impl Mover {
                 shards,
                 is_kept: true,
             };
-            // After an error the next look repeats it.
+            // After an error the next poll repeats it.
             let _ = cancel::take(&self.ctrlers, step, CONTROL).await;
         }
         let page: Option<Page> = inspect(&self.replica, Query::Page).await;
         let Some(page) = page.filter(|page| page.config == config) else {
             return false;
         };
-        let (own, is_behind) = ((self.group, config), self.replica.is_catching_up());
-        let commands = plan::cancelling(own, &page.shards, &fates, is_behind);
+        let (group_and_config, is_behind) = ((self.group, config), self.replica.is_catching_up());
+        let commands = plan::cancelling(group_and_config, &page.shards, &outcomes, is_behind);
         let acks = join_all(commands.into_iter().map(|command| self.propose(command))).await;
         is_reported && acks.is_empty()
     }

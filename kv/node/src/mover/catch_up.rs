@@ -15,7 +15,7 @@ use kv_machine::wire::moves::MoveReply;
 use std::time::Duration;
 use tracing::info;
 
-/// Pause between two looks at the controllers' record.
+/// Pause between two checks of whether the group has caught up.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Time limit for one request to the controllers.
 const CONTROL: Duration = Duration::from_secs(5);
@@ -100,10 +100,10 @@ impl Mover {
         // Read first: a group reports what it has kept before it settles.
         let record = self.peers.record(from, true).await;
         let has_settled = record.is_ok_and(|record| plan::recorded(&record, num));
-        let Ok(fates) = ctrler::cancel::read(&self.ctrlers, num, CONTROL).await else {
+        let Ok(outcomes) = ctrler::cancel::read(&self.ctrlers, num, CONTROL).await else {
             return true;
         };
-        fates.sources.get(&shard).is_some_and(|real| *real != from)
-            || (fates.cancels.get(&shard)).is_some_and(|cancel| cancel.is_kept || !has_settled)
+        outcomes.sources.get(&shard).is_some_and(|real| *real != from)
+            || (outcomes.cancels.get(&shard)).is_some_and(|cancel| cancel.is_kept || !has_settled)
     }
 }

@@ -40,8 +40,8 @@ impl MoveHandler<'_> {
         };
         let answer = self.serve(&ask).await.unwrap_or_else(|answer| answer);
         // A follower may lag. What it does know is true: rows of a frozen copy, sizes, and
-        // arrivals. Every other answer must come from the leader. That includes the rows of a
-        // round, because the leader has the brake.
+        // arrivals. Every other answer must come from the leader. That includes the rows of a copy
+        // pass, because the leader has the move throttle.
         let known = match (&answer, &ask.request) {
             (MoveReply::Rows(_) | MoveReply::Size(_), _) => true,
             (MoveReply::Installed(found), MoveRequest::Installed { shards }) => {
@@ -67,7 +67,7 @@ impl MoveHandler<'_> {
         }
     }
 
-    /// Adds the next rows of a round, so that short chunks do not take a round trip each.
+    /// Adds the next rows of a copy pass, so that short chunks do not take a round trip each.
     async fn read_on(&self, ask: &MoveCall, first: Delta) -> MoveReply {
         let MoveRequest::CopyAt { shard, level, .. } = ask.request else {
             return MoveReply::Delta(first);
@@ -152,8 +152,9 @@ impl MoveHandler<'_> {
                 let command = match ask.request.is_copy() {
                     _ if self.wakeup.level() < LOWEST_SERVED => return Ok(MoveReply::Busy),
                     true => self.guarded(command, &ask.request),
-                    // The new owner cannot copy in rounds. The entry freezes the shard, unless that
-                    // has got what only rounds carry since the query was answered.
+                    // The new owner does not support copy passes. The entry freezes the shard,
+                    // unless the shard has got data since the query that only copy passes can
+                    // transfer.
                     false => Command::FreezePlain { shard, num },
                 };
                 self.propose(command).await?;
@@ -196,7 +197,7 @@ impl MoveHandler<'_> {
     }
 
     /// Commits a command. It may be refused because an earlier one has done the same: the caller
-    /// looks at the state again.
+    /// checks the state again.
     async fn propose(&self, command: Command) -> Result<(), MoveReply> {
         match self.replica.propose_own(command.to_bytes(), PROPOSE).await {
             Ok(_) => Ok(()),

@@ -115,7 +115,7 @@ impl Mover {
     /// Replicates a command of this server. An error says why its outcome is unknown.
     async fn propose(&self, command: Command) -> Result<Ack, String> {
         let entered = self.wakeup.backup_pause().enter(PROPOSE).await;
-        let (_inside, left) = entered.ok_or("the group holds for a backup")?;
+        let (_pause_guard, left) = entered.ok_or("the group holds for a backup")?;
         let bytes = command.to_bytes();
         let length = bytes.len() as u64;
         let proposed = self.replica.propose_typed(bytes, Class::Own, left).await;

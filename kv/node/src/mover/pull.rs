@@ -1,4 +1,4 @@
-//! The migration task that fetches a shard, in rounds or in chunks of a frozen copy.
+//! The migration task that fetches a shard, in copy passes or in chunks of a frozen copy.
 
 use super::work::{Pause, Work};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
@@ -139,18 +139,18 @@ impl Work {
         let mut commands = fetch(position).await?;
         loop {
             let next = commands.last().and_then(plan::next_position);
-            let wakeup = commands.last().and_then(plan::wakeup);
+            let notification = commands.last().and_then(plan::wakeup);
             let work = self.clone();
             // In a Tokio task of its own: after the last rows the mover aborts this migration task,
             // and the old owner must still be notified.
             let installing = world::sync::spawn(async move {
-                // One that overtakes another is refused, and so are all behind it.
+                // A command that overtakes another is refused, and so are all after it.
                 let proposed = commands.into_iter().map(|one| work.mover.propose(one));
                 let mut acks = join_all(proposed).await.into_iter();
                 let ack = acks
                     .find(|ack| *ack != Ok(Ack::Done))
                     .unwrap_or(Ok(Ack::Done))?;
-                if let Some(request) = wakeup.filter(|_| ack == Ack::Done) {
+                if let Some(request) = notification.filter(|_| ack == Ack::Done) {
                     let _ = work.mover.peers.ask(work.me(), from, num, request).await;
                 }
                 Ok::<Ack, String>(ack)

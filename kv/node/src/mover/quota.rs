@@ -28,7 +28,7 @@ impl Mover {
             {
                 let disks = disks(&quota.disks, self.replica.capacities());
                 if disks != quota.disks {
-                    // After an error the next look repeats it.
+                    // After an error the next poll repeats it.
                     let _ = self.propose(Command::Quota { disks }).await;
                 }
             }

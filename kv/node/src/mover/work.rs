@@ -18,22 +18,24 @@ use world::clock::sleep;
 const CONTROL: Duration = Duration::from_secs(5);
 /// Interval at which the controllers are asked for the next configuration.
 const NEXT: Duration = Duration::from_millis(100);
-/// First and longest pause between attempts at everything else.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
+/// First pause between two attempts of a migration task.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+/// Longest pause between two attempts of a migration task.
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// Pause after an error that only an operator can correct.
 const OPERATOR_PAUSE: Duration = Duration::from_secs(5);
 
-/// A pause that doubles each time, within [`PAUSE`].
+/// A pause that doubles each time, from [`FIRST_PAUSE`] to [`LONGEST_PAUSE`].
 pub(super) struct Pause(Duration);
 
 impl Pause {
     pub(super) fn new() -> Pause {
-        Pause(PAUSE.0)
+        Pause(FIRST_PAUSE)
     }
 
     pub(super) async fn wait(&mut self) {
         sleep(self.0).await;
-        self.0 = (self.0 * 2).min(PAUSE.1);
+        self.0 = (self.0 * 2).min(LONGEST_PAUSE);
     }
 }
 
@@ -131,7 +133,7 @@ impl Work {
                         // task.
                         Ok(Ack::Refused(reason)) => {
                             warn!(group, config = config.num, reason, "not entered");
-                            sleep(PAUSE.1).await;
+                            sleep(LONGEST_PAUSE).await;
                         }
                         Err(_) => {}
                     }
@@ -209,7 +211,7 @@ impl Work {
             )
             .await;
             // At least this pause, however many notifications arrive.
-            sleep(PAUSE.0).await;
+            sleep(FIRST_PAUSE).await;
             tokio::select! {
                 biased;
                 () = arrival => pause = Pause::new(),

@@ -23,7 +23,8 @@ const SCAN_COUNT: i64 = 10;
 const STEP: usize = 1000;
 /// Most shards that one command asks at once. The others wait.
 const WIDTH: usize = 256;
-/// Most rounds of one step. It then returns what it has, and a cursor.
+/// Most passes of one [`Listed::step`], each with requests to one or more shards. The step then
+/// returns the keys that it has, and a cursor.
 const ROUNDS: usize = 16;
 /// Bytes of the keys that KEYS may collect on any server, each with the memory of its place in the
 /// reply.
@@ -35,7 +36,7 @@ const KEYS_CLASS: u64 = 2;
 
 /// Answers one of these commands. `memory` is charged for the keys of a long reply.
 pub(super) async fn answer(
-    store: &CommandContext,
+    context: &CommandContext,
     database: u8,
     asked: AllKeys,
     args: &[Bytes],
@@ -49,19 +50,19 @@ pub(super) async fn answer(
         (asked == AllKeys::FlushDatabase).then_some(database),
     );
     let result = match asked {
-        AllKeys::Scan => scan(store, filter, args).await,
-        AllKeys::Keys => keys(store, filter, &args[0], memory)
+        AllKeys::Scan => scan(context, filter, args).await,
+        AllKeys::Keys => keys(context, filter, &args[0], memory)
             .await
             .map(|all| Reply::Array(all.into_iter().map(Reply::Bulk).collect())),
-        AllKeys::Size => size(store)
+        AllKeys::Size => size(context)
             .await
             .map(|all| Reply::Integer(all.get(&database).map_or(0, |(keys, _)| *keys as i64))),
-        AllKeys::Random => random_key(store, filter).await,
+        AllKeys::Random => random_key(context, filter).await,
         AllKeys::Swap => Err(Reply::error(
             "only a transaction can carry out this command",
         )),
         AllKeys::Flush | AllKeys::FlushDatabase => match check_flush(args) {
-            Ok(()) => flush(store, flushed).await,
+            Ok(()) => flush(context, flushed).await,
             Err(error) => Err(error),
         },
     };
@@ -91,11 +92,11 @@ struct Listed<'a> {
 }
 
 impl<'a> Listed<'a> {
-    async fn of(store: &'a CommandContext, filter: ScanFilter) -> Result<Listed<'a>, Reply> {
-        let total = store.shards().await?;
-        let shards = match store.kind() {
+    async fn of(context: &'a CommandContext, filter: ScanFilter) -> Result<Listed<'a>, Reply> {
+        let total = context.shards().await?;
+        let shards = match context.kind() {
             Kind::Proxy => (0..total).collect(),
-            Kind::Cluster => store
+            Kind::Cluster => context
                 .own_sizes()
                 .await?
                 .iter()
@@ -104,7 +105,7 @@ impl<'a> Listed<'a> {
                 .collect(),
         };
         Ok(Listed {
-            store,
+            store: context,
             shards,
             total,
             filter,
@@ -123,27 +124,27 @@ impl<'a> Listed<'a> {
     }
 
     /// About `count` keys from a cursor on, and the next cursor unless they were the last. One
-    /// request reads neighbouring shards of a group, until one has to wait for something. Each
-    /// round that finds too few keys has twice as many requests.
+    /// request reads neighbouring shards of a group, until one has to wait for something. After a
+    /// pass that finds too few keys, the next one has twice as many requests.
     async fn step(&self, cursor: u64, count: usize) -> Result<(Vec<Bytes>, Option<u64>), Reply> {
-        let (store, mut rest, mut together) = (self.store, self.from(cursor), true);
+        let (context, mut rest, mut together) = (self.store, self.from(cursor), true);
         let (mut found, mut from, mut width) = (Vec::new(), cursor, 1);
         for _ in 0..ROUNDS {
-            let runs = rest.chunk_by(|a, b| together && store.context().are_neighbours(*a, *b));
-            let runs = Vec::from_iter(runs.take(width));
+            let shard_ranges = rest.chunk_by(|a, b| together && context.context().are_neighbours(*a, *b));
+            let shard_ranges = Vec::from_iter(shard_ranges.take(width));
             let each = (count - found.len()).div_ceil(width).max(count.min(4)) as u32;
-            let scan = async |run: &[ShardId]| {
-                let from = from.max(self.start(run[0]));
-                match run {
-                    [shard] => Some(store.scan(*shard, from, each, self.filter).await),
-                    run => store.scan_on(run, from, each, self.filter).await.map(Ok),
+            let scan = async |neighbours: &[ShardId]| {
+                let from = from.max(self.start(neighbours[0]));
+                match neighbours {
+                    [shard] => Some(context.scan(*shard, from, each, self.filter).await),
+                    neighbours => context.scan_on(neighbours, from, each, self.filter).await.map(Ok),
                 }
             };
-            let answers = join_all(Vec::from_iter(runs.iter().map(|run| scan(run)))).await;
+            let answers = join_all(Vec::from_iter(shard_ranges.iter().map(|neighbours| scan(neighbours)))).await;
             let is_first = rest.len() == self.from(cursor).len() && from == cursor;
             width = (2 * width).min(WIDTH);
-            for (run, answer) in runs.iter().zip(answers) {
-                let (keys, behind) = match answer {
+            for (neighbours, answer) in shard_ranges.iter().zip(answers) {
+                let (keys, next_cursor) = match answer {
                     Some(Ok(answer)) => answer,
                     Some(Err(error)) if is_first => return Err(error),
                     // The next step begins at this shard, and reports it.
@@ -154,13 +155,13 @@ impl<'a> Listed<'a> {
                     }
                 };
                 found.extend(keys);
-                match behind {
-                    Some(behind) => {
-                        (from, rest, width) = (behind, self.from(behind), width.div_ceil(4))
+                match next_cursor {
+                    Some(next_cursor) => {
+                        (from, rest, width) = (next_cursor, self.from(next_cursor), width.div_ceil(4))
                     }
-                    None => rest = &rest[run.len()..],
+                    None => rest = &rest[neighbours.len()..],
                 }
-                if behind.is_some() || found.len() >= count {
+                if next_cursor.is_some() || found.len() >= count {
                     break;
                 }
             }
@@ -214,14 +215,14 @@ pub(super) fn parse_scan(mut filter: ScanFilter, args: &[Bytes]) -> Result<Scan<
     })
 }
 
-async fn scan(store: &CommandContext, all: ScanFilter, args: &[Bytes]) -> Result<Reply, Reply> {
+async fn scan(context: &CommandContext, all: ScanFilter, args: &[Bytes]) -> Result<Reply, Reply> {
     let Scan {
         cursor,
         count,
         pattern,
         filter,
     } = parse_scan(all, args)?;
-    let (mut found, next) = Listed::of(store, filter.unwrap_or(all))
+    let (mut found, next) = Listed::of(context, filter.unwrap_or(all))
         .await?
         .step(cursor, count)
         .await?;
@@ -243,31 +244,33 @@ fn check_pattern(pattern: &Bytes) -> Result<&Bytes, Reply> {
 }
 
 async fn keys(
-    store: &CommandContext,
+    context: &CommandContext,
     filter: ScanFilter,
     pattern: &Bytes,
     memory: &mut Charge,
 ) -> Result<Vec<Bytes>, Reply> {
-    let permit = store.told(store.context().admit_search(KEYS_CLASS).await)?;
-    let mut all = pages(store, filter, pattern, 0, (usize::MAX, 0), memory).await?;
+    let permit = context.told(context.context().admit_search(KEYS_CLASS).await)?;
+    let mut all = pages(context, filter, pattern, 0, usize::MAX, 0, memory).await?;
     permit.finish(1);
     Ok(all.remove(&0).unwrap_or_default().0)
 }
 
-/// The keys that match from a cursor on, in pages of at least `page` keys, until they are `enough`.
-/// Each page stands under its cursor, with that of the next one, or 0.
+/// Lists the matching keys from the cursor `start` on, in pages of at least `page_keys` keys, until
+/// it has `enough` keys or there are no more. The result maps the cursor of each page to its keys
+/// and the cursor of the next page, which is 0 at the end.
 pub(super) async fn pages(
-    store: &CommandContext,
+    context: &CommandContext,
     filter: ScanFilter,
     pattern: &Bytes,
     mut start: u64,
-    (page, mut enough): (usize, usize),
+    page_keys: usize,
+    mut enough: usize,
     memory: &mut Charge,
 ) -> Result<BTreeMap<u64, (Vec<Bytes>, u64)>, Reply> {
     let (pattern, mut pages) = (check_pattern(pattern)?, BTreeMap::new());
-    let listed = Listed::of(store, filter).await?;
+    let listed = Listed::of(context, filter).await?;
     let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, Some(start));
-    let most = FEW_KEYS_BYTES.max(store.capacity().bytes / 2);
+    let most = FEW_KEYS_BYTES.max(context.capacity().bytes / 2);
     while let Some(from) = cursor {
         let (mut keys, next) = listed.step(from, STEP).await?;
         keys.retain(|key| glob::matches(pattern, key, false));
@@ -282,14 +285,14 @@ pub(super) async fn pages(
                 size_of::<Reply>()
             )));
         }
-        store.hold_listing(memory, bytes).await?;
+        context.hold_listing(memory, bytes).await?;
         found.extend(keys);
         cursor = next;
-        if found.len() >= page || next.is_none() {
+        if found.len() >= page_keys || next.is_none() {
             enough = enough.saturating_sub(found.len());
-            let behind = next.unwrap_or(0);
-            pages.insert(start, (std::mem::take(&mut found), behind));
-            (start, cursor) = (behind, next.filter(|_| enough > 0));
+            let next_cursor = next.unwrap_or(0);
+            pages.insert(start, (std::mem::take(&mut found), next_cursor));
+            (start, cursor) = (next_cursor, next.filter(|_| enough > 0));
         }
         tokio::task::yield_now().await;
     }
@@ -298,18 +301,18 @@ pub(super) async fn pages(
 
 /// Some keys of a slot.
 pub(super) async fn of_slot(
-    store: &CommandContext,
+    context: &CommandContext,
     slot: u32,
     count: usize,
 ) -> Result<Vec<Bytes>, Reply> {
-    let shard = shard_of(slot, store.shards().await?);
+    let shard = shard_of(slot, context.shards().await?);
     let (mut found, mut cursor) = (Vec::new(), Some(u64::from(slot) << 32));
     while let Some(from) = cursor.filter(|from| (from >> 32) as u32 == slot)
         && found.len() < count
     {
         // Most slots have few keys, and the step would read on into the next ones.
         let step = (2 * found.len()).clamp(16, STEP);
-        let (keys, next) = store
+        let (keys, next) = context
             .scan(shard, from, step as u32, ScanFilter::default())
             .await?;
         found.extend(keys.into_iter().filter(|key| slot::slot(key) == slot));
@@ -320,28 +323,28 @@ pub(super) async fn of_slot(
 }
 
 /// The sizes of the shards of a port.
-async fn sizes(store: &CommandContext) -> Result<Vec<ShardSize>, Reply> {
-    match store.kind() {
-        Kind::Cluster => store.own_sizes().await,
-        Kind::Proxy => store.sizes((0..store.shards().await?).collect()).await,
+async fn sizes(context: &CommandContext) -> Result<Vec<ShardSize>, Reply> {
+    match context.kind() {
+        Kind::Cluster => context.own_sizes().await,
+        Kind::Proxy => context.sizes((0..context.shards().await?).collect()).await,
     }
 }
 
 /// Of each database that has keys: their number, and that of those with a deadline. Keys that have
 /// expired count until they are deleted.
-pub(super) async fn size(store: &CommandContext) -> Result<BTreeMap<u8, (u64, u64)>, Reply> {
+pub(super) async fn size(context: &CommandContext) -> Result<BTreeMap<u8, (u64, u64)>, Reply> {
     let mut all = BTreeMap::<u8, (u64, u64)>::new();
-    for size in sizes(store).await?.iter().filter(|size| size.keys > 0) {
+    for size in sizes(context).await?.iter().filter(|size| size.keys > 0) {
         let sum = all.entry(size.database).or_default();
         *sum = (sum.0 + size.keys, sum.1 + size.expiring);
     }
     Ok(all)
 }
 
-async fn random_key(store: &CommandContext, filter: ScanFilter) -> Result<Reply, Reply> {
-    let mut sizes = sizes(store).await?;
+async fn random_key(context: &CommandContext, filter: ScanFilter) -> Result<Reply, Reply> {
+    let mut sizes = sizes(context).await?;
     sizes.retain(|size| size.keys > 0 && size.database == filter.database);
-    let total = store.shards().await?;
+    let total = context.shards().await?;
     let drawn = world::random::random_u64();
     let start = drawn as usize % sizes.len().max(1);
     sizes.rotate_left(start);
@@ -351,7 +354,7 @@ async fn random_key(store: &CommandContext, filter: ScanFilter) -> Result<Reply,
         let place = (u64::from(first) + (drawn >> 32) % slots) << 32 | (drawn & 0xffff_ffff);
         let shards = vec![shard];
         let listed = Listed {
-            store,
+            store: context,
             shards,
             total,
             filter,
@@ -374,25 +377,25 @@ async fn random_key(store: &CommandContext, filter: ScanFilter) -> Result<Reply,
 
 /// Empties the shards of a port. On the cluster port those that come or go count too: their writes
 /// follow them.
-async fn flush(store: &CommandContext, database: Option<u8>) -> Result<Reply, Reply> {
-    let shards = match store.kind() {
-        Kind::Proxy => (0..store.shards().await?).collect(),
-        Kind::Cluster => store.present_shards().await?,
+async fn flush(context: &CommandContext, database: Option<u8>) -> Result<Reply, Reply> {
+    let shards = match context.kind() {
+        Kind::Proxy => (0..context.shards().await?).collect(),
+        Kind::Cluster => context.present_shards().await?,
     };
-    let catalogue = slot::shard(&crate::catalogue::key(), store.shards().await?);
+    let catalogue = slot::shard(&crate::catalogue::key(), context.shards().await?);
     let has_indexes = database.unwrap_or(0) == 0
         && shards.contains(&catalogue)
-        && store.has_level(SEARCH_INDEXES).await?;
+        && context.has_level(SEARCH_INDEXES).await?;
     // A group that is down fails the command here, before it has changed anything.
-    let sizes = store.sizes(shards.clone()).await?;
+    let sizes = context.sizes(shards.clone()).await?;
     if let Some(first) = sizes.first() {
-        store.check_writable(first.shard).await?;
+        context.check_writable(first.shard).await?;
     }
-    let has_dropped = has_indexes && super::search::drop_all(&store.everywhere()).await?;
+    let has_dropped = has_indexes && super::search::drop_all(&context.everywhere()).await?;
     let mut filled = sizes.iter().filter(|size| size.keys > 0);
     let has_keys = filled.any(|size| database.is_none_or(|only| only == size.database));
     let several = has_dropped || has_keys && shards.len() > 1;
-    let flushed = store.context().flush(shards, database, WIDTH).await;
-    store.told(flushed.map_err(|failure| if several { failure.in_part() } else { failure }))?;
+    let flushed = context.context().flush(shards, database, WIDTH).await;
+    context.told(flushed.map_err(|failure| if several { failure.in_part() } else { failure }))?;
     Ok(Reply::ok())
 }

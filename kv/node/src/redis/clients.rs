@@ -38,7 +38,7 @@ pub(super) struct ClientInfo {
     pub(super) name: Bytes,
     /// `None`: it has not logged in.
     pub(super) user: Option<String>,
-    /// That of its login.
+    /// The ticket of the connection's login, by which the guard checks that the login still holds.
     pub(super) ticket: Option<u128>,
     pub(super) library: Bytes,
     pub(super) library_version: Bytes,
@@ -131,10 +131,10 @@ impl Clients {
         loop {
             let changed = guard.next_change();
             for client in self.all() {
-                let shown = lock(&client.shown);
-                let rights = |name| guard.rights(Caller::User(name, shown.ticket));
+                let info = lock(&client.shown);
+                let rights = |name| guard.rights(Caller::User(name, info.ticket));
                 if matches!(
-                    shown.user.as_deref().map(rights),
+                    info.user.as_deref().map(rights),
                     Some(Err(Denied::LoggedOut))
                 ) {
                     client.logged_out.notify_one();
@@ -248,7 +248,7 @@ impl Clients {
     ) -> Result<Vec<Arc<Client>>, Reply> {
         let (mut id, mut peer, mut local, mut user) = (None, None, None, None);
         let users = guard.users().unwrap_or_default();
-        let is_user = |name: &Bytes| name == DEFAULT || users.by_name.keys().any(|own| own == name);
+        let is_user = |name: &Bytes| name == DEFAULT || users.by_name.keys().any(|known| known == name);
         let (mut kind, mut skips, mut age) = (None, true, 0);
         let positive = |value: &[u8], name: &str| match number::integer(value) {
             Some(number @ 1..) => Ok(number as u64),
@@ -312,21 +312,21 @@ impl Client {
 
     /// Its line in CLIENT LIST. `request`: the arguments of CLIENT, if it is the one that asks.
     pub(super) fn line(&self, request: Option<&[Bytes]>) -> String {
-        let shown = lock(&self.shown).clone();
+        let info = lock(&self.shown).clone();
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let age = self.since.elapsed().as_secs();
-        let idle = shown.active.map_or(age, |at| at.elapsed().as_secs());
+        let idle = info.active.map_or(age, |at| at.elapsed().as_secs());
         let flags = [
-            (shown.monitors, 'O'),
+            (info.monitors, 'O'),
             (self.kind() == Type::Pubsub, 'P'),
-            (shown.queued.is_some(), 'x'),
+            (info.queued.is_some(), 'x'),
             (self.interrupt.is_blocked(), 'b'),
-            (shown.tracks.is_some(), 't'),
+            (info.tracks.is_some(), 't'),
             (
-                shown.tracks.is_some_and(|(_, is_broadcast)| is_broadcast),
+                info.tracks.is_some_and(|(_, is_broadcast)| is_broadcast),
                 'B',
             ),
-            (shown.read_only, 'r'),
+            (info.read_only, 'r'),
         ];
         let flags: String = flags
             .iter()
@@ -334,10 +334,10 @@ impl Client {
             .map(|(_, flag)| flag)
             .collect();
         let flags = if flags.is_empty() { "N" } else { &flags };
-        let (multi, queued) = shown.queued.map_or((-1, 0), |(n, bytes)| (n as i64, bytes));
+        let (multi, queued) = info.queued.map_or((-1, 0), |(n, bytes)| (n as i64, bytes));
         let (received, arguments) = request.map_or((0, 0), request_bytes);
-        let resp = if shown.protocol == Protocol::V3 { 3 } else { 2 };
-        let ([psub, sub, ssub], database) = (shown.filters, shown.database);
+        let resp = if info.protocol == Protocol::V3 { 3 } else { 2 };
+        let ([psub, sub, ssub], database) = (info.filters, info.database);
         // Clients and tools expect all fields of Redis, in its order.
         format!(
             "id={} addr={} laddr={} fd=0 name={} age={age} idle={idle} flags={flags} \
@@ -348,13 +348,13 @@ impl Client {
             self.id,
             self.peer,
             self.local,
-            text(&shown.name),
+            text(&info.name),
             received + arguments + queued,
-            shown.last_command.unwrap_or("NULL"),
-            shown.user(),
-            shown.redirect(),
-            text(&shown.library),
-            text(&shown.library_version),
+            info.last_command.unwrap_or("NULL"),
+            info.user(),
+            info.redirect(),
+            text(&info.library),
+            text(&info.library_version),
         )
     }
 }

@@ -13,10 +13,10 @@ use kv_wire::slot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Answers a subcommand. `args`: those behind it.
+/// Answers a subcommand of `CLUSTER`. `args` are the words after the subcommand's name.
 pub(super) async fn answer(
     port: &Arc<Port>,
-    store: &CommandContext,
+    context: &CommandContext,
     asked: Cluster,
     args: &[Bytes],
 ) -> Reply {
@@ -29,12 +29,12 @@ pub(super) async fn answer(
         return Reply::error("This instance has cluster support disabled");
     }
     let view = port.topology.view().await;
-    let own = (port.topology.group(), port.topology.node());
+    let this_member = (port.topology.group(), port.topology.node());
     match asked {
         Cluster::KeySlot => key_slot(),
-        Cluster::Slots => slots(&view, own),
+        Cluster::Slots => slots(&view, this_member),
         Cluster::Shards => shards(&view),
-        Cluster::Nodes => Reply::Text(nodes(&view, own, None)),
+        Cluster::Nodes => Reply::Text(nodes(&view, this_member, None)),
         Cluster::Replicas => {
             let node = &args[0];
             let groups = view.groups().into_iter();
@@ -42,21 +42,21 @@ pub(super) async fn answer(
             if !members.any(|member| id(member.group, member.node).as_bytes() == node) {
                 return Reply::error(format_args!("Unknown node {}", node.escape_ascii()));
             }
-            let lines = nodes(&view, own, Some(node));
+            let lines = nodes(&view, this_member, Some(node));
             Reply::Array(lines.lines().map(Reply::bulk).collect())
         }
         Cluster::Info => {
             let stranded = port.topology.stranded(&view).await;
             Reply::Text(info(&view, view.served_slots(&stranded)))
         }
-        Cluster::MyId => Reply::bulk(id(own.0, own.1)),
-        Cluster::MyShardId => Reply::bulk(id(own.0, 0)),
+        Cluster::MyId => Reply::bulk(id(this_member.0, this_member.1)),
+        Cluster::MyShardId => Reply::bulk(id(this_member.0, 0)),
         Cluster::Links => Reply::Array(Vec::new()),
-        Cluster::CountKeysInSlot => match keys_of_slot(store, &args[0], None).await {
+        Cluster::CountKeysInSlot => match keys_of_slot(context, &args[0], None).await {
             Ok(keys) => Reply::count(keys.len()),
             Err(error) => error,
         },
-        Cluster::GetKeysInSlot => match keys_of_slot(store, &args[0], Some(&args[1])).await {
+        Cluster::GetKeysInSlot => match keys_of_slot(context, &args[0], Some(&args[1])).await {
             Ok(keys) => Reply::Array(keys.into_iter().map(Reply::Bulk).collect()),
             Err(error) => error,
         },
@@ -112,7 +112,7 @@ pub(super) async fn role(port: &Port) -> Reply {
 
 /// The keys of a slot, at most `count` if it is given.
 async fn keys_of_slot(
-    store: &CommandContext,
+    context: &CommandContext,
     slot: &[u8],
     count: Option<&Bytes>,
 ) -> Result<Vec<Bytes>, Reply> {
@@ -122,7 +122,7 @@ async fn keys_of_slot(
         None => i64::MAX,
     };
     match (u32::try_from(slot), usize::try_from(most)) {
-        (Ok(slot), Ok(most)) if slot < slot::SLOTS => all_keys::of_slot(store, slot, most).await,
+        (Ok(slot), Ok(most)) if slot < slot::SLOTS => all_keys::of_slot(context, slot, most).await,
         _ if count.is_some() => Err(Reply::error("Invalid slot or number of keys")),
         _ => Err(Reply::error("Invalid slot")),
     }
@@ -136,7 +136,7 @@ fn address(member: &Member) -> (String, i64) {
 /// The servers that CLUSTER SLOTS names for a group, the master first. It has no way to mark one as
 /// failed, and several clients refuse to work at all when a range is missing. So without a leader
 /// it names a server that answers: that one says CLUSTERDOWN, and MOVED once there is a leader.
-fn servers(view: &View, group: u64, own: (u64, u64)) -> Vec<&Member> {
+fn servers(view: &View, group: u64, this_member: (u64, u64)) -> Vec<&Member> {
     let mut servers = view.members(group);
     servers.retain(|member| member.answers);
     if servers.is_empty() {
@@ -145,7 +145,7 @@ fn servers(view: &View, group: u64, own: (u64, u64)) -> Vec<&Member> {
             .groups()
             .into_iter()
             .find_map(|other| view.serving(other));
-        servers.extend(leader.or_else(|| view.member(own.0, own.1)));
+        servers.extend(leader.or_else(|| view.member(this_member.0, this_member.1)));
     }
     servers
 }
@@ -157,10 +157,10 @@ pub(super) async fn down_group(port: &Port) -> Option<u64> {
         return None;
     }
     let view = port.topology.view().await;
-    let own = (port.topology.group(), port.topology.node());
+    let this_member = (port.topology.group(), port.topology.node());
     let is_named = |group: &u64| {
-        let master = servers(&view, *group, own).into_iter().next();
-        *group != own.0 && master.is_some_and(|master| (master.group, master.node) == own)
+        let master = servers(&view, *group, this_member).into_iter().next();
+        *group != this_member.0 && master.is_some_and(|master| (master.group, master.node) == this_member)
     };
     view.ranges()
         .into_iter()
@@ -168,7 +168,7 @@ pub(super) async fn down_group(port: &Port) -> Option<u64> {
         .find(is_named)
 }
 
-fn slots(view: &View, own: (u64, u64)) -> Reply {
+fn slots(view: &View, this_member: (u64, u64)) -> Reply {
     let node = |member: &Member| {
         let (host, port) = address(member);
         Reply::Array(vec![
@@ -180,7 +180,7 @@ fn slots(view: &View, own: (u64, u64)) -> Reply {
     };
     let range = |(first, last, group): (u32, u32, u64)| {
         let mut range = vec![Reply::Integer(first.into()), Reply::Integer(last.into())];
-        range.extend(servers(view, group, own).into_iter().map(node));
+        range.extend(servers(view, group, this_member).into_iter().map(node));
         (range.len() > 2).then_some(Reply::Array(range))
     };
     Reply::Array(view.ranges().into_iter().filter_map(range).collect())
@@ -242,7 +242,7 @@ fn shards(view: &View) -> Reply {
 }
 
 /// A line for each member, or for the followers of one.
-fn nodes(view: &View, own: (u64, u64), followers_of: Option<&Bytes>) -> String {
+fn nodes(view: &View, this_member: (u64, u64), followers_of: Option<&Bytes>) -> String {
     let (mut lines, ranges) = (String::new(), ranges_by_group(view));
     for group in view.groups() {
         let members = view.members(group);
@@ -256,7 +256,7 @@ fn nodes(view: &View, own: (u64, u64), followers_of: Option<&Bytes>) -> String {
                 continue;
             }
             let (host, port) = address(member);
-            let myself = if own == (group, member.node) {
+            let myself = if this_member == (group, member.node) {
                 "myself,"
             } else {
                 ""

@@ -9,7 +9,7 @@ use world::glob;
 /// refused.
 const MAX_NAMES: usize = 512;
 
-/// Answers a subcommand. `args`: those behind it.
+/// Answers a subcommand of `COMMAND`. `args` are the words after the subcommand's name.
 pub(super) fn answer(query: Query, args: &[Bytes]) -> Reply {
     match (query, args) {
         (Query::All, _) | (Query::Info, []) => Reply::Array(COMMANDS.iter().map(info).collect()),
@@ -101,7 +101,7 @@ fn info(command: &Command) -> Reply {
                 .key_specs()
                 .into_iter()
                 .map(key_spec)
-                .chain(command.movable.map(movable_spec))
+                .chain(command.movable.map(|(flags, keys)| movable_spec(flags, keys)))
                 .collect(),
         ),
         match command.subcommands() {
@@ -156,7 +156,7 @@ fn key_spec(
     )
 }
 
-fn movable_spec((flags, keys): (&str, Movable)) -> Reply {
+fn movable_spec(flags: &str, keys: Movable) -> Reply {
     match keys {
         Movable::Counted(at) | Movable::Pairs(at) => {
             let step = 1 + i64::from(keys == Movable::Pairs(at));

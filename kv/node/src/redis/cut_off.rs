@@ -15,12 +15,12 @@ use std::time::Duration;
 use tracing::{info, warn};
 use world::clock::{now, sleep};
 
-/// Pause between two looks.
+/// Pause between two checks of which groups this server reaches.
 const PAUSE: Duration = Duration::from_secs(1);
 /// For how long a group must be missed: several times what an election takes.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// What one look has found.
+/// The result of one check: what this server reaches, and what other servers do.
 struct Reachability {
     own: GroupId,
     /// Of the groups that were tried.
@@ -47,7 +47,7 @@ impl Reachability {
     }
 }
 
-/// Dismisses the clients at every look while this server is cut off, so also those that come back.
+/// Dismisses the clients at every check while this server is cut off, so also those that come back.
 pub(super) async fn watch(service: &KvService, dismissal: &Dismissal) -> Infallible {
     let (mut missed, mut since, mut was_worse_off) = (BTreeSet::new(), now(), false);
     loop {
@@ -55,10 +55,10 @@ pub(super) async fn watch(service: &KvService, dismissal: &Dismissal) -> Infalli
         if missed.is_empty() {
             since = now();
         }
-        let look = look(service, missed).await;
-        let is_worse_off = look.as_ref().is_some_and(Reachability::is_worse_off);
-        missed = look.map(|look| look.missed).unwrap_or_default();
-        // Twice, because a group may get its leader between the two halves of one look.
+        let reachability = look(service, missed).await;
+        let is_worse_off = reachability.as_ref().is_some_and(Reachability::is_worse_off);
+        missed = reachability.map(|found| found.missed).unwrap_or_default();
+        // Twice, because a group may get its leader between the two halves of one check.
         let is_cut_off = is_worse_off && was_worse_off && since.elapsed() >= PATIENCE;
         was_worse_off = is_worse_off;
         match (dismissal.is_cut_off(), is_cut_off) {
@@ -74,30 +74,31 @@ pub(super) async fn watch(service: &KvService, dismissal: &Dismissal) -> Infalli
     }
 }
 
-/// Tries the groups that are in doubt. `None`: all work. Nothing is sent while nothing fails.
+/// Probes this server's group and the groups that it suspects to be unreachable. `None` if it
+/// misses no group, or knows of no cluster yet. Nothing is sent while nothing fails.
 async fn look(service: &KvService, mut doubted: BTreeSet<GroupId>) -> Option<Reachability> {
-    let (finder, replica, own) = (&service.finder, &service.replica, service.group);
+    let (finder, replica, own_group) = (&service.finder, &service.replica, service.group);
     doubted.extend(finder.take_suspects());
     let is_in_touch = replica.leader().0.is_some() && finder.has_partner();
     // Before it has heard of a cluster, it knows of nobody who could serve.
     if doubted.is_empty() && is_in_touch || finder.cluster().is_none() {
         return None;
     }
-    let others = doubted.into_iter().filter(|group| *group != own);
+    let others = doubted.into_iter().filter(|group| *group != own_group);
     let known = others.filter(|group| finder.location(*group).is_some());
-    let tried = Vec::from_iter([own].into_iter().chain(known).take(MAX_PROBED));
+    let tried = Vec::from_iter([own_group].into_iter().chain(known).take(MAX_PROBED));
     // It reaches itself without the network.
     let leads = replica.is_leader();
     let mut reached = finder.reached(&tried[usize::from(leads)..]).await;
-    reached.extend(leads.then_some(own));
+    reached.extend(leads.then_some(own_group));
     let missed = BTreeSet::from_iter(tried.iter().copied().filter(|it| !reached.contains(it)));
     missed.first()?;
     let (witnesses, has_company) = tokio::join!(
         finder.witnesses(&tried, replica.own_address()),
-        finder.hears_majority(own)
+        finder.hears_majority(own_group)
     );
     Some(Reachability {
-        own,
+        own: own_group,
         reached,
         missed,
         witnesses,
@@ -116,14 +117,14 @@ mod tests {
             group: *group,
             reached: set(reached),
         };
-        let look = Reachability {
+        let reachability = Reachability {
             own: 1,
             reached: set(reached),
             missed: &set(&[1, 2]) - &set(reached),
             witnesses: witnesses.iter().map(witness).collect(),
             has_company,
         };
-        look.is_worse_off()
+        reachability.is_worse_off()
     }
 
     #[test]

@@ -30,16 +30,16 @@ pub(super) fn shown(limit: Limit) -> [(&'static str, String); 2] {
 
 /// The limits in the first `shards`, each with the size of the database there.
 async fn ask(
-    store: &CommandContext,
+    context: &CommandContext,
     database: u8,
     shards: u32,
 ) -> Result<Vec<(Limit, u64)>, Reply> {
-    let all = store
+    let all = context
         .ask_feeds(FeedRequest::new(Call::Limit(database), 0..shards))
         .await?;
-    let limit = |told| match told {
+    let limit = |reply| match reply {
         FeedReply::Limit(limit, bytes) => {
-            store.learn_limit(database, limit);
+            context.learn_limit(database, limit);
             Some((limit, bytes))
         }
         _ => None,
@@ -47,33 +47,34 @@ async fn ask(
     Ok(all.into_iter().filter_map(limit).collect())
 }
 
-/// That of the first shard, or else the newest that this server has seen.
-pub(super) async fn get(store: &CommandContext, database: u8) -> Limit {
-    match timeout(WAIT, ask(store, database, 1)).await {
+/// The limit of a database, as the first shard has it. If that shard does not answer in time, this
+/// is the newest limit that this server has seen.
+pub(super) async fn get(context: &CommandContext, database: u8) -> Limit {
+    match timeout(WAIT, ask(context, database, 1)).await {
         Ok(Ok(all)) if !all.is_empty() => all[0].0,
-        _ => store.limit(database),
+        _ => context.limit(database),
     }
 }
 
 /// Keeps the limits of all databases current while `group` has no shard, and so hears of none.
-pub(super) async fn follow_limits(store: CommandContext, group: GroupId) -> Infallible {
+pub(super) async fn follow_limits(context: CommandContext, group: GroupId) -> Infallible {
     loop {
         sleep(WAIT).await;
         // A configuration that was fetched before the first command would be stale by then.
-        if store.cluster().group_of(0).is_some()
-            && let Ok(config) = store.cluster().config().await
+        if context.cluster().group_of(0).is_some()
+            && let Ok(config) = context.cluster().config().await
             && !config.shards.contains(&Some(group))
         {
-            join_all((0..COUNT).map(|database| get(&store, database))).await;
+            join_all((0..COUNT).map(|database| get(&context, database))).await;
         }
     }
 }
 
 /// Bytes of a database that has a limit, if all shards answer in time.
-pub(super) async fn size(store: &CommandContext, database: u8) -> Option<u64> {
-    store.limit(database).needs_size().then_some(())?;
+pub(super) async fn size(context: &CommandContext, database: u8) -> Option<u64> {
+    context.limit(database).needs_size().then_some(())?;
     let all = timeout(WAIT, async {
-        ask(store, database, store.shards().await?).await
+        ask(context, database, context.shards().await?).await
     });
     Some(all.await.ok()?.ok()?.iter().map(|(_, bytes)| bytes).sum())
 }
@@ -149,9 +150,9 @@ impl Change {
         Ok(change)
     }
 
-    pub(super) async fn make(self, store: &CommandContext, database: u8) -> Result<(), Reply> {
-        let shards = store.shards().await?;
-        let all = ask(store, database, shards).await?;
+    pub(super) async fn make(self, context: &CommandContext, database: u8) -> Result<(), Reply> {
+        let shards = context.shards().await?;
+        let all = ask(context, database, shards).await?;
         let old = all
             .iter()
             .map(|(limit, _)| *limit)
@@ -162,17 +163,17 @@ impl Change {
             policy: self.policy.unwrap_or(old.policy),
             ..old
         };
-        if new.bytes > 0 && store.has_level(BINDING_LIMITS).await? {
+        if new.bytes > 0 && context.has_level(BINDING_LIMITS).await? {
             new.stamp |= Limit::BINDING;
         }
         if new == old && all.iter().all(|(limit, _)| *limit == old) {
             return Ok(());
         }
         new.stamp = new.stamp.saturating_add(1);
-        store
+        context
             .ask_feeds(FeedRequest::new(Call::SetLimit(database, new), 0..shards))
             .await?;
-        store.learn_limit(database, new);
+        context.learn_limit(database, new);
         Ok(())
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn out_of_memory() -> Reply {
 #[derive(Clone, Copy, Default)]
 struct Size {
     bytes: u64,
-    /// Those of this server's writes since.
+    /// Bytes that this server's writes have added since the shards were asked.
     added: u64,
     /// When the shards were asked, and until when that will do.
     times: Option<(Instant, Instant)>,
@@ -36,9 +36,9 @@ pub(super) struct Fullness {
 
 impl Fullness {
     /// Whether a write of so many bytes may go ahead without [`Fullness::is_full`].
-    pub(super) fn has_room(&self, store: &CommandContext, database: u8, bytes: u64) -> bool {
+    pub(super) fn has_room(&self, context: &CommandContext, database: u8, bytes: u64) -> bool {
         let (limit, size) = (
-            store.limit(database),
+            context.limit(database),
             &mut lock(&self.sizes)[usize::from(database)],
         );
         let is_fresh = size.times.is_some_and(|(_, until)| now() < until);
@@ -48,9 +48,9 @@ impl Fullness {
     }
 
     /// Whether such a write must be refused.
-    pub(super) async fn is_full(&self, store: &CommandContext, database: u8, bytes: u64) -> bool {
+    pub(super) async fn is_full(&self, context: &CommandContext, database: u8, bytes: u64) -> bool {
         let (since, place) = (now(), usize::from(database));
-        if self.has_room(store, database, bytes) {
+        if self.has_room(context, database, bytes) {
             return false;
         }
         let _asking = self.asking.lock().await;
@@ -58,7 +58,7 @@ impl Fullness {
         let will_do = |(asked, until): (Instant, Instant)| asked > since || until > now() + FRESH;
         if !size.times.is_some_and(will_do) {
             let asked = now();
-            let found = eviction::size(&store.apart(), database).await;
+            let found = eviction::size(&context.apart(), database).await;
             size = Size {
                 bytes: found.unwrap_or(size.bytes),
                 added: 0,
@@ -67,7 +67,7 @@ impl Fullness {
         }
         size.added += bytes;
         lock(&self.sizes)[place] = size;
-        let limit = store.limit(database);
+        let limit = context.limit(database);
         limit.refuses() && size.bytes > limit.bytes
     }
 }

@@ -58,8 +58,8 @@ pub(super) fn changes(
     others: &[(&'static str, String)],
 ) -> Vec<Bytes> {
     let holds = |pair: &[Bytes]| {
-        let is = |word: &Bytes, own: &str| word.eq_ignore_ascii_case(own.as_bytes());
-        matches!(pair, [name, value] if fixed(port).chain(others.iter().cloned()).any(|own| is(name, own.0) && is(value, &own.1)))
+        let is = |word: &Bytes, text: &str| word.eq_ignore_ascii_case(text.as_bytes());
+        matches!(pair, [name, value] if fixed(port).chain(others.iter().cloned()).any(|setting| is(name, setting.0) && is(value, &setting.1)))
     };
     args.chunks(2)
         .filter(|pair| !holds(pair))
@@ -95,7 +95,7 @@ pub(super) fn config(
 /// INFO [section …].
 pub(super) async fn info(
     port: &Arc<Port>,
-    store: &CommandContext,
+    context: &CommandContext,
     database: u8,
     args: &[Bytes],
 ) -> Reply {
@@ -122,7 +122,7 @@ pub(super) async fn info(
         false => Vec::new(),
     };
     let size = match wants("memory") {
-        true => eviction::size(&store.apart(), database).await,
+        true => eviction::size(&context.apart(), database).await,
         false => None,
     };
     let mut text = String::new();
@@ -145,7 +145,7 @@ pub(super) async fn info(
     let stats = &port.instruments.stats;
     section("Server", &|| server(port));
     section("Clients", &|| clients(port));
-    section("Memory", &|| used_memory(port, store.limit(database), size));
+    section("Memory", &|| used_memory(port, context.limit(database), size));
     section("Persistence", &persistence);
 
     section("Stats", &|| {
@@ -367,11 +367,11 @@ async fn keyspace(port: &Port) -> Vec<String> {
 }
 
 /// The number of hashes whose fields have deadlines, in each database that has any.
-async fn timed_hashes(store: &CommandContext) -> Result<BTreeMap<u8, u64>, Reply> {
+async fn timed_hashes(context: &CommandContext) -> Result<BTreeMap<u8, u64>, Reply> {
     let mut all = BTreeMap::new();
-    let request = FeedRequest::new(Call::Timed, 0..store.shards().await?);
-    for told in store.ask_feeds(request).await? {
-        if let FeedReply::Timed(counts) = told {
+    let request = FeedRequest::new(Call::Timed, 0..context.shards().await?);
+    for reply in context.ask_feeds(request).await? {
+        if let FeedReply::Timed(counts) = reply {
             counts
                 .into_iter()
                 .for_each(|(database, count)| *all.entry(database).or_default() += count);

@@ -46,12 +46,12 @@ pub(crate) struct RedisPorts {
 }
 
 impl RedisPorts {
-    /// Binds the ports. `own`: the server's address as its peers reach it. The error names the
-    /// address.
+    /// Binds the ports. `own_address`: the server's address as its peers reach it. The error
+    /// names the address.
     pub(crate) async fn bind(
         options: &RedisOptions,
         server: &Server,
-        own: &str,
+        own_address: &str,
         running: Running,
     ) -> Result<RedisPorts, String> {
         let has_ports = options.cluster.is_some() || options.proxy.is_some();
@@ -68,7 +68,7 @@ impl RedisPorts {
             port.listen_at(path)
                 .map_err(|error| format!("cannot listen on {}: {error}", path.display()))?;
         }
-        let reached = options.announce.as_deref().unwrap_or(own);
+        let reached = options.announce.as_deref().unwrap_or(own_address);
         let host = reached.rsplit_once(':').map_or(reached, |(host, _)| host);
         let at = |port: &Option<StreamPort>| {
             let port = port.as_ref()?.local_addr().port();
@@ -79,7 +79,7 @@ impl RedisPorts {
                 (Some(announced), Some(_)) => Some(announced.clone()),
                 _ => at(&cluster),
             },
-            proxy: at(&proxy).map(|own| options.proxy_announce.clone().unwrap_or(own)),
+            proxy: at(&proxy).map(|bound| options.proxy_announce.clone().unwrap_or(bound)),
         };
         let sentinel = bind(&options.sentinel).await?;
         let announced = options.sentinel_announce.clone().or(at(&sentinel));
@@ -162,10 +162,11 @@ impl RedisPorts {
         let keys =
             CommandContext::new(Kind::Proxy, service.clone(), shared.engine.clone(), timeout);
         let following = Box::pin(eviction::follow_limits(keys, service.group));
-        let run = async |kind, listener: Option<StreamPort>| match listener {
+        let run = async |kind, is_sentinel, listener: Option<StreamPort>| match listener {
             Some(listener) => {
                 let port = Port::new(
                     kind,
+                    is_sentinel,
                     service.clone(),
                     topology.clone(),
                     shared.clone(),
@@ -183,9 +184,9 @@ impl RedisPorts {
         };
         tokio::select! {
             biased;
-            () = run((Kind::Cluster, false), self.cluster) => return,
-            () = run((Kind::Proxy, false), self.proxy) => return,
-            () = run((Kind::Proxy, true), asked) => return,
+            () = run(Kind::Cluster, false, self.cluster) => return,
+            () = run(Kind::Proxy, false, self.proxy) => return,
+            () = run(Kind::Proxy, true, asked) => return,
             never = &mut reading => match never {},
             never = watching => match never {},
             never = following => match never {},

@@ -1,14 +1,15 @@
 //! The Redis ports of a kv server: any Redis client can read and write the keys of the cluster.
 //!
 //! ```text
-//!  client ──RESP──▶ connection ──▶ session ──▶ store ──┬─ cluster port: this group's replica, or MOVED
-//!                   (bytes)        (MULTI,     (keys)  │
-//!                                  WATCH, …)           └─ proxy port: the exactly-once client, any group
+//!  client ──RESP──▶ connection ──▶ client state ──▶ command context (keys)
+//!                   (bytes)        (MULTI,          │
+//!                                  WATCH, …)        ├─ cluster port: own replica, or MOVED
+//!                                                   └─ proxy port: exactly-once client, any group
 //! ```
 //!
 //! Both ports are linearizable. On the cluster port a write is sent once, and an outcome that is
 //! not known is reported as an error that clients do not retry. On the proxy port the server's own
-//! client carries the command to the group that has the key, and repeats it under one number until
+//! client forwards the command to the group that has the key, and repeats it under one number until
 //! its outcome is known or its time is over (`timeouts`). If this server leads that group, the
 //! client calls it without the network.
 

@@ -13,7 +13,7 @@ pub struct RedisOptions {
     pub socket: Option<std::path::PathBuf>,
     /// Where clients reach the cluster port, when that is not the server's own host and port.
     pub announce: Option<String>,
-    /// The same for the proxy port.
+    /// Where clients reach the proxy port, when that is not the server's own host and port.
     pub proxy_announce: Option<String>,
     /// Address to listen on for clients of Redis Sentinel.
     pub sentinel: Option<String>,

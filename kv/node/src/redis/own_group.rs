@@ -1,5 +1,5 @@
-//! Commands of the cluster port: this server's replica carries them out, or the client is told
-//! where to go. A write has no session, so it is proposed again only if it was refused.
+//! Commands of the cluster port: this server's replica executes them, or the client is told where
+//! to go. A write has no session, so it is proposed again only if it was refused.
 
 use super::topology::Topology;
 use crate::server::service::KvService;
@@ -20,7 +20,7 @@ use world::clock::{Instant, now, sleep, timeout};
 /// How long a command on the cluster port waits for a shard that is on its way here, or for a
 /// leader.
 const ARRIVAL: Duration = Duration::from_secs(2);
-/// Pause between two looks.
+/// Pause between two attempts while a command waits for a shard or a leader.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// This server's replica, as the engine sees it.
@@ -39,7 +39,7 @@ impl Replica {
         Target {
             slot,
             shard,
-            allowed,
+            allowed: step_deadline,
         }: Target,
     ) -> Attempts<'_> {
         Attempts {
@@ -47,7 +47,7 @@ impl Replica {
             topology: &self.topology,
             slot,
             shard,
-            allowed,
+            allowed: step_deadline,
         }
     }
 }
@@ -83,7 +83,7 @@ impl OwnGroup for Replica {
             let (seq, grows) = (None, step.stores());
             let command = Command::Step { shard, seq, step };
             match self.service.execute(&command, grows, false, time).await {
-                Response::StepReply(stepped) => Ok(stepped),
+                Response::StepReply(step_reply) => Ok(step_reply),
                 Response::Unknown => Err(Response::Unknown.into()),
                 _ => Ok(StepReply::Nothing),
             }
@@ -108,7 +108,7 @@ impl OwnGroup for Replica {
     }
 }
 
-/// Those of one request. See [`Target`].
+/// The attempts to execute one request in this server's group. See [`Target`].
 struct Attempts<'a> {
     service: &'a KvService,
     topology: &'a Arc<Topology>,
@@ -127,14 +127,14 @@ enum Next {
 
 impl Attempts<'_> {
     async fn write(self, ops: Vec<Op>) -> Result<Vec<Outcome>, Failure> {
-        let (shard, allowed) = (self.shard, &self.allowed);
+        let (shard, step_deadline) = (self.shard, &self.allowed);
         let grows = ops.iter().any(Op::stores);
         let command = Command::Execute { shard, ops };
         let started = now();
         loop {
             let next = match self
                 .service
-                .execute(&command, grows, true, allowed.left())
+                .execute(&command, grows, true, step_deadline.left())
                 .await
             {
                 Response::Written(outcomes) => return Failure::unless_heavy(outcomes),
@@ -142,7 +142,7 @@ impl Attempts<'_> {
             };
             match next {
                 Next::Refuse(failure) => return Err(failure),
-                Next::Wait(_) if !gives_up(started, allowed) => sleep(PAUSE).await,
+                Next::Wait(_) if !gives_up(started, step_deadline) => sleep(PAUSE).await,
                 Next::Wait(failure) => return Err(failure),
             }
         }
@@ -167,14 +167,14 @@ impl Attempts<'_> {
     }
 
     async fn read(self, request: Request, read_only: bool) -> Result<Response, Failure> {
-        let allowed = &self.allowed;
+        let step_deadline = &self.allowed;
         let started = now();
         loop {
             let response = if read_only || self.service.replica.is_leader() {
                 // A read waits for locks for half of its time, and leaves the rest to a caller that
                 // repeats it. Nobody repeats this one.
-                let answer = self.service.answer(request.clone(), 2 * allowed.left());
-                let answer = timeout(allowed.left(), answer).await;
+                let answer = self.service.answer(request.clone(), 2 * step_deadline.left());
+                let answer = timeout(step_deadline.left(), answer).await;
                 answer.unwrap_or(Response::Busy)
             } else {
                 self.service.not_the_leader()
@@ -186,7 +186,7 @@ impl Attempts<'_> {
                 other => self.next(other, started).await,
             };
             match next {
-                Next::Wait(_) if !gives_up(started, allowed) => sleep(PAUSE).await,
+                Next::Wait(_) if !gives_up(started, step_deadline) => sleep(PAUSE).await,
                 Next::Refuse(failure) | Next::Wait(failure) => return Err(failure),
             }
         }
@@ -228,13 +228,13 @@ impl Attempts<'_> {
     /// This member does not lead. `leader`: the one that it takes for the leader.
     async fn find_leader(&self, leader: Option<u64>) -> Next {
         let view = self.topology.view().await;
-        let own = self.topology.group();
-        let member = leader.and_then(|node| view.member(own, node));
+        let own_group = self.topology.group();
+        let member = leader.and_then(|node| view.member(own_group, node));
         let member = member.filter(|member| member.answers);
         // The view has no members of a group that has left and serves nothing, and no removed one.
-        let is_member = view.member(own, self.topology.node()).is_some();
+        let is_member = view.member(own_group, self.topology.node()).is_some();
         let owner = view.owner(self.shard);
-        let owner = owner.filter(|owner| *owner != own || !is_member);
+        let owner = owner.filter(|owner| *owner != own_group || !is_member);
         let member = member.or_else(|| view.leader(owner?));
         let address = member.and_then(|member| member.redis.clone());
         self.redirect(address, "the group has no leader")
@@ -251,11 +251,11 @@ impl Attempts<'_> {
 }
 
 /// Whether a command that has waited since `started` for a shard or a leader waits no longer.
-fn gives_up(started: Instant, allowed: &StepDeadline) -> bool {
+fn gives_up(started: Instant, step_deadline: &StepDeadline) -> bool {
     // A write that is proposed in its last moment would have an unknown outcome.
-    let over = started.elapsed() > ARRIVAL || allowed.left() < 10 * PAUSE;
+    let over = started.elapsed() > ARRIVAL || step_deadline.left() < 10 * PAUSE;
     if over {
-        allowed.ran_out();
+        step_deadline.ran_out();
     }
     over
 }

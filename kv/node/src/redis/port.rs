@@ -72,7 +72,7 @@ impl Shared {
     ) -> Arc<Shared> {
         let memory = options.memory.unwrap_or(u64::MAX).min(16 << 30);
         let cluster = cluster.for_commands(options.timeout.unwrap_or(TIMEOUT));
-        let own = Replica::new(service.clone(), topology.clone());
+        let own_group = Replica::new(service.clone(), topology.clone());
         Arc::new(Shared {
             hub,
             sentinel,
@@ -84,7 +84,7 @@ impl Shared {
             acl,
             scripts: Scripts::new(memory, cluster.account()),
             fullness: Fullness::default(),
-            engine: Engine::new(cluster, Some(Arc::new(own))),
+            engine: Engine::new(cluster, Some(Arc::new(own_group))),
         })
     }
 }
@@ -120,7 +120,8 @@ pub(super) struct Port {
 impl Port {
     /// A port of the server that `service` belongs to.
     pub(super) fn new(
-        (kind, is_sentinel): (Kind, bool),
+        kind: Kind,
+        is_sentinel: bool,
         service: KvService,
         topology: Arc<Topology>,
         shared: Arc<Shared>,
@@ -134,7 +135,7 @@ impl Port {
         let idle = options.idle_timeout.unwrap_or_default();
         let instruments = Arc::new(Instruments::new(measured, service.replica.clone(), idle));
         let timeout = options.timeout.unwrap_or(TIMEOUT);
-        let store =
+        let context =
             |kind| CommandContext::new(kind, service.clone(), shared.engine.clone(), timeout);
         Arc::new(Port {
             kind,
@@ -144,8 +145,8 @@ impl Port {
             } else {
                 shared.hub.clone()
             },
-            store: store(kind),
-            relay: store(Kind::Proxy),
+            store: context(kind),
+            relay: context(Kind::Proxy),
             shared,
             topology,
             clients: Clients::new(

@@ -13,20 +13,20 @@ use world::account::Charge;
 /// Answers one of them. `args` are those after its name, and `memory` is for a listing.
 pub(super) async fn answer(
     port: &Arc<Port>,
-    store: &CommandContext,
+    context: &CommandContext,
     database: u8,
     remote: Remote,
     args: &[Bytes],
     memory: &mut Charge,
 ) -> Reply {
-    let census = Census(port, store);
+    let census = Census(port, context);
     let result = match remote {
-        Remote::AllKeys(asked) => match check_groups(port, store, asked, args).await {
-            Ok(()) => Ok(all_keys::answer(store, database, asked, args, memory).await),
+        Remote::AllKeys(asked) => match check_groups(port, context, asked, args).await {
+            Ok(()) => Ok(all_keys::answer(context, database, asked, args, memory).await),
             Err(error) => Err(error),
         },
-        Remote::Cluster(asked) => Ok(cluster::answer(port, store, asked, args).await),
-        Remote::Info => Ok(info::info(port, store, database, args).await),
+        Remote::Cluster(asked) => Ok(cluster::answer(port, context, asked, args).await),
+        Remote::Info => Ok(info::info(port, context, database, args).await),
         Remote::Pubsub(Pubsub::Channels(kind)) => census.channels(kind, args).await,
         Remote::Pubsub(Pubsub::Subscribers(kind)) => census.subscribers(kind, args).await,
         Remote::Pubsub(Pubsub::Patterns) => census.patterns().await,
@@ -43,7 +43,7 @@ pub(super) async fn answer(
 /// Later steps of a scan do not ask again, since a silent member makes that slow.
 async fn check_groups(
     port: &Port,
-    store: &CommandContext,
+    context: &CommandContext,
     asked: AllKeys,
     args: &[Bytes],
 ) -> Result<(), Reply> {
@@ -52,6 +52,6 @@ async fn check_groups(
     }
     cluster::down_group(port).await.map_or(Ok(()), |group| {
         let why = format!("group {group} is down, and clients take this server for its master");
-        Err(store.unavailable(&why))
+        Err(context.unavailable(&why))
     })
 }

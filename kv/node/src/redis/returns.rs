@@ -58,7 +58,7 @@ impl Returns {
 }
 
 impl Queue {
-    /// Carries the returns out, until the future is dropped.
+    /// Executes the queued returns, until the future is dropped.
     pub(super) async fn run(mut self, engine: Arc<Engine>) -> Infallible {
         let mut all = Vec::new();
         while self.0.recv_many(&mut all, usize::MAX).await > 0 {
@@ -70,7 +70,7 @@ impl Queue {
                 let key = queued.0.key_list()[0].clone();
                 by_key.entry(key).or_default().push(queued);
             }
-            for (returns, engine) in by_key.into_values().map(|own| (own, engine.clone())) {
+            for (returns, engine) in by_key.into_values().map(|of_key| (of_key, engine.clone())) {
                 spawn(async move {
                     for (op, _running) in returns {
                         put_back(&engine, op).await;

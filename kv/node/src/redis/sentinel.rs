@@ -1,5 +1,5 @@
 //! Answers as a Sentinel would, so that a client with several addresses finds a proxy port. Servers
-//! look at each other only while clients ask or listen.
+//! check each other only while clients ask or listen.
 
 mod choosing;
 
@@ -23,13 +23,15 @@ use world::sync::{lock, spawn};
 const NAME: &str = "mymaster";
 /// Most other servers that a client is told of. Some connect to all of them.
 const PEERS: usize = 8;
-/// Time between two looks while somebody listens. An answer of this age is not looked up again.
+/// Time between two checks of the servers while somebody listens. A result that is younger is
+/// reused.
 const PERIOD: Duration = Duration::from_millis(350);
-/// The same while the master does not answer.
+/// Takes the place of [`PERIOD`] while the master does not answer.
 const DOUBTING: Duration = Duration::from_millis(50);
-/// Clients often give a Sentinel a tenth of a second. After this time a look is not waited for,
+/// Clients often give a Sentinel a tenth of a second. So after this time they get the result of the
+/// last check, if that is [`RECENT`].
 const QUICK: Duration = Duration::from_millis(40);
-/// if the last one is no older than this.
+/// The result of a check may stand in for a slow newer one up to this age.
 const RECENT: Duration = Duration::from_secs(3);
 
 /// A port of a server.
@@ -39,7 +41,7 @@ struct Address {
     address: String,
 }
 
-/// What a look has found.
+/// The result of one check of the servers.
 struct Found {
     at: Instant,
     master: Option<Address>,
@@ -58,20 +60,20 @@ pub(super) struct Sentinel {
     /// The subscribers of the other ports, and those of the Sentinel port.
     hubs: [Arc<Hub>; 2],
     dismissal: Arc<Dismissal>,
-    /// With the last master that subscribers know of. Locked during a look.
+    /// With the last master that subscribers know of. Locked during a check.
     chooser: tokio::sync::Mutex<(Chooser, Option<Address>)>,
     found: Mutex<Option<Arc<Found>>>,
-    /// Held by the task that looks for the subscribers.
+    /// Held by the task that repeats the check for the subscribers.
     watching: tokio::sync::Mutex<()>,
 }
 
 impl Sentinel {
-    /// `own`: where clients reach this server's proxy port.
+    /// `own_proxy`: where clients reach this server's proxy port.
     pub(super) fn new(
         options: &RedisOptions,
         topology: Arc<Topology>,
-        own: Option<String>,
-        standing: Arc<Mutex<SentinelState>>,
+        own_proxy: Option<String>,
+        sentinel_state: Arc<Mutex<SentinelState>>,
         hub: Arc<Hub>,
         dismissal: Arc<Dismissal>,
     ) -> Arc<Sentinel> {
@@ -80,8 +82,8 @@ impl Sentinel {
                 [] => vec![NAME.to_owned()],
                 names => names.to_vec(),
             },
-            own,
-            standing,
+            own: own_proxy,
+            standing: sentinel_state,
             topology,
             hubs: [hub.clone(), hub.of_events()],
             dismissal,
@@ -100,9 +102,10 @@ impl Sentinel {
         (self.topology.group(), self.topology.node())
     }
 
-    /// Looks at the servers, unless that has just been done, and tells of a new master.
+    /// Checks the servers, unless that has just been done, and announces a new master to
+    /// subscribers.
     async fn look(&self) -> Arc<Found> {
-        let (chooser, told) = &mut *self.chooser.lock().await;
+        let (chooser, announced) = &mut *self.chooser.lock().await;
         let is_fresh =
             |found: &Arc<Found>| found.at.elapsed() < found.missed.map_or(PERIOD, |_| DOUBTING);
         if let Some(found) = lock(&self.found).clone().filter(is_fresh) {
@@ -125,7 +128,7 @@ impl Sentinel {
         };
         lock(&self.standing).choice = chooser.choice;
         if let Some(new) = &master
-            && let Some(old) = told
+            && let Some(old) = announced
                 .replace(new.clone())
                 .filter(|old| old.address != new.address)
         {
@@ -183,9 +186,9 @@ impl Sentinel {
         loop {
             let (sentinel, last) = (self.clone(), lock(&self.found).clone());
             // It goes on for the next caller.
-            let looking = spawn(async move { sentinel.look().await });
+            let checking = spawn(async move { sentinel.look().await });
             let found = match last.filter(|last| last.at.elapsed() < RECENT) {
-                Some(last) => timeout(QUICK, looking)
+                Some(last) => timeout(QUICK, checking)
                     .await
                     .ok()
                     .and_then(Result::ok)
@@ -203,7 +206,7 @@ impl Sentinel {
         }
     }
 
-    /// Answers a subcommand. `args`: those behind it.
+    /// Answers a subcommand of `SENTINEL`. `args` are the words after the subcommand's name.
     pub(super) async fn answer(self: &Arc<Self>, asked: Asked, args: &[Bytes]) -> Reply {
         let found = self.present().await;
         let (master, others) = (found.master.as_ref(), &found.others);
@@ -270,7 +273,7 @@ impl Sentinel {
             .collect()
     }
 
-    /// Looks again and again while anybody listens to [`SWITCH`].
+    /// Repeats the check while anybody listens to [`SWITCH`].
     pub(super) fn watch(self: &Arc<Self>) {
         let sentinel = self.clone();
         spawn(async move {

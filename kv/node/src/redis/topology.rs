@@ -35,7 +35,7 @@ pub(super) struct Member {
     pub(super) node: NodeId,
     /// The address of the cluster port, if there is one.
     pub(super) redis: Option<String>,
-    /// The same for the proxy port.
+    /// The address of the proxy port, if there is one.
     pub(super) proxy: Option<String>,
     /// It says so itself, and no member knows a leader of a later term.
     pub(super) leads: bool,
@@ -202,7 +202,7 @@ impl State {
     }
 }
 
-/// What the controllers have told last.
+/// The last answer of the controllers.
 struct ControllerReport {
     config: Config,
     /// Has the present addresses of the groups. Those in the configuration are of their join.
@@ -293,21 +293,21 @@ impl Topology {
     /// The present view.
     async fn look_up(&self) -> Arc<View> {
         let (before, began) = (lock(&self.state).view.clone(), now());
-        let Some(told) = self.ask_controllers().await else {
+        let Some(report) = self.ask_controllers().await else {
             return before;
         };
         // The directory follows replacements while no controller answers.
-        let finder = (told.at < began).then_some(&self.service.finder);
-        let servers = told.servers(|group| finder?.location(group));
+        let finder = (report.at < began).then_some(&self.service.finder);
+        let servers = report.servers(|group| finder?.location(group));
         lock(&self.state).keep_links_to(&servers);
         let asked = servers
             .iter()
             .map(|(group, server)| self.ask(*group, server));
         let said = futures_util::future::join_all(asked).await;
         let heard = servers.into_iter().zip(said).collect();
-        let mut view = before.next(&told.config, heard);
+        let mut view = before.next(&report.config, heard);
         view.began = Some(began);
-        self.follow_moves(&told, &mut view).await;
+        self.follow_moves(&report, &mut view).await;
         Arc::new(view)
     }
 
@@ -316,9 +316,9 @@ impl Topology {
     async fn ask_controllers(&self) -> Option<Arc<ControllerReport>> {
         let config = self.ctrlers.query(None, ANSWER);
         let records = self.ctrlers.records(ANSWER);
-        let told = futures_util::future::join(config, records).await;
+        let report = futures_util::future::join(config, records).await;
         let mut state = lock(&self.state);
-        if let (Ok(config), Ok(records)) = told {
+        if let (Ok(config), Ok(records)) = report {
             let at = now();
             state.told = Some(Arc::new(ControllerReport {
                 config,
@@ -452,17 +452,17 @@ mod tests {
             ..Config::default()
         };
         let (records, at) = (BTreeMap::new(), now());
-        let told = ControllerReport {
+        let report = ControllerReport {
             config,
             records,
             at,
         };
-        let asked = told.servers(|_| None).into_iter().zip((1..=3).cycle());
+        let asked = report.servers(|_| None).into_iter().zip((1..=3).cycle());
         let answers = asked.map(|(place, node)| {
             let (_, said) = heard(&place.1, node, 2, 1);
             (place, said)
         });
-        let view = View::default().next(&told.config, answers.collect());
+        let view = View::default().next(&report.config, answers.collect());
         for id in ids {
             let port = view.serving(id).and_then(|leader| leader.redis.clone());
             assert_eq!(port, Some(format!("redis-{id}-2")));

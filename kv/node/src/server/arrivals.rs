@@ -1,6 +1,6 @@
 //! Lets a write that has overtaken an earlier one of its session wait a moment for it.
 //!
-//! In the log it would be refused, like all behind it, and its client would send them all again.
+//! In the log it would be refused, like all after it, and its client would send them all again.
 //! Nothing here is about safety: the session checks the order when it applies a write.
 
 use ctrler_client::config::ShardId;
@@ -20,7 +20,7 @@ const SESSIONS: usize = 4096;
 struct Session {
     /// The highest number that has passed.
     last: u64,
-    /// Those that wait.
+    /// The writes that wait for an earlier one, each with its number and the sender that wakes it.
     early: Vec<(u64, oneshot::Sender<()>)>,
 }
 

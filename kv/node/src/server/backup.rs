@@ -23,7 +23,7 @@ use world::disk::Disk;
 
 /// Most batches that a member reads at a time. Other requests wait.
 const MAX_READS: usize = 2;
-/// The door stays closed for this much longer than the hold lasts: log time counts whole
+/// The backup pause lasts for this much longer than the hold lasts: log time counts whole
 /// milliseconds.
 const MARGIN: Duration = Duration::from_millis(2);
 
@@ -36,10 +36,10 @@ pub(super) struct BackupService {
 }
 
 impl BackupService {
-    pub(super) fn new(replica: Replica<KvMachine>, wakeup: Arc<MemberShared>, disk: Disk) -> Self {
+    pub(super) fn new(replica: Replica<KvMachine>, shared: Arc<MemberShared>, disk: Disk) -> Self {
         BackupService {
             replica,
-            wakeup,
+            wakeup: shared,
             disk,
             reads: Semaphore::new(MAX_READS),
         }
@@ -59,7 +59,7 @@ impl BackupService {
             },
             Some(Request::Unfinished { id, index, from }) => {
                 let read = move |state: &KeptState| state.unfinished(from);
-                self.read_kept((id, index), read, Response::Unfinished)
+                self.read_kept(id, index, read, Response::Unfinished)
                     .await
             }
             Some(Request::Read {
@@ -69,7 +69,7 @@ impl BackupService {
                 after,
             }) => {
                 let read = move |state: &KeptState| state.batch(shard, after.as_ref());
-                self.read_kept((id, index), read, Response::Batch).await
+                self.read_kept(id, index, read, Response::Batch).await
             }
             Some(Request::Edits(wanted)) => self.compare(wanted).await,
         };
@@ -88,9 +88,9 @@ impl BackupService {
                 older => older,
             },
         };
-        let name = wanted.state;
+        let (id, index) = wanted.state;
         let read = move |state: &KeptState| state.compare(older.as_deref(), &wanted);
-        self.read_kept(name, read, Response::Compared).await
+        self.read_kept(id, index, read, Response::Compared).await
     }
 
     async fn look(&self) -> Option<Response> {
@@ -104,7 +104,7 @@ impl BackupService {
     }
 
     async fn take_step(&self, mut step: Step, deadline: Duration) -> Response {
-        let door = self.wakeup.backup_pause();
+        let backup_pause = self.wakeup.backup_pause();
         if !self.replica.is_leader() || self.replica.is_catching_up() {
             return Response::NotNow;
         }
@@ -123,17 +123,17 @@ impl BackupService {
         match step {
             Step::Hold { id, limit_ms, .. } | Step::Cut { id, limit_ms, .. } => {
                 let limit = Duration::from_millis(limit_ms.min(MAX_HOLD_MS)) + MARGIN;
-                if !door.close(id, limit).await || !door.keep_closed(id, limit) {
+                if !backup_pause.close(id, limit).await || !backup_pause.keep_closed(id, limit) {
                     return Response::Stepped(BackupStepReply::Busy);
                 }
                 let response = self.commit(step, Class::Own, deadline).await;
                 match response {
                     Response::Stepped(BackupStepReply::Held(_)) => {
-                        door.keep_closed(id, limit);
+                        backup_pause.keep_closed(id, limit);
                     }
                     // The hold may still come, and then lasts for its time.
                     Response::NotNow => {}
-                    _ => door.open(id),
+                    _ => backup_pause.open(id),
                 }
                 response
             }
@@ -147,7 +147,7 @@ impl BackupService {
                 }
                 let response = self.commit(step, Class::Own, deadline).await;
                 if matches!(response, Response::Stepped(_)) {
-                    door.open(id);
+                    backup_pause.open(id);
                 }
                 response
             }
@@ -155,7 +155,7 @@ impl BackupService {
                 self.commit(step, Class::Own, deadline).await
             }
             Step::Prepare { .. } | Step::Load(_) => {
-                let Some((_inside, left)) = door.enter(deadline).await else {
+                let Some((_pause_guard, left)) = backup_pause.enter(deadline).await else {
                     return Response::Stepped(BackupStepReply::Busy);
                 };
                 self.commit(step, Class::Growing, left).await
@@ -166,7 +166,7 @@ impl BackupService {
     async fn commit(&self, step: Step, class: Class, deadline: Duration) -> Response {
         let command = Command::Backup(step).to_bytes();
         match self.replica.propose_typed(command, class, deadline).await {
-            Ok(Reply::Backup(stepped)) => Response::Stepped(stepped),
+            Ok(Reply::Backup(step_reply)) => Response::Stepped(step_reply),
             Ok(_) => Response::Level(self.wakeup.level()),
             Err(ProposeError::Full(disk)) => Response::Failed(format!(
                 "the disk of node {} is nearly full: {} bytes are free",
@@ -179,7 +179,7 @@ impl BackupService {
 
     /// The answer about a state that was not found.
     fn not_kept(&self, id: u128, index: u64) -> Response {
-        // In this order: the hold may be applied between the two looks.
+        // In this order: the hold may be applied between the two checks.
         let is_past = self.replica.status().applied >= index;
         match is_past && self.wakeup.kept().get(id, index).is_none() {
             true => Response::Gone,
@@ -189,7 +189,8 @@ impl BackupService {
 
     async fn read_kept<T: Send + 'static>(
         &self,
-        (id, index): (u128, u64),
+        id: u128,
+        index: u64,
         read: impl FnOnce(&KeptState) -> Option<Result<T, StoreError>> + Send + 'static,
         respond: fn(T) -> Response,
     ) -> Response {

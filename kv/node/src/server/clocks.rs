@@ -12,29 +12,29 @@ use std::convert::Infallible;
 use std::time::Duration;
 use world::clock::sleep;
 
-/// Time between two looks of a leader at the clocks.
+/// Time between two checks of the clocks by a leader.
 const LOOK: Duration = Duration::from_millis(100);
 /// Time limit for one command.
 const PROPOSE: Duration = Duration::from_secs(1);
 
 /// Whether this member's state may still lack the outage before the present term.
-pub(crate) fn are_awaited(replica: &Replica<KvMachine>, wakeup: &MemberShared) -> bool {
-    wakeup.level() >= LOGGED_CLOCKS && wakeup.clocks_term() < replica.leader().1
+pub(crate) fn are_awaited(replica: &Replica<KvMachine>, shared: &MemberShared) -> bool {
+    shared.level() >= LOGGED_CLOCKS && shared.clocks_term() < replica.leader().1
 }
 
 /// Runs until the future is dropped. Does nothing on a member that does not lead.
-pub(super) async fn run(replica: &Replica<KvMachine>, wakeup: &MemberShared) -> Infallible {
+pub(super) async fn run(replica: &Replica<KvMachine>, shared: &MemberShared) -> Infallible {
     let mut logged = Readings::default();
     loop {
         if !replica.is_elected() {
             replica.next_election().await;
         }
         if let Some(readings) = replica.clock_offsets().map(Readings)
-            && wakeup.level() >= LOGGED_CLOCKS
+            && shared.level() >= LOGGED_CLOCKS
             && readings.has_majority()
-            && (are_awaited(replica, wakeup) || readings.differ_from(&logged))
+            && (are_awaited(replica, shared) || readings.differ_from(&logged))
         {
-            if are_awaited(replica, wakeup) {
+            if are_awaited(replica, shared) {
                 world::mark!("expiry: a term begins with the clocks");
             }
             let command = Command::Clocks(readings.clone()).to_bytes();
@@ -46,7 +46,7 @@ pub(super) async fn run(replica: &Replica<KvMachine>, wakeup: &MemberShared) -> 
         tokio::select! {
             biased;
             () = replica.next_election() => {}
-            () = wakeup.until_level_rises() => {}
+            () = shared.until_level_rises() => {}
             () = sleep(LOOK) => {}
         }
     }

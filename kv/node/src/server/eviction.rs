@@ -22,17 +22,19 @@ use world::clock::{now, sleep};
 use world::codec::encode_versioned;
 use world::sync::lock;
 
-/// Time between two looks for keys to evict, after one has found none.
+/// Time between two checks for keys to evict, after one has found none.
 const TICK: Duration = Duration::from_millis(20);
-/// The same for keys to weigh. It is also the time in which the table of uses follows their number.
+/// Time between two checks for keys to weigh. It is also the time in which the table of uses
+/// follows their number.
 const WEIGHING: Duration = Duration::from_millis(250);
-/// The same for a follower's reads, and for each group whose sizes a leader asks for.
+/// Time between two reports of a follower's reads. A leader also waits this long for each group
+/// before it asks for their sizes again.
 const TELLING: Duration = Duration::from_millis(100);
-/// Most commands of one round.
+/// Most commands of one eviction pass.
 const MAX_WIDTH: usize = 8;
 /// Time limit for one command.
 const PROPOSE: Duration = Duration::from_secs(5);
-/// The same for a question to another server.
+/// Time limit for one request to another server.
 const ANSWER: Duration = Duration::from_secs(1);
 
 /// See [`Chosen::elsewhere`].
@@ -62,19 +64,19 @@ pub(super) async fn run(service: KvService, controllers: Vec<String>) {
 async fn keep_sizes(service: &KvService, elsewhere: &Sizes) {
     let KvService {
         replica,
-        wakeup,
+        wakeup: shared,
         headroom,
         ..
     } = service;
     let (mut chosen, mut may_evict) = (Box::<Chosen>::default(), true);
     loop {
-        let has_limits = wakeup.limits().evict() || wakeup.limits().refuse();
+        let has_limits = shared.limits().evict() || shared.limits().refuse();
         let is_weighing = inspect(replica, Query::Weigh).await == Some(1u64);
         let weighed = now();
         // What is weighed may be too much already.
         loop {
             let began = now();
-            let leads = replica.is_leader() && wakeup.limits().evict();
+            let leads = replica.is_leader() && shared.limits().evict();
             let usage = async {
                 match leads {
                     true => inspect(replica, Query::Usage).await,
@@ -83,7 +85,7 @@ async fn keep_sizes(service: &KvService, elsewhere: &Sizes) {
             };
             chosen.lacking = headroom.look(usage, may_evict).await;
             chosen.elsewhere = *lock(elsewhere);
-            let has_evicted = evict(replica, wakeup, &mut chosen).await;
+            let has_evicted = evict(replica, shared, &mut chosen).await;
             may_evict = has_evicted
                 || chosen.lacking == 0
                 || is_weighing
@@ -123,7 +125,7 @@ async fn survey(service: &KvService, client: &Cluster, elsewhere: &Sizes) -> Inf
                 .zip(&config.shards)
                 .filter(|(_, owner)| **owner != Some(service.group));
             let request = FeedRequest::new(Call::Limit(database), others.map(|(shard, _)| shard));
-            let size = |told| match told {
+            let size = |reply| match reply {
                 FeedReply::Limit(_, bytes) => bytes,
                 _ => 0,
             };
@@ -138,13 +140,13 @@ async fn survey(service: &KvService, client: &Cluster, elsewhere: &Sizes) -> Inf
 async fn tell_reads(service: &KvService) -> Infallible {
     let KvService {
         replica,
-        wakeup,
+        wakeup: shared,
         forwarder,
         ..
     } = service;
     loop {
         sleep(TELLING).await;
-        let reads = wakeup.limits().own_reads.take();
+        let reads = shared.limits().own_reads.take();
         let leader = replica
             .leader()
             .0
@@ -153,7 +155,7 @@ async fn tell_reads(service: &KvService) -> Infallible {
             && let Some(address) = replica.address(leader)
         {
             let (link, used) = (
-                forwarder.link((leader, address)),
+                forwarder.link(leader, address),
                 peers::Request::Used(reads),
             );
             let _ = link
@@ -163,13 +165,14 @@ async fn tell_reads(service: &KvService) -> Infallible {
     }
 }
 
-/// One round. Returns whether it has deleted keys.
+/// One eviction pass: proposes up to [`MAX_WIDTH`] commands at once. Returns whether they have
+/// deleted keys.
 async fn evict(
     replica: &Replica<KvMachine>,
-    wakeup: &MemberShared,
+    shared: &MemberShared,
     chosen: &mut Box<Chosen>,
 ) -> bool {
-    let (mut commands, before) = (Vec::new(), wakeup.evicted.get());
+    let (mut commands, before) = (Vec::new(), shared.evicted.get());
     chosen.bytes = Default::default();
     while commands.len() < MAX_WIDTH
         && replica.is_leader()
@@ -187,5 +190,5 @@ async fn evict(
             .map(|command| replica.propose_own(command, PROPOSE)),
     )
     .await;
-    wakeup.evicted.get() > before
+    shared.evicted.get() > before
 }

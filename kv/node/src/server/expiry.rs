@@ -6,7 +6,7 @@
 //! change of leader loses at most an eighth of the leadership, or a second of it, plus the time
 //! without a leader. The [clocks](super::clocks) make up for a loss of more than half a second.
 //!
-//! Writers commit many keys in each round trip. So while deletions are late, each round has more of
+//! Writers commit many keys in each round trip. So while deletions are late, each pass has more of
 //! them than the last.
 
 use super::proposer::Proposer;
@@ -20,15 +20,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use world::clock::{now, sleep, timeout};
 
-/// Shortest and longest interval between two commands while keys have deadlines.
-const TICK: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// Shortest interval between two commands while keys have deadlines.
+const SHORTEST_TICK: Duration = Duration::from_millis(20);
+/// Longest interval between two commands while keys have deadlines.
+const LONGEST_TICK: Duration = Duration::from_secs(1);
 /// Between these, the interval is the time of this leadership divided by this.
 const TICK_PART: u32 = 8;
 /// Shortest pause between two checks of the deadlines.
 const PAUSE: Duration = Duration::from_millis(5);
 /// Deletions are late when a key has expired this many milliseconds ago.
 const LATE_MS: u64 = 100;
-/// Most commands of one round. Clients wait for all of them.
+/// Most commands of one pass. Clients wait for all of them.
 const MAX_WIDTH: u64 = 16;
 /// Time limit for one command.
 const PROPOSE: Duration = Duration::from_secs(5);
@@ -36,18 +38,18 @@ const PROPOSE: Duration = Duration::from_secs(5);
 /// Runs until the future is dropped. Does nothing on a member that does not lead.
 pub(super) async fn run(
     replica: Replica<KvMachine>,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
     proposer: Arc<Proposer>,
 ) {
     loop {
         while !replica.is_leader() {
-            sleep(TICK.0).await;
+            sleep(SHORTEST_TICK).await;
             replica.changed().await;
         }
         let (term, since, mut width) = (replica.leader().1, now(), 1);
         while replica.is_leader() && replica.leader().1 == term {
-            let tick = (since.elapsed() / TICK_PART).clamp(TICK.0, TICK.1);
-            let count = || wakeup.expired.get() + wakeup.expired_fields.get();
+            let tick = (since.elapsed() / TICK_PART).clamp(SHORTEST_TICK, LONGEST_TICK);
+            let count = || shared.expired.get() + shared.expired_fields.get();
             let before = count();
             let (wait, is_late) = step(&replica, &proposer, tick, width).await;
             let deleted = count().saturating_sub(before);
@@ -63,7 +65,7 @@ pub(super) async fn run(
             sleep(PAUSE).await;
             tokio::select! {
                 biased;
-                _ = timeout(wait, wakeup.until_deadline()) => {}
+                _ = timeout(wait, shared.until_deadline()) => {}
                 () = term_ends(&replica, term) => {}
             }
         }
@@ -73,13 +75,13 @@ pub(super) async fn run(
 /// Resolves soon after the term has changed. This member may lead the next one too.
 async fn term_ends(replica: &Replica<KvMachine>, term: u64) {
     while replica.leader().1 == term {
-        sleep(TICK.0).await;
+        sleep(SHORTEST_TICK).await;
         replica.changed().await;
     }
 }
 
 /// Proposes a command if a key is due, or if there was none for `tick`; `width` of them if
-/// deletions are late. Returns the time until the next look, and whether they are.
+/// deletions are late. Returns the time until the next check, and whether deletions are late.
 async fn step(
     replica: &Replica<KvMachine>,
     proposer: &Proposer,
@@ -100,7 +102,7 @@ async fn step(
         due = due.into_iter().chain(left).min();
     }
     let Some(due) = due else {
-        return (TICK.1, false);
+        return (LONGEST_TICK, false);
     };
     let idle = Duration::from_millis(now.saturating_sub(replica.applied_time()));
     let until_due = Duration::from_millis(due.0.max(0) as u64);

@@ -69,12 +69,12 @@ impl Families {
         counts.retain(|count| now.saturating_duration_since(count.last) < PAUSE);
         for key in keys.take(KEYS).filter(|key| key.len() <= LONGEST) {
             let name = database::name(key);
-            let Some(own) = stem(name) else {
+            let Some(key_stem) = stem(name) else {
                 continue;
             };
-            let is_own =
-                |count: &Count| count.name().starts_with(own) && stem(count.name()) == Some(own);
-            let place = counts.iter().position(is_own).unwrap_or_else(|| {
+            let is_its_family =
+                |count: &Count| count.name().starts_with(key_stem) && stem(count.name()) == Some(key_stem);
+            let place = counts.iter().position(is_its_family).unwrap_or_else(|| {
                 if counts.len() == FAMILIES {
                     counts.sort_by_key(|count| std::cmp::Reverse(count.transactions));
                     counts.pop();
@@ -91,12 +91,12 @@ impl Families {
             let count = &mut counts[place];
             let same = count.name().iter().zip(name).take_while(|(a, b)| a == b);
             (count.common, count.last) = (count.common.min(same.count()), now);
-            count.transactions += u64::from(!counted.contains(&own));
-            counted.push(own);
+            count.transactions += u64::from(!counted.contains(&key_stem));
+            counted.push(key_stem);
         }
     }
 
-    /// Those that have not paused.
+    /// The families that have had a transaction within the last [`PAUSE`].
     pub(super) fn at(&self, now: Instant) -> Vec<Family> {
         let family = |count: &Count| Family {
             prefix: count.prefix(),

@@ -28,7 +28,7 @@ impl Forwarder {
     }
 
     /// The link to the leader, by its number and address.
-    pub(super) fn link(&self, (leader, address): (NodeId, String)) -> Link {
+    pub(super) fn link(&self, leader: NodeId, address: String) -> Link {
         let mut known = lock(&self.link);
         if let Some((node, link)) = &*known
             && (*node, link.target()) == (leader, &address)
@@ -56,12 +56,13 @@ impl Forwarder {
     /// client gets an answer from its successor sooner.
     pub(super) async fn forward(
         &self,
-        leader: (NodeId, String),
+        leader: NodeId,
+        address: String,
         body: Bytes,
         deadline: Duration,
         deposed: impl Future<Output = ()>,
     ) -> Result<Bytes, Response> {
-        let link = self.link(leader);
+        let link = self.link(leader, address);
         world::mark!("forward: a follower sends a write to the leader");
         let answer = tokio::select! {
             biased;
@@ -126,7 +127,7 @@ mod tests {
         let server = Server::bind(LISTEN, Limits::default())
             .await
             .expect("bound");
-        let (forwarder, to) = (forwarder(), (2, server.local_addr().to_string()));
+        let (forwarder, address) = (forwarder(), server.local_addr().to_string());
         let asked = Arc::<Mutex<Vec<u8>>>::default();
         let leader = Leader {
             answers,
@@ -134,7 +135,7 @@ mod tests {
         };
         let serving = tokio::spawn(server.serve(Arc::new(leader)));
         let write = Bytes::from_static(b"write");
-        let answer = forwarder.forward(to, write, wait, deposed).await;
+        let answer = forwarder.forward(2, address, write, wait, deposed).await;
         serving.abort();
         let asked = asked.lock().expect("no panic holds it").clone();
         (answer, asked)
@@ -166,8 +167,8 @@ mod tests {
         });
         // Nothing listens at its address.
         block_on_test(async {
-            let (nobody, write) = ((2, "127.0.0.1:2".to_owned()), Bytes::from_static(b"write"));
-            let answer = forwarder().forward(nobody, write, WAIT, pending()).await;
+            let (nobody, write) = ("127.0.0.1:2".to_owned(), Bytes::from_static(b"write"));
+            let answer = forwarder().forward(2, nobody, write, WAIT, pending()).await;
             assert_eq!(answer, Err(Response::NotLeader(None)));
         });
     }

@@ -16,12 +16,14 @@ const SPARE: u64 = 16;
 /// Bytes of writes, and of the quota.
 #[derive(Default)]
 struct Account {
-    /// What the last look has found free for writes. `None`: any write may try.
+    /// The bytes that the last check of the quota has found free for writes. `None`: any write may
+    /// try.
     free: Option<u64>,
-    /// Those that wait or are under way, and those of them that are under way.
+    /// Bytes of the writes that wait or are under way.
     wanted: u64,
+    /// Bytes of the writes that are under way.
     admitted: u64,
-    /// Those that have ended since that look began.
+    /// Bytes of the writes that have ended since the last check began.
     ended: u64,
 }
 
@@ -54,25 +56,25 @@ impl Headroom {
     /// Waits until a write fits, or nothing is left to evict, but at most `limit`.
     pub(super) async fn admit(&self, bytes: u64, limit: Duration) -> Admitted<'_> {
         lock(&self.account).wanted += bytes;
-        let mut own = Admitted {
+        let mut admitted = Admitted {
             headroom: self,
             bytes,
             is_in: false,
         };
         let fits = async {
             loop {
-                let looked = self.looked.notified();
+                let checked = self.looked.notified();
                 if self.has_room(bytes) {
                     return;
                 }
                 world::mark!("eviction: a write waits for room below the quota");
-                looked.await;
+                checked.await;
             }
         };
         let _ = timeout(limit, self.gate.pass(fits)).await;
         lock(&self.account).admitted += bytes;
-        own.is_in = true;
-        own
+        admitted.is_in = true;
+        admitted
     }
 
     fn has_room(&self, bytes: u64) -> bool {
@@ -82,8 +84,9 @@ impl Headroom {
             .is_none_or(|free| account.admitted + account.ended + bytes <= free)
     }
 
-    /// Looks at the quota. Returns the bytes that should be evicted. `may_evict`: the last round
-    /// has found as much as it should, or at least something.
+    /// Checks the quota, and returns the bytes that should be evicted. `may_evict` is false if the
+    /// last eviction pass has found nothing to evict although it had to. Writes are then not held
+    /// back.
     pub(super) async fn look(
         &self,
         usage: impl Future<Output = Option<Usage>>,

@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use world::clock::{now, sleep, timeout};
 
-/// Time between two looks for chores that come with age, and before one is tried again.
+/// Time between two checks for chores that come with age, and before one is tried again.
 const TICK: Duration = Duration::from_millis(250);
 /// The time of notices that go together. One shard that does not answer must not hold up the
 /// others.
@@ -58,7 +58,7 @@ pub(super) async fn run(service: KvService, client: Cluster) {
     }
 }
 
-/// Makes one chore, which names the home, of those that differ only in their shards.
+/// Makes one chore, which names the primary shard, of those that differ only in their shards.
 fn by_transaction(chores: Vec<Chore>) -> BTreeMap<Chore, Vec<ShardId>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for chore in chores {
@@ -85,7 +85,7 @@ struct Notices(Cluster);
 
 impl BatchSender for Notices {
     type Destination = Option<GroupId>;
-    /// Those of one transaction, and who is told which of them are confirmed.
+    /// The notices of one transaction, and the sender that reports which of them are confirmed.
     type Item = (Vec<AddressedNotice>, oneshot::Sender<Vec<bool>>);
 
     fn fit(&self, _: Option<GroupId>, items: &VecDeque<Self::Item>) -> usize {
@@ -103,11 +103,11 @@ impl BatchSender for Notices {
     }
 
     async fn send(&self, _: Option<GroupId>, items: Vec<Self::Item>) {
-        let notices = items.iter().flat_map(|(own, _)| own.iter().cloned());
+        let notices = items.iter().flat_map(|(of_txn, _)| of_txn.iter().cloned());
         let client = self.0.with_timeout(SHARED);
         let mut confirmed = client.tell_all(notices.collect()).await.into_iter();
-        for (own, owner) in items {
-            let _ = owner.send(confirmed.by_ref().take(own.len()).collect());
+        for (of_txn, owner) in items {
+            let _ = owner.send(confirmed.by_ref().take(of_txn.len()).collect());
         }
     }
 }
@@ -115,7 +115,7 @@ impl BatchSender for Notices {
 impl Janitor {
     async fn next_chores(&self) -> Vec<Chore> {
         let KvService {
-            replica, wakeup, ..
+            replica, wakeup: shared, ..
         } = &self.service;
         if !replica.is_leader() {
             while !replica.is_leader() {
@@ -123,12 +123,13 @@ impl Janitor {
             }
             return self.orphans().await;
         }
-        let _ = timeout(TICK, wakeup.until_chores()).await;
+        let _ = timeout(TICK, shared.until_chores()).await;
         let query = Query::Chores(replica.log_time().unwrap_or(0));
         inspect(replica, query).await.unwrap_or_default()
     }
 
-    /// Aborts the open rounds of earlier leaders. They would keep their keys until they are missed.
+    /// The chores that abort the open transaction batches of earlier leaders. They would keep their
+    /// keys until they are missed.
     async fn orphans(&self) -> Vec<Chore> {
         let all = (self.service.replica).read_typed(Query::Chores(u64::MAX / 2), SHARED);
         let all = all.await.ok().and_then(|(all, _)| all.try_into().ok());
@@ -219,10 +220,10 @@ impl Janitor {
             .map(|(shard, part)| (*shard, id, Notice::Finish(part.clone())));
         let is_confirmed = self.tell_each(finishes.collect()).await;
         if is_confirmed {
-            let own = Some(self.service.group);
+            let own_group = Some(self.service.group);
             let others = parts
                 .iter()
-                .filter(|(shard, _)| self.client.group_of(**shard) != own);
+                .filter(|(shard, _)| self.client.group_of(**shard) != own_group);
             let changes = others.flat_map(|(_, part)| &part.changes);
             self.service
                 .families
@@ -239,13 +240,13 @@ impl Janitor {
         }
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for notice in notices {
-            let own = groups.entry(self.client.group_of(notice.0)).or_default();
-            own.push(notice);
+            let of_group = groups.entry(self.client.group_of(notice.0)).or_default();
+            of_group.push(notice);
         }
         let mut each = Vec::new();
-        for (group, own) in &groups {
+        for (group, of_group) in &groups {
             let tell = |notices: &[AddressedNotice]| self.tell_group(*group, notices.to_vec());
-            each.extend(own.chunks(MAX_BATCH).map(tell));
+            each.extend(of_group.chunks(MAX_BATCH).map(tell));
         }
         let confirmed = join_all(each).await;
         !confirmed.contains(&false)
@@ -257,7 +258,8 @@ impl Janitor {
         self.tell_group(group, vec![(shard, id, notice)]).await
     }
 
-    /// The same for all these shards, which seem to be of one group.
+    /// Sends notices to shards that seem to be of one group, and returns whether all have confirmed
+    /// them. A notice that the shared entry does not confirm is sent again by itself.
     async fn tell_group(&self, group: Option<GroupId>, notices: Vec<AddressedNotice>) -> bool {
         let (done, confirmed) = oneshot::channel();
         self.notices.add(group, (notices.clone(), done));

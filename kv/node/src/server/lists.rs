@@ -8,7 +8,7 @@ use raft::Replica;
 use std::time::Duration;
 use world::clock::sleep;
 
-/// Time between two looks for such databases.
+/// Time between two checks for such databases.
 const TICK: Duration = Duration::from_secs(1);
 /// Time limit for one command.
 const PROPOSE: Duration = Duration::from_secs(5);

@@ -28,7 +28,7 @@ impl Local {
         }
     }
 
-    /// Those of a [`Cluster`](kv_engine::Cluster) in this server.
+    /// The settings of a [`Cluster`](kv_engine::Cluster) that runs in this server.
     pub(crate) fn settings(
         self: &Arc<Self>,
         controllers: Vec<String>,

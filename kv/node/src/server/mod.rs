@@ -155,18 +155,18 @@ async fn start(
     let redis = RedisPorts::bind(&options.redis, &server, address, ports_run)
         .await
         .map_err(Fatal::Other)?;
-    let wakeup = Arc::new(MemberShared::default());
+    let shared = Arc::new(MemberShared::default());
     let machine =
-        KvMachine::new(group, wakeup.clone()).with_chunk_bytes(options.replica.store.chunk_bytes);
+        KvMachine::new(group, shared.clone()).with_chunk_bytes(options.replica.store.chunk_bytes);
     let reads = match options.replica.level {
         older @ LOWEST_SERVED..NEWEST => older,
         _ => NEWEST,
     };
-    let own = Options {
+    let replica_options = Options {
         level: reads,
         ..options.replica
     };
-    let (replica, mut running) = Replica::start(own, disk.clone(), machine).await?;
+    let (replica, mut running) = Replica::start(replica_options, disk.clone(), machine).await?;
     let guard = Guard::open(disk.clone(), replica.identity().cluster.is_some());
     let guard = guard.await.map_err(Fatal::Other)?;
     let node = replica.identity().node;
@@ -180,7 +180,7 @@ async fn start(
         reporter: Arc::new(reporter),
         group,
         replica: replica.clone(),
-        wakeup,
+        wakeup: shared,
         guard,
         disk,
         limits,
@@ -355,8 +355,8 @@ impl Member {
             ..Hello::server()
         });
         let forwarder = Forwarder::new(self.group, self.limits.clone(), as_client);
-        let (replica, wakeup) = (self.replica.clone(), self.wakeup.clone());
-        let backups = BackupService::new(replica, wakeup, self.disk.clone());
+        let (replica, shared) = (self.replica.clone(), self.wakeup.clone());
+        let backups = BackupService::new(replica, shared, self.disk.clone());
         let capacity = kv_wire::capacity::Capacity::of(self.limits.large_memory);
         let ctrlers = Client::with_finder(&finder, Arc::new(Hello::server));
         let own_group = self.wakeup.clone();
@@ -440,10 +440,10 @@ async fn stamp(replica: Replica<KvMachine>, ctrlers: Client, group: GroupId) -> 
 }
 
 /// Ends the periods in which the uses of shards and keys are counted. Never returns.
-async fn count_uses(wakeup: Arc<MemberShared>) {
+async fn count_uses(shared: Arc<MemberShared>) {
     let mut began = world::clock::now();
     loop {
-        wakeup.heat.turn(began.elapsed(), wakeup.shards());
+        shared.heat.turn(began.elapsed(), shared.shards());
         began = world::clock::now();
         world::clock::sleep(kv_machine::heat::PERIOD).await;
     }
@@ -457,10 +457,10 @@ async fn follow_users(guard: Guard, ctrlers: Client) -> String {
 
 /// Compares the cluster id on this server's disk with that of the controllers, when they answer.
 /// Until then the server serves what it has.
-async fn same_cluster(own: u128, ctrlers: Client, finder: &Finder) -> Result<(), String> {
+async fn same_cluster(own_cluster: u128, ctrlers: Client, finder: &Finder) -> Result<(), String> {
     loop {
         match ctrlers.cluster(STAMP_DEADLINE).await {
-            Ok((theirs, _, _)) if theirs == own => return Ok(()),
+            Ok((theirs, _, _)) if theirs == own_cluster => return Ok(()),
             // Controllers that were replaced and emptied begin a cluster that no group has joined.
             Ok((_, _, 0)) if finds_controllers(finder).await => {
                 let present = finder.addresses(0, &[]).join(",");
@@ -472,7 +472,7 @@ async fn same_cluster(own: u128, ctrlers: Client, finder: &Finder) -> Result<(),
             }
             Ok((theirs, _, _)) => {
                 return Err(format!(
-                    "the data directory belongs to cluster {own:032x}, and --ctrlers are of \
+                    "the data directory belongs to cluster {own_cluster:032x}, and --ctrlers are of \
                      cluster {theirs:032x}: start with the flags it was made with, or another \
                      directory"
                 ));

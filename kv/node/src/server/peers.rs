@@ -11,7 +11,7 @@ pub(crate) const CHANNEL: u8 = 11;
 pub(crate) enum Request {
     /// The hashes of keys that a follower has read. The answer is empty.
     Used(Vec<u64>),
-    /// Answered with a [`Standing`].
+    /// Answered with a [`SentinelState`].
     Standing,
 }
 

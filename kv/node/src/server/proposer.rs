@@ -1,5 +1,5 @@
 //! Prepares commands on keys for the log: keeps out those above the group's level, and gives the
-//! others the time of day.
+//! others the wall-clock time.
 
 use super::clocks;
 use ctrler_client::config::ShardId;
@@ -17,7 +17,7 @@ use world::fair_gate::FairGate;
 
 /// Why a command is not proposed.
 pub(super) enum Unfit {
-    /// This member does not lead, or does not know the group's level or time of day yet. Or the
+    /// This member does not lead, or does not know the group's level or wall-clock time yet. Or the
     /// group is still below the lowest level at which it serves.
     NotLeader,
     /// The command needs a higher level than the group has.
@@ -33,10 +33,10 @@ pub(super) struct Proposer {
 }
 
 impl Proposer {
-    pub(super) fn new(replica: Replica<KvMachine>, wakeup: Arc<MemberShared>) -> Proposer {
+    pub(super) fn new(replica: Replica<KvMachine>, shared: Arc<MemberShared>) -> Proposer {
         Proposer {
             replica,
-            wakeup,
+            wakeup: shared,
             gate: FairGate::default(),
         }
     }
@@ -78,7 +78,7 @@ impl Proposer {
     }
 
     /// Commits a command that advances the group's time and deletes expired keys of a shard. After
-    /// an error the caller looks again, here or on the new leader.
+    /// an error the caller checks again, here or on the new leader.
     pub(super) async fn expire(&self, shard: ShardId, deadline: Duration) {
         if let Ok(command) = self.encode(&Command::Expire { shard }, deadline).await {
             let (replica, watch) = (&self.replica, self.replica.measures().stopwatch());

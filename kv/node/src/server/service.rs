@@ -159,9 +159,9 @@ impl KvService {
                     | Request::Close { .. }
             )
         );
-        let own = self.replica.identity().node;
+        let own_node = self.replica.identity().node;
         match self.replica.leader() {
-            (Some(leader), _) if is_write && leader != own => {
+            (Some(leader), _) if is_write && leader != own_node => {
                 // A clone, because each handle remembers the last change that it has seen.
                 let replica = self.replica.clone();
                 let deposed = async move {
@@ -172,8 +172,7 @@ impl KvService {
                 let Some(address) = self.replica.address(leader) else {
                     return encode(&Response::NotLeader(None));
                 };
-                let to = (leader, address);
-                match self.forwarder.forward(to, body, deadline, deposed).await {
+                match self.forwarder.forward(leader, address, body, deadline, deposed).await {
                     Ok(answer) => answer,
                     Err(response) => encode(&response),
                 }
@@ -260,7 +259,7 @@ impl KvService {
                 Ok(()) => {
                     let grows = ops.iter().any(Op::stores);
                     let command = Command::Write { shard, seq, ops };
-                    self.write_in_turn(Cow::Owned(command), grows, (deadline, deadline / 2), watch)
+                    self.write_in_turn(Cow::Owned(command), grows, deadline, deadline / 2, watch)
                         .await
                 }
                 Err(reason) => self.too_large(reason),

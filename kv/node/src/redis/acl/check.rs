@@ -194,7 +194,7 @@ fn is_granted(user: &User, kind: Kind, name: &[u8]) -> bool {
 fn listens(user: Option<&User>, line: Line<'_>, kind: Kind, name: &[u8]) -> bool {
     user.is_some_and(|user| is_granted(user, kind, name))
         || match kind {
-            Kind::Pattern => line.channels().any(|own| own == b"*" || own == name),
+            Kind::Pattern => line.channels().any(|pattern| pattern == b"*" || pattern == name),
             _ => is_servers_own(kind, name) || has_channel(line, name),
         }
 }
@@ -244,15 +244,15 @@ pub(crate) fn may_hear(rights: &Rights, channel: &[u8], subject: &[u8]) -> bool 
 /// The server's own port knows no commands. There, a user with rules needs all those of a category,
 /// except the `dangerous` ones unless the request is such a one.
 pub(crate) fn check_native(rights: &Rights, category: &str, dangerous: bool) -> Result<(), String> {
-    let Some(own) = rights.rules().map(|rules| rules.own()) else {
+    let Some(own_line) = rights.rules().map(|rules| rules.own()) else {
         return Ok(());
     };
-    let is_in = |row: &Command, name| row.categories.split(' ').any(|own| own == name);
+    let is_in = |row: &Command, name| row.categories.split(' ').any(|word| word == name);
     // Only the Redis ports have indexes.
     let mut needed = table::rows()
         .filter(|row| !is_in(row, "search"))
         .filter(|row| is_in(row, category) && (dangerous || !is_in(row, "dangerous")));
-    match needed.find(|row| !own.allows(row.name, row.categories)) {
+    match needed.find(|row| !own_line.allows(row.name, row.categories)) {
         Some(row) => Err(format!(
             "{DENIED}outside of the Redis ports a user needs all commands of @{category}, and its ACL denies '{}'",
             row.name
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
     use ctrler_client::users::Users;
 
-    /// Those of a user with these grants, after these rules.
+    /// The rights of a user who has these grants, after these ACL rules were applied.
     fn rights(grants: &[&str], rules: &[&str]) -> Rights {
         let user = User::new(None, grants.iter().map(|one| one.parse().expect("a grant")));
         let rules = Vec::from_iter(rules.iter().map(|rule| Vec::from(*rule)));

@@ -152,12 +152,12 @@ impl Edit {
             (b"clearselectors", _) => self.lines.truncate(2),
             (_, [b'>', password @ ..]) => self.add_password(&password::digest(password))?,
             (_, [b'#', digest @ ..]) => self.add_password(checked(digest)?)?,
-            (_, [b'<', own @ ..])
+            (_, [b'<', given @ ..])
                 if self
                     .user
                     .hash
                     .as_ref()
-                    .is_some_and(|hash| password::verify(hash, own)) =>
+                    .is_some_and(|hash| password::verify(hash, given)) =>
             {
                 self.drop_own_password()
             }
@@ -279,7 +279,7 @@ fn change(line: &mut Vec<Word>, rule: &[u8]) -> Result<(), String> {
         }
         (_, [b'&', ..]) => rule.into(),
         ([b'+' | b'-', name @ ..], _) if is_known(name) => {
-            line.retain(|word| !matches!(&word[..], [b'+' | b'-', own @ ..] if own == name));
+            line.retain(|word| !matches!(&word[..], [b'+' | b'-', named @ ..] if named == name));
             lower
         }
         ([b'+' | b'-', ..], _) => return Err("Unknown command or category name in ACL".into()),
@@ -313,16 +313,16 @@ fn key_pattern(line: &mut Vec<Word>, rule: &[u8]) -> Result<Word, String> {
         b"" | b"%R" | b"%W" | b"%RW" | b"%WR" => whole,
         _ => return Err(SYNTAX.into()),
     };
-    line.retain(|own| *own != read && *own != write);
+    line.retain(|existing| *existing != read && *existing != write);
     Ok(word)
 }
 
 fn is_known(name: &[u8]) -> bool {
     let mut absent = ABSENT.split_whitespace();
-    absent.any(|own| own.as_bytes() == name)
+    absent.any(|known| known.as_bytes() == name)
         || matches!(name, [b'a'..=b'z' | b'_', ..]) && name.contains(&b'.')
         || match name {
-            [b'@', name @ ..] => CATEGORIES.split(' ').any(|own| own.as_bytes() == name),
+            [b'@', name @ ..] => CATEGORIES.split(' ').any(|known| known.as_bytes() == name),
             _ => table::rows().any(|row| row.name.as_bytes() == name),
         }
 }

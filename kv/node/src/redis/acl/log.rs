@@ -10,7 +10,7 @@ use world::clock::unix_ms;
 const MAX_ENTRIES: usize = 128;
 /// Most bytes of a name that an entry keeps.
 const MAX_NAME: usize = 1 << 10;
-/// The same denial within this time counts in its entry, milliseconds.
+/// A denial that is repeated within this many milliseconds is counted in its existing entry.
 const GROUPED_MS: i64 = 60_000;
 
 struct Entry {

@@ -56,24 +56,24 @@ impl Acl {
     /// Changes the users of these names, and returns them when this server has them too.
     async fn change(
         &self,
-        store: &CommandContext,
+        context: &CommandContext,
         names: &[String],
         change: impl FnMut(&mut Users) -> Result<(), String>,
     ) -> Result<Users, Reply> {
         let users = self
             .ctrlers
-            .change_some_users(names, change, store.timeout())
+            .change_some_users(names, change, context.timeout())
             .await
-            .map_err(|error| refusal(store, error))?;
-        let (mut latest, until) = (users.clone(), now() + store.timeout());
+            .map_err(|error| refusal(context, error))?;
+        let (mut latest, until) = (users.clone(), now() + context.timeout());
         // Another server may have changed the same users again.
-        while !store.guard().agrees_with(&latest, names).await {
+        while !context.guard().agrees_with(&latest, names).await {
             let left = until.saturating_duration_since(now());
             latest = match self.ctrlers.some_users(names, left).await {
                 Ok(latest) if now() < until => latest,
                 _ => {
                     let why = "this server has not heard of the change yet".to_owned();
-                    return Err(refusal(store, ClientError::Unknown(why)));
+                    return Err(refusal(context, ClientError::Unknown(why)));
                 }
             };
         }
@@ -83,7 +83,7 @@ impl Acl {
     /// `ACL SETUSER`.
     pub(super) async fn set_user(
         &self,
-        store: &CommandContext,
+        context: &CommandContext,
         args: &[Bytes],
     ) -> Result<Users, Reply> {
         let name = String::from_utf8_lossy(&args[0]).into_owned();
@@ -96,17 +96,17 @@ impl Acl {
         loop {
             let known = self
                 .ctrlers
-                .some_users(&names, store.timeout())
+                .some_users(&names, context.timeout())
                 .await
-                .map_err(|error| refusal(store, error))?;
-            let (before, own) = (known.by_name.get(&name).cloned(), rules.clone());
+                .map_err(|error| refusal(context, error))?;
+            let (before, rules_copy) = (known.by_name.get(&name).cloned(), rules.clone());
             let (user, guard): (_, &Guard) = (
                 with_default(&known).by_name.get(&name).cloned(),
-                store.guard(),
+                context.guard(),
             );
             let is_default = name == DEFAULT;
             let after = guard
-                .hashing(move || edit::apply(user, is_default, &own))
+                .hashing(move || edit::apply(user, is_default, &rules_copy))
                 .await
                 .map_err(Reply::error)?;
             let mut is_outdated = false;
@@ -118,7 +118,7 @@ impl Acl {
                 }
                 Ok(())
             };
-            let users = self.change(store, &names, change).await?;
+            let users = self.change(context, &names, change).await?;
             if !is_outdated {
                 return Ok(users);
             }
@@ -128,7 +128,7 @@ impl Acl {
     /// `ACL DELUSER`.
     pub(super) async fn delete_users(
         &self,
-        store: &CommandContext,
+        context: &CommandContext,
         names: &[Bytes],
     ) -> Result<Reply, Reply> {
         if names.iter().any(|name| name == DEFAULT) {
@@ -146,17 +146,17 @@ impl Acl {
                 false => Ok(()),
             }
         };
-        self.change(store, &names, change).await?;
+        self.change(context, &names, change).await?;
         Ok(Reply::count(count))
     }
 }
 
-fn refusal(store: &CommandContext, error: ClientError) -> Reply {
+fn refusal(context: &CommandContext, error: ClientError) -> Reply {
     match error {
         ClientError::Invalid(why) => Reply::error(why),
         ClientError::Unknown(why) => Reply::Error(format!(
             "UNKNOWN the command may or may not have taken effect: {why}"
         )),
-        other => store.unavailable(&other.to_string()),
+        other => context.unavailable(&other.to_string()),
     }
 }

@@ -57,13 +57,13 @@ fn parts(user: &User) -> Vec<[String; 3]> {
             line.insert(0, "-@all".into());
         }
         [&b"~%"[..], b"&", b"+-"].map(|firsts| {
-            let own = line.iter().filter(|word| firsts.contains(&word[0]));
-            let mut own =
-                Vec::from_iter(own.map(|word| {
+            let words = line.iter().filter(|word| firsts.contains(&word[0]));
+            let mut words =
+                Vec::from_iter(words.map(|word| {
                     String::from_utf8_lossy(word).replace(char::is_whitespace, "\\x20")
                 }));
-            own.dedup();
-            own.join(" ")
+            words.dedup();
+            words.join(" ")
         })
     };
     lines.into_iter().map(texts).collect()
@@ -91,13 +91,13 @@ pub(in crate::redis) fn list(users: &Users) -> Reply {
             } else {
                 "resetchannels"
             };
-            let own = Vec::from_iter(
+            let selector = Vec::from_iter(
                 [&keys, reset, &channels, &commands]
                     .into_iter()
                     .filter(|part| !part.is_empty()),
             )
             .join(" ");
-            words.push(if at == 0 { own } else { format!("({own})") });
+            words.push(if at == 0 { selector } else { format!("({selector})") });
         }
         Reply::bulk(words.join(" "))
     };
@@ -121,7 +121,7 @@ pub(in crate::redis) fn describe(user: &User) -> Reply {
     all.extend(parts.next().into_iter().flatten());
     all.push(pair((
         "selectors",
-        Reply::Array(parts.map(|own| Reply::Map(own.into())).collect()),
+        Reply::Array(parts.map(|selector| Reply::Map(selector.into())).collect()),
     )));
     Reply::Map(all)
 }
@@ -138,13 +138,13 @@ pub(in crate::redis) fn categories(args: &[Bytes]) -> Reply {
             );
         }
     };
-    let Some(name) = all.find(|own| name.eq_ignore_ascii_case(own.as_bytes())) else {
+    let Some(name) = all.find(|category| name.eq_ignore_ascii_case(category.as_bytes())) else {
         return Reply::error(format_args!(
             "Unknown category '{}'",
             name[..name.len().min(128)].escape_ascii()
         ));
     };
-    let rows = table::rows().filter(|row| row.categories.split(' ').any(|own| own == name));
+    let rows = table::rows().filter(|row| row.categories.split(' ').any(|category| category == name));
     Reply::Array(rows.map(|row| Reply::bulk(row.name)).collect())
 }
 

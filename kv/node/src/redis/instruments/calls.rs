@@ -3,7 +3,7 @@
 
 use super::Instruments;
 use super::secrets::redacted;
-use super::stats::{Row, Stats};
+use super::stats::{Lookups, Row, Stats};
 use crate::redis::clients::Client;
 use bytes::Bytes;
 use kv_redis::Reply;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use world::clock::{Instant, now};
 use world::sync::lock;
 
-/// Commands for which an idle connection keeps room.
+/// The capacity, in commands, that an idle connection keeps in its queue.
 const IDLE_ROOM: usize = 4;
 
 /// A command with its row. The words include its name.
@@ -42,9 +42,9 @@ impl<W: Deref<Target = [Bytes]>> Words for W {}
 pub(in crate::redis) struct Calls {
     pub(super) instruments: Arc<Instruments>,
     client: Arc<Client>,
-    /// Those that are under way, in the order of their replies.
+    /// The commands that are under way, in the order of their replies.
     under_way: VecDeque<Call>,
-    /// The commands that the EXEC which is being begun carries out.
+    /// The commands of the transaction whose EXEC is being dispatched.
     transaction: Vec<Request>,
 }
 
@@ -58,7 +58,7 @@ impl Calls {
         }
     }
 
-    /// The request that is being begun is an EXEC, and carries these out.
+    /// Records that the request being dispatched is an EXEC, which executes these commands.
     pub(in crate::redis) fn executes(&mut self, queued: Vec<Request>) {
         self.transaction = queued;
     }
@@ -74,7 +74,7 @@ impl Calls {
     ) {
         let queued = std::mem::take(&mut self.transaction);
         let (instruments, measures) = (&self.instruments, self.instruments.measures());
-        // A command in a transaction counts when that is carried out.
+        // A command in a transaction counts when the transaction is executed.
         if !measures.is_on() || matches!(reply, Some(Reply::Simple(word)) if word == "QUEUED") {
             return;
         }
@@ -132,7 +132,7 @@ impl Calls {
         stats.count_lookups(match read {
             GetAll(keys) => lookups("mget", keys.len(), reply),
             Get(_) | GetVersion(_) | Dump(_) => lookups("get", 1, reply),
-            _ => (0, 0),
+            _ => Lookups::default(),
         });
         self.count_errors(reply);
     }
@@ -187,8 +187,8 @@ impl Calls {
         operations.add(instruments.port, kind, Outcome::Abandoned, took);
     }
 
-    /// The kind of a command whose row has `own`. A transaction has that of its commands.
-    fn kind(&self, call: &Call<impl Words>, own: Kind) -> Kind {
+    /// The kind of a command whose row has `row_kind`. A transaction has that of its commands.
+    fn kind(&self, call: &Call<impl Words>, row_kind: Kind) -> Kind {
         let has = |kind: &Kind| {
             let mut queued = call.queued.iter();
             queued.any(|one| self.instruments.stats.of(one.command).kind == *kind)
@@ -196,7 +196,7 @@ impl Calls {
         [Kind::Write, Kind::Read]
             .into_iter()
             .find(has)
-            .unwrap_or(own)
+            .unwrap_or(row_kind)
     }
 
     /// The line has neither keys nor values: more people read logs than may read data.
@@ -232,7 +232,7 @@ impl<W: Words> Call<W> {
     }
 }
 
-/// Counts a command that was carried out.
+/// Counts a command that was executed.
 fn count(
     stats: &Stats,
     row: &Row,
@@ -253,8 +253,8 @@ fn count(
     }
 }
 
-/// The keys that a command has found and missed, if its reply tells.
-pub(super) fn lookups(command: &str, keys: usize, reply: &Reply) -> (usize, usize) {
+/// How many keys a command has found and missed. Both are 0 if its reply does not tell.
+pub(super) fn lookups(command: &str, keys: usize, reply: &Reply) -> Lookups {
     let is_found = |reply: &Reply| !matches!(reply, Reply::Null | Reply::NullArray);
     let (found, keys) = match (command, reply) {
         (_, Reply::Error(_)) => (0, 0),
@@ -267,7 +267,10 @@ pub(super) fn lookups(command: &str, keys: usize, reply: &Reply) -> (usize, usiz
         }
         _ => (0, 0),
     };
-    (found, keys.saturating_sub(found))
+    Lookups {
+        hits: found,
+        misses: keys.saturating_sub(found),
+    }
 }
 
 fn first_word(reply: &Reply) -> Option<&str> {

@@ -7,8 +7,10 @@ use kv_redis::table::{self, Command};
 use raft::measure::{Spike, SpikeHistory, Spikes};
 use world::clock::unix_ms;
 
-/// Lines of a graph, and the most spikes in it.
-const GRAPH: (u64, usize) = (8, 80);
+/// Height of a graph, in lines of text.
+const GRAPH_LINES: u64 = 8;
+/// Most spikes in a graph. Each takes one column.
+const GRAPH_COLUMNS: usize = 80;
 
 fn of(spikes: &Spikes, event: &[u8]) -> Option<SpikeHistory> {
     spikes.all().remove(std::str::from_utf8(event).ok()?)
@@ -51,16 +53,16 @@ pub(super) fn graph(spikes: &Spikes, event: &[u8]) -> Reply {
     let Some(mut history) = of(spikes, event) else {
         return Reply::error(format_args!("No samples available for event '{name}'"));
     };
-    let shown = (history.spikes).split_off(history.spikes.len().saturating_sub(GRAPH.1));
+    let shown = (history.spikes).split_off(history.spikes.len().saturating_sub(GRAPH_COLUMNS));
     let times = || shown.iter().map(|spike| spike.ms);
     let (low, high) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
     let mut text = format!(
         "{name} - high {high} ms, low {low} ms (all time high {} ms)\n{}\n",
         history.max_ms,
-        "-".repeat(GRAPH.1)
+        "-".repeat(GRAPH_COLUMNS)
     );
-    for line in (0..GRAPH.0).rev() {
-        let mark = |ms| if ms * GRAPH.0 > high * line { '#' } else { ' ' };
+    for line in (0..GRAPH_LINES).rev() {
+        let mark = |ms| if ms * GRAPH_LINES > high * line { '#' } else { ' ' };
         text += times().map(mark).collect::<String>().trim_end();
         text += "\n";
     }

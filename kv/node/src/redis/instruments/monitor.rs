@@ -21,8 +21,10 @@ const MAX_MONITORS: usize = 16;
 const MAX_BEHIND: usize = 4 << 20;
 /// Bytes charged for a line besides its text.
 const OVERHEAD: usize = 48;
-/// Words of a line, and bytes of all of them, beyond which they are abridged.
-const LINE: (usize, usize) = (512, 64 << 10);
+/// Words of a line beyond which they are abridged.
+const LINE_WORDS: usize = 512;
+/// Bytes of all words of a line beyond which they are abridged.
+const LINE_BYTES: usize = 64 << 10;
 
 /// The monitors of a port, by the ids of their connections.
 #[derive(Default)]
@@ -145,13 +147,13 @@ fn line(unix_ms: i64, database: u8, peer: &str, words: &[Bytes]) -> String {
         unix_ms / 1000,
         unix_ms % 1000
     );
-    let fits = words.iter().map(Bytes::len).sum::<usize>() <= LINE.1;
+    let fits = words.iter().map(Bytes::len).sum::<usize>() <= LINE_BYTES;
     let longest = if fits {
-        LINE.1
+        LINE_BYTES
     } else {
-        LINE.1 / words.len().min(LINE.0)
+        LINE_BYTES / words.len().min(LINE_WORDS)
     };
-    for word in abridged(words, LINE.0, longest) {
+    for word in abridged(words, LINE_WORDS, longest) {
         line.push_str(" \"");
         for byte in word {
             match byte {
@@ -200,8 +202,8 @@ mod tests {
     #[test]
     fn a_line_is_bounded() {
         let long = vec![Bytes::from(vec![0; 1 << 20]); 3];
-        assert!(line(0, 0, "a:1", &long).len() < 5 * LINE.1);
+        assert!(line(0, 0, "a:1", &long).len() < 5 * LINE_BYTES);
         let many = vec![Bytes::from(vec![0; 200]); 10_000];
-        assert!(line(0, 0, "a:1", &many).len() < 5 * LINE.1);
+        assert!(line(0, 0, "a:1", &many).len() < 5 * LINE_BYTES);
     }
 }

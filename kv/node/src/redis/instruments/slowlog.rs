@@ -12,8 +12,10 @@ use world::sync::lock;
 
 /// Highest `slowlog-max-len`. An entry takes at most 9 KiB.
 pub(super) const MAX_ENTRIES: i64 = 1024;
-/// Words of an entry, and bytes of each, beyond which they are abridged.
-const ENTRY: (usize, usize) = (32, 128);
+/// Words of an entry beyond which they are abridged.
+const ENTRY_WORDS: usize = 32;
+/// Bytes of a word beyond which it is abridged.
+const WORD_BYTES: usize = 128;
 
 pub(super) struct Slowlog {
     /// Microseconds from which a command is entered; negative: none is.
@@ -100,7 +102,7 @@ impl Slowlog {
         let oldest = (entries.kept.len() >= entries.most).then(|| entries.kept.pop_back());
         let mut entry = oldest.flatten().unwrap_or_default();
         (entry.id, entry.unix_s, entry.took) = (entries.next_id, unix_ms() / 1000, took);
-        entry.words.fill(words, ENTRY.0, ENTRY.1);
+        entry.words.fill(words, ENTRY_WORDS, WORD_BYTES);
         client.0.clone_into(&mut entry.address);
         entry.name = client.1;
         entries.next_id += 1;

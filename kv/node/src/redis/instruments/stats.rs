@@ -16,16 +16,23 @@ const MAX_ERRORS: usize = 128;
 /// Seconds for which the size of a buffer counts as recent.
 const RECENT: u64 = 8;
 
+/// How many keys were found, and how many were not.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Lookups {
+    pub(super) hits: usize,
+    pub(super) misses: usize,
+}
+
 /// The counts of one command.
 pub(super) struct Row {
     pub(super) kind: Kind,
     /// The event of its spikes.
     pub(super) event: &'static str,
-    /// The calls that were carried out.
+    /// The durations of the calls that were executed.
     pub(super) times: Histogram,
-    /// Those of them whose reply was an error.
+    /// Calls that were executed, and whose reply was an error.
     pub(super) failed: Counter,
-    /// Calls that were not carried out.
+    /// Calls that were rejected without being executed.
     pub(super) rejected: Counter,
 }
 
@@ -95,7 +102,8 @@ impl Stats {
     }
 
     /// Counts keys that were found, and keys that were not.
-    pub(super) fn count_lookups(&self, (hits, misses): (usize, usize)) {
+    pub(super) fn count_lookups(&self, lookups: Lookups) {
+        let Lookups { hits, misses } = lookups;
         if hits > 0 {
             self.hits.add(hits as u64);
         }

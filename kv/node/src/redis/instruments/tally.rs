@@ -2,6 +2,7 @@
 //! with the same name are one addition to each counter.
 
 use super::calls::{Call, Calls, Request, lookups};
+use super::stats::Lookups;
 use bytes::Bytes;
 use kv_redis::Reply;
 use kv_redis::table::Command;
@@ -20,7 +21,7 @@ pub(in crate::redis) struct Tally<'a> {
     /// A log wants each of them.
     is_slow: bool,
     /// What is not counted yet: a command, its calls, and their keys, found and missed.
-    open: Option<(&'static Command, u64, (usize, usize))>,
+    open: Option<(&'static Command, u64, Lookups)>,
 }
 
 impl Calls {
@@ -64,9 +65,11 @@ impl Tally<'_> {
         {
             self.close();
         }
-        let (hits, misses) = lookups(command.name, words.len() - 1, reply);
-        let (_, calls, keys) = self.open.get_or_insert((command, 0, (0, 0)));
-        (*calls, *keys) = (*calls + 1, (keys.0 + hits, keys.1 + misses));
+        let Lookups { hits, misses } = lookups(command.name, words.len() - 1, reply);
+        let (_, calls, keys) = self.open.get_or_insert((command, 0, Lookups::default()));
+        *calls += 1;
+        keys.hits += hits;
+        keys.misses += misses;
     }
 
     /// Takes in one that has waited for nothing.

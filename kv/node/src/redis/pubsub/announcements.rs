@@ -17,7 +17,8 @@ struct Announcement {
 #[derive(Default)]
 pub(in crate::redis) struct Announcements {
     all: BTreeMap<u64, Announcement>,
-    /// Those that wait only for the cluster, and so end within the time of a command.
+    /// The numbers of the announced SUBSCRIBEs that wait only for the cluster, and so end within
+    /// the time of a command.
     begun: BTreeSet<u64>,
     last: u64,
 }
@@ -53,24 +54,25 @@ impl Announcements {
         self.last
     }
 
-    fn recent(&self, (last, time): (u64, Duration)) -> impl Iterator<Item = &Announcement> {
+    fn recent(&self, last: u64, max_age: Duration) -> impl Iterator<Item = &Announcement> {
         let newest = self.all.range(..=last).rev().map(|(_, one)| one);
-        newest.take_while(move |one| one.since.elapsed() < time)
+        newest.take_while(move |one| one.since.elapsed() < max_age)
     }
 
-    /// Whether one up to a number, which has begun or is younger than a time, is for this message.
-    pub(in crate::redis) fn want(&self, among: (u64, Duration), message: &Message) -> bool {
-        let begun = self.begun.range(..=among.0).map(|number| &self.all[number]);
+    /// Whether an announced SUBSCRIBE is for this message. Only those count that are numbered up to
+    /// `last`, and have begun or are younger than `max_age`.
+    pub(in crate::redis) fn want(&self, last: u64, max_age: Duration, message: &Message) -> bool {
+        let begun = self.begun.range(..=last).map(|number| &self.all[number]);
         let name = message.name();
-        self.recent(among).chain(begun).any(|one| {
+        self.recent(last, max_age).chain(begun).any(|one| {
             let mut filters = matching(&one.filters, &name, message.sharded);
             filters.next().is_some()
         })
     }
 
-    /// Whether one up to a number, and younger than a time, is for keyspace notifications, or
-    /// for `any` message.
-    pub(in crate::redis) fn want_some(&self, among: (u64, Duration), any: bool) -> bool {
-        self.recent(among).any(|one| any || one.is_about_keys)
+    /// Whether a SUBSCRIBE is announced that is numbered up to `last`, and younger than `max_age`.
+    /// Unless `any` is set, only those for keyspace notifications count.
+    pub(in crate::redis) fn want_some(&self, last: u64, max_age: Duration, any: bool) -> bool {
+        self.recent(last, max_age).any(|one| any || one.is_about_keys)
     }
 }

@@ -60,19 +60,19 @@ impl Census<'_> {
         kind: Kind,
         names: Option<BTreeSet<Bytes>>,
     ) -> Result<BTreeMap<Bytes, u64>, Reply> {
-        let Census(port, store) = self;
+        let Census(port, context) = self;
         let mut sums = BTreeMap::new();
         if port.kind == command_context::Kind::Cluster {
             sums.extend(port.shared.hub.registry().counts(kind));
         } else {
-            let total = store.shards().await?;
+            let total = context.shards().await?;
             let shards: BTreeSet<_> = match &names {
                 Some(names) => names.iter().map(|name| slot::shard(name, total)).collect(),
                 None => (0..total).collect(),
             };
             let call = Call::Count(kind, names.map(Vec::from_iter));
-            for told in store.ask_feeds(FeedRequest::new(call, shards)).await? {
-                let FeedReply::Counts(counts) = told else {
+            for reply in context.ask_feeds(FeedRequest::new(call, shards)).await? {
+                let FeedReply::Counts(counts) = reply else {
                     continue;
                 };
                 counts
@@ -81,7 +81,7 @@ impl Census<'_> {
             }
         }
         sums.retain(|name, _| {
-            plain(name) == name && crate::redis::acl::may_hear(store.rights(), name, name)
+            plain(name) == name && crate::redis::acl::may_hear(context.rights(), name, name)
         });
         Ok(sums)
     }

@@ -59,12 +59,12 @@ pub(in crate::redis) struct Delivery {
 }
 
 impl Delivery {
-    pub(super) fn new(filter: &Filter, letter: &Arc<SharedMessage>) -> Arc<Delivery> {
-        let mut memory = letter.memory.account().charge(Use::Messages);
+    pub(super) fn new(filter: &Filter, shared_message: &Arc<SharedMessage>) -> Arc<Delivery> {
+        let mut memory = shared_message.memory.account().charge(Use::Messages);
         memory.set(size_of::<Delivery>());
         Arc::new(Delivery {
             filter: filter.clone(),
-            letter: letter.clone(),
+            letter: shared_message.clone(),
             _memory: memory,
         })
     }
@@ -88,9 +88,9 @@ enum Mail {
 
 struct State {
     waiting: VecDeque<Mail>,
-    /// That of the queue. Each letter has its own.
+    /// The charge for the queue itself. Each [`SharedMessage`] has a charge of its own.
     memory: Charge,
-    /// Filters whose confirmation is yet to be sent. Their first message holds up all behind it.
+    /// Filters whose confirmation is yet to be sent. Their first message holds up all after it.
     unconfirmed: BTreeSet<Filter>,
     bytes: usize,
     is_closed: bool,
@@ -158,7 +158,7 @@ impl Mailbox {
         self.change(|state| state.is_closed = true);
     }
 
-    /// Keeps the messages of new filters behind a confirmation that is yet to be sent.
+    /// Holds back the messages of new filters until their confirmation has been sent.
     pub(in crate::redis) fn pause(&self, filters: impl Iterator<Item = Filter>) {
         self.change(|state| state.unconfirmed.extend(filters));
     }

@@ -22,7 +22,8 @@ use world::clock::{Duration, Instant, now};
 const ONE_CHANGE: usize = 8 << 20;
 /// The most that a server takes of all, whatever its memory.
 const MAX_ROOM: u64 = 256 << 20;
-/// The weight of a change, and of those that one call carries. Other writes wait behind a call.
+/// The weight of a change, and of those that one call carries. Other writes have to wait for a
+/// call.
 const CALL: usize = 128 << 10;
 const FOREVER: u64 = u64::MAX;
 
@@ -46,7 +47,7 @@ struct Members {
     /// In the order of their mailboxes' numbers, each with the changes between which it listens.
     /// Most filters have one, for which a tree would take ten times the memory.
     all: Vec<(Arc<Mailbox>, Range<u64>)>,
-    /// Those of them that are not leaving.
+    /// Number of the subscribers that are not leaving.
     count: u64,
     /// The last changes with which one has joined, and has left.
     joined: u64,
@@ -56,7 +57,7 @@ struct Members {
 impl Members {
     /// The place of a mailbox. The error is where it belongs.
     fn find(&self, mailbox: u64) -> Result<usize, usize> {
-        self.all.binary_search_by_key(&mailbox, |(own, _)| own.id)
+        self.all.binary_search_by_key(&mailbox, |(member, _)| member.id)
     }
 
     fn insert(&mut self, mailbox: &Arc<Mailbox>, span: Range<u64>) {
@@ -100,7 +101,7 @@ pub(in crate::redis) struct Registry {
     room: usize,
     /// The weight and the bytes of each mailbox that has filters.
     shares: BTreeMap<u64, (usize, usize)>,
-    /// A call had no room for all changes.
+    /// Set when a call could not take all changes, so that a further call has to follow.
     is_behind: bool,
     /// The last number of a change or of a mailbox.
     last: u64,
@@ -168,7 +169,7 @@ impl Registry {
             .iter()
             .filter(|filter| !self.filters.contains_key(filter));
         let weight = self.weights.0 + new.map(|filter| self.weight(filter)).sum::<usize>();
-        let (room, more) = (self.room.max(ONE_CHANGE), self.weights_of(&filters));
+        let (max_weight, more) = (self.room.max(ONE_CHANGE), self.weights_of(&filters));
         let share = self.shares.get(&mailbox.id).copied().unwrap_or_default();
         let share = (share.0 + more, share.1 + held(&filters));
         // Subscriptions stay, so they leave a quarter of the share of messages to the messages.
@@ -176,9 +177,9 @@ impl Registry {
         // One connection leaves a quarter of each limit to the others.
         for (whose, seen, most) in [
             ("one subscription", more, ONE_CHANGE),
-            ("a connection", share.0, room / 4 * 3),
+            ("a connection", share.0, max_weight / 4 * 3),
             ("a connection", share.1, most_held / 4 * 3),
-            ("a server", weight.max(self.weights.1), room),
+            ("a server", weight.max(self.weights.1), max_weight),
         ] {
             if seen > most {
                 return Err(format!(
@@ -420,13 +421,13 @@ impl Registry {
         message.channel = message.name();
         let heard = self.heard.get(&shard).copied().unwrap_or(0);
         let (channel, sharded) = (message.channel.clone(), message.sharded);
-        let letter = SharedMessage::new(&self.account, message, Some(subject));
+        let shared_message = SharedMessage::new(&self.account, message, Some(subject));
         for (filter, members) in matching(&self.filters, &channel, sharded) {
             // Clients of Sentinel would take their passwords to any address that a publisher names.
             if filter.kind == Kind::Channel && filter.name == crate::redis::names::SWITCH {
                 continue;
             }
-            let delivery = Delivery::new(filter, &letter);
+            let delivery = Delivery::new(filter, &shared_message);
             for (mailbox, _) in members.all.iter().filter(|(_, span)| span.contains(&heard)) {
                 mailbox.put(delivery.clone());
             }
@@ -451,7 +452,7 @@ impl Registry {
     /// Sends those an event, which every user may read.
     pub(in crate::redis) fn tell_listeners(&self, channel: &'static [u8], payload: Bytes) {
         let (channel, sharded) = (Bytes::from(channel), false);
-        let letter = SharedMessage::new(
+        let shared_message = SharedMessage::new(
             &self.account,
             Message {
                 channel,
@@ -460,8 +461,8 @@ impl Registry {
             },
             None,
         );
-        for (filter, members) in self.listeners(&letter.message.channel) {
-            let delivery = Delivery::new(filter, &letter);
+        for (filter, members) in self.listeners(&shared_message.message.channel) {
+            let delivery = Delivery::new(filter, &shared_message);
             for (mailbox, _) in &members.all {
                 mailbox.put(delivery.clone());
             }

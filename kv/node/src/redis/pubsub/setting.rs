@@ -14,11 +14,11 @@ pub(in crate::redis) const NAME: &str = "notify-keyspace-events";
 const WAIT: Duration = Duration::from_secs(1);
 
 /// The highest setting of the first `shards`.
-async fn newest(store: &CommandContext, shards: u32) -> Result<Setting, Reply> {
-    let all = store
+async fn newest(context: &CommandContext, shards: u32) -> Result<Setting, Reply> {
+    let all = context
         .ask_feeds(FeedRequest::new(Call::Setting, 0..shards))
         .await?;
-    let settings = all.into_iter().filter_map(|told| match told {
+    let settings = all.into_iter().filter_map(|reply| match reply {
         FeedReply::Setting(setting) => Some(setting),
         _ => None,
     });
@@ -26,9 +26,9 @@ async fn newest(store: &CommandContext, shards: u32) -> Result<Setting, Reply> {
 }
 
 /// Its letters, if they are known in time.
-pub(in crate::redis) async fn get(store: &CommandContext) -> Option<String> {
+pub(in crate::redis) async fn get(context: &CommandContext) -> Option<String> {
     Some(
-        timeout(WAIT, newest(store, 1))
+        timeout(WAIT, newest(context, 1))
             .await
             .ok()?
             .ok()?
@@ -38,13 +38,13 @@ pub(in crate::redis) async fn get(store: &CommandContext) -> Option<String> {
 }
 
 pub(in crate::redis) async fn set(
-    store: &CommandContext,
+    context: &CommandContext,
     classes: Classes,
 ) -> Result<Reply, Reply> {
-    let shards = store.shards().await?;
-    let stamp = newest(store, shards).await?.stamp.saturating_add(1);
+    let shards = context.shards().await?;
+    let stamp = newest(context, shards).await?.stamp.saturating_add(1);
     let call = Call::Set(Setting { stamp, classes });
-    store
+    context
         .ask_feeds(FeedRequest::new(call, 0..shards))
         .await
         .map(|_| Reply::ok())
@@ -52,9 +52,9 @@ pub(in crate::redis) async fn set(
 
 /// Takes it out of the arguments of CONFIG SET, if they have it.
 pub(in crate::redis) fn take(args: &mut Vec<Bytes>) -> Result<Option<Classes>, Reply> {
-    let is_own = |pair: &&[Bytes]| pair[0].eq_ignore_ascii_case(NAME.as_bytes());
-    let (own, others): (Vec<_>, Vec<_>) = args.chunks(2).partition(is_own);
-    let classes = match own[..] {
+    let is_this_setting = |pair: &&[Bytes]| pair[0].eq_ignore_ascii_case(NAME.as_bytes());
+    let (pairs, others): (Vec<_>, Vec<_>) = args.chunks(2).partition(is_this_setting);
+    let classes = match pairs[..] {
         [] | [[_]] => return Ok(None),
         [[_, letters]] => {
             Classes::parse(letters).ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")

@@ -18,7 +18,8 @@ impl Scripts {
         port: Kind,
         rights: &Rights,
         level: u32,
-        (at, seed): (Instant, u64),
+        at: Instant,
+        seed: u64,
     ) -> Option<(impl Job + use<>, SmallVec<Bytes, 2>)> {
         let request = request.authorize(rights).ok()?;
         if port == Kind::Cluster && are_spread(&request.keys) {
@@ -31,7 +32,7 @@ impl Scripts {
             Script::Function => return None,
         };
         let program = Program {
-            steps: vec![request.into_step((code.writes, code), seed).ok()?],
+            steps: vec![request.into_step(code.writes, code, seed).ok()?],
             rights: rights.clone(),
             level,
             listings: Default::default(),

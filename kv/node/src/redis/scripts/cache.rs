@@ -92,11 +92,11 @@ impl Cache {
     }
 
     /// Whether the library has a script that it once had. Reading that adds nothing to the log.
-    pub(super) async fn is_still_stored(&self, store: &CommandContext, code: &Arc<Code>) -> bool {
+    pub(super) async fn is_still_stored(&self, context: &CommandContext, code: &Arc<Code>) -> bool {
         let was_stored = matches!(lock(&self.known).all.peek(&code.digest), Some((_, Some(_))));
         let digest = code.digest.clone().into();
         was_stored
-            && matches!(field(store, SCRIPTS, digest).await, Ok(Some(_)))
+            && matches!(field(context, SCRIPTS, digest).await, Ok(Some(_)))
             && self.add(code.clone(), STORED).1
     }
 
@@ -138,7 +138,7 @@ impl Cache {
 
     /// Forgets the scripts if they were flushed. Without an answer they stay: a digest means the
     /// same script whatever was flushed.
-    pub(super) async fn refresh(&self, store: &CommandContext) {
+    pub(super) async fn refresh(&self, context: &CommandContext) {
         let called = now();
         let holds = || {
             let trusted = lock(&self.known).trusted;
@@ -152,8 +152,8 @@ impl Cache {
             return;
         }
         // With a time of its own, so that a failure takes none from the connection's commands.
-        let (asked, own) = (now(), store.apart());
-        let Ok(Ok(flushed)) = timeout(PATIENCE, field(&own, SCRIPTS, FLUSHED.into())).await else {
+        let (asked, separate_context) = (now(), context.apart());
+        let Ok(Ok(flushed)) = timeout(PATIENCE, field(&separate_context, SCRIPTS, FLUSHED.into())).await else {
             return self.cut_off();
         };
         let before = {
@@ -170,17 +170,17 @@ impl Cache {
 
     pub(super) async fn script(
         &self,
-        store: &CommandContext,
+        context: &CommandContext,
         digest: &str,
     ) -> Result<Option<Arc<Code>>, Reply> {
-        self.refresh(store).await;
+        self.refresh(context).await;
         if let Some(known) = self.get(digest) {
             return Ok(known.name.is_none().then_some(known));
         } else if digest.len() != 40 {
             return Ok(None);
         }
         let flushed = lock(&self.known).flushed.clone();
-        let Some(source) = field(store, SCRIPTS, digest.to_owned().into()).await? else {
+        let Some(source) = field(context, SCRIPTS, digest.to_owned().into()).await? else {
             return Ok(None);
         };
         let code = Code::script(&source)?.into();
@@ -196,12 +196,12 @@ impl Cache {
     /// Whether a function writes, and its library. Each call asks: it may have been replaced.
     pub(super) async fn function(
         &self,
-        store: &CommandContext,
+        context: &CommandContext,
         name: &str,
     ) -> Result<Option<(bool, Arc<Code>)>, Reply> {
         let mut last = None;
         loop {
-            let stored = field(store, FUNCTIONS, function_field(name)).await?;
+            let stored = field(context, FUNCTIONS, function_field(name)).await?;
             let Some(function) = stored.as_deref().and_then(world::codec::decode::<Function>)
             else {
                 return Ok(None);
@@ -209,9 +209,9 @@ impl Cache {
             if let Some(known) = self.get(&function.digest) {
                 return Ok(Some((function.writes, known)));
             } else if std::mem::replace(&mut last, stored.clone()) == stored {
-                return Err(store.unavailable("the library of the function is being replaced"));
+                return Err(context.unavailable("the library of the function is being replaced"));
             }
-            if let Some(source) = field(store, FUNCTIONS, library_field(&function.library)).await? {
+            if let Some(source) = field(context, FUNCTIONS, library_field(&function.library)).await? {
                 // Not by way of the cache, which a flush of scripts may clear at any time.
                 let (code, _) = self.add(Code::library(&source)?.into(), STORED);
                 if code.digest == function.digest {
@@ -223,7 +223,7 @@ impl Cache {
 }
 
 async fn field(
-    store: &CommandContext,
+    context: &CommandContext,
     hash: &'static str,
     field: Bytes,
 ) -> Result<Option<Bytes>, Reply> {
@@ -231,7 +231,7 @@ async fn field(
         unreachable!("HGET only reads");
     };
     world::mark!("script: the library is asked");
-    match Box::pin(store.read(read, true, &store.room(usize::MAX))).await {
+    match Box::pin(context.read(read, true, &context.room(usize::MAX))).await {
         Ok(Reply::Bulk(value)) => Ok(Some(value)),
         Ok(error @ Reply::Error(_)) | Err(ReadFailure::Error(error)) => Err(error),
         _ => Ok(None),

@@ -1,4 +1,4 @@
-//! The commands of a script, on the copy of its keys and with the rights of its user.
+//! Executes the commands that a script calls, on the workspace and with the rights of its user.
 
 use super::inquiries::{Inquiries, Inquiry};
 use super::keyless::Keyless;
@@ -37,7 +37,7 @@ pub(super) struct Host<'a, 'source> {
     pub(super) writes: bool,
     /// As in Redis, its first write must not add data.
     pub(super) is_full: bool,
-    /// The time of day of the whole run, microseconds since 1970.
+    /// The wall-clock time of the whole execution, microseconds since 1970.
     pub(super) unix_us: i64,
     pub(super) rng: Rng,
 }

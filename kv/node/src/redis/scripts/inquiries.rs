@@ -1,5 +1,6 @@
-//! What a program asks of other servers besides keys. It cannot wait, so a run that asks something
-//! new is undone, the reply is fetched, and it runs again.
+//! The replies to a program's commands without keys, such as `INFO` or `DBSIZE`, which may need
+//! other servers. A program cannot wait. So an execution that needs a new reply is undone, the
+//! reply is fetched, and the program is executed again.
 
 use crate::redis::command_context::is_temporary;
 use bytes::Bytes;
@@ -9,21 +10,22 @@ use std::sync::Mutex;
 use world::net::BoxFuture;
 use world::sync::lock;
 
-/// Most different ones of a program.
+/// Most different commands without keys in one program.
 const MAX_INQUIRIES: usize = 64;
 
-/// A command without keys.
+/// A command without keys, as a transaction or a script has called it.
 #[derive(Clone, PartialEq)]
 pub(in crate::redis) struct Inquiry {
     pub(in crate::redis) remote: Remote,
     pub(in crate::redis) database: u8,
-    /// Those behind its name.
+    /// The words after the command's name.
     pub(in crate::redis) args: Vec<Bytes>,
 }
 
-/// Carries one out, as the connection would.
+/// Executes a command without keys, as the connection would.
 pub(in crate::redis) type Ask = Box<dyn Fn(Inquiry) -> BoxFuture<Reply> + Send + Sync>;
 
+/// The replies that were fetched for a program, and the command whose reply it needs next.
 #[derive(Default)]
 pub(super) struct Inquiries {
     known: Mutex<Vec<(Inquiry, Reply)>>,
@@ -31,30 +33,32 @@ pub(super) struct Inquiries {
 }
 
 impl Inquiries {
-    /// The reply of a moment before the run. The error ends the run.
-    pub(super) fn reply(&self, asked: &Inquiry) -> Result<Reply, String> {
+    /// The reply to a command, as it was fetched before this execution. Without one, the command is
+    /// recorded for [`Self::supply`] unless the limit is reached, and the error ends the execution.
+    pub(super) fn reply(&self, command: &Inquiry) -> Result<Reply, String> {
         let known = lock(&self.known);
-        if let Some((_, reply)) = known.iter().find(|(own, _)| own == asked) {
+        if let Some((_, reply)) = known.iter().find(|(fetched, _)| fetched == command) {
             return Ok(reply.clone());
         } else if known.len() < MAX_INQUIRIES {
-            lock(&self.wanted).get_or_insert_with(|| asked.clone());
+            lock(&self.wanted).get_or_insert_with(|| command.clone());
         }
         Err(format!(
             "a transaction or script may have {MAX_INQUIRIES} different commands without keys"
         ))
     }
 
-    /// Fetches what a run has lacked. False: nothing. The error ends the whole transaction, which
-    /// must not commit its other commands around one that the cluster could not answer.
-    pub(super) async fn supply(&self, ask: &Ask) -> Result<bool, Reply> {
-        let Some(asked) = lock(&self.wanted).take() else {
+    /// Fetches the reply that the last execution was missing, and returns false if there is none.
+    /// The error ends the whole transaction, which must not commit its other commands around one
+    /// that the cluster could not answer.
+    pub(super) async fn supply(&self, execute: &Ask) -> Result<bool, Reply> {
+        let Some(command) = lock(&self.wanted).take() else {
             return Ok(false);
         };
-        let reply = ask(asked.clone()).await;
+        let reply = execute(command.clone()).await;
         if is_temporary(&reply) {
             return Err(reply);
         }
-        lock(&self.known).push((asked, reply));
+        lock(&self.known).push((command, reply));
         Ok(true)
     }
 }

@@ -28,9 +28,9 @@ impl Program {
             }
             _ => None,
         };
-        let own = self.steps.iter().filter_map(arguments).reduce(|a, b| a + b);
-        own.map_or(0, |own| {
-            own + keys.input_bytes().max(512 * self.listings.count())
+        let sum = self.steps.iter().filter_map(arguments).reduce(|a, b| a + b);
+        sum.map_or(0, |sum| {
+            sum + keys.input_bytes().max(512 * self.listings.count())
         })
     }
 }
@@ -59,8 +59,8 @@ impl Job for Program {
         };
         let expected = self.listings.expected().into_iter().filter(may_read);
         for key in self.keys().chain(expected) {
-            let own = all.entry(slot::shard(&key, shards)).or_default();
-            own.push((key, true));
+            let of_shard = all.entry(slot::shard(&key, shards)).or_default();
+            of_shard.push((key, true));
         }
         let claim = |(shard, keys)| {
             let keys = kv_wire::txn::ClaimedKeys::from_iter(keys);
@@ -98,10 +98,10 @@ impl Job for Program {
     }
 
     /// With as much memory as it turns out to need.
-    fn run_on(&self, keys: &mut Workspace<'_>, allowed: &Allowance) -> Done {
-        let (unix_us, deadline) = (allowed.unix_us, allowed.deadline);
-        if allowed.is_light {
-            return self.run_within(keys, &self.light_limits(), unix_us, Some(allowed));
+    fn run_on(&self, keys: &mut Workspace<'_>, allowance: &Allowance) -> Done {
+        let (unix_us, deadline) = (allowance.unix_us, allowance.deadline);
+        if allowance.is_light {
+            return self.run_within(keys, &self.light_limits(), unix_us, Some(allowance));
         }
         let (failures, spent) = (&self.fate.failures, keys.spending());
         let input = self.input_bytes(keys);
@@ -118,7 +118,7 @@ impl Job for Program {
                 );
             };
             let limits = Limits::new(memory, self.fate.killed.clone());
-            let done = self.run_within(keys, &limits, unix_us, Some(allowed));
+            let done = self.run_within(keys, &limits, unix_us, Some(allowance));
             if !limits.lacks_memory()
                 || self.runs.size(failures.load(Relaxed) + 1, input) <= Some(memory)
             {
@@ -143,8 +143,8 @@ impl Job for Program {
                     invocation.function.as_deref().unwrap_or("").as_bytes(),
                     code,
                 );
-                let own = invocation.keys.first().cloned();
-                let first = own.or_else(|| self.keys().next()).unwrap_or_default();
+                let declared = invocation.keys.first().cloned();
+                let first = declared.or_else(|| self.keys().next()).unwrap_or_default();
                 Some(xxh3_64_with_seed(&first, function))
             }
             _ => None,

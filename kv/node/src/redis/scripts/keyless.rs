@@ -13,7 +13,7 @@ use kv_wire::api::ScanFilter;
 use kv_wire::txn::workspace::Workspace;
 use std::collections::BTreeSet;
 
-/// Each error ends the run.
+/// Answers the commands without keys of one execution. An `Err` of any method ends the execution.
 pub(super) struct Keyless<'a, 'source> {
     pub(super) keys: &'a mut Workspace<'source>,
     pub(super) rights: &'a Rights,
@@ -23,20 +23,20 @@ pub(super) struct Keyless<'a, 'source> {
 
 impl Keyless<'_, '_> {
     /// Answers a command that the user may send.
-    pub(super) fn answer(&mut self, asked: &Inquiry) -> Result<Reply, String> {
-        let Remote::AllKeys(command) = asked.remote else {
-            return self.inquiries.reply(asked);
+    pub(super) fn answer(&mut self, command: &Inquiry) -> Result<Reply, String> {
+        let Remote::AllKeys(subject) = command.remote else {
+            return self.inquiries.reply(command);
         };
-        let (own, args) = (asked.database, &asked.args[..]);
-        match command {
-            AllKeys::Keys => Ok(bulks(self.list(filter(own), &args[0], None)?.0)),
-            AllKeys::Scan => self.scan(own, args),
-            AllKeys::Size => Ok(match self.inquiries.reply(asked)? {
-                Reply::Integer(before) => Reply::Integer((before + self.keys.added(own)).max(0)),
+        let (selected, args) = (command.database, &command.args[..]);
+        match subject {
+            AllKeys::Keys => Ok(bulks(self.list(filter(selected), &args[0], None)?.0)),
+            AllKeys::Scan => self.scan(selected, args),
+            AllKeys::Size => Ok(match self.inquiries.reply(command)? {
+                Reply::Integer(before) => Reply::Integer((before + self.keys.added(selected)).max(0)),
                 error => error,
             }),
-            AllKeys::Random => self.random_key(asked),
-            AllKeys::FlushDatabase => self.flush(own..own + 1, args),
+            AllKeys::Random => self.random_key(command),
+            AllKeys::FlushDatabase => self.flush(selected..selected + 1, args),
             AllKeys::Flush => self.flush(0..database::COUNT, args),
             AllKeys::Swap => self.swap(args),
         }
@@ -79,19 +79,19 @@ impl Keyless<'_, '_> {
     }
 
     /// The first key stands in for one that it has deleted itself.
-    fn random_key(&mut self, asked: &Inquiry) -> Result<Reply, String> {
+    fn random_key(&mut self, command: &Inquiry) -> Result<Reply, String> {
         let is_gone = |name: &Bytes| {
-            let found = self.keys.peek(&database::key(asked.database, name));
+            let found = self.keys.peek(&database::key(command.database, name));
             found.is_some_and(|found| !found.exists())
         };
-        match self.inquiries.reply(asked)? {
+        match self.inquiries.reply(command)? {
             Reply::Null => {}
             Reply::Bulk(name) if is_gone(&name) => {}
             reply => return Ok(reply),
         }
         let mut cursor = 0;
         loop {
-            let (names, next) = self.list(filter(asked.database), &ALL, Some(cursor))?;
+            let (names, next) = self.list(filter(command.database), &ALL, Some(cursor))?;
             if next == 0 || !names.is_empty() {
                 return Ok(Reply::value(names.into_iter().next()));
             }
@@ -114,7 +114,8 @@ impl Keyless<'_, '_> {
         for number in numbers {
             names.extend(self.list(filter(number), &ALL, None)?.0);
         }
-        // It goes on after a failure, so that one run finds all that the copy lacks.
+        // It goes on after a failure, so that one execution finds all data that the workspace is
+        // missing.
         for name in names {
             let [one, other] = numbers.map(|number| database::key(number, &name));
             let swapped = kv_redis::commands::keys::swap(self.keys, [&one, &other]);

@@ -52,7 +52,7 @@ fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
     )
 }
 
-/// Carries out a subcommand. One that fails changes nothing.
+/// Executes a subcommand of `SCRIPT` or `FUNCTION`. If it fails, it changes nothing.
 pub(super) fn answer(
     keys: &mut Workspace,
     limits: &Limits,
@@ -173,13 +173,13 @@ impl Catalogue<'_, '_> {
         let Reply::Map(pairs) = self.call("hgetall", &[])? else {
             unreachable!("HGETALL returns pairs");
         };
-        let own = |pair| match pair {
+        let matching = |pair| match pair {
             (Reply::Bulk(field), Reply::Bulk(value)) if field.starts_with(&[letter]) => {
                 Some((field, value))
             }
             _ => None,
         };
-        Ok(pairs.into_iter().filter_map(own).collect())
+        Ok(pairs.into_iter().filter_map(matching).collect())
     }
 
     /// Returns the name of the library.
@@ -192,10 +192,10 @@ impl Catalogue<'_, '_> {
         if !self.add(library_field(&name), code.source.clone())? {
             return fail(format!("Library '{name}' already exists"));
         }
-        for own in kv_script::functions(&code, self.limits)? {
-            let function = Function::of(&code, &own);
-            if !self.add(function_field(&own.name), encode(&function))? {
-                return fail(format!("Function {} already exists", own.name));
+        for registered in kv_script::functions(&code, self.limits)? {
+            let function = Function::of(&code, &registered);
+            if !self.add(function_field(&registered.name), encode(&function))? {
+                return fail(format!("Function {} already exists", registered.name));
             }
         }
         Ok(name)
@@ -203,14 +203,14 @@ impl Catalogue<'_, '_> {
 
     /// Returns whether the library existed.
     fn delete(&mut self, name: &str) -> Result<bool, Reply> {
-        let is_own = |value: &Bytes| {
+        let is_in_library = |value: &Bytes| {
             decode(value).is_some_and(|function: Function| function.library == name)
         };
-        let own = self
+        let functions = self
             .fields(b'f')?
             .into_iter()
-            .filter(|pair| is_own(&pair.1));
-        let fields: Vec<Bytes> = own
+            .filter(|pair| is_in_library(&pair.1));
+        let fields: Vec<Bytes> = functions
             .map(|pair| pair.0)
             .chain([library_field(name)])
             .collect();

@@ -1,7 +1,7 @@
 //! Scripts that their group's leader runs beside its rows, for any server.
 //!
-//! Such a run is a read: it returns its changes, and whoever has asked for it commits them. It
-//! shares the thread of the replica, so it has a few milliseconds. A script that needs more runs
+//! Such an execution is a read: it returns its changes, and whoever has asked for it commits them.
+//! It shares the thread of the replica, so it has a few milliseconds. A script that needs more runs
 //! again on its own server, under locks.
 
 use super::program::{MAX_SOURCE, Program, Step};
@@ -26,7 +26,7 @@ use world::sync::lock;
 /// No further program of a batch begins after this long.
 const TURN: Duration = Duration::from_millis(5);
 
-/// A program whose steps a leader may run, encoded.
+/// Encodes a program whose steps a leader may execute, so that it can be forwarded there.
 pub(super) fn ship(program: &Program, with_source: bool) -> Bytes {
     let steps = program.steps.iter().filter_map(|step| {
         Some(match *step {
@@ -60,7 +60,7 @@ pub(super) fn ship(program: &Program, with_source: bool) -> Bytes {
     })
 }
 
-/// The leader's part.
+/// Decodes the programs that servers forward to this leader, and executes them.
 pub(crate) struct LightRuns {
     runs: Arc<Runs>,
     /// By their digests, and the bytes of all. Whether a script was flushed is its sender's matter.
@@ -102,12 +102,12 @@ impl LightRuns {
         Some(code)
     }
 
-    fn program(&self, shipped: &Bytes) -> Option<Program> {
+    fn program(&self, encoded: &Bytes) -> Option<Program> {
         let EncodedProgram {
             grants,
             level,
             steps,
-        } = decode(shipped)?;
+        } = decode(encoded)?;
         let step = |step: ShippedStep<'_>| {
             Some(match step {
                 ShippedStep::Op(op) => Step::Op(op.into_owned()),

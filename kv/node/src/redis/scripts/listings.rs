@@ -1,5 +1,5 @@
-//! `KEYS` and `SCAN` in a script. No lock covers a pattern, so a run that asks for a new one is
-//! undone, the keys are listed, and it runs again.
+//! `KEYS` and `SCAN` in a script. No lock covers a pattern, so an execution that asks for a new one
+//! is undone, the keys are listed, and the script is executed again.
 
 use crate::redis::all_keys;
 use crate::redis::command_context::CommandContext;
@@ -31,7 +31,7 @@ pub(super) struct Pattern {
     pub(super) in_pages: bool,
 }
 
-/// Names in their order, and the cursor behind them. 0 is the beginning and the end.
+/// Names in their order, and the cursor after them. 0 is the beginning and the end.
 pub(super) type Page = (Vec<Bytes>, u64);
 
 #[derive(Default)]
@@ -61,7 +61,7 @@ impl Pattern {
 
 impl Listings {
     /// The names that match, from a cursor on. Keys that the script has used count as it sees them,
-    /// and those that it has written come last, or once more. The error ends the run.
+    /// and those that it has written come last, or once more. The error ends the execution.
     pub(super) fn page(
         &self,
         keys: &mut Workspace,
@@ -89,32 +89,32 @@ impl Listings {
         };
         let mut names = Vec::from_iter(listed.iter().filter(stays).cloned());
         if next == 0 {
-            let own = keys.written().filter(|(key, of)| asked.takes(key, of));
-            names.extend(own.map(|(key, _)| key.slice_ref(database::name(key))));
+            let written = keys.written().filter(|(key, of)| asked.takes(key, of));
+            names.extend(written.map(|(key, _)| key.slice_ref(database::name(key))));
             names.sort();
             names.dedup();
         }
         Ok((names, next))
     }
 
-    /// Lists what a run has lacked. False: nothing.
-    pub(super) async fn supply(&self, store: &CommandContext) -> Result<bool, Reply> {
+    /// Lists the keys that the last execution was missing, and returns false if there are none.
+    pub(super) async fn supply(&self, context: &CommandContext) -> Result<bool, Reply> {
         let Some((pattern, cursor)) = lock(&self.wanted).take() else {
             return Ok(false);
         };
         let earlier = {
             let mut known = lock(&self.known);
-            known.extract_if(.., |(own, _)| *own == pattern).next()
+            known.extract_if(.., |(listed, _)| *listed == pattern).next()
         };
         let mut pages = earlier.map(|(_, pages)| pages).unwrap_or_default();
-        let steps = match pattern.in_pages {
+        let (page_keys, enough) = match pattern.in_pages {
             true => (Threshold::ScriptPage.get(), GROWTH * count(&pages)),
             false => (usize::MAX, 0),
         };
         let (filter, glob) = (pattern.filter, &pattern.glob);
-        let memory = &mut store.account().charge(world::account::Use::Listings);
+        let memory = &mut context.account().charge(world::account::Use::Listings);
         let mut more =
-            Box::pin(all_keys::pages(store, filter, glob, cursor, steps, memory)).await?;
+            Box::pin(all_keys::pages(context, filter, glob, cursor, page_keys, enough, memory)).await?;
         let sorted = move || {
             more.values_mut().for_each(|page| page.0.sort_unstable());
             more
@@ -124,9 +124,9 @@ impl Listings {
         known.push((pattern, pages));
         let all = known.iter().flat_map(|(_, pages)| pages.values());
         match all.map(|(names, _)| weight(names)).sum() {
-            bytes if bytes <= store.capacity().read => Ok(true),
+            bytes if bytes <= context.capacity().read => Ok(true),
             bytes => Err(Reply::error(values_above(
-                store.capacity().read,
+                context.capacity().read,
                 bytes,
                 kv_redis::level::NEWEST,
             ))),
@@ -147,7 +147,8 @@ impl Listings {
         self.are_used.store(are_used, Relaxed);
     }
 
-    /// The keys that it will probably use. Locking them at once saves a run that only finds them.
+    /// The keys that the script will probably use. Locking them at once saves an execution that
+    /// only finds them.
     pub(super) fn expected(&self) -> Vec<Bytes> {
         match self.are_used.load(Relaxed) {
             true => self.last_keys(usize::MAX),

@@ -1,8 +1,9 @@
-//! Scripts and functions. They run on a copy of their keys, and only their changes go into the log:
-//! no member runs Lua when it applies it.
+//! Scripts and functions. They are executed on a workspace, which has a copy of their keys, and
+//! only their changes go into the log: no member runs Lua when it applies it.
 //!
-//! A [`Task`] finds its code in the cache or the library, and becomes a [`Program`].
-//! The engine lets its group's leader run that ([`light`]), its home, or this server.
+//! A [`Task`] finds its code in the cache or the library, and becomes a [`Program`]. The engine has
+//! that executed by the leader of its keys' group ([`light`]), by a batch leader, or by this
+//! server.
 
 mod burst;
 mod cache;
@@ -159,7 +160,7 @@ impl Scripts {
         self.cache.len()
     }
 
-    /// Carries out tasks as one transaction.
+    /// Executes tasks as one transaction.
     pub(super) async fn perform(&self, caller: Caller, tasks: Vec<Task>) -> Outcomes {
         if caller.port == Kind::Cluster && are_spread(tasks.iter().flat_map(Task::named_keys)) {
             return Err(super::command_context::cross_slot());
@@ -226,12 +227,12 @@ impl Scripts {
     }
 
     async fn run(&self, caller: &Caller, program: &Arc<Program>) -> Outcomes {
-        let store = &caller.store;
+        let context = &caller.store;
         if let Some(ops) = program.as_write() {
             let outcomes = if ops.is_empty() {
                 Vec::new()
             } else {
-                store.write(ops).await?
+                context.write(ops).await?
             };
             return Ok(program.with_replies(outcomes));
         }
@@ -245,10 +246,10 @@ impl Scripts {
         }
         loop {
             // Listing many keys may have taken all its time.
-            let later = are_many(program.listings.count()).then(|| store.anew(Duration::ZERO));
+            let later = are_many(program.listings.count()).then(|| context.anew(Duration::ZERO));
             let outcomes = later
                 .as_ref()
-                .unwrap_or(store)
+                .unwrap_or(context)
                 .compute(program.clone())
                 .await?;
             if !outcomes.iter().any(Outcome::fails) || !supply(caller, program).await? {
@@ -257,8 +258,8 @@ impl Scripts {
         }
     }
 
-    /// Adds a script that other servers may lack to `unshared`. The error is that of the store, and
-    /// ends the whole transaction.
+    /// Adds a script that other servers may lack to `unshared`. An `Err` means that the library
+    /// could not be read, and ends the whole transaction.
     async fn with_code(
         &self,
         caller: &Caller,
@@ -293,14 +294,14 @@ impl Scripts {
                 .map(|(writes, code)| (Some(writes), code))
                 .ok_or_else(|| Reply::error("Function not found")),
         };
-        let step = found.and_then(|found| request.into_step(found, world::random::random_u64()));
+        let step = found.and_then(|(writes, code)| request.into_step(writes, code, world::random::random_u64()));
         Ok(step.unwrap_or_else(Step::Reply))
     }
 
     /// Answers what needs no lock, and keeps this server's cache.
     async fn about_code(
         &self,
-        store: &CommandContext,
+        context: &CommandContext,
         asked: Library,
         args: Vec<Bytes>,
     ) -> Result<Step, Reply> {
@@ -312,7 +313,7 @@ impl Scripts {
                     .map(|digest| String::from_utf8_lossy(digest).to_ascii_lowercase())
                 {
                     known.push(Reply::Integer(
-                        self.cache.script(store, &digest).await?.is_some().into(),
+                        self.cache.script(context, &digest).await?.is_some().into(),
                     ));
                 }
                 return Ok(Step::Reply(Reply::Array(known)));
@@ -320,7 +321,7 @@ impl Scripts {
             Library::ScriptFlush => self.cache.clear(),
             // For an EVALSHA in the same transaction.
             Library::ScriptLoad => {
-                self.cache.refresh(store).await;
+                self.cache.refresh(context).await;
                 let _ = Code::script(&args[0]).map(|code| self.cache.add(code.into(), !STORED));
             }
             _ => {}
@@ -329,16 +330,17 @@ impl Scripts {
     }
 }
 
-/// Fetches what a run has lacked besides keys and pages. False: nothing.
+/// Fetches the listing or keyless reply that the last execution was missing, and returns false if
+/// there is none. Missing keys and pages are the engine's business.
 async fn supply(caller: &Caller, program: &Program) -> Result<bool, Reply> {
     let later = are_many(program.listings.count()).then(|| caller.store.anew(Duration::ZERO));
-    let store = later.as_ref().unwrap_or(&caller.store);
-    if !program.listings.supply(store).await? {
+    let context = later.as_ref().unwrap_or(&caller.store);
+    if !program.listings.supply(context).await? {
         return program.inquiries.supply(&caller.ask).await;
     }
-    // Its other keys need room too.
+    // The transaction's limit must also allow for the program's other keys.
     let count = program.listings.count();
-    if are_many(count) && count + MAX_KEYS <= store.capacity().keys {
+    if are_many(count) && count + MAX_KEYS <= context.capacity().keys {
         program.try_listed_keys();
     }
     Ok(true)

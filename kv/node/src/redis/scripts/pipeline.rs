@@ -1,4 +1,5 @@
-//! Consecutive scripts of a connection. They share a run at a leader, or a round.
+//! Consecutive scripts of a connection. They share an execution at a leader, or a transaction
+//! batch.
 
 use super::program::{Program, Step};
 use super::{Caller, Request, Scripts, Task, supply};
@@ -30,7 +31,7 @@ impl Pipeline {
 }
 
 impl Scripts {
-    /// Carries out the first scripts, at least one.
+    /// Executes the first scripts of a pipeline, at least one, and returns their outcomes.
     pub(in crate::redis) async fn perform_some(&self, all: &mut Pipeline) -> Vec<Outcomes> {
         let mut unshared = Vec::new();
         while all.ready.len() + all.fresh.len() > 1
@@ -75,7 +76,7 @@ impl Scripts {
         } else {
             step.now_or_never()?
         };
-        // The error of the store is the reply to a script that is alone too.
+        // A failure to read the library becomes the reply, as it does for a script that goes alone.
         let program = self.program(caller, vec![step.unwrap_or_else(Step::Reply)]);
         program.find_first_key();
         Some(program)
@@ -89,12 +90,12 @@ impl Scripts {
         }
         let jobs = ready
             .iter()
-            .map_while(|(_, own)| has_script(own).then(|| own.clone() as Arc<dyn Job>));
+            .map_while(|(_, program)| has_script(program).then(|| program.clone() as Arc<dyn Job>));
         let mut done = caller
             .store
             .compute_some(Vec::from_iter(jobs).into_iter())
             .await;
-        // It may lack something besides keys and pages. Then nothing has followed it.
+        // The first script may be missing a listing or a keyless reply. Then none has followed it.
         if matches!(&done[..], [Ok(outcomes)] if outcomes.iter().any(Outcome::fails)) {
             match supply(caller, first).await {
                 Ok(false) => {}

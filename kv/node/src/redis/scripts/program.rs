@@ -37,7 +37,7 @@ pub(super) struct Program {
     pub(super) fate: ExecutionHistory,
 }
 
-/// What has become of the runs of a program so far.
+/// What has happened in the executions of a program so far.
 #[derive(Default)]
 pub(super) struct ExecutionHistory {
     /// How often it has run out of memory.
@@ -98,7 +98,9 @@ impl Step {
 }
 
 impl Program {
-    /// Its operations, if a group can carry out all that it does.
+    /// The program's operations, if a group can execute them all as one ordinary write. `None` if
+    /// it has other steps than operations and ready replies, too many, or one that may read any
+    /// key.
     pub(super) fn as_write(&self) -> Option<Vec<Op>> {
         if self
             .steps
@@ -128,7 +130,7 @@ impl Program {
     }
 
     /// If it names no key, finds the first that it uses, which depends on no stored data. That then
-    /// counts as named: it tells the program's group, and which earlier runs were like it.
+    /// counts as named: it tells the program's group, and which earlier executions were like it.
     pub(super) fn find_first_key(&self) {
         if self.keys().next().is_none() && self.steps.iter().all(Step::is_light) {
             let mut nothing = Workspace::new(self.level);
@@ -154,15 +156,15 @@ impl Program {
         });
     }
 
-    /// Answers one of its commands without keys. The error ends the run.
-    pub(super) fn keyless(&self, keys: &mut Workspace, asked: &Inquiry) -> Result<Reply, String> {
+    /// Answers one of the program's commands without keys. The error ends the execution.
+    pub(super) fn keyless(&self, keys: &mut Workspace, command: &Inquiry) -> Result<Reply, String> {
         let mut keyless = Keyless {
             keys,
             rights: &self.rights,
             listings: &self.listings,
             inquiries: &self.inquiries,
         };
-        keyless.answer(asked)
+        keyless.answer(command)
     }
 
     /// The keys that it names.
@@ -185,14 +187,14 @@ impl Program {
         named.chain(self.fate.first_key.get().cloned())
     }
 
-    /// The limits of a run with little memory and time.
+    /// The limits of a light execution, which has little memory and time.
     pub(super) fn light_limits(&self) -> Limits {
         let mut limits = Limits::new(LEAST_MEMORY, self.fate.killed.clone());
         limits.is_light = true;
         limits
     }
 
-    /// One such run, beside the rows of a group. `None`: that was not enough.
+    /// Executes the program once within [`Program::light_limits`]. `None` if it exceeds a limit.
     pub(super) fn run_lightly(
         &self,
         keys: &mut Workspace<'_>,
@@ -208,15 +210,15 @@ impl Program {
         keys: &mut Workspace,
         limits: &Limits,
         unix_us: i64,
-        allowed: Option<&Allowance>,
+        allowance: Option<&Allowance>,
     ) -> Done {
         let mut outcomes = Vec::with_capacity(self.steps.len());
         keys.begin_write();
         self.fate.trace.iter().for_each(Trace::restart);
-        self.fate.footprint.iter().for_each(|own| own.restart());
+        self.fate.footprint.iter().for_each(|footprint| footprint.restart());
         for step in &self.steps {
             // Nobody waits for its result any more, and its thread is needed.
-            let is_late = allowed.is_some_and(|allowed| now() > allowed.deadline);
+            let is_late = allowance.is_some_and(|allowance| now() > allowance.deadline);
             let outcome = match is_late {
                 true => Outcome::TooLarge("the time of the transaction is over".into()),
                 false => self
@@ -231,7 +233,8 @@ impl Program {
                 _ if keys.is_stuck() => Outcome::TooLarge("it needs more than a leader has".into()),
                 outcome => outcome,
             };
-            // A run that lacks pages counts for nothing. It goes on to find more of them.
+            // An execution that is missing pages counts for nothing. It goes on to find more of
+            // them.
             let goes_on = keys.lacks_pages() && !keys.is_stuck();
             if is_late || limits.lacks_memory() || outcome.fails() && !goes_on {
                 keys.undo_write();
@@ -242,7 +245,7 @@ impl Program {
             }
             outcomes.push(outcome);
         }
-        if allowed.is_some_and(|allowed| execute::reply_bytes(&outcomes) > allowed.room) {
+        if allowance.is_some_and(|allowance| execute::reply_bytes(&outcomes) > allowance.room) {
             keys.undo_write();
             return Done::default();
         }
@@ -266,7 +269,7 @@ impl Program {
             Step::Op(ref op) => {
                 keys.adds |= op.adds();
                 match keys.run_one(op) {
-                    // Those of strings are counted when they are read.
+                    // The replies of string commands are counted when their values are read.
                     Outcome::Reply(reply) if op.words().is_some() => reply,
                     outcome => return Ok(outcome),
                 }

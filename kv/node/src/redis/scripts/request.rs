@@ -48,7 +48,8 @@ impl Authorized {
     /// The step that runs `code`. `writes` is what the flags of the script or function declare.
     pub(super) fn into_step(
         self,
-        (writes, code): (Option<bool>, Arc<Code>),
+        writes: Option<bool>,
+        code: Arc<Code>,
         seed: u64,
     ) -> Result<Step, Reply> {
         let function = (self.script == Script::Function).then(|| self.lower_name());

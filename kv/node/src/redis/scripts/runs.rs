@@ -17,7 +17,7 @@ use world::sync::lock;
 
 /// Bytes with which a program begins.
 pub(super) const LEAST_MEMORY: usize = 2 << 20;
-/// Those, and the bytes of its second run.
+/// The bytes of a program's first execution, and of its second.
 const SMALL: [usize; 2] = [LEAST_MEMORY, 16 << 20];
 /// Time between two tries of a program to get its memory.
 const RETRY: Duration = Duration::from_millis(5);

@@ -55,9 +55,9 @@ impl Scripts {
     /// Returns whether the library has taken what it was given.
     async fn store(&self, caller: &Caller, all: Vec<Arc<Code>>) -> bool {
         // Apart from the connection: its outcome must not delay any later command.
-        let (store, mut codes) = (caller.store.apart(), Vec::new());
+        let (context, mut codes) = (caller.store.apart(), Vec::new());
         for code in all {
-            if !self.cache.is_still_stored(&store, &code).await && self.pace.admits() {
+            if !self.cache.is_still_stored(&context, &code).await && self.pace.admits() {
                 codes.push(code);
             }
         }
@@ -65,7 +65,7 @@ impl Scripts {
             return true;
         }
         let program = self.program(caller, codes.iter().cloned().map(Step::Share).collect());
-        let is_stored = store.compute(program).await.is_ok();
+        let is_stored = context.compute(program).await.is_ok();
         for code in codes {
             self.cache.add(code, is_stored);
         }

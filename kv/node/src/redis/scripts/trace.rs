@@ -1,5 +1,5 @@
-//! The commands that a program's scripts have called, for `MONITOR`. A program may run several
-//! times, and only the last run counts.
+//! The commands that a program's scripts have called, for `MONITOR`. A program may be executed
+//! several times, and only the last execution counts.
 
 use crate::redis::instruments::Instruments;
 use bytes::Bytes;

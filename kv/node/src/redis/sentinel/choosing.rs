@@ -31,8 +31,8 @@ pub(super) fn works(one: &Candidate, all: &[Candidate]) -> bool {
 }
 
 impl Chooser {
-    /// Takes in a look that began at a time, and has ended at another. Returns the master, unless
-    /// it has failed and no other server works.
+    /// Takes in the result of a check of all servers, which lasted from `began` to `ended`. Returns
+    /// the master, unless it has failed and no other server works.
     pub(super) fn choose<'a>(
         &mut self,
         all: &'a [Candidate],
@@ -99,16 +99,16 @@ mod tests {
         (1..).zip(letters.chars()).map(member).collect()
     }
 
-    /// The masters after looks that are a second apart; 0 for none.
-    fn masters(looks: &str) -> Vec<u64> {
+    /// The masters after checks that are a second apart; 0 for none.
+    fn masters(checks: &str) -> Vec<u64> {
         let (mut chooser, start) = (Chooser::default(), world::clock::now());
-        let look = |(second, letters)| {
+        let check = |(second, letters)| {
             let at = start + Duration::from_secs(second);
             chooser
                 .choose(&group(letters), [at; 2])
                 .map_or(0, |one| one.place.1)
         };
-        (0..).zip(looks.split(' ')).map(look).collect()
+        (0..).zip(checks.split(' ')).map(check).collect()
     }
 
     #[test]

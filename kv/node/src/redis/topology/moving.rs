@@ -16,13 +16,13 @@ impl View {
     pub(in crate::redis) fn destination(
         &self,
         shard: ShardId,
-        own: GroupId,
+        own_group: GroupId,
         since: Instant,
     ) -> Option<GroupId> {
         let server = self.owner(shard)?;
         Some(match self.heirs.get(&shard) {
-            Some(heir) if server == own => *heir,
-            Some(heir) if *heir == own && self.began < Some(since) => own,
+            Some(heir) if server == own_group => *heir,
+            Some(heir) if *heir == own_group && self.began < Some(since) => own_group,
             _ => server,
         })
     }
@@ -41,10 +41,10 @@ impl View {
 impl Topology {
     /// Asks the groups that have not completed the configuration which shards they serve. A group
     /// that has left stays in the view only while it serves one.
-    pub(super) async fn follow_moves(&self, told: &ControllerReport, view: &mut View) {
+    pub(super) async fn follow_moves(&self, report: &ControllerReport, view: &mut View) {
         let is_behind = |group: &GroupId| {
-            let record = told.records.get(group);
-            record.is_some_and(|record| record.settled < told.config.num)
+            let record = report.records.get(group);
+            record.is_some_and(|record| record.settled < report.config.num)
         };
         let leaders = view.members.iter();
         let leaders = leaders.filter(|member| member.leads && is_behind(&member.group));
@@ -54,7 +54,7 @@ impl Topology {
         }
         let shards = &view.shards;
         view.members.retain(|member| {
-            told.config.groups.contains_key(&member.group) || shards.contains(&Some(member.group))
+            report.config.groups.contains_key(&member.group) || shards.contains(&Some(member.group))
         });
     }
 
@@ -88,7 +88,7 @@ mod tests {
         view.served_by(1, 2);
         assert_eq!(view.ranges(), [(0, 8191, 1), (8192, 16383, 2)]);
         let later = began + Duration::from_millis(1);
-        let named = |since| [1, 2, 3].map(|own| view.destination(0, own, since));
+        let named = |since| [1, 2, 3].map(|own_group| view.destination(0, own_group, since));
         assert_eq!(named(later), [Some(2), Some(2), Some(1)]);
         assert_eq!(named(began), [Some(2), Some(1), Some(1)]);
     }

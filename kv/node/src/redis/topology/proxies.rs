@@ -48,7 +48,7 @@ impl Topology {
             (member.group, member.node),
             self.link(member.group, &member.server),
         );
-        let mut own = Candidate {
+        let mut candidate = Candidate {
             place,
             proxy: member.proxy.clone(),
             reach: if member.answers {
@@ -62,15 +62,15 @@ impl Topology {
             let (began, question) = (now(), encode_versioned(&peers::Request::Standing));
             match link.call(peers::CHANNEL, question, ANSWER).await {
                 Ok(answer) => {
-                    (own.reach, own.standing) = (
+                    (candidate.reach, candidate.standing) = (
                         Reach::Answers,
                         decode_versioned(&answer).unwrap_or_default(),
                     )
                 }
-                Err(_) if began.elapsed() < ANSWER / 2 => own.reach = Reach::Refuses,
-                Err(_) => own.reach = Reach::Silent,
+                Err(_) if began.elapsed() < ANSWER / 2 => candidate.reach = Reach::Refuses,
+                Err(_) => candidate.reach = Reach::Silent,
             }
         }
-        own
+        candidate
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use world::clock::{Instant, now};
 use world::sync::lock;
 
-/// The shards that were stranded at the last look, and its time.
+/// The shards that were stranded at the last check, and its time.
 pub(super) type Stranded = Option<(Arc<BTreeSet<ShardId>>, Instant)>;
 
 impl Topology {
@@ -56,8 +56,8 @@ impl Topology {
 
     /// Whether a group has a leader. It may have left, and is in no view then.
     async fn has_leader(&self, group: GroupId) -> bool {
-        let told = lock(&self.state).told.clone();
-        let record = told.as_ref().and_then(|told| told.records.get(&group));
+        let report = lock(&self.state).told.clone();
+        let record = report.as_ref().and_then(|report| report.records.get(&group));
         let servers = record.into_iter().flat_map(|record| &record.group.servers);
         let said = join_all(servers.map(|server| self.ask(group, server))).await;
         said.iter()

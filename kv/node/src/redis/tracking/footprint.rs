@@ -1,4 +1,4 @@
-//! Which names a command reads and changes, where only its run or its reply tells.
+//! Which names a command reads and changes, where only its execution or its reply tells.
 
 use super::recent::Moment;
 use bytes::Bytes;
@@ -56,18 +56,19 @@ impl Proof {
 
 #[derive(Default)]
 struct Names {
-    /// By any run.
+    /// The names that any execution has read.
     read: BTreeSet<Bytes>,
-    /// By the last run. True: one call has surely changed it, and none has used it since.
+    /// The names that the last execution has written. The value is true if one call has surely
+    /// changed the name, and none has used it since.
     written: BTreeMap<Bytes, bool>,
-    /// The last run may have written keys that it does not name.
+    /// The last execution may have written keys that it does not name.
     is_open: bool,
 }
 
 /// What the scripts of one command have done. They may run several times, and use keys that they do
 /// not declare.
 pub(in crate::redis) struct Footprint {
-    /// Before the first run.
+    /// A moment before the first execution.
     pub(super) since: Moment,
     names: Mutex<Names>,
 }
@@ -80,10 +81,10 @@ impl Footprint {
         }
     }
 
-    /// Another run begins.
+    /// Forgets the writes of the last execution, because another one begins.
     pub(in crate::redis) fn restart(&self) {
-        let own = &mut *lock(&self.names);
-        (own.written, own.is_open) = Default::default();
+        let recorded = &mut *lock(&self.names);
+        (recorded.written, recorded.is_open) = Default::default();
     }
 
     /// Takes in a call.
@@ -92,17 +93,17 @@ impl Footprint {
         if matches!(reply, Reply::Error(text) if !text.starts_with("WRONGTYPE")) {
             return;
         }
-        let (own, all) = (&mut *lock(&self.names), names(command, request));
+        let (recorded, all) = (&mut *lock(&self.names), names(command, request));
         let (writes, proof) = (command.has("write"), Proof::of(command, request));
-        own.is_open |= writes && all.is_empty();
+        recorded.is_open |= writes && all.is_empty();
         for name in all {
             let is_sure = proof.is_some_and(|proof| proof.holds(reply));
-            match own.written.get_mut(name) {
+            match recorded.written.get_mut(name) {
                 Some(is_sure) => *is_sure = false,
-                None if writes => drop(own.written.insert(name.clone(), is_sure)),
+                None if writes => drop(recorded.written.insert(name.clone(), is_sure)),
                 None => {}
             }
-            own.read.extend((!writes).then(|| name.clone()));
+            recorded.read.extend((!writes).then(|| name.clone()));
         }
     }
 
@@ -111,13 +112,13 @@ impl Footprint {
         std::mem::take(&mut lock(&self.names).read)
     }
 
-    /// The names that the last run has surely changed, and not read since. They no longer count as
-    /// read.
+    /// The names that the last execution has surely changed, and not read since. They no longer
+    /// count as read.
     pub(in crate::redis) fn take_changed(&self) -> Vec<Bytes> {
-        let own = &mut *lock(&self.names);
-        let mut all = std::mem::take(&mut own.written);
-        all.retain(|_, is_sure| *is_sure && !own.is_open);
-        own.read.retain(|name| !all.contains_key(name));
+        let recorded = &mut *lock(&self.names);
+        let mut all = std::mem::take(&mut recorded.written);
+        all.retain(|_, is_sure| *is_sure && !recorded.is_open);
+        recorded.read.retain(|name| !all.contains_key(name));
         all.into_keys().collect()
     }
 }

@@ -32,17 +32,17 @@ struct Queue {
 }
 
 impl Queue {
-    fn push(&mut self, behind: u64, names: Names) {
+    fn push(&mut self, after: u64, names: Names) {
         let before = self
             .messages
-            .range((behind, 0)..=(behind, self.last))
+            .range((after, 0)..=(after, self.last))
             .next_back();
         if names.is_some() || before.is_none_or(|(_, before)| before.is_some()) {
             (self.bytes, self.last) = (
                 self.bytes + bytes(names.as_deref().unwrap_or_default()),
                 self.last + 1,
             );
-            self.messages.insert((behind, self.last), names);
+            self.messages.insert((after, self.last), names);
         }
     }
 
@@ -63,7 +63,7 @@ struct UnderWay {
     /// The last for each name, and all in their order.
     by_name: BTreeMap<Bytes, u64>,
     order: VecDeque<(u64, Bytes)>,
-    /// The last that may read or change any name, and is to hear of that behind its reply.
+    /// The last command that may read or change any name. Messages about that follow its reply.
     open: u64,
     last: u64,
 }
@@ -71,7 +71,7 @@ struct UnderWay {
 struct State {
     queues: [Queue; 2],
     under_way: UnderWay,
-    /// That of the queues.
+    /// The charge for the memory of the queues.
     memory: Charge,
 }
 
@@ -101,7 +101,7 @@ impl State {
                 }
                 parts
                     .into_iter()
-                    .for_each(|(behind, names)| queue.push(behind, Some(names)));
+                    .for_each(|(after, names)| queue.push(after, Some(names)));
             }
             names => {
                 if names.is_some() {
@@ -151,25 +151,25 @@ impl Inbox {
         names: impl Iterator<Item = Bytes>,
         is_open: bool,
     ) {
-        let own = &mut lock(&self.state).under_way;
+        let under_way = &mut lock(&self.state).under_way;
         for name in names {
-            own.by_name.insert(name.clone(), number);
-            own.order.push_back((number, name));
+            under_way.by_name.insert(name.clone(), number);
+            under_way.order.push_back((number, name));
         }
-        (own.last, own.open) = (number, if is_open { number } else { own.open });
+        (under_way.last, under_way.open) = (number, if is_open { number } else { under_way.open });
     }
 
     /// The commands up to a number have their replies.
     pub(in crate::redis) fn end(&self, finished: u64) {
-        let own = &mut lock(&self.state).under_way;
-        if own.last <= finished {
-            return *own = UnderWay::default();
+        let under_way = &mut lock(&self.state).under_way;
+        if under_way.last <= finished {
+            return *under_way = UnderWay::default();
         }
-        while let Some((number, name)) = own.order.front().filter(|first| first.0 <= finished) {
-            if own.by_name.get(name) == Some(number) {
-                own.by_name.remove(name);
+        while let Some((number, name)) = under_way.order.front().filter(|first| first.0 <= finished) {
+            if under_way.by_name.get(name) == Some(number) {
+                under_way.by_name.remove(name);
             }
-            own.order.pop_front();
+            under_way.order.pop_front();
         }
     }
 

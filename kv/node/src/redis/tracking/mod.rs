@@ -33,8 +33,10 @@ use tokio::sync::Notify;
 use world::clock::{Duration, now, sleep, timeout};
 use world::sync::lock;
 
-/// Time between two checks that all changes are heard of, and the time that one may take.
-const CHECK: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
+/// Time between two checks that this server hears of all changes.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time limit for one check that this server hears of all changes.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time for which the reply to a write waits for its own invalidations.
 const ECHO: Duration = Duration::from_millis(250);
 
@@ -183,7 +185,7 @@ impl Tracking {
             self.until(|heard| heard.len() == total as usize).await;
             self.catch_up(None).await
         };
-        let _ = timeout(CHECK.1, all).await;
+        let _ = timeout(CHECK_TIMEOUT, all).await;
     }
 
     /// Waits until all changes so far have reached the table: of these shards, or of all.
@@ -193,8 +195,8 @@ impl Tracking {
             Call::End(Topic::Names),
             shards.unwrap_or_else(|| (0..total).collect()),
         );
-        for told in self.client.ask_feeds(request).await.ok()? {
-            let FeedReply::End(shard, end) = told else {
+        for reply in self.client.ask_feeds(request).await.ok()? {
+            let FeedReply::End(shard, end) = reply else {
                 return None;
             };
             let has = |at: &Position| at.since == end.since && at.ordinal >= end.ordinal;
@@ -203,7 +205,8 @@ impl Tracking {
         Some(())
     }
 
-    /// The same for the changes of these keys, and of any others if `is_open`.
+    /// Waits until all changes of these keys so far have reached the table, and those of all other
+    /// keys if `is_open`. `None` if a request for that fails.
     async fn hear_of(&self, keys: &[Bytes], is_open: bool) -> Option<()> {
         let (total, mut parts) = (self.shards().await?, BTreeMap::<_, Vec<_>>::new());
         for key in keys {
@@ -258,11 +261,11 @@ impl Tracking {
     async fn check(&self) {
         let mut used = now();
         while self.is_used() || used.elapsed() < HOLD {
-            sleep(CHECK.0).await;
+            sleep(CHECK_INTERVAL).await;
             if lock(&self.table).is_empty() {
                 continue;
             }
-            if timeout(CHECK.1, self.catch_up(None)).await != Ok(Some(())) {
+            if timeout(CHECK_TIMEOUT, self.catch_up(None)).await != Ok(Some(())) {
                 world::mark!("tracking: a server is in doubt, and invalidates everything");
                 lock(&self.table).invalidate_all();
             }
@@ -277,7 +280,7 @@ impl Tracking {
             }
             lock(&self.heard).clear();
             lock(&self.table).invalidate_all();
-            sleep(CHECK.0).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 

@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-/// Bytes counted for a name besides itself, and for each of its readers.
-const OVERHEAD: (usize, usize) = (192, 24);
+/// Bytes counted for a name besides its text.
+const NAME_OVERHEAD: usize = 192;
+/// Bytes counted for each reader of a name.
+const READER_OVERHEAD: usize = 24;
 
 struct Reader {
     inbox: Arc<Inbox>,
@@ -28,7 +30,7 @@ pub(in crate::redis) struct Table {
     /// Number of the pairs of a name and a reader.
     items: usize,
     bytes: usize,
-    /// The name that was last given up for room.
+    /// The name that was last evicted from the table. The next eviction continues after it.
     hand: Bytes,
     prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
     /// How many prefixes have each length.
@@ -106,16 +108,17 @@ impl Table {
         let all = match self.names.get_mut(name) {
             Some(all) => all,
             None => {
-                self.bytes += name.len() + OVERHEAD.0;
+                self.bytes += name.len() + NAME_OVERHEAD;
                 self.names.entry(Bytes::copy_from_slice(name)).or_default()
             }
         };
         if all.insert(id) {
-            (self.items, self.bytes) = (self.items + 1, self.bytes + OVERHEAD.1);
+            (self.items, self.bytes) = (self.items + 1, self.bytes + READER_OVERHEAD);
         }
     }
 
-    /// The same for a name that was read some time after `since`.
+    /// Tracks a name that was read some time after `since`. If it may have changed since then, it
+    /// is invalidated at once instead.
     pub(super) fn track_late(&mut self, id: u64, name: Bytes, since: Moment) {
         if !self.recent.may_have_changed(&name, since) {
             self.track(id, &name);
@@ -143,7 +146,7 @@ impl Table {
             return;
         };
         self.items -= all.len();
-        self.bytes -= name.len() + OVERHEAD.0 + all.len() * OVERHEAD.1;
+        self.bytes -= name.len() + NAME_OVERHEAD + all.len() * READER_OVERHEAD;
         for reader in all.iter().filter_map(|id| self.readers.get(id)) {
             reader.inbox.put(Origin::Own, Some(vec![name.clone()]));
         }

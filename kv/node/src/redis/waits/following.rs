@@ -24,7 +24,7 @@ use world::sync::{lock, spawn};
 pub(in crate::redis) const PAUSE: Duration = Duration::from_millis(100);
 /// Pause before keys are named to another leader.
 const SHORT_PAUSE: Duration = Duration::from_millis(10);
-/// Time between two looks for keys that nobody waits for.
+/// Time between two checks for keys that nobody waits for.
 const SWEEP: Duration = Duration::from_secs(1);
 /// Most bytes of the keys that one interest adds, or removes, beyond the first.
 const INTEREST_BYTES: usize = 1 << 20;
@@ -48,10 +48,10 @@ struct Set {
     home: ShardId,
     shards: u32,
     id: u64,
-    /// That of the last interest that was confirmed.
+    /// The number of the last interest that the leader has confirmed.
     number: AtomicU64,
     keys: Mutex<BTreeSet<Bytes>>,
-    /// Those that have left it, of which the leader has not heard.
+    /// The keys that have left the set, and of whose removal the leader has not heard yet.
     removed: Mutex<Vec<Bytes>>,
 }
 
@@ -71,19 +71,19 @@ impl Following {
         if lock(&self.lines).forget(&key) {
             return;
         }
-        let home = slot::shard(&key, shards);
-        match self.commands.group_of(home) {
+        let target_shard = slot::shard(&key, shards);
+        match self.commands.group_of(target_shard) {
             None => self.stray(key, shards),
             Some(group) => {
                 let begin = || {
-                    let bell = Arc::<Notify>::default();
-                    spawn(self.clone().follow_group(group, home, shards, bell.clone()));
-                    (bell, Vec::new())
+                    let notify = Arc::<Notify>::default();
+                    spawn(self.clone().follow_group(group, target_shard, shards, notify.clone()));
+                    (notify, Vec::new())
                 };
                 let mut groups = lock(&self.groups);
-                let (bell, new) = groups.entry(group).or_insert_with(begin);
+                let (notify, new) = groups.entry(group).or_insert_with(begin);
                 new.push(key);
-                bell.notify_one();
+                notify.notify_one();
             }
         }
     }
@@ -118,14 +118,14 @@ impl Following {
     fn follow_group(
         self: Arc<Self>,
         group: GroupId,
-        home: ShardId,
+        target_shard: ShardId,
         shards: u32,
-        bell: Arc<Notify>,
+        notify: Arc<Notify>,
     ) -> world::Boxed<'static, ()> {
         Box::pin(async move {
             let set = Set {
                 group,
-                home,
+                home: target_shard,
                 shards,
                 id: world::random::random_u64(),
                 number: AtomicU64::new(0),
@@ -135,7 +135,7 @@ impl Following {
             let added = self.take_new(&set);
             if self.name_keys(&set, added).await.is_some() {
                 select(
-                    pin!(self.keep_naming(&set, &bell)),
+                    pin!(self.keep_naming(&set, &notify)),
                     pin!(self.keep_polling(&set)),
                 )
                 .await;
@@ -165,7 +165,8 @@ impl Following {
         match self.commands.call(set.home, call).await {
             Ok(_) if self.commands.group_of(set.home) != Some(set.group) => None,
             Ok(answer) => Some(answer),
-            // The leader has no room. It is asked again, and others may be gone by then.
+            // The leader takes no more awaited keys. It is asked again, and others may be gone by
+            // then.
             Err(failure) if failure.is_final() => {
                 sleep(SWEEP).await;
                 None
@@ -195,17 +196,17 @@ impl Following {
         Some(())
     }
 
-    async fn keep_naming(&self, set: &Set, bell: &Notify) -> Option<()> {
+    async fn keep_naming(&self, set: &Set, notify: &Notify) -> Option<()> {
         let mut swept = now();
         loop {
-            let _ = timeout(SWEEP, bell.notified()).await;
+            let _ = timeout(SWEEP, notify.notified()).await;
             if swept.elapsed() >= SWEEP {
                 swept = now();
-                let (mut lines, mut keys) = (lock(&self.lines), lock(&set.keys));
-                let own = lines.unwanted().filter(|key| keys.remove(*key));
-                let own: Vec<Bytes> = own.cloned().collect();
-                own.iter().for_each(|key| _ = lines.forget(key));
-                lock(&set.removed).extend(own);
+                let (mut queues, mut keys) = (lock(&self.lines), lock(&set.keys));
+                let unwanted = queues.unwanted().filter(|key| keys.remove(*key));
+                let unwanted: Vec<Bytes> = unwanted.cloned().collect();
+                unwanted.iter().for_each(|key| _ = queues.forget(key));
+                lock(&set.removed).extend(unwanted);
             }
             self.name_keys(set, self.take_new(set)).await?;
             lock(&set.keys).first()?;
@@ -216,15 +217,15 @@ impl Following {
         let mut heard = 0;
         loop {
             let (id, number) = (set.id, set.number.load(Relaxed));
-            let StepReply::Changed(last, stocks) = self
+            let StepReply::Changed(last, states) = self
                 .call(set, Call::Poll(Poll { id, number, heard }))
                 .await?
             else {
                 return None;
             };
             heard = last;
-            for (key, stock) in stocks {
-                match stock {
+            for (key, state) in states {
+                match state {
                     _ if !lock(&set.keys).contains(&key) => {}
                     AwaitedKeyState::Here(seen, elements) => {
                         lock(&self.lines).saw(&key, seen, elements)

@@ -65,7 +65,8 @@ impl Interrupt {
         }
     }
 
-    /// The same, though the client still listens.
+    /// Ends all waits of the connection because the server stops. Unlike after
+    /// [`Interrupt::hang_up`], the client still listens.
     pub(in crate::redis) fn stop(&self) {
         self.is_stopped.store(true, Relaxed);
         self.hang_up();

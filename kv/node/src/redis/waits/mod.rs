@@ -1,5 +1,5 @@
-//! The blocked commands of a server. [`lines`] gives them their turns, and [`following`] hears from
-//! the groups what the awaited keys hold.
+//! The blocked commands of a server. [`queues`] gives them their turns, and [`following`] hears
+//! from the groups what the awaited keys hold.
 
 mod following;
 mod interrupt;
@@ -24,12 +24,13 @@ pub(super) struct Waits {
     following: Arc<Following>,
 }
 
-/// A place in the lines of all keys of a command.
+/// A blocked command's place in the wait queues of all its keys.
 pub(super) struct Place<'a> {
     following: &'a Following,
     ticket: u64,
     woken: Arc<Notify>,
-    /// For each key of its lines, how many keys the command has up to there. It may repeat one.
+    /// For each distinct key, how many keys the command names up to its first mention. A command
+    /// may repeat a key.
     reaches: Vec<usize>,
 }
 
@@ -84,12 +85,12 @@ impl Place<'_> {
     /// The try of this turn has found nothing.
     pub(super) fn found_nothing(&self) {
         world::mark!("blocked: a try finds nothing");
-        let mut lines = lock(&self.following.lines);
-        lines.found_nothing(self.ticket);
-        lines.rest(self.ticket);
+        let mut queues = lock(&self.following.lines);
+        queues.found_nothing(self.ticket);
+        queues.rest(self.ticket);
     }
 
-    /// The try of this turn was not carried out.
+    /// Ends a turn whose try was not executed. The command waits for its next turn.
     pub(super) fn failed(&self) {
         lock(&self.following.lines).rest(self.ticket);
     }

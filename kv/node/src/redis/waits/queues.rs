@@ -1,4 +1,4 @@
-//! The blocked commands of a server, in a line for each key. Pure.
+//! The blocked commands of a server, in a wait queue for each key. Pure.
 //!
 //! A key with elements gives a turn to as many of its oldest waiters. Nothing here decides who gets
 //! an element: that is the try, an ordinary write.
@@ -31,9 +31,9 @@ struct WaitQueue {
     /// The key was like this before a try that found nothing.
     exhausted: Presence,
     members: usize,
-    /// Those of them without a turn.
+    /// The tickets of the members that have no turn.
     idle: BTreeSet<u64>,
-    /// Those who have their turn from this key, and are not slow.
+    /// Number of the members that have their turn from this key, and are not slow.
     trying: u64,
 }
 
@@ -69,21 +69,21 @@ impl WaitQueues {
             self.unwanted.remove(key);
             let awaited = self.keys.entry(key.clone()).or_insert_with(|| {
                 new.push(key.clone());
-                let lines = BTreeMap::new();
+                let queues = BTreeMap::new();
                 Awaited {
                     seen: UNSEEN,
                     elements: 0,
-                    lines,
+                    lines: queues,
                 }
             });
-            let line = awaited.lines.entry(rivalry.clone()).or_insert(WaitQueue {
+            let queue = awaited.lines.entry(rivalry.clone()).or_insert(WaitQueue {
                 wanted,
                 exhausted: UNSEEN,
                 members: 0,
                 idle: BTreeSet::new(),
                 trying: 0,
             });
-            line.members += 1;
+            queue.members += 1;
         }
         let (turn, counts) = (None, false);
         self.waiters.insert(
@@ -106,8 +106,8 @@ impl WaitQueues {
         };
         for (place, key) in waiter.keys.iter().enumerate() {
             let awaited = self.keys.get_mut(key);
-            if let Some(line) = awaited.and_then(|of| of.lines.get_mut(&waiter.rivalry)) {
-                visit(place, line);
+            if let Some(queue) = awaited.and_then(|of| of.lines.get_mut(&waiter.rivalry)) {
+                visit(place, queue);
             }
         }
     }
@@ -130,24 +130,24 @@ impl WaitQueues {
         );
         world::check!(
             self.lines()
-                .all(|(key, rivalry, line)| self.is_counted(key, rivalry, line)),
+                .all(|(key, rivalry, queue)| self.is_counted(key, rivalry, queue)),
             "a line knows its waiters, and which of them have a turn"
         );
     }
 
     fn lines(&self) -> impl Iterator<Item = (&Bytes, &Rivalry, &WaitQueue)> {
         let all = self.keys.iter();
-        all.flat_map(|(key, of)| of.lines.iter().map(move |(name, line)| (key, name, line)))
+        all.flat_map(|(key, of)| of.lines.iter().map(move |(name, queue)| (key, name, queue)))
     }
 
-    fn is_counted(&self, key: &Bytes, rivalry: &Rivalry, line: &WaitQueue) -> bool {
+    fn is_counted(&self, key: &Bytes, rivalry: &Rivalry, queue: &WaitQueue) -> bool {
         let is_member = |it: &Waiter| it.rivalry == *rivalry && it.keys.contains(key);
         let members = || self.waiters.iter().filter(|(_, it)| is_member(it));
         let idle = members().filter(|(_, it)| it.turn.is_none());
         let is_here = |it: &Waiter| it.turn.iter().any(|turn| it.keys[turn.len() - 1] == key);
-        members().count() == line.members
-            && idle.map(|(ticket, _)| ticket).eq(&line.idle)
-            && members().filter(|(_, it)| it.counts && is_here(it)).count() as u64 == line.trying
+        members().count() == queue.members
+            && idle.map(|(ticket, _)| ticket).eq(&queue.idle)
+            && members().filter(|(_, it)| it.counts && is_here(it)).count() as u64 == queue.trying
     }
 
     /// Gives as many turns as the key may have elements for.
@@ -156,9 +156,9 @@ impl WaitQueues {
             let waiter = &self.waiters[&ticket];
             let before = waiter.keys.iter().take_while(|other| *other != key);
             let turn: Turn = before.chain([key]).map(|key| self.keys[key].seen).collect();
-            self.each_line(ticket, |place, line| {
-                line.idle.remove(&ticket);
-                line.trying += u64::from(place + 1 == turn.len());
+            self.each_line(ticket, |place, queue| {
+                queue.idle.remove(&ticket);
+                queue.trying += u64::from(place + 1 == turn.len());
             });
             self.waiters.entry(ticket).and_modify(|waiter| {
                 (waiter.turn, waiter.counts) = (Some(turn), true);
@@ -171,18 +171,18 @@ impl WaitQueues {
         let Awaited {
             seen,
             elements,
-            lines,
+            lines: queues,
         } = self.keys.get(key)?;
-        let line = lines.get(rivalry)?;
-        let turns = match line.wanted {
+        let queue = queues.get(rivalry)?;
+        let turns = match queue.wanted {
             // The readers of a group are told when their stream is gone. They take any number.
             Kind::Stream => 1,
             // One even if all seem taken: a pop may have been counted that the key knew already.
             wanted if seen.is_some_and(|(_, kind)| kind == wanted) => (*elements).max(1),
             _ => 0,
         };
-        let is_due = *seen != line.exhausted && *seen != UNSEEN && line.trying < turns;
-        line.idle.first().copied().filter(|_| is_due)
+        let is_due = *seen != queue.exhausted && *seen != UNSEEN && queue.trying < turns;
+        queue.idle.first().copied().filter(|_| is_due)
     }
 
     fn wake_all_of(&mut self, keys: &[Bytes], rivalry: &Rivalry) {
@@ -200,11 +200,11 @@ impl WaitQueues {
         let waiter = self.waiters.get_mut(&ticket)?;
         let counted = waiter.turn.as_ref().map(Vec::len).filter(|_| waiter.counts);
         waiter.counts = false;
-        let own = (waiter.keys.clone(), waiter.rivalry.clone());
-        self.each_line(ticket, |place, line| {
-            line.trying -= u64::from(Some(place + 1) == counted)
+        let keys_and_rivalry = (waiter.keys.clone(), waiter.rivalry.clone());
+        self.each_line(ticket, |place, queue| {
+            queue.trying -= u64::from(Some(place + 1) == counted)
         });
-        Some(own)
+        Some(keys_and_rivalry)
     }
 
     /// The try of a waiter takes long, and the next does not wait for that.
@@ -217,8 +217,8 @@ impl WaitQueues {
     /// The try of a waiter has found nothing at the keys of its turn.
     pub(super) fn found_nothing(&mut self, ticket: u64) {
         let turn = self.turn(ticket).unwrap_or_default();
-        self.each_line(ticket, |place, line| {
-            line.exhausted = turn.get(place).copied().unwrap_or(line.exhausted);
+        self.each_line(ticket, |place, queue| {
+            queue.exhausted = turn.get(place).copied().unwrap_or(queue.exhausted);
         });
     }
 
@@ -228,7 +228,7 @@ impl WaitQueues {
             self.waiters
                 .entry(ticket)
                 .and_modify(|waiter| waiter.turn = None);
-            self.each_line(ticket, |_, line| _ = line.idle.insert(ticket));
+            self.each_line(ticket, |_, queue| _ = queue.idle.insert(ticket));
             self.wake_all_of(&keys, &rivalry);
         }
     }
@@ -247,10 +247,10 @@ impl WaitQueues {
             if taken == Some((place, awaited.seen)) {
                 awaited.elements = awaited.elements.saturating_sub(1);
             }
-            if let Some(line) = awaited.lines.get_mut(&rivalry) {
-                line.idle.remove(&ticket);
-                line.members -= 1;
-                if line.members == 0 {
+            if let Some(queue) = awaited.lines.get_mut(&rivalry) {
+                queue.idle.remove(&ticket);
+                queue.members -= 1;
+                if queue.members == 0 {
                     awaited.lines.remove(&rivalry);
                 }
             }
@@ -279,44 +279,44 @@ mod tests {
     const LIST: Kind = Kind::List;
 
     fn workers(count: u64, keys: &[&'static str]) -> WaitQueues {
-        let mut lines = WaitQueues::default();
+        let mut queues = WaitQueues::default();
         for ticket in 0..count {
             let keys = keys.iter().map(|key| Bytes::from(*key)).collect();
-            lines.join(ticket, keys, LIST, (0, Ok(Bytes::new())), Arc::default());
+            queues.join(ticket, keys, LIST, (0, Ok(Bytes::new())), Arc::default());
         }
-        lines
+        queues
     }
 
-    fn woken(lines: &WaitQueues) -> Vec<u64> {
-        let all = lines.waiters.keys().copied();
-        all.filter(|ticket| lines.turn(*ticket).is_some()).collect()
+    fn woken(queues: &WaitQueues) -> Vec<u64> {
+        let all = queues.waiters.keys().copied();
+        all.filter(|ticket| queues.turn(*ticket).is_some()).collect()
     }
 
     #[test]
     fn a_push_wakes_as_many_of_the_oldest_waiters_as_it_has_elements() {
-        let mut lines = workers(6, &["high", "low"]);
-        lines.saw(&"high".into(), None, 0);
-        lines.saw(&"low".into(), Some((5, LIST)), 3);
-        assert_eq!(woken(&lines), [0, 1, 2]);
-        assert_eq!(lines.turn(0), Some(vec![None, Some((5, LIST))]));
-        lines.saw(&"high".into(), Some((6, LIST)), 1);
-        assert_eq!(woken(&lines), [0, 1, 2, 3]);
-        lines.leave(0);
-        assert_eq!(woken(&lines), [1, 2, 3], "its element is gone");
+        let mut queues = workers(6, &["high", "low"]);
+        queues.saw(&"high".into(), None, 0);
+        queues.saw(&"low".into(), Some((5, LIST)), 3);
+        assert_eq!(woken(&queues), [0, 1, 2]);
+        assert_eq!(queues.turn(0), Some(vec![None, Some((5, LIST))]));
+        queues.saw(&"high".into(), Some((6, LIST)), 1);
+        assert_eq!(woken(&queues), [0, 1, 2, 3]);
+        queues.leave(0);
+        assert_eq!(woken(&queues), [1, 2, 3], "its element is gone");
     }
 
     #[test]
     fn a_try_that_finds_nothing_waits_for_the_next_change_and_keeps_its_place() {
-        let mut lines = workers(2, &["k"]);
-        lines.saw(&"k".into(), Some((5, LIST)), 1);
-        lines.found_nothing(0);
-        lines.rest(0);
-        assert!(woken(&lines).is_empty());
-        lines.saw(&"k".into(), Some((6, LIST)), 1);
-        assert_eq!(woken(&lines), [0]);
-        lines.let_pass(0);
-        assert_eq!(woken(&lines), [0, 1]);
-        (0..2).for_each(|ticket| lines.leave(ticket));
-        assert!(lines.forget(&"k".into()) && lines.keys.is_empty());
+        let mut queues = workers(2, &["k"]);
+        queues.saw(&"k".into(), Some((5, LIST)), 1);
+        queues.found_nothing(0);
+        queues.rest(0);
+        assert!(woken(&queues).is_empty());
+        queues.saw(&"k".into(), Some((6, LIST)), 1);
+        assert_eq!(woken(&queues), [0]);
+        queues.let_pass(0);
+        assert_eq!(woken(&queues), [0, 1]);
+        (0..2).for_each(|ticket| queues.leave(ticket));
+        assert!(queues.forget(&"k".into()) && queues.keys.is_empty());
     }
 }

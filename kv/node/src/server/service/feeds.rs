@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use world::clock::{now, sleep, timeout};
 
-/// Time between two looks for rows to trim, and the time limit of that command.
+/// Time between two checks for rows to trim, and the time limit of that command.
 const TICK: Duration = Duration::from_secs(1);
 /// Time in which readers can renew after an election, or after the leader was suspended.
 const GRACE: Duration = Duration::from_secs(10);
@@ -39,11 +39,11 @@ impl KvService {
         let Some(topic) = request.call.pulls() else {
             return Served::of_read(self.read(query, deadline, watch).await);
         };
-        let (start, bell) = (now(), self.wakeup.bells().of(topic));
-        let ring = bell.next_ring();
+        let (start, topic_signal) = (now(), self.wakeup.bells().of(topic));
+        let signalled = topic_signal.next_ring();
         // Linearizable: a member that lags would take a position that it has not reached for lost.
         let first = self.read(query.clone(), deadline.min(HOLD), watch).await;
-        let is_empty = |(_, told): &(_, FeedReply)| *told == FeedReply::Entries(Vec::new());
+        let is_empty = |(_, reply): &(_, FeedReply)| *reply == FeedReply::Entries(Vec::new());
         let is_idle = |all: &[(_, FeedReply)]| match all {
             [(_, FeedReply::Followed(mark, found))] => mark.is_some() && found.is_empty(),
             all => all.len() == request.shards.len() && all.iter().all(is_empty),
@@ -52,7 +52,7 @@ impl KvService {
             Served::Read(Response::Feed(all), _) if is_idle(&all) => Response::Feed(all),
             served => return served,
         };
-        match timeout(deadline.min(HOLD).saturating_sub(start.elapsed()), ring).await {
+        match timeout(deadline.min(HOLD).saturating_sub(start.elapsed()), signalled).await {
             Ok(()) => {
                 world::mark!("feed: a pull that waits is woken");
                 let later = self.replica.inspect_typed(query).await;

@@ -1,4 +1,5 @@
-//! Takes the [jobs](kv_wire::round) whose home is a shard of this group.
+//! Takes the [jobs](kv_wire::txn_batch) that other servers forward to this one as their batch
+//! leader.
 
 use super::KvService;
 use crate::server::served::Served;
@@ -18,8 +19,9 @@ use std::time::Duration;
 use world::clock::{now, timeout};
 
 impl KvService {
-    /// Answers with a receipt. If no round has stored one, an empty step does: it either takes the
-    /// number, so that no copy of the request can run any more, or finds what has taken it.
+    /// Answers with a receipt. If no transaction batch has stored one, an empty step does: it
+    /// either takes the number, so that no copy of the request can run any more, or finds what has
+    /// taken it.
     pub(super) async fn take_jobs(
         &self,
         shard: ShardId,
@@ -29,7 +31,7 @@ impl KvService {
         watch: &Stopwatch,
     ) -> Served {
         let (began, seq) = (now(), Some(jobs.seq));
-        let Some(home) = self.home.get().filter(|_| self.replica.is_leader()) else {
+        let Some(batch_leader) = self.home.get().filter(|_| self.replica.is_leader()) else {
             return self.not_the_leader().into();
         };
         let here = self
@@ -43,8 +45,8 @@ impl KvService {
             }
             refusal => return refusal.into(),
         }
-        // The round goes on, and the next copy of the request waits for it.
-        let report = match timeout(deadline / 2, home.carry_out(shard, jobs, times)).await {
+        // The batch goes on, and the next copy of the request waits for it.
+        let report = match timeout(deadline / 2, batch_leader.carry_out(shard, jobs, times)).await {
             Err(_) => return Response::Unknown.into(),
             Ok(Some(report)) if report.has_done() => {
                 return Response::StepReply(StepReply::Report(report.into())).into();
@@ -63,7 +65,7 @@ impl KvService {
             (receipt @ (Response::StepReply(_) | Response::Written(_)), _) | (receipt, None) => {
                 receipt
             }
-            // A refusal would say that nothing has happened, and the round may yet commit.
+            // A refusal would say that nothing has happened, and the batch may yet commit.
             (_, Some(_)) => Response::Unknown,
         })
     }

@@ -19,9 +19,11 @@ use std::borrow::Cow;
 use std::time::Duration;
 use world::clock::{now, sleep, timeout, unix_ms};
 
-/// How long a follower waits for its leader to expire a key whose time of day has come by its own
-/// clock, and how often it looks. Then it answers: its clock may be ahead.
-const EXPIRY_WAIT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(20));
+/// How long a follower waits for its leader to expire a key whose wall-clock deadline has passed by
+/// the follower's own clock. Then it answers: its clock may be ahead.
+const EXPIRY_WAIT: Duration = Duration::from_millis(200);
+/// How often a follower reads the key again during [`EXPIRY_WAIT`].
+const EXPIRY_POLL: Duration = Duration::from_millis(20);
 
 impl KvService {
     /// Reads keys. If one of them has expired by the leader's clocks, but not yet by those of the
@@ -53,11 +55,11 @@ impl KvService {
             };
             let Some(log_ms) = self.replica.log_time() else {
                 let is_due = expires.unix_ms.is_some_and(|date| date as i64 <= unix_ms());
-                if !is_due || start.elapsed() >= EXPIRY_WAIT.0.min(deadline / 2) {
+                if !is_due || start.elapsed() >= EXPIRY_WAIT.min(deadline / 2) {
                     return served;
                 }
                 // Boxed, as below: every read would carry this future, and few need it.
-                Box::pin(sleep(EXPIRY_WAIT.1)).await;
+                Box::pin(sleep(EXPIRY_POLL)).await;
                 continue;
             };
             if !self.has_come(expires, log_ms) {
@@ -122,8 +124,8 @@ impl KvService {
         match error {
             ReadError::NoLeader => {
                 let (leader, _) = self.replica.leader();
-                let own = self.replica.identity().node;
-                self.not_leader(leader.filter(|leader| *leader != own))
+                let own_node = self.replica.identity().node;
+                self.not_leader(leader.filter(|leader| *leader != own_node))
             }
             // A read has no effect, so the client may repeat it in any case.
             ReadError::Busy | ReadError::Deadline | ReadError::Stopped => Response::Busy,
@@ -150,20 +152,20 @@ impl KvService {
             _admitted = Some(Box::pin(self.headroom.admit(bytes as u64, deadline / 2)).await);
             deadline = deadline.saturating_sub(began.elapsed());
         }
-        let (gate, searches) = (&self.searcher.gate, self.wakeup.searches());
-        if gate.concerns(searches, &command) {
-            let waited = Box::pin(gate.pass(searches, &command, deadline / 2)).await;
+        let (write_throttle, searches) = (&self.searcher.gate, self.wakeup.searches());
+        if write_throttle.concerns(searches, &command) {
+            let waited = Box::pin(write_throttle.pass(searches, &command, deadline / 2)).await;
             deadline = deadline.saturating_sub(waited);
         }
-        let (brake, shards) = (self.wakeup.move_throttle(), self.wakeup.shards());
+        let (move_throttle, shards) = (self.wakeup.move_throttle(), self.wakeup.shards());
         let passed = match &*command {
-            Command::Step { step, .. } => Box::pin(brake.pass_step(step, shards, deadline)).await,
-            command => brake.pass(command, deadline).await,
+            Command::Step { step, .. } => Box::pin(move_throttle.pass_step(step, shards, deadline)).await,
+            command => move_throttle.pass(command, deadline).await,
         };
         let Some(deadline) = passed else {
             return Response::Busy.into();
         };
-        let Some((inside, deadline)) = self.wakeup.backup_pause().enter(deadline).await else {
+        let Some((pause_guard, deadline)) = self.wakeup.backup_pause().enter(deadline).await else {
             return Response::Busy.into();
         };
         let bytes = match self.proposer.encode(&command, deadline).await {
@@ -177,7 +179,7 @@ impl KvService {
             }
             Err(Unfit::TooNew { needs, level }) => {
                 // The command is not proposed, so a backup need not wait for the controllers too.
-                drop(inside);
+                drop(pause_guard);
                 // A sender can learn of the cluster's new level before this group has followed it.
                 if needs <= self.replica.readable_level()
                     && !Box::pin(self.level.is_still_below(needs, deadline / 2)).await
@@ -221,9 +223,9 @@ impl KvService {
     /// The refusal of a write because a disk is nearly full. Only the leader knows the disks of all
     /// members, so the others refer to it.
     fn full(&self, disk: FullDisk) -> Response {
-        let own = self.replica.identity().node;
+        let own_node = self.replica.identity().node;
         let (leader, _) = self.replica.leader();
-        if leader != Some(own) {
+        if leader != Some(own_node) {
             return self.not_leader(leader);
         }
         world::mark!("write: refused, a disk is nearly full");
@@ -252,8 +254,8 @@ impl KvService {
         let served = match waits {
             true => {
                 // Nobody repeats it, so it keeps only the time for its commit.
-                let times = (deadline, deadline - deadline / 8);
-                self.write_in_turn(command, grows, times, operation.watch())
+                let max_wait = deadline - deadline / 8;
+                self.write_in_turn(command, grows, deadline, max_wait, operation.watch())
                     .await
             }
             false => {

@@ -1,4 +1,5 @@
-//! Requests that take locks or meet them, and their places in the [line](kv_machine::line).
+//! Requests that take locks or meet them, and their places in the [lock
+//! queue](kv_machine::lock_queue).
 //!
 //! A request waits for half of its time at most. Then the answer is `Busy`: nothing has happened.
 
@@ -36,12 +37,13 @@ fn lists_locks(step: &Step) -> bool {
 
 impl KvService {
     /// Like [`KvService::write`]. A write that meets a lock is proposed again in its turn, if that
-    /// comes within its `patience`.
+    /// comes within `max_wait`.
     pub(super) async fn write_in_turn(
         &self,
         mut command: Cow<'_, Command>,
         grows: bool,
-        (deadline, patience): (Duration, Duration),
+        deadline: Duration,
+        max_wait: Duration,
         watch: &Stopwatch,
     ) -> Served {
         let (start, mut left, mut _place) = (now(), deadline, None);
@@ -58,14 +60,14 @@ impl KvService {
             };
             let shard = again.changes().unwrap_or_default();
             let place = _place.insert(self.wakeup.lock_queue().join(shard, keys, intent));
-            if !Box::pin(place.turn(start + patience)).await {
+            if !Box::pin(place.turn(start + max_wait)).await {
                 return Response::Busy.into();
             }
             (command, left) = (Cow::Owned(*again), deadline.saturating_sub(start.elapsed()));
         }
     }
 
-    /// Proposes a step. It never waits, because its session has others behind it.
+    /// Proposes a step. It never waits, because its session has others after it.
     pub(super) async fn take_step(
         &self,
         shard: ShardId,
@@ -74,7 +76,7 @@ impl KvService {
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
-        let (line, grows) = (self.wakeup.lock_queue(), step.stores());
+        let (lock_queue, grows) = (self.wakeup.lock_queue(), step.stores());
         let (name, claims) = match &*step {
             Step::Begin(secret, claim) | Step::Lock(TxnId { secret, .. }, claim) => {
                 (Some(*secret), vec![(shard, claim)])
@@ -88,15 +90,15 @@ impl KvService {
             }
             _ => (None, Vec::new()),
         };
-        let place = name.map(|name| line.pass(name, &claims));
+        let place = name.map(|name| lock_queue.pass(name, &claims));
         // Members keep all locks in memory.
-        if lists_locks(&step) && line.locked() > 2 * self.capacity.keys {
+        if lists_locks(&step) && lock_queue.locked() > 2 * self.capacity.keys {
             step = Arc::default();
         }
-        if let Some(Err(behind)) = place {
-            step = Arc::new(match behind == shard {
+        if let Some(Err(queued_shard)) = place {
+            step = Arc::new(match queued_shard == shard {
                 true => Step::Yield,
-                false => Step::YieldIn(behind),
+                false => Step::YieldIn(queued_shard),
             });
         }
         let seq = Some(seq);
@@ -108,7 +110,7 @@ impl KvService {
             && let Response::WrongGroup { .. }
             | Response::StepReply(StepReply::Stopped(Obstacle::Split)) = response
         {
-            line.give_up(name);
+            lock_queue.give_up(name);
         }
         served
     }
@@ -133,7 +135,7 @@ impl KvService {
             Ok((Answer::Locked(keys), _charge)) => keys,
             other => return Served::of_read(other),
         };
-        // In all lines at once: one after the other, it would wait for newer locks too.
+        // It queues for all keys at once: one after the other, it would wait for newer locks too.
         let passes = |key| async move {
             let place = self.wakeup.lock_queue().join(0, vec![key], Intent::Use);
             place.turn(start + deadline / 2).await
@@ -181,7 +183,7 @@ impl KvService {
             Call::ReadKeys {
                 holder,
                 claim,
-                room,
+                room: budget,
             } => {
                 if let Err(reason) = check_keys(claim.keys.keys()) {
                     return self.too_large(reason);
@@ -191,7 +193,7 @@ impl KvService {
                     shard,
                     holder,
                     claim,
-                    room,
+                    room: budget,
                 };
                 self.read_keys(shard, query, deadline, watch).await
             }
@@ -250,7 +252,7 @@ impl KvService {
                 self.not_the_leader().into()
             }
             Call::Questions(questions) => self.answer_each(questions, deadline, watch).await,
-            Call::Search(ask) => Box::pin(self.take_search(shard, &ask, deadline, watch)).await,
+            Call::Search(request) => Box::pin(self.take_search(shard, &request, deadline, watch)).await,
             Call::Interest(interest) => self.take_interest(&interest).into(),
             Call::Poll(poll) => self.poll_awaited(poll, deadline).await.into(),
         }

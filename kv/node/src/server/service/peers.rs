@@ -24,8 +24,8 @@ impl KvService {
                     .filter(is_heard)
                     .map(|member| member.node);
                 let hears = hears.filter(|node| *node != group.node).collect();
-                let own = world::sync::lock(&self.standing).clone();
-                return encode_versioned(&SentinelState { hears, ..own });
+                let state = world::sync::lock(&self.standing).clone();
+                return encode_versioned(&SentinelState { hears, ..state });
             }
             None => {}
         }

@@ -1,4 +1,4 @@
-//! Requests that only wait in the [lock queue](kv_machine::line) of the leader.
+//! Requests that only wait in the [lock queue](kv_machine::lock_queue) of the leader.
 
 use super::KvService;
 use crate::server::served::Served;
@@ -14,9 +14,9 @@ use std::time::Duration;
 use world::clock::now;
 
 /// Whether a poll must end although it is not its turn.
-fn is_news(standing: &QueueStatus, is_patient: bool) -> bool {
-    match standing.lasting.is_empty() {
-        true => standing.is_overtaken,
+fn is_news(queue_status: &QueueStatus, is_patient: bool) -> bool {
+    match queue_status.lasting.is_empty() {
+        true => queue_status.is_overtaken,
         false => !is_patient,
     }
 }
@@ -42,12 +42,12 @@ impl KvService {
         if let Some(refusal) = self.without_a_place(&keys) {
             return refusal;
         }
-        let wish = WaitRequest {
+        let request = WaitRequest {
             intent: name.map_or(Intent::Use, |_| Intent::Lock),
             keys: keys.into_iter().collect(),
             shards: [shard].into(),
         };
-        let place = self.wakeup.lock_queue().queue(name, None, wish);
+        let place = self.wakeup.lock_queue().queue(name, None, request);
         let answer = match place.turn(now() + deadline / 2).await {
             true => StepReply::Done,
             false => StepReply::Stopped(Obstacle::Locked(shard)),
@@ -77,14 +77,14 @@ impl KvService {
             return refusal;
         }
         let (Ticket { time, name }, is_patient) = (queue.ticket, queue.is_patient);
-        let (line, comes_back) = (self.wakeup.lock_queue(), !queue.keys.is_empty());
-        let place = line.queue(Some(name), Some(time), self.wish_of(queue));
+        let (lock_queue, comes_back) = (self.wakeup.lock_queue(), !queue.keys.is_empty());
+        let place = lock_queue.queue(Some(name), Some(time), self.wish_of(queue));
         let until = now() + HOLD.min(deadline / 2);
-        let standing = place.wait(until, |it| is_news(it, is_patient)).await;
+        let queue_status = place.wait(until, |it| is_news(it, is_patient)).await;
         if comes_back {
             place.keep();
         }
-        Response::StepReply(StepReply::Standing(standing.into())).into()
+        Response::StepReply(StepReply::Standing(queue_status.into())).into()
     }
 
     /// Takes, keeps or frees a place, and answers when there is news of it.
@@ -98,21 +98,21 @@ impl KvService {
         }
         let (ticket, is_patient, wants) = (poll.queue.ticket, poll.queue.is_patient, poll.wants);
         let hold = Duration::from_millis(poll.hold_ms.into());
-        let (until, wish) = (
+        let (until, request) = (
             now() + hold.min(HOLD).min(deadline / 2),
             self.wish_of(poll.queue),
         );
-        let (line, keys) = (self.wakeup.lock_queue(), wish.keys.len());
-        let Some(place) = line.poll(ticket, poll.number, wish) else {
+        let (lock_queue, keys) = (self.wakeup.lock_queue(), request.keys.len());
+        let Some(place) = lock_queue.poll(ticket, poll.number, request) else {
             return Response::StepReply(StepReply::Waiting(Box::default(), Vec::new())).into();
         };
         let has_a_key = || wants == WaitCondition::AnyKey && place.blocked().len() < keys;
-        let standing = (place.wait(until, |it| is_news(it, is_patient) || has_a_key())).await;
-        let blocked = match wants == WaitCondition::Turn || standing.is_turn {
+        let queue_status = (place.wait(until, |it| is_news(it, is_patient) || has_a_key())).await;
+        let blocked = match wants == WaitCondition::Turn || queue_status.is_turn {
             true => Vec::new(),
             false => place.blocked(),
         };
         place.keep();
-        Response::StepReply(StepReply::Waiting(standing.into(), blocked)).into()
+        Response::StepReply(StepReply::Waiting(queue_status.into(), blocked)).into()
     }
 }

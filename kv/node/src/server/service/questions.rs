@@ -18,7 +18,8 @@ pub(crate) trait Runner: Send + Sync {
     /// Decodes the first programs. `None`: not even one, because it lacks the source.
     fn prepare(&self, programs: &[Bytes]) -> Option<Programs>;
 
-    /// Decodes one for a round. `None`: it lacks the source.
+    /// Decodes one program as a job for a transaction batch. `None` if this server lacks its
+    /// source.
     fn job(&self, program: &Bytes) -> Option<Arc<dyn kv_engine::Job>>;
 }
 

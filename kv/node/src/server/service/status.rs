@@ -20,7 +20,7 @@ impl KvService {
         copies.map(|copy| (copy.shard, copy.keys)).collect()
     }
 
-    /// The same with all that is known of each.
+    /// The status of each shard that this group serves. A follower may be behind.
     pub(super) async fn served_copies(&self) -> Vec<ShardStatus> {
         if self.replica.is_catching_up() {
             return Vec::new();

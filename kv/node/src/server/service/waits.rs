@@ -23,26 +23,26 @@ impl KvService {
     /// See [`kv_wire::txn::Call::Poll`].
     pub(super) async fn poll_awaited(&self, poll: Poll, deadline: Duration) -> Response {
         let (awaited, over) = (self.wakeup.awaited(), Response::StepReply(StepReply::Over));
-        let Some(bell) = awaited.bell(poll.id) else {
+        let Some(notify) = awaited.bell(poll.id) else {
             return over;
         };
-        // Before the look: a push may land between the two.
-        let ring = bell.notified();
+        // Before the check for changes: a push may land between the two.
+        let notified = notify.notified();
         let mut changes = awaited.changes(poll);
         if changes.as_ref().is_some_and(|(_, keys)| keys.is_empty()) {
-            let _ = timeout(deadline.min(POLL), ring).await;
+            let _ = timeout(deadline.min(POLL), notified).await;
             changes = awaited.changes(poll);
         }
         let Some((last, keys)) = changes else {
             return over;
         };
         // After their numbers, so that it has each of those changes.
-        let stocks: Option<Vec<AwaitedKeyState>> =
+        let states: Option<Vec<AwaitedKeyState>> =
             inspect(&self.replica, Query::Stocks(keys.clone())).await;
-        stocks.map_or(Response::Busy, |stocks| {
+        states.map_or(Response::Busy, |states| {
             Response::StepReply(StepReply::Changed(
                 last,
-                keys.into_iter().zip(stocks).collect(),
+                keys.into_iter().zip(states).collect(),
             ))
         })
     }

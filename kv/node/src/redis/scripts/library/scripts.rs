@@ -97,7 +97,7 @@ impl Catalogue<'_, '_> {
     }
 
     /// The digest of the longest among the first few scripts, other than this one.
-    fn longest_of_some(&mut self, own: &str) -> Result<Option<Bytes>, Reply> {
+    fn longest_of_some(&mut self, spared: &str) -> Result<Option<Bytes>, Reply> {
         let mut cursor = Bytes::from("0");
         loop {
             let Reply::Array(step) = self.call("hscan", &[cursor])? else {
@@ -107,7 +107,7 @@ impl Catalogue<'_, '_> {
                 unreachable!("HSCAN returns a cursor and a list");
             };
             let scripts = found.chunks(2).filter_map(|pair| match pair {
-                [Reply::Bulk(name), source] if name.len() == own.len() && name != own => {
+                [Reply::Bulk(name), source] if name.len() == spared.len() && name != spared => {
                     Some((source.size(), name))
                 }
                 _ => None,
