@@ -1,5 +1,9 @@
-//! The keys as one command sees them. The [`Engine`] carries it out, and [`refusal`] puts a failure
-//! into the words of its port.
+//! The bridge between a Redis command and the [`Engine`], which executes it. A [`CommandContext`]
+//! carries what the engine must know about the command: its port, its time, and its connection's
+//! in-doubt writes. It also gives the command's handler access to this server's state.
+//!
+//! Each port has a base context, from which the client state derives one for each command or burst.
+//! [`keys`] has the calls that read and write, and [`refusal`] turns a failure into a Redis error.
 
 mod keys;
 mod kind;
@@ -33,24 +37,26 @@ use world::clock::{Instant, now, sleep};
 /// Why a command is refused that has waited for memory in vain.
 pub(super) const NO_MEMORY: &str =
     "the server is overloaded: other commands have held the memory it needs";
-/// Time between two looks at the replies that clients have not taken.
+/// Time between two checks of how much memory unread replies take.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// The keys behind a port, as one command sees them: it knows how long that may wait.
+/// One command's access to the engine and to this server, with the time that it may wait.
 pub(super) struct CommandContext {
     port: Arc<PortState>,
     caller: Caller,
-    /// Scans leave out the keys that these do not let read.
+    /// The user's rights. Scans leave out the keys that the user may not read.
     rights: Rights,
 }
 
-/// What a command has behind it that has left its burst without a reply.
+/// What a burst has already tried for a command that it gives back without a reply. The retry skips
+/// the route that failed, and keeps the original timeout.
 #[derive(Clone, Copy)]
 pub(super) struct PriorAttempt {
+    /// When the burst was opened.
     pub(super) began: Instant,
-    /// `None`: the burst has not come to it.
+    /// Why the command has to be retried. `None` if the burst has not attempted it.
     pub(super) stop: Option<RetryReason>,
-    /// Of a read: the bytes of its reply, which is long.
+    /// The size of the reply in bytes, if the burst has ended at a read whose reply was too long.
     pub(super) long: Option<usize>,
 }
 
@@ -62,6 +68,7 @@ struct PortState {
 }
 
 impl CommandContext {
+    /// The base context of a port. It belongs to no connection, so each step has the full timeout.
     pub(super) fn new(
         kind: Kind,
         service: KvService,
@@ -95,16 +102,17 @@ impl CommandContext {
         self.caller.time.timeout()
     }
 
-    /// The time that the commands of a new connection have.
+    /// Creates the timeouts for the commands of a new connection.
     pub(super) fn timeouts(&self) -> Arc<Timeouts> {
         Timeouts::new(self.timeout())
     }
 
-    /// The same keys for a command that a connection begins now.
+    /// Derives the context for a command that a connection begins now, with that connection's
+    /// timeouts, in-doubt writes and rights.
     pub(super) fn within(
         &self,
         timeouts: &Arc<Timeouts>,
-        doubts: Arc<InDoubtWrites>,
+        in_doubt: Arc<InDoubtWrites>,
         rights: Rights,
     ) -> CommandContext {
         CommandContext {
@@ -116,7 +124,7 @@ impl CommandContext {
                     at: world::clock::now(),
                     kept_waiting: None,
                 },
-                doubts,
+                doubts: in_doubt,
                 client: self.caller.client,
                 stopped: None,
             },
@@ -124,16 +132,16 @@ impl CommandContext {
         }
     }
 
-    /// The same for a command that its burst has left, with the rest of its time.
-    pub(super) fn after(mut self, tried: Option<PriorAttempt>) -> CommandContext {
-        if let Some(tried) = tried.filter(|tried| tried.stop.is_some()) {
-            self.begin_at(tried.began);
-            self.caller.stopped = tried.stop;
+    /// If a burst has attempted the command, continues with that attempt's time and retry reason.
+    pub(super) fn after(mut self, prior_attempt: Option<PriorAttempt>) -> CommandContext {
+        if let Some(prior_attempt) = prior_attempt.filter(|prior| prior.stop.is_some()) {
+            self.begin_at(prior_attempt.began);
+            self.caller.stopped = prior_attempt.stop;
         }
         self
     }
 
-    /// The same for a client at an address.
+    /// Sets the client's address, by which clients take turns under overload.
     pub(super) fn for_client(mut self, address: IpAddr) -> CommandContext {
         self.caller.client = match address {
             IpAddr::V4(address) => address.to_bits().into(),
@@ -142,21 +150,23 @@ impl CommandContext {
         self
     }
 
-    /// Lets the time of its command count from another moment.
+    /// Lets the command's time count from another moment.
     pub(super) fn begin_at(&mut self, at: Instant) {
-        if let CommandTime::Begun { at: begun, .. } = &mut self.caller.time {
-            *begun = at;
+        if let CommandTime::Begun { at: began, .. } = &mut self.caller.time {
+            *began = at;
         }
     }
 
-    /// Takes in until when the client of its command gets other replies, if it does.
+    /// Lets the command's time count from `until`, because its client gets withheld replies until
+    /// then. `None` removes that extension.
     pub(super) fn keep_waiting(&mut self, until: Option<Instant>) {
         if let CommandTime::Begun { kept_waiting, .. } = &mut self.caller.time {
             *kept_waiting = until;
         }
     }
 
-    /// The same for a try that begins now, and has at least this time.
+    /// Derives the context for a new attempt of this command. Its timeout starts now, and is at
+    /// least `time`.
     pub(super) fn anew(&self, time: Duration) -> CommandContext {
         self.within(
             &Timeouts::new(time.max(self.timeout())),
@@ -165,27 +175,29 @@ impl CommandContext {
         )
     }
 
-    /// The same for work that has no place in the order of a connection's commands.
+    /// Derives a context for work outside the order of the connection's commands. It has a timeout
+    /// of its own, and does not wait for the connection's in-doubt writes.
     pub(super) fn apart(&self) -> CommandContext {
         let time = Timeouts::new(self.timeout());
         self.within(&time, Arc::default(), self.rights.clone())
     }
 
-    /// The same for a command that carries its writes to any group, as the proxy port does.
+    /// Derives a [detached](CommandContext::detached) context that reaches any group, as the proxy
+    /// port does.
     pub(super) fn as_proxy(&self) -> CommandContext {
-        let mut store = self.apart();
-        store.caller.port = Port::Proxy;
-        store
+        let mut context = self.apart();
+        context.caller.port = Port::Proxy;
+        context
     }
 
-    /// The same for a part of this command, within its time.
+    /// Like [`CommandContext::as_proxy`], for a part of this command that shares its time.
     pub(super) fn everywhere(&self) -> CommandContext {
-        let mut store = self.as_proxy();
-        store.caller.time = self.caller.time.clone();
-        store
+        let mut context = self.as_proxy();
+        context.caller.time = self.caller.time.clone();
+        context
     }
 
-    /// The engine, at work for this command.
+    /// The engine, bound to this command's port, time and in-doubt writes.
     pub(super) fn context(&self) -> Context<'_> {
         self.port.engine.context(&self.caller)
     }
@@ -200,12 +212,13 @@ impl CommandContext {
         &self.port.service.guard
     }
 
-    /// The time that the next step may wait for a place, or the reply if it has none.
-    pub(super) fn allow(&self, place: WaitTarget) -> Result<StepDeadline, Reply> {
-        self.told(self.context().allow(place))
+    /// The deadline for the command's next wait for `target`, or the error reply if no time is
+    /// left.
+    pub(super) fn allow(&self, target: WaitTarget) -> Result<StepDeadline, Reply> {
+        self.told(self.context().allow(target))
     }
 
-    /// The reply to a command that was not carried out, and never will be.
+    /// The reply to a command that was not executed, and never will be.
     pub(super) fn unavailable(&self, reason: &str) -> Reply {
         self.refusal(Failure::unavailable(reason))
     }
@@ -216,28 +229,28 @@ impl CommandContext {
         self.unavailable(NO_MEMORY)
     }
 
-    /// A failure in the words of this port.
+    /// The error reply that a client of this port gets for a failure.
     pub(super) fn refusal(&self, failure: Failure) -> Reply {
         refusal::reply(failure, self.port.kind)
     }
 
-    /// A result with its failure in those words.
+    /// Replaces the failure in a result by its [error reply](CommandContext::refusal).
     pub(super) fn told<T>(&self, result: Result<T, Failure>) -> Result<T, Reply> {
         result.map_err(|failure| self.refusal(failure))
     }
 
-    /// Awaits something that needs any groups, in the time that the command has.
+    /// Awaits work that may depend on any group, and fails if the command's time runs out first.
     pub(super) async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, Reply> {
-        let allowed = self.allow(WaitTarget::AllGroups)?;
-        world::clock::timeout(allowed.left(), work)
+        let deadline = self.allow(WaitTarget::AllGroups)?;
+        world::clock::timeout(deadline.left(), work)
             .await
             .map_err(|_| {
-                allowed.ran_out();
+                deadline.ran_out();
                 self.unavailable("a group has not answered in time")
             })
     }
 
-    /// The answers of all shards of a request.
+    /// Sends a request to the feeds of its shards, and gathers their replies.
     pub(super) async fn ask_feeds(&self, request: FeedRequest) -> Result<Vec<FeedReply>, Reply> {
         self.told(self.context().ask_feeds(request).await)
     }
@@ -246,7 +259,7 @@ impl CommandContext {
         &self.rights
     }
 
-    /// The rule of the cluster port: the keys of a write are in one slot.
+    /// Enforces the rule of the cluster port that the keys of a write are in one slot.
     pub(super) fn check_slots(&self, ops: &[Op]) -> Result<(), Reply> {
         let bound = ops
             .iter()
@@ -265,7 +278,7 @@ impl CommandContext {
     }
 
     /// The shards that this server's group serves, receives or hands over. If the controllers
-    /// answer soon, also those whose move here waits behind another one.
+    /// answer soon, also those whose move here has to wait for another move.
     pub(super) async fn present_shards(&self) -> Result<Vec<ShardId>, Reply> {
         let newest = self
             .port
@@ -276,11 +289,11 @@ impl CommandContext {
         let owners = newest.await.map(|config| config.shards).unwrap_or_default();
         let mut shards = (self.port.service.present().await)
             .ok_or_else(|| self.unavailable("this member does not know its shards yet"))?;
-        let own = Some(self.port.service.group);
+        let own_group = Some(self.port.service.group);
         shards.extend(
             (0..)
                 .zip(owners)
-                .filter_map(|(id, to)| (to == own).then_some(id)),
+                .filter_map(|(id, to)| (to == own_group).then_some(id)),
         );
         shards.sort_unstable();
         shards.dedup();
@@ -296,25 +309,28 @@ impl CommandContext {
         self.port.service.replica.status()
     }
 
-    /// What this member has deleted by itself: keys and fields that had expired, and evicted keys.
+    /// How many expired keys, expired fields and evicted keys this member has deleted, in that
+    /// order.
     pub(super) fn deleted(&self) -> [u64; 3] {
-        let own = &self.port.service.wakeup;
-        [&own.expired, &own.expired_fields, &own.evicted].map(|count| count.get())
+        let shared = &self.port.service.wakeup;
+        [&shared.expired, &shared.expired_fields, &shared.evicted].map(|count| count.get())
     }
 
-    /// The newest limit of a database that this member has seen.
+    /// The newest `maxmemory` limit of a database that this member has seen.
     pub(super) fn limit(&self, database: u8) -> kv_redis::eviction::Limit {
         self.port.service.wakeup.limits().of(database)
     }
 
-    /// Notes the limit that some shard has. A group without shards hears of none by itself.
+    /// Records a limit that some shard has reported. A group without shards would not learn it
+    /// otherwise.
     pub(super) fn learn_limit(&self, database: u8, limit: kv_redis::eviction::Limit) {
         if limit > self.limit(database) {
             self.port.service.wakeup.limits().raise(database, limit);
         }
     }
 
-    /// The refusal of a write of several steps, if a shard follows a Redis.
+    /// Refuses a write of several steps in advance if the shard is read-only, because it follows a
+    /// Redis server.
     pub(super) async fn check_writable(&self, shard: ShardId) -> Result<(), Reply> {
         if self.level() < GUARDED_FOLLOWING {
             return Ok(());
@@ -342,7 +358,7 @@ impl CommandContext {
         self.told(self.context().shards().await)
     }
 
-    /// The reply that an outcome is.
+    /// Converts the outcome of an operation into its reply.
     pub(super) fn reply(outcome: Outcome) -> Reply {
         match outcome {
             Outcome::Reply(reply) => reply,
@@ -360,8 +376,8 @@ impl CommandContext {
         self.port.service.level.get()
     }
 
-    /// Whether the cluster has a level. A server that has just started may have to wait for the
-    /// controllers to find that out.
+    /// Whether the cluster has reached a feature level. A server that has just started may have to
+    /// wait for the controllers to find that out.
     pub(super) async fn has_level(&self, wanted: u32) -> Result<bool, Reply> {
         if self.level() < wanted {
             self.in_time(self.port.service.level.until_known()).await?;
@@ -389,8 +405,9 @@ impl CommandContext {
         self.port.service.usage.gate()
     }
 
-    /// Waits for the memory of a reply that is being collected, and has so many bytes now. It is
-    /// held as values, and then encoded. Half of the command's time is kept for the work.
+    /// Waits for the memory of a reply that is being collected, and has `bytes` so far. It takes
+    /// twice that, first as values and then encoded. Half of the command's time is kept for the
+    /// work.
     pub(super) async fn hold_listing(
         &self,
         memory: &mut Charge,
@@ -400,19 +417,19 @@ impl CommandContext {
             memory.set(2 * bytes);
             return Ok(());
         }
-        let allowed = self.allow(WaitTarget::Memory)?;
-        if !memory.grow(2 * bytes, now() + allowed.left() / 2).await {
-            allowed.ran_out();
+        let deadline = self.allow(WaitTarget::Memory)?;
+        if !memory.grow(2 * bytes, now() + deadline.left() / 2).await {
+            deadline.ran_out();
             return Err(self.no_memory());
         }
         Ok(())
     }
 
     /// Waits until the replies that clients have not taken leave room for a further long one.
-    pub(super) async fn await_readers(&self, allowed: &StepDeadline) -> Result<(), Reply> {
+    pub(super) async fn await_readers(&self, deadline: &StepDeadline) -> Result<(), Reply> {
         while self.account().has_many_replies() {
-            if allowed.left() <= LOOK {
-                allowed.ran_out();
+            if deadline.left() <= LOOK {
+                deadline.ran_out();
                 return Err(self.no_memory());
             }
             sleep(LOOK).await;
@@ -420,13 +437,14 @@ impl CommandContext {
         Ok(())
     }
 
-    /// For a reply that may have `own` bytes, and more while the account has room.
-    pub(super) fn room(&self, own: usize) -> Arc<ReplyBudget> {
-        ReplyBudget::new(own, Some(self.account()))
+    /// The budget for a reply that may have `free_bytes` without a charge, and more while the
+    /// account has room.
+    pub(super) fn room(&self, free_bytes: usize) -> Arc<ReplyBudget> {
+        ReplyBudget::new(free_bytes, Some(self.account()))
     }
 }
 
-/// Whether it is a `PUBLISH`, which clients of a cluster send to any server.
+/// Whether an operation is a `PUBLISH`, which clients of a cluster send to any server.
 pub(super) fn is_slotless(op: &Op) -> bool {
     matches!(op, Op::Redis(op) if op.message().is_some_and(|message| !message.sharded))
 }

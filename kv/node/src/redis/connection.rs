@@ -1,16 +1,22 @@
-//! A connection: bytes in, commands in their order, replies out in the same order.
+//! The task that serves one Redis connection: it reads requests, executes them in their order, and
+//! writes the replies in the same order. A port calls [`serve`] for each client that it accepts.
+//! This module does the I/O, the ordering and the backpressure. What a command means is up to
+//! [`ClientState`], which has the engine execute it.
 //!
-//! The commands of a pipeline take effect one after the other, mostly in a [`burst`]. Otherwise
-//! too, consecutive writes go together, so that they share a log entry. So do consecutive scripts,
-//! and consecutive reads are served at one moment. Between these kinds the connection waits. A read
-//! with a long reply takes effect when it is repeated, so nothing behind it begins before that.
+//! The commands of a pipeline take effect one after the other, mostly in a [`burst`]. Outside a
+//! burst, consecutive writes still share a log entry, consecutive scripts are executed together,
+//! and consecutive reads are served at one moment. When the kind of command changes, the connection
+//! waits for the earlier commands. A read with a long reply takes effect only when it is repeated,
+//! so no later command begins before that.
 //!
-//! Many clients send a whole pipeline before they read a reply. While such a client takes none, no
-//! command is begun, and what it sends is kept as a backlog: requests are small where replies are
-//! large. When the backlog is full, every command that is not begun gets an error.
+//! Many clients send a whole pipeline before they read a reply. While such a client takes no
+//! replies, no command is begun, and what it sends is kept as a *backlog*, because requests are
+//! small where replies are large. When the backlog is full, every command that has not begun gets
+//! an error.
 //!
-//! What follows a blocked command is read into the backlog too, since the end of the stream lies
-//! behind it. That wait may never end, so it is [ended](watch) if its memory is needed.
+//! The requests after a blocked command are read into the backlog too, because the end of the
+//! stream comes after them. The command may block forever, so the [`timers`] end its wait if others
+//! need that memory.
 
 mod begin;
 mod burst;
@@ -23,6 +29,7 @@ mod long;
 mod outbox;
 mod pending;
 mod pushes;
+mod replies;
 mod retry_queue;
 mod timers;
 
@@ -31,10 +38,9 @@ use super::port::Port;
 use super::stop::Running;
 use inbox::Inbox;
 use intake::Intake;
-use kv_engine::pops::Pop;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
-use outbox::{Outbox, QUEUED};
+use outbox::Outbox;
 use pending::{Pending, Work};
 use retry_queue::RetryQueue;
 use std::collections::VecDeque;
@@ -45,28 +51,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use timers::{ConnectionTimers, Verdict};
-use world::account::{Charge, Use};
-use world::clock::{Instant, now};
+use world::account::Charge;
 use world::net::{BoxFuture, Connection, Incoming, Memory, Stream};
 use world::sync::{apart_while, seldom, uninterrupted};
 
-/// Bytes counted for a command under way besides its arguments and its reply.
+/// Bytes of memory that are counted for a command under way, besides its arguments and its reply.
 const COMMAND_BYTES: usize = 1 << 10;
-/// Commands for which an idle connection keeps room in its queues.
+/// The capacity, in commands, that an idle connection keeps in its queues.
 const IDLE_ROOM: usize = 4;
-/// Bytes of a buffer that an idle connection keeps. Like its task, they are outside the budget.
+/// The largest buffer that an idle connection keeps. Like the task, it is outside the memory
+/// budget.
 const IDLE_BYTES: usize = 512;
-/// Bytes of requests from which a connection is served on other threads. Parsing a million words,
-/// or freeing them, takes longer than other connections may wait.
+/// A connection whose requests have this many bytes is polled on the blocking pool. Parsing a
+/// million words, or freeing them, takes longer than other connections may wait.
 const LARGE_BYTES: usize = 4 << 20;
 
-/// Serves one connection to its end.
+/// Serves one connection until it ends. `running` tells when the server stops.
 pub(super) async fn serve(port: Arc<Port>, incoming: Incoming, running: Running) {
     let is_large = Arc::new(AtomicBool::new(false));
-    let served = accept_and_serve(port, incoming, running, is_large.clone());
-    apart_while(Box::pin(served), &is_large).await;
+    let serving = accept_and_serve(port, incoming, running, is_large.clone());
+    apart_while(Box::pin(serving), &is_large).await;
 }
 
+/// Accepts the connection, runs its [`ConnectionTask`], and closes it. The task sets `is_large`
+/// while it has to be polled on the blocking pool.
 async fn accept_and_serve(
     port: Arc<Port>,
     incoming: Incoming,
@@ -84,86 +92,157 @@ async fn accept_and_serve(
     };
     {
         let local = connection.stream.local_addr().ok();
-        let session = ClientState::new(port.clone(), connection.peer, local);
-        let killed = session.killed();
-        let mut served = ConnectionTask::new(&port, session, &mut connection, stalls);
+        let client = ClientState::new(port.clone(), connection.peer, local);
+        let killed = client.killed();
+        let mut task = ConnectionTask::new(&port, client, &mut connection, stalls);
         tokio::select! {
             biased;
             () = seldom(killed.notified()) => {}
-            // Whatever ended it, the client sees that it is closed.
-            _ = uninterrupted(served.run(&running, &is_large)) => {}
+            // An I/O error needs no handling: either way, the client sees the connection close.
+            _ = uninterrupted(task.run(&running, &is_large)) => {}
         }
     }
     connection.close().await;
 }
 
-/// A long reply, and what it holds until it is in the outbox.
+/// The output of a command, with the memory charge that it holds until it is in the outbox.
 type LongReply = (Output, Option<Box<Charge>>);
 
+/// All that a connection has in flight. [`ConnectionTask::poll`] drives it, and the submodules each
+/// add the methods of one stage.
+///
+/// # The stages of a request
+///
+/// The labels of the arrows are methods, and the names between them are mostly fields.
+///
+/// ```text
+///  socket
+///    │ read
+///    ▼
+///  inbox          has the backlog too
+///    │ parse
+///    ▼
+///  request ◀────▶ retry_queue ◀─── requests that the burst has not executed ───┐
+///    │ begin                                                                   │
+///    ├─ if it can join ─▶ open burst ─ send_burst ─▶ sent burst ───────────────┤
+///    ▼                    (both are in `client`)                               │
+///  deferred       only if it cannot run in the present `phase`                 │
+///    │                                                                         │
+///    ▼                                                                         │
+///  pending        is being executed                                            │
+///    │ collect                                                   collect_burst │
+///    ▼                                                                         │
+///  completed      waits for room in the outbox                                 │
+///    │ finish                                                                  │
+///    ├─ if the reply is long ─▶ long_reply   waits for an empty outbox         │
+///    ▼                              │        and for memory                    │
+///  outbox ◀─────── poll_long ───────┘                                          │
+///    │  ▲                                                                      │
+///    │  └─────────────────────────── short replies ────────────────────────────┘
+///    │ write
+///    ▼
+///  socket
+/// ```
+///
+/// A command that is answered at once goes straight to `finish`, unless earlier replies are
+/// outstanding. The other replies of a burst take that way too.
+///
+/// # The states of a connection
+///
+/// `intake` has the state. A *leaving* connection is an open one with `timers.leaving_since` set:
+/// it still executes requests, and looks for a gap between two pipelines in which to close.
+///
+/// ```text
+///         (1)              (2)                (3)              all replies are sent
+///  Open ───────▶ leaving ───────▶ Refusing ─────────▶ Closed ───────────────────────▶ end
+///   │ │             │                ▲                 ▲  ▲
+///   │ │             └────── (3) ─────│─────────────────┘  │
+///   │ └──────────────────── (4) ─────┘                    │
+///   └────────────────────── (5) ──────────────────────────┘
+///
+///  (1) The server stops, is cut off from the cluster, or has had a long stall.
+///  (2) The client goes on sending for too long, or sends a write after a long stall.
+///  (3) The client pauses, or the time for closing is over.
+///  (4) The backlog overflows, or an open transaction gets no more memory.
+///  (5) QUIT, a protocol error, the end of the stream, or the user is logged out.
+/// ```
+///
+/// (4) and (5) also apply to a leaving connection. In any state, the connection ends at once on an
+/// I/O error, on `CLIENT KILL`, or if its client has given up, is too slow or is idle too long.
 struct ConnectionTask<'a> {
     port: &'a Port,
+    /// The state of the Redis protocol: the user, the open transaction, subscriptions, the burst.
     session: ClientState,
     socket: &'a mut Stream,
+    /// The connection's share of the server's memory budget.
     memory: &'a mut Memory,
     inbox: Inbox,
     outbox: Outbox,
     watch: ConnectionTimers,
     intake: Intake,
-    /// The requests that were parsed since bytes last came while all was answered.
+    /// The number of requests parsed since bytes last arrived at an idle connection. More than one
+    /// shows that the client pipelines.
     arrived: u32,
-    /// Bytes for the replies to the scripts of the burst that is under way.
+    /// Bytes that are reserved for the replies to the scripts of the burst that is under way.
     burst_replies: usize,
-    /// So many of the next replies are [in the outbox already](keep_alive).
+    /// How many of the next replies are dropped, because [`keep_alive`] has put them into the
+    /// outbox in advance.
     anticipated: usize,
-    /// Other commands that are begun, in order.
+    /// The commands that are being executed outside a burst, in request order.
     pending: Pending,
-    /// Commands before those that are done, and wait for room in the outbox.
+    /// Commands that have ended, and wait for room in the outbox. They precede those of `pending`.
     done: VecDeque<Completion>,
-    /// Bytes counted for each command of `done`, `pending` and `next`, and for all.
+    /// The bytes counted for each command in `completed`, `pending` and `deferred`, in that order.
     sizes: VecDeque<usize>,
+    /// The sum of `command_sizes`.
     pending_bytes: usize,
-    /// Of the commands under way.
+    /// The kind of the commands under way, which decides what may run beside them.
     phase: Phase,
-    /// A command that waits until none is under way.
+    /// A dispatched command that does not fit `phase`, and waits until nothing is under way.
     next: Option<(Phase, Work)>,
-    /// Requests that must not be begun before that.
+    /// Parsed requests that have not begun yet. They are taken before those of the inbox.
     ahead: RetryQueue,
-    /// On a new server: until it has heard who the users are, commands about keys wait for this.
+    /// Set on a server that has not learned who the users are yet. Requests whose replies depend on
+    /// the users wait until it resolves.
     hearing: Option<BoxFuture<()>>,
-    /// A long reply. It goes to the outbox when that is empty: a connection that waits for memory
-    /// with replies unsent would block others.
+    /// The next reply, if it is long. It goes to the outbox only when that is empty, because a
+    /// connection that waits for memory with replies unsent would block others.
     long: Option<LongReply>,
-    /// Requests behind all those that were refused, and the error that each is still to get.
+    /// The number of refused requests that have yet to get their error, after all other replies.
     refused: u64,
+    /// The error for each refused request.
     refusal: Reply,
-    /// What is left of its turn ([`Threshold::ConnectionTurn`]).
+    /// The work that the task may still do in this *turn*, which is one call of `poll`, before it
+    /// yields to other tasks. See [`Threshold::ConnectionTurn`].
     turn: usize,
-    /// The socket has had nothing to read in this turn, and will wake the task.
+    /// A read in this turn has found the socket empty, so the socket will wake the task.
     is_drained: bool,
-    /// Its last read in this turn has left nothing in the socket.
+    /// The last read in this turn has taken all bytes that the socket had.
     has_emptied: bool,
-    /// The last attempt to read found no memory.
+    /// The last attempt to read the next request found no memory.
     starved: bool,
-    /// It was one to read ahead; the backlog had no memory, or had reached its limit.
+    /// The last attempt to read was one into the backlog.
     reads_ahead: bool,
+    /// The last attempt to read into the backlog had to wait for memory.
     backlog_starved: bool,
-    /// Its open transaction waits for the memory to queue the next command.
+    /// The open transaction waits for the memory to queue its next command.
     transaction_starved: bool,
+    /// The last attempt to read into the backlog found that at its limit.
     backlog_full: bool,
 }
 
 impl<'a> ConnectionTask<'a> {
-    /// `stalls`: the number of the server's long stalls before the connection was made.
+    /// `stalls` is the number of long stalls that the server had before the connection was made.
     fn new(
         port: &'a Port,
-        session: ClientState,
+        client: ClientState,
         connection: &'a mut Connection,
         stalls: u64,
     ) -> ConnectionTask<'a> {
         ConnectionTask {
             port,
-            hearing: session.hearing(),
-            session,
+            hearing: client.hearing(),
+            session: client,
             socket: &mut connection.stream,
             memory: &mut connection.memory,
             inbox: Inbox::default(),
@@ -194,6 +273,8 @@ impl<'a> ConnectionTask<'a> {
         }
     }
 
+    /// Polls the connection until it ends, and passes on the events that concern it from outside:
+    /// the logout of its user, and the server's stop, loss of the cluster, or long stall.
     async fn run(&mut self, running: &Running, is_large: &AtomicBool) -> io::Result<()> {
         let mut stops = pin!(seldom(running.stops()));
         let mut dismissed = pin!(seldom(self.port.shared.dismissal.next()));
@@ -214,32 +295,39 @@ impl<'a> ConnectionTask<'a> {
                     self.watch.leave("the server is cut off from the cluster");
                     self.session.end_waits();
                 }
-                // It only wakes an idle connection: this task may run before the one that ticks.
+                // `stalled` only serves to wake an idle connection. `note_stalls` also asks for
+                // itself, since after a stall this task may run before the one that notices stalls.
                 if !self.watch.is_stale {
                     let is_woken = stalled.as_mut().poll(cx).is_ready();
                     self.note_stalls(is_woken);
                 }
                 let polled = self.poll(cx);
+                // A connection that has become large stays on the blocking pool until its commands
+                // are answered.
                 let bytes = self.inbox.held() + self.pending_bytes + self.session.held();
                 let goes_on = is_large.load(Relaxed) && !self.is_answered();
                 is_large.store(bytes >= LARGE_BYTES || goes_on, Relaxed);
                 polled
             };
             match poll_fn(poll).await? {
-                // In a box, so that an idle connection is small.
+                // Boxed, so that the future of an idle connection is small.
                 Some(read) => Box::pin(self.repeat(read)).await,
                 None => return Ok(()),
             }
         }
     }
 
-    /// Does what can be done. Ready with a read whose long reply has its memory now, or with `None`
-    /// when the connection ends.
+    /// Takes one turn: advances all stages until none makes progress, or the turn is used up.
+    ///
+    /// It is ready with `Some` read whose long reply has got its memory, which the caller must
+    /// repeat. It is ready with `None`, or with an error, when the connection ends.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Box<LongRead>>>> {
+        // What the last turn has learned about the socket is out of date.
         (self.turn, self.is_drained, self.has_emptied) =
             (Threshold::ConnectionTurn.get(), false, false);
         (self.hearing).take_if(|hearing| hearing.as_mut().poll(cx).is_ready());
-        // Before a blocked command may pop: its client may be gone.
+        // Read before `collect` lets a blocked command pop an element, because its client may have
+        // hung up. Half of the turn is left for the other stages.
         while self.session.is_blocked()
             && self.turn > Threshold::ConnectionTurn.get() / 2
             && self.read(cx)?
@@ -248,28 +336,38 @@ impl<'a> ConnectionTask<'a> {
         }
         self.look_for_hang_up();
         loop {
-            // All replies that are ready leave in one write.
+            // Nothing is written until these stages stand still, so that all replies that are ready
+            // leave in one write. With `|`, each stage runs even if an earlier one made progress.
             while self.turn > 0 && (self.collect(cx) | self.begin(cx) | self.read(cx)?) {
                 self.turn = self.turn.saturating_sub(1);
             }
+            // No further request joins the open burst in this turn, so send it. The next iteration
+            // polls it, or begins the requests that it has given back.
             if self.send_burst() {
                 continue;
             }
+            // After a timeout, the rest of a pipeline gets less time. If all is answered and
+            // nothing more has arrived, that pipeline is over, and the next one gets the full time.
             let is_silent = self.inbox.silent().is_some() && self.inbox.half().is_none();
             if is_silent && self.sizes.is_empty() && !self.session.has_sent_burst() {
                 self.session.caught_up();
             }
+            // Pushes come after the replies that are ready, and leave in the same write.
             if !self.feed(cx) || !self.deliver(cx) {
                 return Poll::Ready(Ok(None));
             }
             self.keep_alive(cx);
+            // A write makes room in the outbox, for which replies and requests may be waiting.
             let mut again = self.write(cx)? && !self.is_at_rest();
             let quick_until = self.quick_until();
+            // The fast path for most turns: the task only waits for a young burst or for the next
+            // request, so none of the checks below is needed.
             if !again && self.turn > 0 && self.is_calm(quick_until.is_some(), cx) {
                 quick_until.inspect(|until| self.watch.wake_by(*until, cx));
                 self.settle(0);
                 return Poll::Pending;
             }
+            // This follows the write, because a long reply needs an empty outbox.
             match self.poll_long(cx) {
                 Poll::Ready(Some(read)) => return Poll::Ready(Ok(Some(read))),
                 Poll::Ready(None) => again = true,
@@ -278,6 +376,8 @@ impl<'a> ConnectionTask<'a> {
             if matches!(self.intake, Intake::Closed) && self.is_idle() {
                 return Poll::Ready(Ok(None));
             }
+            // Ending the task drops its commands. That aborts those which have not committed, so
+            // they do not take effect beside the copies that the client sends again.
             if self.is_reset() || self.has_left() {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             }
@@ -289,6 +389,7 @@ impl<'a> ConnectionTask<'a> {
                     return Poll::Ready(Ok(None));
                 }
             }
+            // Work may be left that nothing else would wake the task for. Yield, and come back.
             if self.turn == 0 {
                 cx.waker().wake_by_ref();
             }
@@ -299,26 +400,7 @@ impl<'a> ConnectionTask<'a> {
         }
     }
 
-    /// Sends replies. Returns whether the socket has taken any.
-    fn write(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        if self.outbox.held() == 0 && self.outbox.is_empty() {
-            return Ok(false);
-        } else if self.outbox.has_pops() && self.has_given_up() {
-            world::mark!("pop: its reply is kept from a client that has left");
-            return Err(io::ErrorKind::ConnectionReset.into());
-        }
-        let (keep, stats) = (self.held_back(), &self.port.instruments.stats);
-        stats.note_buffers([0, self.outbox.held()]);
-        let written = self.outbox.write(self.socket, keep, cx)?;
-        if written > 0 {
-            self.watch.active = now();
-            stats.tick(self.watch.active);
-            stats.sent.add(written as u64);
-        }
-        Ok(written > 0)
-    }
-
-    /// Whether only the client's next request can give it something to do.
+    /// Whether only the client's next request can give the connection something to do.
     fn is_at_rest(&self) -> bool {
         let listens = self.session.has_invalidations()
             || self.session.is_subscriber()
@@ -326,7 +408,7 @@ impl<'a> ConnectionTask<'a> {
         self.is_drained && self.is_idle() && self.inbox.is_dry() && !listens
     }
 
-    /// Gives back what is not needed while the task sleeps.
+    /// Frees the memory that the task does not need while it sleeps, and sets its alarm.
     fn rest(&mut self, cx: &mut Context<'_>) {
         if self.sizes.is_empty() && self.sizes.capacity() > IDLE_ROOM {
             self.pending = Pending::default();
@@ -336,7 +418,8 @@ impl<'a> ConnectionTask<'a> {
         self.set_alarm(cx);
     }
 
-    /// Records what the connection holds, and `reply` bytes for one that is about to be made.
+    /// Reports to the memory budget what the connection holds, plus `reply` bytes for a reply that
+    /// is about to be made.
     fn settle(&mut self, reply: usize) {
         let (held, replies) = (self.held() + reply, self.outbox.held() + reply);
         self.memory.settle(held, replies, self.inbox.backlog());
@@ -369,80 +452,12 @@ impl<'a> ConnectionTask<'a> {
             && !self.session.has_sent_burst()
     }
 
+    /// Whether a command or a burst is being executed, or waits for its reply to be collected or
+    /// its read to be repeated. Replies in the outbox do not count.
     fn is_under_way(&self) -> bool {
         !self.pending.is_empty()
             || !self.done.is_empty()
             || self.repeats()
             || self.session.has_sent_burst()
-    }
-
-    /// Whether the next reply can be taken in.
-    fn takes_reply(&self) -> bool {
-        self.long.is_none() && self.outbox.has_room()
-    }
-
-    /// Drives the commands under way, and takes their replies in as far as there is room. Returns
-    /// whether there were any.
-    fn collect(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.session.has_sent_burst() {
-            return self.collect_burst(cx);
-        } else if self.sizes.is_empty() && self.refused == 0 && self.pending.is_at_rest() {
-            return false;
-        }
-        let repeats = self.repeats();
-        (self.pending).drive(&self.session, &mut self.done, repeats, cx);
-        let mut collected = None;
-        while self.takes_reply() {
-            if let Some(done) = self.done.pop_front() {
-                self.pending_bytes -= self.sizes.pop_front().unwrap_or(0);
-                self.finish(done, *collected.get_or_insert_with(now));
-            } else if self.refused > 0 && self.sizes.is_empty() {
-                self.refused -= 1;
-                let done = Completion::reply(self.refusal.clone());
-                self.finish(done, *collected.get_or_insert_with(now));
-            } else {
-                break;
-            }
-        }
-        collected.is_some()
-    }
-
-    /// Takes a reply in, and puts it behind the others.
-    fn finish(&mut self, mut done: Completion, at: Instant) {
-        let pop = done.pop.take();
-        match self.session.finish(done, at) {
-            Some(shown) => {
-                self.outbox.expect(pop);
-                self.show(shown);
-            }
-            // The client has asked for no reply.
-            None => pop.into_iter().for_each(Pop::sent),
-        }
-    }
-
-    fn show(&mut self, shown: LongReply) {
-        let is_short = shown.0.size() <= Threshold::LongReply.get();
-        match shown {
-            (Output::Reply(_), _) if self.anticipated > 0 => self.anticipated -= 1,
-            (Output::Reply(Reply::Simple(text)), _)
-                if text == QUEUED && self.session.is_in_transaction() =>
-            {
-                self.outbox.withhold(false);
-            }
-            (Output::Reply(reply), _) if is_short => self.put(&reply),
-            (Output::Pushes(lists), _) if is_short => {
-                self.outbox.push(&lists, self.session.protocol())
-            }
-            (Output::Reply(reply), None) => {
-                let mut memory = Box::new(self.session.account().charge(Use::Replies));
-                memory.set(reply.size());
-                self.long = Some((Output::Reply(reply), Some(memory)));
-            }
-            long => self.long = Some(long),
-        }
-    }
-
-    fn put(&mut self, reply: &Reply) {
-        self.outbox.put(reply, self.session.protocol());
     }
 }

@@ -1,4 +1,5 @@
-//! `ACL`, and the log of what a connection is denied.
+//! Answers the subcommands of `ACL` for one connection, and records in `ACL LOG` what that
+//! connection is denied. The rules and the stored users are in [`crate::redis::acl`].
 
 use super::change::Change;
 use super::login::check_command;
@@ -12,7 +13,8 @@ use kv_redis::Reply;
 use kv_redis::table::{self, Acl, Action};
 
 impl ClientState {
-    /// What records a denial of this connection's user, in a context of `ACL LOG`.
+    /// Returns a function that records a denial of this connection's user. `context` is the field
+    /// of that name in `ACL LOG`.
     pub(super) fn denials(&self, context: &'static str) -> impl Fn(&Denial) + Send + Sync + use<> {
         let (port, client) = (self.port.clone(), self.client.clone());
         move |denial| {
@@ -31,10 +33,11 @@ impl ClientState {
         denial.reply(&self.rights)
     }
 
-    /// A subcommand that changes no user.
-    pub(super) fn answer_acl(&self, asked: Acl, args: &[Bytes]) -> Reply {
+    /// Answers a subcommand that changes no user. `SETUSER` and `DELUSER` get here only within a
+    /// transaction.
+    pub(super) fn answer_acl(&self, subcommand: Acl, args: &[Bytes]) -> Reply {
         let users = || acl::with_default(&self.guard().users().unwrap_or_default());
-        match asked {
+        match subcommand {
             Acl::WhoAmI => Reply::bulk(self.user()),
             Acl::Users => Reply::Array(users().by_name.into_keys().map(Reply::bulk).collect()),
             Acl::List => acl::list(&users()),
@@ -53,7 +56,7 @@ impl ClientState {
         }
     }
 
-    /// `ACL DRYRUN`.
+    /// Answers `ACL DRYRUN`: whether the user with this name and these rights may send the request.
     fn try_as(&self, rights: &Rights, name: &str, request: &[Bytes]) -> Reply {
         let command = match table::resolve(request) {
             _ if rights.user().is_none() => {
@@ -83,9 +86,9 @@ impl ClientState {
         }
     }
 
-    /// `ACL SETUSER` and `DELUSER`.
-    pub(super) fn change_users(&self, asked: Acl, args: &[Bytes]) -> Dispatched {
-        let (port, store, args, own) = (
+    /// Dispatches `ACL SETUSER` or `ACL DELUSER`.
+    pub(super) fn change_users(&self, subcommand: Acl, args: &[Bytes]) -> Dispatched {
+        let (port, context, args, user_name) = (
             self.port.clone(),
             self.store(),
             args.to_vec(),
@@ -94,15 +97,15 @@ impl ClientState {
         let by = audit::who_at(self.login.as_ref().map(|login| &*login.name), self.from);
         let change = async move {
             let mut change = None;
-            let result = match asked {
-                Acl::DelUser => port.shared.acl.delete_users(&store, &args).await,
-                _ => port.shared.acl.set_user(&store, &args).await.map(|users| {
-                    // Who gives itself a password stays logged in.
-                    let user = users.by_name.get(&own).filter(|_| args[0] == own);
+            let result = match subcommand {
+                Acl::DelUser => port.shared.acl.delete_users(&context, &args).await,
+                _ => port.shared.acl.set_user(&context, &args).await.map(|users| {
+                    // A user who changes their own password stays logged in.
+                    let user = users.by_name.get(&user_name).filter(|_| args[0] == user_name);
                     change = user.map(|user| {
                         Box::new(Change::Login(
                             Login {
-                                name: own,
+                                name: user_name,
                                 ticket: Some(ticket(user)),
                             },
                             None,
@@ -113,7 +116,7 @@ impl ClientState {
             };
             if result.is_ok() {
                 let user = String::from_utf8_lossy(&args[0]);
-                tracing::info!(target: "audit", by, "ACL {asked:?} {}", user.escape_debug());
+                tracing::info!(target: "audit", by, "ACL {subcommand:?} {}", user.escape_debug());
             }
             Completion {
                 change,

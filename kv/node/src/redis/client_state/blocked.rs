@@ -1,4 +1,8 @@
-//! A command that blocks: its tries, and the [waits](crate::redis::waits) between them.
+//! Executes a blocking command such as `BLPOP` or `XREAD BLOCK`. The command never blocks in the
+//! engine. It makes attempts that return at once, and between them it sleeps in this server's [wait
+//! queues](crate::redis::waits) until one of its keys may have something.
+//!
+//! The connection runs the whole command as one future, with no other command beside it.
 
 use super::user::{Login, rights_of};
 use super::{ClientState, Completion, Dispatched, Phase};
@@ -23,19 +27,20 @@ use std::sync::{Arc, Mutex};
 use world::clock::{Duration, Instant, now, sleep, timeout, unix_ms};
 use world::sync::lock;
 
-/// The next waiter tries when a try has taken this long.
+/// When an attempt has taken this long, the next waiter in the queue may make its own.
 const TURN: Duration = Duration::from_millis(50);
-/// Longest time for a try that only reads.
+/// The longest time for an attempt that only reads.
 const LONGEST_READ: Duration = Duration::from_secs(60);
-/// For this long a pop goes on after its client has hung up, which may have closed only its own
-/// direction.
+/// For this long a pop goes on after the end of its client's stream, because the client may only
+/// have half-closed the connection.
 const GRACE: Duration = Duration::from_secs(1);
-/// The prefix of the queues of RQ. Its workers give their connections a timeout of minutes, and
-/// quit at the error of any command.
+/// The key prefix of the job queue RQ. Its workers give their connections a timeout of minutes, and
+/// quit at the error of any command, so their commands get more time.
 const RQ_QUEUE: &[u8] = b"rq:queue:";
-/// In the place of no timeout.
+/// Stands for no timeout.
 const FOREVER: Duration = Duration::from_secs(1 << 30);
 
+/// A blocking command in progress, with copies of what it needs of its connection.
 struct Blocked {
     command: Blocking,
     port: Arc<Port>,
@@ -43,34 +48,36 @@ struct Blocked {
     login: Option<Login>,
     from: std::net::IpAddr,
     store: CommandContext,
-    /// Pops take this way on both ports: after a change of leader only a session has the outcome.
+    /// The context for pops, on both ports. It sends them in a write session, because after a
+    /// change of leader only a session can tell their outcome.
     relay: CommandContext,
-    /// Those of its connection.
+    /// The timeouts of the command's connection.
     timeouts: Arc<Timeouts>,
     is_pipelined: bool,
     read_only: bool,
-    /// Time between its tries, which makes no command slow.
+    /// The time spent between attempts, which does not count as latency.
     waited: Duration,
-    /// One operation on all its keys has found nothing.
+    /// A single operation on all keys has found nothing, so they were all empty at one moment.
     was_empty: bool,
-    /// The pop of its last try.
+    /// The pop of the last attempt. Its elements go back unless the reply is sent.
     pop: Mutex<Option<Pop>>,
 }
 
-/// The error of a try.
+/// The error of an attempt.
 enum Failed {
-    /// Its group was not reached in time. A command that is waiting goes on with that.
+    /// The group was not reached in time. A command that is waiting keeps waiting.
     Outage(Reply),
+    /// Any other error, which ends the command.
     Otherwise(Reply),
 }
 
 impl Failed {
-    fn new(store: &CommandContext, failure: Failure) -> Failed {
-        // A client of the cluster port looks for the group by itself.
+    fn new(context: &CommandContext, failure: Failure) -> Failed {
+        // A client of the cluster port gets the error, and looks for the group by itself.
         let is_late = matches!(failure, Failure::Unavailable(_) | Failure::Overdue);
-        match is_late && store.kind() == PortKind::Proxy {
-            true => Failed::Outage(store.refusal(failure)),
-            false => Failed::Otherwise(store.refusal(failure)),
+        match is_late && context.kind() == PortKind::Proxy {
+            true => Failed::Outage(context.refusal(failure)),
+            false => Failed::Otherwise(context.refusal(failure)),
         }
     }
 }
@@ -82,12 +89,13 @@ impl From<Reply> for Failed {
 }
 
 impl From<Failed> for Reply {
-    fn from((Failed::Outage(error) | Failed::Otherwise(error)): Failed) -> Reply {
+    fn from(failed: Failed) -> Reply {
+        let (Failed::Outage(error) | Failed::Otherwise(error)) = failed;
         error
     }
 }
 
-/// Counts a command as blocked while it exists.
+/// Counts a command as blocked in the metrics, until it is dropped.
 struct Counted<'a>(&'a Measures);
 
 impl Counted<'_> {
@@ -104,6 +112,7 @@ impl Drop for Counted<'_> {
 }
 
 impl ClientState {
+    /// Dispatches a blocking command.
     pub(super) fn block(&self, command: Blocking) -> Dispatched {
         let is_rq = |key: &Bytes| database::name(key).starts_with(RQ_QUEUE);
         if self.port.kind == PortKind::Proxy && command.keys.iter().all(is_rq) {
@@ -150,7 +159,7 @@ impl ClientState {
         self.client.interrupt.hang_up();
     }
 
-    /// The server stops.
+    /// Ends all waits of the connection because the server stops.
     pub(in crate::redis) fn stop(&self) {
         self.client.interrupt.stop();
     }
@@ -162,10 +171,13 @@ impl ClientState {
 }
 
 impl Blocked {
+    /// Alternates between attempts and waits until the command has a reply. `Err` is a reply too:
+    /// an error, or the one with which the wait was interrupted.
     async fn try_and_wait(&mut self) -> Result<Reply, Reply> {
         let op = kv_wire::Op::Redis(self.command.op(false));
         self.store.check_slots(&[op])?;
 
+        // Drawn before the first attempt, so that waiters are served in the order of their arrival.
         let ticket = self.port.shared.waits.ticket();
         let end = now()
             + self
@@ -197,11 +209,13 @@ impl Blocked {
                 }
             };
             self.waited += since.elapsed();
+            // The number of the command's first keys at which to make the next attempt.
             let keys = match turn? {
                 Some(keys) => keys,
+                // The command polls, because time alone may bring it something.
                 None if until < end => self.command.keys.len(),
                 None => match Box::pin(self.time_out(&place, end)).await {
-                    // Nothing says yet that its keys were empty, so it stays blocked.
+                    // Nothing shows yet that all keys were empty, so the command stays blocked.
                     Err(Failed::Outage(_)) => {
                         place.let_pass();
                         sleep(PAUSE).await;
@@ -227,8 +241,9 @@ impl Blocked {
         }
     }
 
-    /// Repeats [`Blocked::try_at_once`] through an outage, because workers stop at an error. One in
-    /// a pipeline fails in time, or its client would send the earlier ones again.
+    /// Repeats [`BlockingCall::try_at_once`] through an outage, because workers stop at an error. A
+    /// command in a pipeline fails in time instead, or its client would send the earlier commands
+    /// again. `None` means that the command has to wait.
     async fn first_try(&mut self) -> Result<Option<Reply>, Reply> {
         let may_wait = !self.is_pipelined;
         loop {
@@ -236,7 +251,7 @@ impl Blocked {
                 Err(Failed::Outage(_)) if may_wait && self.client.interrupt.may_wait() => {
                     world::mark!("blocked: a command has arrived in an outage");
                     sleep(PAUSE).await;
-                    // The commands behind it have their whole time.
+                    // The later commands must not suffer for this one's timeout.
                     self.timeouts.caught_up();
                     self.store = self.store.anew(Duration::ZERO);
                 }
@@ -245,30 +260,31 @@ impl Blocked {
         }
     }
 
-    /// Whether a key may exist. A locked one may.
+    /// Whether a key may exist. A locked key may count as existing.
     async fn probe(&self, key: &Bytes) -> Result<bool, Failed> {
-        let found = self.store.context().probe(key, self.read_only).await;
-        match found.map_err(|failure| Failed::new(&self.store, failure))? {
+        let probed = self.store.context().probe(key, self.read_only).await;
+        match probed.map_err(|failure| Failed::new(&self.store, failure))? {
             error @ Reply::Error(_) => Err(error.into()),
-            found => Ok(found != Reply::Integer(0)),
+            probed => Ok(probed != Reply::Integer(0)),
         }
     }
 
-    /// The reply, if there is one without waiting. It reads first, so that a worker at an empty
-    /// queue costs no log entry. And a pop leaves out the keys behind the first that may have an
-    /// element: they may be of other groups, and would need locks.
+    /// Returns the reply, or `None` if the command has to wait. It probes the keys first, so that a
+    /// worker at an empty queue costs no log entry. A pop then leaves out the keys after the first
+    /// that may have an element: they may belong to other groups, and would need locks.
     async fn try_at_once(&mut self) -> Result<Option<Reply>, Failed> {
+        // Each entry of `tries` is a number of first keys at which a pop could succeed.
         let (mut tries, keys) = (Vec::new(), Vec::from_iter(&self.command.keys));
         if self.command.kind != Kind::Stream && self.store.context().is_noted(keys.iter().copied())
         {
-            // Its neighbours' locks would make every key seem to have an element.
+            // The keys are contended, so locks would make every probe report an element.
             tries.push(keys.len());
         } else if self.command.kind != Kind::Stream {
             let probe = |key| self.probe(key);
-            let found = try_join_all(self.command.keys.iter().map(probe)).await?;
+            let may_exist = try_join_all(self.command.keys.iter().map(probe)).await?;
             tries.extend(
                 (1..)
-                    .zip(found)
+                    .zip(may_exist)
                     .filter_map(|(keys, exists)| exists.then_some(keys)),
             );
         } else if let Some(probe) = self.command.first_probe_at(unix_ms()) {
@@ -277,7 +293,7 @@ impl Blocked {
         } else {
             tries.push(usize::MAX);
         }
-        // If the first is empty by now, the second try has all the others.
+        // If the first candidate is empty by now, a second attempt covers all the others.
         let last = tries.last().filter(|_| tries.len() > 1);
         for keys in tries.first().into_iter().chain(last) {
             let op = self.command.op_of_first(*keys, false);
@@ -290,27 +306,30 @@ impl Blocked {
         Ok(None)
     }
 
-    /// Its time is over. It may say so only if all its keys were empty at one moment.
+    /// The reply of a command whose time is over. To be linearizable, it may report a timeout only
+    /// if all its keys were empty at one moment.
     async fn time_out(&self, place: &Place<'_>, end: Instant) -> Result<Reply, Failed> {
         let keys = &self.command.keys;
         if self.was_empty || keys.len() == 1 || self.command.kind == Kind::Stream {
             return Ok(Reply::NullArray);
         }
-        let (store, exist) = (self.store.anew(Duration::ZERO), Read::Exists(keys.clone()));
-        match self.perform(&store, Op::Read(exist)).await? {
+        let (context, exist) = (self.store.anew(Duration::ZERO), Read::Exists(keys.clone()));
+        match self.perform(&context, Op::Read(exist)).await? {
             Reply::Integer(0) => Ok(Reply::NullArray),
             Reply::Integer(_) => self.try_again(place, keys.len(), end).await,
             error => Err(error.into()),
         }
     }
 
-    /// Tries the first `keys`. Only the end of the connection ends a try that is under way.
+    /// Makes an attempt at the first `keys` keys. Only the end of the connection cancels an attempt
+    /// that is under way.
     async fn try_again(
         &self,
         place: &Place<'_>,
         keys: usize,
         end: Instant,
     ) -> Result<Reply, Failed> {
+        // The user's rights may have changed during the wait.
         let (op, rights) = (
             self.command.op(true),
             rights_of(self.store.guard(), self.login.as_ref(), self.from),
@@ -323,33 +342,34 @@ impl Blocked {
             acl::check(&rights, row, request).map_err(|denial| denial.reply(&rights))?;
         }
         let op = self.command.op_of_first(keys, true);
-        let store = self
+        let context = self
             .store
             .anew(end.saturating_duration_since(now()).min(LONGEST_READ));
-        // Most changes of a stream bring a group nothing.
+        // Most changes of a stream bring a consumer group nothing, and a probe costs no log entry.
         if self.command.kind == Kind::Stream
             && let Some(probe) = self.command.probe_at(unix_ms())
-            && let Ok(Reply::Integer(0)) = self.perform(&store, Op::Read(probe)).await
+            && let Ok(Reply::Integer(0)) = self.perform(&context, Op::Read(probe)).await
         {
             return Ok(Reply::NullArray);
         }
-        let mut tried = pin!(self.perform(&store, op));
-        if let Ok(reply) = timeout(TURN, &mut tried).await {
+        let mut attempt = pin!(self.perform(&context, op));
+        if let Ok(reply) = timeout(TURN, &mut attempt).await {
             return reply;
         }
         place.let_pass();
-        tried.await
+        attempt.await
     }
 
-    /// Waits for the outcome while the connection lives. After that, the elements go back.
+    /// Executes a pop, and waits for its outcome as long as the connection lives. If the connection
+    /// ends first, the popped elements go back.
     async fn pop(&self, write: Write) -> Result<Reply, Failed> {
-        // The end of its stream has waited with the request, so its grace may be long over.
+        // The end of the stream has waited through the stall too, so its grace may be long over.
         if self.client.interrupt.has_hung_up() && self.port.shared.stalls.is_recent() {
             let error = "not executed: the client has hung up while the server stood still";
             return Err(Reply::error(error).into());
         }
         world::mark!("blocked: a pop begins");
-        let store = self.relay.anew(pops::LONGEST);
+        let context = self.relay.anew(pops::LONGEST);
         let gone = async {
             let interrupt = &self.client.interrupt;
             interrupt.gone().await;
@@ -366,31 +386,32 @@ impl Blocked {
         let write = kv_engine::Write(vec![kv_wire::Op::Redis(op)]);
         let outcomes = tokio::select! {
             biased;
-            outcomes = store.execute(write) => outcomes,
+            outcomes = context.execute(write) => outcomes,
             never = gone => never,
         };
         outcomes
             .map(only_reply)
-            .map_err(|failure| Failed::new(&store, failure))
+            .map_err(|failure| Failed::new(&context, failure))
     }
 
-    async fn perform(&self, store: &CommandContext, op: Op) -> Result<Reply, Failed> {
+    /// Executes the operation of an attempt or a probe.
+    async fn perform(&self, context: &CommandContext, op: Op) -> Result<Reply, Failed> {
         // Boxed, so that a connection that waits is small.
         match op {
             Op::Write(write) => Box::pin(self.pop(write)).await,
             Op::Read(read) => {
-                let (read_only, room) = (self.read_only, &ReplyBudget::new(MAX_FOUND_BYTES, None));
-                match Box::pin(store.execute(kv_engine::Read {
+                let (read_only, budget) = (self.read_only, &ReplyBudget::new(MAX_FOUND_BYTES, None));
+                match Box::pin(context.execute(kv_engine::Read {
                     read,
                     read_only,
-                    room,
+                    room: budget,
                 }))
                 .await
                 {
                     Err(Failure::ReplyTooLong(bytes)) => Ok(Reply::error(format_args!(
                         "the reply has {bytes} bytes, and the limit is {MAX_FOUND_BYTES}: give a COUNT"
                     ))),
-                    reply => reply.map_err(|failure| Failed::new(store, failure)),
+                    reply => reply.map_err(|failure| Failed::new(context, failure)),
                 }
             }
         }

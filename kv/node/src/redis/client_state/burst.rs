@@ -1,9 +1,12 @@
-//! Makes a [burst](kv_engine::Burst) of the requests that have arrived together, and their replies
-//! of its results. What all of them depend on is looked up once: rights, clocks, and who listens.
+//! Builds a [burst](kv_engine::Burst) from the requests that have arrived together, and turns its
+//! results into replies. This is the fast path beside [`ClientState::begin`], and the connection
+//! tries it first. What all the requests depend on is looked up once: rights, clocks, and whether
+//! anybody monitors, tracks or subscribes.
 //!
-//! A burst has only commands of which nothing but the reply is special. Of any other it says
-//! nothing, not even what is wrong with it: [`ClientState::begin`] takes that.
+//! A burst takes only commands that need nothing but execution and a reply. Any other request is
+//! turned away without a reply, even a wrong one, and is left to [`ClientState::begin`].
 
+use super::dispatch::ParseContext;
 use super::login::check_command;
 use super::requests::{Requests, Unexecuted};
 use super::{ClientState, SPACED, TINY};
@@ -16,7 +19,6 @@ use kv_engine::pops::Pop;
 use kv_engine::route::RetryReason;
 use kv_engine::{BurstResult, BurstResults, Joined, SentBurst};
 use kv_redis::blocking::Blocking;
-use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, Command, Control, InTransaction};
 use kv_redis::{Reply, Words};
 use kv_thresholds::Threshold;
@@ -33,22 +35,24 @@ use world::sync::lock;
 static OK: LazyLock<Reply> = LazyLock::new(Reply::ok);
 static QUEUED: LazyLock<Reply> = LazyLock::new(|| Reply::Simple("QUEUED".into()));
 
-/// Pops for which an idle connection keeps room.
+/// The capacity for pops that an idle connection keeps.
 const IDLE_POPS: usize = 4;
 
-/// The one burst of a connection.
+/// A connection's burst. There is at most one at a time, and its allocations are reused.
 pub(super) struct Burst {
+    /// The context that all commands of the burst share.
     store: CommandContext,
-    /// On the cluster port: the keys as its scripts see them, if it has any.
+    /// The context for scripts on the cluster port, which may reach any group.
     relay: Option<Box<CommandContext>>,
-    /// For those scripts. One system call is enough for all.
+    /// Draws the random seeds of scripts, so that one system call is enough for all.
     seeds: Option<Rng>,
     state: State,
     began: Instant,
     requests: Requests,
-    /// The engine has so many of them. Any others are of a transaction without its `EXEC`.
+    /// How many of the requests the engine's burst has. Any others belong to a transaction whose
+    /// `EXEC` has not joined.
     joined: usize,
-    /// Those that are pops, each with its place.
+    /// The pops among the requests, each with its index in `requests`.
     pops: VecDeque<(usize, Pop)>,
 }
 
@@ -58,18 +62,19 @@ enum State {
     Sent(SentBurst),
 }
 
+/// A burst that takes further requests.
 struct Open {
     burst: kv_engine::Burst,
-    moment: (Clock, u32),
-    /// Behind a `MULTI`.
+    moment: ParseContext,
+    /// The operations since a `MULTI`. They join as one atomic write at `EXEC`.
     queued: Option<Vec<Op>>,
 }
 
 impl Burst {
-    /// `store` has the time and the doubts of its connection.
-    pub(super) fn new(store: CommandContext) -> Burst {
+    /// `context` must have the connection's timeouts and in-doubt writes.
+    pub(super) fn new(context: CommandContext) -> Burst {
         Burst {
-            store,
+            store: context,
             relay: None,
             seeds: None,
             state: State::Idle,
@@ -80,49 +85,51 @@ impl Burst {
         }
     }
 
-    /// Ends it. The requests from `first` on have no reply, and those up to `last` for this reason.
+    /// Ends the burst, and returns the requests from index `first` on, which have no reply. Those
+    /// up to `last` were tried, and get the retry reason. `long_reply_bytes` is the size of the
+    /// reply, if that was the reason.
     fn end(
         &mut self,
         first: usize,
         last: usize,
-        stop: Option<RetryReason>,
-        long: Option<usize>,
+        reason: Option<RetryReason>,
+        long_reply_bytes: Option<usize>,
     ) -> Vec<Unexecuted> {
         let began = self.began;
-        let left = self.requests.split_off(first, |place| {
-            let stop = stop.filter(|_| place <= last);
-            Some(PriorAttempt { began, stop, long })
+        let unexecuted = self.requests.split_off(first, |index| {
+            let reason = reason.filter(|_| index <= last);
+            Some(PriorAttempt { began, stop: reason, long: long_reply_bytes })
         });
         self.requests.clear();
         self.pops.clear();
         self.pops.shrink_to(IDLE_POPS);
         (self.state, self.joined, self.relay) = (State::Idle, 0, None);
-        left
+        unexecuted
     }
 }
 
 impl ClientState {
-    /// Whether a burst takes further requests.
+    /// Whether a burst is open, and takes further requests.
     pub(in crate::redis) fn is_gathering(&self) -> bool {
         matches!(self.burst.state, State::Open(_))
     }
 
-    /// Whether one is under way.
+    /// Whether a burst is under way.
     pub(in crate::redis) fn has_sent_burst(&self) -> bool {
         matches!(self.burst.state, State::Sent(_))
     }
 
-    /// When that one was begun.
+    /// When the burst that is under way was opened. `None` if none is under way.
     pub(in crate::redis) fn burst_began(&self) -> Option<Instant> {
         self.has_sent_burst().then_some(self.burst.began)
     }
 
-    /// The number of its requests, and the bytes of their words.
+    /// The number of requests in the burst, and the bytes of their words.
     pub(in crate::redis) fn burst_size(&self) -> (usize, usize) {
         (self.burst.requests.len(), self.burst.requests.bytes)
     }
 
-    /// Of one that is open: the number of its scripts, whose replies have to be kept.
+    /// The number of scripts in the open burst, whose replies will need memory.
     pub(in crate::redis) fn gathered_scripts(&self) -> usize {
         match &self.burst.state {
             State::Open(open) => open.burst.scripts(),
@@ -130,7 +137,8 @@ impl ClientState {
         }
     }
 
-    /// If one is under way on the proxy port and begins with `MULTI`: the replies before `EXEC`'s.
+    /// The number of replies before that of `EXEC`, if a burst that begins with `MULTI` is under
+    /// way on the proxy port. Otherwise 0.
     pub(in crate::redis) fn known_replies(&self) -> usize {
         match self.has_sent_burst() && self.port.kind == Kind::Proxy {
             true => self.burst.requests.last_from(0),
@@ -138,7 +146,8 @@ impl ClientState {
         }
     }
 
-    /// Offers a request to the burst, which takes its words if it joins. Nothing is under way.
+    /// Offers a request to the burst, and opens one if necessary. If the request joins, its words
+    /// are moved out of `request`. No command may be under way.
     pub(in crate::redis) fn join(&mut self, request: &mut Vec<Bytes>) -> Joined {
         let may_join = |command: &&Command| {
             matches!(
@@ -176,7 +185,8 @@ impl ClientState {
         joined
     }
 
-    /// False: this connection, or somebody who follows it, needs to see each command.
+    /// Opens a burst. Returns false if the connection is denied access, or is in a mode that needs
+    /// each command to be handled singly, or if somebody monitors the port.
     fn open_burst(&mut self) -> bool {
         let is_plain = self.transaction.is_none()
             && (self.tracked.is_none() && self.subscriber.is_none() && self.feed.is_none())
@@ -196,7 +206,8 @@ impl ClientState {
         true
     }
 
-    /// `None`: like [`Joined::No`].
+    /// Checks and parses a request, and offers it to the engine's burst. `None` means
+    /// [`Joined::No`].
     fn add_to_burst(&mut self, command: &Command, request: &[Bytes]) -> Option<Joined> {
         let State::Open(Open { moment, burst, .. }) = &self.burst.state else {
             return None;
@@ -221,6 +232,8 @@ impl ClientState {
             return self.add_script(task.ok()?);
         }
         let is_multi = matches!(command.action, Action::Control(Control::Multi));
+        // The connection will withhold this transaction's first replies, and so keep the client
+        // waiting. The transaction gets that much more time.
         if is_multi && self.burst.requests.len() == 0 && self.port.kind == Kind::Proxy {
             let until = self.burst.began + SPACED * self.port.store.timeout();
             self.burst.store.keep_waiting(Some(until));
@@ -237,8 +250,8 @@ impl ClientState {
             (Some(mut op), _, None) => {
                 let pop = self.port.follow_pop(&mut op);
                 let joined = context.join_write(burst, vec![Op::Redis(op)]);
-                let place = (joined == Joined::Yes).then_some(self.burst.requests.len());
-                self.burst.pops.extend(place.zip(pop));
+                let index = (joined == Joined::Yes).then_some(self.burst.requests.len());
+                self.burst.pops.extend(index.zip(pop));
                 joined
             }
             (Some(op @ kv_redis::Op::Write(_)), _, Some(ops))
@@ -258,6 +271,8 @@ impl ClientState {
         })
     }
 
+    /// Offers a script to the engine's burst, if this server has its code at hand. `None` means
+    /// [`Joined::No`].
     fn add_script(&mut self, task: Task) -> Option<Joined> {
         let (Task::Script(request), State::Open(open @ Open { queued: None, .. })) =
             (task, &mut self.burst.state)
@@ -273,7 +288,7 @@ impl ClientState {
         let (script, keys) =
             port.shared
                 .scripts
-                .at_once(request, port.kind, &self.rights, open.moment.1, drawn)?;
+                .at_once(request, port.kind, &self.rights, open.moment.level, drawn)?;
         // Any server takes a script, on either port.
         if port.kind == Kind::Cluster && open.burst.is_empty() {
             let relay = port
@@ -281,11 +296,12 @@ impl ClientState {
                 .within(&self.timeouts, self.doubts.clone(), Rights::none());
             self.burst.relay = Some(relay.into());
         }
-        let store = self.burst.relay.as_deref().unwrap_or(&self.burst.store);
-        Some(store.context().join_script(&mut open.burst, &script, &keys))
+        let context = self.burst.relay.as_deref().unwrap_or(&self.burst.store);
+        Some(context.context().join_script(&mut open.burst, &script, &keys))
     }
 
-    /// Whether it needs nothing but its group, and its user may send it.
+    /// Whether an operation may join a burst: the user may send it, and it neither blocks, reads
+    /// keys that it does not name, has to be relayed, nor might exceed `maxmemory`.
     fn is_ordinary(&self, op: &kv_redis::Op, command: &Command, request: &[Bytes]) -> bool {
         access::check_redis(&self.rights, op).is_ok()
             && (Blocking::of(op).is_none() && !op.words().is_some_and(Words::roams))
@@ -293,15 +309,16 @@ impl ClientState {
             && self.doubtful_bytes(command, request).is_none()
     }
 
-    /// Gives up the open burst.
+    /// Gives up the open burst, and returns its requests so that they can begin one by one.
     pub(in crate::redis) fn dissolve_burst(&mut self) -> Vec<Unexecuted> {
         self.burst.end(0, 0, None, None)
     }
 
-    /// Sends the open burst. Returns the requests that are not part of it.
+    /// Sends the open burst. Returns the requests that were not sent: those of a transaction
+    /// without its `EXEC`, or all if there was nothing to send.
     pub(in crate::redis) fn send_burst(&mut self) -> Vec<Unexecuted> {
         let Burst {
-            store,
+            store: context,
             state,
             requests,
             joined,
@@ -309,7 +326,7 @@ impl ClientState {
             ..
         } = &mut self.burst;
         let sent = match std::mem::replace(state, State::Idle) {
-            State::Open(open) if *joined > 0 => store.context().send(open.burst),
+            State::Open(open) if *joined > 0 => context.context().send(open.burst),
             _ => None,
         };
         let Some(sent) = sent else {
@@ -317,13 +334,14 @@ impl ClientState {
         };
         world::mark!("burst: it is sent");
         *state = State::Sent(sent);
-        let mut shown = lock(&self.client.shown);
-        (shown.last_command, shown.active) =
+        let mut info = lock(&self.client.shown);
+        (info.last_command, info.active) =
             (Some(requests.get(*joined - 1).command.name), Some(*began));
         requests.split_off(*joined, |_| None)
     }
 
-    /// The results of the burst that is under way. [`ClientState::answer_burst`] must follow.
+    /// Polls for the results of the sent burst, which must then go to
+    /// [`ClientState::answer_burst`].
     pub(in crate::redis) fn poll_burst(&mut self, cx: &mut Context<'_>) -> Poll<BurstResults> {
         match &mut self.burst.state {
             State::Sent(sent) => self.burst.store.context().poll_burst(sent, cx),
@@ -331,9 +349,11 @@ impl ClientState {
         }
     }
 
-    /// Ends that burst at a moment. `put` gets the replies to its first requests, whose errors are
-    /// not counted yet. Returns the other requests. `has_room` tells whether a read's reply of so
-    /// many bytes may be kept too. Otherwise the read is repeated, like one with a long reply.
+    /// Ends the sent burst at the moment `at`. `put` gets the replies to its first requests, in
+    /// order, and their errors are not counted yet. Returns the other requests, for a retry.
+    ///
+    /// `has_room` says whether a further read's reply of so many bytes may be kept. If not, the
+    /// read is repeated, like one with a long reply.
     pub(in crate::redis) fn answer_burst(
         &mut self,
         mut results: BurstResults,
@@ -342,7 +362,7 @@ impl ClientState {
         mut put: impl FnMut(Cow<'static, Reply>, Option<Pop>),
     ) -> Vec<Unexecuted> {
         let Burst {
-            store,
+            store: context,
             relay,
             requests,
             began,
@@ -350,29 +370,31 @@ impl ClientState {
             ..
         } = &mut self.burst;
         let mut tally = self.calls.tally(*began, at);
-        let (mut first, mut last, mut stop, mut long) = (0, 0, None, None);
+        let (mut first, mut last, mut reason, mut long) = (0, 0, None, None);
+        // Each result answers the requests `first..=last`: one command, or `MULTI` up to `EXEC`.
         while first < requests.len()
-            && let Some(came) = results.next()
+            && let Some(result) = results.next()
         {
             last = requests.last_from(first);
-            let reply = match came {
+            let reply = match result {
+                // The first reply is always kept, so that the connection makes progress.
                 BurstResult::Reply(reply) => match if first > 0 { reply.size() } else { 0 } {
                     bytes if bytes > TINY && !has_room(bytes) => {
-                        (stop, long) = (Some(RetryReason::Long), Some(bytes));
+                        (reason, long) = (Some(RetryReason::Long), Some(bytes));
                         break;
                     }
                     _ => Cow::Owned(reply),
                 },
                 BurstResult::Written(outcomes) => reply_to(outcomes, last > first),
                 BurstResult::Failed(failure) => {
-                    Cow::Owned(relay.as_deref().unwrap_or(store).refusal(failure))
+                    Cow::Owned(relay.as_deref().unwrap_or(context).refusal(failure))
                 }
                 BurstResult::Stopped(why) => {
-                    stop = Some(why);
+                    reason = Some(why);
                     break;
                 }
                 BurstResult::Long(bytes) => {
-                    (stop, long) = (Some(RetryReason::Long), Some(bytes));
+                    (reason, long) = (Some(RetryReason::Long), Some(bytes));
                     break;
                 }
             };
@@ -383,7 +405,7 @@ impl ClientState {
                 (first + 1..last).for_each(|_| put(Cow::Borrowed(&QUEUED), None));
             }
             tally.add(requests.get(last), requests.between(first, last), &reply);
-            let is_pop = pops.front().is_some_and(|(place, _)| *place == last);
+            let is_pop = pops.front().is_some_and(|(index, _)| *index == last);
             let pop = is_pop.then(|| pops.pop_front()).flatten();
             let pop = pop.and_then(|(_, pop)| pop.replied(&reply));
             put(reply, pop);
@@ -397,7 +419,7 @@ impl ClientState {
                 self.timeouts.replied(at);
             }
         }
-        self.burst.end(first, last, stop, long)
+        self.burst.end(first, last, reason, long)
     }
 
     /// Counts the commands of a burst that is under way when its connection ends.

@@ -1,4 +1,6 @@
-//! What commands leave behind in their connection.
+//! The changes to a connection's state that take effect only when a command has ended. The future
+//! of a command cannot borrow the client state, so it returns a [`Change`] with its reply, and
+//! [`ClientState::finish`](super::ClientState::finish) applies that.
 
 use super::user::Login;
 use crate::redis::tracking::Footprint;
@@ -11,16 +13,18 @@ use std::sync::Arc;
 pub(super) enum Change {
     /// These keys are watched if the reply has their versions.
     Watch(Vec<Bytes>),
-    /// If the transaction was carried out, so are its commands about the connection. Each has its
-    /// place in the reply. With what it has read, if they change what is tracked.
+    /// The commands about the connection within a transaction, each with its index in the reply.
+    /// They are executed now if the transaction has committed. If they change what is tracked, the
+    /// footprint has the keys that the transaction has read.
     Commands(Vec<(usize, Local)>, Option<Arc<Footprint>>),
-    /// The connection is this user's. With the other arguments of HELLO, if that has logged in.
+    /// The connection logs in as this user. If `HELLO` has logged in, its other arguments follow.
     Login(Login, Option<Vec<Bytes>>),
-    /// A command about channels has ended. The connection lacks these now.
+    /// A command that subscribes or unsubscribes has ended. The connection drops these filters.
     Channels(Vec<Filter>),
     /// `CLIENT TRACKING ON` has ended.
     Tracking,
 }
 
-/// A command that needs neither keys nor other servers, with its row and its request.
+/// A command that needs neither keys nor other servers: its action, its entry in the table of
+/// commands, and its request.
 pub(super) type Local = (table::Local, &'static Command, Vec<Bytes>);

@@ -1,5 +1,10 @@
-//! What a command means for clients that cache: a read is tracked before it begins, and the reply
-//! to a write waits for its [echo](crate::redis::tracking::Tracking::echo).
+//! What each command has to do for client-side caching (`CLIENT TRACKING`). [`ClientState::begin`]
+//! and [`ClientState::finish`] call it while any connection of this server tracks.
+//!
+//! The keys of a read are tracked before it begins, so that no change is missed. The reply to a
+//! write waits for its [echo](crate::redis::tracking::Tracking::echo), which is its own
+//! invalidations arriving at this server. So a client here does not read a stale cached value after
+//! the write.
 
 use super::{ClientState, Dispatched, Phase};
 use crate::redis::instruments::Request;
@@ -16,13 +21,13 @@ use world::net::BoxFuture;
 /// Which keys are tracked.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Mode {
-    /// Those that are read.
+    /// The keys that the connection reads.
     Reads,
-    /// The same, after `CLIENT CACHING YES`.
+    /// The keys that it reads in the command after `CLIENT CACHING YES`.
     OptIn,
-    /// The same, unless after `CLIENT CACHING NO`.
+    /// The keys that it reads, except in the command after `CLIENT CACHING NO`.
     OptOut,
-    /// Those with its prefixes.
+    /// All keys with one of the connection's prefixes.
     Broadcast,
 }
 
@@ -33,48 +38,55 @@ pub(super) struct Tracked {
     pub(super) prefixes: BTreeSet<Bytes>,
     /// The charge for the prefixes.
     pub(super) memory: Charge,
+    /// The id of the connection that gets the invalidations instead (`REDIRECT`).
     pub(super) redirect: Option<u64>,
+    /// The target of `redirect` was found to have closed.
     pub(super) is_broken: bool,
-    /// `NOLOOP`.
+    /// `NOLOOP`: the client wants no invalidations for its own writes.
     pub(super) is_quiet: bool,
     /// `CLIENT CACHING` was sent for the next command.
     pub(super) is_excepted: bool,
-    /// Among the commands under way.
+    /// The commands under way whose replies matter for tracking, in order.
     pub(super) awaited: VecDeque<Awaited>,
 }
 
-/// The keys of a command, or of a transaction.
+/// The keys that a command or a transaction uses, as far as tracking needs to know.
 #[derive(Default)]
 pub(super) struct Concern {
-    /// Those whose values it may return, if they are tracked. Without those of its scripts.
+    /// The keys whose values it may return, if they are to be tracked. Those of scripts are in
+    /// `footprint` instead.
     read: Vec<Bytes>,
-    /// The same for a connection with `BCAST`, which hears of them anyway.
+    /// Replaces `read` in `BCAST` mode, where the keys need no tracking.
     heard: Vec<Bytes>,
     written: Vec<Bytes>,
     has_scripts: bool,
-    /// It may write keys that it does not name.
+    /// The command may write keys that it does not name.
     is_open: bool,
-    /// It writes all keys of a database.
+    /// The command writes all keys of a database.
     flushes: bool,
-    /// Of its scripts, if the connection needs to know.
+    /// Records the keys that the command's scripts use, if the connection needs to know them.
     pub(super) footprint: Option<Arc<Footprint>>,
 }
 
 /// A command whose reply matters to a connection that tracks.
 pub(super) struct Awaited {
+    /// The connection's `begun_count` at this command.
     number: u64,
-    /// That of its scripts, if their reads are tracked.
+    /// The footprint of the command's scripts, if their reads are tracked.
     read: Option<Arc<Footprint>>,
     hidden: Option<Hidden>,
 }
 
 /// The changes that a connection with `NOLOOP` does not hear of.
 enum Hidden {
+    /// The names in a write, and how its reply shows that it has changed them all.
     Named(Vec<Bytes>, Proof),
+    /// The keys that a script turns out to have changed.
     Script(Arc<Footprint>),
 }
 
 impl Concern {
+    /// Adds the keys of one request.
     fn add(&mut self, database: u8, command: &Command, request: &[Bytes]) {
         let keys = names(command, request)
             .into_iter()
@@ -105,11 +117,11 @@ impl Tracked {
         }
     }
 
-    /// Keeps the invalidations of these keys from being withdrawn: the echo of an earlier write
-    /// would use up the place that their read takes.
+    /// Keeps `NOLOOP` from withdrawing the invalidations of these keys, which are about to be read.
+    /// The echo of an earlier write may use up their tracking, and the client must hear of that.
     fn spare(&mut self, keys: &[Bytes]) {
-        for one in &mut self.awaited {
-            match &mut one.hidden {
+        for awaited in &mut self.awaited {
+            match &mut awaited.hidden {
                 Some(Hidden::Named(names, _)) => {
                     names.retain(|name| keys.iter().all(|key| database::name(key) != &name[..]))
                 }
@@ -120,64 +132,68 @@ impl Tracked {
 }
 
 impl ClientState {
-    /// That of a request which is about to begin. `None`: no connection of this server tracks.
+    /// The keys of a request that is about to begin. `None` if no connection of this server tracks,
+    /// or the command is unknown.
     pub(super) fn concern(&self, command: Option<&Command>, request: &[Bytes]) -> Option<Concern> {
         let command = command.filter(|_| self.port.shared.tracking.is_used())?;
-        let mut concern = Concern::default();
+        let mut command_keys = Concern::default();
         match (&self.transaction, command.action) {
             (Some(queued), Action::Control(Control::Exec)) => {
-                for one in queued.requests() {
-                    concern.add(self.database, one.command, &one.words);
+                for request in queued.requests() {
+                    command_keys.add(self.database, request.command, &request.words);
                 }
             }
             (None, Action::Parse(_) | Action::Script(..) | Action::Remote(_))
                 if command.takes(request.len()) =>
             {
-                concern.add(self.database, command, request)
+                command_keys.add(self.database, command, request)
             }
             _ => {}
         }
-        let own = self.tracked.as_deref();
-        if own.is_some_and(|own| own.mode == Mode::Broadcast) {
-            concern.heard = std::mem::take(&mut concern.read);
-        } else if !own.is_some_and(Tracked::tracks_next) {
-            concern.read.clear();
+        let state = self.tracked.as_deref();
+        if state.is_some_and(|state| state.mode == Mode::Broadcast) {
+            command_keys.heard = std::mem::take(&mut command_keys.read);
+        } else if !state.is_some_and(Tracked::tracks_next) {
+            command_keys.read.clear();
         }
-        let follows = |own: &&Tracked| concern.has_scripts && (own.tracks_next() || own.is_quiet);
-        concern.footprint = own
+        let follows = |state: &&Tracked| command_keys.has_scripts && (state.tracks_next() || state.is_quiet);
+        command_keys.footprint = state
             .filter(follows)
             .map(|_| self.port.shared.tracking.footprint().into());
         // Only a connection that caches pays for asking all shards after each script.
-        concern.is_open = concern.is_open && own.is_some() || concern.flushes;
-        Some(concern)
+        command_keys.is_open = command_keys.is_open && state.is_some() || command_keys.flushes;
+        Some(command_keys)
     }
 
-    /// Takes in a command that was begun, and has not run yet.
+    /// Tracks the keys that a dispatched command will read, and makes its reply wait for the echo
+    /// of those that it writes. The command must not have run yet.
     pub(super) fn track(
         &mut self,
-        concern: Concern,
+        command_keys: Concern,
         command: &Command,
         request: &[Bytes],
-        mut begun: Dispatched,
+        mut dispatched: Dispatched,
     ) -> Dispatched {
-        let is_done = matches!(begun, Dispatched::Now(_) | Dispatched::Quit(_));
-        if let Some(own) = &mut self.tracked {
-            let read = concern.footprint.clone().filter(|_| own.tracks_next());
-            own.is_excepted &= self.transaction.is_some() || command.name.starts_with("client|");
+        let is_done = matches!(dispatched, Dispatched::Now(_) | Dispatched::Quit(_));
+        if let Some(state) = &mut self.tracked {
+            let read = command_keys.footprint.clone().filter(|_| state.tracks_next());
+            // `CLIENT CACHING` holds for the next command, or for a whole transaction.
+            state.is_excepted &= self.transaction.is_some() || command.name.starts_with("client|");
             if is_done {
-                return begun;
+                return dispatched;
             }
-            let keys = [&concern.read, &concern.heard, &concern.written];
+            let keys = [&command_keys.read, &command_keys.heard, &command_keys.written];
             let named = (keys.into_iter().flatten()).map(|key| key.slice_ref(database::name(key)));
             // With `BCAST` nothing records what a script reads.
-            let is_open = concern.is_open || concern.has_scripts && own.mode == Mode::Broadcast;
+            let is_open = command_keys.is_open || command_keys.has_scripts && state.mode == Mode::Broadcast;
+            // Invalidations of these names must follow the reply, which the client may cache.
             (self.client.invalidations).begin(self.begun, named, is_open);
-            if !concern.read.is_empty() {
-                own.spare(&concern.read);
+            if !command_keys.read.is_empty() {
+                state.spare(&command_keys.read);
             }
-            let hidden = match (own.is_quiet, command.action) {
+            let hidden = match (state.is_quiet, command.action) {
                 (false, _) => None,
-                (true, Action::Script(..)) => concern.footprint.map(Hidden::Script),
+                (true, Action::Script(..)) => command_keys.footprint.map(Hidden::Script),
                 (true, _) => Proof::of(command, request).map(|proof| {
                     Hidden::Named(
                         names(command, request).into_iter().cloned().collect(),
@@ -186,36 +202,36 @@ impl ClientState {
                 }),
             };
             if read.is_some() || hidden.is_some() {
-                own.awaited.push_back(Awaited {
+                state.awaited.push_back(Awaited {
                     number: self.begun,
                     read,
                     hidden,
                 });
             }
             let most = self.port.instruments.most_tracked();
-            if let Some(first) = own.tracker.track(concern.read, most) {
-                begun = self.behind(first, begun);
+            if let Some(first) = state.tracker.track(command_keys.read, most) {
+                dispatched = self.behind(first, dispatched);
             }
         }
         // As in Redis, also if the shards are empty, or a transaction deletes the keys one by one.
-        if concern.flushes && !is_done {
+        if command_keys.flushes && !is_done {
             self.port.shared.tracking.flush();
         }
-        match begun {
+        match dispatched {
             Dispatched::Later(phase, command) => Dispatched::Later(
                 phase,
-                self.echoed(concern.written, concern.is_open, command),
+                self.echoed(command_keys.written, command_keys.is_open, command),
             ),
-            begun => begun,
+            dispatched => dispatched,
         }
     }
 
-    /// For a transaction that changes what is tracked: it gets all that the transaction reads, so
-    /// that [`ClientState::track_after`] can follow.
+    /// For a transaction with `CLIENT TRACKING` or `CLIENT CACHING`: a footprint that gets the keys
+    /// which it reads from there on, for [`ClientState::track_after`]. `None` for any other.
     pub(super) fn footprint_of(&mut self, requests: &[Request]) -> Option<Arc<Footprint>> {
-        let decides = |one: &Request| {
+        let decides = |request: &Request| {
             matches!(
-                one.command.action,
+                request.command.action,
                 Action::Local(Local::Client(Client::Tracking | Client::Caching))
             )
         };
@@ -224,37 +240,38 @@ impl ClientState {
         let footprint = self.footprint.get_or_insert_with(new);
         for Request { command, words } in requests[first..]
             .iter()
-            .filter(|one| !one.command.has("write"))
+            .filter(|request| !request.command.has("write"))
         {
             footprint.add(command, words, &Reply::Null);
         }
         Some(footprint.clone())
     }
 
-    /// Follows the commands about the connection in such a transaction.
+    /// Tracks the keys in a footprint from [`ClientState::footprint_of`], once the transaction's
+    /// commands about the connection have been executed.
     pub(super) fn track_after(&mut self, footprint: &Footprint) {
-        if let Some(own) = &mut self.tracked {
-            own.is_excepted = false;
-            own.tracker
+        if let Some(state) = &mut self.tracked {
+            state.is_excepted = false;
+            state.tracker
                 .track_scripts(footprint, self.port.instruments.most_tracked());
         }
     }
 
-    /// Puts a command off until `first` has ended.
+    /// Delays a dispatched command until `first` has ended.
     fn behind(
         &self,
         first: impl Future<Output = ()> + Send + 'static,
-        begun: Dispatched,
+        dispatched: Dispatched,
     ) -> Dispatched {
-        let command: BoxFuture<_> = match begun {
+        let command: BoxFuture<_> = match dispatched {
             Dispatched::Later(_, command) => command,
             Dispatched::Write(write) => self.write_one(write),
-            Dispatched::Read(read, tried) => {
-                let some = self.read_some(self.reads(read, tried));
-                Box::pin(async { some.await.0.remove(0) })
+            Dispatched::Read(read, prior_attempt) => {
+                let reading = self.read_some(self.reads(read, prior_attempt));
+                Box::pin(async { reading.await.0.remove(0) })
             }
-            Dispatched::Script(_) => return self.behind(first, self.alone(begun)),
-            Dispatched::Now(_) | Dispatched::Quit(_) => return begun,
+            Dispatched::Script(_) => return self.behind(first, self.alone(dispatched)),
+            Dispatched::Now(_) | Dispatched::Quit(_) => return dispatched,
         };
         let both = async {
             first.await;
@@ -263,7 +280,7 @@ impl ClientState {
         Dispatched::Later(Phase::Alone, Box::pin(both))
     }
 
-    /// The keys of writes, if a connection of this server tracks.
+    /// The keys of these writes, or none if no connection of this server tracks.
     pub(super) fn keys_to_echo<'a>(&self, ops: impl IntoIterator<Item = &'a Op>) -> Vec<Bytes> {
         match self.port.shared.tracking.is_used() {
             true => ops.into_iter().flat_map(Op::key_list).cloned().collect(),
@@ -271,36 +288,39 @@ impl ClientState {
         }
     }
 
+    /// Makes a write's future also wait for the echo of its keys, or of all keys if it may write
+    /// some that it does not name.
     pub(super) fn echoed<T: Send + 'static>(
         &self,
         keys: Vec<Bytes>,
-        is_open: bool,
+        writes_unnamed: bool,
         write: BoxFuture<T>,
     ) -> BoxFuture<T> {
-        if keys.is_empty() && !is_open {
+        if keys.is_empty() && !writes_unnamed {
             return write;
         }
         let tracking = self.port.shared.tracking.clone();
         Box::pin(async move {
             let since = tracking.now();
-            let done = write.await;
-            tracking.echo(keys, is_open, since).await;
-            done
+            let result = write.await;
+            tracking.echo(keys, writes_unnamed, since).await;
+            result
         })
     }
 
-    /// Takes in the reply to the oldest command that was under way.
+    /// Records the reply to the oldest command under way. That releases the invalidations which
+    /// waited for it, withdraws those that `NOLOOP` hides, and tracks what its scripts have read.
     pub(super) fn finish_tracked(&mut self, reply: Option<&Reply>) {
         self.finished += 1;
-        let Some(own) = &mut self.tracked else {
+        let Some(state) = &mut self.tracked else {
             return;
         };
         self.client.invalidations.end(self.finished);
-        let is_due = own
+        let is_due = state
             .awaited
             .front()
-            .is_some_and(|one| one.number <= self.finished);
-        let Some(ended) = is_due.then(|| own.awaited.pop_front()).flatten() else {
+            .is_some_and(|awaited| awaited.number <= self.finished);
+        let Some(ended) = is_due.then(|| state.awaited.pop_front()).flatten() else {
             return;
         };
         let changed = match (ended.hidden, reply) {
@@ -315,7 +335,7 @@ impl ClientState {
         }
         if let Some(footprint) = ended.read {
             let most = self.port.instruments.most_tracked();
-            own.tracker.track_scripts(&footprint, most);
+            state.tracker.track_scripts(&footprint, most);
         }
     }
 }

@@ -1,4 +1,6 @@
-//! Who a connection is, and which requests it may send: AUTH, NOAUTH, NOPERM.
+//! Authenticates a connection, and authorizes its requests. Before a request is dispatched,
+//! [`ClientState::admit`] looks up the user's present rights, and refuses it with `NOAUTH` or
+//! `NOPERM` if they do not suffice. `AUTH` and the login of `HELLO` are handled here too.
 
 use super::change::Change;
 use super::user::{Login, rights_of};
@@ -22,9 +24,9 @@ use world::sync::lock;
 const WRONGPASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const HELLO_NOAUTH: &str = "NOAUTH HELLO needs a login first, or its option AUTH <user> <pass>";
 
-/// Time after which a connection that logs in looks whether its client is still there.
+/// Time after which a connection that logs in checks whether its client is still there.
 const LONG_LOGIN: Duration = Duration::from_secs(1);
-/// A port is crowded when it has more than one in so many of the server's connections.
+/// A port is crowded when it has more than the limit of connections divided by this.
 const CROWDED: usize = 4;
 
 /// Checks a request by its user's rules, and what its command [`needs`].
@@ -48,7 +50,8 @@ pub(super) fn check_command(
     })
 }
 
-/// Whether it runs, loads, shows or ends Lua. That is not for a user who has no right at all.
+/// Whether a command runs, loads, shows or kills Lua code, which a user without any right may not
+/// do.
 fn uses_code(command: &Command) -> bool {
     matches!(
         command.action,
@@ -56,7 +59,7 @@ fn uses_code(command: &Command) -> bool {
     )
 }
 
-/// Whether a server answers it that has not heard who the users are.
+/// Whether a server may answer a command before it knows who the users are.
 fn is_harmless(command: &Command) -> bool {
     let is_about_keys = matches!(
         command.action,
@@ -72,9 +75,9 @@ fn is_harmless(command: &Command) -> bool {
     !is_about_keys && needs(command).is_none()
 }
 
-/// Ends a connection whose client has hung up during a long login, when the port gets crowded:
-/// clients that give up and connect again must not use up the connections. Until then it stays, for
-/// the client may have closed only its own direction.
+/// Ends a connection whose client has hung up during a long login, once the port gets crowded:
+/// clients that give up and connect again must not use up the connections. Until then the
+/// connection stays, because the client may only have half-closed it.
 async fn close_if_abandoned(port: &Port, client: &Client) -> Infallible {
     sleep(LONG_LOGIN).await;
     client.interrupt.set_logging_in(true);
@@ -91,8 +94,8 @@ impl ClientState {
         self.port.store.guard()
     }
 
-    /// Resolves when the server has heard who the users are, or after the time of a command.
-    /// `None`: it has heard.
+    /// A future that resolves when the server knows who the users are, or after a command's
+    /// timeout. `None` if it knows them already.
     pub(in crate::redis) fn hearing(&self) -> Option<BoxFuture<()>> {
         if self.guard().change().is_some() {
             return None;
@@ -101,7 +104,7 @@ impl ClientState {
         Some(Box::pin(async move { guard.heard(limit).await }))
     }
 
-    /// Whether it has waited long for the check of a password.
+    /// Whether the connection has been waiting long for its password to be checked.
     pub(in crate::redis) fn is_logging_in(&self) -> bool {
         self.client.interrupt.is_logging_in()
     }
@@ -128,8 +131,8 @@ impl ClientState {
             .is_some_and(|(rights, row)| check_command(&rights, row, &[]).is_ok())
     }
 
-    /// Looks up the rights for a request. Returns what becomes of it instead, if it is refused or
-    /// is a login.
+    /// Looks up the rights for a request. `None` means that the request may be dispatched.
+    /// Otherwise the result takes its place: a refusal, or the login that it asks for.
     pub(super) fn admit(&mut self, command: &Command, request: &[Bytes]) -> Option<Dispatched> {
         if let Some(login) = self.log_in(command, request) {
             return Some(login);
@@ -157,6 +160,7 @@ impl ClientState {
                 return Some(Dispatched::Quit(Completion::reply(reply)));
             }
         };
+        // A refused `WATCH` must fail the next transaction, and a refused `EXEC` ends its own.
         match command.action {
             Action::Control(Control::Watch) => self.watched.refused = true,
             Action::Control(Control::Exec) => {
@@ -179,13 +183,14 @@ impl ClientState {
         }
     }
 
-    /// Begins AUTH, or HELLO with its option AUTH, unless the cluster has no users.
+    /// Dispatches `AUTH`, or `HELLO` with the option `AUTH`. `None` for any other request, and if
+    /// there is no password to check.
     fn log_in(&mut self, command: &Command, request: &[Bytes]) -> Option<Dispatched> {
         let (name, password, hello) = match (command.action, &request[1..]) {
             (Action::Local(Local::Auth), [password]) => (DEFAULT.as_bytes(), password, None),
             (Action::Local(Local::Auth), [name, password]) => (&name[..], password, None),
             (Action::Local(Local::Hello), args) => {
-                // Behind the version. SETNAME, the only other option, has one argument.
+                // The options follow the version. `SETNAME`, the only other one, has one argument.
                 let is_auth = |at: &usize| args[*at].eq_ignore_ascii_case(b"auth");
                 let at = (1..args.len().saturating_sub(2)).step_by(2).find(is_auth)?;
                 let rest = [&args[..at], &args[at + 3..]].concat();
@@ -193,12 +198,12 @@ impl ClientState {
             }
             _ => return None,
         };
-        // As in Redis, a password alone is an error while `default` has none. Beside other users,
-        // none of whom has rules, that one has always taken any.
+        // As in Redis, a password alone is an error while `default` has none. But if there are
+        // other users and nobody has ACL rules, `default` has always accepted any password.
         let needs_none = |users: &Users| {
-            let all = &users.by_name;
-            all.get(DEFAULT).is_some_and(|user| user.hash.is_none())
-                && (all.len() == 1 || all.values().any(|user| user.rules().is_some()))
+            let by_name = &users.by_name;
+            by_name.get(DEFAULT).is_some_and(|user| user.hash.is_none())
+                && (by_name.len() == 1 || by_name.values().any(|user| user.rules().is_some()))
         };
         let is_moot = |users: &Arc<Users>| {
             users.by_name.is_empty() || request.len() == 2 && needs_none(users)
@@ -257,15 +262,15 @@ impl ClientState {
         Some(Dispatched::Later(Phase::Alone, Box::pin(check)))
     }
 
-    /// From now on the connection is this user's, or nobody's.
+    /// Makes this the connection's user. `None` logs it out.
     pub(super) fn set_login(&mut self, login: Option<Login>) {
         self.login = login;
-        let mut shown = lock(&self.client.shown);
-        shown.user = self.login.as_ref().map(|login| login.name.clone());
-        shown.ticket = self.login.as_ref().and_then(|login| login.ticket);
+        let mut info = lock(&self.client.shown);
+        info.user = self.login.as_ref().map(|login| login.name.clone());
+        info.ticket = self.login.as_ref().and_then(|login| login.ticket);
     }
 
-    /// Resolves when its user is removed, or has got another password.
+    /// A signal that is notified when the connection's user is removed, or gets another password.
     pub(in crate::redis) fn logged_out(&self) -> Arc<Notify> {
         self.client.logged_out.clone()
     }
@@ -275,7 +280,8 @@ impl ClientState {
         self.login.as_ref().map_or(DEFAULT, |login| &login.name)
     }
 
-    /// AUTH where the default user has no password.
+    /// Answers an `AUTH` that [`ClientState::log_in`] has passed on, because there is no password
+    /// to check or the arguments are wrong.
     pub(super) fn auth(&self, args: &[Bytes]) -> Reply {
         match args {
             [_, _, _, ..] => Reply::error("syntax error"),

@@ -1,4 +1,6 @@
 //! Refuses the commands that add data while their database is [full](crate::redis::fullness).
+//! Dispatch asks here first. A command that may not fit is delayed until the size of its database
+//! is known, and all others go ahead unchanged.
 
 use super::{ClientState, Completion, Dispatched, Phase};
 use crate::redis::fullness::out_of_memory;
@@ -6,6 +8,7 @@ use bytes::Bytes;
 use kv_redis::Reply;
 use kv_redis::table::{Action, Command, Control};
 
+/// Estimates the bytes that a request adds. `None` if the command is not refused at the limit.
 fn bytes(command: &Command, request: &[Bytes]) -> Option<u64> {
     let words = || {
         request
@@ -17,15 +20,16 @@ fn bytes(command: &Command, request: &[Bytes]) -> Option<u64> {
 }
 
 impl ClientState {
-    /// About the bytes that a request would add, if it might not fit.
+    /// Estimates the bytes that a request would add, if they might not fit into its database.
+    /// `None` means that the request needs no further check.
     pub(super) fn doubtful_bytes(&self, command: &Command, request: &[Bytes]) -> Option<u64> {
-        let store = Some(&self.port.store).filter(|store| store.has_binding_limits())?;
+        let context = Some(&self.port.store).filter(|context| context.has_binding_limits())?;
         let added = match (&self.transaction, command.action) {
             (Some(queued), Action::Control(Control::Exec)) => {
                 let each = queued
                     .requests()
                     .iter()
-                    .filter_map(|one| bytes(one.command, &one.words));
+                    .filter_map(|queued| bytes(queued.command, &queued.words));
                 each.reduce(|sum, more| sum + more)
             }
             (_, Action::Parse(_)) => bytes(command, request),
@@ -36,16 +40,17 @@ impl ClientState {
                 .port
                 .shared
                 .fullness
-                .has_room(store, self.database, *bytes)
+                .has_room(context, self.database, *bytes)
         })
     }
 
-    /// Puts such a command off, which was begun, until the size of its database is known.
+    /// Delays a dispatched command until the size of its database is known, and refuses it if
+    /// `bytes` more do not fit.
     pub(super) fn unless_full(
         &self,
         command: &Command,
         bytes: u64,
-        begun: Dispatched,
+        dispatched: Dispatched,
     ) -> Dispatched {
         let refusal = match (command.action, out_of_memory()) {
             (Action::Control(_), Reply::Error(why)) => {
@@ -53,14 +58,14 @@ impl ClientState {
             }
             (_, refusal) => refusal,
         };
-        let command = match begun {
+        let command = match dispatched {
             Dispatched::Write(write) => self.write_one(write),
             Dispatched::Later(_, command) => command,
             other => return other,
         };
-        let (shared, store, database) = (self.port.shared.clone(), self.relay(), self.database);
+        let (shared, context, database) = (self.port.shared.clone(), self.relay(), self.database);
         let command = async move {
-            match shared.fullness.is_full(&store, database, bytes).await {
+            match shared.fullness.is_full(&context, database, bytes).await {
                 false => command.await,
                 true => Completion::counted(refusal),
             }

@@ -1,4 +1,6 @@
-//! Writes of a pipeline that may share a log entry with their neighbours.
+//! Executes the writes of a pipeline outside a burst. The connection collects consecutive writes
+//! and passes them here together, so that they can share a log entry. Each is still atomic by
+//! itself, and gets its own reply.
 
 use super::queued::Queued;
 use super::{ClientState, Completion, PipelinedWrite};
@@ -13,12 +15,13 @@ pub(in crate::redis) enum Slot {
     Ready(Box<Completion>),
 }
 
-/// What is left of a [`Slot`] while its write is under way.
+/// What remains of a [`WriteSlot`] while the engine has its operations.
 enum Place {
     Write(Option<Box<Queued>>, Option<Pop>),
     Ready(Box<Completion>),
 }
 
+/// Makes the reply to a write from its outcomes. `queued` is set if the write is a transaction.
 fn done(queued: Option<Box<Queued>>, outcomes: Outcomes) -> Completion {
     let reply = match (outcomes, queued) {
         (Ok(outcomes), Some(queued)) => queued.reply(outcomes),
@@ -29,18 +32,18 @@ fn done(queued: Option<Box<Queued>>, outcomes: Outcomes) -> Completion {
 }
 
 impl ClientState {
-    /// Carries out a write that has no neighbours.
+    /// Executes a single write.
     pub(in crate::redis) fn write_one(&self, write: PipelinedWrite) -> BoxFuture<Completion> {
-        let (store, keys) = (
+        let (context, keys) = (
             self.store_for(&write.ops).after(write.tried),
             self.keys_to_echo(&write.ops),
         );
         let write =
-            async move { done(write.queued, store.write(write.ops).await).of_pop(write.pop) };
+            async move { done(write.queued, context.write(write.ops).await).of_pop(write.pop) };
         self.echoed(keys, false, Box::pin(write))
     }
 
-    /// Carries out writes that were begun one after the other.
+    /// Executes consecutive writes in their order. Returns one completion for each slot.
     pub(in crate::redis) fn write_each(
         &self,
         slots: impl ExactSizeIterator<Item = Slot>,
@@ -50,30 +53,30 @@ impl ClientState {
             Slot::Write(PipelinedWrite {
                 ops,
                 queued,
-                tried,
+                tried: prior_attempt,
                 pop,
             }) => {
-                first.get_or_insert(tried);
+                first.get_or_insert(prior_attempt);
                 writes.push(AtomicWrite(ops));
                 Place::Write(queued, pop)
             }
-            Slot::Ready(done) => Place::Ready(done),
+            Slot::Ready(completion) => Place::Ready(completion),
         };
         let places: Vec<Place> = slots.map(place).collect();
-        let store = self
+        let context = self
             .store_for(writes.first().map_or(&[], |first| &first.0))
             .after(first.flatten());
         let keys = self.keys_to_echo(writes.iter().flat_map(|write| &write.0));
-        let all = async move {
-            let mut outcomes = store.write_each(writes).await;
+        let writing = async move {
+            let mut outcomes = context.write_each(writes).await;
             let fill = |place| match place {
                 Place::Write(queued, pop) => {
                     done(queued, outcomes.next().expect("one for each write")).of_pop(pop)
                 }
-                Place::Ready(done) => *done,
+                Place::Ready(completion) => *completion,
             };
             places.into_iter().map(fill).collect()
         };
-        self.echoed(keys, false, Box::pin(all))
+        self.echoed(keys, false, Box::pin(writing))
     }
 }

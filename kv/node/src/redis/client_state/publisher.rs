@@ -1,5 +1,6 @@
-//! Lets a command that sends messages wait until the shards have the subscribers of this server.
-//! Clients such as redis-py do not await the confirmation of a SUBSCRIBE before they publish.
+//! Delays a command that may publish messages until the shards know this server's subscribers.
+//! Dispatch passes each command through here. Clients such as redis-py do not await the
+//! confirmation of a `SUBSCRIBE` before they publish, and still expect to get the message.
 
 use super::{ClientState, Completion, Dispatched, Phase};
 use crate::redis::command_context::CommandContext;
@@ -12,8 +13,8 @@ use world::clock::{Duration, Instant, now, timeout};
 
 /// Longest time for which a PUBLISH lets a subscriber leave first.
 const LEAVING: Duration = Duration::from_millis(100);
-/// Longest time for which a new subscriber holds up commands that only may send it a message. It
-/// may wait for a group that is down, and that they do not need.
+/// Longest time for which a new subscriber holds up commands that only might send it a message. The
+/// subscriber may be waiting for a group that is down, and that those commands do not need.
 const JOINING: Duration = Duration::from_millis(250);
 
 /// Longest time for which a SUBSCRIBE that has not begun holds up a message. Its client may have
@@ -22,21 +23,23 @@ const WAITING: Duration = Duration::from_secs(2);
 
 /// The messages that a command may send.
 struct PossibleMessages {
-    /// Those that it names.
+    /// The messages that the command names.
     messages: Vec<Message>,
-    /// Others too. If not, only keyspace notifications.
+    /// The command may send any other message too. If false, only keyspace notifications.
     any: bool,
-    /// When it was read.
+    /// When the command was read. Subscribers that begin to join later do not hold it up.
     since: Instant,
-    /// The number of the last SUBSCRIBE that was read before.
+    /// The number of the last `SUBSCRIBE` that was announced before the command.
     announced: u64,
 }
 
 impl PossibleMessages {
+    /// Whether a subscriber that is joining could miss a message that the command does not name.
     fn may_overtake_unnamed(&self, registry: &Registry) -> bool {
         registry.is_joining(self.since, JOINING, self.any)
     }
 
+    /// Whether any message could reach its shard before an earlier change of the subscribers.
     fn may_overtake(&self, registry: &Registry) -> bool {
         let overtakes = |message| {
             let changes = registry.last_changes(message);
@@ -48,32 +51,34 @@ impl PossibleMessages {
             || self.may_be_wanted(registry)
     }
 
-    /// Whether a SUBSCRIBE that is not in the registry yet is for one of its messages.
+    /// Whether a `SUBSCRIBE` that is not in the registry yet matches one of the named messages.
     fn is_wanted(&self, registry: &Registry) -> bool {
         let want = |message| registry.announced.want((self.announced, WAITING), message);
         self.messages.iter().any(want)
     }
 
-    /// The same for the messages that it does not name.
+    /// Whether a `SUBSCRIBE` that is not in the registry yet may match an unnamed message.
     fn may_be_wanted(&self, registry: &Registry) -> bool {
         registry
             .announced
             .want_some((self.announced, JOINING), self.any)
     }
 
-    /// The error: a subscriber would miss a message, and the command's time is over.
-    async fn wait(mut self, hub: &Hub, store: &CommandContext) -> Result<(), Reply> {
+    /// Waits until the messages overtake no change of the subscribers, or the limits above have
+    /// passed. Fails if the command's time is over while a subscriber would still miss a named
+    /// message.
+    async fn wait(mut self, hub: &Hub, context: &CommandContext) -> Result<(), Reply> {
         let _ = timeout(JOINING, hub.until(|registry| !self.may_be_wanted(registry))).await;
         let is_unwanted = || hub.until(|registry| !self.is_wanted(registry));
         if timeout(WAITING, is_unwanted()).await.is_err() {
-            // By now only those count that have begun.
-            store.in_time(is_unwanted()).await?;
+            // By now only the `SUBSCRIBE`s that have begun still count.
+            context.in_time(is_unwanted()).await?;
         }
         self.since = now();
         for message in &self.messages {
             let [joined, left] = hub.registry().last_changes(message);
             let has = |number| hub.until(move |registry| !registry.lacks(message, number));
-            store.in_time(has(joined)).await?;
+            context.in_time(has(joined)).await?;
             let _ = timeout(LEAVING, has(left)).await;
         }
         let joined = hub.until(|registry| !self.may_overtake_unnamed(registry));
@@ -83,24 +88,24 @@ impl PossibleMessages {
 }
 
 impl ClientState {
-    /// Puts off a command that was begun, if it could overtake a change of the subscribers.
-    pub(super) fn behind_subscribers(&self, command: &Command, begun: Dispatched) -> Dispatched {
+    /// Delays a dispatched command if its messages could overtake a change of the subscribers.
+    pub(super) fn behind_subscribers(&self, command: &Command, dispatched: Dispatched) -> Dispatched {
         let any = matches!(
             command.action,
             Action::Script(..) | Action::Control(Control::Exec)
         );
-        let (ops, any) = match &begun {
+        let (ops, any) = match &dispatched {
             Dispatched::Write(write) => (&write.ops[..], false),
             Dispatched::Later(..) | Dispatched::Script(_) if any || command.has("write") => {
                 (&[][..], any)
             }
-            _ => return begun,
+            _ => return dispatched,
         };
         let hub = &self.port.shared.hub;
         let sends = {
             let registry = hub.registry();
             if registry.is_settled() {
-                return begun;
+                return dispatched;
             }
             let message = |op: &Op| match op {
                 Op::Redis(op) => op.message().cloned(),
@@ -113,19 +118,19 @@ impl ClientState {
                 announced: registry.announced.last(),
             };
             if !sends.may_overtake(&registry) {
-                return begun;
+                return dispatched;
             }
             sends
         };
         world::mark!("pubsub: a write waits for a change of the subscribers");
-        let command = match self.alone(begun) {
+        let command = match self.alone(dispatched) {
             Dispatched::Write(write) => self.write_one(write),
             Dispatched::Later(_, command) => command,
             other => return other,
         };
-        let (hub, store) = (hub.clone(), self.store());
+        let (hub, context) = (hub.clone(), self.store());
         let command = async move {
-            match sends.wait(&hub, &store).await {
+            match sends.wait(&hub, &context).await {
                 Ok(()) => command.await,
                 Err(refusal) => Completion {
                     counted: true,

@@ -1,19 +1,19 @@
-//! The reply to EXEC, from the outcomes of its transaction.
+//! Assembles the reply to `EXEC` once the engine has returned the outcomes of the transaction.
 
 use crate::redis::command_context::CommandContext;
 use kv_redis::Reply;
 use kv_wire::api::Outcome;
 
-/// What the reply to EXEC is made of, besides the outcomes.
+/// The parts of the reply to `EXEC` that are known before the transaction is executed.
 pub(super) struct Queued {
-    /// A place for each command. The outcomes fill the empty ones.
+    /// One entry for each command. The outcomes fill those that are `None`, in order.
     pub(super) replies: Vec<Option<Reply>>,
-    /// So many outcomes come first, and are those of watched keys.
+    /// The number of watched keys. Their outcomes come first, and are not part of the reply.
     pub(super) expectations: usize,
 }
 
 impl Queued {
-    /// The reply to EXEC.
+    /// The reply to `EXEC`. It is a null array if a watched key has changed.
     pub(super) fn reply(self, outcomes: Vec<Outcome>) -> Reply {
         if outcomes.contains(&Outcome::Changed) {
             return Reply::NullArray;

@@ -1,4 +1,6 @@
-//! Consecutive reads of a connection. They take effect in their order, or at one moment.
+//! Executes the reads of a pipeline outside a burst. The connection collects consecutive reads and
+//! passes them here together. They take effect in their order, or at one moment. A read whose reply
+//! is long yields only the size, and the connection has it repeated when there is memory.
 
 use super::{ClientState, Completion, LongRead};
 use crate::redis::command_context::{CommandContext, PriorAttempt, ReadFailure};
@@ -12,9 +14,9 @@ use world::net::BoxFuture;
 pub(in crate::redis) struct Reads {
     all: VecDeque<Read>,
     read_only: bool,
-    /// An attempt to serve them together has come to little, and so would the next.
+    /// An attempt to serve the reads together has achieved little, and so would the next.
     has_failed: bool,
-    /// Of the first.
+    /// Set if a burst has already tried the first read.
     tried: Option<PriorAttempt>,
 }
 
@@ -25,82 +27,87 @@ impl Reads {
 }
 
 impl ClientState {
-    pub(in crate::redis) fn reads(&self, first: Read, tried: Option<PriorAttempt>) -> Reads {
+    /// Starts a series of reads with its first.
+    pub(in crate::redis) fn reads(&self, first: Read, prior_attempt: Option<PriorAttempt>) -> Reads {
         Reads {
             all: [first].into(),
             read_only: self.read_only,
             has_failed: false,
-            tried,
+            tried: prior_attempt,
         }
     }
 
-    /// Carries out the first reads, at least one. Returns the others too.
+    /// Executes the first reads of a series, at least one. Returns their completions, and the rest
+    /// of the series if any is left.
     pub(in crate::redis) fn read_some(
         &self,
         mut reads: Reads,
     ) -> BoxFuture<(Vec<Completion>, Option<Reads>)> {
-        let tried = reads.tried.take().filter(|tried| tried.stop.is_some());
-        let (store, read_only) = (self.store().after(tried), reads.read_only);
+        let prior_attempt = reads.tried.take().filter(|prior| prior.stop.is_some());
+        let (context, read_only) = (self.store().after(prior_attempt), reads.read_only);
         Box::pin(async move {
             let together = kv_engine::Reads {
                 reads: reads.all.make_contiguous(),
                 read_only,
                 has_failed: &mut reads.has_failed,
             };
-            let found = match tried {
-                Some(tried) => Vec::from_iter(tried.long.map(ReadFailure::Long).map(Err)),
-                None => store.read_some(together).await,
+            // What has failed in a burst is not tried together with others again: either the size
+            // of its long reply is known, or it goes alone.
+            let results = match prior_attempt {
+                Some(prior) => Vec::from_iter(prior.long.map(ReadFailure::Long).map(Err)),
+                None => context.read_some(together).await,
             };
-            if found.is_empty() {
+            if results.is_empty() {
                 let first = reads.all.pop_front().expect("there is at least one");
                 // Boxed, or the future of every GET would be larger.
-                let done = Box::pin(read_alone(&store, first, read_only)).await;
-                return (vec![done], (!reads.all.is_empty()).then_some(reads));
+                let completion = Box::pin(read_alone(&context, first, read_only)).await;
+                return (vec![completion], (!reads.all.is_empty()).then_some(reads));
             }
-            let mut done = Vec::<Completion>::with_capacity(found.len());
-            for found in found {
-                // A long one takes effect when it is repeated, so no short one may follow it.
-                let is_behind_long = done.last().is_some_and(Completion::is_unread);
-                if is_behind_long && !matches!(found, Err(ReadFailure::Long(_))) {
+            let mut completions = Vec::<Completion>::with_capacity(results.len());
+            for result in results {
+                // A long read takes effect when it is repeated, so no short one may follow it.
+                let is_after_long = completions.last().is_some_and(Completion::is_unread);
+                if is_after_long && !matches!(result, Err(ReadFailure::Long(_))) {
                     break;
                 }
                 let read = reads.all.pop_front().expect("one answer for each read");
-                done.push(match done.is_empty() {
-                    true => Completion::read(found, read, read_only),
-                    false => Completion::read_if_room(found, read, read_only, store.account()),
+                completions.push(match completions.is_empty() {
+                    true => Completion::read(result, read, read_only),
+                    false => Completion::read_if_room(result, read, read_only, context.account()),
                 });
             }
-            (done, (!reads.all.is_empty()).then_some(reads))
+            (completions, (!reads.all.is_empty()).then_some(reads))
         })
     }
 
-    /// Repeats a read whose reply is long. If that has become longer, it comes with a charge,
-    /// or `Err` has its bytes.
+    /// Repeats a read whose reply is long. A reply that has outgrown its reserved memory comes with
+    /// a charge. If there was no memory for that, `Err` has the reply's new size.
     pub(in crate::redis) async fn repeat(
         &self,
         long: &LongRead,
     ) -> Result<(Reply, Option<Box<Charge>>), usize> {
         world::mark!("read: a long one is repeated");
-        let (read, mut store) = (long.read.clone(), self.store());
+        let (read, mut context) = (long.read.clone(), self.store());
         if long.is_of_collection() || long.bytes > kv_redis::MAX_VALUE {
-            store = store.anew(std::time::Duration::ZERO);
+            context = context.anew(std::time::Duration::ZERO);
         }
-        let room = store.room(long.room());
-        match store.read(read, long.read_only, &room).await {
+        let budget = context.room(long.room());
+        match context.read(read, long.read_only, &budget).await {
             Ok(reply) | Err(ReadFailure::Error(reply)) => {
                 self.calls.count_long(&long.read, &reply);
-                Ok((reply, room.take()))
+                Ok((reply, budget.take()))
             }
             Err(ReadFailure::Long(bytes)) => Err(bytes),
         }
     }
 }
 
-async fn read_alone(store: &CommandContext, read: Read, read_only: bool) -> Completion {
-    let room = store.room(Threshold::LongReply.get());
-    let found = store.read(read.clone(), read_only, &room).await;
+/// Executes a read by itself. A long reply is kept if the server has memory for it at once.
+async fn read_alone(context: &CommandContext, read: Read, read_only: bool) -> Completion {
+    let budget = context.room(Threshold::LongReply.get());
+    let result = context.read(read.clone(), read_only, &budget).await;
     Completion {
-        memory: found.is_ok().then(|| room.take()).flatten(),
-        ..Completion::read(found, read, read_only)
+        memory: result.is_ok().then(|| budget.take()).flatten(),
+        ..Completion::read(result, read, read_only)
     }
 }

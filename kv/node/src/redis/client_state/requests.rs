@@ -1,4 +1,5 @@
-//! The requests of a [burst](super::burst), for the instruments and in case that they come back.
+//! Keeps the words of the requests in a [burst](super::burst) while the engine executes it. They
+//! are needed afterwards for the statistics, and to retry the requests that were not executed.
 
 use crate::redis::command_context::PriorAttempt;
 use crate::redis::instruments::Request;
@@ -6,19 +7,20 @@ use bytes::Bytes;
 use kv_redis::table::{Action, Command, Control};
 use std::ops::Range;
 
-/// Words for which an idle connection keeps room.
+/// The capacity, in words, that an idle connection keeps.
 const IDLE_WORDS: usize = 8;
 
-/// A request that has left its burst. Without a [`PriorAttempt`], it may begin the next.
+/// The words of a request that a burst gives back, and what the burst has tried. Without a
+/// [`PriorAttempt`], the request may join the next burst.
 pub(in crate::redis) type Unexecuted = (Vec<Bytes>, Option<PriorAttempt>);
 
 #[derive(Default)]
 pub(super) struct Requests {
-    /// Of all, one after the other.
+    /// The words of all requests in one vector, which saves an allocation for each.
     words: Vec<Bytes>,
-    /// Each with the place of its words.
+    /// The command of each request, with the range of its words.
     commands: Vec<(&'static Command, Range<usize>)>,
-    /// Bytes of their memory.
+    /// Bytes of memory that the words take.
     pub(super) bytes: usize,
 }
 
@@ -27,7 +29,7 @@ impl Requests {
         self.commands.len()
     }
 
-    /// Takes the words of a request, which have so many bytes.
+    /// Adds a request, and moves its words out of `words`. They take `bytes` of memory.
     pub(super) fn push(&mut self, command: &'static Command, words: &mut Vec<Bytes>, bytes: usize) {
         let first = self.words.len();
         self.words.append(words);
@@ -35,42 +37,44 @@ impl Requests {
         self.bytes += bytes;
     }
 
-    pub(super) fn get(&self, place: usize) -> Request<&[Bytes]> {
-        let (command, words) = self.commands[place].clone();
+    pub(super) fn get(&self, index: usize) -> Request<&[Bytes]> {
+        let (command, words) = self.commands[index].clone();
         let words = &self.words[words];
         Request { command, words }
     }
 
-    /// The place of the request whose reply ends what begins here: its own, or that of its `EXEC`.
+    /// The index of the last request that shares a result with the one at `first`: that of `EXEC`
+    /// if it is a `MULTI`, and otherwise `first` itself.
     pub(super) fn last_from(&self, first: usize) -> usize {
-        let is_exec = |place: &usize| self.control(*place) == Some(Control::Exec);
+        let is_exec = |index: &usize| self.control(*index) == Some(Control::Exec);
         match self.control(first) {
             Some(_) => (first..self.commands.len()).find(is_exec).unwrap_or(first),
             None => first,
         }
     }
 
-    fn control(&self, place: usize) -> Option<Control> {
-        match self.commands[place].0.action {
+    fn control(&self, index: usize) -> Option<Control> {
+        match self.commands[index].0.action {
             Action::Control(control) => Some(control),
             _ => None,
         }
     }
 
+    /// The requests strictly between two indexes, which are those that a transaction has queued.
     pub(super) fn between(&self, first: usize, last: usize) -> Vec<Request<&[Bytes]>> {
-        (first + 1..last).map(|place| self.get(place)).collect()
+        (first + 1..last).map(|index| self.get(index)).collect()
     }
 
-    /// Takes out those from a place on.
+    /// Removes the requests from index `first` on, and returns each with its prior attempt.
     pub(super) fn split_off(
         &mut self,
         first: usize,
-        tried: impl Fn(usize) -> Option<PriorAttempt>,
+        prior_attempt: impl Fn(usize) -> Option<PriorAttempt>,
     ) -> Vec<Unexecuted> {
-        let left = |place| (self.get(place).words.to_vec(), tried(place));
-        let left = (first..self.commands.len()).map(left).collect();
+        let unexecuted = |index| (self.get(index).words.to_vec(), prior_attempt(index));
+        let unexecuted = (first..self.commands.len()).map(unexecuted).collect();
         self.commands.truncate(first);
-        left
+        unexecuted
     }
 
     pub(super) fn clear(&mut self) {

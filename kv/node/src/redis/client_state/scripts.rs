@@ -1,4 +1,6 @@
-//! Scripts, and transactions that this server computes.
+//! Dispatches scripts, and the transactions that cannot be sent as one plain write, to the [script
+//! runner](crate::redis::scripts). That calls them [`Task`]s, and learns the connection's rights
+//! and context from a [`Caller`].
 
 use super::{ClientState, Completion, Dispatched, Phase, Script};
 use crate::redis::command_context::{Outcomes, only_reply};
@@ -12,31 +14,32 @@ use raft::measure::Limit;
 use world::account::Use;
 use world::net::BoxFuture;
 
+/// Counts in the metrics if an outcome shows that a limit was exceeded.
 fn count_limits(port: &Port, outcomes: &Outcomes) {
     if outcomes
         .iter()
         .flatten()
-        .any(|one| matches!(one, Outcome::TooLarge(_)))
+        .any(|outcome| matches!(outcome, Outcome::TooLarge(_)))
     {
         port.instruments.measures().hit(Limit::Script);
     }
 }
 
 impl ClientState {
-    /// This connection, for tasks that are begun now.
+    /// What the script runner needs of this connection, for tasks that begin now.
     fn caller(&self) -> Caller {
-        let (port, store) = (self.port.clone(), self.relay());
-        let keys = store.apart();
-        let ask = move |asked: Inquiry| -> BoxFuture<Reply> {
-            let (port, store) = (port.clone(), keys.apart());
+        let (port, context) = (self.port.clone(), self.relay());
+        let base = context.apart();
+        let ask = move |inquiry: Inquiry| -> BoxFuture<Reply> {
+            let (port, context) = (port.clone(), base.apart());
             Box::pin(async move {
-                let memory = &mut store.account().charge(Use::Listings);
+                let memory = &mut context.account().charge(Use::Listings);
                 remote::answer(
                     &port,
-                    &store,
-                    asked.database,
-                    asked.remote,
-                    &asked.args,
+                    &context,
+                    inquiry.database,
+                    inquiry.remote,
+                    &inquiry.args,
                     memory,
                 )
                 .await
@@ -44,7 +47,7 @@ impl ClientState {
         };
         let instruments = &self.port.instruments;
         Caller {
-            store,
+            store: context,
             rights: self.rights.clone(),
             from: self.from,
             denied: Box::new(self.denials("lua")),
@@ -56,7 +59,7 @@ impl ClientState {
         }
     }
 
-    /// Carries out tasks as one transaction.
+    /// Executes tasks as one transaction. If they are many, it is polled on the blocking pool.
     pub(super) fn compute(&self, tasks: Vec<Task>) -> impl Future<Output = Outcomes> + use<> {
         let (port, mut caller, is_long) = (self.port.clone(), self.caller(), are_many(tasks.len()));
         let has_scripts = tasks.iter().any(|task| matches!(task, Task::Script(_)));
@@ -73,6 +76,7 @@ impl ClientState {
         world::sync::apart(Box::pin(computing), move || is_long)
     }
 
+    /// Dispatches a task as a transaction, with no other command beside it.
     pub(super) fn compute_one(&self, task: Task) -> Dispatched {
         let outcomes = self.compute(vec![task]);
         self.later(Phase::Alone, async {
@@ -80,7 +84,8 @@ impl ClientState {
         })
     }
 
-    /// Begins a script. It goes alone if something has to happen right before or after it.
+    /// Dispatches a script. It may be executed together with consecutive scripts, unless a monitor
+    /// or a `maxmemory` limit needs something done right before or after it.
     pub(super) fn script(&self, task: Task) -> Dispatched {
         match self.port.instruments.monitors.any() || self.port.store.has_binding_limits() {
             true => self.compute_one(task),
@@ -88,32 +93,33 @@ impl ClientState {
         }
     }
 
-    /// Makes a script that was begun go alone.
-    pub(super) fn alone(&self, begun: Dispatched) -> Dispatched {
-        match begun {
+    /// Makes a dispatched script run with no other command beside it. Other commands are unchanged.
+    pub(super) fn alone(&self, dispatched: Dispatched) -> Dispatched {
+        match dispatched {
             Dispatched::Script(script) => self.compute_one(script.1),
             other => other,
         }
     }
 
-    /// Carries out the first scripts, at least one. Returns the others too.
+    /// Executes the first scripts of a pipeline, at least one. Returns their completions, and the
+    /// rest of the pipeline if any is left.
     pub(in crate::redis) fn run_some(
         &self,
-        mut all: Pipeline,
+        mut pipeline: Pipeline,
     ) -> BoxFuture<(Vec<Completion>, Option<Pipeline>)> {
         let port = self.port.clone();
         Box::pin(async move {
-            let done = |outcomes: Outcomes| {
+            let complete = |outcomes: Outcomes| {
                 count_limits(&port, &outcomes);
                 Completion {
                     counted: true,
                     ..Completion::reply(outcomes.map_or_else(|error| error, only_reply))
                 }
             };
-            let first = port.shared.scripts.perform_some(&mut all).await;
+            let first = port.shared.scripts.perform_some(&mut pipeline).await;
             (
-                first.into_iter().map(done).collect(),
-                (!all.is_empty()).then_some(all),
+                first.into_iter().map(complete).collect(),
+                (!pipeline.is_empty()).then_some(pipeline),
             )
         })
     }

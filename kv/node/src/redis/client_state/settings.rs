@@ -1,5 +1,6 @@
-//! Commands about the connection itself: HELLO, AUTH, CLIENT and others that need neither keys nor
-//! other servers.
+//! Answers the commands about the connection or this server, such as `HELLO`, `SELECT`, `CLIENT`
+//! and `CONFIG`. Dispatch calls it for every [`Local`] command. Most are answered at once, since
+//! they need neither keys nor other servers. [`ClientState::configure`] takes the exceptions.
 
 use super::{ClientState, Dispatched, Phase};
 use crate::redis::command_context::Kind;
@@ -26,7 +27,7 @@ impl ClientState {
             Local::Help => commands::help(command),
             Local::Hello => self.hello(args),
             Local::Auth => self.auth(args),
-            Local::Acl(asked) => self.answer_acl(asked, args),
+            Local::Acl(subcommand) => self.answer_acl(subcommand, args),
             Local::Select => {
                 database::parse(&args[0]).map_or_else(|error| error, |number| self.select(number))
             }
@@ -38,7 +39,7 @@ impl ClientState {
                 self.watched.clear();
                 Reply::ok()
             }
-            Local::Client(asked) => self.client_command(asked, &request[1..]),
+            Local::Client(subcommand) => self.client_command(subcommand, &request[1..]),
             Local::Command(query) => commands::answer(query, args),
             Local::ConfigGet => {
                 info::config(&self.port, args, self.port.store.limit(self.database), None)
@@ -53,7 +54,7 @@ impl ClientState {
                     .shrink(self.port.instruments.most_tracked());
                 reply
             }
-            Local::Instrument(asked) => self.port.instruments.answer(asked, args),
+            Local::Instrument(subcommand) => self.port.instruments.answer(subcommand, args),
             Local::Kill(killed) => self.port.shared.scripts.kill(killed, &self.rights),
             Local::MemoryStats => info::memory_stats(),
             Local::Monitor => self.monitor(),
@@ -87,7 +88,8 @@ impl ClientState {
         }
     }
 
-    /// What is acknowledged is on the disks of a majority, so no `timeout` is waited for.
+    /// The number of followers that `WAIT` and `WAITAOF` report. An acknowledged write is on the
+    /// disks of a majority already, so `timeout` is only validated.
     fn synced_followers(&self, timeout: &Bytes) -> Result<Reply, Reply> {
         match number::integer(timeout) {
             None => Err(Reply::error("timeout is not an integer or out of range")),
@@ -96,22 +98,23 @@ impl ClientState {
         }
     }
 
-    /// Begins a command that outside of a transaction needs other servers.
+    /// Dispatches a local command that may need other servers, outside a transaction. `None` means
+    /// that this request needs none, and goes to [`ClientState::answer`].
     pub(super) fn configure(&mut self, local: Local, args: &[Bytes]) -> Option<Dispatched> {
         match local {
             Local::ConfigGet => self.get_settings(args),
             Local::Instrument(Instrument::ConfigSet) => self
                 .set_settings(args)
                 .unwrap_or_else(|error| Some(self.now(error))),
-            Local::Acl(asked @ (Acl::SetUser | Acl::DelUser)) => {
-                Some(self.change_users(asked, args))
+            Local::Acl(subcommand @ (Acl::SetUser | Acl::DelUser)) => {
+                Some(self.change_users(subcommand, args))
             }
             Local::Client(Client::Tracking) => Some(self.begin_tracking(args)),
             _ => None,
         }
     }
 
-    /// `None`: it names no setting that the shards keep.
+    /// Dispatches a `CONFIG GET`. `None` if it names no setting that is stored in the shards.
     fn get_settings(&self, args: &[Bytes]) -> Option<Dispatched> {
         let names = |name: &&str| {
             args.iter()
@@ -128,25 +131,26 @@ impl ClientState {
         (of_limit || of_classes).then(|| self.later(Phase::Alone, get))
     }
 
-    /// The same for CONFIG SET.
+    /// Dispatches a `CONFIG SET`. `Ok(None)` if it names no setting that is stored in the shards.
+    /// Otherwise its other settings are applied to this server first.
     fn set_settings(&self, args: &[Bytes]) -> Result<Option<Dispatched>, Reply> {
-        let mut own = info::changes(&self.port, args, &[]);
-        let (classes, limit) = (setting::take(&mut own)?, eviction::Change::take(&mut own)?);
+        let mut changes = info::changes(&self.port, args, &[]);
+        let (classes, limit) = (setting::take(&mut changes)?, eviction::Change::take(&mut changes)?);
         let limit = Some(limit).filter(|limit| *limit != Default::default());
         if classes.is_none() && limit.is_none() {
             return Ok(None);
         } else if let error @ Reply::Error(_) =
-            self.port.instruments.answer(Instrument::ConfigSet, &own)
+            self.port.instruments.answer(Instrument::ConfigSet, &changes)
         {
             return Err(error);
         }
-        let (store, database) = (self.store(), self.database);
+        let (context, database) = (self.store(), self.database);
         let set = async move {
             if let Some(limit) = limit {
-                limit.make(&store, database).await?;
+                limit.make(&context, database).await?;
             }
             match classes {
-                Some(classes) => setting::set(&store, classes).await,
+                Some(classes) => setting::set(&context, classes).await,
                 None => Ok(Reply::ok()),
             }
         };
@@ -155,7 +159,7 @@ impl ClientState {
         })))
     }
 
-    /// RESET: the connection is as a new one.
+    /// Executes `RESET`, which makes the connection like a new one.
     pub(super) fn reset(&mut self) -> Reply {
         self.transaction = None;
         self.watched.clear();
@@ -202,6 +206,7 @@ impl ClientState {
         lock(&self.client.shown).protocol = protocol;
     }
 
+    /// Answers `HELLO`. If the request has logged in, `args` comes without its option `AUTH`.
     pub(super) fn hello(&mut self, args: &[Bytes]) -> Reply {
         let mut rest = args;
         let mut protocol = self.protocol;
@@ -269,10 +274,10 @@ impl ClientState {
         Ok(())
     }
 
-    /// `args`: those of CLIENT, the subcommand first.
-    fn client_command(&mut self, asked: Client, args: &[Bytes]) -> Reply {
+    /// Answers a subcommand of `CLIENT`. `args` begins with the subcommand's name.
+    fn client_command(&mut self, subcommand: Client, args: &[Bytes]) -> Reply {
         let rest = &args[1..];
-        match asked {
+        match subcommand {
             Client::Id => Reply::Integer(self.client.id as i64),
             Client::GetName => match lock(&self.client.shown).name.clone() {
                 name if name.is_empty() => Reply::Null,
@@ -291,10 +296,10 @@ impl ClientState {
                     ));
                 }
                 let value = Bytes::copy_from_slice(value);
-                let mut shown = lock(&self.client.shown);
+                let mut info = lock(&self.client.shown);
                 match &attribute.to_ascii_lowercase()[..] {
-                    b"lib-name" => shown.library = value,
-                    b"lib-ver" => shown.library_version = value,
+                    b"lib-name" => info.library = value,
+                    b"lib-ver" => info.library_version = value,
                     _ => {
                         let attribute = attribute.escape_ascii();
                         return Reply::error(format_args!("Unrecognized option '{attribute}'"));
@@ -335,6 +340,7 @@ impl ClientState {
     }
 }
 
+/// Whether a text may be the name of a client or of its library.
 fn is_word(text: &[u8]) -> bool {
     text.len() <= MAX_NAME && text.iter().all(u8::is_ascii_graphic)
 }

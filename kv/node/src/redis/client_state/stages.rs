@@ -1,4 +1,7 @@
-//! The stages of a request: begun, done, shown.
+//! The forms that a request takes between the client state and its connection.
+//! [`ClientState::begin`](super::ClientState::begin) turns it into a [`Dispatched`] command.
+//! Executing that yields a [`Completion`], and [`ClientState::finish`](super::ClientState::finish)
+//! turns this into the [`Output`] for the socket.
 
 use super::change::Change;
 use super::queued::Queued;
@@ -12,47 +15,50 @@ use world::account::{Account, Charge, Need, Use};
 use world::clock::{Duration, Instant};
 use world::net::BoxFuture;
 
-/// A reply of up to so many bytes is covered by what its command has in its connection's memory.
+/// A reply of up to this many bytes needs no charge: the memory that the connection counts for each
+/// command covers it.
 pub(in crate::redis) const TINY: usize = 512;
-/// Most bytes that are kept free for the growth of a long reply, besides a share of its own.
+/// The most bytes reserved for the growth of a long reply, besides a 32nd of its size.
 const MAX_SLACK: usize = 2 << 20;
 
-/// Which commands may be under way at once. The reply to each is as if the one before was done.
+/// Which commands of a connection may be under way at once. Each must still get the reply that it
+/// would get if the one before had ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::redis) enum Phase {
     /// Nothing is under way that others must wait for.
     Any,
     /// Writes: they take effect in the order in which they are begun.
     Write,
-    /// The same on the cluster port, for those that it carries to any group.
+    /// Writes that the cluster port forwards to any group. They keep their order among themselves.
     Relay,
-    /// Reads: likewise, or at one moment.
+    /// Reads: they take effect in the order in which they are begun, or at one moment.
     Read,
-    /// Scripts: likewise.
+    /// Scripts: they take effect in the order in which they are begun.
     Script,
     /// One command at a time.
     Alone,
 }
 
 impl Phase {
+    /// Whether a command of phase `next` may begin while commands of this phase are under way.
     pub(in crate::redis) fn goes_with(self, next: Phase) -> bool {
         self == Phase::Any || (self == next && self != Phase::Alone)
     }
 }
 
-/// What became of a request.
+/// A request after its dispatch: either its reply, or the work that remains.
 pub(in crate::redis) enum Dispatched {
-    /// It is answered at once.
+    /// The request is answered at once.
     Now(Completion),
-    /// It is answered, and then the connection ends.
+    /// The request is answered at once, and then the connection ends.
     Quit(Completion),
-    /// It is carried out when the future is polled.
+    /// The command is executed when the connection polls the future, in this phase.
     Later(Phase, BoxFuture<Completion>),
-    /// A read that may share a query with its neighbours: see `Session::read_some`.
+    /// A read that may share a query with its neighbours: see `ClientState::read_some`.
     Read(Read, Option<PriorAttempt>),
-    /// A write that may share an entry with its neighbours: see `Session::write_each`.
+    /// A write that may share a log entry with its neighbours: see `ClientState::write_each`.
     Write(PipelinedWrite),
-    /// A script that may share a round with its neighbours: see `Session::run_some`.
+    /// A script that may be executed together with its neighbours: see `ClientState::run_some`.
     Script(Box<Script>),
 }
 
@@ -62,46 +68,51 @@ pub(in crate::redis) struct Script(pub(in crate::redis) Caller, pub(in crate::re
 /// A command that writes, or a transaction. Its reply is short.
 pub(in crate::redis) struct PipelinedWrite {
     pub(in crate::redis) ops: Vec<Op>,
-    /// Of a transaction.
+    /// Set if the write is a transaction.
     pub(super) queued: Option<Box<Queued>>,
+    /// Set if a burst has already tried the write.
     pub(super) tried: Option<PriorAttempt>,
+    /// Set if the write pops elements, which go back unless its reply is sent.
     pub(super) pop: Option<Pop>,
 }
 
-/// A reply, and what the connection remembers from now on.
+/// A command that has ended: its reply, and what it changes in the connection's state.
 pub(in crate::redis) struct Completion {
     pub(super) reply: Output,
     /// Boxed, like a long read, because queues of replies move this around.
     pub(super) change: Option<Box<Change>>,
+    /// The command was under way, so `finish` has to record its end. False if it was answered at
+    /// once.
     pub(super) counted: bool,
     /// When a command that was under way had its reply.
     pub(in crate::redis) ready: Option<Instant>,
-    /// How long it was blocked.
+    /// How long the command was blocked, which does not count as latency.
     pub(super) waited: Duration,
-    /// The memory of a reply above [`TINY`], until that is in the outbox.
+    /// The charge for a reply above [`TINY_REPLY`], until the reply is in the outbox.
     pub(super) memory: Option<Box<Charge>>,
-    /// The pop whose reply it is.
+    /// The pop whose elements the reply has. They go back unless the reply is sent.
     pub(in crate::redis) pop: Option<Pop>,
 }
 
 impl LongRead {
-    /// Whether finding the length of its reply takes as long as making that.
+    /// Whether finding the size of the reply takes as long as making the reply.
     pub(super) fn is_of_collection(&self) -> bool {
         matches!(self.read, Read::Words(_) | Read::Dump(_))
     }
 
-    /// Bytes that its next reply may have. Without slack, keys that grow all the time would never
-    /// be read.
+    /// Bytes to reserve for the repeated read. Without slack, keys that grow all the time would
+    /// never be read.
     pub(super) fn room(&self) -> usize {
         self.bytes + self.slack
     }
 
-    /// For a reply that a connection cannot hold with its slack. False if it had none.
+    /// Drops the slack, for a reply that a connection cannot hold with it. False if there was none.
     pub(in crate::redis) fn give_up_slack(&mut self) -> bool {
         std::mem::take(&mut self.slack) > 0
     }
 
-    /// Takes in that its reply had no room again.
+    /// Records that the reply has outgrown its memory again, and has `bytes` now. The faster it
+    /// grows, the more slack it gets.
     pub(in crate::redis) fn has_grown(&mut self, bytes: usize) {
         let growth = bytes.saturating_sub(self.bytes);
         (self.bytes, self.slack) = (bytes, bytes / 32 + (2 * growth).min(MAX_SLACK));
@@ -110,11 +121,11 @@ impl LongRead {
 
 /// What is sent for a command.
 pub(in crate::redis) enum Output {
-    /// This reply.
+    /// A reply that is made already.
     Reply(Reply),
     /// The reply to a read that is repeated when there is memory for it.
     Long(Box<LongRead>),
-    /// Lists for a subscriber, which it gets even if it wants no replies.
+    /// Push messages, which the client gets even if it has asked for no replies.
     Pushes(Vec<Vec<Reply>>),
 }
 
@@ -126,7 +137,7 @@ impl Output {
         }
     }
 
-    /// Bytes that it takes on the wire at most, about.
+    /// Roughly the most bytes that the output takes on the wire.
     pub(in crate::redis) fn size(&self) -> usize {
         match self {
             Output::Reply(reply) => reply.size(),
@@ -136,17 +147,18 @@ impl Output {
     }
 }
 
-/// A read with a long reply.
+/// A read that has to be repeated when there is memory for its long reply.
 pub(in crate::redis) struct LongRead {
-    /// Bytes of the reply.
+    /// The size of the reply at the last attempt.
     pub(in crate::redis) bytes: usize,
+    /// Further bytes to reserve, in case the reply grows.
     slack: usize,
     pub(super) read: Read,
     pub(super) read_only: bool,
 }
 
 impl Completion {
-    /// A command whose reply may have been collected under this charge.
+    /// The completion of a command whose reply may have been collected under the charge `memory`.
     pub(super) fn of_listing(reply: Reply, memory: Charge) -> Completion {
         Completion {
             memory: (memory.bytes() > 0).then(|| Box::new(memory)),
@@ -154,7 +166,7 @@ impl Completion {
         }
     }
 
-    /// Bytes of the reply, if it is there.
+    /// Bytes of the reply, or 0 for pushes and for a read that has yet to be repeated.
     pub(in crate::redis) fn size(&self) -> usize {
         self.reply.reply().map_or(0, Reply::size)
     }
@@ -170,32 +182,34 @@ impl Completion {
         }
     }
 
-    /// That of a read behind the first of a pipeline. Without room for its reply, it is repeated.
+    /// The completion of a read that is not the first of those executed together. If the server has
+    /// no memory to spare for its reply, that is dropped, and the read is repeated later.
     pub(super) fn read_if_room(
-        found: Result<Reply, ReadFailure>,
+        result: Result<Reply, ReadFailure>,
         read: Read,
         read_only: bool,
         account: &Account,
     ) -> Completion {
-        let bytes = found.as_ref().map_or(0, Reply::size);
+        let bytes = result.as_ref().map_or(0, Reply::size);
         if bytes <= TINY {
-            return Completion::read(found, read, read_only);
+            return Completion::read(result, read, read_only);
         }
         let mut memory = account.charge(Use::Replies);
         match memory.try_grow(bytes, Need::Spare) {
             true => Completion {
                 memory: Some(memory.into()),
-                ..Completion::read(found, read, read_only)
+                ..Completion::read(result, read, read_only)
             },
             false => Completion::read(Err(ReadFailure::Long(bytes)), read, read_only),
         }
     }
 
-    /// Whether it is a read that has yet to be repeated.
+    /// Whether the command is a read that has yet to be repeated.
     pub(in crate::redis) fn is_unread(&self) -> bool {
         matches!(self.reply, Output::Long(_))
     }
 
+    /// The completion of a command that is answered at once.
     pub(in crate::redis) fn reply(reply: Reply) -> Completion {
         Completion {
             reply: Output::Reply(reply),
@@ -208,7 +222,7 @@ impl Completion {
         }
     }
 
-    /// That of a command which was under way.
+    /// The completion of a command that was under way.
     pub(super) fn counted(reply: Reply) -> Completion {
         Completion {
             counted: true,
@@ -216,19 +230,20 @@ impl Completion {
         }
     }
 
-    /// The same as the reply to a pop, if it is one.
+    /// Attaches the command's pop, if it has one and the reply has elements.
     pub(in crate::redis) fn of_pop(mut self, pop: Option<Pop>) -> Completion {
         self.pop = (pop.zip(self.reply.reply())).and_then(|(pop, reply)| pop.replied(reply));
         self
     }
 
-    /// That of a read that has found this.
+    /// The completion of a read with this result. If the reply was too long, it keeps the read so
+    /// that it can be repeated.
     pub(super) fn read(
-        found: Result<Reply, ReadFailure>,
+        result: Result<Reply, ReadFailure>,
         read: Read,
         read_only: bool,
     ) -> Completion {
-        let reply = match found {
+        let reply = match result {
             Ok(reply) | Err(ReadFailure::Error(reply)) => Output::Reply(reply),
             Err(ReadFailure::Long(bytes)) => Output::Long(Box::new(LongRead {
                 bytes,

@@ -1,4 +1,6 @@
-//! SUBSCRIBE and its relatives: the channels of one connection.
+//! The subscriptions of one connection: executes `SUBSCRIBE` and its relatives, and hands the
+//! connection the messages to send. The server's [`Hub`] registers the subscriptions with the
+//! shards, and puts arriving messages into the connection's [`Mailbox`].
 
 use super::change::Change;
 use super::{ClientState, Completion, Dispatched, Output, Phase};
@@ -21,12 +23,13 @@ use world::sync::lock;
 /// Longest pattern, bytes. Every member matches it against each message of its shards.
 const MAX_PATTERN: usize = 1 << 10;
 
-/// A connection's part in the hub.
+/// A connection's subscriptions. Dropping it removes them from the hub.
 pub(super) struct Subscriber {
     hub: Arc<Hub>,
     mailbox: Arc<Mailbox>,
+    /// The channels and patterns that the connection has subscribed to.
     filters: BTreeSet<Filter>,
-    /// How many it has of each [`Kind`].
+    /// The number of filters of each [`Kind`].
     counts: [usize; 3],
 }
 
@@ -37,15 +40,16 @@ impl Drop for Subscriber {
 }
 
 impl Subscriber {
+    /// Removes filters here and from the hub, without waiting for the shards.
     fn give_up(&mut self, filters: Vec<Filter>) {
         for filter in &filters {
             self.counts[filter.kind as usize] -= usize::from(self.filters.remove(filter));
         }
         self.hub
-            .change(|all| drop(all.leave(&self.mailbox, filters)));
+            .change(|registry| drop(registry.leave(&self.mailbox, filters)));
     }
 
-    /// The number in a confirmation.
+    /// The number of subscriptions that a confirmation of this kind reports.
     fn count(&self, kind: Kind) -> usize {
         let [patterns, channels, sharded] = self.counts;
         if kind == Kind::Sharded {
@@ -60,7 +64,7 @@ fn confirmation(word: String, name: Option<Bytes>, count: usize) -> Vec<Reply> {
     vec![Reply::bulk(word), Reply::value(name), Reply::count(count)]
 }
 
-/// A command that shows this, and after which the connection lacks these filters.
+/// The completion of a command with this output, after which the connection drops these filters.
 fn done(reply: Output, dropped: Vec<Filter>) -> Completion {
     Completion {
         reply,
@@ -70,7 +74,8 @@ fn done(reply: Output, dropped: Vec<Filter>) -> Completion {
     }
 }
 
-/// Every user may have the events of a Sentinel port.
+/// Checks that a channel or pattern is valid, and that the user may listen to it. Every user may
+/// hear the events of a Sentinel port.
 fn check_filter(port: &Port, rights: &Rights, kind: Kind, name: &[u8]) -> Result<(), Reply> {
     check_key(name).map_err(Reply::error)?;
     match kind {
@@ -85,7 +90,7 @@ fn check_filter(port: &Port, rights: &Rights, kind: Kind, name: &[u8]) -> Result
 
 fn asked(request: &[Bytes]) -> Option<Pubsub> {
     match table::named(request)?.action {
-        Action::Remote(Remote::Pubsub(asked)) => Some(asked),
+        Action::Remote(Remote::Pubsub(action)) => Some(action),
         _ => None,
     }
 }
@@ -125,6 +130,8 @@ impl ClientState {
         })
     }
 
+    /// Dispatches a command that subscribes. It is confirmed only once the shards have the
+    /// subscriptions, so the client misses no message that is published afterwards.
     pub(super) fn subscribe(&mut self, kind: Kind, names: &[Bytes]) -> Dispatched {
         if let Err(refusal) = names
             .iter()
@@ -133,10 +140,10 @@ impl ClientState {
             return self.now(refusal);
         }
         let is_sentinel = self.port.is_sentinel;
-        let is_told =
+        let hears_sentinel =
             is_sentinel || kind == Kind::Channel && names.iter().any(|name| name == SWITCH);
-        let sentinel = is_told.then(|| self.port.shared.sentinel.clone());
-        let (store, own) = (self.store(), self.subscriber());
+        let sentinel = hears_sentinel.then(|| self.port.shared.sentinel.clone());
+        let (context, subscriber) = (self.store(), self.subscriber());
         let (mut new, mut confirmations) = (Vec::new(), Vec::new());
         for name in names {
             // A copy: the request's buffer is not kept.
@@ -144,17 +151,18 @@ impl ClientState {
                 kind,
                 name: Bytes::copy_from_slice(name),
             };
-            if own.filters.insert(filter.clone()) {
-                own.counts[kind as usize] += 1;
+            if subscriber.filters.insert(filter.clone()) {
+                subscriber.counts[kind as usize] += 1;
                 new.push(filter);
             }
             confirmations.push(confirmation(
                 kind.word("subscribe"),
                 Some(name.clone()),
-                own.count(kind),
+                subscriber.count(kind),
             ));
         }
-        let (hub, mailbox) = (own.hub.clone(), own.mailbox.clone());
+        let (hub, mailbox) = (subscriber.hub.clone(), subscriber.mailbox.clone());
+        // No message for a new filter may reach the client before the confirmation.
         mailbox.pause(new.iter().cloned());
         let announced =
             (self.announced.take()).unwrap_or_else(|| hub.announce(new.iter().cloned()));
@@ -164,9 +172,9 @@ impl ClientState {
                 let shards = if is_sentinel {
                     1
                 } else {
-                    store.shards().await?
+                    context.shards().await?
                 };
-                let registered = hub.change(|all| all.join(&mailbox, new.clone(), shards));
+                let registered = hub.change(|registry| registry.join(&mailbox, new.clone(), shards));
                 drop(announced);
                 sentinel.inspect(|sentinel| sentinel.watch());
                 let (mut registered, mut later) = (registered.map_err(Reply::error)?, None);
@@ -175,12 +183,12 @@ impl ClientState {
                     let before = hub.registry().backlog();
                     match later
                         .as_ref()
-                        .unwrap_or(&store)
+                        .unwrap_or(&context)
                         .in_time(&mut registered)
                         .await
                     {
                         Err(_) if before.is_some() && before != hub.registry().backlog() => {
-                            later = Some(store.anew(store.timeout()));
+                            later = Some(context.anew(context.timeout()));
                         }
                         outcome => break outcome?,
                     }
@@ -189,6 +197,7 @@ impl ClientState {
             };
             match join.await {
                 Ok(()) => {
+                    // Earlier messages precede the confirmation.
                     mailbox.drained().await;
                     done(Output::Pushes(confirmations), Vec::new())
                 }
@@ -198,17 +207,19 @@ impl ClientState {
         Dispatched::Later(Phase::Alone, Box::pin(command))
     }
 
+    /// Dispatches a command that unsubscribes from these names, or without names from all of its
+    /// kind.
     pub(super) fn unsubscribe(&mut self, kind: Kind, mut names: Vec<Bytes>) -> Dispatched {
-        let (store, own) = (self.store(), self.subscriber());
+        let (context, subscriber) = (self.store(), self.subscriber());
         if names.is_empty() {
-            let all = own.filters.iter().filter(|filter| filter.kind == kind);
-            names.extend(all.map(|filter| filter.name.clone()));
+            let of_kind = subscriber.filters.iter().filter(|filter| filter.kind == kind);
+            names.extend(of_kind.map(|filter| filter.name.clone()));
         }
         let (word, mut dropped) = (kind.word("unsubscribe"), BTreeSet::new());
         let mut confirmations = Vec::new();
         for name in names {
             dropped.extend(
-                own.filters
+                subscriber.filters
                     .get(&Filter {
                         kind,
                         name: name.clone(),
@@ -218,34 +229,37 @@ impl ClientState {
             confirmations.push(confirmation(
                 word.clone(),
                 Some(name),
-                own.count(kind) - dropped.len(),
+                subscriber.count(kind) - dropped.len(),
             ));
         }
         if confirmations.is_empty() {
-            confirmations.push(confirmation(word, None, own.count(kind)));
+            confirmations.push(confirmation(word, None, subscriber.count(kind)));
         }
-        let (dropped, mailbox) = (Vec::from_iter(dropped), own.mailbox.clone());
-        let registered = own.hub.change(|all| all.leave(&mailbox, dropped.clone()));
+        let (dropped, mailbox) = (Vec::from_iter(dropped), subscriber.mailbox.clone());
+        let registered = subscriber.hub.change(|registry| registry.leave(&mailbox, dropped.clone()));
         let command = async move {
-            // It holds for the client in any case. A group that is down hears of it later.
-            let _ = store.in_time(registered).await;
+            // The command succeeds for the client in any case. A group that is down hears of it
+            // later.
+            let _ = context.in_time(registered).await;
             mailbox.drained().await;
             done(Output::Pushes(confirmations), dropped)
         };
         Dispatched::Later(Phase::Alone, Box::pin(command))
     }
 
-    /// Ends a command about channels, after which the connection lacks these filters.
+    /// Ends a command that subscribes or unsubscribes: drops these filters, and lets the messages
+    /// through that have waited for the confirmation.
     pub(super) fn confirm(&mut self, dropped: Vec<Filter>) {
-        let own = self.subscriber();
-        own.give_up(dropped);
-        own.mailbox.resume();
-        let counts = own.counts;
+        let subscriber = self.subscriber();
+        subscriber.give_up(dropped);
+        subscriber.mailbox.resume();
+        let counts = subscriber.counts;
         lock(&self.client.shown).filters = counts;
-        self.subscriber.take_if(|own| own.filters.is_empty());
+        self.subscriber.take_if(|subscriber| subscriber.filters.is_empty());
     }
 
-    /// The reply to a command that a subscriber of RESP2 could not tell from a message.
+    /// Restricts a RESP2 subscriber, which could not tell ordinary replies from messages. Returns
+    /// the reply that it gets instead, or `None` if the command may be dispatched.
     pub(super) fn while_subscribed(&self, command: &Command, request: &[Bytes]) -> Option<Reply> {
         match (command.action, request) {
             _ if self.subscriber.is_none() || self.protocol == Protocol::V3 => None,
@@ -267,19 +281,20 @@ impl ClientState {
         self.subscriber.is_some()
     }
 
-    /// Whether it has lost no message. The task is woken by the next one.
+    /// Whether the connection has lost no message. Also has the task woken by the next message.
     pub(in crate::redis) fn keeps_up(&self, cx: &Context<'_>) -> bool {
         self.subscriber
             .as_ref()
-            .is_none_or(|own| own.mailbox.is_open(cx))
+            .is_none_or(|subscriber| subscriber.mailbox.is_open(cx))
     }
 
-    /// The next message that the user may read. The error: it may not listen any more.
+    /// The next message that the user may read, or `None` if none is waiting. `Err` means that the
+    /// user has lost the right to listen, and the connection must end.
     pub(in crate::redis) fn next_message(&self) -> Option<Result<Output, ()>> {
-        let own = self.subscriber.as_ref()?;
+        let subscriber = self.subscriber.as_ref()?;
         loop {
-            let delivery = own.mailbox.take()?;
-            let Some(Filter { kind, name }) = own.filters.get(&delivery.filter) else {
+            let delivery = subscriber.mailbox.take()?;
+            let Some(Filter { kind, name }) = subscriber.filters.get(&delivery.filter) else {
                 continue;
             };
             let may_listen =

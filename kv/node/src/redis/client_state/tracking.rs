@@ -1,4 +1,6 @@
-//! `CLIENT TRACKING` and its relatives: the modes of a connection, and its messages.
+//! Executes `CLIENT TRACKING` and its relatives, which set up client-side caching, and hands the
+//! connection the invalidations to send. What tracking means for other commands is in
+//! [`echoes`](super::echoes).
 
 use super::change::Change;
 use super::echoes::{Mode, Tracked};
@@ -15,7 +17,7 @@ use world::account::Use;
 use world::net::FLOOR;
 use world::sync::lock;
 
-/// Most bytes of the prefixes of a connection, with some on top of each.
+/// The most bytes of prefixes that a connection may have, with a small overhead for each.
 const MAX_PREFIXES: usize = 64 << 10;
 /// Bytes of memory that a prefix takes besides its text.
 const PREFIX_BYTES: usize = 256;
@@ -28,6 +30,7 @@ struct TrackingOptions {
     broadcast: bool,
     opt_in: bool,
     opt_out: bool,
+    /// `NOLOOP`.
     is_quiet: bool,
 }
 
@@ -37,29 +40,29 @@ fn refuse<T>(why: impl std::fmt::Display) -> Result<T, Reply> {
 
 impl TrackingOptions {
     fn parse(args: &[Bytes]) -> Result<TrackingOptions, Reply> {
-        let (mut asked, mut rest) = (TrackingOptions::default(), args.iter());
+        let (mut options, mut rest) = (TrackingOptions::default(), args.iter());
         while let Some(option) = rest.next() {
             let mut value = || rest.next().ok_or_else(|| Reply::error("syntax error"));
             match &option.to_ascii_lowercase()[..] {
-                b"redirect" if asked.redirect.is_some() => {
+                b"redirect" if options.redirect.is_some() => {
                     return refuse("A client can only redirect to a single other client");
                 }
                 b"redirect" => {
-                    asked.redirect =
+                    options.redirect =
                         Some(number::integer(value()?).ok_or_else(not_an_integer)? as u64)
                 }
-                b"prefix" => asked.prefixes.push(Bytes::copy_from_slice(value()?)),
-                b"bcast" => asked.broadcast = true,
-                b"optin" => asked.opt_in = true,
-                b"optout" => asked.opt_out = true,
-                b"noloop" => asked.is_quiet = true,
+                b"prefix" => options.prefixes.push(Bytes::copy_from_slice(value()?)),
+                b"bcast" => options.broadcast = true,
+                b"optin" => options.opt_in = true,
+                b"optout" => options.opt_out = true,
+                b"noloop" => options.is_quiet = true,
                 _ => return refuse("syntax error"),
             }
         }
-        Ok(asked)
+        Ok(options)
     }
 
-    /// Its mode, for a connection that is in one already, or in none.
+    /// The mode that the options ask for. `before` is the present mode, if tracking is on already.
     fn mode(&self, before: Option<Mode>) -> Result<Mode, Reply> {
         let switch = |what| {
             refuse(format_args!(
@@ -85,9 +88,10 @@ impl TrackingOptions {
         }
     }
 
-    /// Its prefixes, and those of before.
-    fn prefixes(&self, mut all: BTreeSet<Bytes>) -> Result<BTreeSet<Bytes>, Reply> {
-        let bytes: usize = all
+    /// Adds the prefixes of the options to those that the connection has, if they fit and none
+    /// overlap.
+    fn prefixes(&self, mut prefixes: BTreeSet<Bytes>) -> Result<BTreeSet<Bytes>, Reply> {
+        let bytes: usize = prefixes
             .iter()
             .chain(&self.prefixes)
             .map(|prefix| prefix.len() + 16)
@@ -97,28 +101,30 @@ impl TrackingOptions {
                 "the prefixes of a connection may have {MAX_PREFIXES} bytes, not {bytes}"
             ));
         }
-        for (at, own) in self.prefixes.iter().enumerate() {
-            let earlier = all.iter().map(|other| ("an existing", other));
+        for (at, new) in self.prefixes.iter().enumerate() {
+            let earlier = prefixes.iter().map(|other| ("an existing", other));
             let mut others = earlier.chain(
                 self.prefixes[at + 1..]
                     .iter()
                     .map(|other| ("another provided", other)),
             );
             if let Some((which, other)) =
-                others.find(|(_, other)| own.starts_with(other) || other.starts_with(own))
+                others.find(|(_, other)| new.starts_with(other) || other.starts_with(new))
             {
-                let (own, other) = (own.escape_ascii(), other.escape_ascii());
+                let (new, other) = (new.escape_ascii(), other.escape_ascii());
                 return refuse(format_args!(
-                    "Prefix '{own}' overlaps with {which} prefix '{other}'. Prefixes for a single client must not overlap."
+                    "Prefix '{new}' overlaps with {which} prefix '{other}'. Prefixes for a single client must not overlap."
                 ));
             }
         }
-        all.extend(self.prefixes.iter().cloned());
-        all.extend((self.broadcast && self.prefixes.is_empty()).then(Bytes::new));
-        Ok(all)
+        prefixes.extend(self.prefixes.iter().cloned());
+        // `BCAST` without a prefix covers all keys.
+        prefixes.extend((self.broadcast && self.prefixes.is_empty()).then(Bytes::new));
+        Ok(prefixes)
     }
 }
 
+/// The names of an invalidation as a reply. Null stands for all keys.
 fn shown(names: Names) -> Reply {
     names.map_or(Reply::Null, |names| {
         Reply::Array(names.into_iter().map(Reply::Bulk).collect())
@@ -126,8 +132,8 @@ fn shown(names: Names) -> Reply {
 }
 
 impl ClientState {
-    /// `CLIENT TRACKING`. It replies when the shards tell of their changes, so that no needless
-    /// invalidation follows.
+    /// Dispatches `CLIENT TRACKING`. `ON` is answered only when the shards report their changes, so
+    /// that no needless invalidation follows.
     pub(super) fn begin_tracking(&mut self, args: &[Bytes]) -> Dispatched {
         if let Err(error) = self.set_tracking(args) {
             return self.now(error);
@@ -146,9 +152,11 @@ impl ClientState {
         Dispatched::Later(Phase::Alone, Box::pin(ready))
     }
 
+    /// Validates the arguments of `CLIENT TRACKING`, and applies them. New prefixes take effect
+    /// with [`ClientState::confirm_tracking`].
     pub(super) fn set_tracking(&mut self, args: &[Bytes]) -> Result<(), Reply> {
-        let asked = TrackingOptions::parse(&args[1..])?;
-        if asked
+        let options = TrackingOptions::parse(&args[1..])?;
+        if options
             .redirect
             .is_some_and(|id| self.port.clients.get(id).is_none())
         {
@@ -163,15 +171,16 @@ impl ClientState {
             _ => return refuse("syntax error"),
         }
         let before = self.tracked.as_ref();
-        let mode = asked.mode(before.map(|own| own.mode))?;
+        let mode = options.mode(before.map(|state| state.mode))?;
         let prefixes =
-            asked.prefixes(before.map(|own| own.prefixes.clone()).unwrap_or_default())?;
-        let held: usize = prefixes.iter().map(|own| own.len() + PREFIX_BYTES).sum();
+            options.prefixes(before.map(|state| state.prefixes.clone()).unwrap_or_default())?;
+        let held: usize = prefixes.iter().map(|prefix| prefix.len() + PREFIX_BYTES).sum();
         let (bytes, had) = (
             held.saturating_sub(FLOOR),
-            before.map_or(0, |own| own.memory.bytes()),
+            before.map_or(0, |state| state.memory.bytes()),
         );
-        // Prefixes stay, so they take at most half of what is left for messages.
+        // Prefixes are never freed by sending, so they get at most half of what is left for
+        // messages.
         if bytes > had.max(self.account().left_for_messages(had).unwrap_or(0) / 2) {
             return refuse("the server has no memory for further prefixes");
         }
@@ -184,12 +193,12 @@ impl ClientState {
                 .add(self.client.invalidations.clone())
         };
         let (tracker, awaited, is_excepted) = match self.tracked.take() {
-            Some(own) => (own.tracker, own.awaited, own.is_excepted),
+            Some(state) => (state.tracker, state.awaited, state.is_excepted),
             None => (add(), VecDeque::new(), false),
         };
         let TrackingOptions {
             redirect, is_quiet, ..
-        } = asked;
+        } = options;
         self.tracked = Some(Box::new(Tracked {
             tracker,
             mode,
@@ -205,12 +214,12 @@ impl ClientState {
         Ok(())
     }
 
-    /// The reply to `CLIENT TRACKING`, from which on its prefixes count.
+    /// Makes the connection's prefixes take effect, and returns the reply to `CLIENT TRACKING`.
     pub(super) fn confirm_tracking(&self) -> Reply {
-        if let Some(own) = &self.tracked {
-            own.prefixes
+        if let Some(state) = &self.tracked {
+            state.prefixes
                 .iter()
-                .for_each(|prefix| own.tracker.follow(prefix));
+                .for_each(|prefix| state.tracker.follow(prefix));
         }
         Reply::ok()
     }
@@ -219,16 +228,16 @@ impl ClientState {
         (self.tracked, lock(&self.client.shown).tracks) = (None, None);
     }
 
-    /// `CLIENT CACHING`.
+    /// Answers `CLIENT CACHING`.
     pub(super) fn set_caching(&mut self, choice: &[u8]) -> Reply {
-        let own = self.tracked.as_mut();
-        let Some(own) = own else {
+        let state = self.tracked.as_mut();
+        let Some(state) = state else {
             return Reply::error(
                 "CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
             );
         };
-        match (&choice.to_ascii_lowercase()[..], own.mode) {
-            (b"yes", Mode::OptIn) | (b"no", Mode::OptOut) => own.is_excepted = true,
+        match (&choice.to_ascii_lowercase()[..], state.mode) {
+            (b"yes", Mode::OptIn) | (b"no", Mode::OptOut) => state.is_excepted = true,
             (b"yes", _) => {
                 return Reply::error(
                     "CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.",
@@ -244,27 +253,27 @@ impl ClientState {
         Reply::ok()
     }
 
-    /// `CLIENT TRACKINGINFO`.
+    /// Answers `CLIENT TRACKINGINFO`.
     pub(super) fn describe_tracking(&self) -> Reply {
-        let flags = self.tracked.as_ref().map_or(vec!["off"], |own| {
-            let all = [
+        let flags = self.tracked.as_ref().map_or(vec!["off"], |state| {
+            let candidates = [
                 (true, "on"),
-                (own.mode == Mode::Broadcast, "bcast"),
-                (own.mode == Mode::OptIn, "optin"),
-                (own.mode == Mode::OptIn && own.is_excepted, "caching-yes"),
-                (own.mode == Mode::OptOut, "optout"),
-                (own.mode == Mode::OptOut && own.is_excepted, "caching-no"),
-                (own.is_quiet, "noloop"),
-                (own.is_broken, "broken_redirect"),
+                (state.mode == Mode::Broadcast, "bcast"),
+                (state.mode == Mode::OptIn, "optin"),
+                (state.mode == Mode::OptIn && state.is_excepted, "caching-yes"),
+                (state.mode == Mode::OptOut, "optout"),
+                (state.mode == Mode::OptOut && state.is_excepted, "caching-no"),
+                (state.is_quiet, "noloop"),
+                (state.is_broken, "broken_redirect"),
             ];
-            all.into_iter()
+            candidates.into_iter()
                 .filter_map(|(has, flag)| has.then_some(flag))
                 .collect()
         });
         let prefixes = self
             .tracked
             .iter()
-            .flat_map(|own| own.prefixes.iter().cloned());
+            .flat_map(|state| state.prefixes.iter().cloned());
         let pairs = [
             (
                 "flags",
@@ -279,7 +288,8 @@ impl ClientState {
         Reply::Map(pairs.map(|(name, value)| (Reply::bulk(name), value)).into())
     }
 
-    /// Whether invalidations may wait for it. The task is woken by the next one.
+    /// Whether the connection has ever had an invalidation, so that some may be waiting. Also has
+    /// the task woken by the next one.
     pub(in crate::redis) fn gets_invalidations(&self, cx: &Context<'_>) -> bool {
         self.client.invalidations.is_used(cx)
     }
@@ -288,9 +298,10 @@ impl ClientState {
         self.client.invalidations.has_any()
     }
 
-    /// The next one that may be sent now. Those that are redirected go on to their connection.
+    /// The next invalidation that may be sent now. Redirected ones are passed on to their target.
     pub(in crate::redis) fn next_invalidation(&mut self) -> Option<Output> {
-        // Nothing of a blocked command is cached, and it may never end.
+        // Invalidations do not wait for a blocked command: nothing of it is cached, and it may
+        // never end.
         let finished = if self.is_blocked() {
             u64::MAX
         } else {
@@ -310,10 +321,12 @@ impl ClientState {
         None
     }
 
+    /// The push for an invalidation that this connection has asked for. `None` if it is redirected,
+    /// if the user may read none of its keys, or if the client cannot take pushes.
     fn own_invalidation(&mut self, mut names: Names) -> Option<Vec<Reply>> {
         let rights = self.present_rights();
-        let own = self.tracked.as_mut()?;
-        if let Some(names) = names.as_mut().filter(|_| own.mode == Mode::Broadcast) {
+        let state = self.tracked.as_mut()?;
+        if let Some(names) = names.as_mut().filter(|_| state.mode == Mode::Broadcast) {
             names.retain(|name| {
                 rights
                     .as_ref()
@@ -323,14 +336,14 @@ impl ClientState {
         if names.as_ref().is_some_and(Vec::is_empty) {
             return None;
         }
-        let Some(id) = own.redirect else {
+        let Some(id) = state.redirect else {
             return self.push_of(names);
         };
         if let Some(other) = self.port.clients.get(id) {
             other.invalidations.put(Origin::Other, names);
             return None;
         }
-        own.is_broken = true;
+        state.is_broken = true;
         (self.protocol == Protocol::V3).then(|| {
             vec![
                 Reply::bulk("tracking-redir-broken"),
@@ -339,7 +352,8 @@ impl ClientState {
         })
     }
 
-    /// `None`: the client could not tell it from a reply.
+    /// The push that invalidates these names. `None` for a RESP2 client that is no subscriber,
+    /// which could not tell it from a reply.
     fn push_of(&self, names: Names) -> Option<Vec<Reply>> {
         match self.protocol {
             Protocol::V3 => Some(vec![Reply::bulk("invalidate"), shown(names)]),

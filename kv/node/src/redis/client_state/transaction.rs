@@ -1,5 +1,10 @@
-//! MULTI, EXEC and WATCH: commands that take effect together, or not at all when a watched key has
-//! changed.
+//! `MULTI`, `EXEC` and `WATCH`: commands that take effect together, or not at all if a watched key
+//! has changed. Dispatch queues each command after `MULTI` here, unless the whole transaction has
+//! joined a burst.
+//!
+//! Nothing reaches the engine before `EXEC`, which sends the commands as one atomic write, or has
+//! them computed like a script. `WATCH` is optimistic concurrency control: it reads the versions of
+//! its keys, and the transaction expects them to be unchanged.
 
 use super::change::{Change, Local};
 use super::login::check_command;
@@ -21,17 +26,19 @@ use std::collections::BTreeMap;
 
 /// Keys that a connection may watch.
 const MAX_WATCHED: usize = 1024;
-/// Commands of a transaction, with the least memory. More than those of one write run under locks.
+/// The commands that a transaction may have however little memory the server has. A transaction
+/// with more commands than one write takes runs under locks.
 const MAX_QUEUED: usize = 64 << 10;
 /// Bytes that a queued command takes besides its words, with the spare room of the lists.
 const STEP_BYTES: usize = (size_of::<Step>() + size_of::<Request>()) * 3 / 2;
 
-/// What the next transaction of a connection depends on.
+/// The keys that a connection watches for its next transaction.
 #[derive(Default)]
 pub(super) struct Watch {
     /// Each key with the version that it had when it was first watched.
     versions: BTreeMap<Bytes, Option<u64>>,
-    /// A WATCH was refused. A client that sends its commands at once has not seen that.
+    /// A `WATCH` was refused, so the next `EXEC` must fail: a client that pipelines has not seen
+    /// that error.
     pub(super) refused: bool,
 }
 
@@ -59,11 +66,11 @@ pub(super) struct Transaction {
     steps: Vec<Step>,
     /// The request of each step, for the instruments.
     requests: Vec<Request>,
-    /// One of them was refused: EXEC refuses all.
+    /// A command was refused, so `EXEC` will execute none.
     broken: bool,
     commands: usize,
     pub(super) bytes: usize,
-    /// That of the next command.
+    /// The database of the next queued command. A queued `SELECT` changes it.
     database: u8,
 }
 
@@ -75,7 +82,8 @@ impl Transaction {
         }
     }
 
-    /// Bytes of its memory. One within the least limits counts as what any connection may hold.
+    /// Bytes of memory to count for the transaction. Within [`MAX_QUEUED`] and [`MAX_BATCH_BYTES`],
+    /// it counts as no more than any connection may hold.
     pub(super) fn held(&self) -> usize {
         match (self.broken, self.is_within(MAX_QUEUED)) {
             (true, _) => 0,
@@ -92,7 +100,7 @@ impl Transaction {
         self.commands <= commands && self.bytes <= MAX_BATCH_BYTES
     }
 
-    /// Lets EXEC refuse it. Its commands are only counted from now on.
+    /// Makes `EXEC` fail, and frees the queued commands. Further ones are only counted.
     pub(super) fn refuse(&mut self) {
         (self.broken, self.steps, self.requests) = (true, Vec::new(), Vec::new());
     }
@@ -107,16 +115,21 @@ impl Transaction {
     }
 }
 
+/// A queued command.
 enum Step {
+    /// An operation on keys.
     Op(kv_redis::Op),
+    /// A script, or another command that the script runner has to execute.
     Task(Task),
+    /// A command about the connection or this server. It is executed after the commit.
     Local(Local),
-    /// Its reply follows from its arguments, which may be wrong.
+    /// A command whose reply follows from its arguments alone, which may be wrong.
     Reply(Reply),
 }
 
 impl ClientState {
-    /// A command between MULTI and EXEC.
+    /// Queues a command between `MULTI` and `EXEC`. Returns `QUEUED`, or the error that fails the
+    /// transaction.
     pub(super) fn enqueue(&mut self, command: &'static Command, arguments: &[Bytes]) -> Reply {
         let selected = self
             .transaction
@@ -128,8 +141,8 @@ impl ClientState {
             .map(|a| Bytes::copy_from_slice(a))
             .collect();
         let step = match (command.in_transaction, command.action) {
-            (_, Action::Remote(Remote::Library(asked))) => Ok(Step::Task(Task::Library(
-                asked,
+            (_, Action::Remote(Remote::Library(subcommand))) => Ok(Step::Task(Task::Library(
+                subcommand,
                 command.args(&copies).to_vec(),
             ))),
             (_, Action::Script(script, only_reads)) => {
@@ -175,15 +188,15 @@ impl ClientState {
                 return Ok(step);
             }
             self.port.instruments.measures().hit(Limit::Transaction);
-            let (number, own, all) = (transaction.commands, transaction.bytes, transaction.memory());
+            let (number, word_bytes, memory) = (transaction.commands, transaction.bytes, transaction.memory());
             Err(Reply::error(match bytes > MAX_BATCH_BYTES {
                 true => format!(
                     "a transaction may have {bytes} bytes, with {STEP_BYTES} on top of each command: \
-                     this is command {number}, with {all} bytes so far"
+                     this is command {number}, with {memory} bytes so far"
                 ),
                 false => format!(
                     "a transaction may have {most} commands and {MAX_BATCH_BYTES} bytes: this is \
-                     command {number}, with {own} bytes so far"
+                     command {number}, with {word_bytes} bytes so far"
                 ),
             }))
         });
@@ -220,6 +233,7 @@ impl ClientState {
         })
     }
 
+    /// Dispatches `EXEC`. The watched keys are forgotten whether or not the transaction commits.
     pub(super) fn exec(&mut self) -> Dispatched {
         let Some(transaction) = self.transaction.take() else {
             return self.now(Reply::error("EXEC without MULTI"));
@@ -252,18 +266,20 @@ impl ClientState {
         let expectations = ops.len();
         let mut replies = Vec::with_capacity(transaction.steps.len());
         let (mut local, mut tasks) = (Vec::new(), Vec::new());
-        for (place, step) in transaction.steps.into_iter().enumerate() {
+        for (index, step) in transaction.steps.into_iter().enumerate() {
             replies.push(match step {
                 Step::Op(op) => {
                     ops.push(Op::Redis(op));
                     None
                 }
                 Step::Task(task) => {
+                    // The operations so far become tasks too, to keep their order.
                     tasks.extend(ops.drain(..).map(Task::Op).chain([task]));
                     None
                 }
                 Step::Local(command) => {
-                    local.push((place, command));
+                    local.push((index, command));
+                    // A placeholder, which `change` replaces after the commit.
                     Some(Reply::Null)
                 }
                 Step::Reply(reply) => Some(reply),
@@ -274,7 +290,9 @@ impl ClientState {
             expectations,
         };
         let is_long = ops.len() > MAX_BATCH;
-        let begun = if tasks.is_empty()
+        // One write is enough unless there are tasks, too many operations, or reads of keys that
+        // are not named.
+        let dispatched = if tasks.is_empty()
             && !is_long
             && !ops.iter().filter_map(Op::words).any(Words::roams)
         {
@@ -286,27 +304,28 @@ impl ClientState {
             self.later(Phase::Alone, async {
                 outcomes
                     .await
-                    .map_or_else(|error| error, |all| queued.reply(all))
+                    .map_or_else(|error| error, |outcomes| queued.reply(outcomes))
             })
         };
-        match begun {
-            Dispatched::Later(_, done) if !local.is_empty() => {
+        match dispatched {
+            Dispatched::Later(_, execution) if !local.is_empty() => {
                 let change = Some(Box::new(Change::Commands(local, footprint)));
                 Dispatched::Later(
                     Phase::Alone,
                     Box::pin(async {
                         Completion {
                             change,
-                            ..done.await
+                            ..execution.await
                         }
                     }),
                 )
             }
-            begun => begun,
+            dispatched => dispatched,
         }
     }
 
-    /// Begins a transaction that is one write. `may_share`: an entry with its neighbours.
+    /// Dispatches a transaction that is one atomic write. `may_share` says whether it may share a
+    /// log entry with its neighbours in the pipeline.
     fn write_queued(&self, ops: Vec<Op>, queued: Queued, may_share: bool) -> Dispatched {
         let returns_value = ops.iter().any(|op| match op {
             Op::Redis(kv_redis::Op::Write(write)) => write.returns_value(),
@@ -330,18 +349,19 @@ impl ClientState {
         if returns_value {
             return self.write_with_value(ops, |outcomes| queued.reply(outcomes));
         }
-        let store = self.store_for(&ops);
+        let context = self.store_for(&ops);
         self.later(Phase::Alone, async move {
             if ops.is_empty() {
                 return queued.reply(Vec::new());
             }
-            match store.write(ops).await {
+            match context.write(ops).await {
                 Ok(outcomes) => queued.reply(outcomes),
                 Err(error) => error,
             }
         })
     }
 
+    /// Dispatches `WATCH`, which reads the present versions of the keys.
     pub(super) fn watch(&mut self, keys: &[Bytes]) -> Dispatched {
         if self.transaction.is_some() {
             return self.now(Reply::error("WATCH inside MULTI is not allowed"));
@@ -364,10 +384,10 @@ impl ClientState {
             let text = format!("a connection may watch {MAX_WATCHED} keys, not {count}");
             return self.now(Reply::error(text));
         }
-        let (store, read_only) = (self.store(), self.read_only);
+        let (context, read_only) = (self.store(), self.read_only);
         let command = async move {
-            let (read, room) = (kv_redis::Read::Watch(keys.clone()), store.room(usize::MAX));
-            let reply = match store.read(read, read_only, &room).await {
+            let (read, budget) = (kv_redis::Read::Watch(keys.clone()), context.room(usize::MAX));
+            let reply = match context.read(read, read_only, &budget).await {
                 Ok(reply) | Err(ReadFailure::Error(reply)) => reply,
                 Err(ReadFailure::Long(_)) => Reply::error("too many keys"),
             };
@@ -380,7 +400,7 @@ impl ClientState {
         Dispatched::Later(Phase::Alone, Box::pin(command))
     }
 
-    /// Takes in what a command does to the connection, and returns its final reply.
+    /// Applies what a completed command does to the connection, and returns its final reply.
     pub(super) fn change(&mut self, change: Option<Box<Change>>, reply: Reply) -> Reply {
         match (change.map(|change| *change), reply) {
             (Some(Change::Watch(keys)), Reply::Array(versions)) => {
@@ -397,8 +417,8 @@ impl ClientState {
                 refusal
             }
             (Some(Change::Commands(commands, footprint)), Reply::Array(mut replies)) => {
-                for (place, (local, command, request)) in commands {
-                    replies[place] = self.answer(local, command, &request);
+                for (index, (local, command, request)) in commands {
+                    replies[index] = self.answer(local, command, &request);
                 }
                 if let Some(footprint) = footprint {
                     self.track_after(&footprint);

@@ -1,4 +1,5 @@
-//! The user who has logged in on a connection.
+//! The user who has logged in on a connection. A connection keeps only the login, and looks the
+//! rights up for each request or burst, so that changes of a user apply to open connections.
 
 use ctrler::access::{Caller, Denied, Guard, Rights};
 use std::net::IpAddr;

@@ -1,7 +1,9 @@
-//! Writes that may return a long value. A write cannot be repeated when there is memory for its
-//! reply, so it takes one of the port's few permits first, while unread replies leave room. Without
-//! one, it may still run under locks, and is taken back if its reply then finds no
-//! [room](kv_engine::Room).
+//! Executes the writes that may return a long value, and bounds the memory of their replies.
+//!
+//! Unlike a read, a write cannot be repeated when there is memory for its reply. So it first takes
+//! one of the port's few permits, while unread replies leave room. Without a permit it may still
+//! run under locks, where it is rolled back if its reply exceeds its [reply
+//! budget](kv_engine::ReplyBudget).
 
 use super::{ClientState, Completion, Dispatched, Phase};
 use crate::redis::command_context::CommandContext;
@@ -15,19 +17,20 @@ use world::account::Charge;
 use world::clock::{Duration, timeout};
 use world::net::Limited;
 
-/// How long a write of one group waits for a permit before it takes locks, which cost more. Those
-/// who have the permits may be waiting for a lock, or for a group that is down.
+/// How long a write within one group waits for a permit before it takes locks, which cost more. The
+/// holders of the permits may be waiting for a lock, or for a group that is down.
 const PATIENCE: Duration = Duration::from_millis(250);
 
 impl ClientState {
+    /// Dispatches a write that may return a long value. `reply` makes the reply from its outcomes.
     pub(super) fn write_with_value(
         &self,
         ops: Vec<Op>,
         reply: impl FnOnce(Vec<Outcome>) -> Reply + Send + 'static,
     ) -> Dispatched {
-        let (port, store) = (self.port.clone(), self.store_for(&ops));
+        let (port, context) = (self.port.clone(), self.store_for(&ops));
         let command = async move {
-            let (reply, memory) = match carry_out(&port, &store, ops).await {
+            let (reply, memory) = match carry_out(&port, &context, ops).await {
                 Ok((outcomes, memory)) => (reply(outcomes), memory),
                 Err(error) => (error, None),
             };
@@ -41,39 +44,44 @@ impl ClientState {
     }
 }
 
+/// Executes the write, with a permit or under locks. Returns its outcomes, and their memory charge
+/// if it has one.
 async fn carry_out(
     port: &Port,
-    store: &CommandContext,
+    context: &CommandContext,
     ops: Vec<Op>,
 ) -> Result<(Vec<Outcome>, Option<Box<Charge>>), Reply> {
-    let has_room = || !store.account().has_many_replies();
+    let has_room = || !context.account().has_many_replies();
     let mut permit = port.values.try_acquire().ok().filter(|_| has_room());
-    if permit.is_none() && store.context().has_sessions() {
-        if has_room() && !store.told(store.context().spans_groups(&ops).await)? {
-            permit = await_permit(port, PATIENCE.min(store.timeout() / 4)).await;
+    if permit.is_none() && context.context().has_sessions() {
+        // A write across groups takes locks anyway, so it gains nothing by waiting here.
+        if has_room() && !context.told(context.context().spans_groups(&ops).await)? {
+            permit = await_permit(port, PATIENCE.min(context.timeout() / 4)).await;
             permit.take_if(|_| !has_room());
         }
         if permit.is_none() {
             world::mark!("write: it has no memory for a long reply, and tries without");
-            let room = store.room(Threshold::LongReply.get());
-            if let Some(outcomes) = Box::pin(store.write_within(&ops, &room)).await? {
-                return Ok((outcomes, room.take()));
+            let budget = context.room(Threshold::LongReply.get());
+            if let Some(outcomes) = Box::pin(context.write_within(&ops, &budget)).await? {
+                return Ok((outcomes, budget.take()));
             }
         }
     }
+    // Locks were no option, or the reply did not fit. Only a permit is left.
     if permit.is_none() {
-        let allowed = store.allow(WaitTarget::Memory)?;
-        permit = Some(await_permit(port, allowed.left()).await.ok_or_else(|| {
-            allowed.ran_out();
-            store.unavailable("too many commands that change keys and return values are under way")
+        let deadline = context.allow(WaitTarget::Memory)?;
+        permit = Some(await_permit(port, deadline.left()).await.ok_or_else(|| {
+            deadline.ran_out();
+            context.unavailable("too many commands that change keys and return values are under way")
         })?);
-        store.await_readers(&allowed).await?;
+        context.await_readers(&deadline).await?;
     }
-    let outcomes = store.write(ops).await?;
+    let outcomes = context.write(ops).await?;
     drop(permit);
     Ok((outcomes, None))
 }
 
+/// Waits for a permit. `None` if none is free within `time`.
 async fn await_permit(port: &Port, time: Duration) -> Option<SemaphorePermit<'_>> {
     port.pressure.note(Limited::Value);
     let permit = timeout(time, port.values.acquire()).await;

@@ -1,4 +1,5 @@
-//! Commands on keys: the work that each is for the engine, and the reply that its result is.
+//! The calls by which commands read and write keys. Each passes one kind of [`Work`] to the engine,
+//! and turns a [`Failure`] into the error reply of the command's port.
 
 use super::CommandContext;
 use bytes::Bytes;
@@ -10,21 +11,22 @@ use kv_wire::api::{Op, Outcome, ScanFilter};
 use kv_wire::step::AtomicWrite;
 use std::sync::Arc;
 
-/// The outcomes of a write, or its error.
+/// The outcomes of a write, or its error reply.
 pub(in crate::redis) type Outcomes = Result<Vec<Outcome>, Reply>;
 
-/// Keys, and the next cursor unless they are the last.
+/// The keys from one step of a scan, and the next cursor unless they are the last.
 type Scanned = (Vec<Bytes>, Option<u64>);
 
-/// Why a read has no reply yet.
+/// Why a read has no ordinary reply.
 pub(in crate::redis) enum ReadFailure {
-    /// It has an error instead.
+    /// The read has failed with this error reply.
     Error(Reply),
-    /// The size of the reply in bytes: it is above the limit.
+    /// The reply would have this many bytes, which exceeds its budget.
     Long(usize),
 }
 
 impl CommandContext {
+    /// Has the engine execute work for this command.
     pub(in crate::redis) fn execute<'a, W: Work + 'a>(
         &'a self,
         work: W,
@@ -39,77 +41,79 @@ impl CommandContext {
         }
     }
 
-    /// See [`Read`].
+    /// Executes one read, whose reply must fit into `budget`. See [`Read`].
     pub(in crate::redis) async fn read(
         &self,
         read: kv_redis::Read,
         read_only: bool,
-        room: &Arc<ReplyBudget>,
+        budget: &Arc<ReplyBudget>,
     ) -> Result<Reply, ReadFailure> {
         let reply = self
             .execute(Read {
                 read,
                 read_only,
-                room,
+                room: budget,
             })
             .await;
         reply.map_err(|failure| self.unread(failure))
     }
 
-    /// See [`Reads`].
+    /// Executes the first of several consecutive reads, and returns a result for each that it has
+    /// executed. See [`Reads`].
     pub(in crate::redis) async fn read_some(
         &self,
         reads: Reads<'_>,
     ) -> Vec<Result<Reply, ReadFailure>> {
-        let all = self.execute(reads).await.into_iter();
-        all.map(|reply| reply.map_err(|failure| self.unread(failure)))
+        let results = self.execute(reads).await.into_iter();
+        results.map(|reply| reply.map_err(|failure| self.unread(failure)))
             .collect()
     }
 
-    /// Carries operations out, atomically.
+    /// Executes operations as one atomic write.
     pub(in crate::redis) async fn write(&self, ops: Vec<Op>) -> Outcomes {
         self.told(self.execute(Write(ops)).await)
     }
 
-    /// The same for one command.
+    /// Executes one command that writes, and returns its reply or its error.
     pub(in crate::redis) async fn write_one(&self, write: kv_redis::Write) -> Reply {
         let outcomes = self.write(vec![Op::Redis(kv_redis::Op::Write(write))]);
         outcomes.await.map_or_else(|error| error, only_reply)
     }
 
-    /// See [`Writes`].
+    /// Executes consecutive writes in their order, each atomically. See [`Writes`].
     pub(in crate::redis) async fn write_each(
         &self,
         writes: Vec<AtomicWrite>,
     ) -> impl Iterator<Item = Outcomes> {
-        let all = self.execute(Writes(writes)).await;
-        all.into_iter().map(|outcomes| self.told(outcomes))
+        let results = self.execute(Writes(writes)).await;
+        results.into_iter().map(|outcomes| self.told(outcomes))
     }
 
-    /// See [`Tentative`].
+    /// Executes a write only if its reply fits into `budget`. `Ok(None)` means that it has had no
+    /// effect. See [`Tentative`].
     pub(in crate::redis) async fn write_within(
         &self,
         ops: &[Op],
-        room: &Arc<ReplyBudget>,
+        budget: &Arc<ReplyBudget>,
     ) -> Result<Option<Vec<Outcome>>, Reply> {
-        self.told(self.execute(Tentative(ops.to_vec(), room.clone())).await)
+        self.told(self.execute(Tentative(ops.to_vec(), budget.clone())).await)
     }
 
-    /// See [`Programs`].
+    /// Executes the first of several consecutive jobs, at least one. See [`Programs`].
     pub(in crate::redis) async fn compute_some(
         &self,
         jobs: impl Iterator<Item = Arc<dyn Job>> + Send,
     ) -> Vec<Outcomes> {
-        let all = self.execute(Programs(jobs)).await.into_iter();
-        all.map(|outcomes| self.told(outcomes)).collect()
+        let results = self.execute(Programs(jobs)).await.into_iter();
+        results.map(|outcomes| self.told(outcomes)).collect()
     }
 
-    /// The same for one.
+    /// Executes one job.
     pub(in crate::redis) async fn compute(&self, job: Arc<dyn Job>) -> Outcomes {
         self.compute_some(std::iter::once(job)).await.remove(0)
     }
 
-    /// One step through a shard, as far as the user may see its keys.
+    /// Takes one step of a scan through a shard. Returns only the keys that the user may read.
     pub(in crate::redis) async fn scan(
         &self,
         shard: ShardId,
@@ -121,7 +125,8 @@ impl CommandContext {
         Ok(self.visible(self.told(scanned)?))
     }
 
-    /// The same through neighbours. `None`: they have to be asked one by one.
+    /// Takes one step of a scan through neighbouring shards. `None` means that they have to be
+    /// scanned one by one.
     pub(in crate::redis) async fn scan_on(
         &self,
         shards: &[ShardId],
@@ -132,7 +137,9 @@ impl CommandContext {
         Some(self.visible(self.context().scan_on(shards, from, count, filter).await?))
     }
 
-    fn visible(&self, (mut keys, next): Scanned) -> Scanned {
+    /// Strips the database from the keys, and drops those that the user may not read.
+    fn visible(&self, page: Scanned) -> Scanned {
+        let (mut keys, next) = page;
         keys.iter_mut()
             .for_each(|key| *key = key.slice_ref(database::name(key)));
         keys.retain(|key| self.rights.may_by_any_rule(Right::Read, key));
@@ -140,6 +147,7 @@ impl CommandContext {
     }
 }
 
+/// The reply to a write of a single command.
 pub(in crate::redis) fn only_reply(mut outcomes: Vec<Outcome>) -> Reply {
     let missing = || Reply::error("the server gave no reply to this command");
     outcomes.pop().map_or_else(missing, CommandContext::reply)

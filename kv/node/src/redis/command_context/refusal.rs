@@ -1,4 +1,4 @@
-//! How each [`Failure`] is put to a Redis client.
+//! Turns each [`Failure`] of the engine into the error reply for a Redis client.
 //!
 //! Clients act on the first word of an error: after `MOVED`, `TRYAGAIN` and `CLUSTERDOWN` they send
 //! the command again. Only a command that had no effect may get one of these.
@@ -25,8 +25,8 @@ pub(super) fn reply(failure: Failure, kind: Kind) -> Reply {
         }
         Failure::Unavailable(reason) => match kind {
             Kind::Cluster => format!("CLUSTERDOWN {reason}"),
-            // After a word of Redis Cluster, clients send a whole pipeline again, with the commands
-            // that were carried out.
+            // After an error of Redis Cluster, clients send a whole pipeline again, including the
+            // commands that were executed.
             Kind::Proxy => format!("{NOT_CARRIED_OUT}{reason}"),
         },
         Failure::Overdue => return reply(Failure::unavailable(failure), kind),
@@ -45,13 +45,13 @@ pub(super) fn reply(failure: Failure, kind: Kind) -> Reply {
     })
 }
 
-/// Whether a reply says that the cluster could not carry a command out just now.
+/// Whether a reply says that the cluster could not execute a command just now.
 pub(in crate::redis) fn is_temporary(reply: &Reply) -> bool {
     let words = ["UNAVAILABLE ", "CLUSTERDOWN ", "TRYAGAIN "];
     matches!(reply, Reply::Error(text) if words.iter().any(|word| text.starts_with(word)))
 }
 
-/// The error of a command that had changed keys before one of its steps got this one.
+/// The error reply for a command that had changed keys before one of its steps got `error`.
 pub(in crate::redis) fn in_part(error: &str) -> Reply {
     let cause = error.strip_prefix(NOT_CARRIED_OUT).unwrap_or(error);
     reply(Failure::Invalid(cause.into()).in_part(), Kind::Proxy)

@@ -1,4 +1,6 @@
-//! When a connection begins a request, and what that waits for.
+//! The stage between parsing and executing: decides when the next request may begin, and offers it
+//! to the burst or has [`ClientState`] dispatch it. Backpressure applies here: a request waits
+//! while too many commands are under way, the outbox is full, or memory is short.
 
 use super::intake::Intake;
 use super::pending::Work;
@@ -14,16 +16,17 @@ use world::clock::now;
 use world::net::FLOOR;
 
 impl ConnectionTask<'_> {
-    /// Whether another command may be begun. One at a time always may, whatever others hold, unless
-    /// it adds to a transaction.
+    /// Whether another command may begin. If all earlier commands are answered, it needs no memory
+    /// from the budget, so every connection makes progress. Only a growing transaction has to wait
+    /// for memory even then.
     fn has_room(&mut self, cx: &mut Context<'_>) -> bool {
         // A burst asks for its own memory.
         if self.session.is_gathering() {
             return true;
         }
-        let may =
+        let is_free =
             self.next.is_none() && self.phase != Phase::Alone && !self.session.has_sent_burst();
-        (may && self.sizes.len() < Threshold::PendingCommands.get() && self.takes_reply())
+        (is_free && self.sizes.len() < Threshold::PendingCommands.get() && self.takes_reply())
             && match self.is_answered() {
                 true => self.session.held() <= FLOOR || self.transaction_may_grow(cx),
                 false => self.memory.try_hold(self.held() + COMMAND_BYTES),
@@ -31,18 +34,20 @@ impl ConnectionTask<'_> {
     }
 
     /// Asks for the memory of the next queued command, which can be many times that of its request.
-    /// The limit of a connection is judged at the next read.
+    /// Returns false while it has to wait. The limit of the connection is enforced at the next
+    /// read.
     fn transaction_may_grow(&mut self, cx: &mut Context<'_>) -> bool {
         let granted = self.memory.poll_hold(self.held(), COMMAND_BYTES, cx);
         self.transaction_starved = granted.is_pending();
         granted.is_ready()
     }
 
-    /// Begins the commands that have arrived, as far as their order allows. Returns whether there
-    /// were any.
+    /// Begins the requests that have arrived, as far as their order allows. Returns whether it has
+    /// taken any.
     pub(super) fn begin(&mut self, cx: &mut Context<'_>) -> bool {
         let mut began = false;
         self.transaction_starved = false;
+        // The last phase is over, so the deferred command can start the next one.
         if !self.is_under_way() {
             self.phase = Phase::Any;
             if let Some((phase, command)) = self.next.take() {
@@ -65,12 +70,14 @@ impl ConnectionTask<'_> {
                     self.begin_one(words, request.announced, request.tried)
                 }
                 (Ok(_), _) => self.refused += 1,
+                // The parser skips a request that is too large, so the connection can go on.
                 (Err(error), Intake::Open) if request.is_too_large => {
-                    if let Dispatched::Now(done) = self.session.refuse(error) {
-                        self.push_done(done);
+                    if let Dispatched::Now(completion) = self.session.refuse(error) {
+                        self.push_done(completion);
                     }
                 }
                 (Err(_), _) if request.is_too_large => self.refused += 1,
+                // After any other protocol error, nobody knows where the next request begins.
                 (Err(error), Intake::Open) => {
                     self.close_intake();
                     self.push_done(Completion::reply(error));
@@ -89,7 +96,8 @@ impl ConnectionTask<'_> {
             Intake::Refusing => false,
             Intake::Open => true,
         };
-        // Without bytes the parser is asked anyway: it finds that the connection must read.
+        // If no bytes have arrived, the parser is called even without room: it marks the inbox as
+        // dry, which makes the connection read.
         let arrived = !self.ahead.is_empty() || self.inbox.has_bytes();
         if open && arrived && !self.has_room(cx) {
             return None;
@@ -108,7 +116,8 @@ impl ConnectionTask<'_> {
         Some(request)
     }
 
-    /// Whether a request must wait before it is begun.
+    /// Whether a request must wait before it begins: until the server knows the users, or, if it
+    /// changes how replies are sent, until the earlier commands have ended.
     fn is_early(&self, request: &Request) -> bool {
         request.words.as_ref().is_ok_and(|words| {
             self.hearing.is_some() && ClientState::needs_users(words)
@@ -116,65 +125,71 @@ impl ConnectionTask<'_> {
         })
     }
 
+    /// Dispatches a request that has not joined a burst, and queues its reply or its work.
     fn begin_one(
         &mut self,
         request: Vec<Bytes>,
         announced: Option<Announced>,
-        tried: Option<PriorAttempt>,
+        prior_attempt: Option<PriorAttempt>,
     ) {
         let argument = |argument: &Bytes| argument.len() + size_of::<Bytes>();
         let size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
         let held = self.session.held();
         self.session.keep_waiting(self.last_sign_of_life());
         self.session.is_pipelined = self.arrived > 1;
-        let begun = self.session.begin(request, announced, tried);
-        // A transaction takes its memory along.
+        let dispatched = self.session.begin(request, announced, prior_attempt);
+        // `EXEC` takes the transaction out of the client state, so its memory counts here now.
         let size = size + held.saturating_sub(self.session.held());
-        match begun {
-            Dispatched::Now(done) => self.push_done(done),
-            Dispatched::Quit(done) => {
+        match dispatched {
+            Dispatched::Now(completion) => self.push_done(completion),
+            Dispatched::Quit(completion) => {
                 self.close_intake();
-                self.push_done(done);
+                self.push_done(completion);
             }
             Dispatched::Later(phase, command) => self.queue(phase, Work::Future(command), size),
             Dispatched::Write(write) => {
                 self.queue(self.session.phase_of(&write.ops), Work::Write(write), size)
             }
-            Dispatched::Read(read, tried) => self.queue(Phase::Read, Work::Read(read, tried), size),
+            Dispatched::Read(read, prior_attempt) => self.queue(Phase::Read, Work::Read(read, prior_attempt), size),
             Dispatched::Script(script) => self.queue(Phase::Script, Work::Script(script), size),
         }
         let hoards = self.session.held() > FLOOR;
         self.watch.hoards = hoards.then(|| self.watch.hoards.unwrap_or_else(now));
     }
 
-    /// Lets a command of `size` bytes run, now or when those before it have ended.
+    /// Lets a command that holds `size` bytes run now if its phase allows, or else defers it until
+    /// the earlier commands have ended.
     fn queue(&mut self, phase: Phase, command: Work, size: usize) {
-        let goes = self.phase.goes_with(phase) || !self.is_under_way();
-        // The replies to the scripts of a pipeline come together, and have to be kept.
+        let may_run = self.phase.goes_with(phase) || !self.is_under_way();
+        // The replies to pipelined scripts arrive together, and cannot be dropped and made again
+        // like those of reads. So memory is counted for them in advance.
         let is_piped_script = matches!(command, Work::Script(_)) && !self.sizes.is_empty();
         self.count(size + if is_piped_script { SHORT } else { 0 });
-        match goes {
+        match may_run {
             true => self.push(phase, command),
             false => self.next = Some((phase, command)),
         }
     }
 
+    /// Counts the memory of one more command, until its reply is collected.
     fn count(&mut self, size: usize) {
         self.pending_bytes += size;
         self.sizes.push_back(size);
     }
 
+    /// Adds a command to those under way, and enters its phase.
     fn push(&mut self, phase: Phase, command: Work) {
         self.phase = phase;
         self.pending.push(command, &self.session);
     }
 
-    pub(super) fn push_done(&mut self, mut done: Completion) {
+    /// Queues a reply that is known already, after the replies of all earlier commands.
+    pub(super) fn push_done(&mut self, mut completion: Completion) {
         if self.sizes.is_empty() && self.takes_reply() {
-            return self.finish(done, now());
+            return self.finish(completion, now());
         }
-        done.charge(self.session.account());
+        completion.charge(self.session.account());
         self.count(COMMAND_BYTES);
-        self.pending.push(Work::Ready(done), &self.session);
+        self.pending.push(Work::Ready(completion), &self.session);
     }
 }

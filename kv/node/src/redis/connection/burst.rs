@@ -1,5 +1,11 @@
-//! The usual way of a command: what one read has brought is one burst, and its replies are one
-//! write. A burst is begun when nothing is under way, and nothing else is until it has ended.
+//! The fast path that most commands take. A *burst* is a sequence of consecutive reads, writes or
+//! scripts for one group, which go to the engine together. Typically, one read from the socket
+//! brings one burst, and its replies leave in one write.
+//!
+//! This file decides when a connection opens, sends and collects a burst, and accounts for its
+//! memory. The client state decides which commands may join. A burst begins only when nothing is
+//! under way, and nothing else begins until it has ended. So no command can overtake one that the
+//! burst gives back for a retry.
 
 use super::departure::LOOK;
 use super::retry_queue::Request;
@@ -13,12 +19,13 @@ use std::task::{Context, Poll};
 use world::clock::{Instant, now};
 use world::net::FLOOR;
 
-/// An open burst asks for the memory of so many commands at a time. A parsed command takes many
-/// times its bytes, so without memory the rest stays in the inbox.
+/// An open burst asks for the memory of this many commands at a time. A parsed command takes many
+/// times its bytes, so without memory the further requests stay in the inbox.
 const CHARGED_AHEAD: usize = 16;
 
 impl ConnectionTask<'_> {
-    /// Offers a request to the burst. Returns it if it is to be begun by itself, and now.
+    /// Offers a request to the burst. Returns the request if the caller is to begin it by itself,
+    /// now. `None` means that it has joined, or waits in the retry queue.
     pub(super) fn gather(&mut self, mut request: Request) -> Option<Request> {
         let may_join = request.tried.is_none()
             && (self.sizes.is_empty() && self.long.is_none())
@@ -37,33 +44,36 @@ impl ConnectionTask<'_> {
                     self.send_burst();
                 }
             }
+            // The request cannot join this burst, but may open the next one.
             Joined::Next => {
                 self.ahead.put_back(request, &self.session);
                 self.send_burst();
             }
             Joined::No if !self.session.is_gathering() => return Some(request),
-            // It may share an entry or a moment with those before it.
+            // Outside a burst, the request may still share a log entry or a query with the earlier
+            // ones. So those are taken out of the burst again, and all begin one by one.
             Joined::No => {
-                let before = self.session.dissolve_burst();
-                if before.is_empty() {
+                let dissolved = self.session.dissolve_burst();
+                if dissolved.is_empty() {
                     return Some(request);
                 }
                 world::mark!("burst: its commands are begun one by one");
                 self.ahead.put_back(request, &self.session);
-                self.put_back(before);
+                self.put_back(dissolved);
             }
         }
         None
     }
 
-    /// Sends the open burst, if there is memory for its replies. Returns whether there was one.
+    /// Sends the open burst if there is memory for its replies, and otherwise dissolves it into
+    /// single requests. Returns whether a burst was open.
     pub(super) fn send_burst(&mut self) -> bool {
         if !self.session.is_gathering() {
             return false;
         }
         let replies = SHORT * self.session.gathered_scripts().saturating_sub(1);
         let is_alone = self.session.burst_size().0 == 1 && self.outbox.is_empty();
-        let left = match is_alone || self.memory.try_hold(self.held() + replies) {
+        let unexecuted = match is_alone || self.memory.try_hold(self.held() + replies) {
             true => self.session.send_burst(),
             false => self.session.dissolve_burst(),
         };
@@ -73,11 +83,12 @@ impl ConnectionTask<'_> {
             0
         };
         self.anticipate_replies();
-        self.put_back(left);
+        self.put_back(unexecuted);
         true
     }
 
-    /// Takes the replies to a burst in. Returns whether it has ended.
+    /// Queues the replies of the sent burst if it has ended, and puts the requests that it has not
+    /// executed into the retry queue. Returns whether it has ended.
     pub(super) fn collect_burst(&mut self, cx: &mut Context<'_>) -> bool {
         let Poll::Ready(results) = self.session.poll_burst(cx) else {
             return false;
@@ -90,6 +101,8 @@ impl ConnectionTask<'_> {
         let (outbox, protocol, mut others) =
             (&mut self.outbox, self.session.protocol(), Vec::new());
         let anticipated = &mut self.anticipated;
+        // Short, simple replies go straight into the outbox. The first reply that cannot, and all
+        // later ones, take the general way through `push_done`, which keeps their order.
         let put = |reply: Cow<'static, Reply>, pop| {
             if *anticipated > 0 {
                 return *anticipated -= 1;
@@ -107,40 +120,42 @@ impl ConnectionTask<'_> {
                 false => others.push((reply.into_owned(), pop)),
             }
         };
-        let left = self.session.answer_burst(results, now(), has_room, put);
+        let unexecuted = self.session.answer_burst(results, now(), has_room, put);
         self.burst_replies = 0;
         (others.into_iter())
             .for_each(|(reply, pop)| self.push_done(Completion::reply(reply).of_pop(pop)));
-        self.put_back(left);
+        self.put_back(unexecuted);
         true
     }
 
-    /// Bytes of memory for the burst.
+    /// Bytes of memory that are counted for the open or sent burst.
     pub(super) fn burst_bytes(&self) -> usize {
         let (requests, bytes) = self.session.burst_size();
         requests * COMMAND_BYTES + bytes + self.burst_replies
     }
 
-    fn put_back(&mut self, left: Vec<Unexecuted>) {
+    /// Puts requests that a burst has not executed at the front of the retry queue, in their order.
+    /// A closed intake drops them.
+    fn put_back(&mut self, unexecuted: Vec<Unexecuted>) {
         if matches!(self.intake, Intake::Closed) {
             return;
         }
-        for (words, tried) in left.into_iter().rev() {
+        for (words, prior_attempt) in unexecuted.into_iter().rev() {
             let mut request = Request::new(Ok(words));
-            request.tried = tried;
+            request.tried = prior_attempt;
             self.ahead.put_back(request, &self.session);
         }
     }
 
-    /// Until when the burst that is under way counts as quick, if it still does. After that the
-    /// connection looks out for the [departure](super::departure) of its client.
+    /// Until when the sent burst counts as *quick*. After that, the connection watches for the
+    /// [departure](super::departure) of its client. `None` if no burst is sent, or it is older.
     pub(super) fn quick_until(&self) -> Option<Instant> {
         let until = self.session.burst_began()? + LOOK;
         (now() < until).then_some(until)
     }
 
-    /// Whether nothing but the end of a quick burst, or else a request, can give it something to
-    /// do. Then there is nothing to deliver or to judge.
+    /// Whether the connection only waits for a quick burst to end, or for the next request. It then
+    /// has nothing to deliver and no timer to check.
     pub(super) fn is_calm(&self, has_quick_burst: bool, cx: &Context<'_>) -> bool {
         let waits = has_quick_burst
             || self.is_at_rest() && self.held() <= FLOOR && self.idle_timeout().is_none();

@@ -1,5 +1,6 @@
-//! Futures that run side by side, and end in their order. Mostly there is one, and that needs
-//! neither an allocation nor a waker of its own.
+//! A queue of futures that run concurrently and yield their outputs in order, for a connection's
+//! [pending commands](super::pending). Unlike with `FuturesOrdered`, the usual case of a single
+//! future needs neither an allocation nor a separate waker.
 
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
@@ -22,19 +23,19 @@ impl<F: Future + Unpin> InOrder<F> {
         *self = match std::mem::take(self) {
             InOrder::None => InOrder::One(future),
             InOrder::One(first) => InOrder::Many(Box::new([first, future].into_iter().collect())),
-            InOrder::Many(mut all) => {
-                all.push_back(future);
-                InOrder::Many(all)
+            InOrder::Many(mut futures) => {
+                futures.push_back(future);
+                InOrder::Many(futures)
             }
         };
     }
 
-    /// The output of the first. `None`: there is none.
+    /// Polls for the output of the oldest future. It is ready with `None` if the queue is empty.
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<F::Output>> {
         let (output, is_last) = match self {
             InOrder::None => return Poll::Ready(None),
             InOrder::One(future) => (Some(ready!(future.poll_unpin(cx))), true),
-            InOrder::Many(all) => (ready!(all.poll_next_unpin(cx)), all.is_empty()),
+            InOrder::Many(futures) => (ready!(futures.poll_next_unpin(cx)), futures.is_empty()),
         };
         if is_last {
             *self = InOrder::None;

@@ -1,4 +1,6 @@
-//! The bytes that a client sends, until they are requests.
+//! The first stage of a request: buffers the bytes that a client sends, and parses them into
+//! requests. The [intake](super::intake) decides when to read. This file decides how much, so that
+//! the buffer stays within the connection's memory, and an idle connection holds almost none.
 
 use super::IDLE_BYTES;
 use bytes::{Bytes, BytesMut};
@@ -15,21 +17,22 @@ use world::net::Memory;
 use world::net::Stream;
 use world::net::socket::{READ_BYTES, poll_read};
 
-/// Bytes read at once while little arrives. That needs nothing of the server's budget.
+/// The size of a read while little arrives. It is small enough to need nothing of the memory
+/// budget.
 const SMALL_READ: usize = 2 << 10;
 const _: () = assert!(SMALL_READ < world::net::FLOOR);
 
-/// Bytes counted for each piece of the backlog besides its own.
+/// Bytes of overhead that are counted for each piece of the backlog.
 const PIECE_BYTES: usize = 48;
 
 /// Arguments that a request may have for each key of a transaction.
 const ARGUMENTS: usize = 4;
-/// A request that grows by so many bytes is not left unfinished.
+/// Each time this many bytes have arrived, the clock of an incomplete request starts again.
 const PROGRESS: usize = 1 << 20;
 
-/// What became of an attempt to read.
+/// The result of an attempt to read.
 pub(super) enum Filled {
-    /// This number of bytes has arrived. 0: the client sends no more.
+    /// This many bytes have arrived. 0 means the end of the stream.
     Bytes(usize),
     /// The client has sent nothing more.
     Nothing,
@@ -39,17 +42,18 @@ pub(super) enum Filled {
     Full,
 }
 
+/// The bytes that were read from a client, and not yet taken as requests.
 #[derive(Default)]
 pub(super) struct Inbox {
     /// What the parser reads next.
     buffer: BytesMut,
-    /// The last buffer, if it was small. The next request may have its memory.
+    /// The previous buffer, if it was small. The next request may reuse its allocation.
     spent: BytesMut,
     /// Bytes that the buffer keeps in memory besides a long argument: requests that were taken from
     /// it share its allocation.
     block: usize,
     parser: Parser,
-    /// What was read behind the buffer while the client took no replies.
+    /// Bytes that follow the buffer, and were read ahead while no request could begin.
     backlog: VecDeque<Bytes>,
     backlog_bytes: usize,
     /// The last read brought at least [`SMALL_READ`].
@@ -62,14 +66,14 @@ pub(super) struct Inbox {
     dry: bool,
     /// Since when the socket has had nothing to read.
     silent: Option<Instant>,
-    /// Since when a request is not complete.
+    /// Since when the buffer or the parser has held an incomplete request.
     half: Option<Instant>,
-    /// Bytes that have arrived since then.
+    /// Bytes that have arrived towards the next [`PROGRESS`].
     arrived: usize,
 }
 
 impl Inbox {
-    /// Bytes of memory, without the backlog.
+    /// Bytes of memory that the buffer and the parser take. The backlog is not included.
     pub(super) fn held(&self) -> usize {
         self.buffer.capacity().max(self.block) + self.parser.held()
     }
@@ -99,22 +103,23 @@ impl Inbox {
         self.closed
     }
 
-    /// Since when a request is not complete.
+    /// Since when a request has been incomplete. `None` if no request has partly arrived.
     pub(super) fn half(&self) -> Option<Instant> {
         self.half
     }
 
-    /// Since when all complete requests are taken and nothing more has arrived.
+    /// Since when all complete requests are taken and nothing more has arrived. `None` if there are
+    /// more, or if that is not known.
     pub(super) fn silent(&self) -> Option<Instant> {
         self.silent.filter(|_| self.dry && self.backlog.is_empty())
     }
 
-    /// The socket is not read at the moment, so something may have arrived.
+    /// Forgets that the socket was empty: it is not being read, so something may have arrived.
     pub(super) fn forget_silence(&mut self) {
         self.silent = None;
     }
 
-    /// Whether the last read has brought more than a client sends that awaits each reply.
+    /// Whether the last read has brought at least [`SMALL_READ`] bytes, which suggests a pipeline.
     pub(super) fn was_much(&self) -> bool {
         self.much
     }
@@ -129,19 +134,19 @@ impl Inbox {
         self.emptied && self.silent().is_some()
     }
 
-    /// Whether further requests follow this error.
+    /// Whether the parser can find the next request after this error.
     pub(super) fn goes_on(&self, error: ProtocolError) -> bool {
         self.parser.goes_on(error)
     }
 
-    /// Passes over the request that is arriving. False: there is none.
+    /// Skips the request that is arriving, and frees its memory. Returns false if none is arriving.
     pub(super) fn drop_request(&mut self) -> bool {
         self.parser.drop_request();
         (self.buffer, self.dry) = (BytesMut::from(&self.buffer[..]), false);
         self.parser.is_within_request()
     }
 
-    /// The next request, if it is complete.
+    /// Parses the next request into its words. `Ok(None)` means that it is not complete yet.
     pub(super) fn next(&mut self, capacity: Capacity) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         let limits = Limits {
             arguments: ARGUMENTS * capacity.keys,
@@ -154,6 +159,7 @@ impl Inbox {
         self.dry = request.is_none();
         let within = self.parser.is_within_request() || !self.buffer.is_empty();
         self.half = (self.dry && within).then(|| self.half.unwrap_or_else(now));
+        // Between requests, only a small buffer is kept.
         if !within {
             let (spent, block) = (
                 std::mem::take(&mut self.buffer),
@@ -166,7 +172,7 @@ impl Inbox {
         Ok(request)
     }
 
-    /// Takes back the list of a request's words.
+    /// Gives a request's vector back to the parser, which saves an allocation for the next one.
     pub(super) fn reuse(&mut self, words: Vec<Bytes>) {
         self.parser.reuse(words);
     }
@@ -185,13 +191,14 @@ impl Inbox {
         };
     }
 
-    /// Brings more bytes into the buffer, from the backlog or from the socket. `held`: what the
-    /// connection holds. For a [spare](Need::Spare) read it does not wait for memory.
+    /// Brings more bytes into the buffer, from the backlog or else from the socket. `held` is the
+    /// memory that the connection holds now. A [spare](Need::Spare) read does not wait for memory.
     pub(super) fn fill(
         &mut self,
         socket: &mut Stream,
         memory: &mut Memory,
-        (held, need): (usize, Need),
+        held: usize,
+        need: Need,
         cx: &mut Context<'_>,
     ) -> io::Result<Filled> {
         let wanted = self.parser.wanted(&self.buffer).max(SMALL_READ);
@@ -208,6 +215,7 @@ impl Inbox {
             self.silent = None;
             Filled::Bytes(piece.len())
         } else if self.spare() > 0 {
+            // The buffer has spare capacity, as for a long argument, so no copy is needed.
             let read = pin!(socket.read_buf(&mut self.buffer)).poll(cx)?;
             self.note(read, most)
         } else {
@@ -249,7 +257,8 @@ impl Inbox {
         Ok(self.note(read, most))
     }
 
-    /// Reads and forgets: a client may not take its replies before it has sent everything.
+    /// Reads bytes and drops them, for a closed intake. A client may not read its last replies
+    /// before it has sent everything.
     pub(super) fn discard(
         &mut self,
         socket: &mut Stream,
@@ -263,8 +272,8 @@ impl Inbox {
         self.buffer.capacity() - self.buffer.len()
     }
 
-    /// Waits for memory, and returns the number of bytes that may be read. `None`: too many are
-    /// needed.
+    /// Waits for memory, and returns the number of bytes that may be read. `None` means that the
+    /// request needs more than the connection may hold.
     fn poll_room(
         &mut self,
         memory: &mut Memory,
@@ -319,7 +328,7 @@ impl Inbox {
         Some(piece)
     }
 
-    /// Takes in the outcome of a read of at most `most` bytes from the socket.
+    /// Records the result of reading at most `most` bytes from the socket.
     fn note(&mut self, read: Poll<usize>, most: usize) -> Filled {
         let Poll::Ready(bytes) = read else {
             self.silent.get_or_insert_with(now);

@@ -1,4 +1,7 @@
-//! When a connection reads, and what it does with the requests.
+//! Decides whether a connection reads from its socket, and where the bytes go: to the parser, into
+//! the backlog, or nowhere. Not reading is the connection's backpressure on its client.
+//! [`ConnectionTask::poll`] calls [`ConnectionTask::read`] in each turn. The changes of the
+//! [`Intake`] state are here too.
 
 use super::ConnectionTask;
 use super::departure::Departure;
@@ -16,12 +19,13 @@ use world::clock::now;
 
 /// What a connection does with requests.
 pub(super) enum Intake {
-    /// It executes them.
+    /// The connection executes requests.
     Open,
-    /// It answers each with an error, and ends when the client is silent. It executes none again:
-    /// the rest of a transaction must not take effect without its beginning.
+    /// The connection answers each request with an error, and closes when the client is silent. It
+    /// never executes one again: the rest of a transaction must not take effect without its
+    /// beginning.
     Refusing,
-    /// It takes no more, and ends when all replies are sent.
+    /// The connection takes no more requests, and ends when all replies are sent.
     Closed,
 }
 
@@ -30,11 +34,12 @@ impl ConnectionTask<'_> {
         matches!(self.intake, Intake::Open)
     }
 
+    /// Whether requests may still arrive that are worth keeping in the backlog.
     pub(super) fn may_read_ahead(&self) -> bool {
         self.is_open() && !self.inbox.is_closed()
     }
 
-    /// The next request of the inbox, if it is complete.
+    /// Takes the next request, or protocol error, from the inbox. `None` if no request is complete.
     pub(super) fn parse(&mut self) -> Option<Request> {
         if self.inbox.is_dry() {
             return None;
@@ -55,8 +60,8 @@ impl ConnectionTask<'_> {
         })
     }
 
-    /// Asks for more memory than a connection usually gets, for one request or transaction. If it
-    /// has all there is, that is refused.
+    /// Raises the connection's memory limit for one large request or transaction. If the limit is
+    /// raised already, or the client lacks a login, that request or transaction is refused.
     fn enlarge(&mut self, held: usize) {
         if self.session.is_known() && self.memory.enlarge() {
             return;
@@ -74,8 +79,9 @@ impl ConnectionTask<'_> {
         }
     }
 
-    /// Refuses the request that has waited for memory in vain. Between requests that can only be an
-    /// open transaction, of which nothing more may be executed.
+    /// Refuses the request that has waited for memory in vain. If none is arriving, the memory was
+    /// for an open transaction, of which nothing more may be executed, so all further requests are
+    /// refused.
     pub(super) fn refuse_for_lack_of_memory(&mut self) {
         let refusal = self.port.store.no_memory();
         if self.inbox.drop_request() {
@@ -86,7 +92,8 @@ impl ConnectionTask<'_> {
         self.starved = false;
     }
 
-    /// Asks the socket whether a blocked client has hung up, if there is no memory to read that.
+    /// Asks the socket whether a blocked client has hung up, if there is no memory to read up to
+    /// the end of its stream.
     pub(super) fn look_for_hang_up(&mut self) {
         let is_unread = self.starved || self.backlog_starved || self.backlog_full;
         if is_unread && self.session.is_blocked() && self.socket.unread().1 {
@@ -94,9 +101,11 @@ impl ConnectionTask<'_> {
         }
     }
 
-    /// Reads once, if there is a use for it. Returns whether something has changed.
+    /// Reads once, if the connection has a use for more bytes. Returns whether anything has
+    /// changed.
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        // What arrives behind a quick burst may as well wait in the socket.
+        // Save the system call if the socket is known to be empty, or if the bytes could only wait
+        // for a quick burst.
         let may_wait = self.quick_until().is_some() && self.watch.stops.is_none()
             || self.session.is_gathering() && self.has_emptied;
         if (may_wait || self.is_drained && self.inbox.is_dry())
@@ -106,21 +115,25 @@ impl ConnectionTask<'_> {
         }
         let (held, need) = match self.is_answered() && !self.session.is_gathering() {
             true => (self.held(), Need::Necessary),
-            // The end of a blocked client's stream is read within the connection's own bytes.
+            // Only the inbox counts, so that a blocked client's hang-up can be read within the
+            // bytes that every connection may hold.
             false if self.session.is_blocked() => (self.inbox.held(), Need::Necessary),
             // The next requests can wait in the socket until those before them are answered.
             false => (self.held(), Need::Spare),
         };
         let open = self.is_open();
-        // The end of the stream may lie behind the requests that follow one that waits.
+        // The end of the stream may come after the requests that follow a waiting command.
         let waits = self.session.is_blocked() || self.session.is_logging_in();
         let hides_end = waits && !self.inbox.is_dry();
         self.reads_ahead = self.may_read_ahead() && (self.is_stalled() || hides_end);
         let silent = self.inbox.silent();
+        // `None` means that no read was attempted.
         let filled = match self.intake {
             Intake::Closed if self.inbox.is_closed() => None,
             Intake::Closed => Some(self.inbox.discard(self.socket, cx)?),
             _ if self.reads_ahead => Some(self.inbox.read_ahead(self.socket, self.memory, cx)?),
+            // The stream has ended, but closing the intake now would drop requests that still have
+            // to be executed.
             _ if self.inbox.is_over()
                 && (!self.ahead.is_empty() || self.session.burst_size().0 > 0) =>
             {
@@ -134,15 +147,14 @@ impl ConnectionTask<'_> {
             // A long reply asks for memory first.
             Intake::Open if self.long.is_some() => None,
             _ if self.transaction_starved => Some(Filled::Starved),
+            // Backpressure: the requests in the buffer have to be taken first.
             _ if !self.inbox.is_dry() => None,
-            Intake::Open => Some(
-                self.inbox
-                    .fill(self.socket, self.memory, (held, need), cx)?,
-            ),
-            // It must read whatever its replies take, or the client never takes them.
+            Intake::Open => Some(self.inbox.fill(self.socket, self.memory, held, need, cx)?),
+            // A refusing connection reads however much memory its replies take, because the client
+            // may read none of them until it has sent everything.
             Intake::Refusing => {
-                let held = (self.inbox.held(), Need::Necessary);
-                Some(self.inbox.fill(self.socket, self.memory, held, cx)?)
+                let (held, need) = (self.inbox.held(), Need::Necessary);
+                Some(self.inbox.fill(self.socket, self.memory, held, need, cx)?)
             }
         };
         if self.inbox.is_closed() {
@@ -159,11 +171,13 @@ impl ConnectionTask<'_> {
         (self.backlog_starved, self.backlog_full) =
             (starved && self.reads_ahead, full && self.reads_ahead);
         self.is_drained = matches!(filled, Some(Filled::Nothing)) && !self.reads_ahead;
-        let tried = matches!(filled, Some(Filled::Bytes(_) | Filled::Nothing));
-        if !tried {
+        let has_read = matches!(filled, Some(Filled::Bytes(_) | Filled::Nothing));
+        if !has_read {
             self.inbox.forget_silence();
         }
-        if !tried || self.reads_ahead {
+        // While the server does not read for the parser, an incomplete request is not the client's
+        // fault.
+        if !has_read || self.reads_ahead {
             self.watch.held_back = now();
         }
         match filled {
@@ -181,13 +195,14 @@ impl ConnectionTask<'_> {
                 stats.received.add(bytes as u64);
                 stats.note_buffers([self.inbox.held() + self.inbox.backlog(), 0]);
                 self.turn = self.turn.saturating_sub(bytes >> 10);
-                // A backlog has a limit, so this does not excuse a client forever.
+                // A client that is still sending counts as making progress. The backlog has a
+                // limit, so that does not excuse it forever.
                 if self.inbox.backlog() > 0 {
                     self.outbox.moved(bytes);
                 }
                 Ok(true)
             }
-            // It is the server that keeps the client from finishing its pipeline.
+            // The server keeps the client from finishing its pipeline, so the client is not slow.
             Some(Filled::Starved | Filled::Full) if self.reads_ahead => {
                 self.outbox.excuse();
                 Ok(false)
@@ -201,7 +216,7 @@ impl ConnectionTask<'_> {
         }
     }
 
-    /// Executes nothing that is not begun.
+    /// Enters [`Intake::Refusing`]: each request that has not begun gets an error with this reason.
     pub(super) fn refuse(&mut self, why: impl Display) {
         self.refusal = Reply::error(format_args!("not executed: {why}"));
         self.intake = Intake::Refusing;
@@ -210,7 +225,7 @@ impl ConnectionTask<'_> {
         self.outbox.excuse();
     }
 
-    /// Takes no further request.
+    /// Enters [`Intake::Closed`], and drops the requests that have not begun.
     pub(super) fn close_intake(&mut self) {
         self.intake = Intake::Closed;
         self.ahead.clear();

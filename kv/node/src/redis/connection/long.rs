@@ -1,5 +1,9 @@
-//! A long reply waits for its memory. That of a read is not kept meanwhile: the read is repeated.
-//! One that a write has made is in memory already, and waits only for the replies before it.
+//! Sends replies that are too long to go into the outbox without memory from the budget.
+//! [`ConnectionTask::poll`] calls it once the outbox is empty.
+//!
+//! The long reply to a read is not kept while it waits for memory. Only its size is, and the read
+//! is repeated afterwards. A write cannot be repeated, so its reply stays in memory, and waits only
+//! for the earlier replies.
 
 use super::{ConnectionTask, outbox};
 use crate::redis::client_state::{LongRead, Output};
@@ -12,12 +16,13 @@ impl ConnectionTask<'_> {
         matches!(self.long, Some((Output::Long(_), _)))
     }
 
-    /// Puts the long reply into the outbox when there is memory for it, or returns the read that
-    /// gets it. Pending also when there is none.
+    /// Advances the long reply. It is ready with `None` when the reply, or an error in its place,
+    /// is in the outbox. It is ready with `Some` read that has got its memory, which the caller
+    /// must repeat. It is pending while the reply waits, and also if there is no long reply.
     pub(super) fn poll_long(&mut self, cx: &mut Context<'_>) -> Poll<Option<Box<LongRead>>> {
         let (size, is_made) = match &self.long {
-            Some((shown, _)) if self.outbox.is_empty() => {
-                (shown.size(), matches!(shown, Output::Reply(_)))
+            Some((output, _)) if self.outbox.is_empty() => {
+                (output.size(), matches!(output, Output::Reply(_)))
             }
             _ => return Poll::Pending,
         };
@@ -33,20 +38,22 @@ impl ConnectionTask<'_> {
                 Poll::Pending => return Poll::Pending,
             },
         };
+        // The reply may still fit without the slack that was added for its growth.
         if !fits
             && let Some((Output::Long(read), _)) = &mut self.long
             && read.give_up_slack()
         {
             return self.poll_long(cx);
         }
-        // The charge of a reply that is made goes over to the connection.
-        let (shown, charge) = self.long.take().unzip();
+        // From here on the connection's own memory covers the reply, in place of the reply's
+        // charge.
+        let (output, charge) = self.long.take().unzip();
         if fits {
             self.settle(size);
         }
         let turn = charge.flatten().and_then(|charge| charge.into_turn());
         self.outbox.keep_until_sent(turn);
-        match shown {
+        match output {
             Some(Output::Reply(reply)) if fits => self.put(&reply),
             Some(Output::Pushes(lists)) if fits => {
                 self.outbox.push(&lists, self.session.protocol())
@@ -60,7 +67,8 @@ impl ConnectionTask<'_> {
         Poll::Ready(None)
     }
 
-    /// Repeats a read now that there is memory for its reply.
+    /// Repeats a read now that there is memory for its reply. If the reply has outgrown that
+    /// memory, it becomes the long reply again.
     pub(super) async fn repeat(&mut self, mut read: Box<LongRead>) {
         match self.session.repeat(&read).await {
             Ok((reply, held @ Some(_))) => self.long = Some((Output::Reply(reply), held)),

@@ -1,4 +1,6 @@
-//! Replies, until the socket has taken them.
+//! The last stage of a request: encodes replies, and buffers them until the socket has taken them.
+//! The outbox also records for how long the client has not been reading, which the
+//! [timers](super::timers) act on, and tells each pop when its reply has begun to leave.
 
 use super::{IDLE_BYTES, IDLE_ROOM};
 use bytes::{Buf, BytesMut};
@@ -15,17 +17,18 @@ use world::clock::{Instant, now};
 use world::net::Stream;
 use world::sync::aside;
 
-/// Bytes that must pass while replies wait for a client, for the connection to count as moving.
+/// While replies wait for a client, this many bytes must pass for it to count as making progress.
 const LEAST_MOVED: usize = 64 << 10;
 /// A reply with more elements takes milliseconds to encode and to free.
 const MANY: usize = 10_000;
 
 /// The reply to a command within a transaction.
 pub(super) const QUEUED: &str = "QUEUED";
-/// Most of those that are [held back](super::keep_alive).
+/// The most replies that are [withheld](super::keep_alive) at a time.
 const MOST_WITHHELD: u16 = 600;
 
-/// Encodes a reply of at most about `size` bytes, and lets no other connection wait for that.
+/// Encodes a reply of at most about `size` bytes. One that may have many elements is encoded on the
+/// blocking pool, so that other connections do not wait for it.
 pub(super) async fn encode(reply: Reply, size: usize, protocol: Protocol) -> BytesMut {
     let is_slow = !matches!(reply, Reply::Bulk(_)) && size > MANY * Reply::Null.size();
     let encode = move || {
@@ -44,12 +47,13 @@ pub(super) async fn encode(reply: Reply, size: usize, protocol: Protocol) -> Byt
 #[derive(Clone, Copy)]
 pub(super) struct Withheld {
     pub(super) count: u16,
-    /// The first is the `OK` of `MULTI`. All others are [`QUEUED`].
+    /// Whether the first reply is the `OK` of `MULTI`. All others are [`QUEUED`].
     has_ok: bool,
-    /// When the last reply before them was let go.
+    /// When a reply was last released, or else when the first was withheld.
     pub(super) since: Instant,
 }
 
+/// The encoded replies of a connection that the socket has not taken yet.
 #[derive(Default)]
 pub(super) struct Outbox {
     out: BytesMut,
@@ -59,16 +63,17 @@ pub(super) struct Outbox {
     blocked: Option<Instant>,
     /// Since when replies wait for the client, and the bytes that have passed since.
     unsent: Option<(Instant, usize)>,
-    /// The replies behind `out` that are held back.
+    /// The replies that follow `out`, and are held back.
     withheld: Option<Withheld>,
-    /// The pops of whose replies no byte is sent, each with the number of the bytes before it.
+    /// The pops whose replies have not begun to leave, each with the offset of its reply in `out`.
+    /// Dropping a pop puts its elements back.
     pops: VecDeque<(usize, Pop)>,
     /// The [turn](world::account::Charge::into_turn) of a listing in `out`.
     turn: Option<OwnedSemaphorePermit>,
 }
 
 impl Outbox {
-    /// Bytes of memory.
+    /// Bytes of memory that the buffer takes.
     pub(super) fn held(&self) -> usize {
         self.held
     }
@@ -77,46 +82,47 @@ impl Outbox {
         self.out.is_empty()
     }
 
+    /// Whether another reply may be added. The last one may exceed the limit.
     pub(super) fn has_room(&self) -> bool {
         self.out.len() < Threshold::OutboxBytes.get()
     }
 
-    /// Since when the socket has taken nothing.
+    /// Since when the socket has taken nothing. `None` if no bytes are waiting for it.
     pub(super) fn blocked(&self) -> Option<Instant> {
         self.blocked
     }
 
-    /// Since when replies wait, and less than [`LEAST_MOVED`] bytes have passed.
+    /// Since when replies have been waiting while fewer than [`LEAST_MOVED`] bytes have passed.
     pub(super) fn unmoved(&self) -> Option<Instant> {
         self.unsent.map(|(since, _)| since)
     }
 
-    /// Adds a [`QUEUED`] reply, or the `OK` before the first. It stays here until it is released,
-    /// or another reply follows.
+    /// Adds a [`QUEUED`] reply, or with `is_ok` the `OK` of `MULTI`, without sending it. It is held
+    /// back until it is released, or another kind of reply follows.
     pub(super) fn withhold(&mut self, is_ok: bool) {
-        if self.withheld.is_some_and(|all| all.count == MOST_WITHHELD) {
+        if self.withheld.is_some_and(|withheld| withheld.count == MOST_WITHHELD) {
             self.release(1);
         }
-        let none = || Withheld {
+        let empty = || Withheld {
             count: 0,
             has_ok: is_ok,
             since: now(),
         };
-        self.withheld.get_or_insert_with(none).count += 1;
+        self.withheld.get_or_insert_with(empty).count += 1;
     }
 
     pub(super) fn withheld(&self) -> Option<Withheld> {
         self.withheld
     }
 
-    /// Lets at most so many of those go, and at least one.
+    /// Moves up to `most` withheld replies into the buffer that is sent.
     pub(super) fn release(&mut self, most: usize) {
         let Some(Withheld { count, has_ok, .. }) = self.withheld.take() else {
             return;
         };
         let released = most.min(count.into());
-        for place in 0..released {
-            self.out.extend_from_slice(match has_ok && place == 0 {
+        for index in 0..released {
+            self.out.extend_from_slice(match has_ok && index == 0 {
                 true => b"+OK\r\n",
                 false => b"+QUEUED\r\n",
             });
@@ -129,12 +135,12 @@ impl Outbox {
         });
     }
 
-    /// Takes in that the next reply is that of a pop, if it is.
+    /// Records the pop, if any, whose reply is added next.
     pub(super) fn expect(&mut self, pop: Option<Pop>) {
         self.pops.extend(pop.map(|pop| (self.out.len(), pop)));
     }
 
-    /// Keeps the turn of the next reply until the outbox is empty again.
+    /// Keeps the listing turn of the next reply until the outbox is empty again.
     pub(super) fn keep_until_sent(&mut self, turn: Option<OwnedSemaphorePermit>) {
         self.turn = turn;
     }
@@ -143,7 +149,8 @@ impl Outbox {
         !self.pops.is_empty()
     }
 
-    /// Takes in that the socket has taken bytes.
+    /// Removes the bytes that the socket has taken. A pop counts as sent with its reply's first
+    /// byte.
     fn advance(&mut self, written: usize) {
         self.out.advance(written);
         let sent = self.pops.partition_point(|(before, _)| *before < written);
@@ -151,6 +158,7 @@ impl Outbox {
         (self.pops.iter_mut()).for_each(|(before, _)| *before -= written);
     }
 
+    /// Encodes a reply, after any withheld ones.
     pub(super) fn put(&mut self, reply: &Reply, protocol: Protocol) {
         self.release(usize::MAX);
         self.out.reserve(reply.size());
@@ -158,12 +166,14 @@ impl Outbox {
         self.held = self.held.max(self.out.capacity());
     }
 
+    /// Adds a reply that is encoded already, after any withheld ones.
     pub(super) fn append(&mut self, encoded: BytesMut) {
         self.release(usize::MAX);
         self.out.unsplit(encoded);
         self.held = self.held.max(self.out.capacity());
     }
 
+    /// Encodes each list as a push message, after any withheld replies.
     pub(super) fn push(&mut self, lists: &[Vec<Reply>], protocol: Protocol) {
         self.release(usize::MAX);
         for items in lists {
@@ -173,7 +183,8 @@ impl Outbox {
         self.held = self.held.max(self.out.capacity());
     }
 
-    /// The client has taken `bytes` of its replies, or has sent as many and may take them later.
+    /// Records progress: the client has taken `bytes` of its replies, or has sent as many and may
+    /// take the replies later.
     pub(super) fn moved(&mut self, bytes: usize) {
         match &mut self.unsent {
             Some((_, moved)) if *moved + bytes < LEAST_MOVED => *moved += bytes,
@@ -181,7 +192,7 @@ impl Outbox {
         }
     }
 
-    /// The time in which the client must move begins again.
+    /// Restarts the time within which the client must make progress.
     pub(super) fn excuse(&mut self) {
         self.unsent = self.unsent.map(|_| (now(), 0));
     }
@@ -209,11 +220,11 @@ impl Outbox {
         }
         let written = before - self.out.len();
         if written > 0 {
-            // A socket has no buffer of its own to wait for.
+            // A pending flush is not waited for: a plain socket has no buffer of its own.
             let _ = Pin::new(socket).poll_flush(cx)?;
         }
         if self.out.is_empty() {
-            // One long reply must not keep its memory.
+            // Start afresh, so that one long reply does not leave a large buffer allocated.
             let spent = std::mem::take(self);
             (self.withheld, self.pops) = (spent.withheld, spent.pops);
             self.pops.shrink_to(IDLE_ROOM);
@@ -221,6 +232,7 @@ impl Outbox {
                 self.out = spent.out;
             }
         } else if self.out.len() <= keep {
+            // The server holds the rest back, so the client is not to blame.
             (self.blocked, self.unsent) = (None, None);
         } else {
             self.blocked.get_or_insert_with(now);

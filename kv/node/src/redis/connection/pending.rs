@@ -1,4 +1,10 @@
-//! The commands of a connection that are under way, in the order of their replies.
+//! Executes the commands of a connection that go outside a burst, and yields their results in
+//! request order. [`begin`](super::begin) adds the commands, and
+//! [`collect`](super::ConnectionTask::collect) drives them.
+//!
+//! Consecutive writes, reads or scripts accumulate here while earlier ones run, and then go to the
+//! engine together. The connection's phase ensures that only one of these kinds is present at a
+//! time.
 
 use super::in_order::InOrder;
 use crate::redis::client_state::{ClientState, Completion, PipelinedWrite, Reads, Script, Slot};
@@ -15,24 +21,26 @@ use std::task::{Context, Poll};
 use world::clock::now;
 use world::net::BoxFuture;
 
-/// What a command has yet to do.
+/// What remains to be done for a dispatched command.
 pub(super) enum Work {
     Future(BoxFuture<Completion>),
     Read(Read, Option<PriorAttempt>),
     Write(PipelinedWrite),
     Script(Box<Script>),
-    /// Nothing.
+    /// The reply is known, and only has to keep its place in the order.
     Ready(Completion),
 }
 
+/// The commands of a connection that are running or wait to run, in request order.
 #[derive(Default)]
 pub(super) struct Pending {
     running: InOrder<Running>,
-    /// Reads or scripts behind those. They begin when nothing runs, so none overtakes another.
+    /// Reads or scripts that follow `running`. They begin only when nothing runs, so that none
+    /// overtakes another.
     series: VecDeque<Series>,
-    /// Whether there are any, here or among those that run.
+    /// Whether there may be reads or scripts in `series` or in `running`.
     has_series: bool,
-    /// Or writes, likewise.
+    /// Writes that follow `running`. They too begin only when nothing runs.
     writes: VecDeque<Slot>,
 }
 
@@ -43,6 +51,8 @@ enum Series {
     Ready(Box<Completion>),
 }
 
+/// The future of one command, or of several that are executed together. Reads and scripts may
+/// execute only their first commands, and then return the rest.
 enum Running {
     One(BoxFuture<Completion>),
     Many(BoxFuture<Vec<Completion>>),
@@ -50,9 +60,10 @@ enum Running {
     Scripts(BoxFuture<(Vec<Completion>, Option<Pipeline>)>),
 }
 
+/// The output of a [`RunningWork`].
 enum Ended {
     One(Completion),
-    /// With those that are left to do.
+    /// The commands that have ended, and the rest of their series if some are left.
     Many(Vec<Completion>, Option<Series>),
 }
 
@@ -62,7 +73,7 @@ impl Future for Running {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Ended> {
         match self.get_mut() {
             Running::One(future) => future.poll_unpin(cx).map(Ended::One),
-            Running::Many(future) => future.poll_unpin(cx).map(|all| Ended::Many(all, None)),
+            Running::Many(future) => future.poll_unpin(cx).map(|completions| Ended::Many(completions, None)),
             Running::Reads(future) => {
                 let ended = future.poll_unpin(cx);
                 ended.map(|(first, rest)| Ended::Many(first, rest.map(Series::Reads)))
@@ -80,21 +91,22 @@ impl Pending {
         self.running.is_empty() && self.series.is_empty() && self.writes.is_empty()
     }
 
-    /// Whether [`Pending::drive`] has nothing to do.
+    /// Whether [`PendingCommands::drive`] has nothing to do.
     pub(super) fn is_at_rest(&self) -> bool {
         self.is_empty() && !self.has_series
     }
 
-    pub(super) fn push(&mut self, work: Work, session: &ClientState) {
+    /// Adds a command after all others. It makes no progress before [`PendingCommands::drive`].
+    pub(super) fn push(&mut self, work: Work, client: &ClientState) {
         match work {
             Work::Future(future) => self.running.push_back(Running::One(future)),
-            Work::Read(read, tried) => {
+            Work::Read(read, prior_attempt) => {
                 self.has_series = true;
                 match self.series.back_mut() {
                     Some(Series::Reads(reads)) => reads.push(read),
                     _ => self
                         .series
-                        .push_back(Series::Reads(session.reads(read, tried))),
+                        .push_back(Series::Reads(client.reads(read, prior_attempt))),
                 }
             }
             Work::Script(script) => {
@@ -102,28 +114,28 @@ impl Pending {
                 if !matches!(self.series.back(), Some(Series::Scripts(_))) {
                     self.series.push_back(Series::Scripts(Pipeline::default()));
                 }
-                if let Some(Series::Scripts(all)) = self.series.back_mut() {
-                    all.push(script.0, script.1);
+                if let Some(Series::Scripts(pipeline)) = self.series.back_mut() {
+                    pipeline.push(script.0, script.1);
                 }
             }
             Work::Write(write) => self.writes.push_back(Slot::Write(write)),
-            Work::Ready(done) if !self.writes.is_empty() => {
-                self.writes.push_back(Slot::Ready(done.into()))
+            Work::Ready(completion) if !self.writes.is_empty() => {
+                self.writes.push_back(Slot::Ready(completion.into()))
             }
-            // Those that run may leave some of them for later, which come before this.
-            Work::Ready(done) if self.has_series => {
-                self.series.push_back(Series::Ready(done.into()))
+            // The running reads or scripts may give some back, which must precede this reply.
+            Work::Ready(completion) if self.has_series => {
+                self.series.push_back(Series::Ready(completion.into()))
             }
-            Work::Ready(done) => self.push(Work::Future(Box::pin(ready(done))), session),
+            Work::Ready(completion) => self.push(Work::Future(Box::pin(ready(completion))), client),
         }
     }
 
-    /// Begins as many writes as one step takes, if nothing runs and no long replies wait. Returns
-    /// whether it has.
-    fn start_writes(&mut self, session: &ClientState, done: &VecDeque<Completion>) -> bool {
+    /// Starts as many writes as fit into one step, unless something runs or the replies in
+    /// `completed` are large. Returns whether it has started any.
+    fn start_writes(&mut self, client: &ClientState, completed: &VecDeque<Completion>) -> bool {
         if !self.running.is_empty()
             || self.writes.is_empty()
-            || done.iter().map(Completion::size).sum::<usize>() > Threshold::RunBytes.get()
+            || completed.iter().map(Completion::size).sum::<usize>() > Threshold::RunBytes.get()
         {
             return false;
         }
@@ -136,8 +148,8 @@ impl Pending {
         let mut slots = self.writes.drain(..count).peekable();
         let alone = slots.next_if(|slot| count == 1 && matches!(slot, Slot::Write(_)));
         self.running.push_back(match alone {
-            Some(Slot::Write(write)) => Running::One(session.write_one(write)),
-            _ => Running::Many(session.write_each(slots)),
+            Some(Slot::Write(write)) => Running::One(client.write_one(write)),
+            _ => Running::Many(client.write_each(slots)),
         });
         true
     }
@@ -146,65 +158,68 @@ impl Pending {
     /// repeated. Returns whether anything has changed.
     fn start_series(
         &mut self,
-        session: &ClientState,
-        done: &mut VecDeque<Completion>,
-        repeats: bool,
+        client: &ClientState,
+        completed: &mut VecDeque<Completion>,
+        awaits_repeat: bool,
     ) -> bool {
         if !self.running.is_empty() || !self.has_series {
             return false;
         }
         self.has_series = !self.series.is_empty();
-        if repeats || done.iter().any(Completion::is_unread) {
+        if awaits_repeat || completed.iter().any(Completion::is_unread) {
             return false;
         }
         match self.series.pop_front() {
             Some(Series::Reads(reads)) => {
-                let future = session.read_some(reads);
+                let future = client.read_some(reads);
                 self.running.push_back(Running::Reads(future));
             }
-            // Their replies may be long, and cannot be repeated.
-            Some(scripts @ Series::Scripts(_)) if !done.is_empty() => {
+            // A script's reply may be long, and the script cannot be repeated like a read. So
+            // further scripts wait until the earlier replies are collected.
+            Some(scripts @ Series::Scripts(_)) if !completed.is_empty() => {
                 self.series.push_front(scripts);
                 return false;
             }
-            Some(Series::Scripts(all)) => self
+            Some(Series::Scripts(pipeline)) => self
                 .running
-                .push_back(Running::Scripts(session.run_some(all))),
-            Some(Series::Ready(ready)) => done.push_back(*ready),
+                .push_back(Running::Scripts(client.run_some(pipeline))),
+            Some(Series::Ready(ready)) => completed.push_back(*ready),
             None => return false,
         }
         true
     }
 
-    /// Lets the commands run, whether or not the client takes replies: their time passes, and
-    /// others may queue behind them. Moves those that have ended to `done`. `repeats`: a read
-    /// before all of them has yet to be repeated.
+    /// Polls the commands, and moves those that have ended to `completed`. They run whether or not
+    /// the client takes replies, because their time passes, and other clients may be queued after
+    /// them. `awaits_repeat` says that a read which precedes them all has yet to be repeated.
     pub(super) fn drive(
         &mut self,
-        session: &ClientState,
-        done: &mut VecDeque<Completion>,
-        repeats: bool,
+        client: &ClientState,
+        completed: &mut VecDeque<Completion>,
+        awaits_repeat: bool,
         cx: &mut Context<'_>,
     ) {
-        let before = done.len();
+        let before = completed.len();
         loop {
             match self.running.poll_next(cx) {
-                Poll::Ready(Some(Ended::One(one))) => done.push_back(one),
-                Poll::Ready(Some(Ended::Many(many, rest))) => {
-                    done.extend(many);
+                Poll::Ready(Some(Ended::One(completion))) => completed.push_back(completion),
+                Poll::Ready(Some(Ended::Many(completions, rest))) => {
+                    completed.extend(completions);
                     if let Some(rest) = rest {
                         self.series.push_front(rest);
                     }
                 }
-                _ if self.start_series(session, done, repeats) => {}
-                _ if self.start_writes(session, done) => {}
+                _ if self.start_series(client, completed, awaits_repeat) => {}
+                _ if self.start_writes(client, completed) => {}
                 _ => break,
             }
         }
-        let at = (done.len() > before).then(now);
-        for done in done.range_mut(before..) {
-            done.ready = at;
-            done.charge(session.account());
+        // These replies may have to wait for a slow client. Record when they were ready, so that
+        // this wait does not count as latency, and charge their memory.
+        let at = (completed.len() > before).then(now);
+        for completion in completed.range_mut(before..) {
+            completion.ready = at;
+            completion.charge(client.account());
         }
     }
 }

@@ -1,16 +1,18 @@
-//! What a connection is sent without a request: the lines of MONITOR, messages and invalidations.
+//! Sends what a client gets without a request: the lines of `MONITOR`, pub/sub messages, and the
+//! invalidations of client-side caching. [`ConnectionTask::poll`] calls it after it has collected
+//! the replies, and before it writes.
 
 use super::{ConnectionTask, Intake, SHORT};
 use kv_redis::Reply;
 use raft::measure::Limit;
 use std::task::{Context, Poll};
 
-/// Bytes of lines that go to the outbox at once.
+/// Bytes of `MONITOR` lines that go into the outbox at once.
 const BATCH: usize = 64 << 10;
 
 impl ConnectionTask<'_> {
-    /// Puts the next lines into the outbox, when all before them are sent. Returns false if the
-    /// connection has fallen behind, or lost its right, and must end.
+    /// Puts the next lines of `MONITOR` into the outbox, once all earlier output is sent. Returns
+    /// false if the connection must end, because it has fallen behind or lost its right.
     pub(super) fn feed(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(feed) = self.session.feed() else {
             return true;
@@ -34,8 +36,9 @@ impl ConnectionTask<'_> {
         true
     }
 
-    /// Invalidations come right behind the replies that they wait for, whatever is left of the
-    /// turn: a client looks for them before it uses its cache.
+    /// Queues the invalidations that are due. They come right after the replies that they have
+    /// waited for, even if the turn is used up, because a client checks for them before it uses its
+    /// cache.
     fn invalidate(&mut self, cx: &Context<'_>) {
         while self.session.gets_invalidations(cx)
             && self.takes_reply()
@@ -45,8 +48,8 @@ impl ConnectionTask<'_> {
         }
     }
 
-    /// Like [`ConnectionTask::feed`] for invalidations and the messages of a subscriber, which may come
-    /// between replies.
+    /// Queues invalidations and pub/sub messages, which may come between replies. Returns false if
+    /// the connection must end, because it would miss messages or has lost its right to them.
     pub(super) fn deliver(&mut self, cx: &Context<'_>) -> bool {
         self.invalidate(cx);
         if !self.session.keeps_up(cx) {
@@ -69,7 +72,8 @@ impl ConnectionTask<'_> {
         true
     }
 
-    /// The time after which this connection is closed if it is idle. One that listens never is.
+    /// The time after which this connection is closed if it is idle. `None` if no timeout is set,
+    /// and for monitors and subscribers.
     pub(super) fn idle_timeout(&self) -> Option<std::time::Duration> {
         let timeout = self.port.instruments.idle_timeout();
         timeout.filter(|_| self.session.feed().is_none() && !self.session.is_subscriber())

@@ -1,8 +1,10 @@
-//! Requests that are parsed, and wait until those before them have ended.
+//! Requests that are parsed but cannot begin yet: those that a burst has given back for a retry,
+//! and those that wait for earlier commands to end. [`begin`](super::begin) empties this queue
+//! before it parses further requests.
 //!
-//! Mostly there is at most one. But clients such as redis-py send one SUBSCRIBE after the other,
-//! and publish without awaiting a confirmation. So a subscriber's requests are parsed ahead, for
-//! publishers to know of them.
+//! A subscriber's requests are also parsed ahead into the queue. Clients such as redis-py send one
+//! `SUBSCRIBE` after the other, and publish without awaiting a confirmation. So publishers must
+//! know of a `SUBSCRIBE` that has not begun.
 
 use super::{COMMAND_BYTES, ConnectionTask};
 use crate::redis::client_state::{ClientState, Phase};
@@ -13,15 +15,17 @@ use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use std::collections::VecDeque;
 
+/// A parsed request that has not begun.
 pub(super) struct Request {
-    /// The error is that of the protocol.
+    /// The command's name and arguments, or the error reply if the request could not be read.
     pub(super) words: Result<Vec<Bytes>, Reply>,
-    /// It only exceeds a limit, and further ones follow.
+    /// The error in `words` is about size or memory only, so further requests can follow.
     pub(super) is_too_large: bool,
+    /// For a `SUBSCRIBE` that waits: the announcement by which publishers know of it.
     pub(super) announced: Option<Announced>,
-    /// It has left a burst, and joins no other.
+    /// Set if a burst has given the request back. It then joins no other burst.
     pub(super) tried: Option<PriorAttempt>,
-    /// Its bytes, if it subscribes or unsubscribes.
+    /// The bytes that are counted for the request, if it subscribes or unsubscribes.
     subscription: Option<usize>,
 }
 
@@ -36,6 +40,7 @@ impl Request {
         }
     }
 
+    /// Stands in for a request that was skipped, and is to get this error.
     pub(super) fn too_large(error: Reply) -> Request {
         Request {
             is_too_large: true,
@@ -55,7 +60,7 @@ impl RetryQueue {
         self.requests.is_empty()
     }
 
-    /// Bytes of memory of the subscriptions among them.
+    /// Bytes of memory of the queued requests that subscribe or unsubscribe.
     pub(super) fn held(&self) -> usize {
         self.bytes
     }
@@ -64,20 +69,21 @@ impl RetryQueue {
         self.requests.front()
     }
 
-    pub(super) fn push(&mut self, mut request: Request, session: &ClientState) {
+    /// Adds a request at the back. If it subscribes, it is announced to this server's publishers.
+    pub(super) fn push(&mut self, mut request: Request, client: &ClientState) {
         if let Ok(words) = &request.words
             && ClientState::changes_subscriptions(words)
         {
             let bytes = COMMAND_BYTES + words.iter().map(Bytes::len).sum::<usize>();
             (request.subscription, self.bytes) = (Some(bytes), self.bytes + bytes);
-            request.announced = request.announced.or_else(|| session.announce(words));
+            request.announced = request.announced.or_else(|| client.announce(words));
         }
         self.requests.push_back(request);
     }
 
-    /// Puts one before all others.
-    pub(super) fn put_back(&mut self, request: Request, session: &ClientState) {
-        self.push(request, session);
+    /// Adds a request at the front.
+    pub(super) fn put_back(&mut self, request: Request, client: &ClientState) {
+        self.push(request, client);
         self.requests.rotate_right(1);
     }
 
@@ -90,15 +96,15 @@ impl RetryQueue {
         Some(request)
     }
 
-    /// Drops all, and returns their number.
+    /// Drops all requests, and returns their number.
     pub(super) fn clear(&mut self) -> usize {
         std::mem::take(self).requests.len()
     }
 }
 
 impl ConnectionTask<'_> {
-    /// Parses what follows a subscription, up to the first other request: that may be a PUBLISH,
-    /// which must not wait for what lies behind it.
+    /// Parses the requests that follow a change of subscriptions, up to the first of another kind.
+    /// That may be a `PUBLISH`, which must not wait for a `SUBSCRIBE` that comes after it.
     pub(super) fn look_ahead(&mut self) {
         while self.turn > 0 && self.may_look_ahead() {
             let Some(request) = self.parse() else { break };

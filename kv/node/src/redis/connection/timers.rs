@@ -1,5 +1,6 @@
-//! What the clock decides about a connection: whether its client is too slow or idle, and when it
-//! is closed because the server stops, is cut off or has stood still.
+//! The decisions about a connection that depend on time: whether its client is too slow, idle or
+//! gone, and when to close it because the server stops, is cut off from the cluster or has stalled.
+//! Before the task sleeps, [`ConnectionTask::poll`] checks the timers and sets the alarm.
 //!
 //! # Closing a connection that is in use
 //!
@@ -25,36 +26,36 @@ use world::net::{FLOOR, Limited};
 
 /// How often a connection that is not idle is checked.
 const CHECK: Duration = Duration::from_secs(1);
-/// The same for one that is to end.
+/// How often a connection that is to end is checked.
 const CHECK_LEAVING: Duration = Duration::from_millis(50);
 
-/// A client that has taken nothing for this time may be sending its whole pipeline first.
+/// A client that has taken no reply for this time may be sending its whole pipeline first.
 const STALL: Duration = Duration::from_millis(20);
-/// One that has taken nothing for this time, and whose backlog is full, has the rest refused. It is
-/// less than the 5 s after which common clients give up.
+/// If a client has taken no reply for this time and its backlog is full, its remaining requests are
+/// refused. This is less than the 5 s after which common clients give up.
 const STALL_FULL: Duration = Duration::from_secs(3);
 
-/// A client whose replies do not move for this time is disconnected, and one whose long request is
-/// not complete after it.
+/// A client is disconnected if its replies make no progress, or its long request stays incomplete,
+/// for this time.
 const SLOW: Duration = Duration::from_secs(20);
-/// The same while others wait for the connection's memory.
+/// Replaces [`SLOW`] while others wait for the connection's memory.
 const SLOW_CONTENDED: Duration = Duration::from_secs(5);
-/// Least time for the rest of a request after the connection did not read.
+/// The least time that a client gets to complete a request after the server resumes reading.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Bytes of requests that a blocked client may hold whoever needs memory.
+/// Bytes of requests that a blocked client may keep even if others need memory.
 const BLOCKED_BYTES: usize = READ_BYTES;
 
 /// Silence after which a connection that does not read asks whether it was reset.
 const UNREAD: Duration = Duration::from_millis(50);
 
-/// A client that has heard nothing for this time may have given a pop up. It is less than the
+/// A client that has heard nothing for this time may have given up on a pop. This is less than the
 /// shortest default timeout of a common client, which is 250 ms.
 const SLOW_POP: Duration = Duration::from_millis(200);
 
 /// Silence after which a client is taken to have sent all of its pipeline.
 const QUIET: Duration = Duration::from_millis(250);
-/// Bytes of the last replies that are held back until then.
+/// Bytes of the last replies that a leaving connection holds back until its client is silent.
 const HELD_BACK: usize = 64 << 10;
 /// Time after a stop from which a connection ends as soon as it has caught up with its client.
 const STREAMING: Duration = Duration::from_secs(1);
@@ -65,28 +66,29 @@ const CUT: Duration = Duration::from_secs(6);
 
 const STOOD_STILL: &str = "the server has stood still, and the request may be old";
 
-/// What the clock has decided.
+/// The result of [`ConnectionTask::check_timers`].
 pub(super) enum Verdict {
     Continue,
-    /// The connection takes requests in another way now.
+    /// The intake has changed, or a request was refused, so the connection must be polled again.
     Changed,
-    /// It ends at once.
+    /// The connection ends at once, because it has met this limit.
     Close(Limited),
 }
 
-/// The times that a connection remembers.
+/// The moments from which a connection's time limits count, and the alarm that wakes its task.
 pub(super) struct ConnectionTimers {
-    /// Since when the connection is to end, and why.
+    /// Since when the connection is to end. `None` in normal operation.
     pub(super) stops: Option<Instant>,
+    /// Why the connection is to end, for the error of the requests that it refuses.
     reason: &'static str,
-    /// When bytes last passed.
+    /// When bytes were last read or written.
     pub(super) active: Instant,
-    /// When the connection last did not read, for reasons of its own.
+    /// When the server last chose not to read for the parser. See [`GRACE`].
     pub(super) held_back: Instant,
-    /// Since when a transaction, or watched keys, take memory of the budget.
+    /// Since when an open transaction, or watched keys, have taken memory of the budget.
     pub(super) hoards: Option<Instant>,
-    /// Since when it holds more than [`BLOCKED_BYTES`], counted from a moment at which it was
-    /// blocked. Further blocking commands of a pipeline do not begin the time again.
+    /// Since when the connection has held more than [`BLOCKED_BYTES`], counted from a moment at
+    /// which it was blocked. Further blocking commands of a pipeline do not restart this time.
     blocked_with_memory: Option<Instant>,
     pub(super) departure: Departure,
     /// The number of the server's long stalls before the connection was made.
@@ -112,7 +114,7 @@ impl ConnectionTimers {
         }
     }
 
-    /// The connection is to end.
+    /// Records that the connection is to end, and why.
     pub(super) fn leave(&mut self, reason: &'static str) {
         (self.stops, self.reason) = (Some(now()), reason);
     }
@@ -125,6 +127,7 @@ impl ConnectionTimers {
     }
 }
 
+/// Whether a condition that began at `since` has lasted for `time`. False if it does not hold.
 fn longer(since: Option<Instant>, time: Duration) -> bool {
     since.is_some_and(|since| since.elapsed() >= time)
 }
@@ -135,8 +138,8 @@ impl ConnectionTask<'_> {
         longer(self.outbox.blocked(), STALL)
     }
 
-    /// Whether the client has reset the connection, which no read has shown: the reset lies behind
-    /// requests that wait for a long command, or behind the end of the stream.
+    /// Whether the client has reset the connection without a read having shown it. That happens if
+    /// the reset follows requests that wait for a long command, or follows the end of the stream.
     pub(super) fn is_reset(&self) -> bool {
         !self.is_drained
             && self.is_under_way()
@@ -144,8 +147,8 @@ impl ConnectionTask<'_> {
             && (self.socket.socket()).is_some_and(|socket| socket.peer_addr().is_err())
     }
 
-    /// Whether the client has given up on a command that is under way. That is then aborted unless
-    /// it has committed, so that a copy which the client sends again is the only one.
+    /// Whether the client has given up on a command that is under way. The command is then aborted
+    /// unless it has committed, so that it does not take effect beside the client's retry.
     pub(super) fn has_left(&mut self) -> bool {
         let is_closed = self.inbox.is_closed();
         let is_waiting = self.is_under_way() && !self.session.is_blocked();
@@ -153,11 +156,8 @@ impl ConnectionTask<'_> {
             return false;
         }
         let (unread, has_ended) = self.socket.unread();
-        let (found, closing) = (
-            (unread, has_ended || is_closed),
-            self.socket.closing_bytes(),
-        );
-        let has_left = self.watch.departure.has_left(found, closing, now());
+        let (has_ended, closing) = (has_ended || is_closed, self.socket.closing_bytes());
+        let has_left = self.watch.departure.has_left(unread, has_ended, closing, now());
         if has_left {
             world::mark!("connection: its client has given up on a command");
         }
@@ -165,8 +165,8 @@ impl ConnectionTask<'_> {
     }
 
     /// Whether the client has ended its stream after a wait, or during a stall of the server. It
-    /// then gets no reply to a pop. One that has only closed its own direction loses nothing by
-    /// that, so a short wait is enough.
+    /// then gets no reply to a pop, whose elements go back. So no element is lost even if the
+    /// client has only half-closed its connection, and a short wait is evidence enough.
     pub(super) fn has_given_up(&mut self) -> bool {
         let has_waited = self.watch.departure.has_waited()
             || self.watch.is_stale
@@ -176,8 +176,9 @@ impl ConnectionTask<'_> {
         has_waited && (self.inbox.is_closed() || self.socket.unread().1)
     }
 
-    /// Lets a connection end that has lasted through a long stall of the server. A subscriber would
-    /// miss messages, so it stays until it sends a write.
+    /// Makes a connection leave if it has lasted through a long stall of the server. A subscriber
+    /// would miss messages, so it stays until it sends a write. `is_woken` says that the caller has
+    /// been notified of such a stall.
     pub(super) fn note_stalls(&mut self, is_woken: bool) {
         self.watch.is_stale = is_woken || self.port.shared.stalls.long() != self.watch.stalls;
         if self.watch.is_stale && !self.session.is_subscriber() {
@@ -194,8 +195,8 @@ impl ConnectionTask<'_> {
         }
     }
 
-    /// Refuses a request that may write, and all behind it, if it may have waited through a long
-    /// stall. The end of its stream need not have arrived, although its client has given it up.
+    /// Refuses a request that may write, and all later ones, if it may have waited through a long
+    /// stall. Its client may have given it up, although the end of the stream has not arrived.
     pub(super) fn refuse_if_stale(&mut self, request: &[Bytes]) {
         let may_write = |row: &table::Command| {
             row.has("write")
@@ -216,7 +217,8 @@ impl ConnectionTask<'_> {
         }
     }
 
-    /// Bytes of the last replies that are not sent yet.
+    /// How many bytes at the end of the outbox must not be sent yet, because the connection is
+    /// leaving and they may complete the replies to a pipeline.
     pub(super) fn held_back(&self) -> usize {
         let last = self.inbox.is_dry() && self.long.is_none() && !self.starved;
         match self.is_leaving() && last && self.is_between_requests() {
@@ -240,6 +242,7 @@ impl ConnectionTask<'_> {
         !open && self.inbox.half().is_none() && self.ahead.is_empty()
     }
 
+    /// Checks all time limits, and acts on the first one that is exceeded.
     pub(super) fn judge(&mut self) -> Verdict {
         if self.is_leaving() && self.may_end() {
             self.close_intake();
@@ -261,6 +264,7 @@ impl ConnectionTask<'_> {
             }
             return Verdict::Changed;
         }
+        // Without a backlog, the blocked command itself holds the memory, so only it has to fail.
         if self.is_open() && self.inbox.backlog() == 0 && self.keeps_others_waiting() {
             self.session.end_wait_with(self.port.store.no_memory());
             return Verdict::Changed;
@@ -286,7 +290,7 @@ impl ConnectionTask<'_> {
         let streams = longer(self.watch.stops, STREAMING) && self.inbox.is_caught_up();
         longer(self.watch.stops, CUT)
             || match self.intake {
-                // Some of its requests may come back.
+                // The burst may give requests back, and closing now would leave them unanswered.
                 _ if self.session.has_sent_burst() => false,
                 Intake::Open => (quiet || streams) && self.is_between_requests(),
                 _ => quiet && self.refused == 0 && self.ahead.is_empty(),
@@ -297,13 +301,14 @@ impl ConnectionTask<'_> {
         self.memory.is_contended()
     }
 
-    /// Whether it has waited for memory for so long that its client should hear of it. The rest of
-    /// the timeout is for the next check.
+    /// Whether the connection has waited for memory for so long that its client should get an
+    /// error. A quarter of the timeout is left for the delay until the next check.
     pub(super) fn has_waited_for_memory(&self) -> bool {
         longer(self.memory.waits_since(), self.port.store.timeout() * 3 / 4)
     }
 
-    /// Takes in the bytes of its requests, with its backlog.
+    /// Starts or stops the clock for a blocked client that holds memory. `bytes` is what its
+    /// requests take, with the backlog.
     pub(super) fn note_blocked_bytes(&mut self, bytes: usize) {
         let since = &mut self.watch.blocked_with_memory;
         if bytes <= BLOCKED_BYTES {
@@ -313,8 +318,8 @@ impl ConnectionTask<'_> {
         }
     }
 
-    /// The time for which a blocked client may hold memory that others need, and that between two
-    /// checks of it. Both together are less than those others wait.
+    /// The time for which a blocked client may hold memory that others need. It also bounds the
+    /// time between two checks of that client. Both together are less than those others wait.
     fn blocked_patience(&self) -> Duration {
         self.port.store.timeout() / 4
     }
@@ -326,11 +331,13 @@ impl ConnectionTask<'_> {
             && self.is_contended()
     }
 
-    /// Whether the client waits until it has sent everything and the server cannot read that, or a
-    /// backlog waits behind a blocked command while its memory is needed.
+    /// Whether the backlog has to be refused. Either the client reads nothing until it has sent
+    /// more than the server can hold, or a backlog waits after a blocked command while memory is
+    /// needed.
     fn has_overflowed(&self) -> bool {
         if self.session.is_blocked() && self.outbox.blocked().is_none() {
-            // The end of the stream may be behind what is not read, even in the client's socket.
+            // The client may be gone: the end of the stream can follow bytes that are not read,
+            // even in the client's own socket.
             let is_in_the_way = longer(self.watch.blocked_with_memory, STALL_FULL)
                 && (self.backlog_full || self.memory.is_scarce());
             return self.backlog_starved && self.has_waited_for_memory()
@@ -343,8 +350,8 @@ impl ConnectionTask<'_> {
             || (self.backlog_starved && starved)
     }
 
-    /// Whether the client leaves its replies, or does not finish a request or a transaction: what
-    /// they take is needed by others.
+    /// Whether the client ties up memory for too long, because it does not read its replies, or
+    /// does not finish a request or a transaction.
     fn is_stuck(&self) -> bool {
         let contended = self.is_contended();
         let limit = if contended { SLOW_CONTENDED } else { SLOW };
@@ -352,13 +359,13 @@ impl ConnectionTask<'_> {
         let half = self.inbox.held() > allowed && longer(self.inbox.half(), limit);
         let hoards = contended && longer(self.watch.hoards, SLOW);
         let unfinished = (half || hoards) && self.watch.held_back.elapsed() >= GRACE;
-        // Messages and invalidations cannot be refused.
+        // Messages and invalidations cannot be answered with an error, so the connection ends.
         let misses_pushes = self.long.is_some() && longer(self.memory.waits_since(), SLOW);
         unfinished || misses_pushes || longer(self.outbox.unmoved(), limit)
     }
 
-    /// Has the task woken when the clock may decide something. A blocked connection that holds
-    /// little is never woken, and an idle one only if it has a timeout.
+    /// Sets the alarm for the next check of the timers. A blocked connection that holds little
+    /// memory gets no alarm, and an idle one only if it has an idle timeout.
     pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
         let stalls = self.outbox.blocked().map(|since| since + STALL);
         let due =
@@ -367,7 +374,8 @@ impl ConnectionTask<'_> {
             } else if self.is_leaving() {
                 now() + CHECK_LEAVING
             } else if self.is_under_way() && !self.session.is_blocked() {
-                // The end of the stream wakes a connection that reads, and thousands may wait.
+                // A connection that reads is woken by the end of the stream, so it need not poll
+                // for that. Thousands of connections may be waiting like this.
                 match self.is_drained && self.inbox.silent().is_some() && self.outbox.is_empty() {
                     true => now() + SLOW_CONTENDED,
                     false => now() + departure::LOOK,

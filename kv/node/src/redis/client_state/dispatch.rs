@@ -1,0 +1,262 @@
+//! Takes a request from its words to its handler. [`ClientState::begin`] calls this for each
+//! request outside a burst. It finds the command in the table of commands, checks the user's rights
+//! and the connection's mode, and returns the reply or the work that remains as a [`Dispatched`].
+
+use super::transaction::Transaction;
+use super::{ClientState, Completion, Dispatched, Phase, PipelinedWrite};
+use crate::access;
+use crate::redis::acl::Denial;
+use crate::redis::command_context::only_reply;
+use crate::redis::errors::wrong_number;
+use crate::redis::scripts::{Inquiry, Task};
+use crate::redis::{remote, search};
+use bytes::Bytes;
+use kv_engine::are_spread;
+use kv_redis::blocking::Blocking;
+use kv_redis::parse::Clock;
+use kv_redis::table::{self, Action, AllKeys, Command, Control, InTransaction, Pubsub, Remote};
+use kv_redis::{Reply, Words};
+use world::account::Use;
+use world::clock::{Instant, unix_ms};
+use world::random::random_u64;
+use world::sync::lock;
+
+/// What the operation that a request is parsed into depends on, besides the request and its
+/// connection. A burst looks it up once for all its requests.
+#[derive(Clone, Copy)]
+pub(super) struct ParseContext {
+    clock: Clock,
+    /// The feature level of the cluster.
+    pub(super) level: u32,
+}
+
+impl ClientState {
+    /// Checks a request, and then queues it in the open transaction or dispatches it. `named` is
+    /// the command that the request names, if that exists.
+    pub(super) fn take(
+        &mut self,
+        named: Option<&'static Command>,
+        arguments: &[Bytes],
+        at: Instant,
+    ) -> Dispatched {
+        // A web page can make a browser send a form here. Its lines must not be taken for commands.
+        if arguments[0].eq_ignore_ascii_case(b"post") || arguments[0].eq_ignore_ascii_case(b"host:")
+        {
+            return Dispatched::Quit(Completion::reply(Reply::error(
+                "this port does not speak HTTP",
+            )));
+        }
+        // The second lookup is needed only for a wrong request, to find out its error.
+        let fitting = named.filter(|command| command.takes(arguments.len()));
+        let command = match fitting.map_or_else(|| table::resolve(arguments), Ok) {
+            Ok(command) if !self.port.has(command) => {
+                let name = command.name.split('|').next().unwrap_or_default();
+                return self.refuse(Reply::error(format_args!(
+                    "unknown command '{name}': this is a Sentinel port"
+                )));
+            }
+            Ok(command) => command,
+            Err(reply) => return self.refuse(reply),
+        };
+        {
+            let mut info = lock(&self.client.shown);
+            info.last_command = Some(command.name);
+            info.active = Some(at);
+        }
+        if let Some(instead) = self.admit(command, arguments) {
+            return instead;
+        }
+        if let Some(reply) = self.while_subscribed(command, arguments) {
+            return self.now(reply);
+        }
+        if self.transaction.is_some() && command.in_transaction != InTransaction::AtOnce {
+            return Dispatched::Now(Completion::reply(self.enqueue(command, arguments)));
+        }
+        // Asked before the dispatch, in which `EXEC` takes the transaction away.
+        let added_bytes = self.doubtful_bytes(command, arguments);
+        let dispatched = self.dispatch(command, arguments);
+        let dispatched = self.behind_subscribers(command, dispatched);
+        match added_bytes {
+            Some(bytes) => self.unless_full(command, bytes, dispatched),
+            None => dispatched,
+        }
+    }
+
+    /// Answers a wrong request with an error. If a transaction is open, its `EXEC` will fail too.
+    pub(in crate::redis) fn refuse(&mut self, reply: Reply) -> Dispatched {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.refuse();
+        }
+        Dispatched::Now(Completion::reply(reply))
+    }
+
+    /// Calls the handler that the table of commands names for a request.
+    fn dispatch(&mut self, command: &'static Command, arguments: &[Bytes]) -> Dispatched {
+        let reply = match command.action {
+            Action::Parse(parser) => {
+                match self.parse(parser, &command.in_database(self.database, arguments)) {
+                    Ok(op) => return self.run(op),
+                    Err(reply) => reply,
+                }
+            }
+            Action::Script(script, only_reads) => {
+                match Task::script(script, only_reads, self.database, command.args(arguments)) {
+                    Ok(task) => return self.script(task),
+                    Err(reply) => reply,
+                }
+            }
+            Action::Answer(answer) => answer(command.args(arguments)),
+            Action::Local(local) => match self.configure(local, command.args(arguments)) {
+                Some(dispatched) => return dispatched,
+                None => self.answer(local, command, arguments),
+            },
+            Action::Remote(remote) => {
+                return self.ask_others(remote, command.args(arguments).to_vec());
+            }
+            Action::Search(action) => {
+                let call = search::Call {
+                    store: self.relay(),
+                    command,
+                    asked: action,
+                    database: self.database,
+                    protocol: self.protocol,
+                };
+                let args = command.args(arguments).to_vec();
+                let mut memory = self.account().charge(Use::Listings);
+                let command = async move {
+                    let reply = call.answer(args, &mut memory).await;
+                    Completion::of_listing(reply, memory)
+                };
+                return Dispatched::Later(Phase::Alone, Box::pin(command));
+            }
+            Action::Control(control) => return self.control(control, command.args(arguments)),
+            Action::Container => wrong_number(command.name),
+        };
+        self.now(reply)
+    }
+
+    /// Parses a request into an operation on keys, at the present time and feature level.
+    pub(super) fn parse(&self, parser: table::Parser, request: &[Bytes]) -> Result<kv_redis::Op, Reply> {
+        self.parse_at(parser, request, self.moment())
+    }
+
+    /// The present wall-clock time and feature level.
+    pub(super) fn moment(&self) -> ParseContext {
+        ParseContext {
+            clock: Clock { unix_ms: unix_ms() },
+            level: self.port.store.level(),
+        }
+    }
+
+    /// Parses a request into an operation on keys, at a given time and feature level.
+    pub(super) fn parse_at(
+        &self,
+        parser: table::Parser,
+        request: &[Bytes],
+        context: ParseContext,
+    ) -> Result<kv_redis::Op, Reply> {
+        let op = parser.parse(request, context.clock)?.corrected(context.level);
+        Ok(op.for_client(self.protocol, random_u64))
+    }
+
+    /// Dispatches a command that controls transactions, or resets or ends the connection.
+    fn control(&mut self, control: Control, args: &[Bytes]) -> Dispatched {
+        let reply = match control {
+            Control::Exec => return self.exec(),
+            Control::Watch => return self.watch(args),
+            Control::Quit => return Dispatched::Quit(Completion::reply(Reply::ok())),
+            Control::Reset => self.reset(),
+            Control::Multi if self.transaction.is_some() => {
+                Reply::error("MULTI calls can not be nested")
+            }
+            Control::Multi => {
+                self.transaction = Some(Transaction::new(self.database));
+                Reply::ok()
+            }
+            Control::Discard if self.transaction.is_none() => Reply::error("DISCARD without MULTI"),
+            Control::Discard => {
+                self.transaction = None;
+                self.watched.clear();
+                Reply::ok()
+            }
+        };
+        self.now(reply)
+    }
+
+    /// Dispatches a command that is not an operation on named keys, but may need other servers.
+    fn ask_others(&mut self, remote: Remote, args: Vec<Bytes>) -> Dispatched {
+        let (port, context, database) = (self.port.clone(), self.store(), self.database);
+        match remote {
+            Remote::Library(subcommand) => self.compute_one(Task::Library(subcommand, args)),
+            Remote::AllKeys(AllKeys::Swap) => self.compute_one(Task::Keyless(Inquiry {
+                remote,
+                database,
+                args,
+            })),
+            Remote::Pubsub(Pubsub::Subscribe(kind)) => self.subscribe(kind, &args),
+            Remote::Pubsub(Pubsub::Unsubscribe(kind)) => self.unsubscribe(kind, args),
+            _ => {
+                let mut memory = self.account().charge(Use::Listings);
+                let command = async move {
+                    let reply =
+                        remote::answer(&port, &context, database, remote, &args, &mut memory).await;
+                    Completion::of_listing(reply, memory)
+                };
+                Dispatched::Later(Phase::Alone, Box::pin(command))
+            }
+        }
+    }
+
+    /// Answers a request at once.
+    pub(super) fn now(&self, reply: Reply) -> Dispatched {
+        Dispatched::Now(Completion::reply(reply))
+    }
+
+    /// Answers a request with the output of a future, which the connection polls in this phase.
+    pub(super) fn later(
+        &self,
+        phase: Phase,
+        command: impl Future<Output = Reply> + Send + 'static,
+    ) -> Dispatched {
+        Dispatched::Later(
+            phase,
+            Box::pin(async move { Completion::counted(command.await) }),
+        )
+    }
+
+    /// Dispatches an operation on keys. Plain reads and writes are returned as data, so that the
+    /// connection can execute consecutive ones together.
+    fn run(&mut self, mut op: kv_redis::Op) -> Dispatched {
+        if let Err(why) = access::check_redis(&self.rights, &op) {
+            return self.now(self.deny(&Denial::Grant(why)));
+        }
+        if let Some(blocking) = Blocking::of(&op) {
+            return self.block(blocking);
+        } else if op.words().is_some_and(Words::roams) {
+            // The operation reads keys that it does not name, so it is executed like a script.
+            return self.compute_one(Task::Op(kv_wire::Op::Redis(op)));
+        }
+        let pop = self.port.follow_pop(&mut op);
+        match op {
+            kv_redis::Op::Read(read) => Dispatched::Read(read, self.tried),
+            kv_redis::Op::Write(write) if write.returns_value() => {
+                let op = kv_wire::Op::Redis(kv_redis::Op::Write(write));
+                self.write_with_value(vec![op], only_reply)
+            }
+            // A write to several slots may take several log entries, and later commands must not
+            // come in between.
+            kv_redis::Op::Write(write) if are_spread(write.key_list()) => {
+                let context = self.store();
+                let command =
+                    async move { Completion::counted(context.write_one(write).await).of_pop(pop) };
+                Dispatched::Later(Phase::Alone, Box::pin(command))
+            }
+            op => Dispatched::Write(PipelinedWrite {
+                ops: vec![kv_wire::Op::Redis(op)],
+                queued: None,
+                tried: self.tried,
+                pop,
+            }),
+        }
+    }
+}
