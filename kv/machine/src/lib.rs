@@ -1,15 +1,15 @@
 //! The replicated state machine of a group: its shards, their keys and sessions, and their moves.
 //!
 //! ```text
-//!   dispatch   KvMachine: hands commands and queries to the features, and orders their steps
-//!   features   shards, outages, sessions, quota, feeds, keys, transactions, indexes, moves, backups
-//!   formats    rows and their keys, commands, queries, replies, messages
+//!  dispatch  KvMachine: hands commands and queries to the features, and orders their steps
+//!  features  shards, outages, sessions, quota, feeds, keys, transactions, indexes, moves, backups
+//!  formats   rows and their keys, commands, queries, replies, messages
 //! ```
 //!
 //! A floor knows only those below it. Each feature owns its state, and gets the others that it
 //! needs as parameters. Between formats and features stands `shared`: what the machine shares with
-//! the tasks of its server, such as the [`wakeup`]. The floors are private. This page lists their
-//! public parts by topic.
+//! the tasks of its server, through [`member_shared::MemberShared`]. The floors are private. This
+//! page lists their public parts by topic.
 //!
 //! The machine makes no calls. It lists what is to be done as [`query::PendingWork`]. The leader's
 //! mover does it, and proposes the results as commands that name their configuration.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// From the bottom up. Each may name only those before it.
 const FLOORS: &str = "formats shared features dispatch";
-/// The same for the features.
+/// The features, from the bottom up. Each may name only those before it.
 const FEATURES: &str = "by_shard shards outages sessions tombstones quota feeds keys apply transactions indexes moves backups level_1";
 
 fn source(path: &str) -> PathBuf {
@@ -27,13 +27,13 @@ fn code(path: &Path) -> Vec<(PathBuf, String)> {
     vec![(path.to_owned(), lines.collect::<Vec<_>>().join("\n"))]
 }
 
-/// Requires that only `own` and the modules before it in `order` follow `prefix` in a text.
-fn check((file, text): &(PathBuf, String), prefix: &str, order: &str, own: &str) {
+/// Requires that only `module` and the modules before it in `order` follow `prefix` in a text.
+fn check(file: &Path, text: &str, prefix: &str, order: &str, module: &str) {
     let place = |name: &str| order.split(' ').position(|known| known == name);
     for rest in text.split(prefix).skip(1) {
         let mut words = rest.split(|c: char| !c.is_alphanumeric() && c != '_');
         let name = words.next().unwrap_or_default();
-        let is_below = place(name).is_some() && place(name) <= place(own);
+        let is_below = place(name).is_some() && place(name) <= place(module);
         // The tree in which the known bugs are put back has this module too.
         let is_switch = name == "mutant_switch";
         assert!(
@@ -47,8 +47,8 @@ fn check((file, text): &(PathBuf, String), prefix: &str, order: &str, own: &str)
 #[test]
 fn a_floor_names_only_those_below_it() {
     for floor in FLOORS.split(' ') {
-        for found @ (file, text) in &code(&source(floor)) {
-            check(found, "crate::", FLOORS, floor);
+        for (file, text) in &code(&source(floor)) {
+            check(file, text, "crate::", FLOORS, floor);
             let file = file.display();
             assert!(!text.contains("super::super"), "{file} should say crate::");
             let knows_machine = text.contains("KvMachine");
@@ -63,10 +63,10 @@ fn a_feature_names_only_those_before_it() {
         let feature = path.file_stem().expect("a name").to_string_lossy();
         let is_listed = FEATURES.split(' ').any(|known| known == feature);
         assert!(is_listed, "{feature} has no place in the order");
-        for found in &code(&path) {
-            check(found, "crate::features::", FEATURES, &feature);
-            if found.0 == path || found.0 == path.join("mod.rs") {
-                check(found, "use super::", FEATURES, &feature);
+        for (file, text) in &code(&path) {
+            check(file, text, "crate::features::", FEATURES, &feature);
+            if *file == path || *file == path.join("mod.rs") {
+                check(file, text, "use super::", FEATURES, &feature);
             }
         }
     }

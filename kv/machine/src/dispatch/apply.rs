@@ -11,7 +11,7 @@ use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
 impl KvMachine {
-    /// Carries out a command in the time of the copy that it changes, and keeps its journal.
+    /// Executes a command in the time of the copy that it changes, and keeps its journal.
     pub(super) fn carry_out_on_copy(
         &mut self,
         rows: &mut Rows,
@@ -35,7 +35,8 @@ impl KvMachine {
             &self.keys,
             &mut self.tombstones,
             rows,
-            (shard, generation),
+            shard,
+            generation,
             &changed,
         )?;
         Ok(reply)
@@ -74,7 +75,7 @@ impl KvMachine {
             Command::Notice { shard, id, notice } => {
                 let ((mut apply, txns), mut left) = (self.lend(rows, at), AT_ONCE);
                 let response =
-                    txns.notice(&mut apply, &(shard, id, notice), at.time_ms, &mut left)?;
+                    txns.notice(&mut apply, shard, id, &notice, at.time_ms, &mut left)?;
                 return Ok(response.into());
             }
             Command::Notices(notices) => {
@@ -127,8 +128,8 @@ impl KvMachine {
                 self.journaling(rows, |machine, rows| machine.evict(rows, at, &victims))?
             }
             Command::Index(step) => self.journaling(rows, |machine, rows| {
-                let others = (&machine.shards, &machine.space);
-                machine.indexes.step(others, rows, &step)
+                let (shards, space) = (&machine.shards, &machine.space);
+                machine.indexes.step(shards, space, rows, &step)
             })?,
             Command::List { shard } => self.keys.list(&self.shards, rows, shard)?,
             Command::Install {

@@ -1,7 +1,7 @@
 //! The steps of backups and restores.
 
 use super::machine::KvMachine;
-use crate::features::backups::restore;
+use crate::features::backups::{HoldRequest, restore};
 use crate::formats::backup::{BackupStepReply, Load, Step};
 use crate::formats::record::Record;
 use crate::shared::pinned_states::Purpose;
@@ -11,14 +11,14 @@ use raft::store::{Rows, StoreError};
 use world::codec::{decode, encode};
 
 impl KvMachine {
-    /// Carries out a step of a backup or of a restore.
+    /// Executes a step of a backup or of a restore.
     pub(super) fn backup_step(
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
         step: Step,
     ) -> Result<BackupStepReply, StoreError> {
-        let stepped = match step {
+        let reply = match step {
             Step::Prepare {
                 shard,
                 floor,
@@ -40,7 +40,7 @@ impl KvMachine {
                 unix_ms,
                 limit_ms,
             } => {
-                let hold = (id, unix_ms, limit_ms, Purpose::Backup);
+                let hold = HoldRequest { id, unix_ms, limit_ms, purpose: Purpose::Backup };
                 self.backups
                     .begin_hold(&self.shards, &self.keys, &self.txns, rows, at, hold)
             }
@@ -56,7 +56,7 @@ impl KvMachine {
                     BackupStepReply::Done => {}
                     refusal => return Ok(refusal),
                 }
-                let hold = (id, unix_ms, limit_ms, Purpose::Archive);
+                let hold = HoldRequest { id, unix_ms, limit_ms, purpose: Purpose::Archive };
                 self.backups
                     .begin_hold(&self.shards, &self.keys, &self.txns, rows, at, hold)
             }
@@ -72,7 +72,7 @@ impl KvMachine {
             Step::Restoring(backup) => self.backups.restoring(backup),
         };
         self.backups.put(rows)?;
-        Ok(stepped)
+        Ok(reply)
     }
 
     /// Stores keys from a backup, exactly once.
@@ -126,9 +126,9 @@ impl KvMachine {
         let target = self
             .shards
             .target(shard, here, at.time_ms, here.change(at.index));
-        let stepped = restore::store_records(&mut self.keys, &mut self.feeds, rows, target, load)?;
+        let reply = restore::store_records(&mut self.keys, &mut self.feeds, rows, target, load)?;
         let table = self.sessions.table(&self.shards, shard);
-        table.store(rows, at, load.seq, &encode(&stepped))?;
-        Ok(stepped)
+        table.store(rows, at, load.seq, &encode(&reply))?;
+        Ok(reply)
     }
 }

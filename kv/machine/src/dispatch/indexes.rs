@@ -32,7 +32,7 @@ impl KvMachine {
         &self,
         rows: &Rows,
         now_ms: u64,
-        inquiry: &IndexQuery,
+        query: &IndexQuery,
     ) -> Result<Answer, StoreError> {
         let state = State {
             shards: &self.shards,
@@ -41,6 +41,6 @@ impl KvMachine {
             rows,
             now_ms,
         };
-        self.indexes.answer(state, inquiry)
+        self.indexes.answer(state, query)
     }
 }

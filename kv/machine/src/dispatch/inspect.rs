@@ -1,4 +1,4 @@
-//! How the server's own tasks look at the state of their member.
+//! How the server's own tasks read the state of their member.
 
 use super::machine::KvMachine;
 use crate::formats::query::{Answer, Query};

@@ -36,20 +36,20 @@ pub struct KvMachine {
 }
 
 impl KvMachine {
-    /// The machine of a member of a group, which notifies `wakeup` when there may be new work.
-    pub fn new(group: GroupId, wakeup: Arc<MemberShared>) -> KvMachine {
+    /// The machine of a member of a group, which notifies `shared` when there may be new work.
+    pub fn new(group: GroupId, shared: Arc<MemberShared>) -> KvMachine {
         KvMachine {
-            shards: Shards::new(group, wakeup.clone()),
-            outages: Outages::new(wakeup.clone()),
+            shards: Shards::new(group, shared.clone()),
+            outages: Outages::new(shared.clone()),
             sessions: Sessions::default(),
-            tombstones: Tombstones::new(wakeup.clone()),
+            tombstones: Tombstones::new(shared.clone()),
             space: Space::new(group),
-            feeds: Feeds::new(wakeup.clone()),
-            keys: Keys::new(wakeup.clone()),
-            txns: Transactions::new(wakeup.clone()),
-            indexes: Indexes::new(wakeup.clone()),
-            moves: Moves::new(wakeup.clone()),
-            backups: Backups::new(wakeup),
+            feeds: Feeds::new(shared.clone()),
+            keys: Keys::new(shared.clone()),
+            txns: Transactions::new(shared.clone()),
+            indexes: Indexes::new(shared.clone()),
+            moves: Moves::new(shared.clone()),
+            backups: Backups::new(shared),
         }
     }
 

@@ -43,8 +43,9 @@ impl KvMachine {
         self.stored(rows, at, shard, ack)
     }
 
-    /// What a look at the state has allowed may have changed before this entry. A frozen shard
-    /// that its new owner cannot fetch would be served by nobody.
+    /// Freezes a shard for a new owner that cannot use copy passes, unless the shard needs them.
+    /// The leader has checked that, but the state may have changed before this entry. A frozen
+    /// shard that its new owner cannot fetch would be served by nobody.
     pub(super) fn freeze_plain(
         &mut self,
         rows: &mut Rows,
@@ -60,7 +61,8 @@ impl KvMachine {
         }
     }
 
-    /// The same for a new owner of a level from 3 on.
+    /// Freezes a shard, or applies `turn`, for a new owner of `level`, which is 3 or higher.
+    /// Refused if the shard has rows which that level cannot read.
     pub(super) fn freeze_older(
         &mut self,
         rows: &mut Rows,

@@ -45,8 +45,8 @@ impl KvMachine {
             }
             if let Question::Read(shard, Read::Get(key)) = question
                 && let Some(row) = rows_found[number % Rows::AT_ONCE]
-                && let (at, locked) = ((&self.shards, *shard), self.txns.locked(*shard))
-                && let Some(reply) = self.keys.get_plainly(at, locked, key, row, limit)
+                && let (shards, locked) = (&self.shards, self.txns.locked(*shard))
+                && let Some(reply) = self.keys.get_plainly(shards, *shard, locked, key, row, limit)
             {
                 bytes += reply.size();
                 answers.push((None, QuestionReply::Reply(reply)));
@@ -58,12 +58,12 @@ impl KvMachine {
             let answer = match question {
                 Question::Read(_, read) if check_read(from_ref(read)).is_err() => Ok(open()),
                 Question::Read(shard, read) => {
-                    self.answer_read(rows, (*shard, now_ms), read, limit)
+                    self.answer_read(rows, *shard, now_ms, read, limit)
                 }
                 Question::Probe(_, key) if check_key(key).is_err() => Ok(open()),
                 Question::Probe(shard, key) => {
-                    let exists = (&[Read::Exists(vec![key.clone()])][..], limit);
-                    let read = self.read_free(rows, now_ms, *shard, exists, Response::Replies);
+                    let exists = [Read::Exists(vec![key.clone()])];
+                    let read = self.read_free(rows, now_ms, *shard, &exists, limit, Response::Replies);
                     read.map(|answer| match answer {
                         Answer::Locked(_) => (None, QuestionReply::Reply(Reply::Integer(1))),
                         answer => timed(answer),
@@ -72,12 +72,11 @@ impl KvMachine {
                 Question::Look(_, claim, _) if check_keys(claim.keys.keys()).is_err() => Ok(open()),
                 Question::Look(shard, claim, room) => {
                     self.keys.note_reads(claim.keys.keys());
-                    let (shards, place) = (&self.shards, (*shard, now_ms));
                     let audiences = Audiences::new(&self.feeds, &self.keys.returns, *shard);
-                    let look = self
+                    let shard_read = self
                         .txns
-                        .look_at(shards, audiences, rows, place, None, claim, *room);
-                    look.map(timed)
+                        .look_at(&self.shards, audiences, rows, *shard, now_ms, None, claim, *room);
+                    shard_read.map(timed)
                 }
                 Question::Scan(shards, from, count, filter) => {
                     let found = self.scan_on(rows, now_ms, shards, *from, *count, *filter);
@@ -124,11 +123,12 @@ impl KvMachine {
     fn answer_read(
         &self,
         rows: &Rows,
-        at: (ShardId, u64),
+        shard: ShardId,
+        now_ms: u64,
         read: &Read,
         limit: u64,
     ) -> Result<Timed, StoreError> {
-        let (locked, mut answered) = (self.txns.locked(at.0), QuestionReply::Open);
+        let (locked, mut answered) = (self.txns.locked(shard), QuestionReply::Open);
         let keep = |reply: Reply| {
             answered = match reply.size() as u64 {
                 bytes if bytes > limit => QuestionReply::Long(bytes),
@@ -138,9 +138,11 @@ impl KvMachine {
         let holds = self.keys.read_keys(
             &self.shards,
             rows,
-            at,
+            shard,
+            now_ms,
             locked,
-            (from_ref(read), limit),
+            from_ref(read),
+            limit,
             keep,
         )?;
         Ok(holds.map_or_else(timed, |until| (until, answered)))
@@ -204,8 +206,8 @@ fn timed(answer: Answer) -> Timed {
                 .map_or(QuestionReply::Open, QuestionReply::Reply),
         ),
         Answer::Timed(deadline, Response::Long(bytes)) => (deadline, QuestionReply::Long(bytes)),
-        Answer::Timed(deadline, Response::StepReply(StepReply::KeysRead(look))) => {
-            (deadline, QuestionReply::Looked(look.into()))
+        Answer::Timed(deadline, Response::StepReply(StepReply::KeysRead(shard_read))) => {
+            (deadline, QuestionReply::Looked(shard_read.into()))
         }
         _ => open(),
     }

@@ -50,17 +50,17 @@ impl KvMachine {
                     kv_redis::Read::Type(key.clone()),
                     kv_redis::Read::Get(key.clone()),
                 ];
-                self.read_free(rows, now_ms, shard, (&get, u64::MAX), only_string)?
+                self.read_free(rows, now_ms, shard, &get, u64::MAX, only_string)?
             }
             Query::Read {
                 shard,
                 ref reads,
                 limit,
-            } => self.read_free(rows, now_ms, shard, (reads, limit), |replies| {
+            } => self.read_free(rows, now_ms, shard, reads, limit, |replies| {
                 within(replies, limit)
             })?,
             Query::Each(ref asked) => self.answer_each(rows, now_ms, asked)?,
-            Query::Index(ref inquiry) => self.inquire(rows, now_ms, inquiry)?,
+            Query::Index(ref index_query) => self.inquire(rows, now_ms, index_query)?,
             Query::Stocks(ref keys) => {
                 let stock = |key: &Bytes| reading::stock(&self.shards, rows, key);
                 Answer::Stocks(keys.iter().map(stock).collect::<Result<_, _>>()?)
@@ -165,7 +165,8 @@ impl KvMachine {
                     &self.shards,
                     Audiences::new(&self.feeds, &self.keys.returns, shard),
                     rows,
-                    (shard, now_ms),
+                    shard,
+                    now_ms,
                     holder,
                     claim,
                     room,
@@ -203,14 +204,15 @@ impl KvMachine {
         rows: &Rows,
         now_ms: u64,
         shard: ShardId,
-        reads: (&[kv_redis::Read], u64),
+        reads: &[kv_redis::Read],
+        limit: u64,
         respond: impl FnOnce(Vec<Reply>) -> Response,
     ) -> Result<Answer, StoreError> {
-        let (locked, mut replies) = (self.txns.locked(shard), Vec::with_capacity(reads.0.len()));
+        let (locked, mut replies) = (self.txns.locked(shard), Vec::with_capacity(reads.len()));
         let keep = |reply| replies.push(reply);
         let holds =
             self.keys
-                .read_keys(&self.shards, rows, (shard, now_ms), locked, reads, keep)?;
+                .read_keys(&self.shards, rows, shard, now_ms, locked, reads, limit, keep)?;
         Ok(holds.map_or_else(
             |instead| instead,
             |until| Answer::Timed(until, respond(replies)),

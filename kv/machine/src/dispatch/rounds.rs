@@ -1,4 +1,5 @@
-//! Commits a [round](kv_wire::round), with the receipts of its requests.
+//! Commits a [transaction batch](kv_wire::txn_batch), and stores the receipts of its requests in
+//! the same log entry. A request that is retried then gets its receipt, and does not run again.
 
 use super::machine::KvMachine;
 use crate::features::transactions::protocol::Commit;
@@ -12,20 +13,23 @@ use raft::store::{Rows, StoreError};
 use std::collections::BTreeSet;
 
 impl KvMachine {
-    /// One number that is not next refuses all: the other jobs may have read what its jobs have
-    /// written. The home is served here, and the step itself has the number `own`.
+    /// Commits a transaction batch and stores its receipts. One receipt whose number is not the
+    /// next of its session refuses the whole batch: the other jobs may have read what its jobs have
+    /// written.
+    ///
+    /// `session_shard` is served here. `step_seq` is the session and number of the step itself.
     pub(super) fn end_round(
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        home: ShardId,
-        own: Option<Seq>,
+        session_shard: ShardId,
+        step_seq: Option<Seq>,
         receipts: &[Receipt],
         ending: &BatchCommit,
     ) -> Result<StepReply, StoreError> {
-        let mut sessions = BTreeSet::from_iter(own.map(|own| own.session));
+        let mut sessions = BTreeSet::from_iter(step_seq.map(|step_seq| step_seq.session));
         for Receipt { seq, .. } in receipts {
-            let table = self.sessions.table(&self.shards, home);
+            let table = self.sessions.table(&self.shards, session_shard);
             if !sessions.insert(seq.session) || !table.is_next(rows, *seq)? {
                 world::mark!("jobs: a round has a request that is settled already");
                 return Ok(StepReply::Misnumbered);
@@ -39,15 +43,15 @@ impl KvMachine {
             },
             BatchCommit::Commit { id, parts, adds } => {
                 let commit = Commit::InGroup { adds: *adds };
-                txns.commit_txn(&mut apply, home, *id, parts, commit)?
+                txns.commit_txn(&mut apply, session_shard, *id, parts, commit)?
             }
         };
-        let at_home = self.shards.time_in(home, at);
+        let at_session_shard = self.shards.time_in(session_shard, at);
         for Receipt { seq, report } in receipts.iter().filter(|_| answer == StepReply::Done) {
             world::mark!("jobs: a receipt is stored");
             let reply = Response::StepReply(StepReply::Report(report.clone().into()));
             let (sessions, shards) = (&mut self.sessions, &self.shards);
-            sessions.store_reply(shards, rows, at_home, home, *seq, reply, Response::clone)?;
+            sessions.store_reply(shards, rows, at_session_shard, session_shard, *seq, reply, Response::clone)?;
         }
         Ok(answer)
     }

@@ -1,4 +1,5 @@
-//! Carries out the writes of a step: a run, or the shares of several connections.
+//! Executes the writes of a step: those of a `Step::Run`, or the shares that several connections
+//! have in a `Step::Shared`.
 
 use super::machine::KvMachine;
 use crate::features::keys::write::{Allowance, check_shard};
@@ -21,7 +22,7 @@ use raft::store::{Rows, StoreError};
 
 /// Most bytes of the response to a run besides its results.
 pub(super) const FRAME: usize = 32;
-/// The same for each share of a shared step.
+/// Most bytes that each share of a shared step adds to the response, besides its results.
 const SHARE_FRAME: usize = 10;
 /// So many shares have their rows [warmed](Rows::warm) together.
 const WARMED: usize = 16;
@@ -29,12 +30,12 @@ const WARMED: usize = 16;
 const OK_BYTES: usize = 7;
 
 impl KvMachine {
-    /// Carries out shares until their work, or their room in the session, is used up.
+    /// Executes shares until their work, or their room in the session, is used up.
     pub(super) fn share(
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        home: ShardId,
+        session_shard: ShardId,
         shares: &[Share],
         sets: &Sets<'_>,
     ) -> Result<StepReply, StoreError> {
@@ -55,8 +56,8 @@ impl KvMachine {
             let (work, room) = (allowance.work, allowance.room);
             let ran = match share {
                 Share::Run(writes) => {
-                    let run = (&writes[..], sets.get(first..next).unwrap_or_default());
-                    self.run_each(rows, at, home, run, allowance)?
+                    let sets = sets.get(first..next).unwrap_or_default();
+                    self.run_each(rows, at, session_shard, writes, sets, allowance)?
                 }
                 Share::Effects(effects) => {
                     self.keys.store_sizes(rows)?;
@@ -74,7 +75,7 @@ impl KvMachine {
                 all.push((ran.0, None));
                 break;
             }
-            // A few heavy writes leave enough work for those behind them.
+            // A few heavy writes leave enough work for those after them.
             allowance.work = (work + Threshold::LightWork.get() as u64 / 4).min(allowance.work);
             all.push(ran);
         }
@@ -108,8 +109,9 @@ impl KvMachine {
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        home: ShardId,
-        (writes, sets): (&[AtomicWrite], &Sets<'_>),
+        session_shard: ShardId,
+        writes: &[AtomicWrite],
+        sets: &Sets<'_>,
         allowance: &mut Allowance,
     ) -> Result<ShareResult, StoreError> {
         let mut written = Vec::with_capacity(writes.len());
@@ -119,11 +121,11 @@ impl KvMachine {
             }
             let result = match sets.get(number).copied().flatten() {
                 Some(set) if self.set_plainly(rows, at, set, allowance)? => Ok(Ok(Vec::new())),
-                Some(set) => match self.run_one(rows, at, home, &[set.to_op()], allowance)? {
+                Some(set) => match self.run_one(rows, at, session_shard, &[set.to_op()], allowance)? {
                     Ok(Ok(done)) if !done.iter().any(Outcome::fails) => Ok(Ok(Vec::new())),
                     other => other,
                 },
-                None => self.run_one(rows, at, home, ops, allowance)?,
+                None => self.run_one(rows, at, session_shard, ops, allowance)?,
             };
             match result {
                 Ok(result) => written.push(result),
@@ -137,14 +139,14 @@ impl KvMachine {
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        home: ShardId,
+        session_shard: ShardId,
         ops: &[Op],
         allowance: &mut Allowance,
     ) -> Result<Result<WriteResult, Obstacle>, StoreError> {
         self.keys.store_sizes(rows)?;
         let total = self.shards.total();
         let first = ops.iter().flat_map(Op::key_list).next();
-        let shard = first.map_or(home, |key| slot::shard(key, total));
+        let shard = first.map_or(session_shard, |key| slot::shard(key, total));
         let across = check_shard(ops, shard, total)
             .is_err()
             .then(|| claims(ops, total));

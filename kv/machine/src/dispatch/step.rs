@@ -1,4 +1,4 @@
-//! Carries out the [steps](kv_wire::step) of clients.
+//! Executes the [steps](kv_wire::step) of clients.
 
 use super::machine::KvMachine;
 use super::runs::FRAME;
@@ -17,28 +17,29 @@ use raft::session::{MAX_REPLY, Seq};
 use raft::store::{Rows, StoreError};
 
 impl KvMachine {
-    /// Judges the home's ownership, then the session, and only then the other shards: a step that
-    /// was carried out gets its reply, wherever those are by now.
+    /// Executes a step of a client. It checks the ownership of the session shard, then the session,
+    /// and only then the other shards: a step that was executed before gets its stored reply,
+    /// wherever those shards are by now.
     pub(super) fn step(
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
-        home: ShardId,
+        session_shard: ShardId,
         seq: Option<Seq>,
         step: &Step,
         sets: &Sets<'_>,
     ) -> Result<Reply, StoreError> {
-        if let Some(refusal) = self.shards.refusal(home) {
+        if let Some(refusal) = self.shards.refusal(session_shard) {
             return Ok(refusal.into());
         }
         if let Err(reason) = step.check() {
             return Ok(Response::Invalid(reason).into());
         }
-        let at_home = self.shards.time_in(home, at);
+        let at_session_shard = self.shards.time_in(session_shard, at);
         if let Some(seq) = seq
             && let Some(instead) =
                 self.sessions
-                    .judge_number(&self.shards, rows, at_home, home, seq)?
+                    .judge_number(&self.shards, rows, at_session_shard, session_shard, seq)?
         {
             return Ok(instead);
         }
@@ -55,33 +56,33 @@ impl KvMachine {
                 let room = keeps_all.then_some(MAX_REPLY - FRAME);
                 let allowance = &mut Allowance { work: 0, room };
                 let (written, obstacle) =
-                    self.run_each(rows, at, home, (writes, &[]), allowance)?;
+                    self.run_each(rows, at, session_shard, writes, &[], allowance)?;
                 StepReply::Ran(written, obstacle)
             }
-            Step::Begin(secret, claim) => txns.begin_txn(apply, home, *secret, claim)?,
-            Step::Lock(id, claim) => txns.lock_keys(apply, home, *id, claim)?,
-            Step::Widen(id, claim) => txns.take_locks(apply, home, *id, claim)?,
-            Step::LockAll(locker, claims) => txns.lock_all(apply, home, *locker, claims)?,
-            Step::LockMore(id, claim) => txns.lock_more(apply, home, *id, claim)?,
+            Step::Begin(secret, claim) => txns.begin_txn(apply, session_shard, *secret, claim)?,
+            Step::Lock(id, claim) => txns.lock_keys(apply, session_shard, *id, claim)?,
+            Step::Widen(id, claim) => txns.take_locks(apply, session_shard, *id, claim)?,
+            Step::LockAll(locker, claims) => txns.lock_all(apply, session_shard, *locker, claims)?,
+            Step::LockMore(id, claim) => txns.lock_more(apply, session_shard, *id, claim)?,
             Step::Stage { id, slices, adds } => txns.stage_all(apply, *id, slices, *adds)?,
-            Step::Commit(id, parts) => txns.commit_txn(apply, home, *id, parts, Commit::AtHome)?,
+            Step::Commit(id, parts) => txns.commit_txn(apply, session_shard, *id, parts, Commit::AtHome)?,
             Step::CommitAll { id, parts, adds } => {
-                txns.commit_txn(apply, home, *id, parts, Commit::InGroup { adds: *adds })?
+                txns.commit_txn(apply, session_shard, *id, parts, Commit::InGroup { adds: *adds })?
             }
-            Step::Shared(shares) => self.share(rows, at, home, shares, sets)?,
+            Step::Shared(shares) => self.share(rows, at, session_shard, shares, sets)?,
             Step::Flush(shards, database) => self.flush_each(rows, at, shards, *database)?,
             Step::CommitBatch(receipts, ending) => {
-                self.end_round(rows, at, home, seq, receipts, ending)?
+                self.end_round(rows, at, session_shard, seq, receipts, ending)?
             }
-            Step::Yield => StepReply::Stopped(Obstacle::Locked(home)),
+            Step::Yield => StepReply::Stopped(Obstacle::Locked(session_shard)),
             Step::YieldIn(shard) => StepReply::Stopped(Obstacle::Locked(*shard)),
         });
         match seq {
             Some(seq) => self.sessions.store_reply(
                 &self.shards,
                 rows,
-                at_home,
-                home,
+                at_session_shard,
+                session_shard,
                 seq,
                 response,
                 shortened,
@@ -99,10 +100,10 @@ impl KvMachine {
     ) -> Result<Reply, StoreError> {
         let (mut confirmed, mut left) = (Vec::with_capacity(notices.len()), AT_ONCE);
         let (mut apply, txns) = self.lend(rows, at);
-        for notice in notices {
-            let here = apply.shards.get(notice.0);
+        for (shard, id, notice) in notices {
+            let here = apply.shards.get(*shard);
             let now_ms = here.map_or(0, |here| here.time(at.time_ms));
-            let response = txns.notice(&mut apply, notice, now_ms, &mut left)?;
+            let response = txns.notice(&mut apply, *shard, *id, notice, now_ms, &mut left)?;
             confirmed.push(response == Response::StepReply(StepReply::Done));
         }
         Ok(Response::StepReply(StepReply::Confirmed(confirmed)).into())

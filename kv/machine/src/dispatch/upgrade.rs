@@ -18,7 +18,7 @@ use std::time::Duration;
 use tracing::info;
 use world::clock::{now, sleep};
 
-/// How often a member looks whether it leads.
+/// How often a member checks whether it leads.
 const POLL: Duration = Duration::from_millis(50);
 /// Time limit for one step.
 const STEP: Duration = Duration::from_secs(10);
@@ -33,10 +33,10 @@ const REPORT: Duration = Duration::from_secs(5);
 pub async fn rise_to_lowest_served(
     group: GroupId,
     replica: Replica<KvMachine>,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
 ) {
     let mut reported = None;
-    while let present @ ..LOWEST_SERVED = wakeup.level() {
+    while let present @ ..LOWEST_SERVED = shared.level() {
         if present == LEVEL_1 && reported.is_none_or(|at| now() >= at + REPORT) {
             report(group, &replica).await;
             reported = Some(now());

@@ -181,8 +181,8 @@ impl KvMachine {
                 done.push(false);
                 continue;
             }
-            let own = self.shards.time_in(shard, at);
-            let outcomes = self.run(rows, own, shard, &ops, &mut Allowance::default())?;
+            let at_shard = self.shards.time_in(shard, at);
+            let outcomes = self.run(rows, at_shard, shard, &ops, &mut Allowance::default())?;
             self.shards.observe_execute(at, shard);
             done.push(outcomes == [Outcome::Reply(kv_redis::Reply::ok())]);
         }
@@ -196,11 +196,11 @@ impl KvMachine {
         at: LogPosition,
         victims: &[Victim],
     ) -> Result<Ack, StoreError> {
-        for victim @ (key, _) in victims {
+        for (key, version) in victims {
             let shard = kv_wire::slot::shard(key, self.shards.total().max(1));
             if self.shards.serves(shard) && !self.txns.locked(shard).has(key) {
                 let target = self.shards.target_at(shard, at);
-                self.keys.evict(&mut self.feeds, rows, target, victim)?;
+                self.keys.evict(&mut self.feeds, rows, target, key, *version)?;
             }
         }
         Ok(Ack::Done)

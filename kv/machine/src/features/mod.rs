@@ -4,7 +4,7 @@
 //! | feature | state | needs |
 //! |---|---|---|
 //! | `by_shard` | none: it is the map in which the others keep theirs | |
-//! | [`shards`] | level, configuration, time of day, the row of each shard | |
+//! | [`shards`] | level, configuration, wall-clock time, the row of each shard | |
 //! | [`outages`] | the offsets of the members' clocks | shards |
 //! | [`sessions`] | a table of sessions for each shard | shards |
 //! | [`tombstones`] | prefixes whose rows are to be deleted | shards |

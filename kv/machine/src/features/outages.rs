@@ -23,9 +23,9 @@ pub(crate) struct Outages {
 }
 
 impl Outages {
-    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Outages {
+    pub(crate) fn new(shared: Arc<MemberShared>) -> Outages {
         let row = ClocksRow::default();
-        Outages { row, wakeup }
+        Outages { row, wakeup: shared }
     }
 
     pub(crate) fn load(&mut self, shards: &mut Shards, rows: &Rows) -> Result<(), StoreError> {

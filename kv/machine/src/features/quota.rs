@@ -107,7 +107,8 @@ impl Space {
         ))
     }
 
-    /// The same for what `adds` data, or else only moves them, at a feature level.
+    /// Why the group has no space for `bytes` more bytes, if it has none. From level 4 on, a write
+    /// that only moves data (`adds` is false) may exceed the quota a little.
     pub(crate) fn lacks_space_to(
         &self,
         rows: &Rows,
@@ -123,7 +124,8 @@ impl Space {
         }
     }
 
-    /// The same for the operations of a write. Those that store nothing always have space.
+    /// Why the group has no space for the operations of a write, if it has none. Operations that
+    /// store nothing always have space.
     pub(crate) fn lacks_space_for(&self, rows: &Rows, level: u32, ops: &[Op]) -> Option<String> {
         let stored = ops.iter().filter(|op| op.stores()).map(Op::bytes);
         let bytes = stored.reduce(|a, b| a + b)? as u64;

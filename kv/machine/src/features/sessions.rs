@@ -165,7 +165,8 @@ impl Sessions {
         shortened: impl FnOnce(&Response) -> Response,
     ) -> Result<Reply, StoreError> {
         let table = self.table(shards, shard);
-        // The looks of a grant are long, and can be had again.
+        // The shard reads of a grant are long, and can be repeated, so the session does not store
+        // them.
         let is_grant = matches!(response, Response::StepReply(StepReply::GrantedAll(..)));
         let answer = (!is_grant).then(|| encode(&response));
         match &answer {

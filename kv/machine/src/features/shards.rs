@@ -1,4 +1,4 @@
-//! The table of shards: the level, configuration and time of day of the group, and the state of
+//! The table of shards: the level, configuration and wall-clock time of the group, and the state of
 //! each shard in it.
 //!
 //! ```text
@@ -45,7 +45,7 @@ pub(crate) struct Shards {
     layout: Layout,
     /// The shards that stay here against the configuration: their moves were cancelled.
     kept: Vec<ShardId>,
-    /// The time of day, milliseconds since 1970. It is kept from the first command on that names
+    /// The wall-clock time, in Unix milliseconds. It is kept from the first command on that names
     /// one, and 0 until then.
     unix_ms: u64,
     /// The log time at which the last [outage](super::outages) has ended.
@@ -66,11 +66,11 @@ impl Index<ShardId> for Shards {
 }
 
 impl Shards {
-    pub(crate) fn new(group: GroupId, wakeup: Arc<MemberShared>) -> Shards {
+    pub(crate) fn new(group: GroupId, shared: Arc<MemberShared>) -> Shards {
         Shards {
             group,
             site: Site { group, node: 0 },
-            wakeup,
+            wakeup: shared,
             first_level: BASELINE,
             meta: Meta::default(),
             layout: Layout::default(),
@@ -150,7 +150,7 @@ impl Shards {
         &self.layout
     }
 
-    /// The time of day; 0 while the group does not keep it.
+    /// The wall-clock time; 0 while the group does not keep it.
     pub(crate) fn unix_ms(&self) -> u64 {
         self.unix_ms
     }
@@ -395,13 +395,13 @@ impl Shards {
 
     fn follow_layout(&mut self) {
         self.wakeup.set_shards(self.total());
-        let (own, all) = (
+        let (own_group, all) = (
             Some(self.group),
             self.layout.owners.iter().zip(&self.layout.holders),
         );
         let kept = (0..)
             .zip(all)
-            .filter(|(_, (o, h))| **h == own && o.is_some() && **o != own);
+            .filter(|(_, (o, h))| **h == own_group && o.is_some() && **o != own_group);
         self.kept = kept.map(|(shard, _)| shard).collect();
     }
 
@@ -409,7 +409,7 @@ impl Shards {
         &self.kept
     }
 
-    /// Advances the time of day. It never goes back.
+    /// Advances the wall-clock time. It never goes back.
     pub(crate) fn advance(&mut self, rows: &mut Rows, unix_ms: u64) -> Result<(), StoreError> {
         if unix_ms > self.unix_ms {
             self.unix_ms = unix_ms;

@@ -26,10 +26,10 @@ pub(crate) struct Tombstones {
 }
 
 impl Tombstones {
-    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Tombstones {
+    pub(crate) fn new(shared: Arc<MemberShared>) -> Tombstones {
         Tombstones {
             dead: BTreeMap::new(),
-            wakeup,
+            wakeup: shared,
         }
     }
 
@@ -90,7 +90,8 @@ impl Tombstones {
         self.sweep_counting(shards, rows, shard, incarnation, chunk::counted)
     }
 
-    /// The same, where `counted` is [`chunk::counted`] for the format of the rows.
+    /// Deletes rows under a prefix like [`Tombstones::sweep`]. `counted` takes the place of
+    /// [`chunk::counted`], for rows of another format.
     pub(crate) fn sweep_counting(
         &mut self,
         shards: &Shards,

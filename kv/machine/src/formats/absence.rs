@@ -20,7 +20,7 @@ use raft::store::{Rows, StoreError};
 pub const BUCKETS: u16 = 1024;
 /// The bucket that all keys share.
 pub const ALL_KEYS: u16 = BUCKETS;
-/// Marks the version of an absent key. That of a key that exists is lower.
+/// The flag that marks the version of an absent key. The version of a key that exists is lower.
 pub const ABSENT: u64 = kv_wire::txn::ABSENT;
 
 /// The bucket of a key.
@@ -31,7 +31,8 @@ pub fn bucket(key: &[u8]) -> u16 {
 /// Records that keys of a bucket were deleted, with versions up to this one.
 pub fn deleted(
     rows: &mut Rows,
-    (shard, incarnation): (ShardId, ConfigNum),
+    shard: ShardId,
+    incarnation: ConfigNum,
     bucket: u16,
     version: u64,
 ) -> Result<(), StoreError> {
@@ -53,7 +54,8 @@ pub fn last_version(
     Ok(last_deleted(rows, target, ALL_KEYS)?.max(last_unflushed(rows, target, key, expired)?))
 }
 
-/// The same, if the shard was never flushed.
+/// The highest version that an absent key may have had, not counting flushes of its shard.
+/// `expired` is its row, if it still has one.
 pub(crate) fn last_unflushed(
     rows: &Rows,
     target: &Target,

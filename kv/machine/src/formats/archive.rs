@@ -26,11 +26,11 @@ pub enum Edit {
 /// The place of an edit among those of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Within {
-    /// That of [`Edit::Drop`].
+    /// The place of [`Edit::Drop`], before all other edits of the key.
     Start,
-    /// That of a page.
+    /// The place of the page with this number.
     Page(u64),
-    /// That of its last record.
+    /// The place of the key's last record, after its pages.
     End,
 }
 
@@ -115,7 +115,7 @@ pub enum Again {
     Pages(Vec<u64>),
 }
 
-/// A kept state: the id of its cut, and the log index of its hold.
+/// The name of a pinned state: the id of its cut, and the log index of its hold.
 pub type StateName = (u128, u64);
 
 /// Asks for edits of a shard.
@@ -156,11 +156,11 @@ pub struct Stamp {
 /// What a group knows of the archive of its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Archiving {
-    /// That of the last step.
+    /// The stamp of the last step that an archiver has taken.
     pub stamp: Stamp,
     /// An archiver has made a cut, and nobody has said that archiving is over.
     pub is_on: bool,
-    /// The time of day of the newest cut that can be restored, milliseconds since 1970.
+    /// The wall-clock time of the newest cut that can be restored, milliseconds since 1970.
     pub newest_ms: Option<u64>,
 }
 

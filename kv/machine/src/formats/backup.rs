@@ -18,8 +18,8 @@ pub enum Step {
     Hold {
         /// The id of the backup.
         id: u128,
-        /// The time of day, milliseconds since 1970. In a request it is 0 if the sender cannot read
-        /// [slices](crate::txn::Unfinished::Staged), and else 1.
+        /// The wall-clock time, in Unix milliseconds. In a request it is 0 if the sender cannot
+        /// read [slices](crate::txn::Unfinished::Staged), and else 1.
         unix_ms: u64,
         /// After this much log time, a change ends the hold. At most [`MAX_HOLD_MS`].
         limit_ms: u64,
@@ -35,7 +35,7 @@ pub enum Step {
     End {
         /// The id of the backup.
         id: u128,
-        /// It is finished, and this is the time of day of its cut.
+        /// It is finished, and this is the wall-clock time of its cut.
         finished_ms: Option<u64>,
     },
     /// Notes the backup that the cluster is being filled from. `None`, or a
@@ -56,7 +56,7 @@ pub enum Step {
     Cut {
         /// As in [`Step::Hold`].
         id: u128,
-        /// The time of day. The leader sets it.
+        /// The wall-clock time. The leader sets it.
         unix_ms: u64,
         /// As in [`Step::Hold`].
         limit_ms: u64,
@@ -69,7 +69,7 @@ pub enum Step {
     Archived {
         /// Who sends it.
         stamp: Stamp,
-        /// The time of day of the cut. `None`: archiving is over.
+        /// The wall-clock time of the cut. `None`: archiving is over.
         newest_ms: Option<u64>,
         /// As in [`Step::Cut`].
         keep: Vec<u128>,
@@ -98,7 +98,7 @@ pub struct Load {
     pub shard: ShardId,
     /// The session, and the number of this write in it.
     pub seq: Seq,
-    /// The time of day, milliseconds since 1970. The leader sets it.
+    /// The wall-clock time, in Unix milliseconds. The leader sets it.
     pub unix_ms: u64,
     /// Keys that exist stay as they are.
     pub keep_existing: bool,
@@ -137,7 +137,7 @@ pub enum BackupStepReply {
 pub struct Held {
     /// The log index of the hold.
     pub index: u64,
-    /// The time of day there, milliseconds since 1970.
+    /// The wall-clock time there, milliseconds since 1970.
     pub unix_ms: u64,
     /// Its shards that are not Absent.
     pub copies: Vec<ShardCopy>,
@@ -187,7 +187,7 @@ impl std::ops::AddAssign for Loaded {
 /// What a group, or a whole cluster, knows of backups and restores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// The time of day of the last finished backup's cut, milliseconds since 1970.
+    /// The wall-clock time of the last finished backup's cut, milliseconds since 1970.
     pub last_backup_ms: Option<u64>,
     /// The id of a backup whose restore was begun, and has not finished. In a group it may also be
     /// a [`History::receipt`].

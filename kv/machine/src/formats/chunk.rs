@@ -1,15 +1,15 @@
 //! Chunks: the rows of a shard on their way from one group to another. A chunk has a bounded number
 //! of rows of keys, pieces and sessions, in their order. No row is longer than a chunk.
 //!
-//! Between two groups of level 3, a shard moves in [rounds](super::rounds) instead.
+//! Between two groups of level 3, a shard moves in [copy passes](super::copy_passes) instead.
 //!
-//! The log times of two groups are unrelated. So a deadline travels as the time that was left when
+//! The log times of two groups are unrelated. So a deadline is sent as the time that was left when
 //! the copy was frozen, and that time starts again in the new group. A key lives longer by the
 //! duration of the move, never shorter. The index of deadlines is not sent, but built from the rows
 //! of keys.
 //!
-//! From level 3 on, the buckets of deletions and the time of day travel too, and a key keeps the
-//! time of day at which it expires. A group of level 2 is sent none of these.
+//! From level 3 on, the buckets of deletions and the wall-clock time are sent too, and a key keeps
+//! the wall-clock time at which it expires. A group of level 2 is sent none of these.
 
 use super::keys::{self, COPY_LEN, DATA, DEADLINES, DELETIONS, FROZEN_AT, PIECES, SESSIONS};
 use super::pages::Pages;
@@ -74,7 +74,9 @@ fn outgoing(value: &Bytes, now: Now, level: u32) -> Result<Bytes, String> {
 /// others. `from` is without the prefix of the copy.
 pub(crate) fn sent_rows(
     rows: &Rows,
-    (shard, here, level): (ShardId, &ShardRow, u32),
+    shard: ShardId,
+    here: &ShardRow,
+    level: u32,
     from: &[u8],
     max_rows: usize,
     max_bytes: usize,
@@ -104,10 +106,10 @@ pub(crate) fn sent_rows(
         if !found.is_empty() && more.first().is_some_and(|row| size(row) > space) {
             break;
         }
-        let behind = more.last().map(|(row, _)| [&row[..], &[0]].concat());
+        let after = more.last().map(|(row, _)| [&row[..], &[0]].concat());
         found.append(&mut more);
-        if let Some(behind) = behind
-            && !rows.range(&behind, &end, 1, 1)?.is_empty()
+        if let Some(after) = after
+            && !rows.range(&after, &end, 1, 1)?.is_empty()
         {
             break;
         }
@@ -121,20 +123,20 @@ pub(crate) fn is_beyond(
     rows: &Rows,
     shard: ShardId,
     here: &ShardRow,
-    own: u32,
+    own_level: u32,
     level: u32,
 ) -> Result<bool, StoreError> {
     let ledger = ledger::Ledger(shard, here.incarnation);
     let copy = keys::copy(shard, here.incarnation);
     // Any transaction may have a note for the returns of pops.
-    if (level < POP_RETURNS && own >= POP_RETURNS)
+    if (level < POP_RETURNS && own_level >= POP_RETURNS)
         && (pops::has_rows(rows, shard, here.incarnation)?
             || !here.frozen && txn::has_changes(rows, &copy)?)
     {
         return Ok(true);
     }
     // The changes of any transaction may have JSON. Those of a frozen copy have passed this check.
-    if (level < JSON && own >= JSON)
+    if (level < JSON && own_level >= JSON)
         && (ledger.has_documents(rows)?
             || index::has_rows(rows, shard, here.generation())
             || !here.frozen && txn::has_changes(rows, &copy)?)
@@ -159,8 +161,8 @@ pub fn export(
     max_bytes: usize,
     level: u32,
 ) -> Result<Chunk, StoreError> {
-    let copy = (shard, here, level);
-    let found = sent_rows(rows, copy, &from.key, Threshold::ChunkRows.get(), max_bytes)?;
+    let max_rows = Threshold::ChunkRows.get();
+    let found = sent_rows(rows, shard, here, level, &from.key, max_rows, max_bytes)?;
     let frozen = Now {
         log_ms: here.frozen_ms,
         unix_ms: number(rows, &keys::frozen_at(shard, here.incarnation))?,
@@ -170,7 +172,7 @@ pub fn export(
         changes: here.changes,
         next: None,
     };
-    let behind = found
+    let after = found
         .last()
         .map(|(row, _)| [&row[keys::COPY_LEN..], &[0]].concat());
     for (row, value) in found {
@@ -188,13 +190,13 @@ pub fn export(
         };
         chunk.rows.push(CopiedRow { key, value });
     }
-    if let Some(behind) = behind
-        && !sent_rows(rows, copy, &behind, 1, 1)?.is_empty()
+    if let Some(after) = after
+        && !sent_rows(rows, shard, here, level, &after, 1, 1)?.is_empty()
     {
         if chunk.rows.last().is_some_and(|row| row.key[0] == PIECES) {
             world::mark!("move: a long value lies across chunks");
         }
-        chunk.next = Some(Cursor { key: behind.into() });
+        chunk.next = Some(Cursor { key: after.into() });
     }
     Ok(chunk)
 }
@@ -303,7 +305,7 @@ pub fn counted(key: &[u8], value: &Bytes) -> u64 {
     bytes as u64
 }
 
-/// Installs a chunk that has passed [`check`]. Returns the time of day at which its copy was
+/// Installs a chunk that has passed [`check`]. Returns the wall-clock time at which its copy was
 /// frozen, or 0 if the chunk does not say it.
 pub fn install(
     rows: &mut Rows,

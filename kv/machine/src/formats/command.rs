@@ -67,7 +67,7 @@ pub enum Command {
     /// complete.
     Enter(Enter),
     /// Stops serving a Leaving shard, because its new owner has asked for its rows. They are then
-    /// copied from the first on, whatever was copied in rounds.
+    /// copied from the first on, whatever was copied in copy passes.
     Freeze {
         /// The shard.
         shard: ShardId,
@@ -81,7 +81,7 @@ pub enum Command {
         /// The configuration in which it arrives.
         num: ConfigNum,
         /// The position of the first row. Refused unless all rows before it are installed, and none
-        /// behind it.
+        /// after it.
         from: Cursor,
         /// The rows.
         chunk: Chunk,
@@ -117,7 +117,7 @@ pub enum Command {
         /// The shard.
         shard: ShardId,
     },
-    /// A command with the time of day at which it was proposed. Level 3.
+    /// A command with the wall-clock time at which it was proposed. Level 3.
     Dated {
         /// What the clocks of a majority had reached, milliseconds since 1970.
         unix_ms: u64,
@@ -126,9 +126,9 @@ pub enum Command {
     },
     /// A step of a backup or of a restore. Level 3.
     Backup(Step),
-    /// Ends a round of a Leaving shard, because its new owner has asked for its rows. Level 3.
+    /// Ends a copy pass of a Leaving shard, because its new owner has asked for its rows. Level 3.
     Turn(Turn),
-    /// Changes rows of an Arriving shard. With the end of the last round it is served. Level 3.
+    /// Changes rows of an Arriving shard. With the end of the last copy pass it is served. Level 3.
     Update {
         /// The shard.
         shard: ShardId,
@@ -137,7 +137,8 @@ pub enum Command {
         /// The rows.
         delta: Box<Delta>,
     },
-    /// Serves what is sound of a shard that arrives in rounds, because the rest is lost. Level 3.
+    /// Serves what is sound of a shard that arrives in copy passes, because the rest is lost. Level
+    /// 3.
     Salvage {
         /// The shard.
         shard: ShardId,
@@ -158,12 +159,12 @@ pub enum Command {
         /// Bytes of its rows.
         bytes: u64,
     },
-    /// Carries out a step of a client. Level 3.
+    /// Executes a step of a client. Level 3.
     Step {
-        /// Its home.
+        /// The step's session shard.
         shard: ShardId,
-        /// The session, and the number of this step in it. Without one it is carried out as often
-        /// as the command is in the log.
+        /// The session, and the number of this step in it. Without one it is executed as often as
+        /// the command is in the log.
         seq: Option<Seq>,
         /// The step.
         step: Arc<kv_wire::step::Step>,
@@ -183,8 +184,8 @@ pub enum Command {
     Trim,
     /// Lets all subscriptions lapse, because the group may have lost entries. Level 3.
     EndFeeds,
-    /// Like Freeze, for a new owner that cannot copy in rounds. Refused if the shard has locks,
-    /// collections or databases, which only rounds carry. Level 4.
+    /// Like Freeze, for a new owner that cannot use copy passes. Refused if the shard has locks,
+    /// collections or databases, which only copy passes transfer. Level 4.
     FreezePlain {
         /// The shard.
         shard: ShardId,
@@ -200,7 +201,7 @@ pub enum Command {
         shard: ShardId,
         /// The configuration in which it leaves.
         num: ConfigNum,
-        /// The round that ends, if it moves in rounds.
+        /// The copy pass that ends, if the shard moves in copy passes.
         turn: Option<Turn>,
     },
     /// Adds some keys of a shard to the lists of its small databases. Level 4.
@@ -235,7 +236,7 @@ pub enum Command {
         shard: ShardId,
         /// The configuration in which it leaves.
         num: ConfigNum,
-        /// The round that ends, if it moves in rounds.
+        /// The copy pass that ends, if the shard moves in copy passes.
         turn: Option<Turn>,
         /// The level of the new owner.
         level: u32,
@@ -337,7 +338,7 @@ impl Command {
 
     /// The shard whose keys or sessions it may change while that is served.
     pub fn changes(&self) -> Option<ShardId> {
-        // No wildcard: a move in rounds loses the changes of a command that is missing here.
+        // No wildcard: a move in copy passes loses the changes of a command that is missing here.
         match self {
             Command::Open { shard }
             | Command::Close { shard, .. }
@@ -423,7 +424,7 @@ impl Command {
         }
     }
 
-    /// Whether one of its operations names a time of day.
+    /// Whether one of its operations names a wall-clock time.
     pub fn names_time_of_day(&self) -> bool {
         let names = |op: &_| matches!(op, kv_redis::Op::Write(write) if write.names_time_of_day());
         let is_dated = |notice: &_| matches!(notice, Notice::Finish(part) if part.is_dated());
@@ -466,7 +467,7 @@ impl Command {
 
 /// The lowest feature level of a group whose log may have the operation.
 fn op_level(op: &Op) -> u32 {
-    let own = match op {
+    let of_op = match op {
         Op::Put { .. }
         | Op::Append { .. }
         | Op::Delete { .. }
@@ -479,9 +480,9 @@ fn op_level(op: &Op) -> u32 {
         .iter()
         .any(|key| kv_redis::database::of(key) > 0);
     if has_database {
-        own.max(level::DATABASES)
+        of_op.max(level::DATABASES)
     } else {
-        own
+        of_op
     }
 }
 

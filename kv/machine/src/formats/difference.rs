@@ -1,7 +1,7 @@
 //! Reads what has changed in a shard between two states, as [edits](super::archive).
 //!
-//! Every change of a key rewrites its own row, so those rows say which keys to look at. A key that
-//! has kept its pages sends only the changed ones. Any other is dropped and sent whole: a `RENAME`
+//! Every change of a key rewrites its own row, so those rows say which keys to read. A key that has
+//! kept its pages sends only the changed ones. Any other is dropped and sent whole: a `RENAME`
 //! changes no page.
 
 use super::archive::{Again, Edit, Edits, Spot, Wanted, Within};
@@ -193,11 +193,11 @@ impl Reader<'_> {
 
     /// Compares the pieces of a string, whose old and new lengths are `lens`.
     fn pieces(&mut self, key: &Bytes, first: u64, lens: [usize; 2]) -> Result<bool, StoreError> {
-        let copy = (self.pages.0, self.pages.1);
+        let Pages(shard, generation) = self.pages;
         for number in first..pieces(lens[0].max(lens[1])).into() {
             let read = |rows: &Rows, len: usize| {
                 let exists = number < pieces(len).into();
-                let piece = exists.then(|| value::piece(rows, copy, key, number as u32, len));
+                let piece = exists.then(|| value::piece(rows, shard, generation, key, number as u32, len));
                 piece.transpose()
             };
             let (old, new) = (read(self.older, lens[0])?, read(self.rows, lens[1])?);

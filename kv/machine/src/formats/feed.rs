@@ -78,7 +78,7 @@ row!(Pause, "the pause of a shard");
 /// Which rows a queue has.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Extent {
-    /// The ordinal of the first, and the one behind the last.
+    /// The ordinal of the first, and the one after the last.
     pub(crate) floor: u64,
     pub(crate) end: u64,
     pub(crate) bytes: u64,
@@ -104,7 +104,8 @@ pub(crate) enum Next {
     Piece,
     /// The next entry.
     Entry,
-    /// The same. This entry is a put whose value is the first `len` bytes of a [`Shared`] one.
+    /// The next entry follows, and this entry is a put whose value is the first `len` bytes of a
+    /// [`Shared`] value.
     Value { shared: u64, len: u32 },
 }
 

@@ -55,7 +55,8 @@ pub enum Phase {
     /// Each of its documents has a current entry, or is due.
     #[default]
     Complete,
-    /// Its rows are being deleted. Those before this one are. It is without the prefix of the copy.
+    /// The rows of the index are being deleted, and all before this one are gone. The row's key is
+    /// without the prefix of the copy.
     Dropped(Bytes),
 }
 
@@ -73,9 +74,9 @@ pub struct Tally {
 /// What one entry counts, or many.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sums {
-    /// Documents that have one.
+    /// Documents that have an entry.
     pub documents: u64,
-    /// Those that cannot have one.
+    /// Documents that cannot have an entry.
     pub failures: u64,
     /// Words in their text.
     pub words: u64,
@@ -88,7 +89,8 @@ pub struct Sums {
 }
 
 impl Sums {
-    /// Those of an entry with its postings. It is empty if its document has failed.
+    /// The sums of one entry with its postings. `entry` is empty if its document could not be
+    /// indexed.
     pub fn of(entry: &[u8], postings: &[Vec<u8>]) -> Sums {
         let is_wide = |posting: &&Vec<u8>| kv_search::posting::is_wide(posting);
         Sums {
@@ -121,11 +123,11 @@ row!(Tally, "the state of an index");
 /// What the row of an entry begins with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Label {
-    /// That of the key from which it was made.
+    /// The version of the key from which the entry was made.
     pub version: u64,
-    /// The key's deadline, in the time of its copy and as a time of day.
+    /// The key's deadline, in the time of its copy and as a wall-clock time.
     pub(crate) deadline: Option<(u64, Option<u64>)>,
-    /// The time of day at which its first field expires. From then on the entry says too much.
+    /// The wall-clock time at which its first field expires. From then on the entry says too much.
     pub(crate) until: Option<u64>,
     /// Number of its further pieces.
     pub(crate) pieces: u32,
@@ -141,7 +143,7 @@ impl Label {
         row
     }
 
-    /// That of a row, and the first piece.
+    /// Decodes the row of an entry into its label and its first piece.
     pub(crate) fn from_row(row: &Bytes) -> Result<(Label, Bytes), StoreError> {
         let taken = postcard::take_from_bytes(row);
         let (label, piece) = taken.map_err(|error| unreadable("an entry of an index", error))?;
@@ -192,12 +194,13 @@ impl IndexRows {
         row.as_ref().map(Label::from_row).transpose()
     }
 
-    /// The entry that begins with these.
+    /// Reads the whole entry of a key, given the label and the first piece from its row.
     pub fn entry(
         self,
         rows: &Rows,
         key: &[u8],
-        (label, first): (Label, Bytes),
+        label: Label,
+        first: Bytes,
     ) -> Result<Bytes, StoreError> {
         if label.pieces == 0 {
             return Ok(first);

@@ -22,7 +22,8 @@ pub enum IndexQuery {
     Fetch(IndexId, Vec<Bytes>, WantedFields, usize),
     /// What scores need. Answered with a [`Batch`] of the due keys, which are not in its counts.
     Count(IndexId, Vec<Bytes>),
-    /// What the indexer has to do, from behind a key on. Answered with [`Chores`].
+    /// What the indexer has to do, for the due keys after this shard and key. `None`: from the
+    /// first one on. Answered with [`Chores`].
     Chores(Option<(ShardId, Bytes)>),
     /// The sums of all indexes. Answered with a [`Census`].
     Census,
@@ -40,7 +41,7 @@ pub struct Census {
 /// An index in all served shards, at one moment.
 #[derive(Debug, Default, Serialize)]
 pub struct Overview {
-    /// Those shards.
+    /// The served shards.
     pub shards: Vec<ShardId>,
     /// Their sums.
     pub status: Status,
@@ -68,7 +69,7 @@ pub struct Cursor {
 /// keys come first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Those behind this one.
+    /// The due keys after this one are left. `None`: all due keys are.
     Due(Option<Bytes>),
     /// All entries from this key on.
     Entries(Vec<u8>),
@@ -85,7 +86,7 @@ impl Default for Stage {
 /// Some keys.
 #[derive(Debug, Default, Serialize)]
 pub struct Batch {
-    /// Each with what it holds.
+    /// The keys, each with its state in the index.
     pub found: Vec<(Bytes, DocumentState)>,
     /// Of a scan that has more.
     #[serde(skip)]
@@ -110,12 +111,12 @@ pub enum DocumentState {
 /// A document. It has its entry, its content, or both.
 #[derive(Clone, Debug, Serialize)]
 pub struct StoredDocument {
-    /// That of its key.
+    /// The version of the document's key.
     pub version: u64,
-    /// That of its key, by the clocks of the group.
+    /// The deadline of the document's key, by the clocks of the group.
     #[serde(skip)]
     pub deadline: Option<Deadline>,
-    /// The time of day at which a field of it expires first.
+    /// The wall-clock time at which a field of it expires first.
     pub until: Option<u64>,
     /// Its stored entry, if that is current. It is empty if the document cannot have one.
     pub entry: Option<Bytes>,
@@ -139,7 +140,7 @@ impl DocumentState {
 pub struct Chores {
     /// For some due keys.
     pub jobs: Vec<Job>,
-    /// The last key that was looked at, if others follow.
+    /// The shard and the last key that was checked, if other due keys follow.
     pub next: Option<(ShardId, Bytes)>,
     /// [`Step::Proceed`](crate::index::Step::Proceed) has something to do.
     pub proceeds: bool,

@@ -17,7 +17,7 @@
 //!  │ 04 │ shard u32 │ incarnation u64 │  Tombstone: a copy whose rows are being deleted
 //!  └────┴───────────┴─────────────────┘
 //!  ┌────┐
-//!  │ 05 │                                the group's time of day (level 3)
+//!  │ 05 │                                the group's wall-clock time (level 3)
 //!  └────┘
 //!  ┌────┐
 //!  │ 06 │                                progress of the conversion from level 1
@@ -48,7 +48,7 @@
 //!  │ copy │ 63 │ database u8 │ slot u16 │ hash u32 │ key │     a key in the list of its database
 //!  └──────┴────┴─────────────┴──────────┴──────────┴─────┘
 //!  ┌──────┬────┬──────────────┬──────────┬──────────┬─────┐
-//!  │ copy │ 64 │ unix ms u64  │ slot u16 │ hash u32 │ key │    expires at a time of day (level 3)
+//!  │ copy │ 64 │ unix ms u64  │ slot u16 │ hash u32 │ key │    expires at a Unix time (level 3)
 //!  └──────┴────┴──────────────┴──────────┴──────────┴─────┘
 //!  ┌──────┬────┬──────────────┬──────────┬──────────┬─────┐
 //!  │ copy │ 65 │ deadline u64 │ slot u16 │ hash u32 │ key │    a key that expires; no value
@@ -78,7 +78,7 @@
 //!  │ copy │ 74 │ bucket u16 │                                  deletions (`absence`; level 3)
 //!  └──────┴────┴────────────┘
 //!  ┌──────┬────┐
-//!  │ copy │ 75 │                                               time of day at the freeze (level 3)
+//!  │ copy │ 75 │                                               Unix time at the freeze (level 3)
 //!  └──────┴────┘
 //!  ┌──────┬────┬───┐
 //!  │ copy │ 76 │ … │                                           locks and records (`txn`; level 3)
@@ -94,7 +94,7 @@
 //!  └──────┴────┴─────────────┴──────────┘
 //!
 //!  ┌─────────┬──────────┬─────┐
-//!  │ journal │ round u8 │ row │                                a row that changed (level 3)
+//!  │ journal │ pass u8  │ row │                                a row that changed (level 3)
 //!  └─────────┴──────────┴─────┘
 //!  ┌─────────┬────┐
 //!  │ journal │ 00 │                                            bytes of the journal (level 3)
@@ -110,7 +110,7 @@
 //! The rows of keys (62 to 72) are the *generation* of a copy. A flush begins a new generation,
 //! which has a prefix of its own with another number in place of the incarnation, and the old one
 //! is deleted like a copy that was handed off. The other rows stay where they are. The journal of a
-//! move in [rounds](super::rounds) has such a prefix too, and is deleted in the same way.
+//! move in [copy passes](super::copy_passes) has such a prefix too, and is deleted in the same way.
 //!
 //! The keys of a hash slot are a range of rows, in the order of a hash of the key. The position in
 //! that order, slot and hash, is the cursor of a scan. It fits into 46 bits.
@@ -126,7 +126,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub const META: &[u8] = &[0x00];
 /// Key of the configuration's row.
 pub const LAYOUT: &[u8] = &[0x01];
-/// Key of the row with the group's time of day.
+/// Key of the row with the group's wall-clock time.
 pub const TIME_OF_DAY: &[u8] = &[0x05];
 /// Key of the row with the progress of the conversion from level 1, while that runs.
 pub(crate) const CONVERSION: &[u8] = &[0x06];
@@ -147,8 +147,8 @@ const COPY: u8 = FAMILY_TAG;
 pub const LISTED: u8 = b'b';
 /// First byte after the prefix of a copy: those lists.
 pub const LISTS: u8 = b'c';
-/// First byte after the prefix of a copy: the index of deadlines that are times of day. From level
-/// 4 on, that of a hash's first field counts too.
+/// First byte after the prefix of a copy: the index of deadlines that are wall-clock times. From
+/// level 4 on, that of a hash's first field counts too.
 pub const DATES: u8 = b'd';
 /// First byte after the prefix of a copy: the index of deadlines.
 pub const DEADLINES: u8 = b'e';
@@ -172,7 +172,7 @@ pub const GRAVES: u8 = b'r';
 pub const SESSIONS: u8 = b's';
 /// First byte after the prefix of a copy: buckets of deletions.
 pub const DELETIONS: u8 = b't';
-/// First byte after the prefix of a copy: the time of day at which it was frozen.
+/// First byte after the prefix of a copy: the wall-clock time at which it was frozen.
 pub const FROZEN_AT: u8 = b'u';
 /// First byte after the prefix of a copy: locks and records of transactions.
 pub const TRANSACTIONS: u8 = b'v';
@@ -315,7 +315,7 @@ pub fn data(shard: ShardId, incarnation: ConfigNum, key: &[u8]) -> Key {
     data_at(shard, incarnation, Place::of(key), key)
 }
 
-/// The same for a key whose place is known.
+/// Key of the row of a client's key, like [`data`], for a key whose place is already computed.
 pub(crate) fn data_at(shard: ShardId, incarnation: ConfigNum, place: Place, key: &[u8]) -> Key {
     let mut prefix = [DATA; DATA_PREFIX_LEN];
     prefix[..COPY_LEN].copy_from_slice(&copy(shard, incarnation));
@@ -325,7 +325,7 @@ pub(crate) fn data_at(shard: ShardId, incarnation: ConfigNum, place: Place, key:
     row
 }
 
-/// Start of the range of keys at a place or behind it.
+/// Start of the range of keys at a place or after it.
 pub fn data_from(shard: ShardId, incarnation: ConfigNum, place: Place) -> Vec<u8> {
     let prefix = copy(shard, incarnation);
     [&prefix[..], &[DATA], &place.to_bytes()].concat()
@@ -360,16 +360,16 @@ pub fn deadline(shard: ShardId, incarnation: ConfigNum, deadline_ms: u64, data: 
 pub struct Due {
     /// In log time.
     pub log_ms: Option<u64>,
-    /// As a time of day.
+    /// As a wall-clock time.
     pub unix_ms: Option<u64>,
 }
 
 impl Due {
     /// For a key with this deadline, and these of its fields.
-    pub fn of(own: Option<Deadline>, fields: Option<Lifetimes>) -> Due {
-        let dates = [own.and_then(|at| at.unix_ms), fields.map(|of| of.first)];
+    pub fn of(deadline: Option<Deadline>, fields: Option<Lifetimes>) -> Due {
+        let dates = [deadline.and_then(|at| at.unix_ms), fields.map(|of| of.first)];
         Due {
-            log_ms: own.map(|at| at.log_ms),
+            log_ms: deadline.map(|at| at.log_ms),
             unix_ms: dates.into_iter().flatten().min(),
         }
     }
@@ -397,7 +397,7 @@ pub fn deadlines(
 ) -> (Vec<u8>, Vec<u8>) {
     let prefix = copy(shard, incarnation);
     let end = match until_ms.checked_add(1) {
-        Some(behind) => [&prefix[..], &[index], &behind.to_be_bytes()].concat(),
+        Some(after) => [&prefix[..], &[index], &after.to_be_bytes()].concat(),
         None => [&prefix[..], &[index + 1]].concat(),
     };
     ([&prefix[..], &[index]].concat(), end)
@@ -421,7 +421,7 @@ pub fn piece(shard: ShardId, incarnation: ConfigNum, key: &[u8], number: u32) ->
     row
 }
 
-/// Key of a row of a copy that has numbers behind its kind.
+/// Key of a row of a copy that has numbers after its kind.
 pub fn numbered(shard: ShardId, generation: u64, kind: u8, numbers: &[u64]) -> Key {
     let mut row = Key::from(&copy(shard, generation));
     row.push(kind);
@@ -449,7 +449,7 @@ pub fn deletions(shard: ShardId, incarnation: ConfigNum, bucket: u16) -> Vec<u8>
     [&prefix[..], &[DELETIONS], &bucket.to_be_bytes()].concat()
 }
 
-/// Key of the time of day at which a copy was frozen.
+/// Key of the wall-clock time at which a copy was frozen.
 pub fn frozen_at(shard: ShardId, incarnation: ConfigNum) -> Vec<u8> {
     [&copy(shard, incarnation)[..], &[FROZEN_AT]].concat()
 }
@@ -466,12 +466,12 @@ pub fn journal(num: ConfigNum, attempt: u8) -> u64 {
     1 << 62 | num << 8 | u64::from(attempt)
 }
 
-/// Key of the note that a row changed in a round. `row` is without the prefix of the copy.
-pub fn changed(shard: ShardId, journal: u64, round: u8, row: &[u8]) -> Vec<u8> {
-    [&copy(shard, journal)[..], &[round], row].concat()
+/// Key of the note that a row changed in a copy pass. `row` is without the prefix of the copy.
+pub fn changed(shard: ShardId, journal: u64, pass: u8, row: &[u8]) -> Vec<u8> {
+    [&copy(shard, journal)[..], &[pass], row].concat()
 }
 
-/// Key of the size of a journal. Round 0 has no notes.
+/// Key of the size of a journal. Pass 0 has no notes.
 pub fn journal_bytes(shard: ShardId, journal: u64) -> Vec<u8> {
     changed(shard, journal, 0, &[])
 }

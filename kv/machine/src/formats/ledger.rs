@@ -24,8 +24,10 @@ pub(crate) type Count = (u64, u64);
 const NEWER: u8 = u8::MAX;
 /// The line of the JSON documents.
 const DOCUMENTS: u8 = NEWER - 1;
-/// The first and the last line of the hashes whose fields have deadlines.
-const TIMED: (u8, u8) = (128, 128 + database::STAGED);
+/// The line that counts the hashes of database 0 whose fields have deadlines.
+const FIRST_TIMED: u8 = 128;
+/// The line that counts the hashes of the last database whose fields have deadlines.
+const LAST_TIMED: u8 = FIRST_TIMED + database::STAGED;
 
 /// A value that level 3 lacks.
 #[derive(Clone, Copy, PartialEq)]
@@ -109,7 +111,7 @@ impl Ledger {
         let are_documents = values.map(|value| value == Some(Newer::Document));
         self.count_in(rows, DOCUMENTS, are_documents)?;
         let are_timed = values.map(|value| value == Some(Newer::TimedHash));
-        self.count_in(rows, TIMED.0 + database::of(key), are_timed)
+        self.count_in(rows, FIRST_TIMED + database::of(key), are_timed)
     }
 
     fn count_in(self, rows: &mut Rows, line: u8, [was, is]: [bool; 2]) -> Result<(), StoreError> {
@@ -136,8 +138,8 @@ impl Ledger {
     pub(crate) fn timed(self, rows: &Rows) -> Result<Vec<(u8, u64)>, StoreError> {
         let mut all = Vec::new();
         if self.has_newer(rows)? {
-            for line in TIMED.0..=TIMED.1 {
-                all.push((line - TIMED.0, number(rows, &self.line(line))?));
+            for line in FIRST_TIMED..=LAST_TIMED {
+                all.push((line - FIRST_TIMED, number(rows, &self.line(line))?));
             }
         }
         all.retain(|(_, count)| *count > 0);
@@ -168,7 +170,7 @@ impl Ledger {
     /// Notes that no database has keys.
     pub(crate) fn clear(self, rows: &mut Rows) -> Result<(), StoreError> {
         for (database, _) in self.timed(rows)? {
-            rows.delete(&self.line(TIMED.0 + database))?;
+            rows.delete(&self.line(FIRST_TIMED + database))?;
         }
         for line in [DOCUMENTS, NEWER].map(|line| self.line(line)) {
             if rows.get(&line)?.is_some() {
@@ -185,7 +187,7 @@ pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
     match key {
         [_, 0] => u64::from_row(value).is_ok(),
         [_, DOCUMENTS] => level >= JSON && u64::from_row(value).is_ok(),
-        [_, line] if *line == NEWER || (TIMED.0..=TIMED.1).contains(line) => {
+        [_, line] if *line == NEWER || (FIRST_TIMED..=LAST_TIMED).contains(line) => {
             level >= EXTENDED_VALUES && u64::from_row(value).is_ok()
         }
         [_, 1..=database::STAGED] => Count::from_row(value).is_ok(),

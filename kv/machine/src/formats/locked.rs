@@ -1,4 +1,4 @@
-//! Locked keys in memory. Those of a large transaction stay in one sorted list, since an index
+//! Locked keys in memory. The keys of a large transaction stay in one sorted list, since an index
 //! would cost more than changing them does.
 
 use bytes::Bytes;
@@ -31,7 +31,7 @@ impl<T: Copy + Ord> Lists<T> {
         let has = |list: &VecDeque<Bytes>| {
             list.back().is_some_and(|last| **last >= *key)
                 && *list[0] <= *key
-                && list.binary_search_by(|own| own[..].cmp(key)).is_ok()
+                && list.binary_search_by(|listed| listed[..].cmp(key)).is_ok()
         };
         Some(*self.lists.iter().find(|(_, list)| has(list))?.0)
     }
@@ -47,7 +47,7 @@ impl<T: Copy + Ord> Lists<T> {
             return;
         };
         let list = self.lists.entry(holder).or_default();
-        let place = list.partition_point(|own| own < *first);
+        let place = list.partition_point(|listed| listed < *first);
         if place == list.len() {
             return list.extend(keys.cloned());
         }
@@ -69,7 +69,8 @@ impl<T: Copy + Ord> Lists<T> {
 #[derive(Clone, Copy)]
 pub(crate) struct Locked<'a> {
     pub(crate) shard: ShardId,
-    /// Those of the whole group, and how many of them are of the shard.
+    /// The keys of the small transactions of the whole group, and how many of them are in this
+    /// shard.
     pub(crate) small: (&'a Holders, usize),
     pub(crate) large: Option<&'a Lists<TxnId>>,
 }

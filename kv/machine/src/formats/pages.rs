@@ -20,8 +20,10 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-/// Most rows, and about the most bytes, that one step deletes or one range reads.
-const STEP: (usize, usize) = (Threshold::ReapedPages.usual(), 1 << 20);
+/// Most rows that one range of a fetch reads.
+const STEP_ROWS: usize = Threshold::ReapedPages.usual();
+/// About the most bytes that one step deletes, or one range of a fetch reads.
+const STEP_BYTES: usize = 1 << 20;
 /// Most graves of one step.
 const GRAVES_AT_ONCE: usize = 256;
 
@@ -56,20 +58,21 @@ impl Pages {
         Ok(padded(page, value::span(number, len).len()))
     }
 
-    /// The first pages with these numbers: at most `limits` of rows, and about of bytes.
+    /// The first pages with these numbers: at most `max_rows` of them, and about `max_bytes`.
     pub(crate) fn range(
         self,
         rows: &Rows,
         collection: u64,
         numbers: RangeInclusive<u64>,
-        limits: (usize, usize),
+        max_rows: usize,
+        max_bytes: usize,
     ) -> Result<Vec<(u64, Bytes)>, StoreError> {
         let end = [&self.row(collection, *numbers.end())[..], &[0]].concat();
         let found = rows.range(
             &self.row(collection, *numbers.start()),
             &end,
-            limits.0,
-            limits.1,
+            max_rows,
+            max_bytes,
         )?;
         Ok(found
             .into_iter()
@@ -138,7 +141,7 @@ impl Pages {
         front: &Cell<u64>,
         counters: &mut Counters,
     ) -> Result<(), StoreError> {
-        let mut left = (Threshold::ReapedPages.get(), STEP.1);
+        let mut left = (Threshold::ReapedPages.get(), STEP_BYTES);
         for (grave, from) in self.graves(rows, front, GRAVES_AT_ONCE)? {
             world::mark!("expiry: pages of a deleted collection are deleted");
             let (collection, mut from) = (keys::last_number(&grave), u64::from_row(&from)?);
@@ -146,7 +149,7 @@ impl Pages {
                 if left.0 == 0 || left.1 == 0 {
                     return self.dig(rows, collection, from);
                 }
-                let pages = self.range(rows, collection, from..=u64::MAX, left)?;
+                let pages = self.range(rows, collection, from..=u64::MAX, left.0, left.1)?;
                 if pages.is_empty() {
                     break;
                 }
@@ -184,14 +187,14 @@ impl Pages {
         };
         let mask = asked
             .width
-            .min(1 << (STEP.1 / page.len().max(1)).ilog2())
+            .min(1 << (STEP_BYTES / page.len().max(1)).ilog2())
             .saturating_sub(1);
         if mask == 0 {
             return Ok(StepReply::Pages(pages));
         }
-        let before = self.range(rows, collection, number & !mask..=number, STEP)?;
-        let behind = self.range(rows, collection, number..=number | mask, STEP)?;
-        let all = BTreeMap::from_iter([pages, before, behind].into_iter().flatten());
+        let before = self.range(rows, collection, number & !mask..=number, STEP_ROWS, STEP_BYTES)?;
+        let after = self.range(rows, collection, number..=number | mask, STEP_ROWS, STEP_BYTES)?;
+        let all = BTreeMap::from_iter([pages, before, after].into_iter().flatten());
         Ok(StepReply::Pages(all.into_iter().collect()))
     }
 }

@@ -93,9 +93,10 @@ pub enum Query {
         /// About how many keys to return.
         count: u32,
     },
-    /// The earliest deadline of all keys served here. Answered with `Option<Deadline>`.
+    /// The earliest deadline in log time of all keys served here. Answered with `Option<Deadline>`.
     Deadline,
-    /// The same for deadlines that are times of day.
+    /// The earliest of the deadlines that are wall-clock times, of all keys served here. Answered
+    /// with `Option<Deadline>`.
     Date,
     /// The sizes of all shards that are served here, as `kv_redis::Read::Sizes` describes them.
     /// Answered with a `Response`.
@@ -107,7 +108,7 @@ pub enum Query {
     Converted,
     /// The last backup, and a restore under way. Answered with a [`History`].
     Backups,
-    /// Rows of a Leaving shard, for a new owner that copies it in rounds. Answered with
+    /// Rows of a Leaving shard, for a new owner that fetches it in copy passes. Answered with
     /// [`PullReply`].
     Copy {
         /// The shard.
@@ -121,11 +122,11 @@ pub enum Query {
         /// Its feature level.
         level: u32,
     },
-    /// How far the shards are that arrive in rounds. Answered with a list of [`Arriving`].
+    /// How far the shards are that arrive in copy passes. Answered with a list of [`Arriving`].
     Arrivals,
     /// The quota, and how much of it is taken. Answered with a [`Usage`].
     Usage,
-    /// See [`kv_wire::txn::Call::Look`]. Answered with [`Answer::Timed`].
+    /// See [`kv_wire::txn::Call::ReadKeys`]. Answered with [`Answer::Timed`].
     Look {
         /// The shard.
         shard: ShardId,
@@ -214,7 +215,8 @@ pub struct Asked {
     pub now: Option<kv_redis::Now>,
 }
 
-/// Runs programs on a copy, and returns the outcomes of the first. The others have had no effect.
+/// Runs programs in a workspace, and returns the outcomes of the first. The others have had no
+/// effect.
 pub type Runner = dyn Fn(&mut Workspace<'_>) -> Vec<Vec<Outcome>> + Send + Sync;
 
 /// Programs that are ready to run. They may run several times.
@@ -266,7 +268,7 @@ pub enum Answer {
     Usage(Usage),
     /// To `Each`: the answers to the first questions, each with the deadline until which it holds.
     Each(#[serde(serialize_with = "answers")] Vec<(Option<kv_redis::Deadline>, QuestionReply)>),
-    /// To `Get`, `Read`, `Look` and `Unlocked`: it has to wait for these keys.
+    /// To `Get`, `Read`, `ReadKeys` and `Unlocked`: it has to wait for these keys.
     Locked(Vec<Bytes>),
     /// To `Chores`.
     Chores(Vec<Chore>),
@@ -278,7 +280,7 @@ pub enum Answer {
     Remains(Vec<Vec<ShardId>>),
     /// To `Feeds`.
     Feeds(Summary),
-    /// To `Stocks`.
+    /// To `AwaitedKeys`.
     Stocks(Vec<AwaitedKeyState>),
     /// To `Victims`.
     Chosen(Box<Chosen>),
@@ -367,7 +369,7 @@ pub type Deadline = (ShardId, u64);
 pub struct Timed;
 
 impl Timed {
-    /// Length of the deadline, bytes: log time, then time of day.
+    /// Length of the deadline, bytes: log time, then wall-clock time.
     const LEN: usize = 16;
 
     /// Encodes both.
@@ -383,7 +385,7 @@ impl Timed {
         (Timed::time(&answer, 0), answer.slice(Timed::LEN..))
     }
 
-    /// The deadline that is a time of day, or `u64::MAX` if there is none.
+    /// The deadline that is a wall-clock time, or `u64::MAX` if there is none.
     pub fn date(answer: &[u8]) -> u64 {
         Timed::time(answer, 8)
     }
@@ -431,9 +433,9 @@ pub struct Arrival {
     pub from: GroupId,
     /// The first row that is missing.
     pub cursor: Cursor,
-    /// The attempt at a copy in rounds. 0: none has begun.
+    /// The number of the attempt at a move in copy passes. 0: none has begun.
     pub attempt: u8,
-    /// The round of the cursor.
+    /// The copy pass that the cursor belongs to.
     pub round: u8,
 }
 
@@ -476,10 +478,10 @@ pub enum PullReply {
     Gone,
     /// The shard goes to another group than the one that asks.
     Foreign,
-    /// The round still takes changes: it must be ended first.
+    /// The copy pass still takes changes: it must be ended first.
     Turn(Turn),
-    /// Rows of a round.
+    /// Rows of a copy pass.
     Delta(Delta),
-    /// This group is below level 3, and has no rounds.
+    /// This group is below level 3, and has no copy passes.
     NoRounds,
 }

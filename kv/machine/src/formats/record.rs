@@ -67,9 +67,9 @@ pub const WHOLE: u64 = u64::MAX;
 /// When a key expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expiry {
-    /// The time of day, milliseconds since 1970.
+    /// The wall-clock time, in Unix milliseconds.
     pub unix_ms: u64,
-    /// A client has named this time of day, and not a time to live.
+    /// A client has named this wall-clock time, and not a TTL.
     pub dated: bool,
 }
 
@@ -125,14 +125,14 @@ pub struct Batch {
 /// The clocks of a group at one position of its log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
-    /// Those by which keys expire.
+    /// The log time and the wall-clock time by which keys expire.
     pub(crate) now: Now,
-    /// The time of day, even in a group that does not keep it.
+    /// The wall-clock time, even in a group that does not keep it.
     pub(crate) unix_ms: u64,
 }
 
 impl Moment {
-    /// A deadline as a time of day.
+    /// A deadline as a wall-clock time.
     pub(crate) fn expiry(self, at: Deadline) -> Expiry {
         let counted = || self.unix_ms.saturating_add(at.remaining(self.now));
         Expiry {
@@ -146,15 +146,16 @@ impl Moment {
 /// whether it has pages, counts even if it has expired: its transaction may give it more time.
 pub(crate) fn batch(
     rows: &Rows,
-    (shard, generation): (ShardId, u64),
+    shard: ShardId,
+    generation: u64,
     moment: Moment,
     after: Option<&Mark>,
     is_kept: impl Fn(&Bytes, bool) -> bool,
 ) -> Result<Batch, StoreError> {
-    let behind = |key: &[u8]| [&keys::data(shard, generation, key)[..], &[0]].concat();
+    let row_after = |key: &[u8]| [&keys::data(shard, generation, key)[..], &[0]].concat();
     let from = match after {
         None => keys::data_from(shard, generation, keys::Place::default()),
-        Some((key, WHOLE)) => behind(key),
+        Some((key, WHOLE)) => row_after(key),
         Some((key, _)) => keys::data(shard, generation, key).to_vec(),
     };
     let end = keys::data_end(shard, generation);
@@ -198,7 +199,8 @@ pub(crate) fn batch(
                 rows,
                 collection,
                 next..=WHOLE - 1,
-                (64, BATCH_BYTES),
+                64,
+                BATCH_BYTES,
             )?
             && !pages.is_empty()
         {
@@ -216,7 +218,7 @@ pub(crate) fn batch(
             Stored::Pieces(len) => {
                 let mut whole = BytesMut::with_capacity(len);
                 for number in 0..value::pieces(len) {
-                    let piece = value::piece(rows, (shard, generation), &key, number, len)?;
+                    let piece = value::piece(rows, shard, generation, &key, number, len)?;
                     whole.extend_from_slice(&piece);
                 }
                 Value::String(whole.freeze())
@@ -227,7 +229,7 @@ pub(crate) fn batch(
         }
     }
     if let Some((last, _)) = &batch.next
-        && rows.range(&behind(last), &end, 1, 1)?.is_empty()
+        && rows.range(&row_after(last), &end, 1, 1)?.is_empty()
     {
         batch.next = None;
     }

@@ -25,8 +25,8 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// The refusal of a command that may be carried out later. `None`: it only ends a backup or
-    /// notes its state, which is never refused.
+    /// The refusal of a command that may be executed later. `None`: it only ends a backup or notes
+    /// its state, which is never refused.
     pub(crate) fn try_again(command: &Command, reason: &str) -> Option<Reply> {
         Some(match command {
             Command::Backup(
@@ -52,7 +52,7 @@ impl Reply {
             Reply::Written(_, bytes) | Reply::Stored(bytes) => bytes,
             Reply::Locked(..) => encode(&Response::Busy),
             Reply::Ack(ack) => ack.to_bytes(),
-            Reply::Backup(stepped) => encode(&stepped),
+            Reply::Backup(reply) => encode(&reply),
         }
     }
 

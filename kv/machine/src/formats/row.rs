@@ -60,7 +60,8 @@ pub(super) fn encode_plain(value: &impl Serialize) -> Vec<u8> {
     encode(value, None::<Nothing>)
 }
 
-/// The same without an allocation, for a short row that changes often.
+/// Encodes a value as a row of the first version without an allocation, and passes the bytes to
+/// `with`. For a short row that changes often.
 pub(crate) fn with_plain<R>(value: &impl Serialize, with: impl FnOnce(&[u8]) -> R) -> R {
     with_encoded(&Versioned::<_, Nothing>::V1(value), with)
 }

@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 const STEP: u32 = 20;
 const SHARED: u32 = 7;
 const RUN: u8 = 0;
-/// The bytes of such a write before its key, and behind its value.
+/// The bytes of such a write before its key, and after its value.
 const BEFORE: [u8; 4] = [1, 4, 1, 0];
 const BEHIND: [u8; 3] = [0, 0, 0];
 /// Most writes of a step, and most operations.

@@ -119,18 +119,18 @@ pub struct ShardRow {
     /// Milliseconds by which the copy's time is ahead of the group's log time. From level 3 on.
     #[serde(skip)]
     pub clock: i64,
-    /// How far a move in rounds is. From level 3 on.
+    /// How far a move in copy passes is. From level 3 on.
     #[serde(skip)]
     pub rounds: CopyPasses,
 }
 
-/// The state of a move in [rounds](super::rounds), on either side.
+/// The state of a move in [copy passes](super::copy_passes), on either side.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyPasses {
     /// The number of the attempt, from 1. 0: none has begun.
     pub attempt: u8,
-    /// Leaving: the round whose journal takes the changes, or 0 without a journal. Arriving: the
-    /// round of the cursor.
+    /// Leaving: the copy pass whose journal takes the changes, or 0 without a journal. Arriving:
+    /// the copy pass that the cursor belongs to.
     pub round: u8,
     /// Arriving: log time at which the attempt began, milliseconds.
     pub began_ms: u64,
@@ -176,7 +176,7 @@ impl ShardRow {
     }
 
     /// The copy's time at a log time. Its rows have deadlines and the activity of sessions in this
-    /// time, which continues that of the copy that it was made from in rounds.
+    /// time, which continues that of the copy that it was made from in copy passes.
     pub fn time(&self, log_ms: u64) -> u64 {
         log_ms.saturating_add_signed(self.clock)
     }
@@ -186,7 +186,7 @@ impl ShardRow {
         time_ms.saturating_add_signed(-self.clock)
     }
 
-    /// The same for a deadline.
+    /// Converts a deadline in the copy's time into one in the group's log time.
     pub fn log_deadline(&self, at: Deadline) -> Deadline {
         let log_ms = self.log_time(at.log_ms);
         Deadline { log_ms, ..at }
@@ -218,13 +218,13 @@ impl ShardRow {
         }
     }
 
-    /// Whether this copy leaves in rounds.
+    /// Whether this copy leaves in copy passes.
     pub fn has_journal(&self) -> bool {
         self.state == ShardState::Leaving && self.rounds.round > 0
     }
 
-    /// The prefix of a row that rounds copy. `row` is without it. `None`: rows of this kind are
-    /// made by each copy itself.
+    /// The prefix of a row that copy passes transfer. `row` is without it. `None`: rows of this
+    /// kind are made by each copy itself.
     pub(crate) fn prefix_of(&self, shard: ShardId, row: &[u8]) -> Option<[u8; COPY_LEN]> {
         match *row.first()? {
             DATA | keys::INDEXES..=keys::POSTINGS | PIECES | keys::PAGES | keys::GRAVES => {
@@ -260,7 +260,7 @@ pub struct MoreCounters {
 }
 
 impl Counters {
-    /// Those of a shard without keys, in a group of this feature level.
+    /// The counters of a shard without keys, in a group of this feature level.
     pub fn empty(level: u32) -> Counters {
         let mut counters = Counters::default();
         counters.more.expiring = (level >= DATABASES).then_some(0);

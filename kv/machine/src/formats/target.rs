@@ -22,7 +22,7 @@ pub struct Target {
     pub generation: u64,
     /// The version that changed keys get. For a read: the highest with which a key was created.
     pub change: u64,
-    /// Log time and time of day.
+    /// Log time and wall-clock time.
     pub now: Now,
     /// The feature level of the group.
     pub level: u32,
@@ -94,6 +94,6 @@ impl Target {
         number: u32,
         len: usize,
     ) -> Result<Bytes, StoreError> {
-        value::piece(rows, (self.shard, self.generation), key, number, len)
+        value::piece(rows, self.shard, self.generation, key, number, len)
     }
 }

@@ -8,7 +8,7 @@
 //!   copy │ 76 │ 03 │ id │ slice u32 │ piece u32 a piece of a slice of its changes
 //!   copy │ 76 │ 04 │ id │ number u32            a list of its locked keys, which have no Lock
 //!
-//!   id: home u32 │ version u64 │ secret u64
+//!   id: primary shard u32 │ version u64 │ secret u64
 //! ```
 
 use super::keys::{COPY_LEN, TRANSACTIONS};
@@ -39,12 +39,12 @@ pub(crate) struct Lock {
     pub(crate) id: TxnId,
     /// The version of the entry that took it.
     pub(crate) version: u64,
-    /// The copy's time and the time of day there.
+    /// The copy's time and the wall-clock time there.
     pub(crate) since: (u64, u64),
 }
 
 impl Lock {
-    /// That which a command takes.
+    /// The lock that a command takes for a transaction, with the version and the times of `target`.
     pub(crate) fn of(id: TxnId, target: &Target) -> Lock {
         let (version, since) = (target.change, (target.now.log_ms, target.now.unix_ms));
         Lock { id, version, since }
@@ -57,7 +57,7 @@ impl Lock {
     }
 }
 
-/// The record of a transaction in its home.
+/// The record of a transaction, which is kept in its primary shard.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) id: TxnId,
@@ -126,17 +126,17 @@ impl Stage {
         let Stage(
             copy,
             TxnId {
-                primary: home,
+                primary,
                 version,
                 secret,
             },
         ) = self;
-        let (home, version, secret) = (
-            home.to_be_bytes(),
+        let (primary, version, secret) = (
+            primary.to_be_bytes(),
             version.to_be_bytes(),
             secret.to_be_bytes(),
         );
-        [&copy[..], &[TRANSACTIONS, kind], &home, &version, &secret].concat()
+        [&copy[..], &[TRANSACTIONS, kind], &primary, &version, &secret].concat()
     }
 
     pub(crate) fn row(self) -> Vec<u8> {
@@ -211,7 +211,7 @@ pub(crate) fn has_staging(rows: &Rows, copy: &[u8]) -> Result<bool, StoreError> 
     Ok(!rows.range(&from, &to, 1, 1)?.is_empty())
 }
 
-/// The same for a [`Record`] too.
+/// Whether a copy has a [`Record`] or a [`Staging`].
 pub(crate) fn has_changes(rows: &Rows, copy: &[u8]) -> Result<bool, StoreError> {
     let [from, to] = [RECORD, SLICE].map(|kind| [copy, &[TRANSACTIONS, kind]].concat());
     Ok(!rows.range(&from, &to, 1, 1)?.is_empty())
@@ -244,7 +244,7 @@ pub enum Chore {
     Finish(TxnId),
     /// Abort an open one.
     Abort(TxnId),
-    /// Ask the home. If it has no record, release the locks in this shard.
+    /// Ask the transaction's primary shard. If that has no record, release the locks in this shard.
     Ask(TxnId, ShardId),
     /// Let a shard that knows the outcome of a large one proceed, until nothing is left.
     Proceed(TxnId, ShardId),
@@ -253,7 +253,7 @@ pub enum Chore {
 /// The transactions that are under way in a group.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Backlog {
-    /// Those whose home it has.
+    /// The number of transactions whose primary shard is in the group.
     pub records: usize,
     /// Its locked keys.
     pub locked: usize,
@@ -272,7 +272,7 @@ pub enum Unfinished {
         keys: Vec<Bytes>,
         /// The version that changed keys get.
         version: u64,
-        /// The time of day at which they were locked, milliseconds since 1970.
+        /// The wall-clock time at which they were locked, milliseconds since 1970.
         unix_ms: u64,
     },
     /// It is committed, with these changes in a shard.
@@ -281,9 +281,9 @@ pub enum Unfinished {
     Staged {
         /// The transaction, and the shard.
         of: (TxnId, ShardId),
-        /// The version that changed keys get, and the time of day at which they were locked.
+        /// The version that changed keys get, and the wall-clock time at which they were locked.
         locked: (u64, u64),
-        /// The shard knows that it is committed. If not, its home may.
+        /// The shard knows that the transaction is committed. If false, its primary shard may know.
         is_committed: bool,
         /// The changes that follow those of the last such item.
         part: Arc<Part>,

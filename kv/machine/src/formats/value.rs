@@ -8,7 +8,7 @@
 //!  ┌─────────┬──────┬───────┬────────────┬────────────────┬───────────┐
 //!  │ version │ kind │ 1     │ change u64 │ [deadline u64] │ bytes u32 │  longer: only its length
 //!  └─────────┴──────┴───────┴────────────┴────────────────┴───────────┘
-//!  flags: 1 the value is in pieces, 2 the key has a deadline, 4 a time of day (u64) follows it,
+//!  flags: 1 the value is in pieces, 2 the key has a deadline, 4 a Unix time (u64) follows it,
 //!         8 the string has pages (level 4): their number (u64) and its length (u32) follow,
 //!         16 a stream has changed only in its groups since a version (u64, level 5), which
 //!            follows the times
@@ -44,7 +44,7 @@ const VERSION: u8 = 1;
 const PIECES: u8 = 1;
 /// Flag: a deadline follows the change number.
 const EXPIRES: u8 = 2;
-/// Flag, from level 3 on: the time of day that was asked for follows the deadline.
+/// Flag, from level 3 on: the wall-clock time that was asked for follows the deadline.
 const DATED: u8 = 4;
 /// Flag, from level 4 on: the string has pages.
 const PAGED: u8 = 8;
@@ -58,12 +58,12 @@ const PLAIN: [u8; 3] = [VERSION, Kind::String as u8, 0];
 pub struct Head {
     /// The version: the number of the last change.
     pub change: u64,
-    /// That of the last change that `WATCH` notices, if it is an earlier one.
+    /// The version of the last change that `WATCH` notices, if that is earlier than `change`.
     pub noticed: Option<u64>,
     /// Log time at which the key expires, milliseconds.
     pub deadline: Option<u64>,
-    /// Time of day at which it expires if that comes first, milliseconds since 1970. Only with a
-    /// deadline.
+    /// Wall-clock time at which it expires if that comes first, milliseconds since 1970. Only with
+    /// a deadline.
     pub unix_ms: Option<u64>,
     /// The value, or its length.
     pub value: Stored,
@@ -261,18 +261,18 @@ impl Head {
             if flags & flag == 0 {
                 break;
             }
-            let Some((found, behind)) = rest.split_first_chunk::<8>() else {
+            let Some((found, after)) = rest.split_first_chunk::<8>() else {
                 return unknown("its deadline is", rest);
             };
-            (*time, rest) = (Some(u64::from_be_bytes(*found)), behind);
+            (*time, rest) = (Some(u64::from_be_bytes(*found)), after);
             others &= !flag;
         }
         let mut noticed = None;
         if others & NOTICED != 0
             && kind == Kind::Stream
-            && let Some((found, behind)) = rest.split_first_chunk::<8>()
+            && let Some((found, after)) = rest.split_first_chunk::<8>()
         {
-            (noticed, rest) = (Some(u64::from_be_bytes(*found)), behind);
+            (noticed, rest) = (Some(u64::from_be_bytes(*found)), after);
             others &= !NOTICED;
         }
         let value = match others {
@@ -335,7 +335,8 @@ pub fn head(rows: &Rows, row: &Bytes) -> Result<Head, StoreError> {
 /// Reads a piece of a value of `len` bytes. A piece of another length is damage.
 pub fn piece(
     rows: &Rows,
-    (shard, incarnation): (ShardId, ConfigNum),
+    shard: ShardId,
+    incarnation: ConfigNum,
     key: &[u8],
     number: u32,
     len: usize,

@@ -25,7 +25,7 @@ const LAPSE: Duration = Duration::from_secs(10);
 /// Why an interest is not taken in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Untaken {
-    /// This member lacks the set, or an earlier interest of it.
+    /// This member does not have the set, or has missed an earlier interest of it.
     Unknown,
     /// It has no room.
     Full,
@@ -33,7 +33,7 @@ pub enum Untaken {
 
 #[derive(Debug)]
 struct Set {
-    /// That of the last interest.
+    /// The number of the last interest that was applied to the set.
     number: u64,
     /// Each with the number of its last change.
     keys: BTreeMap<Bytes, u64>,
@@ -97,7 +97,8 @@ impl State {
 #[derive(Debug, Default)]
 pub struct Awaited {
     state: Mutex<State>,
-    /// False if there is no set. Every change of a collection looks.
+    /// False if there is no set. Every change of a collection checks this flag, so that it need not
+    /// take the mutex.
     has_any: AtomicBool,
 }
 
@@ -153,7 +154,7 @@ impl Awaited {
         Ok(())
     }
 
-    /// What rings at each change of a set.
+    /// The notifier that fires at each change of a set. `None`: this member does not have the set.
     pub fn bell(&self, id: u64) -> Option<Arc<Notify>> {
         Some(lock(&self.state).sets.get(&id)?.bell.clone())
     }
@@ -176,7 +177,7 @@ impl Awaited {
         Some((last, keys))
     }
 
-    /// Takes in that a collection has changed.
+    /// Records a change of a collection in every set that awaits its key, and wakes their polls.
     pub(crate) fn ring(&self, key: &Bytes) {
         if self.has_any.load(Relaxed) {
             let state = &mut *lock(&self.state);
@@ -186,7 +187,8 @@ impl Awaited {
         }
     }
 
-    /// Takes in that any key may have.
+    /// Records a change of every awaited key, for events that may have changed any of them, such as
+    /// a flush. It also drops the sets that have lapsed.
     pub(crate) fn ring_all(&self) {
         let mut state = lock(&self.state);
         state.drop_sets(|_, set| set.used.elapsed() > LAPSE);

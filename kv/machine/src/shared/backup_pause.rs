@@ -1,8 +1,8 @@
-//! Lets the leader's changes wait during a hold, in their order.
+//! Pauses the leader's changes during the hold of a backup, and lets them continue in their order.
 //!
-//! The state machine refuses changes during a hold, and that alone makes a backup right. But a
-//! refused write of a Redis pipeline cannot be sent again behind its successors. So the leader
-//! closes the door, waits for the changes that have passed it, and only then proposes the hold.
+//! The state machine refuses changes during a hold, and that alone makes a backup correct. But a
+//! refused write of a Redis pipeline cannot be sent again after its successors. So the leader
+//! begins a pause, waits for the changes that are in flight, and only then proposes the hold.
 
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::SeqCst;
@@ -13,23 +13,25 @@ use world::clock::{Instant, now, timeout};
 use world::fair_gate::FairGate;
 use world::sync::lock;
 
-/// The door of one server. The limits of its ports bound the changes that wait.
+/// The backup pause of one server. The limits of its ports bound the number of changes that wait.
 #[derive(Debug, Default)]
 pub struct BackupPause {
-    /// The backup that has closed it, and when it opens by itself.
+    /// The id of the backup that has begun the pause, and the time at which the pause ends by
+    /// itself. `None`: there is no pause.
     closed: Mutex<Option<(u128, Instant)>>,
-    /// Whether `closed` is `Some`. Every write looks.
+    /// Whether `active` is `Some`. Every write checks this flag, so that it need not take the
+    /// mutex.
     is_closed: AtomicBool,
-    /// Changes that have passed it, and are not answered yet.
+    /// The number of changes that were admitted, and are not answered yet.
     inside: AtomicUsize,
-    /// Changes that are in `line`.
+    /// The number of changes that wait in `queue`.
     waiting: AtomicUsize,
     line: FairGate,
     opened: Notify,
     emptied: Notify,
 }
 
-/// A change that has passed the door. To be dropped when it is answered.
+/// Counts an admitted change as in flight. To be dropped when the change is answered.
 pub struct PauseGuard<'a>(&'a BackupPause);
 
 impl Drop for PauseGuard<'_> {
@@ -49,72 +51,73 @@ impl Drop for Waiting<'_> {
 }
 
 impl BackupPause {
-    /// Passes the door, behind all that came earlier. Returns what is left of `deadline`; `None`
-    /// when that is over.
+    /// Admits a change once there is no pause, after all changes that came earlier. Returns its
+    /// guard and what is left of `deadline`, or `None` if the deadline passes first.
     pub async fn enter(&self, deadline: Duration) -> Option<(PauseGuard<'_>, Duration)> {
         if self.waiting.load(SeqCst) == 0
-            && let Some(inside) = self.try_enter()
+            && let Some(guard) = self.try_enter()
         {
-            return Some((inside, deadline));
+            return Some((guard, deadline));
         }
         world::mark!("backup: a change waits until the hold ends");
         let since = now();
         self.waiting.fetch_add(1, SeqCst);
         let _waiting = Waiting(self);
         // Boxed, because this future is large and few changes need it.
-        let in_line = Box::pin(timeout(deadline, self.line.pass(self.enter_when_open())));
-        let inside = in_line.await.ok()?;
-        Some((inside, deadline.saturating_sub(since.elapsed())))
+        let queued = Box::pin(timeout(deadline, self.line.pass(self.enter_when_open())));
+        let guard = queued.await.ok()?;
+        Some((guard, deadline.saturating_sub(since.elapsed())))
     }
 
     fn try_enter(&self) -> Option<PauseGuard<'_>> {
-        // Counted first: whoever closes the door sees this change, or this change sees it closed.
+        // Counted first: whoever begins a pause sees this change, or this change sees the pause.
         self.inside.fetch_add(1, SeqCst);
-        let inside = PauseGuard(self);
-        (!self.is_closed.load(SeqCst)).then_some(inside)
+        let guard = PauseGuard(self);
+        (!self.is_closed.load(SeqCst)).then_some(guard)
     }
 
     async fn enter_when_open(&self) -> PauseGuard<'_> {
         loop {
-            let opened = self.opened.notified();
+            let ended = self.opened.notified();
             if let Some(left) = self.closed_for() {
-                let _ = timeout(left, opened).await;
-            } else if let Some(inside) = self.try_enter() {
-                return inside;
+                let _ = timeout(left, ended).await;
+            } else if let Some(guard) = self.try_enter() {
+                return guard;
             }
         }
     }
 
-    /// For how long it stays closed. Opens it if its time is over.
+    /// How much longer the pause lasts. `None`: there is none. Ends a pause whose time is over.
     fn closed_for(&self) -> Option<Duration> {
-        let mut closed = lock(&self.closed);
-        let left = closed.as_ref()?.1.saturating_duration_since(now());
+        let mut active = lock(&self.closed);
+        let left = active.as_ref()?.1.saturating_duration_since(now());
         if left.is_zero() {
-            *closed = None;
+            *active = None;
             self.is_closed.store(false, SeqCst);
         }
-        closed.map(|_| left)
+        active.map(|_| left)
     }
 
-    /// Closes the door for a backup, for at most `limit`, and waits until the changes inside are
-    /// answered. False, with the door as it was: it is closed already, or the time is over.
+    /// Begins a pause of at most `limit` for a backup, and waits until the changes in flight are
+    /// answered. Returns false, and leaves no pause of its own, if there is one already or if
+    /// `limit` passes first.
     pub async fn close(&self, id: u128, limit: Duration) -> bool {
         self.closed_for();
         {
-            let mut closed = lock(&self.closed);
-            if closed.is_some() {
+            let mut active = lock(&self.closed);
+            if active.is_some() {
                 return false;
             }
-            *closed = Some((id, now() + limit));
+            *active = Some((id, now() + limit));
             self.is_closed.store(true, SeqCst);
         }
         let empty = async {
             loop {
-                let emptied = self.emptied.notified();
+                let drained = self.emptied.notified();
                 if self.inside.load(SeqCst) == 0 {
                     return;
                 }
-                emptied.await;
+                drained.await;
             }
         };
         let is_empty = timeout(limit, empty).await.is_ok();
@@ -124,22 +127,22 @@ impl BackupPause {
         is_empty
     }
 
-    /// Keeps the door closed for `limit` from now. False: it is not closed for this backup.
+    /// Lets the pause last for `limit` from now. Returns false if this backup has no pause.
     pub fn keep_closed(&self, id: u128, limit: Duration) -> bool {
-        let mut closed = lock(&self.closed);
-        let own = closed.as_mut().filter(|(by, _)| *by == id);
-        own.map(|(_, until)| *until = now() + limit).is_some()
+        let mut active = lock(&self.closed);
+        let of_backup = active.as_mut().filter(|(by, _)| *by == id);
+        of_backup.map(|(_, until)| *until = now() + limit).is_some()
     }
 
-    /// Whether changes wait at it.
+    /// Whether a pause is in effect, so that changes wait.
     pub fn is_closed(&self) -> bool {
         lock(&self.closed).is_some_and(|(_, until)| now() < until)
     }
 
-    /// Opens the door, if it is closed for this backup.
+    /// Ends the pause, if this backup has begun it.
     pub fn open(&self, id: u128) {
-        let mut closed = lock(&self.closed);
-        if closed.take_if(|(by, _)| *by == id).is_some() {
+        let mut active = lock(&self.closed);
+        if active.take_if(|(by, _)| *by == id).is_some() {
             self.is_closed.store(false, SeqCst);
             self.opened.notify_waiters();
         }
@@ -159,23 +162,23 @@ mod tests {
     #[test]
     fn a_hold_waits_for_the_changes_inside_and_later_ones_keep_their_order() {
         block_on_test(async {
-            let (door, passed) = (BackupPause::default(), Mutex::new(Vec::new()));
-            let inside = door.enter(DAY).await;
-            let mut closing = pin!(door.close(1, DAY));
-            assert_eq!((&mut closing).now_or_never(), None);
-            drop(inside);
-            assert!(closing.await);
-            assert!(!door.close(2, DAY).await, "one backup at a time");
+            let (pause, passed) = (BackupPause::default(), Mutex::new(Vec::new()));
+            let guard = pause.enter(DAY).await;
+            let mut beginning = pin!(pause.close(1, DAY));
+            assert_eq!((&mut beginning).now_or_never(), None);
+            drop(guard);
+            assert!(beginning.await);
+            assert!(!pause.close(2, DAY).await, "one backup at a time");
 
             let change = async |number: u32| {
-                let _inside = door.enter(DAY).await.expect("in time");
+                let _guard = pause.enter(DAY).await.expect("in time");
                 lock(&passed).push(number);
             };
             let mut early = pin!(join_all((0..20).map(&change)));
-            door.open(2);
+            pause.open(2);
             assert!((&mut early).now_or_never().is_none());
-            door.open(1);
-            // It finds the door open, and still comes last.
+            pause.open(1);
+            // Change 20 comes after the pause has ended, and is still admitted last.
             futures_util::future::join(change(20), early).await;
             assert_eq!(*lock(&passed), (0..=20).collect::<Vec<_>>());
         });
@@ -184,10 +187,10 @@ mod tests {
     #[test]
     fn it_opens_by_itself() {
         block_on_test(async {
-            let door = BackupPause::default();
-            assert!(door.close(1, Duration::from_millis(20)).await);
-            assert!(door.enter(DAY).await.is_some());
-            assert!(!door.keep_closed(1, DAY));
+            let pause = BackupPause::default();
+            assert!(pause.close(1, Duration::from_millis(20)).await);
+            assert!(pause.enter(DAY).await.is_some());
+            assert!(!pause.keep_closed(1, DAY));
         });
     }
 }

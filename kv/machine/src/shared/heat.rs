@@ -1,4 +1,4 @@
-//! How often this member reads and changes each shard, and its most frequent keys. It looks at a
+//! How often this member reads and changes each shard, and its most frequent keys. It counts a
 //! random sample, which gets thinner as the load rises.
 
 use bytes::Bytes;
@@ -30,9 +30,9 @@ pub struct Heat {
 /// The rates of the last period.
 #[derive(Clone, Debug, Default)]
 pub struct Rates {
-    /// Those of the shards that were used.
+    /// The rate of each shard that was used.
     pub shards: BTreeMap<ShardId, Rate>,
-    /// Those of the most frequent keys, at least.
+    /// Lower bounds for the rates of the most frequent keys.
     pub keys: Vec<(Bytes, Rate)>,
 }
 

@@ -20,7 +20,7 @@ pub struct Limits {
     refuse: AtomicBool,
     /// The reads that this member has answered, of keys that may be evicted.
     pub own_reads: Uses,
-    /// Those that other members have.
+    /// The reads of such keys that other members have answered, and have reported to this one.
     pub other_reads: Uses,
 }
 
@@ -54,7 +54,7 @@ impl Limits {
         self.raised.notify_one();
     }
 
-    /// That of a database which clients may select.
+    /// The limit of a database. `database` must be one that clients may select.
     pub fn of(&self, database: u8) -> Limit {
         lock(&self.all)[usize::from(database)]
     }

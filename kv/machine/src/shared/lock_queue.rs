@@ -1,8 +1,10 @@
-//! Those who wait for locked keys, in the order of their [tickets](kv_wire::line::Ticket).
+//! The lock queue: the requests that wait for locked keys, in the order of their
+//! [tickets](kv_wire::lock_queue::Ticket).
 //!
-//! The line is in one member's memory, and no result depends on it. It keeps a hot key from
-//! starving anybody: the leader proposes no lock while somebody is ahead of it. [`Places`] has the
-//! rules, and this adds the clock and the waiting.
+//! The queue is in one member's memory, and no result depends on it. It keeps a hot key from
+//! starving anybody: the leader proposes no lock while another waiter is ahead of it. The state
+//! machine reports which keys are locked, and the server's request handlers wait here. [`Places`]
+//! has the rules, and this module adds the clock and the waiting.
 
 mod places;
 mod requests;
@@ -30,20 +32,21 @@ const MOMENT: Duration = Duration::from_millis(50);
 #[derive(Debug, Default)]
 struct State {
     places: Places,
-    /// One for each request that waits in a place. Copies of a request share the place.
+    /// The signals that wake the requests waiting in each place. Copies of a request share the
+    /// place, and each has its own signal.
     bells: BTreeMap<Number, Vec<Weak<Notify>>>,
     /// Locked keys that somebody awaits without a place. Each is closed when its lock is gone.
     awaited: BTreeMap<Bytes, Arc<Semaphore>>,
 }
 
-/// The line of one member. The limits of its ports bound those who wait.
+/// The lock queue of one member. The limits of its ports bound the number of waiters.
 #[derive(Debug, Default)]
 pub struct LockQueue {
     state: Mutex<State>,
     began: OnceLock<Instant>,
 }
 
-/// A place in the line. To be dropped when its request is answered.
+/// A place in the lock queue. To be dropped when its request is answered.
 pub struct Place<'a> {
     line: &'a LockQueue,
     number: Number,
@@ -53,17 +56,18 @@ pub struct Place<'a> {
 
 impl LockQueue {
     fn with<T>(&self, change: impl FnOnce(&mut Places) -> T) -> T {
-        let State { places, bells, .. } = &mut *lock(&self.state);
+        let State { places, bells: signals, .. } = &mut *lock(&self.state);
         let changed = change(places);
         let woken = places.woken.drain(..);
         woken
-            .filter_map(|place| bells.get(&place))
+            .filter_map(|place| signals.get(&place))
             .flat_map(|all| all.iter().filter_map(Weak::upgrade))
-            .for_each(|bell| bell.notify_one());
+            .for_each(|signal| signal.notify_one());
         changed
     }
 
-    /// The same without the places that have lapsed, and with the time.
+    /// Frees the places that have lapsed, and then runs `change` with the present time of the
+    /// queue.
     fn present<T>(&self, change: impl FnOnce(&mut Places, Duration) -> T) -> T {
         let time = self.began.get_or_init(now).elapsed();
         self.with(|places| {
@@ -100,7 +104,7 @@ impl LockQueue {
             let freed = keys.filter(|key| !places.is_locked(key));
             freed
                 .filter_map(|key| awaited.remove(key))
-                .for_each(|own| own.close());
+                .for_each(|semaphore| semaphore.close());
         }
     }
 
@@ -112,12 +116,12 @@ impl LockQueue {
         } = &mut *lock(&self.state);
         let locked = keys.into_iter().filter(|key| places.is_locked(key));
         let all = Vec::from_iter(locked.map(|key| {
-            let own = awaited.entry(key);
-            own.or_insert_with(|| Semaphore::new(0).into()).clone()
+            let entry = awaited.entry(key);
+            entry.or_insert_with(|| Semaphore::new(0).into()).clone()
         }));
         async move {
-            for own in all {
-                let _closed = own.acquire().await;
+            for semaphore in all {
+                let _closed = semaphore.acquire().await;
             }
         }
     }
@@ -147,22 +151,20 @@ impl LockQueue {
     }
 
     /// See [`Places::join`].
-    pub fn queue(&self, name: Option<Name>, time: Option<u64>, wish: WaitRequest) -> Place<'_> {
-        let intent = wish.intent;
+    pub fn queue(&self, name: Option<Name>, time: Option<u64>, wait_request: WaitRequest) -> Place<'_> {
+        let intent = wait_request.intent;
         if let Some(name) = name {
             world::show!(&QueueEvent::Unnumbered(name));
         }
-        self.place((
-            self.present(|places, _| places.join(name, time, wish)),
-            intent,
-        ))
+        let number = self.present(|places, _| places.join(name, time, wait_request));
+        self.place(number, intent)
     }
 
     /// See [`Places::poll`]. The place outlasts the request, also if that is dropped.
-    pub fn poll(&self, ticket: Ticket, request: u32, wish: WaitRequest) -> Option<Place<'_>> {
-        let intent = wish.intent;
+    pub fn poll(&self, ticket: Ticket, request: u32, wait_request: WaitRequest) -> Option<Place<'_>> {
+        let intent = wait_request.intent;
         let number = self.present(|places, time| {
-            let number = places.poll(ticket, request, wish)?;
+            let number = places.poll(ticket, request, wait_request)?;
             places.keep(number, Some(time + HOLD + LASTING));
             Some(number)
         })?;
@@ -174,7 +176,7 @@ impl LockQueue {
         })
     }
 
-    fn place(&self, (number, intent): (Number, Intent)) -> Place<'_> {
+    fn place(&self, number: Number, intent: Intent) -> Place<'_> {
         Place {
             line: self,
             number,
@@ -194,12 +196,12 @@ impl LockQueue {
         claims: &[(ShardId, &Claim)],
     ) -> Result<Option<Place<'_>>, ShardId> {
         let keys = || claims.iter().flat_map(|(_, claim)| claim.keys.keys());
-        let (own, is_kept, behind) = self.present(|places, time| {
-            let own = places
+        let (number, intent, is_kept, blocked_shard) = self.present(|places, time| {
+            let named = places
                 .named(name)
-                .filter(|(own, _)| places.has_any(*own, keys()));
-            let is_kept = own.is_some_and(|(_, intent)| intent != Intent::Lock);
-            let own = own.unwrap_or_else(|| {
+                .filter(|(number, _)| places.has_any(*number, keys()));
+            let is_kept = named.is_some_and(|(_, intent)| intent != Intent::Lock);
+            let (number, intent) = named.unwrap_or_else(|| {
                 let shards = BTreeSet::from_iter(claims.iter().map(|(shard, _)| *shard));
                 let (intent, keys) = (Intent::LockAll, keys().cloned().collect());
                 (
@@ -215,14 +217,15 @@ impl LockQueue {
                     intent,
                 )
             });
-            places.keep(own.0, is_kept.then_some(time + LASTING));
-            (own, is_kept, places.behind(own.0, claims.iter().copied()))
+            places.keep(number, is_kept.then_some(time + LASTING));
+            let blocked_shard = places.behind(number, claims.iter().copied());
+            (number, intent, is_kept, blocked_shard)
         });
-        if behind.is_none() {
-            world::show!(&QueueEvent::Passed(own.0.1, keys().cloned().collect()));
+        if blocked_shard.is_none() {
+            world::show!(&QueueEvent::Passed(number.1, keys().cloned().collect()));
         }
-        let place = (!is_kept).then(|| self.place(own));
-        behind.map_or(Ok(place), Err)
+        let place = (!is_kept).then(|| self.place(number, intent));
+        blocked_shard.map_or(Ok(place), Err)
     }
 }
 
@@ -232,29 +235,31 @@ impl Place<'_> {
         now() < until && self.wait(until, |_| false).await.is_turn
     }
 
-    /// The same, or until there is other news.
+    /// Waits until it is this place's turn, `is_news` accepts its status, or `until` has come, and
+    /// returns that status. If the place is gone, the status is the default one.
     pub async fn wait(
         &self,
         until: Instant,
         is_news: impl Fn(&QueueStatus) -> bool,
     ) -> QueueStatus {
-        let bell = Arc::new(Notify::new());
-        (lock(&self.line.state).bells.entry(self.number).or_default()).push(Arc::downgrade(&bell));
+        let signal = Arc::new(Notify::new());
+        (lock(&self.line.state).bells.entry(self.number).or_default()).push(Arc::downgrade(&signal));
         loop {
-            let standing = self
+            let status = self
                 .line
                 .present(|places, time| places.standing(self.number, time));
-            let Some(standing) = standing else {
+            let Some(status) = status else {
                 return QueueStatus::default();
             };
             let left = until.saturating_duration_since(now());
-            if standing.is_turn || is_news(&standing) || left.is_zero() {
-                return standing;
+            if status.is_turn || is_news(&status) || left.is_zero() {
+                return status;
             }
-            // A look at all its keys is too dear for each moment.
+            // Computing the status checks all keys of the place, which is too expensive for every
+            // `MOMENT`. In between, this only lets other places lapse.
             let due = now() + left.min(HOLD);
             while now() < due
-                && timeout(MOMENT.min(due - now()), bell.notified())
+                && timeout(MOMENT.min(due - now()), signal.notified())
                     .await
                     .is_err()
             {
@@ -282,10 +287,10 @@ impl Place<'_> {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut bells) = lock(&self.line.state).bells.entry(self.number) {
-            bells.get_mut().retain(|bell| bell.strong_count() > 0);
-            if bells.get().is_empty() {
-                bells.remove();
+        if let Entry::Occupied(mut signals) = lock(&self.line.state).bells.entry(self.number) {
+            signals.get_mut().retain(|signal| signal.strong_count() > 0);
+            if signals.get().is_empty() {
+                signals.remove();
             }
         }
         if !self.is_kept {

@@ -1,6 +1,9 @@
-//! Notifications of new work, from the state machine and the server's port to the background tasks.
-//! They are not part of the state. A lost one delays the work until the next poll. The same
-//! parties share what this member has for backups, and the brake of moves.
+//! What the state machine, the server's ports and its background tasks share in one member's
+//! memory. None of it is part of the replicated state.
+//!
+//! [`MemberShared`] delivers notifications of new work to the background tasks. A lost one delays
+//! the work until the next poll. It also owns the lock queue, the backup pause, the move throttle
+//! and the pinned states of backups.
 
 use super::awaited::Awaited;
 use super::backup_pause::BackupPause;
@@ -15,7 +18,8 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-/// The notifications of one server.
+/// The notifications, counters and wait queues that the state machine shares with the tasks of its
+/// server.
 #[derive(Debug, Default)]
 pub struct MemberShared {
     work: Notify,
@@ -28,7 +32,7 @@ pub struct MemberShared {
     shards: AtomicU32,
     /// Keys that were deleted because they had expired, for INFO.
     pub expired: raft::measure::Counter,
-    /// The same for fields of hashes.
+    /// Fields of hashes that were deleted because they had expired, for INFO.
     pub expired_fields: raft::measure::Counter,
     /// Keys that were evicted.
     pub evicted: raft::measure::Counter,
@@ -46,7 +50,7 @@ pub struct MemberShared {
 }
 
 impl MemberShared {
-    /// The states that this member keeps for backups.
+    /// The states that this member has pinned for backups and for the archive.
     pub fn kept(&self) -> &PinnedStates {
         &self.kept
     }
@@ -147,7 +151,8 @@ impl MemberShared {
         self.arrived.notify_waiters();
     }
 
-    /// Resolves at the next [`MemberShared::arrived`] after this call, even if it is polled only later.
+    /// Resolves at the next [`MemberShared::arrived`] after this call, even if it is
+    /// polled only later.
     pub fn next_arrival(&self) -> Notified<'_> {
         self.arrived.notified()
     }

@@ -1,9 +1,10 @@
-//! Slows the writers of a shard that changes faster than its [rounds](crate::rounds) are copied.
+//! Backpressure for the writers of a shard that changes faster than its [copy
+//! passes](crate::copy_passes) are sent.
 //!
-//! From round 1 on, each delta that the leader sends allows writes of a part of its own weight:
-//! half in the first two rounds, a quarter in the next two, and so on. So each journal is shorter
-//! than the one before. Writers that stay below that never wait. The brake is not replicated, and
-//! no result depends on it.
+//! From pass 1 on, each delta that the leader sends allows writes of a part of its own weight: half
+//! in the first two passes, a quarter in the next two, and so on. So each journal is shorter than
+//! the one before. Writers that stay below that never wait. The throttle is not replicated, and no
+//! result depends on it.
 
 use crate::formats::chunk::{CHUNK_BYTES, CHUNK_ROWS};
 use crate::formats::command::Command;
@@ -27,7 +28,7 @@ const ROW: usize = CHUNK_BYTES / CHUNK_ROWS;
 const BURST: i64 = CHUNK_BYTES as i64;
 /// Weight per microsecond that writers are allowed without any delta.
 const LEAST_RATE: i64 = 1;
-/// The brake is off when the new owner has not asked for this long.
+/// Throttling stops when the new owner has not asked for rows for this long.
 const LAPSE: Duration = Duration::from_millis(500);
 
 /// The weight of an operation. Most change the row of a key and one of their session.
@@ -42,7 +43,7 @@ struct Credit {
     weight: i64,
     /// When `weight` was computed.
     at: Instant,
-    /// When the brake is off.
+    /// When throttling stops, unless a further delta is sent.
     until: Instant,
 }
 
@@ -74,7 +75,7 @@ impl Credit {
     }
 }
 
-/// The writers of one shard. They pass in their order.
+/// The throttle of one shard: its credit, and the queue in which its writers keep their order.
 #[derive(Debug)]
 struct Lane {
     credit: Mutex<Credit>,
@@ -82,11 +83,12 @@ struct Lane {
     granted: Notify,
 }
 
-/// The brake of one server. The limits of its ports bound the writes that wait.
+/// The move throttle of one server. The limits of its ports bound the number of writes that wait.
 #[derive(Debug, Default)]
 pub struct MoveThrottle {
     lanes: Mutex<BTreeMap<ShardId, Arc<Lane>>>,
-    /// Whether there is a lane. Every write looks.
+    /// Whether any shard is throttled. Every write checks this flag, so that it need not take the
+    /// mutex.
     is_on: AtomicBool,
 }
 
@@ -96,8 +98,8 @@ impl MoveThrottle {
         let Some(caught_up) = delta.from.round.checked_sub(1) else {
             return;
         };
-        let (mut lanes, now) = (lock(&self.lanes), now());
-        let lane = lanes.entry(shard).or_insert_with(|| {
+        let (mut throttles, now) = (lock(&self.lanes), now());
+        let throttle = throttles.entry(shard).or_insert_with(|| {
             let (weight, at, until) = (BURST, now, now);
             Arc::new(Lane {
                 credit: Mutex::new(Credit { weight, at, until }),
@@ -108,24 +110,26 @@ impl MoveThrottle {
         self.is_on.store(true, SeqCst);
         let weight = (delta.bytes() + ROW * delta.rows.len()) >> (1 + caught_up / 2);
         match delta.next {
-            Next::At(_) => lock(&lane.credit).grant(weight as i64, now),
-            Next::End { .. } => lock(&lane.credit).until = now,
+            Next::At(_) => lock(&throttle.credit).grant(weight as i64, now),
+            Next::End { .. } => lock(&throttle.credit).until = now,
         }
-        lane.granted.notify_waiters();
+        throttle.granted.notify_waiters();
     }
 
-    /// Lets a command pass, behind the earlier ones of its shard. Returns what is left of
-    /// `deadline`; `None` when that is over.
+    /// Waits until the credit of a command's shard allows the command, after the earlier ones of
+    /// that shard. Returns what is left of `deadline`, or `None` if the deadline passes first.
     pub async fn pass(&self, command: &Command, deadline: Duration) -> Option<Duration> {
         match self.lane(command) {
-            Some(lane) => {
-                MoveThrottle::pay(&lane, command.sizes().map(weight).sum(), deadline).await
+            Some(throttle) => {
+                MoveThrottle::pay(&throttle, command.sizes().map(weight).sum(), deadline).await
             }
             None => Some(deadline),
         }
     }
 
-    /// The same for a step, which pays in each of its shards. The cluster has `shards`.
+    /// Waits until a step has paid for its writes in each of its throttled shards. `shards` is the
+    /// cluster's number of shards. Returns what is left of `deadline`, or `None` if the deadline
+    /// passes first.
     pub async fn pass_step(
         &self,
         step: &Step,
@@ -143,19 +147,19 @@ impl MoveThrottle {
             }
         }
         for (shard, weight) in weights {
-            if let Some(lane) = self.lane_of(shard) {
-                deadline = MoveThrottle::pay(&lane, weight, deadline).await?;
+            if let Some(throttle) = self.lane_of(shard) {
+                deadline = MoveThrottle::pay(&throttle, weight, deadline).await?;
             }
         }
         Some(deadline)
     }
 
-    async fn pay(lane: &Lane, weight: usize, deadline: Duration) -> Option<Duration> {
+    async fn pay(throttle: &Lane, weight: usize, deadline: Duration) -> Option<Duration> {
         let since = now();
-        let paying = lane.line.pass(async {
+        let paying = throttle.line.pass(async {
             loop {
-                let granted = lane.granted.notified();
-                let Err(wait) = lock(&lane.credit).take(weight as i64, now()) else {
+                let granted = throttle.granted.notified();
+                let Err(wait) = lock(&throttle.credit).take(weight as i64, now()) else {
                     return;
                 };
                 world::mark!("round: a write waits for it");
@@ -171,15 +175,16 @@ impl MoveThrottle {
         self.lane_of(command.changes()?)
     }
 
-    /// The lane of a shard, if it has one. Drops those that are off and empty.
+    /// The throttle of a shard, if it has one. First drops the throttles that have stopped and have
+    /// no waiters.
     fn lane_of(&self, shard: ShardId) -> Option<Arc<Lane>> {
         if !self.is_on.load(SeqCst) {
             return None;
         }
-        let (mut lanes, now) = (lock(&self.lanes), now());
-        lanes.retain(|_, lane| Arc::strong_count(lane) > 1 || now < lock(&lane.credit).until);
-        self.is_on.store(!lanes.is_empty(), SeqCst);
-        lanes.get(&shard).cloned()
+        let (mut throttles, now) = (lock(&self.lanes), now());
+        throttles.retain(|_, throttle| Arc::strong_count(throttle) > 1 || now < lock(&throttle.credit).until);
+        self.is_on.store(!throttles.is_empty(), SeqCst);
+        throttles.get(&shard).cloned()
     }
 }
 
@@ -225,24 +230,24 @@ mod tests {
             Command::Execute { shard, ops }
         };
         block_on_test(async move {
-            let (brake, passed) = (MoveThrottle::default(), Mutex::new(Vec::new()));
-            let (braked, other) = (write(7), write(8));
+            let (throttle, passed) = (MoveThrottle::default(), Mutex::new(Vec::new()));
+            let (throttled, other) = (write(7), write(8));
             let writer = async |number: u32| {
-                brake.pass(&braked, DAY).await.expect("in time");
+                throttle.pass(&throttled, DAY).await.expect("in time");
                 lock(&passed).push(number);
             };
-            brake.sent(7, &delta(Next::At(Position::start(1, 2))));
+            throttle.sent(7, &delta(Next::At(Position::start(1, 2))));
             // However slow this machine is.
-            lock(&lock(&brake.lanes)[&7].credit).until = now() + DAY;
+            lock(&lock(&throttle.lanes)[&7].credit).until = now() + DAY;
             let mut early = pin!(join_all((0..20).map(&writer)));
             assert!((&mut early).now_or_never().is_none());
-            assert_eq!(brake.pass(&other, DAY).now_or_never(), Some(Some(DAY)));
+            assert_eq!(throttle.pass(&other, DAY).now_or_never(), Some(Some(DAY)));
 
             let (changes, unix_ms) = (0, 0);
-            brake.sent(7, &delta(Next::End { changes, unix_ms }));
+            throttle.sent(7, &delta(Next::End { changes, unix_ms }));
             join(writer(20), early).await;
             assert_eq!(*lock(&passed), (0..=20).collect::<Vec<_>>());
-            assert!(brake.lane(&braked).is_none() && !brake.is_on.load(SeqCst));
+            assert!(throttle.lane(&throttled).is_none() && !throttle.is_on.load(SeqCst));
         });
     }
 }

@@ -1,4 +1,4 @@
-//! The states that this member keeps for backups and for the archive. They are not replicated and
+//! The states that this member pins for backups and for the archive. They are not replicated and
 //! not durable: every member pins its own rows when it applies a hold.
 
 use crate::formats::archive::{Compared, StateName, Wanted};
@@ -16,9 +16,10 @@ use world::clock::{Instant, now, timeout};
 use world::disk::Disk;
 use world::sync::lock;
 
-/// Most states that a member keeps for backups. Another one replaces the oldest.
+/// Most states that a member pins for backups. A further one replaces the oldest.
 pub const MAX_KEPT: usize = 2;
-/// Likewise for the archive: the last stored cut, the new one, and that of a base.
+/// Most states that a member pins for the archive: the last stored cut, the new cut, and the cut of
+/// a base.
 pub const MAX_CUTS: usize = 3;
 /// A state of a backup is given up when nobody has asked for it for this long.
 pub const LEASE: Duration = Duration::from_secs(300);
@@ -27,7 +28,7 @@ pub const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 /// How often both are checked while a state is kept.
 const CHECK: Duration = Duration::from_secs(10);
 
-/// What a state is kept for. Neither kind displaces the other.
+/// What a state is pinned for. Neither kind displaces the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Backup,
@@ -49,7 +50,7 @@ pub(crate) struct KeptSlices {
     pub(crate) shard: ShardId,
     pub(crate) stage: Stage,
     pub(crate) staging: Staging,
-    /// The time of day at which its keys were locked.
+    /// The wall-clock time at which its keys were locked.
     pub(crate) unix_ms: u64,
 }
 
@@ -57,19 +58,19 @@ impl KeptState {
     /// What it knows of transactions, from this place on: a batch's bytes, or one longer item.
     /// `None`: the store has closed the state. Blocks.
     pub fn unfinished(&self, from: usize) -> Option<Result<Vec<Unfinished>, StoreError>> {
-        let slices = self.staged.iter().flat_map(|kept| {
-            let numbers = kept.staging.slices.clone();
-            numbers.map(move |number| (kept, number))
+        let slices = self.staged.iter().flat_map(|pinned| {
+            let numbers = pinned.staging.slices.clone();
+            numbers.map(move |number| (pinned, number))
         });
         self.pin.read(|rows| {
-            let read = |(kept, number): (&KeptSlices, u32)| {
-                let Staging { lock, fate, .. } = kept.staging;
+            let read = |(pinned, number): (&KeptSlices, u32)| {
+                let Staging { lock, fate: outcome, .. } = pinned.staging;
                 world::mark!("backup: a slice is staged at the cut");
                 Ok(Unfinished::Staged {
-                    of: (lock.id, kept.shard),
-                    locked: (lock.version, kept.unix_ms),
-                    is_committed: fate == KnownOutcome::Committed,
-                    part: kept.stage.get(rows, number)?.part.into(),
+                    of: (lock.id, pinned.shard),
+                    locked: (lock.version, pinned.unix_ms),
+                    is_committed: outcome == KnownOutcome::Committed,
+                    part: pinned.stage.get(rows, number)?.part.into(),
                 })
             };
             let slices = slices.skip(from.saturating_sub(self.unfinished.len()));
@@ -91,12 +92,12 @@ impl KeptState {
     /// it has no complete copy of the shard. Blocks.
     pub fn batch(&self, shard: ShardId, after: Option<&Mark>) -> Option<Result<Batch, StoreError>> {
         let row = self.shards.get(&shard)?;
-        let (copy, moment) = ((shard, row.generation()), self.moment_of(row));
+        let (generation, moment) = (row.generation(), self.moment_of(row));
         // Its transaction may change a part of it, and keep the rest.
         let is_kept = |key: &_, has_pages: bool| {
             let is_staged = |(id, shard)| {
                 let mut all = self.staged.iter();
-                all.any(|kept| (kept.stage.1, kept.shard) == (id, shard))
+                all.any(|pinned| (pinned.stage.1, pinned.shard) == (id, shard))
             };
             self.unfinished.iter().any(|item| {
                 matches!(item, Unfinished::Locks { of, keys, .. }
@@ -104,7 +105,7 @@ impl KeptState {
             })
         };
         self.pin
-            .read(|rows| record::batch(rows, copy, moment, after, is_kept))
+            .read(|rows| record::batch(rows, shard, generation, moment, after, is_kept))
     }
 
     /// What has changed in a shard since `older`, which must be an earlier state. `None` as with
@@ -163,7 +164,7 @@ impl Lease {
     }
 }
 
-/// The kept states of one member.
+/// The states that one member has pinned, each with its lease.
 #[derive(Default)]
 pub struct PinnedStates {
     leases: Mutex<Vec<Lease>>,
@@ -183,9 +184,9 @@ impl PinnedStates {
             Purpose::Backup => MAX_KEPT,
             Purpose::Archive => MAX_CUTS,
         };
-        let own = (0..leases.len()).filter(|at| leases[*at].purpose == purpose);
-        if own.clone().count() >= most
-            && let Some(first) = own.min_by_key(|at| !leases[*at].ended)
+        let of_purpose = (0..leases.len()).filter(|at| leases[*at].purpose == purpose);
+        if of_purpose.clone().count() >= most
+            && let Some(first) = of_purpose.min_by_key(|at| !leases[*at].ended)
         {
             leases.remove(first);
         }

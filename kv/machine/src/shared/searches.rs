@@ -18,7 +18,8 @@ pub struct Change {
     pub number: u64,
     /// The key.
     pub key: Bytes,
-    /// What it holds. A search must see each state: a key may match only between two of its looks.
+    /// What the key holds after the change. A search must see every state, because a key may match
+    /// only between two of its search passes.
     found: DocumentState,
     /// Its bytes in memory, about.
     size: usize,
@@ -37,12 +38,12 @@ struct Unseen {
 }
 
 impl Change {
-    pub(crate) fn new(number: u64, key: Bytes, found: DocumentState) -> Change {
+    pub(crate) fn new(number: u64, key: Bytes, state: DocumentState) -> Change {
         Change {
             number,
-            size: key.len() + found.size(),
+            size: key.len() + state.size(),
             key,
-            found,
+            found: state,
             entry: OnceLock::new(),
         }
     }
@@ -57,7 +58,7 @@ impl Change {
 
     /// What the key holds, as an entry. Only the first search that asks computes it.
     pub fn indexed(&self, definition: &Definition) -> DocumentState {
-        let DocumentState::Document(stock) = &self.found else {
+        let DocumentState::Document(stored) = &self.found else {
             return self.found.clone();
         };
         let made = |document| {
@@ -65,9 +66,9 @@ impl Change {
             self.entry.get_or_init(make).clone()
         };
         DocumentState::Document(StoredDocument {
-            entry: (stock.entry.clone()).or_else(|| stock.content.as_ref().map(made)),
+            entry: (stored.entry.clone()).or_else(|| stored.content.as_ref().map(made)),
             content: None,
-            ..*stock
+            ..*stored
         })
     }
 }
@@ -76,8 +77,8 @@ impl Watch {
     /// Takes those up to a number. `None`: it is *lost*, because they were too many, or because
     /// a shard has come, gone or been emptied.
     pub fn take(&self, last: u64) -> Option<Vec<Arc<Change>>> {
-        let mut own = lock(&self.0);
-        let unseen = own.as_mut()?;
+        let mut guard = lock(&self.0);
+        let unseen = guard.as_mut()?;
         let count = (unseen.changes).partition_point(|change| change.number <= last);
         let taken = Vec::from_iter(unseen.changes.drain(..count));
         unseen.bytes -= taken.iter().map(|change| change.size).sum::<usize>();
@@ -85,16 +86,16 @@ impl Watch {
     }
 
     pub(crate) fn push(&self, change: &Arc<Change>) {
-        let mut own = lock(&self.0);
-        own.take_if(|unseen| unseen.bytes > Threshold::WatchedBytes.get());
-        if let Some(unseen) = &mut *own {
+        let mut guard = lock(&self.0);
+        guard.take_if(|unseen| unseen.bytes > Threshold::WatchedBytes.get());
+        if let Some(unseen) = &mut *guard {
             unseen.bytes += change.size;
             unseen.changes.push_back(change.clone());
         }
     }
 }
 
-/// That of one member.
+/// The searches under way in one member, and the notifications of its indexer.
 #[derive(Debug, Default)]
 pub struct Searches {
     watches: Mutex<BTreeMap<IndexId, Vec<Weak<Watch>>>>,
@@ -109,9 +110,9 @@ impl Searches {
     pub fn watch(&self, index: IndexId) -> Arc<Watch> {
         let watch = Arc::new(Watch(Mutex::new(Some(Unseen::default()))));
         let mut all = lock(&self.watches);
-        all.retain(|_, own| {
-            own.retain(|watch| watch.strong_count() > 0);
-            !own.is_empty()
+        all.retain(|_, watches| {
+            watches.retain(|watch| watch.strong_count() > 0);
+            !watches.is_empty()
         });
         all.entry(index).or_default().push(Arc::downgrade(&watch));
         watch
@@ -119,15 +120,15 @@ impl Searches {
 
     pub(crate) fn watches(&self, index: IndexId) -> Vec<Arc<Watch>> {
         let all = lock(&self.watches);
-        let own = all.get(&index).into_iter().flatten();
-        own.filter_map(Weak::upgrade).collect()
+        let of_index = all.get(&index).into_iter().flatten();
+        of_index.filter_map(Weak::upgrade).collect()
     }
 
     /// Loses the watches of an index, or all.
     pub(crate) fn lose(&self, only: Option<IndexId>) {
-        lock(&self.watches).retain(|index, own| {
+        lock(&self.watches).retain(|index, watches| {
             let stays = only.is_some_and(|only| only != *index);
-            let lost = own.iter().filter(|_| !stays).filter_map(Weak::upgrade);
+            let lost = watches.iter().filter(|_| !stays).filter_map(Weak::upgrade);
             lost.for_each(|watch| *lock(&watch.0) = None);
             stays
         });
@@ -139,7 +140,7 @@ impl Searches {
 
     /// Whether any index of a served shard covers a key.
     pub fn covers(&self, key: &[u8]) -> bool {
-        lock(&self.definitions).iter().any(|own| own.covers(key))
+        lock(&self.definitions).iter().any(|definition| definition.covers(key))
     }
 
     /// Whether a served shard has an index, or a key that is due.
@@ -182,17 +183,17 @@ mod tests {
     fn all_searches_share_one_entry_of_a_change() {
         let schema = ["schema", "t", "text"].map(Bytes::from);
         let definition = Definition::parse(&schema).expect("a definition");
-        let stock = StoredDocument {
+        let stored = StoredDocument {
             version: 1,
             deadline: None,
             until: None,
             entry: None,
             content: Some(Document::Hash(vec![("t".into(), "some words".into())])),
         };
-        let change = Change::new(1, "k".into(), DocumentState::Document(stock));
+        let change = Change::new(1, "k".into(), DocumentState::Document(stored));
         assert!(change.work() > 0);
         let [one, other] = [(); 2].map(|()| match change.indexed(&definition) {
-            DocumentState::Document(stock) => stock.entry.expect("it is made"),
+            DocumentState::Document(stored) => stored.entry.expect("it is made"),
             other => panic!("{other:?}"),
         });
         assert!(!one.is_empty() && one.as_ptr() == other.as_ptr());

@@ -1,4 +1,5 @@
-//! Wakes the pulls that wait for a topic. It is in one member's memory; a lost ring only delays.
+//! Wakes the pulls that wait for new entries of a feed's topic. The state machine notifies when it
+//! appends an entry. This is in one member's memory, and a lost notification only delays a pull.
 
 use kv_wire::feed::Topic;
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use world::sync::lock;
 #[derive(Debug, Default)]
 pub struct TopicNotifier(Mutex<BTreeMap<Topic, (Arc<Notify>, usize)>>);
 
-/// The bell of a topic, as long as a pull needs it.
+/// A pull's registration for the notifications of a topic. It ends when it is dropped.
 pub struct TopicSignal<'a> {
     bells: &'a TopicNotifier,
     topic: &'a Topic,
@@ -19,7 +20,7 @@ pub struct TopicSignal<'a> {
 }
 
 impl TopicNotifier {
-    /// The bell of a topic.
+    /// Registers a pull for the notifications of a topic.
     pub fn of<'a>(&'a self, topic: &'a Topic) -> TopicSignal<'a> {
         let mut all = lock(&self.0);
         let (notify, pulls) = all.entry(topic.clone()).or_default();
@@ -39,7 +40,7 @@ impl TopicNotifier {
 }
 
 impl TopicSignal<'_> {
-    /// Resolves at the next ring after this call, even if it is polled only later.
+    /// Resolves at the next notification after this call, even if it is polled only later.
     pub fn next_ring(&self) -> Notified<'_> {
         self.notify.notified()
     }

@@ -81,7 +81,7 @@ impl Member {
         }
     }
 
-    /// All records of a kept state, and the number of their batches.
+    /// All records of a pinned state, and the number of their batches.
     fn kept(&self, id: u128, index: u64) -> (BTreeMap<Bytes, Record>, usize) {
         let state = self.1.kept().get(id, index).expect("it is kept");
         let (mut all, mut after, mut batches) = (BTreeMap::new(), None, 0);
@@ -271,15 +271,15 @@ fn kept_states_are_bounded_in_number_and_time() {
         member.step(Step::Resume { id, index });
         index
     });
-    let wakeup = member.1.clone();
-    let has = |id: usize| wakeup.kept().get(id as u128, indices[id - 1]).is_some();
+    let shared = member.1.clone();
+    let has = |id: usize| shared.kept().get(id as u128, indices[id - 1]).is_some();
     assert_eq!((MAX_KEPT, [1, 2, 3].map(has)), (2, [false, true, true]));
 
     let mut now = world::testing::block_on_test(async { world::clock::now() });
     let start = now;
     // Only the third is asked for.
     while has(3) {
-        let expired = wakeup.kept().take_expired(now).len();
+        let expired = shared.kept().take_expired(now).len();
         let is_due = now == start + LEASE || now == start + MAX_AGE;
         assert_eq!(expired, usize::from(is_due), "after {:?}", now - start);
         now += LEASE / 2;
@@ -288,7 +288,7 @@ fn kept_states_are_bounded_in_number_and_time() {
     let index = member.hold(4).index;
     let finished_ms = Some(NOON);
     member.step(Step::End { id: 4, finished_ms });
-    assert!(wakeup.kept().get(4, index).is_none());
+    assert!(shared.kept().get(4, index).is_none());
     member.reload();
     let history: History = decode(&member.query(&Query::Backups)).expect("a history");
     assert_eq!(history.last_backup_ms, finished_ms);
@@ -520,11 +520,11 @@ fn a_collection_comes_back_whole_or_not_at_all() {
     // A restore that lacks pages, one that stops, and one that is whole.
     for (seq, records) in (1..).zip([last, first, first, last]) {
         assert_eq!(new.say("llen k"), Reply::Integer(1));
-        let stepped = new.step(load(session, seq, false, records.clone()));
+        let reply = new.step(load(session, seq, false, records.clone()));
         assert_eq!(
-            matches!(stepped, BackupStepReply::Invalid(_)),
+            matches!(reply, BackupStepReply::Invalid(_)),
             seq == 1,
-            "{stepped:?}"
+            "{reply:?}"
         );
     }
     assert_eq!(new.read("lrange k 0 -1"), old.read("lrange k 0 -1"));

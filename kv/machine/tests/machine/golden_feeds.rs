@@ -88,14 +88,14 @@ fn golden_transactions() {
         audience,
         kind: kv_redis::Kind::String,
     }];
-    let look = ShardRead {
+    let shard_read = ShardRead {
         version: 9,
         unix_ms: 6,
         found,
         classes: Classes::EXPIRED,
     };
     has(
-        StepReply::Granted(ID, look),
+        StepReply::Granted(ID, shard_read),
         "02 010203 0906 01 0801 01040105 010176 010203 00 40",
     );
 }

@@ -22,14 +22,14 @@ fn golden_lock_queues() {
         is_patient: false,
     };
     has(Call::Queue(queue), "0b01016b02030100");
-    let standing = QueueStatus {
+    let queue_status = QueueStatus {
         is_turn: true,
         highest: 2,
         lasting: vec!["k".into()],
         met: Some(3),
         is_overtaken: false,
     };
-    has(StepReply::Standing(standing.into()), "12010201016b010300");
+    has(StepReply::Standing(queue_status.into()), "12010201016b010300");
 }
 
 #[test]
@@ -69,7 +69,7 @@ const EDITION: ResultVersion = ResultVersion {
 #[test]
 fn golden_questions_of_searches() {
     has(Call::Search("q".into()), "0d0171");
-    let look = SearchPass {
+    let search_pass = SearchPass {
         id: 7,
         command: Command::Aggregate,
         args: vec!["a".into()],
@@ -86,7 +86,7 @@ fn golden_questions_of_searches() {
     has(ask(Task::Status), "016400");
     has(ask(Task::Count(vec!["w".into()])), "016401010177");
     has(
-        ask(Task::Pass(look.into())),
+        ask(Task::Pass(search_pass.into())),
         "016402070101016102030104010506010001016c",
     );
     has(ask(Task::End(7)), "01640307");
@@ -117,9 +117,9 @@ fn golden_answers_to_searches() {
         is_settled: true,
         loaded: vec![("l".into(), 9, Default::default())],
     };
-    let answer = |told| Answer {
+    let answer = |reply| Answer {
         shards: vec![9],
-        told,
+        told: reply,
     };
     has(
         answer(IndexReply::Status(status)),

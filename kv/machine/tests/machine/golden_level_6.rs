@@ -54,7 +54,7 @@ fn golden_numbered_lock_queues() {
         "0e 01016b02030100 04 fa01 01",
     );
     has(poll(WaitCondition::AnyKey), "0e 01016b02030100 04 fa01 02");
-    let standing = QueueStatus {
+    let queue_status = QueueStatus {
         is_turn: true,
         highest: 2,
         lasting: vec!["k".into()],
@@ -62,7 +62,7 @@ fn golden_numbered_lock_queues() {
         is_overtaken: false,
     };
     has(
-        StepReply::Waiting(standing.into(), vec!["l".into()]),
+        StepReply::Waiting(queue_status.into(), vec!["l".into()]),
         "14 010201016b010300 01016c",
     );
 }

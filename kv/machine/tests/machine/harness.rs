@@ -40,7 +40,7 @@ impl One {
         One::at_level(BASELINE)
     }
 
-    /// The same at another level.
+    /// A bootstrapped group at this feature level, like that of [`One::new`].
     pub fn at_level(level: u32) -> One {
         let mut one = One::not_bootstrapped();
         one.apply(&Command::Bootstrap { id: 7 }.to_bytes());

@@ -1,4 +1,5 @@
-//! What feature level 3 adds: whole HyperLogLogs, times of day, versions of absent keys, flushes.
+//! What feature level 3 adds: whole HyperLogLogs, wall-clock times, versions of absent keys,
+//! flushes.
 
 #[path = "../../../redis/examples/differential/growth.rs"]
 mod growth;
@@ -24,7 +25,7 @@ fn flush() -> Vec<Op> {
 }
 
 impl One {
-    /// Applies a command that was proposed at a time of day.
+    /// Applies a command that was proposed at a wall-clock time.
     fn dated(&mut self, unix_ms: u64, command: Command) -> bytes::Bytes {
         let command = Box::new(command);
         self.apply(&Command::Dated { unix_ms, command }.to_bytes())
@@ -188,7 +189,7 @@ fn a_time_of_day_is_kept_by_everything_that_keeps_a_deadline() {
         Reply::Integer(i64::MAX / 1000 + 1)
     );
 
-    // A lifetime replaces it, and does not depend on the time of day.
+    // A TTL replaces it, and does not depend on the wall-clock time.
     one.redis_at(NOON + 600, "pexpire k 1000");
     assert_eq!(one.redis_at(NOON * 2, "exists k l"), Reply::Integer(1));
     assert_eq!(one.redis_at(NOON * 2, "exists k"), Reply::Integer(1));
@@ -278,7 +279,7 @@ fn a_flush_drops_keys_and_their_rows_at_once() {
     let mut one = One::at_level(NEWEST);
     let session = one.open();
     let mut seq = 0;
-    for round in 0..3 {
+    for iteration in 0..3 {
         for n in 0..2500 {
             one.redis(&format!("set k{n} v ex 1000"));
         }
@@ -287,7 +288,7 @@ fn a_flush_drops_keys_and_their_rows_at_once() {
         assert_eq!(
             first,
             Response::Written(vec![Outcome::Written {
-                len: 1 + round.min(1)
+                len: 1 + iteration.min(1)
             }])
         );
         let watched = one.watch("a");
@@ -331,12 +332,12 @@ fn the_bytes_of_rounds() {
         time_ms: 300,
         next,
     };
-    let (attempt, round, last, changes, unix_ms) = (1, 2, true, 5, 6);
+    let (attempt, pass, last, changes, unix_ms) = (1, 2, true, 5, 6);
     let turn = Turn {
         shard,
         num,
         attempt,
-        round,
+        round: pass,
         last,
     };
     let end = Command::Update {

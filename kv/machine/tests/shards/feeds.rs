@@ -1,4 +1,4 @@
-//! Feeds beside expiry, flushes, trimming, restarts and moves in rounds.
+//! Feeds beside expiry, flushes, trimming, restarts and moves in copy passes.
 
 use super::cluster::{Cluster, done};
 use super::group::Group;
@@ -27,7 +27,7 @@ fn respond(group: &mut Group, call: Call, from: Option<Position>) -> Response {
 /// `None`: the shard is not served there.
 fn tell(group: &mut Group, call: Call, from: Option<Position>) -> Option<FeedReply> {
     match respond(group, call, from) {
-        Response::Feed(mut told) => Some(told.remove(0).1),
+        Response::Feed(mut replies) => Some(replies.remove(0).1),
         Response::WrongGroup { .. } => None,
         other => panic!("{other:?}"),
     }
@@ -239,11 +239,11 @@ fn old_events_go_while_the_subscription_is_renewed() {
     let mut cluster = Cluster::new(&[3], usize::MAX);
     let mut slow = Reader::of(&mut cluster, "a");
     let mut quick = slow.clone();
-    for (round, kept) in [(0, "a=0"), (1, "compacted"), (2, "compacted")] {
-        run(&mut cluster, &format!("set a {round}"));
+    for (value, kept) in [(0, "a=0"), (1, "compacted"), (2, "compacted")] {
+        run(&mut cluster, &format!("set a {value}"));
         let group = cluster.owner();
         group.commit(&Command::Trim, HOUR_MS * 3 / 4);
-        assert_eq!(quick.read(group), [format!("a={round}")]);
+        assert_eq!(quick.read(group), [format!("a={value}")]);
         assert_eq!(slow.clone().read(group), [kept]);
         quick.renew(group);
     }
@@ -451,7 +451,7 @@ fn a_frozen_one_arrives_with_all_its_events_or_with_a_gap() {
         run(&mut cluster, "mset a 1 b 2 c 3; rpush list 1");
         cluster.enter(1);
         assert!(cluster.step(1));
-        // They come between the look that allows the freeze and its entry.
+        // They come between the check that allows the freeze and its entry.
         let written = appends(&mut cluster, 30);
         let (shard, num, attempt, round, last) = (0, 2, 1, 1, true);
         done(

@@ -137,10 +137,10 @@ fn pending_deletions_survive_snapshots_and_restarts() {
     world.configure(&[Some(2)], &[1, 2]);
 
     // The whole move, without the deletion of the old copy.
-    let mut rounds = 0;
+    let mut iterations = 0;
     while world.groups[&1].pending_work().dead.is_empty() {
-        rounds += 1;
-        assert!(rounds < 500, "never released: {:#?}", world.events);
+        iterations += 1;
+        assert!(iterations < 500, "never released: {:#?}", world.events);
         world.deliver_all();
         for id in [1, 2] {
             for task in world.tasks(id) {

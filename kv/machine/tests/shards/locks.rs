@@ -1,4 +1,4 @@
-//! Locks and records beside expiry, flushes, the quota and moves in rounds.
+//! Locks and records beside expiry, flushes, the quota and moves in copy passes.
 
 use super::cluster::{Cluster, done};
 use super::group::Group;
@@ -19,7 +19,7 @@ pub fn ask(group: &mut Group, command: &Command) -> Response {
 pub fn step(group: &mut Group, shard: u32, step: Step) -> StepReply {
     let (seq, step) = (None, step.into());
     match ask(group, &Command::Step { shard, seq, step }) {
-        Response::StepReply(stepped) => stepped,
+        Response::StepReply(reply) => reply,
         other => panic!("{other:?}"),
     }
 }
@@ -71,18 +71,18 @@ fn a_locked_key_neither_expires_nor_is_written_or_flushed() {
             Response::Busy
         );
     }
-    let look = Query::Look {
+    let query = Query::Look {
         shard,
         holder: Some(id),
         claim: claim("k").into(),
         room: 100,
     };
-    let Ok(Response::StepReply(StepReply::KeysRead(look))) =
-        postcard::from_bytes(&Timed::split(group.read(&look)).1)
+    let Ok(Response::StepReply(StepReply::KeysRead(shard_read))) =
+        postcard::from_bytes(&Timed::split(group.read(&query)).1)
     else {
         panic!("the holder does not see its key");
     };
-    assert_eq!(look.found[0].value, Some("old".into()));
+    assert_eq!(shard_read.found[0].value, Some("old".into()));
     ask(
         group,
         &Command::Notice {
@@ -203,18 +203,18 @@ fn a_long_record_survives_a_restart_and_no_quota_refuses_its_finish() {
 #[test]
 fn a_key_that_came_and_went_looks_different() {
     let mut cluster = Cluster::new(&[3], usize::MAX);
-    let look = Query::Look {
+    let query = Query::Look {
         shard: 0,
         holder: None,
         claim: claim("k").into(),
         room: 0,
     };
-    let before = cluster.owner().read(&look);
+    let before = cluster.owner().read(&query);
     cluster.redis(None, "set other 1");
-    assert_eq!(cluster.owner().read(&look), before);
+    assert_eq!(cluster.owner().read(&query), before);
     cluster.redis(None, "set k 1");
     cluster.redis(None, "del k");
-    assert_ne!(cluster.owner().read(&look), before);
+    assert_ne!(cluster.owner().read(&query), before);
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn a_transaction_widens_its_locks_only_to_free_keys() {
     };
     assert_eq!(widen("taken"), StepReply::Stopped(Obstacle::Locked(0)));
     assert!(
-        matches!(widen("free"), StepReply::Granted(_, look) if look.version > look.found[0].version)
+        matches!(widen("free"), StepReply::Granted(_, read) if read.version > read.found[0].version)
     );
     step(
         cluster.owner(),

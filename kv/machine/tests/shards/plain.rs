@@ -1,5 +1,5 @@
-//! The short way of plain `SET`s stores what the usual one does, which a run of level 3 takes. That
-//! of `GET`s leaves to the usual one what that may refuse.
+//! The short way of plain `SET`s stores what the usual one does, which a run of level 3 takes. The
+//! short way of `GET`s leaves to the usual one the reads that may be refused.
 
 use super::group::Group;
 use super::shares::{group, step};
@@ -153,13 +153,13 @@ fn its_limits_hold_and_a_damaged_entry_stops_the_member() {
 fn a_deadline_before_the_last_one_found_is_found_too() {
     let (mut group, mut next) = (group(), Vec::new());
     let shard = slot::shard(b"{b}", 3);
-    for (key, lifetime) in [
+    for (key, ttl) in [
         ("{b}1", "9000"),
         ("{b}2", "5000"),
         ("{b}2", "7000"),
         ("{b}3", "0"),
     ] {
-        let expire = op(&[b"pexpire", key.as_bytes(), lifetime.as_bytes()]);
+        let expire = op(&[b"pexpire", key.as_bytes(), ttl.as_bytes()]);
         let write = AtomicWrite(vec![op(&[b"set", key.as_bytes(), b"v"]), expire]);
         step(&mut group, shard, Step::Run(vec![write]));
         let found: Option<(u32, u64)> = group.ask(&kv_machine::query::Query::Deadline);

@@ -1,4 +1,4 @@
-//! A shard that is changed while it is copied in rounds.
+//! A shard that is changed while it is moved in copy passes.
 
 use super::cluster::{Cluster, done};
 use bytes::Bytes;
@@ -27,9 +27,9 @@ impl Cluster {
         self.owner().row(0).frozen
     }
 
-    /// Copies until the new owner is at the beginning of this round.
-    fn copy_until(&mut self, round: u8) {
-        while self.groups[1].0.row(0).rounds.round < round {
+    /// Copies until the new owner is at the beginning of this copy pass.
+    fn copy_until(&mut self, pass: u8) {
+        while self.groups[1].0.row(0).rounds.round < pass {
             assert!(self.step(1));
         }
     }
@@ -55,7 +55,7 @@ impl Cluster {
 
 #[test]
 fn whatever_changes_between_the_deltas_the_new_copy_equals_the_frozen_one() {
-    let (mut most_rounds, mut most_attempts) = (0, 0);
+    let (mut most_passes, mut most_attempts) = (0, 0);
     for seed in 0..60 {
         let mut rng = Rng::new(seed);
         let mut cluster = leaving([1, 150, 40_000][seed as usize % 3]);
@@ -101,9 +101,9 @@ fn whatever_changes_between_the_deltas_the_new_copy_equals_the_frozen_one() {
                 };
                 cluster.redis(None, &line);
             }
-            let rounds = cluster.owner().row(0).rounds;
-            most_rounds = most_rounds.max(rounds.round);
-            most_attempts = most_attempts.max(rounds.attempt);
+            let passes = cluster.owner().row(0).rounds;
+            most_passes = most_passes.max(passes.round);
+            most_attempts = most_attempts.max(passes.attempt);
             let new = &mut cluster.groups[1].0;
             done(new, &update);
             let again = Ack::from_bytes(&new.commit(&update, 1));
@@ -120,7 +120,7 @@ fn whatever_changes_between_the_deltas_the_new_copy_equals_the_frozen_one() {
         }
         cluster.hand_over(1);
     }
-    assert!(most_rounds > 3 && most_attempts > 1);
+    assert!(most_passes > 3 && most_attempts > 1);
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn a_new_owner_that_asks_again_after_the_freeze_gets_the_last_round() {
     cluster.copy_until(2);
     cluster.redis(None, "set key3 new");
     while cluster.step(1) {}
-    let (mut next, mut rounds) = (
+    let (mut next, mut passes) = (
         Next::At(Position {
             attempt: 1,
             round: 1,
@@ -269,8 +269,8 @@ fn a_new_owner_that_asks_again_after_the_freeze_gets_the_last_round() {
         let PullReply::Delta(delta) = cluster.owner().ask(&copy) else {
             panic!("it is frozen");
         };
-        rounds.extend(delta.rows.iter().map(|_| delta.from.round));
+        passes.extend(delta.rows.iter().map(|_| delta.from.round));
         next = delta.next;
     }
-    assert_eq!(rounds, [1, 1, 2]);
+    assert_eq!(passes, [1, 1, 2]);
 }

@@ -28,7 +28,7 @@ fn key(shard: u32) -> Bytes {
 pub fn step(group: &mut Group, shard: u32, step: Step) -> StepReply {
     let (seq, step) = (None, step.into());
     match postcard::from_bytes(&group.commit(&Command::Step { shard, seq, step }, 1)) {
-        Ok(Response::StepReply(stepped)) => stepped,
+        Ok(Response::StepReply(reply)) => reply,
         other => panic!("{other:?}"),
     }
 }
@@ -48,7 +48,7 @@ fn begin(group: &mut Group, shards: &[u32]) -> Result<TxnId, StepReply> {
         shards[0],
         Step::LockAll(LockOwner::Begin(7), claim(shards)),
     ) {
-        StepReply::GrantedAll(id, looks) if looks.keys().eq(shards) => Ok(id),
+        StepReply::GrantedAll(id, shard_reads) if shard_reads.keys().eq(shards) => Ok(id),
         other => Err(other),
     }
 }

@@ -154,11 +154,11 @@ fn a_key_that_is_locked_late_gets_a_higher_version_on_every_member() {
             room,
         }))
         .1;
-        let Ok(Response::StepReply(StepReply::KeysRead(look))) = postcard::from_bytes(&answer)
+        let Ok(Response::StepReply(StepReply::KeysRead(shard_read))) = postcard::from_bytes(&answer)
         else {
             panic!("the holder does not see its key");
         };
-        assert!(look.version > look.found[0].version);
+        assert!(shard_read.version > shard_read.found[0].version);
         group.restart(0);
     }
 }

@@ -57,9 +57,9 @@ pub fn state(world: &World, group: u64, shard: u32) -> ShardState {
         .map_or(ShardState::Absent, |s| s.state)
 }
 
-/// Delivers all messages and runs all migration tasks of these groups, for some rounds.
-pub fn run(world: &mut World, groups: &[u64], rounds: usize) {
-    for _ in 0..rounds {
+/// Delivers all messages and runs all migration tasks of these groups, so many times.
+pub fn run(world: &mut World, groups: &[u64], times: usize) {
+    for _ in 0..times {
         world.deliver_all();
         world.run_tasks(groups);
     }

@@ -6,7 +6,7 @@ use kv_machine::command::Command;
 use kv_machine::plan::{self, MigrationTask};
 use kv_machine::wire::moves::MoveRequest;
 
-/// The request that a mover of 0.5.0 sends next if the old owner has no rounds.
+/// The request that a mover of 0.5.0 sends next if the old owner has no copy passes.
 pub fn without_rounds(
     shard: u32,
     at: kv_machine::copy_passes::Position,
@@ -95,7 +95,7 @@ impl World {
     }
 
     /// Runs the migration tasks of these groups until all groups have settled. `deliver` delivers
-    /// the messages of each round.
+    /// the messages before each run of the tasks.
     pub fn finish_with(&mut self, groups: &[GroupId], mut deliver: impl FnMut(&mut World)) {
         for _ in 0..500 {
             deliver(self);

@@ -26,7 +26,7 @@ struct Walk {
 impl Walk {
     fn new(seed: u64) -> Walk {
         let mut world = World::new(seed, GROUPS, SHARDS);
-        // In every second walk, shards move in rounds of a few rows.
+        // In every second walk, shards move in copy passes of a few rows.
         if seed % 2 == 1 {
             let chunk_bytes = if seed.is_multiple_of(5) { 100_000 } else { 150 };
             let groups = world.groups.values_mut();

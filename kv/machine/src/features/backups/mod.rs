@@ -40,12 +40,23 @@ pub(crate) struct Backups {
     wakeup: Arc<MemberShared>,
 }
 
+/// What a backup or an archiver asks for when it begins a hold.
+pub(crate) struct HoldRequest {
+    /// The id of the backup, or of the archive's cut.
+    pub(crate) id: u128,
+    /// The wall-clock time of the hold, in Unix milliseconds.
+    pub(crate) unix_ms: u64,
+    /// After this much log time a change ends the hold. It is capped at [`MAX_HOLD_MS`].
+    pub(crate) limit_ms: u64,
+    pub(crate) purpose: Purpose,
+}
+
 impl Backups {
-    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Backups {
+    pub(crate) fn new(shared: Arc<MemberShared>) -> Backups {
         Backups {
             row: BackupsRow::default(),
             archiving: Archiving::default(),
-            wakeup,
+            wakeup: shared,
         }
     }
 
@@ -102,7 +113,7 @@ impl Backups {
         BackupStepReply::Done
     }
 
-    /// The reply to a command that a hold refuses. `None`: it may be carried out.
+    /// The reply to a command that a hold refuses. `None`: it may be executed.
     pub(crate) fn held_back(
         &mut self,
         rows: &mut Rows,
@@ -126,7 +137,7 @@ impl Backups {
         Ok(None)
     }
 
-    /// Refuses all changes from here on, and keeps the present state.
+    /// Refuses all changes from here on, and pins the present state.
     pub(crate) fn begin_hold(
         &mut self,
         shards: &Shards,
@@ -134,7 +145,7 @@ impl Backups {
         txns: &Transactions,
         rows: &mut Rows,
         at: LogPosition,
-        (id, unix_ms, limit_ms, purpose): (u128, u64, u64, Purpose),
+        HoldRequest { id, unix_ms, limit_ms, purpose }: HoldRequest,
     ) -> BackupStepReply {
         if self.row.hold.is_some_and(|last| last.id == id) {
             return BackupStepReply::Invalid("this backup has had its hold".to_owned());

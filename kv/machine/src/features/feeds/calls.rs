@@ -51,7 +51,7 @@ impl Feeds {
         (since == from.since && found.queue.reaches(from.ordinal)).then_some(found)
     }
 
-    /// Carries out a request that [changes](FeedRequest::changes) something.
+    /// Executes a request that [changes](FeedRequest::changes) something.
     pub(crate) fn run_request(
         &mut self,
         shards: &mut Shards,
@@ -67,14 +67,14 @@ impl Feeds {
         let mut all = Vec::with_capacity(asked.len());
         for (shard, from) in asked {
             let row = &shards[shard];
-            let (place, version) = ((shard, row.time(at.time_ms)), row.change(at.index));
-            let told = match &request.call {
-                Call::Join(topic) => self.join(shards, rows, place, version, topic, from)?,
+            let (now_ms, version) = (row.time(at.time_ms), row.change(at.index));
+            let reply = match &request.call {
+                Call::Join(topic) => self.join(shards, rows, shard, now_ms, version, topic, from)?,
                 Call::Listen {
                     server,
                     number,
                     counts,
-                } => self.listen(shards, rows, place, *server, *number, counts)?,
+                } => self.listen(shards, rows, shard, now_ms, *server, *number, counts)?,
                 Call::Set(setting) => {
                     self.open_feed(shards, shard).raise(rows, *setting)?;
                     FeedReply::Done
@@ -102,7 +102,7 @@ impl Feeds {
                     return misplaced();
                 }
             };
-            all.push((shard, told));
+            all.push((shard, reply));
         }
         Ok(Response::Feed(all))
     }
@@ -136,7 +136,8 @@ impl Feeds {
         &mut self,
         shards: &Shards,
         rows: &mut Rows,
-        (shard, now_ms): (ShardId, u64),
+        shard: ShardId,
+        now_ms: u64,
         version: u64,
         topic: &Topic,
         from: Option<Position>,
@@ -173,7 +174,8 @@ impl Feeds {
         &mut self,
         shards: &Shards,
         rows: &mut Rows,
-        (shard, now_ms): (ShardId, u64),
+        shard: ShardId,
+        now_ms: u64,
         server: u64,
         number: u64,
         counts: &[(Filter, u64)],
@@ -216,17 +218,17 @@ impl Feeds {
             Err(refusal) => return Ok(refusal),
         };
         if let Call::Follow(topic, Some(mark)) = &request.call {
-            let told = self.behind(rows, topic, *mark)?;
-            return Ok(Response::Feed(vec![(asked[0].0, told)]));
+            let reply = self.behind(rows, topic, *mark)?;
+            return Ok(Response::Feed(vec![(asked[0].0, reply)]));
         }
-        let (mut all, mut room, mut names) = (Vec::with_capacity(asked.len()), Room::default(), 0);
+        let (mut all, mut budget, mut names) = (Vec::with_capacity(asked.len()), Room::default(), 0);
         for (shard, from) in asked {
             let feed = self.copies.get(&shard);
-            let told = match (&request.call, from) {
+            let reply = match (&request.call, from) {
                 (Call::Pull(topic) | Call::Follow(topic, _), Some(from)) => {
                     match self.reaching(shard, topic, from) {
                         Some(found) => {
-                            FeedReply::Entries(found.queue.read(rows, from.ordinal, &mut room)?)
+                            FeedReply::Entries(found.queue.read(rows, from.ordinal, &mut budget)?)
                         }
                         None => FeedReply::Compacted,
                     }
@@ -264,7 +266,7 @@ impl Feeds {
                 }
                 _ => return misplaced(),
             };
-            all.push((shard, told));
+            all.push((shard, reply));
         }
         Ok(Response::Feed(match &request.call {
             Call::Follow(topic, _) => self.marked(topic, request, all),

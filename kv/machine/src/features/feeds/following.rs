@@ -18,13 +18,13 @@ impl Feeds {
         request: &FeedRequest,
         all: Vec<(ShardId, FeedReply)>,
     ) -> Vec<(ShardId, FeedReply)> {
-        let has_entries = |(_, told): &(_, FeedReply)| matches!(told, FeedReply::Entries(_));
+        let has_entries = |(_, reply): &(_, FeedReply)| matches!(reply, FeedReply::Entries(_));
         if all.len() < request.shards.len() || !all.iter().all(has_entries) {
             return all;
         }
         let (mut found, mut has_all) = (Vec::new(), true);
-        for ((shard, told), (_, from)) in all.into_iter().zip(&request.shards) {
-            if let (FeedReply::Entries(entries), Some(from)) = (told, from) {
+        for ((shard, reply), (_, from)) in all.into_iter().zip(&request.shards) {
+            if let (FeedReply::Entries(entries), Some(from)) = (reply, from) {
                 has_all &= self.reaches_the_end(shard, topic, from.ordinal, &entries);
                 found.extend((!entries.is_empty()).then_some((shard, entries)));
             }
@@ -34,7 +34,7 @@ impl Feeds {
         vec![(request.shards[0].0, FeedReply::Followed(mark, found))]
     }
 
-    /// The entries behind a mark. Neither they nor a new mark: the reader must name its positions.
+    /// The entries after a mark. Neither they nor a new mark: the reader must name its positions.
     pub(super) fn behind(
         &self,
         rows: &Rows,
@@ -49,14 +49,14 @@ impl Feeds {
             world::mark!("feed: a mark is void");
             return Ok(void);
         };
-        let (mut found, mut has_all, mut room) = (Vec::new(), true, Room::default());
+        let (mut found, mut has_all, mut budget) = (Vec::new(), true, Room::default());
         for (shard, from) in firsts {
             let open = self.subscription(shard, topic);
             let Some((_, open)) = open.filter(|(_, open)| open.queue.reaches(from)) else {
                 return Ok(void);
             };
             world::mark!("feed: entries are found by a mark");
-            let entries = open.queue.read(rows, from, &mut room)?;
+            let entries = open.queue.read(rows, from, &mut budget)?;
             has_all &= self.reaches_the_end(shard, topic, from, &entries);
             found.push((shard, entries));
         }
@@ -71,7 +71,7 @@ impl Feeds {
         from: u64,
         entries: &[(Bytes, u64)],
     ) -> bool {
-        let read = entries.last().map_or(from, |(_, behind)| *behind);
+        let read = entries.last().map_or(from, |(_, after)| *after);
         (self.subscription(shard, topic)).is_some_and(|(_, open)| open.queue.end() == read)
     }
 }

@@ -86,13 +86,13 @@ impl Totals {
 }
 
 impl Feeds {
-    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Feeds {
+    pub(crate) fn new(shared: Arc<MemberShared>) -> Feeds {
         Feeds {
             copies: BTreeMap::new(),
             topics: Topics::default(),
             totals: Totals::default(),
             appended: 0,
-            wakeup,
+            wakeup: shared,
         }
     }
 

@@ -166,12 +166,13 @@ impl Queue {
         Ok(())
     }
 
-    /// Raises the floor while the first row is older than `since_ms`, or all have more than
-    /// `bytes`. Each row takes one of `budget`.
+    /// Raises the floor while the first row is older than `since_ms`, or all rows have more than
+    /// `max_bytes`. Each row takes one of `budget`.
     pub(super) fn trim(
         &mut self,
         rows: &mut Rows,
-        (since_ms, bytes): (u64, u64),
+        since_ms: u64,
+        max_bytes: u64,
         budget: &mut usize,
     ) -> Result<(), StoreError> {
         while self.extent.floor < self.extent.end {
@@ -179,7 +180,7 @@ impl Queue {
             let Piece { time_ms, next, .. } = piece(&row).ok_or_else(|| missing(rows))?;
             let extent = &mut self.extent;
             extent.oldest_ms = time_ms;
-            if *budget == 0 || extent.oldest_ms >= since_ms && extent.bytes <= bytes {
+            if *budget == 0 || extent.oldest_ms >= since_ms && extent.bytes <= max_bytes {
                 break;
             }
             *budget -= 1;
@@ -193,21 +194,21 @@ impl Queue {
     }
 
     /// Whole entries from an ordinal on that it [reaches](Queue::reaches), each with the ordinal
-    /// behind it.
+    /// after it.
     pub(super) fn read(
         &self,
         rows: &Rows,
         from: u64,
-        room: &mut Room,
+        budget: &mut Room,
     ) -> Result<Vec<(Bytes, u64)>, StoreError> {
-        let end = self.extent.end.min(from + room.rows);
+        let end = self.extent.end.min(from + budget.rows);
         let mut ahead = match end - from <= Threshold::FeedLookups.get() as u64 {
             true => Vec::new(),
             false => rows.range(
                 &self.key(PIECE, from),
                 &self.key(PIECE, end),
                 usize::MAX,
-                room.bytes,
+                budget.bytes,
             )?,
         }
         .into_iter();
@@ -222,11 +223,11 @@ impl Queue {
                 Next::Value { len, .. } => row.len() + len as usize,
                 Next::Piece | Next::Entry => row.len(),
             };
-            if size > room.bytes && !room.is_empty {
-                room.rows = 0;
+            if size > budget.bytes && !budget.is_empty {
+                budget.rows = 0;
                 break;
             }
-            (room.rows, room.bytes) = (room.rows - 1, room.bytes.saturating_sub(size));
+            (budget.rows, budget.bytes) = (budget.rows - 1, budget.bytes.saturating_sub(size));
             entry.extend_from_slice(piece.bytes);
             let whole = match piece.next {
                 Next::Piece => continue,
@@ -238,7 +239,7 @@ impl Queue {
                 }
             };
             entries.push((whole, ordinal + 1));
-            room.is_empty = false;
+            budget.is_empty = false;
         }
         Ok(entries)
     }

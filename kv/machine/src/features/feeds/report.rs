@@ -28,7 +28,7 @@ pub struct Report<'a> {
     /// The collections that have changed, for commands that block. Each with whether an index may
     /// have it, before or now.
     pub(crate) collections: Vec<(Bytes, bool)>,
-    /// For expiry: the earliest new deadline, in log time and as a time of day.
+    /// For expiry: the earliest new deadline, in log time and as a wall-clock time.
     pub(crate) earliest: [Option<u64>; 2],
     /// The changed keys of databases that evict, each with its size before and now. 0: it has no
     /// row.
@@ -83,8 +83,8 @@ impl<'a> Report<'a> {
 
     /// A key, or a field of it, gets a deadline.
     pub(crate) fn expires(&mut self, at: Due) {
-        for (earliest, own) in self.earliest.iter_mut().zip([at.log_ms, at.unix_ms]) {
-            *earliest = own.into_iter().chain(*earliest).min();
+        for (earliest, new) in self.earliest.iter_mut().zip([at.log_ms, at.unix_ms]) {
+            *earliest = new.into_iter().chain(*earliest).min();
         }
     }
 
@@ -135,7 +135,8 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// The same for a put. If its value has `grown` from the former one, feeds keep it apart.
+    /// Reports a put of a key, like [`Report::changed`]. If its value has `grown` from the former
+    /// one, feeds store the value apart from the event.
     pub(crate) fn put(&mut self, key: &[u8], grown: bool, event: impl FnOnce(Bytes) -> Event) {
         let before = self.entries.len();
         self.changed(key, event);

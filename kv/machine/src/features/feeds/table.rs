@@ -119,9 +119,11 @@ pub(super) struct Feed {
     pub(super) pause: Pause,
     /// In the order in which they began.
     pub(super) subscriptions: Vec<Subscription>,
-    /// Those that are open, by their topics.
+    /// The open subscriptions of single keys: each key with the version at which its subscription
+    /// began.
     pub(super) keys: BTreeMap<Bytes, u64>,
-    /// In their order.
+    /// The open subscriptions of prefixes, sorted by prefix, each with the version at which it
+    /// began.
     pub(super) prefixes: Vec<(Arc<Held>, u64)>,
     pub(super) servers: BTreeMap<u64, u64>,
     pub(super) names: Option<u64>,
@@ -186,11 +188,11 @@ impl Feed {
         database: u8,
         limit: Limit,
     ) -> Result<(), StoreError> {
-        let own = self.limits.entry(database).or_default();
-        *own = limit.max(*own);
+        let stored = self.limits.entry(database).or_default();
+        *stored = limit.max(*stored);
         rows.put(
             &Name(self.copy, database.into()).row(LIMIT, &[]),
-            &own.to_row(),
+            &stored.to_row(),
         )
     }
 
@@ -287,7 +289,7 @@ impl Feed {
 
     /// The open subscription of a topic.
     pub(super) fn find(&self, held: &Held) -> Option<&Subscription> {
-        let is_it = |own: &Subscription| std::ptr::eq(&*own.held, held) && own.renewed_ms.is_some();
+        let is_it = |subscription: &Subscription| std::ptr::eq(&*subscription.held, held) && subscription.renewed_ms.is_some();
         let mut place = held.place.load(Relaxed);
         if !self.subscriptions.get(place).is_some_and(is_it) {
             place = self.place(self.since_of(&held.topic)?).ok()?;
@@ -352,22 +354,22 @@ mod tests {
             key in vec(0..3u8, 0..6),
         ) {
             let (mut feeds, mut topics) = ([Feed::default(), Feed::default()], Topics::default());
-            let (mut own, mut rows) = ([Vec::new(), Vec::new()], Rows::in_memory());
+            let (mut expected, mut rows) = ([Vec::new(), Vec::new()], Rows::in_memory());
             topics.hold(&Topic::Key(key.clone().into()));
-            for (since, (prefix, fate)) in (0..).zip(prefixes.iter().rev()) {
+            for (since, (prefix, placement)) in (0..).zip(prefixes.iter().rev()) {
                 let topic = Topic::Prefix(prefix.clone().into());
                 let lease = Lease { topic, renewed_ms: Some(0), listened: 0 };
                 // It is in one of the shards, or in both, or has lapsed in the second.
-                for shard in (0..2).filter(|shard| shard != fate).map(usize::from) {
+                for shard in (0..2).filter(|shard| shard != placement).map(usize::from) {
                     feeds[shard].insert(since, &lease, &mut topics);
-                    match (shard, fate) {
+                    match (shard, placement) {
                         (1, 3) => feeds[shard].lapse(&mut rows, since).unwrap(),
-                        _ => own[shard].extend(key.starts_with(prefix).then_some(since)),
+                        _ => expected[shard].extend(key.starts_with(prefix).then_some(since)),
                     }
                 }
             }
             for shard in [0, 1, 0] {
-                assert_eq!(feeds[shard].watchers(&topics, &key), own[shard]);
+                assert_eq!(feeds[shard].watchers(&topics, &key), expected[shard]);
             }
         }
     }

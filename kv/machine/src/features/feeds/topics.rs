@@ -13,7 +13,7 @@ use world::sync::lock;
 
 /// About the bytes of memory that a topic takes besides its name.
 const TOPIC: usize = 400;
-/// The same for each of its subscriptions.
+/// About the bytes of memory that each subscription of a topic takes.
 const SUBSCRIPTION: usize = 112;
 /// The least number of entries that a list has room for.
 const LISTED: usize = 16;
@@ -29,7 +29,7 @@ pub(super) struct Held {
 }
 
 struct Latest {
-    /// Behind the last entry.
+    /// The mark after the last entry.
     end: Mark,
     /// Each with its shard and its ordinal.
     entries: VecDeque<(ShardId, u64)>,
@@ -37,7 +37,7 @@ struct Latest {
 }
 
 impl Held {
-    /// The mark behind all present entries, for a reader of so many shards.
+    /// The mark after all present entries, for a reader of so many shards.
     pub(super) fn mark(&self, shards: usize) -> Mark {
         let new = || Latest {
             end: Mark {
@@ -66,7 +66,7 @@ impl Held {
         *lock(&self.latest) = None;
     }
 
-    /// The ordinal of the first entry behind a mark, for each shard that has one. `None`: the mark
+    /// The ordinal of the first entry after a mark, for each shard that has one. `None`: the mark
     /// is void, too old, or another member's.
     pub(super) fn since(&self, mark: Mark) -> Option<BTreeMap<ShardId, u64>> {
         let latest = lock(&self.latest);

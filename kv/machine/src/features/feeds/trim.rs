@@ -56,8 +56,8 @@ impl Feeds {
             && let Some(&(bytes, id)) = self.totals.sizes.last()
         {
             world::mark!("feed: the longest queue loses its oldest events");
-            let kept = (0, bytes - excess.min(bytes.div_ceil(2)));
-            self.change(id, |longest| longest.queue.trim(rows, kept, &mut budget))?;
+            let max_bytes = bytes - excess.min(bytes.div_ceil(2));
+            self.change(id, |longest| longest.queue.trim(rows, 0, max_bytes, &mut budget))?;
         }
         Ok(())
     }
@@ -65,9 +65,9 @@ impl Feeds {
     fn due(&self, shards: &Shards, log_ms: u64) -> impl Iterator<Item = (Id, Due)> {
         let is_crowded = self.topics.weight(shards.level()) > MAX_WEIGHT / 2;
         self.copies.iter().flat_map(move |(shard, feed)| {
-            let times = (shards[*shard].time(log_ms), shards.uptime(log_ms));
+            let (now_ms, uptime) = (shards[*shard].time(log_ms), shards.uptime(log_ms));
             let all = feed.subscriptions.iter();
-            all.filter_map(move |of| Some(((*shard, of.since()), due(of, times, is_crowded)?)))
+            all.filter_map(move |of| Some(((*shard, of.since()), due(of, now_ms, uptime, is_crowded)?)))
         })
     }
 
@@ -97,8 +97,7 @@ impl Feeds {
             match due {
                 Due::All => self.wind_up(rows, id, &mut budget)?,
                 Due::Before(time_ms) => {
-                    let kept = (time_ms, u64::MAX);
-                    self.change(id, |old| old.queue.trim(rows, kept, &mut budget))?;
+                    self.change(id, |old| old.queue.trim(rows, time_ms, u64::MAX, &mut budget))?;
                 }
             }
         }
@@ -115,7 +114,7 @@ impl Feeds {
                 *budget -= 1;
                 lapsed.listen(rows, &filter, 0)?;
             }
-            lapsed.queue.trim(rows, (0, 0), budget)
+            lapsed.queue.trim(rows, 0, 0, budget)
         })?;
         let feed = self.feed(id.0);
         if *budget > 0
@@ -144,12 +143,12 @@ impl Feeds {
     }
 }
 
-fn due(subscription: &Subscription, (now_ms, uptime): (u64, u64), is_crowded: bool) -> Option<Due> {
-    let lifetime = subscription.topic().lifetime().as_millis() as u64;
+fn due(subscription: &Subscription, now_ms: u64, uptime: u64, is_crowded: bool) -> Option<Due> {
+    let ttl = subscription.topic().lifetime().as_millis() as u64;
     let leased = if is_crowded {
-        lifetime.min(CROWDED_MS)
+        ttl.min(CROWDED_MS)
     } else {
-        lifetime
+        ttl
     };
     let age = |time_ms| now_ms.saturating_sub(time_ms).min(uptime);
     if subscription
@@ -159,6 +158,6 @@ fn due(subscription: &Subscription, (now_ms, uptime): (u64, u64), is_crowded: bo
         return Some(Due::All);
     }
     // Later than needed, so that one command trims many rows.
-    (age(subscription.queue.oldest_ms()?) > lifetime + lifetime / 8)
-        .then(|| Due::Before(now_ms - lifetime))
+    (age(subscription.queue.oldest_ms()?) > ttl + ttl / 8)
+        .then(|| Due::Before(now_ms - ttl))
 }

@@ -17,11 +17,11 @@ impl Indexes {
     pub(super) fn chores(
         &self,
         state: State<'_>,
-        behind: Option<&(ShardId, Bytes)>,
+        after: Option<&(ShardId, Bytes)>,
     ) -> Result<Chores, StoreError> {
         let mut chores = Chores::default();
-        if behind.is_none() {
-            let all = self.copies.iter().flat_map(|(_, shelf)| &shelf.indexes);
+        if after.is_none() {
+            let all = self.copies.iter().flat_map(|(_, shard_indexes)| &shard_indexes.indexes);
             let kept = all
                 .filter(|(_, index)| !index.is_dropped())
                 .map(|(id, _)| *id);
@@ -30,9 +30,9 @@ impl Indexes {
             chores.proceeds = self.unfinished(has_space).next().is_some();
         }
         let (mut room, mut keys) = (Threshold::SearchBytes.get(), 0);
-        for (&shard, shelf) in self.copies.range(behind.map_or(0, |own| own.0)..) {
-            let from = behind.filter(|own| own.0 == shard).map(|own| &own.1);
-            for key in shelf
+        for (&shard, shard_indexes) in self.copies.range(after.map_or(0, |last| last.0)..) {
+            let from = after.filter(|last| last.0 == shard).map(|last| &last.1);
+            for key in shard_indexes
                 .due
                 .range::<Bytes, _>((from.map_or(Unbounded, Excluded), Unbounded))
             {
@@ -83,16 +83,16 @@ impl Indexes {
             let label = self
                 .rows_of(shard, id)
                 .label(state.rows, key)?
-                .map(|own| own.0);
+                .map(|(label, _)| label);
             postings += label.map_or(0, |label| label.postings as usize);
-            let own = head
+            let document_head = head
                 .as_ref()
                 .filter(|head| head.value.kind() == index.definition.kind);
-            if own.is_some_and(|head| label.is_none_or(|label| label.version != head.change))
+            if document_head.is_some_and(|head| label.is_none_or(|label| label.version != head.change))
                 && (*room > 0 || jobs.len() == before)
             {
-                let wanted = (&*index.definition, &WantedFields::Indexed(Vec::new()));
-                let document = state.document(target, wanted, key)?;
+                let wanted = WantedFields::Indexed(Vec::new());
+                let document = state.document(target, &index.definition, &wanted, key)?;
                 *room = room.saturating_sub(key.len() + document.size());
                 let source = Some((id, index.definition.clone(), document));
                 jobs.push(job(source, std::mem::take(&mut postings)));

@@ -30,23 +30,23 @@ impl Indexes {
         let (mut sampled, mut ranges) = (0, 0);
         for reader in readers {
             let sums = reader.index.tally.sums;
-            let mut own = Counts {
+            let mut of_shard = Counts {
                 documents: sums.documents,
                 words: sums.words,
                 with_word: Vec::new(),
             };
             if sums.documents > 0 && ranges < RANGES {
                 let each = words.iter().map(|word| reader.with_word(word));
-                own.with_word = each.collect::<Result<_, _>>()?;
+                of_shard.with_word = each.collect::<Result<_, _>>()?;
                 (sampled, ranges) = (sampled + 1, ranges + words.len());
             }
-            reader.take_out_due(&mut own, words, &mut batch, &mut room)?;
-            batch.counts.add(&own);
+            reader.take_out_due(&mut of_shard, words, &mut batch, &mut room)?;
+            batch.counts.add(&of_shard);
         }
         let filled = self
             .copies
             .iter()
-            .filter_map(|(_, shelf)| shelf.indexes.get(&id));
+            .filter_map(|(_, shard_indexes)| shard_indexes.indexes.get(&id));
         let filled = filled
             .filter(|index| index.tally.sums.documents > 0)
             .count() as u64;
@@ -84,8 +84,8 @@ impl Reader<'_> {
             if !self.index.definition.covers(key) {
                 continue;
             }
-            if let Some(label) = self.own.label(self.state.rows, key)? {
-                let old = self.own.entry(self.state.rows, key, label)?;
+            if let Some((label, first)) = self.own.label(self.state.rows, key)? {
+                let old = self.own.entry(self.state.rows, key, label, first)?;
                 counts.documents = counts.documents.saturating_sub((!old.is_empty()).into());
                 counts.words = counts.words.saturating_sub(Entry(&old).words());
                 for (count, word) in counts.with_word.iter_mut().zip(words) {
@@ -93,9 +93,9 @@ impl Reader<'_> {
                 }
                 *room = room.saturating_sub(old.len());
             }
-            let found = self.find(key, None)?;
-            *room = room.saturating_sub(found.size());
-            batch.found.push((key.clone(), found));
+            let state = self.find(key, None)?;
+            *room = room.saturating_sub(state.size());
+            batch.found.push((key.clone(), state));
         }
         Ok(())
     }

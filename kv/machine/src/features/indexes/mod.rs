@@ -43,7 +43,7 @@ pub(crate) struct Indexes {
     definitions: BTreeMap<IndexId, (Arc<Definition>, Bytes, usize)>,
     /// Number of all due keys.
     due: usize,
-    /// That of the last change which a search was told.
+    /// The number of the last change that was reported to a search.
     changes: u64,
     wakeup: Arc<MemberShared>,
 }
@@ -77,16 +77,16 @@ impl ShardIndexes {
 }
 
 impl Indexes {
-    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Indexes {
-        wakeup.searches().lose(None);
-        wakeup.searches().set_definitions(Vec::new());
-        wakeup.searches().set_due(0);
+    pub(crate) fn new(shared: Arc<MemberShared>) -> Indexes {
+        shared.searches().lose(None);
+        shared.searches().set_definitions(Vec::new());
+        shared.searches().set_due(0);
         Indexes {
             copies: ByShard::default(),
             definitions: BTreeMap::new(),
             due: 0,
             changes: 0,
-            wakeup,
+            wakeup: shared,
         }
     }
 
@@ -104,7 +104,7 @@ impl Indexes {
     ) -> Result<(), StoreError> {
         let served = shards.get(shard).filter(|here| here.accepts());
         let generation = served.map(|here| here.generation());
-        if generation == self.copies.get(&shard).map(|shelf| shelf.generation) {
+        if generation == self.copies.get(&shard).map(|shard_indexes| shard_indexes.generation) {
             return Ok(());
         }
         self.wakeup.searches().lose(None);
@@ -113,16 +113,16 @@ impl Indexes {
             old.indexes.keys().for_each(|id| self.release(*id));
         }
         if let Some(generation) = generation {
-            let mut shelf = ShardIndexes {
+            let mut shard_indexes = ShardIndexes {
                 generation,
                 ..ShardIndexes::default()
             };
             // The conversion of level 1 stages keys where later levels have indexes.
             if !shards.is_at_level_1() && index::has_rows(rows, shard, generation) {
-                self.load(rows, shard, &mut shelf)?;
+                self.load(rows, shard, &mut shard_indexes)?;
             }
-            self.due += shelf.due.len();
-            self.copies.insert(shard, shelf);
+            self.due += shard_indexes.due.len();
+            self.copies.insert(shard, shard_indexes);
         }
         self.wakeup.searches().set_due(self.due);
         Ok(())
@@ -132,10 +132,10 @@ impl Indexes {
         &mut self,
         rows: &Rows,
         shard: ShardId,
-        shelf: &mut ShardIndexes,
+        shard_indexes: &mut ShardIndexes,
     ) -> Result<(), StoreError> {
         world::mark!("index: it is read from its rows");
-        let start = |kind| keys::numbered(shard, shelf.generation, kind, &[]);
+        let start = |kind| keys::numbered(shard, shard_indexes.generation, kind, &[]);
         for pair in scan(rows, &start(INDEXES), &start(DUE))?.chunks(2) {
             let damaged = || rows.damaged("an index: unreadable, or of a newer version");
             let [(_, encoded), (_, tally)] = pair else {
@@ -143,11 +143,11 @@ impl Indexes {
             };
             let (id, definition) = self.acquire(encoded).ok_or_else(damaged)?;
             let tally = Tally::from_row(tally)?;
-            shelf.indexes.insert(id, Index { definition, tally });
+            shard_indexes.indexes.insert(id, Index { definition, tally });
         }
         let marks = scan(rows, &start(DUE), &start(DUE + 1))?;
         let key = |(row, _): &(Bytes, _)| Bytes::copy_from_slice(&row[COPY_LEN + 1..]);
-        shelf.due = marks.iter().map(key).collect();
+        shard_indexes.due = marks.iter().map(key).collect();
         Ok(())
     }
 
@@ -177,7 +177,7 @@ impl Indexes {
     }
 
     fn publish_definitions(&self) {
-        let all = self.definitions.values().map(|(own, ..)| own.clone());
+        let all = self.definitions.values().map(|(definition, ..)| definition.clone());
         self.wakeup.searches().set_definitions(all.collect());
     }
 
@@ -192,9 +192,9 @@ impl Indexes {
 
     /// Marks a key of a served shard.
     fn mark(&mut self, rows: &mut Rows, shard: ShardId, key: Bytes) {
-        let shelf = self.copies.get_mut(&shard).expect("it is served");
-        let row = index::mark(shard, shelf.generation, &key);
-        if shelf.due.insert(key) {
+        let shard_indexes = self.copies.get_mut(&shard).expect("it is served");
+        let row = index::mark(shard, shard_indexes.generation, &key);
+        if shard_indexes.due.insert(key) {
             rows.known(&row, None).set(Bytes::new());
             self.due += 1;
         }
@@ -202,23 +202,23 @@ impl Indexes {
 
     /// Marks those that an index covers, among the documents that a log entry has changed.
     pub(crate) fn mark_all(&mut self, rows: &mut Rows, all: &mut Vec<Rewritten>) {
-        all.retain(|own| {
-            let shelf = self.copies.get(&own.shard);
-            shelf.is_some_and(|shelf| shelf.covering(&own.key).next().is_some())
+        all.retain(|rewritten| {
+            let shard_indexes = self.copies.get(&rewritten.shard);
+            shard_indexes.is_some_and(|shard_indexes| shard_indexes.covering(&rewritten.key).next().is_some())
         });
-        for own in &*all {
-            self.mark(rows, own.shard, own.key.clone());
+        for rewritten in &*all {
+            self.mark(rows, rewritten.shard, rewritten.key.clone());
         }
         if !all.is_empty() {
             self.wakeup.searches().set_due(self.due);
         }
     }
 
-    /// Tells the searches under way what these keys are now. Those know the deadlines of their
-    /// matches themselves.
+    /// Tells the searches under way what these keys hold now. Keys that have only expired are left
+    /// out, because a search knows the deadlines of its matches.
     pub(crate) fn tell(&mut self, state: State<'_>, all: Vec<Rewritten>) -> Result<(), StoreError> {
         let mut watched = BTreeMap::new();
-        for Rewritten { shard, key, .. } in all.into_iter().filter(|own| !own.has_expired) {
+        for Rewritten { shard, key, .. } in all.into_iter().filter(|rewritten| !rewritten.has_expired) {
             for (id, _) in self.copies[&shard].covering(&key) {
                 let watches =
                     (watched.entry(id)).or_insert_with(|| self.wakeup.searches().watches(id));
@@ -227,9 +227,9 @@ impl Indexes {
                 }
                 let most = Threshold::WatchedDocument.get();
                 let reader = self.reader(state, shard, id).expect("it is kept up");
-                let found = reader.fetch(&key, None, most)?;
+                let key_state = reader.fetch(&key, None, most)?;
                 self.changes += 1;
-                let change = Arc::new(Change::new(self.changes, key.clone(), found));
+                let change = Arc::new(Change::new(self.changes, key.clone(), key_state));
                 watches.iter().for_each(|watch| watch.push(&change));
             }
         }

@@ -56,7 +56,8 @@ impl State<'_> {
     pub(super) fn document(
         self,
         target: Target,
-        (definition, wanted): (&Definition, &WantedFields),
+        definition: &Definition,
+        wanted: &WantedFields,
         key: &Bytes,
     ) -> Result<Document, StoreError> {
         let named = match wanted {
@@ -105,11 +106,11 @@ impl Reader<'_> {
                 DocumentState::Nothing
             }
             Some((label, _)) if self.says_too_much(label) => self.fetch(key, None, usize::MAX)?,
-            Some(stored @ (label, _)) => DocumentState::Document(StoredDocument {
+            Some((label, first)) => DocumentState::Document(StoredDocument {
                 version: label.version,
                 deadline: self.in_group(label.expires()),
                 until: label.until.filter(|_| !now.is_paused()),
-                entry: Some(self.own.entry(self.state.rows, key, stored)?),
+                entry: Some(self.own.entry(self.state.rows, key, label, first)?),
                 content: None,
             }),
         })
@@ -156,11 +157,11 @@ impl Reader<'_> {
             |(label, _): &(Label, _)| label.version == head.change && !self.says_too_much(*label);
         let label = self.own.label(state.rows, key)?.filter(is_current);
         let entry = label
-            .map(|label| self.own.entry(state.rows, key, label))
+            .map(|(label, first)| self.own.entry(state.rows, key, label, first))
             .transpose()?;
         let indexed = WantedFields::Indexed(Vec::new());
         let wanted = wanted.or(entry.is_none().then_some(&indexed));
-        let content = wanted.map(|wanted| state.document(target, (definition, wanted), key));
+        let content = wanted.map(|wanted| state.document(target, definition, wanted, key));
         let until = head.value.lifetimes().map(|of| of.first);
         Ok(DocumentState::Document(StoredDocument {
             version: head.change,
@@ -180,11 +181,11 @@ impl Indexes {
         shard: ShardId,
         id: IndexId,
     ) -> Option<Reader<'a>> {
-        let shelf = self.copies.get(&shard)?;
+        let shard_indexes = self.copies.get(&shard)?;
         Some(Reader {
             state,
-            shelf,
-            index: shelf.indexes.get(&id).filter(|index| !index.is_dropped())?,
+            shelf: shard_indexes,
+            index: shard_indexes.indexes.get(&id).filter(|index| !index.is_dropped())?,
             own: self.rows_of(shard, id),
             target: state.target(shard),
         })
@@ -193,9 +194,9 @@ impl Indexes {
     pub(crate) fn answer(
         &self,
         state: State<'_>,
-        inquiry: &IndexQuery,
+        query: &IndexQuery,
     ) -> Result<Answer, StoreError> {
-        Ok(match inquiry {
+        Ok(match query {
             IndexQuery::Overview(id, encoded) => {
                 Answer::Overview(self.overview(state, *id, encoded).into())
             }
@@ -206,8 +207,8 @@ impl Indexes {
                 Answer::Batch(self.fetch_all(state, *id, keys, wanted, *bytes)?.into())
             }
             IndexQuery::Count(id, words) => Answer::Batch(self.count(state, *id, words)?.into()),
-            IndexQuery::Chores(behind) => {
-                Answer::IndexChores(self.chores(state, behind.as_ref())?.into())
+            IndexQuery::Chores(after) => {
+                Answer::IndexChores(self.chores(state, after.as_ref())?.into())
             }
             IndexQuery::Census => Answer::Census(self.census(state)),
         })
@@ -225,13 +226,13 @@ impl Indexes {
         for key in keys {
             let reader = self.reader(state, slot::shard(key, state.shards.total().max(1)), id);
             let reader = reader.filter(|reader| reader.index.definition.covers(key));
-            let found = reader.map(|reader| reader.fetch(key, Some(wanted), usize::MAX));
-            let found = match found.unwrap_or(Ok(DocumentState::Nothing)) {
+            let key_state = reader.map(|reader| reader.fetch(key, Some(wanted), usize::MAX));
+            let key_state = match key_state.unwrap_or(Ok(DocumentState::Nothing)) {
                 Err(error) if error.is_cold() && !batch.found.is_empty() => break,
-                found => found?,
+                key_state => key_state?,
             };
-            room = room.saturating_sub(found.size());
-            batch.found.push((key.clone(), found));
+            room = room.saturating_sub(key_state.size());
+            batch.found.push((key.clone(), key_state));
             if room == 0 {
                 break;
             }
@@ -244,8 +245,8 @@ impl Indexes {
             total: state.shards.total(),
             ..Census::default()
         };
-        for (shard, shelf) in self.copies.iter() {
-            for (id, index) in &shelf.indexes {
+        for (shard, shard_indexes) in self.copies.iter() {
+            for (id, index) in &shard_indexes.indexes {
                 let sums = all.sums.entry(*id).or_default();
                 sums.add(status(state, *shard, Some(index)));
             }
@@ -256,7 +257,7 @@ impl Indexes {
     fn overview(&self, state: State<'_>, id: IndexId, encoded: &Bytes) -> Overview {
         let known = self.definitions.get(&id);
         let mut all = Overview {
-            is_taken: known.is_some_and(|(_, own, _)| own != encoded),
+            is_taken: known.is_some_and(|(_, stored, _)| stored != encoded),
             changes: self.changes,
             now: Now {
                 log_ms: state.now_ms,
@@ -264,9 +265,9 @@ impl Indexes {
             },
             ..Overview::default()
         };
-        for (shard, shelf) in self.copies.iter() {
+        for (shard, shard_indexes) in self.copies.iter() {
             all.shards.push(*shard);
-            let index = shelf.indexes.get(&id);
+            let index = shard_indexes.indexes.get(&id);
             all.is_lacking |= index.is_none();
             all.status.add(status(state, *shard, index));
         }
@@ -288,7 +289,7 @@ fn status(state: State<'_>, shard: ShardId, index: Option<&Index>) -> Status {
         shards: 1,
         ..Status::default()
     };
-    let Some(tally) = index.filter(|own| !own.is_dropped()).map(|own| &own.tally) else {
+    let Some(tally) = index.filter(|index| !index.is_dropped()).map(|index| &index.tally) else {
         return none;
     };
     let (first, last) = slot::slots(shard, state.shards.total());

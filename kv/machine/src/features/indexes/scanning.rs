@@ -32,11 +32,11 @@ impl Scan {
         self.rows = self.rows.saturating_sub(rows);
     }
 
-    fn add(&mut self, key: Bytes, found: DocumentState) {
+    fn add(&mut self, key: Bytes, state: DocumentState) {
         self.spend(1);
-        self.bytes = self.bytes.saturating_sub(key.len() + found.size());
-        if !matches!(found, DocumentState::Nothing) {
-            self.found.push((key, found));
+        self.bytes = self.bytes.saturating_sub(key.len() + state.size());
+        if !matches!(state, DocumentState::Nothing) {
+            self.found.push((key, state));
         }
     }
 }
@@ -65,7 +65,7 @@ impl Indexes {
             }
             at.shard = shard;
             let reader = self.reader(state, shard, id);
-            match reader.map_or(Ok(true), |own| own.advance(plan, &mut at.stage, &mut scan)) {
+            match reader.map_or(Ok(true), |reader| reader.advance(plan, &mut at.stage, &mut scan)) {
                 Ok(true) => (at.shard, at.stage) = (shard + 1, Stage::default()),
                 Ok(false) => {}
                 // The next step waits for the disk, and no write does.
@@ -82,8 +82,8 @@ impl Indexes {
 }
 
 impl Reader<'_> {
-    /// Makes some progress. Returns whether the shard is done. After an error, too, `stage` is
-    /// behind what was found.
+    /// Makes some progress. Returns whether the shard is done. Even after an error, `stage` points
+    /// after the keys that were found.
     fn advance(
         &self,
         plan: Option<&Plan>,
@@ -91,14 +91,14 @@ impl Reader<'_> {
         scan: &mut Scan,
     ) -> Result<bool, StoreError> {
         match stage {
-            Stage::Due(behind) => {
-                let rest = (behind.clone().map_or(Unbounded, Excluded), Unbounded);
+            Stage::Due(after) => {
+                let rest = (after.clone().map_or(Unbounded, Excluded), Unbounded);
                 for key in self.shelf.due.range(rest) {
                     match self.index.definition.covers(key) {
                         true => scan.add(key.clone(), self.find(key, None)?),
                         false => scan.bytes = scan.bytes.saturating_sub(size_of::<Bytes>()),
                     }
-                    *behind = Some(key.clone());
+                    *after = Some(key.clone());
                     if scan.is_full() {
                         return Ok(false);
                     }
@@ -116,10 +116,10 @@ impl Reader<'_> {
                 scan.spend(RANGE_WORK);
                 for (row, value) in &found {
                     let key = row.slice(PREFIX_LEN..);
-                    let own = self.find(&key, Some(value))?;
+                    let state = self.find(&key, Some(value))?;
                     from.clear();
                     from.extend(key.iter().chain(&[0]));
-                    scan.add(key, own);
+                    scan.add(key, state);
                     if scan.bytes == 0 {
                         break;
                     }
@@ -135,10 +135,10 @@ impl Reader<'_> {
                 for posting in &found {
                     let damaged = || self.state.rows.damaged("a posting without a key");
                     let key = posting.slice_ref(posting::split(posting).ok_or_else(damaged)?.1);
-                    let own = self.find(&key, None)?;
+                    let state = self.find(&key, None)?;
                     range.0.clear();
                     range.0.extend(posting.iter().chain(&[0]));
-                    scan.add(key, own);
+                    scan.add(key, state);
                     if scan.bytes == 0 {
                         return Ok(false);
                     }

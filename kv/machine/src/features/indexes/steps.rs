@@ -23,10 +23,11 @@ const SHARDS: usize = 256;
 const SWEPT_BYTES: usize = 1 << 20;
 
 impl Indexes {
-    /// Carries out a step.
+    /// Executes a step.
     pub(crate) fn step(
         &mut self,
-        (shards, space): (&Shards, &Space),
+        shards: &Shards,
+        space: &Space,
         rows: &mut Rows,
         step: &Step,
     ) -> Result<Ack, StoreError> {
@@ -48,7 +49,7 @@ impl Indexes {
         encoded: &[u8],
     ) -> Result<Ack, StoreError> {
         let id = Definition::id(encoded);
-        let lacking = (self.copies.iter()).filter(|(_, shelf)| !shelf.indexes.contains_key(&id));
+        let lacking = (self.copies.iter()).filter(|(_, shard_indexes)| !shard_indexes.indexes.contains_key(&id));
         for shard in Vec::from_iter(lacking.map(|(shard, _)| *shard).take(SHARDS)) {
             let Some((_, definition)) = self.acquire(encoded) else {
                 return refused("no definition of this version, or its id is taken");
@@ -62,11 +63,11 @@ impl Indexes {
             if may_have_any {
                 tally.phase = Phase::Backfill(0);
             }
-            let own = self.rows_of(shard, id);
-            rows.put(&own.definition(), encoded)?;
-            rows.put(&own.tally(), &tally.to_row())?;
-            let shelf = self.copies.get_mut(&shard).expect("it is served");
-            shelf.indexes.insert(id, Index { definition, tally });
+            let index_rows = self.rows_of(shard, id);
+            rows.put(&index_rows.definition(), encoded)?;
+            rows.put(&index_rows.tally(), &tally.to_row())?;
+            let shard_indexes = self.copies.get_mut(&shard).expect("it is served");
+            shard_indexes.indexes.insert(id, Index { definition, tally });
         }
         Ok(Ack::Done)
     }
@@ -75,7 +76,7 @@ impl Indexes {
         world::mark!("index: it is dropped");
         self.wakeup.searches().lose(Some(id));
         let has_it = |index: Option<&Index>| index.is_some_and(|index| !index.is_dropped());
-        let having = (self.copies.iter()).filter(|(_, shelf)| has_it(shelf.indexes.get(&id)));
+        let having = (self.copies.iter()).filter(|(_, shard_indexes)| has_it(shard_indexes.indexes.get(&id)));
         for shard in Vec::from_iter(having.map(|(shard, _)| *shard).take(SHARDS)) {
             self.set_phase(rows, shard, id, Phase::Dropped(Bytes::new()))?;
         }
@@ -83,8 +84,8 @@ impl Indexes {
     }
 
     pub(super) fn index_mut(&mut self, shard: ShardId, id: IndexId) -> &mut Index {
-        let shelf = self.copies.get_mut(&shard).expect("it is served");
-        shelf.indexes.get_mut(&id).expect("the shard has it")
+        let shard_indexes = self.copies.get_mut(&shard).expect("it is served");
+        shard_indexes.indexes.get_mut(&id).expect("the shard has it")
     }
 
     fn set_phase(
@@ -108,11 +109,11 @@ impl Indexes {
         has_space: bool,
     ) -> impl Iterator<Item = (ShardId, IndexId, Phase)> {
         let fills = has_space && self.due <= Threshold::ScanKeys.get();
-        self.copies.iter().flat_map(move |(shard, shelf)| {
-            let own = shelf.indexes.iter().filter(move |(_, index)| {
+        self.copies.iter().flat_map(move |(shard, shard_indexes)| {
+            let unfinished = shard_indexes.indexes.iter().filter(move |(_, index)| {
                 index.is_dropped() || fills && index.tally.phase != Phase::Complete
             });
-            own.map(|(id, index)| (*shard, *id, index.tally.phase.clone()))
+            unfinished.map(|(id, index)| (*shard, *id, index.tally.phase.clone()))
         })
     }
 
@@ -167,11 +168,11 @@ impl Indexes {
         id: IndexId,
         swept: &[u8],
     ) -> Result<(usize, Option<Phase>), StoreError> {
-        let own = self.rows_of(shard, id);
-        let swept = [&keys::copy(shard, own.1)[..], swept].concat();
+        let index_rows = self.rows_of(shard, id);
+        let swept = [&keys::copy(shard, index_rows.1)[..], swept].concat();
         for kind in [ENTRIES, POSTINGS] {
-            let (start, count) = (own.row(kind, &[]), Threshold::ScanKeys.get());
-            let found = rows.range((&start[..]).max(&swept), &own.end(kind), count, SWEPT_BYTES)?;
+            let (start, count) = (index_rows.row(kind, &[]), Threshold::ScanKeys.get());
+            let found = rows.range((&start[..]).max(&swept), &index_rows.end(kind), count, SWEPT_BYTES)?;
             let Some((last, _)) = found.last() else {
                 continue;
             };
@@ -183,10 +184,10 @@ impl Indexes {
             return Ok((found.len().max(bytes >> 10), Some(next)));
         }
         world::mark!("index: the last rows of a dropped one are deleted");
-        rows.delete(&own.definition())?;
-        rows.delete(&own.tally())?;
-        let shelf = self.copies.get_mut(&shard).expect("it is served");
-        shelf.indexes.remove(&id);
+        rows.delete(&index_rows.definition())?;
+        rows.delete(&index_rows.tally())?;
+        let shard_indexes = self.copies.get_mut(&shard).expect("it is served");
+        shard_indexes.indexes.remove(&id);
         self.release(id);
         Ok((1, None))
     }

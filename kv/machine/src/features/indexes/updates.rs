@@ -28,7 +28,7 @@ impl Indexes {
         let mut changed = BTreeSet::new();
         for update in all {
             let shard = slot::shard(&update.key, shards.total().max(1));
-            if (self.copies.get(&shard)).is_some_and(|shelf| shelf.due.contains(&update.key)) {
+            if (self.copies.get(&shard)).is_some_and(|shard_indexes| shard_indexes.due.contains(&update.key)) {
                 self.update(rows, shard, update, &mut changed)?;
             }
         }
@@ -61,14 +61,14 @@ impl Indexes {
         let covering = Vec::from_iter(covering.map(|(id, index)| (id, index.definition.kind)));
         let mut is_current = true;
         for (id, kind) in covering.into_iter().rev() {
-            let own = self.rows_of(shard, id);
+            let index_rows = self.rows_of(shard, id);
             let head = head.as_ref().filter(|head| head.value.kind() == kind);
             let new = match (head, entry) {
                 (None, _) => None,
                 (Some(head), Some((of, new))) if *of == id => Some((head, new)),
                 (Some(head), _) => {
                     let is_of_head = |(label, _): (Label, _)| label.version == head.change;
-                    is_current = is_current && own.label(rows, key)?.is_some_and(is_of_head);
+                    is_current = is_current && index_rows.label(rows, key)?.is_some_and(is_of_head);
                     continue;
                 }
             };
@@ -78,7 +78,7 @@ impl Indexes {
                 tally.last_failure = Some((key, reason.clone()));
             }
             let new = new.map(|(head, new)| (head, new.as_deref().unwrap_or_default()));
-            let (old, new) = replace(rows, own, key, new)?;
+            let (old, new) = replace(rows, index_rows, key, new)?;
             tally.sums.replace(old, new);
             changed.insert((shard, id));
         }
@@ -99,29 +99,29 @@ impl Indexes {
 /// Replaces or deletes the entry of a key. Returns what it has counted, and what it counts now.
 fn replace(
     rows: &mut Rows,
-    own: IndexRows,
+    index_rows: IndexRows,
     key: &[u8],
     new: Option<(&Head, &[u8])>,
 ) -> Result<(Sums, Sums), StoreError> {
-    let row = own.row(ENTRIES, key);
+    let row = index_rows.row(ENTRIES, key);
     let stored = rows.get(&row)?;
     let label = stored.as_ref().map(Label::from_row).transpose()?;
     let pieces = label.as_ref().map_or(0, |(label, _)| label.pieces);
-    let old = label.map(|label| own.entry(rows, key, label)).transpose()?;
+    let old = label.map(|(label, first)| index_rows.entry(rows, key, label, first)).transpose()?;
     let entries = [old.as_deref(), new.map(|(_, entry)| entry)];
     let [before, after] = entries.map(|entry| Entry(entry.unwrap_or_default()).postings(key));
     for posting in before
         .iter()
         .filter(|old| after.binary_search(old).is_err())
     {
-        rows.known(&own.row(POSTINGS, posting), Some(Bytes::new()))
+        rows.known(&index_rows.row(POSTINGS, posting), Some(Bytes::new()))
             .remove();
     }
     for posting in after
         .iter()
         .filter(|new| before.binary_search(new).is_err())
     {
-        rows.known(&own.row(POSTINGS, posting), None)
+        rows.known(&index_rows.row(POSTINGS, posting), None)
             .set(Bytes::new());
     }
     let mut further = 0;
@@ -129,7 +129,7 @@ fn replace(
         let mut chunks = entry.chunks(Threshold::EntryPiece.get());
         let first = chunks.next().unwrap_or_default();
         for piece in chunks {
-            rows.put(&own.piece(key, further), piece)?;
+            rows.put(&index_rows.piece(key, further), piece)?;
             further += 1;
         }
         let label = Label {
@@ -144,9 +144,9 @@ fn replace(
         rows.known(&row, stored).remove();
     }
     for number in further..pieces {
-        rows.delete(&own.piece(key, number))?;
+        rows.delete(&index_rows.piece(key, number))?;
     }
     let sums =
-        |entry: Option<_>, postings| entry.map_or(Sums::default(), |own| Sums::of(own, postings));
+        |entry: Option<_>, postings| entry.map_or(Sums::default(), |entry| Sums::of(entry, postings));
     Ok((sums(entries[0], &before), sums(entries[1], &after)))
 }

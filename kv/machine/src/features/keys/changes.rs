@@ -46,8 +46,8 @@ impl<'a> Changes<'a> {
     }
 
     /// Commands reach these subscribers.
-    pub(crate) fn heard_by(mut self, hearers: Subscribers<'a>) -> Changes<'a> {
-        self.hearers = hearers;
+    pub(crate) fn heard_by(mut self, subscribers: Subscribers<'a>) -> Changes<'a> {
+        self.hearers = subscribers;
         self
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use kv_redis::collection::free_cut;
 use raft::store::{Rows, StoreError};
 
-/// Most keys that are looked at. If all are locked, those behind them wait too.
+/// Most keys that are checked. If all are locked, those after them wait too.
 const PASSED_LOCKS: usize = 16;
 
 /// The key whose pages are freed next. A locked one waits: its transaction has read its head.

@@ -13,7 +13,7 @@ use crate::features::feeds::Feeds;
 use crate::features::feeds::report::Report;
 use crate::features::shards::Shards;
 use crate::formats::keys::{self, COPY_LEN, Place};
-use crate::formats::query::{Chosen, Victim};
+use crate::formats::query::Chosen;
 use crate::formats::target::Target;
 use crate::formats::value::{self, Head};
 use bytes::Bytes;
@@ -28,11 +28,15 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// Fewest and most keys of a sample.
-const SAMPLE: (u64, u64) = (64, 1024);
-/// One of so many keys of a sample goes, at most: usually, and while a database is far too large.
-const TAKEN: (usize, usize) = (8, 2);
-/// That is when it exceeds its room by one part in so many.
+/// Fewest keys of a sample.
+const MIN_SAMPLE: u64 = 64;
+/// Most keys of a sample.
+const MAX_SAMPLE: u64 = 1024;
+/// Usually at most one of so many keys of a sample is evicted.
+const TAKEN_USUALLY: usize = 8;
+/// While a database is far too large, at most one of so many keys of a sample is evicted.
+const TAKEN_IF_FAR: usize = 2;
+/// A database is far too large when it exceeds its room by one part in so many.
 const FAR: u64 = 8;
 /// Most shards of one sample.
 const SAMPLED_SHARDS: usize = 32;
@@ -65,8 +69,8 @@ fn limited<'a>(
 impl Keys {
     /// Bytes of a database that has a limit, as far as it is weighed.
     pub(crate) fn weight(&self, shard: ShardId, database: u8) -> u64 {
-        let stock = self.copies.get(&shard);
-        let weight = stock.and_then(|stock| stock.weights.borrow().get(&database).copied());
+        let summary = self.copies.get(&shard);
+        let weight = summary.and_then(|summary| summary.weights.borrow().get(&database).copied());
         weight.map_or(0, |weight| weight.bytes)
     }
 
@@ -107,7 +111,8 @@ impl Keys {
         }
     }
 
-    /// The same for keys that are locked. Every member applies that, and tells no other.
+    /// Counts the keys of a claim as read, for eviction. Every member applies the lock, so none
+    /// reports these reads to another.
     pub(crate) fn note_locked(&mut self, claim: &kv_wire::txn::Claim) {
         let usage = self.usage.get_mut();
         let databases = u32::from(usage.of_reads);
@@ -152,8 +157,8 @@ impl Keys {
             for (shard, limit) in limited(shards, feeds, database) {
                 if let Some(order) = limit.order() {
                     let counts = self.databases(shards, rows, shard)?.into_iter();
-                    let own = counts.filter(|of| of.0 == database).map(|of| of.1);
-                    *keys.get_or_insert(0) += own.sum::<u64>();
+                    let of_database = counts.filter(|of| of.0 == database).map(|of| of.1);
+                    *keys.get_or_insert(0) += of_database.sum::<u64>();
                     of_reads |= u16::from(order != Order::Lrm) << database;
                 }
                 let (mut weights, start) =
@@ -233,7 +238,7 @@ impl Keys {
                 .map(|(shard, _)| self.weight(**shard, database))
                 .sum();
             // So many keys of the least size would be enough.
-            let count = (excess / 4).clamp(SAMPLE.0, SAMPLE.1);
+            let count = (excess / 4).clamp(MIN_SAMPLE, MAX_SAMPLE);
             for (&shard, limit) in turns {
                 chosen.shards[usize::from(database)] = shard;
                 let bytes = self.weight(shard, database);
@@ -241,8 +246,8 @@ impl Keys {
                 let Some(weight) = weights.get_mut(&database).filter(|_| bytes > 0) else {
                     continue;
                 };
-                let own = (count * bytes).div_ceil(sampled);
-                let (found, next) = self.step(shards, rows, shard, database, weight.hand, own)?;
+                let of_shard = (count * bytes).div_ceil(sampled);
+                let (found, next) = self.step(shards, rows, shard, database, weight.hand, of_shard)?;
                 weight.hand = next.unwrap_or_default();
                 let now = shards
                     .target(shard, &shards[shard], shards[shard].time(now_ms), 0)
@@ -256,9 +261,9 @@ impl Keys {
             }
             sample.sort_by_key(|(badness, ..)| Reverse(*badness));
             let part = if excess > room.min(used) / FAR {
-                TAKEN.1
+                TAKEN_IF_FAR
             } else {
-                TAKEN.0
+                TAKEN_USUALLY
             };
             let (enough, most, mut read) = (*freed + excess, sample.len().div_ceil(part), 0);
             for (_, key, head) in sample.into_iter().take(most) {
@@ -299,11 +304,12 @@ impl Keys {
         feeds: &mut Feeds,
         rows: &mut Rows,
         target: Target,
-        (key, version): &Victim,
+        key: &Bytes,
+        version: u64,
     ) -> Result<(), StoreError> {
         let limit = feeds.limit(target.shard, database::of(key));
         let delete = |changes: &mut Changes<'_>| -> Result<bool, Failure> {
-            let stat = changes.stat(key)?.filter(|stat| stat.version == *version);
+            let stat = changes.stat(key)?.filter(|stat| stat.version == version);
             let may_go = stat
                 .is_some_and(|stat| limit.bytes > 0 && limit.policy.takes(stat.deadline.is_some()));
             if may_go {

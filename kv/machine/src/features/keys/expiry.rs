@@ -29,7 +29,7 @@ use raft::store::{Rows, StoreError};
 const EXPIRE_PIECES: u32 = 64;
 /// The removal of this many fields of a hash counts as one piece.
 const PIECE_FIELDS: u32 = 4;
-/// Most locked keys that a search for deadlines passes. The keys behind them wait for the locks.
+/// Most locked keys that a search for deadlines passes. The keys after them wait for the locks.
 const PASSED_LOCKS: usize = 2048;
 
 impl Keys {
@@ -61,7 +61,8 @@ impl Keys {
             };
             front.free_deadlines(
                 rows,
-                (locked, passed),
+                locked,
+                passed,
                 &from,
                 &to,
                 Threshold::ExpiredKeys.get(),
@@ -100,8 +101,8 @@ impl Keys {
             self.note_rewritten(is_document, shard, key, head.has_expired(target.now));
             dropped += head.value.pieces();
             match &head.value {
-                Stored::Collection(.., own) if !head.has_expired(target.now) => {
-                    self.wakeup.expired_fields.add(collection::len(own))
+                Stored::Collection(.., hash_head) if !head.has_expired(target.now) => {
+                    self.wakeup.expired_fields.add(collection::len(hash_head))
                 }
                 _ => self.wakeup.expired.add(1),
             }
@@ -131,28 +132,28 @@ impl Keys {
             }
         };
         for (shard, here) in shards.all_served() {
-            let stock = &self.copies[shard];
+            let summary = &self.copies[shard];
             let is_dateless = shards.unix_ms() == 0 || shards.is_paused(*shard);
-            if !stock.may_expire.get() || (index == DATES && is_dateless) {
-                stock.front(index).told.set(u64::MAX);
+            if !summary.may_expire.get() || (index == DATES && is_dateless) {
+                summary.front(index).told.set(u64::MAX);
                 continue;
             }
             let pages = Pages(*shard, here.generation());
             if index == DEADLINES
-                && (!pages.graves(rows, &stock.first_grave, 1)?.is_empty()
+                && (!pages.graves(rows, &summary.first_grave, 1)?.is_empty()
                     || cuts::next(rows, pages, locked(*shard))?.is_some())
             {
-                offer(*shard, here.log_time(stock.reaped_ms));
+                offer(*shard, here.log_time(summary.reaped_ms));
                 continue;
             }
             let (from, to) = keys::deadlines(*shard, here.generation(), index, u64::MAX);
-            let front = stock.front(index);
-            let locks = (locked(*shard), PASSED_LOCKS);
-            let first = front.free_deadlines(rows, locks, &from, &to, 1)?.pop();
+            let front = summary.front(index);
+            let locks = locked(*shard);
+            let first = front.free_deadlines(rows, locks, PASSED_LOCKS, &from, &to, 1)?.pop();
             // Every key that expires is in this index, except hashes of which only fields do.
             if index == DEADLINES {
                 let may_be_dated = || Ledger(*shard, here.incarnation).has_newer(rows);
-                stock
+                summary
                     .may_expire
                     .set(first.is_some() || locked(*shard).count() > 0 || may_be_dated()?);
             }
@@ -224,8 +225,7 @@ fn delete(
     }
     counters.remove((key.len() + head.value.counted()) as u64, expires);
     if target.level >= ABSENT_VERSIONS {
-        let copy = (target.shard, target.incarnation);
-        absence::deleted(rows, copy, absence::bucket(key), head.change)?;
+        absence::deleted(rows, target.shard, target.incarnation, absence::bucket(key), head.change)?;
         target.count(rows, key, counters.keys, [Some(expires), None])?;
         (target.ledger()).count_newer(rows, key, [head.value.newer(), None])?;
     }

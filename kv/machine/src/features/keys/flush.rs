@@ -1,7 +1,8 @@
 //! Deletes all keys of a shard in one command, from level 3 on.
 //!
 //! The copy begins a new generation of keys, and the store drops the rows of the old one unread.
-//! Sessions, loaded scripts and the counter of versions continue. A move in rounds begins anew.
+//! Sessions, loaded scripts and the counter of versions continue. A move in copy passes begins
+//! anew.
 
 use super::Keys;
 use crate::features::feeds::Feeds;
@@ -21,7 +22,7 @@ use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
 impl Keys {
-    /// Carries out a flush of a shard that is served here.
+    /// Executes a flush of a shard that is served here.
     pub(crate) fn flush_for(
         &mut self,
         shards: &mut Shards,
@@ -82,8 +83,8 @@ impl Keys {
         shards.put_again(rows, shard)?;
         self.put_counters(rows, shard)?;
         // A key that was absent when it was watched, and is deleted here, was created since.
-        let copy = (shard, shards[shard].incarnation);
-        absence::deleted(rows, copy, absence::ALL_KEYS, before.more.created)?;
+        let incarnation = shards[shard].incarnation;
+        absence::deleted(rows, shard, incarnation, absence::ALL_KEYS, before.more.created)?;
         tombstones.bury(rows, shard, old, before.bytes)?;
         tombstones.sweep(shards, rows, shard, old)?;
         self.wakeup.changed();
@@ -117,7 +118,7 @@ fn keep_libraries(
         }
         let collection = head.value.paged().unwrap_or(0);
         let pages =
-            Pages(shard, old).range(rows, collection, 0..=u64::MAX, (usize::MAX, usize::MAX))?;
+            Pages(shard, old).range(rows, collection, 0..=u64::MAX, usize::MAX, usize::MAX)?;
         let pages = pages.into_iter().map(|(number, page)| (number, Some(page)));
         Pages(shard, new).store(rows, collection, pages.collect(), counters)?;
         replace(rows, &keys::data(shard, new, &key), Some(row), counters)?;

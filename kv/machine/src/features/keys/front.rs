@@ -26,19 +26,20 @@ impl Default for Front {
 impl Front {
     /// Takes in a row with this deadline. Returns whether the leader's task would miss it.
     pub(super) fn admit(&mut self, ms: u64) -> bool {
-        let (first, own) = (self.first.get_mut(), ms.to_be_bytes());
-        if own[..] < first[..] {
-            own[..].clone_into(first);
+        let (first, deadline) = (self.first.get_mut(), ms.to_be_bytes());
+        if deadline[..] < first[..] {
+            deadline[..].clone_into(first);
         }
         ms < self.told.get()
     }
 
     /// The first rows in a range that begins with the index. A locked key does not expire: its
-    /// transaction may have seen it. At most `passed` of those are looked at.
+    /// transaction may have seen it. At most `passed` of those are checked.
     pub(super) fn free_deadlines(
         &self,
         rows: &Rows,
-        (locked, passed): (Locked<'_>, usize),
+        locked: Locked<'_>,
+        passed: usize,
         index: &[u8],
         to: &[u8],
         count: usize,
@@ -48,9 +49,9 @@ impl Front {
         let mut found = rows.range(&from, to, count + locked.count().min(passed), usize::MAX)?;
         let next = found.first().map_or(to, |(row, _)| row);
         if *next > *from {
-            let behind_all = u64::MAX.to_be_bytes();
+            let after_all = u64::MAX.to_be_bytes();
             let within = next.starts_with(index).then(|| &next[COPY_LEN + 1..]);
-            within.unwrap_or(&behind_all).clone_into(&mut first);
+            within.unwrap_or(&after_all).clone_into(&mut first);
         }
         found.retain(|(row, _)| keys::deadline_in(row).is_none_or(|(_, key)| !locked.has(key)));
         found.truncate(count);

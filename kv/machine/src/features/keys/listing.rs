@@ -27,8 +27,8 @@ const LARGEST: usize = 32;
 /// Rows with their keys, and the place of the next one.
 type Step = (Vec<(Bytes, Bytes)>, Option<Place>);
 
-/// About `count` of the rows that have a prefix, and behind it a place from `from` on. All rows
-/// that share a place are in the same step, so the next place is a complete cursor.
+/// About `count` of the rows that have a prefix, and after it a place from `from` on. All rows that
+/// share a place are in the same step, so the next place is a complete cursor.
 pub(crate) fn step(
     rows: &Rows,
     prefix: &[u8],
@@ -42,8 +42,8 @@ pub(crate) fn step(
         return Ok((found, None));
     };
     let next = Place::from_bytes(&last[prefix.len()..]).and_then(Place::next);
-    let (behind, until) = ([&last[..], &[0]].concat(), next.map_or(end.clone(), at));
-    found.append(&mut rows.range(&behind, &until, usize::MAX, usize::MAX)?);
+    let (after, until) = ([&last[..], &[0]].concat(), next.map_or(end.clone(), at));
+    found.append(&mut rows.range(&after, &until, usize::MAX, usize::MAX)?);
     let is_last = rows.range(&until, &end, 1, 1)?.is_empty();
     Ok((found, next.filter(|_| !is_last)))
 }
@@ -126,12 +126,12 @@ impl Keys {
         let (lists, count) = (target.lists(), u64::from(count.max(1)));
         let most = |count: u64| (count as usize).min(Threshold::ScanKeys.get());
         let all = self.databases(shards, rows, target.shard)?;
-        let Some(&(_, own)) = all.iter().find(|(number, _)| *number == database) else {
+        let Some(&(_, database_keys)) = all.iter().find(|(number, _)| *number == database) else {
             return Ok((Vec::new(), None));
         };
         if lists.listed(rows)?.complete & bit(database) == 0 {
             let prefix = [&keys::copy(target.shard, target.generation)[..], &[DATA]].concat();
-            let each = self.counters(target.shard).keys / own;
+            let each = self.counters(target.shard).keys / database_keys;
             return step(rows, &prefix, from, most(count.saturating_mul(each.max(1))));
         }
         world::mark!("scan: it reads the list of its database");
@@ -156,10 +156,10 @@ impl Keys {
         }
         let (mut numbers, mut others, mut left) = (Vec::new(), Vec::new(), COUNTED_DEADLINES);
         for (shard, here) in shards.all_served() {
-            let stock = &self.copies[shard];
-            let expiring = match stock.counters.more.expiring {
+            let summary = &self.copies[shard];
+            let expiring = match summary.counters.more.expiring {
                 Some(expiring) => expiring,
-                None if stock.counters.keys == 0 || !stock.may_expire.get() => 0,
+                None if summary.counters.keys == 0 || !summary.may_expire.get() => 0,
                 None => {
                     let generation = here.generation();
                     let (from, to) = keys::deadlines(*shard, generation, DEADLINES, u64::MAX);
@@ -168,7 +168,7 @@ impl Keys {
                     found as u64
                 }
             };
-            let mut first = [u64::from(*shard), stock.counters.keys, expiring];
+            let mut first = [u64::from(*shard), summary.counters.keys, expiring];
             for (database, (keys, expiring)) in Ledger(*shard, here.incarnation).databases(rows)? {
                 (first[1], first[2]) = (
                     first[1].saturating_sub(keys),

@@ -73,11 +73,12 @@ struct KeySummary {
     /// False once the index of deadlines was found empty, until a key gets a deadline. The leader
     /// asks for the next one every second, and reading a range sorts all changed rows.
     may_expire: Cell<bool>,
-    /// The copy's time at which graves were last looked at. Only a leader's choice depends on it.
+    /// The copy's time at which graves were last checked. Only a leader's choice depends on it.
     reaped_ms: u64,
-    /// Of the deadlines in log time, and of the times of day.
+    /// Where the two indices of deadlines begin: the one in log time, and the one of wall-clock
+    /// times.
     fronts: [Front; 2],
-    /// The same for the graves: no lower collection has one.
+    /// Where the graves begin: no collection with a lower number has one.
     first_grave: Cell<u64>,
     /// Of the databases that evict. Only a leader's choice depends on them.
     weights: RefCell<BTreeMap<u8, Weight>>,
@@ -95,7 +96,7 @@ impl KeySummary {
 }
 
 impl Keys {
-    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Keys {
+    pub(crate) fn new(shared: Arc<MemberShared>) -> Keys {
         Keys {
             copies: ByShard::default(),
             unstored: BTreeSet::new(),
@@ -104,11 +105,11 @@ impl Keys {
             rewritten: Vec::new(),
             returns: Returns::default(),
             usage: RefCell::default(),
-            wakeup,
+            wakeup: shared,
         }
     }
 
-    /// Forgets all copies, before they are read anew. Commands that block look again.
+    /// Forgets all copies, before they are read anew. Blocked commands check their keys again.
     pub(crate) fn clear(&mut self) {
         self.wakeup.awaited().ring_all();
         self.copies.clear();
@@ -127,7 +128,7 @@ impl Keys {
 
     /// Begins a copy with this size. The caller stores it.
     pub(crate) fn insert(&mut self, shard: ShardId, counters: Counters) {
-        let stock = KeySummary {
+        let summary = KeySummary {
             counters,
             may_expire: Cell::new(true),
             reaped_ms: 0,
@@ -135,7 +136,7 @@ impl Keys {
             first_grave: Cell::default(),
             weights: RefCell::default(),
         };
-        self.copies.insert(shard, stock);
+        self.copies.insert(shard, summary);
     }
 
     /// Forgets a copy that is given up. The caller buries its keys.
@@ -149,15 +150,15 @@ impl Keys {
     pub(crate) fn counters(&self, shard: ShardId) -> Counters {
         self.copies
             .get(&shard)
-            .map(|stock| stock.counters)
+            .map(|summary| summary.counters)
             .unwrap_or_default()
     }
 
     /// The size of a shard that is here, for those who write its rows themselves. They store it.
     pub(crate) fn counters_mut(&mut self, shard: ShardId) -> &mut Counters {
-        let stock = self.stock(shard);
-        (stock.fronts, stock.first_grave, stock.weights) = Default::default();
-        &mut stock.counters
+        let summary = self.stock(shard);
+        (summary.fronts, summary.first_grave, summary.weights) = Default::default();
+        &mut summary.counters
     }
 
     /// Stores the size of a shard.

@@ -53,17 +53,17 @@ impl Value {
         self.len = self.len.max(offset + bytes.len());
         while !bytes.is_empty() {
             let (number, start) = ((offset / PIECE_BYTES) as u64, offset % PIECE_BYTES);
-            let (own, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES - start));
+            let (in_page, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES - start));
             let old = match self.pages.remove(&number) {
                 Some(changed) => changed,
-                None if own.len() == PIECE_BYTES => None,
+                None if in_page.len() == PIECE_BYTES => None,
                 None => rows.get(&target.pages().row(self.collection, number))?,
             };
             let mut page = BytesMut::from(old.unwrap_or_default());
-            page.resize(page.len().max(start + own.len()), 0);
-            page[start..start + own.len()].copy_from_slice(own);
+            page.resize(page.len().max(start + in_page.len()), 0);
+            page[start..start + in_page.len()].copy_from_slice(in_page);
             self.pages.insert(number, Some(page.freeze()));
-            (offset, bytes) = (offset + own.len(), rest);
+            (offset, bytes) = (offset + in_page.len(), rest);
         }
         Ok(())
     }

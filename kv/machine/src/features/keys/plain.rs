@@ -53,8 +53,8 @@ impl Keys {
         target: &Target,
         set: PlainSet<'_>,
     ) -> Result<bool, StoreError> {
-        let stock = self.copies.get_mut(&target.shard);
-        let counters = &mut stock.expect("ownership was judged").counters;
+        let summary = self.copies.get_mut(&target.shard);
+        let counters = &mut summary.expect("ownership was judged").counters;
         let has_resized = set_plainly(rows, target, counters, &mut self.row, set)?;
         if has_resized.is_some() {
             self.wakeup.heat.note(set.key, true);

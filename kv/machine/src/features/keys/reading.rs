@@ -55,7 +55,8 @@ impl Keys {
     /// of its shard, a lock, a deadline or its length.
     pub(crate) fn get_plainly(
         &self,
-        (shards, shard): (&Shards, ShardId),
+        shards: &Shards,
+        shard: ShardId,
         locked: Locked<'_>,
         key: &Bytes,
         row: &[u8],
@@ -75,9 +76,11 @@ impl Keys {
         &self,
         shards: &Shards,
         rows: &Rows,
-        (shard, now_ms): (ShardId, u64),
+        shard: ShardId,
+        now_ms: u64,
         locked: Locked<'_>,
-        (reads, limit): (&[Read], u64),
+        reads: &[Read],
+        limit: u64,
         mut keep: impl FnMut(Reply),
     ) -> Result<Holds, StoreError> {
         let here = match shards.served_for_read(shard) {
@@ -232,7 +235,8 @@ pub(crate) fn presence(
     )))
 }
 
-/// The same with the number of elements, for [`kv_wire::txn::Call::Poll`].
+/// The version, kind and number of elements of the collection that an awaited key holds, for
+/// [`kv_wire::txn::Call::Poll`]. It is a hint, and may be of an older state.
 pub(crate) fn stock(
     shards: &Shards,
     rows: &Rows,

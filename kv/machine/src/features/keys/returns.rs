@@ -135,8 +135,8 @@ impl Returns {
         store(rows, target, name, pops)
     }
 
-    /// Looks at a write whose shards are served here, before it is executed. If it is a return,
-    /// the result is what is executed in its place.
+    /// Examines a write whose shards are served here, before it is executed. If it is a return, the
+    /// result is what is executed in its place.
     pub(crate) fn before(
         &mut self,
         shards: &Shards,

@@ -16,8 +16,8 @@ use raft::store::StoreError;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// A key that expires at a time of day has a deadline in log time too, in case the clocks stop.
-/// From level 4 on that is this much later, so that keys with one time of day vanish together.
+/// A key that expires at a wall-clock time has a deadline in log time too, in case the clocks stop.
+/// From level 4 on that is this much later, so that keys with one wall-clock time vanish together.
 const BEHIND_THE_DATE_MS: u64 = 250;
 
 impl Changes<'_> {
@@ -151,13 +151,14 @@ impl Changes<'_> {
         if touched.now.is_some() {
             return Ok(());
         }
-        let copy = (self.target.shard, self.target.incarnation);
+        let (shard, incarnation) = (self.target.shard, self.target.incarnation);
         let bucket = absence::bucket(client_key(&touched.data));
-        absence::deleted(self.rows, copy, bucket, version)
+        absence::deleted(self.rows, shard, incarnation, bucket, version)
     }
 
     fn store_key(&mut self, touched: Touched) -> Result<(), StoreError> {
-        self.store_deadline(&touched.data, touched.dues())?;
+        let (old_due, new_due) = touched.dues();
+        self.store_deadline(&touched.data, old_due, new_due)?;
         let noticed = touched.noticed();
         let Touched {
             data,
@@ -209,8 +210,8 @@ impl Changes<'_> {
         self.drop_pieces(key, pieces(now.len)..old)
     }
 
-    /// Replaces the rows in the indices of deadlines.
-    fn store_deadline(&mut self, data: &[u8], (before, now): (Due, Due)) -> Result<(), StoreError> {
+    /// Replaces a key's rows in the indices of deadlines: those for `before` by those for `now`.
+    fn store_deadline(&mut self, data: &[u8], before: Due, now: Due) -> Result<(), StoreError> {
         if before == now {
             return Ok(());
         }
@@ -244,7 +245,7 @@ fn count(counters: &mut Counters, key: &[u8], touched: &Touched) {
         counters.remove(bytes as u64, before.deadline.is_some());
     }
     if let Some(now) = &touched.now {
-        let own = if now.is_paged { 0 } else { now.len };
-        counters.add((key.len() + own) as u64, now.deadline.is_some());
+        let value_bytes = if now.is_paged { 0 } else { now.len };
+        counters.add((key.len() + value_bytes) as u64, now.deadline.is_some());
     }
 }

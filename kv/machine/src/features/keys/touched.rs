@@ -66,10 +66,10 @@ impl Value {
                 is_paged: true,
                 ..Value::default()
             },
-            Stored::Collection(kind, collection, own) => Value {
+            Stored::Collection(kind, collection, collection_head) => Value {
                 kind: *kind,
                 collection: *collection,
-                ..Value::new(own.clone(), head.expires())
+                ..Value::new(collection_head.clone(), head.expires())
             },
         }
     }

@@ -4,8 +4,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Keys that share a set. A new one replaces that which was used longest ago.
 const WAYS: usize = 4;
-/// Fewest and most sets. The most take 32 MiB.
-const SETS: (usize, usize) = (256, 1 << 20);
+/// Fewest sets of the table.
+const MIN_SETS: usize = 256;
+/// Most sets of the table. They take 32 MiB.
+const MAX_SETS: usize = 1 << 20;
 /// A count halves when there were so many uses for each place of the table.
 const HALF_LIFE: u64 = 4;
 
@@ -43,10 +45,10 @@ impl Usage {
             return *self = Usage::default();
         };
         if self.sets.is_empty() {
-            self.sets.resize(SETS.0, Default::default());
+            self.sets.resize(MIN_SETS, Default::default());
         }
         // A key is then in two sets, and ages out of the wrong one.
-        while self.sets.len() < (2 * keys as usize / WAYS).min(SETS.1) {
+        while self.sets.len() < (2 * keys as usize / WAYS).min(MAX_SETS) {
             self.sets.extend_from_within(..);
         }
     }
@@ -74,16 +76,16 @@ impl Usage {
     pub(super) fn touch_hash(&mut self, hash: u64) {
         let Some(set) = self.set(hash) else { return };
         let marks = self.sets[set];
-        let own = marks.iter().position(|mark| mark.is_of(hash));
+        let known_way = marks.iter().position(|mark| mark.is_of(hash));
         let oldest = || {
             (0..WAYS)
                 .max_by_key(|way| self.read(marks[*way]).idle)
                 .unwrap_or(0)
         };
-        let count = own
+        let count = known_way
             .map_or(0, |way| self.read(marks[way]).count)
             .saturating_add(1);
-        let way = own.unwrap_or_else(oldest);
+        let way = known_way.unwrap_or_else(oldest);
         self.clock += 1;
         self.sets[set][way] = Mark(self.clock << 24 | u64::from(count) << 16 | hash >> 48);
     }
@@ -91,10 +93,10 @@ impl Usage {
     /// A key that is forgotten has been idle for longest.
     pub(super) fn of(&self, key: &[u8]) -> Use {
         let hash = xxh3_64(key);
-        let own = self
+        let known = self
             .set(hash)
             .and_then(|set| self.sets[set].into_iter().find(|mark| mark.is_of(hash)));
-        own.map_or(
+        known.map_or(
             Use {
                 idle: u64::MAX,
                 count: 0,

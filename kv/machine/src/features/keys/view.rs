@@ -101,7 +101,7 @@ impl<'a> View<'a> {
         self
     }
 
-    /// The earliest log time, and the earliest time of day, at which a key read so far expires:
+    /// The earliest log time, and the earliest wall-clock time, at which a key read so far expires:
     /// until then the replies are valid.
     pub fn deadline(&self) -> Option<Deadline> {
         let is_paused = self.target.now.is_paused();
@@ -129,10 +129,10 @@ impl<'a> View<'a> {
                     log_ms: u64::MAX,
                     unix_ms: Some(at),
                 });
-            for own in living.and_then(Head::expires).into_iter().chain(field) {
-                let all = self.deadline.get_or_insert(own);
-                all.log_ms = all.log_ms.min(own.log_ms);
-                all.unix_ms = [all.unix_ms, own.unix_ms].into_iter().flatten().min();
+            for deadline in living.and_then(Head::expires).into_iter().chain(field) {
+                let all = self.deadline.get_or_insert(deadline);
+                all.log_ms = all.log_ms.min(deadline.log_ms);
+                all.unix_ms = [all.unix_ms, deadline.unix_ms].into_iter().flatten().min();
             }
             self.last = Some((key.clone(), head));
         }

@@ -43,8 +43,8 @@ pub struct Allowance {
 }
 
 impl Allowance {
-    /// Counts the long values that a write has read or made against the writes behind it, from
-    /// level 6 on. Otherwise one entry of short commands such as `COPY` could make gigabytes.
+    /// Counts the long values that a write has read or made against the writes after it, from level
+    /// 6 on. Otherwise one entry of short commands such as `COPY` could make gigabytes.
     pub(crate) fn count_copies(&mut self, level: u32, bytes: usize) {
         if level >= COUNTED_COPIES && bytes > Threshold::StringBlock.usual() {
             self.work += 2 * bytes as u64;

@@ -6,7 +6,7 @@
 //! | rows at the cursor | what a step does with them |
 //! |---|---|
 //! | `6b`, old keys | writes their new rows under `6c`, and the pieces of long values |
-//! | `6c` | moves them to `6b`, which is empty by then and lies behind the cursor |
+//! | `6c` | moves them to `6b`, which is empty by then, and which the cursor has passed |
 //! | pieces, sessions | passes them |
 //! | of an Arriving shard | deletes them: the move starts again, in the new order of keys |
 //! | of a copy that was handed off | passes them: a sweep deletes rows of any kind |
@@ -89,11 +89,11 @@ pub(crate) fn convert_some(
             return reach_level_2(shards, keys, rows, at);
         };
         let kind = first.get(COPY_LEN).filter(|kind| **kind < u8::MAX);
-        let (Some(copy), Some(&kind)) = (keys::copy_of(&first), kind) else {
+        let (Some((shard, incarnation)), Some(&kind)) = (keys::copy_of(&first), kind) else {
             return Err(rows.damaged(format_args!("a row of no known kind: {first:02x?}")));
         };
         let end = [&first[..COPY_LEN], &[kind + 1]].concat();
-        let action = action(shards, copy, kind);
+        let action = action(shards, shard, incarnation, kind);
         if action == Action::Pass {
             rows_left -= 1;
             bytes_left = bytes_left.saturating_sub(first.len() + value.len());
@@ -107,7 +107,7 @@ pub(crate) fn convert_some(
             // No lookups: beside a value of megabytes, each would read that again.
             rows.known(&row, Some(value.clone())).remove();
             match action {
-                Action::Stage => stage(rows, copy, &row[COPY_LEN + 1..], value, at.index),
+                Action::Stage => stage(rows, shard, incarnation, &row[COPY_LEN + 1..], value, at.index),
                 Action::Unstage => {
                     let row = [&row[..COPY_LEN], &[DATA], &row[COPY_LEN + 1..]].concat();
                     rows.known(&row, None).set(value);
@@ -124,7 +124,7 @@ pub(crate) fn convert_some(
     )
 }
 
-fn action(shards: &Shards, (shard, incarnation): (ShardId, ConfigNum), kind: u8) -> Action {
+fn action(shards: &Shards, shard: ShardId, incarnation: ConfigNum, kind: u8) -> Action {
     let row = shards.get(shard);
     match (row.filter(|row| row.incarnation == incarnation), kind) {
         (None, _) => Action::Pass,
@@ -161,7 +161,8 @@ fn reach_level_2(
 /// Writes the new rows of a key, with the version `change`.
 fn stage(
     rows: &mut Rows,
-    (shard, incarnation): (ShardId, ConfigNum),
+    shard: ShardId,
+    incarnation: ConfigNum,
     key: &[u8],
     value: Bytes,
     change: u64,

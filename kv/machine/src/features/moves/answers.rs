@@ -17,13 +17,13 @@ impl Moves {
     pub(crate) fn pending_work(&self, shards: &Shards, tombstones: &Tombstones) -> PendingWork {
         let row = |shard| shards.get(shard);
         let arriving = self.moving.first(true).filter_map(|(shard, from)| {
-            let ShardRow { cursor, rounds, .. } = row(shard)?;
+            let ShardRow { cursor, rounds: copy_passes, .. } = row(shard)?;
             Some(Arrival {
                 shard,
                 from,
                 cursor: cursor.clone(),
-                attempt: rounds.attempt,
-                round: rounds.round,
+                attempt: copy_passes.attempt,
+                round: copy_passes.round,
             })
         });
         let leaving = self.moving.first(false).filter_map(|(shard, to)| {
@@ -68,7 +68,7 @@ impl Moves {
     }
 }
 
-/// Whether a shard has transactions, collections or databases. Only rounds carry those.
+/// Whether a shard has transactions, collections or databases. Only copy passes transfer those.
 pub(crate) fn needs_rounds(
     txns: &Transactions,
     rows: &Rows,
@@ -118,15 +118,15 @@ pub(crate) fn asked_for(
     leaving_to(shards, shard, num, by).ok_or(PullReply::Foreign)
 }
 
-/// The shards that arrive in rounds, at a log time.
+/// The shards that arrive in copy passes, at a log time.
 pub(crate) fn arrivals(shards: &Shards, now_ms: u64) -> Vec<Arriving> {
     let arriving = |(shard, here): (&ShardId, &ShardRow)| {
-        let rounds = here.rounds;
-        (here.state == ShardState::Arriving && rounds.attempt > 0).then(|| Arriving {
+        let copy_passes = here.rounds;
+        (here.state == ShardState::Arriving && copy_passes.attempt > 0).then(|| Arriving {
             shard: *shard,
-            round: rounds.round,
-            received: rounds.received,
-            elapsed_ms: now_ms.saturating_sub(rounds.began_ms),
+            round: copy_passes.round,
+            received: copy_passes.received,
+            elapsed_ms: now_ms.saturating_sub(copy_passes.began_ms),
         })
     };
     shards.iter().filter_map(arriving).collect()

@@ -23,8 +23,8 @@ pub(crate) fn keep(
     drop_journal(apply.shards, apply.tombstones, apply.rows, shard)?;
     let here = apply.shards.row_mut(shard);
     *here = here.served();
-    let own = apply.shards.group();
-    apply.shards.put_holder(apply.rows, shard, own)?;
+    let own_group = apply.shards.group();
+    apply.shards.put_holder(apply.rows, shard, own_group)?;
     Ok(Ack::Done)
 }
 

@@ -199,7 +199,7 @@ fn judge(
     })
 }
 
-/// Carries out what a configuration changes about a shard.
+/// Executes what a configuration changes about a shard.
 pub(crate) fn change(
     apply: &mut Apply<'_>,
     shard: ShardId,
@@ -216,7 +216,7 @@ pub(crate) fn change(
                 _ => ShardRow::serving(num),
             };
             if row.accepts() && apply.shards.level() >= ABSENT_VERSIONS {
-                absence::deleted(apply.rows, (shard, num), absence::ALL_KEYS, 0)?;
+                absence::deleted(apply.rows, shard, num, absence::ALL_KEYS, 0)?;
             }
             apply.shards.insert(shard, row);
             apply

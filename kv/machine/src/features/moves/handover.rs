@@ -66,14 +66,14 @@ pub(crate) fn install(
     if level >= ABSENT_VERSIONS {
         apply.keys.counters_mut(shard).more.created = here.changes;
         // From a group of level 2 no deletions arrive: any key may have been deleted there.
-        let (copy, all) = ((shard, incarnation), absence::ALL_KEYS);
+        let all = absence::ALL_KEYS;
         if chunk.next.is_none()
             && apply
                 .rows
                 .get(&keys::deletions(shard, incarnation, all))?
                 .is_none()
         {
-            absence::deleted(apply.rows, copy, all, here.changes)?;
+            absence::deleted(apply.rows, shard, incarnation, all, here.changes)?;
         }
     }
     apply.keys.put_counters(apply.rows, shard)?;

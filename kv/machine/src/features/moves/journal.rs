@@ -1,4 +1,4 @@
-//! The old owner's journal: which rows have changed in which round.
+//! The old owner's journal: which rows have changed in which copy pass.
 
 use super::Moves;
 use crate::features::keys::Keys;
@@ -17,23 +17,23 @@ use raft::LogPosition;
 use raft::store::{Key, Rows, StoreError};
 use std::collections::BTreeSet;
 
-/// Ends a round, if it is the one that takes the changes.
+/// Ends a copy pass, if it is the one that takes the changes.
 pub(crate) fn turn(shards: &mut Shards, at: LogPosition, turn: Turn) -> Result<Ack, StoreError> {
     let Some(here) = shards.fenced(turn.shard, turn.num, ShardState::Leaving) else {
         return refused("not leaving in this configuration");
     };
-    let rounds = &mut here.rounds;
-    if here.frozen || (rounds.attempt, rounds.round) != (turn.attempt, turn.round) {
+    let copy_passes = &mut here.rounds;
+    if here.frozen || (copy_passes.attempt, copy_passes.round) != (turn.attempt, turn.round) {
         return refused("the round has ended");
     }
     match (turn.round, turn.last) {
-        (0, false) if rounds.attempt < MAX_ATTEMPTS => {
-            rounds.attempt += 1;
-            rounds.round = 1;
+        (0, false) if copy_passes.attempt < MAX_ATTEMPTS => {
+            copy_passes.attempt += 1;
+            copy_passes.round = 1;
         }
         (1..MAX_ROUNDS, false) => {
             world::mark!("round: a further one");
-            rounds.round += 1;
+            copy_passes.round += 1;
         }
         (1.., true) => {
             world::mark!("round: frozen for the last");
@@ -60,8 +60,8 @@ impl Moves {
             .collect();
         for shard in touched {
             if let Some(here) = shards.get(shard).filter(|here| here.has_journal()) {
-                let copy = (shard, here.generation());
-                self.journal(shards, keys, tombstones, rows, copy, changed)?;
+                let generation = here.generation();
+                self.journal(shards, keys, tombstones, rows, shard, generation, changed)?;
             }
         }
         Ok(())
@@ -74,7 +74,8 @@ impl Moves {
         keys: &Keys,
         tombstones: &mut Tombstones,
         rows: &mut Rows,
-        (shard, generation): (ShardId, u64),
+        shard: ShardId,
+        generation: u64,
         changed: &BTreeSet<Key>,
     ) -> Result<(), StoreError> {
         let here = &shards[shard];

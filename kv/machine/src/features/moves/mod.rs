@@ -36,11 +36,11 @@ pub(crate) struct Moves {
 }
 
 impl Moves {
-    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Moves {
+    pub(crate) fn new(shared: Arc<MemberShared>) -> Moves {
         Moves {
             moving: Moving::default(),
             chunk_bytes: CHUNK_BYTES,
-            wakeup,
+            wakeup: shared,
         }
     }
 

@@ -33,8 +33,8 @@ impl Moving {
             && let (ShardState::Arriving | ShardState::Leaving, Some(peer)) = (row.state, row.peer)
         {
             let arrives = row.state == ShardState::Arriving;
-            let lane = self.lanes.entry(Lane { arrives, peer }).or_default();
-            lane.insert((!row.frozen, shard));
+            let queue = self.lanes.entry(Lane { arrives, peer }).or_default();
+            queue.insert((!row.frozen, shard));
         }
     }
 
@@ -47,13 +47,13 @@ impl Moving {
     /// with that group.
     pub(super) fn first(&self, arrives: bool) -> impl Iterator<Item = (ShardId, GroupId)> {
         let mut first = Vec::new();
-        for (lane, shards) in self
+        for (queue_key, shards) in self
             .lanes
             .iter()
-            .filter(|(lane, _)| lane.arrives == arrives)
+            .filter(|(queue_key, _)| queue_key.arrives == arrives)
         {
             let shards = shards.iter().take(PENDING_WORK_ENTRIES);
-            first.extend(shards.map(|place| (*place, lane.peer)));
+            first.extend(shards.map(|place| (*place, queue_key.peer)));
         }
         first.sort_unstable();
         first.into_iter().map(|((_, shard), peer)| (shard, peer))

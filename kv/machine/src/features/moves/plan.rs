@@ -128,14 +128,15 @@ pub fn missing(pending_work: &PendingWork, newest: ConfigNum) -> Option<Vec<Comm
 /// The commands that follow from the cancellations of configuration `num`, for a group with these
 /// copies. One that `is_catching_up` may have frozen a shard without knowing it.
 pub fn cancelling(
-    (group, num): (GroupId, ConfigNum),
+    group: GroupId,
+    num: ConfigNum,
     copies: &[ShardStatus],
-    fates: &Fates,
+    outcomes: &Fates,
     is_catching_up: bool,
 ) -> Vec<Command> {
     let command = |copy: &ShardStatus| {
-        let (shard, source) = (copy.shard, fates.sources.get(&copy.shard).copied());
-        let cancel = fates.cancels.get(&shard).filter(|cancel| match copy.state {
+        let (shard, source) = (copy.shard, outcomes.sources.get(&copy.shard).copied());
+        let cancel = outcomes.cancels.get(&shard).filter(|cancel| match copy.state {
             ShardState::Leaving if cancel.keeper != group || copy.frozen => false,
             ShardState::Leaving => cancel.is_kept || !is_catching_up,
             ShardState::Arriving => cancel.is_kept,
@@ -196,7 +197,8 @@ pub fn cursor(pending_work: &PendingWork, shard: ShardId, num: ConfigNum) -> Opt
     position(pending_work, shard, num).map(|position| position.cursor)
 }
 
-/// The same, with attempt and round.
+/// The first missing row of a shard, with its attempt and its copy pass. `None`: the shard is not
+/// arriving in this configuration, or not any more.
 pub fn position(pending_work: &PendingWork, shard: ShardId, num: ConfigNum) -> Option<Position> {
     let arrival = pending_work.arriving.iter().find(|a| a.shard == shard)?;
     (pending_work.config == num).then(|| Position {
@@ -207,7 +209,7 @@ pub fn position(pending_work: &PendingWork, shard: ShardId, num: ConfigNum) -> O
 }
 
 /// The request with which a group of this level asks for rows. A copy that has begun goes on in the
-/// same way: in rounds, or in the chunks of a frozen copy, as at level 2.
+/// same way: in copy passes, or in the chunks of a frozen copy, as at level 2.
 pub fn request(shard: ShardId, from: Position, level: u32) -> MoveRequest {
     if level > BASELINE && (from.attempt > 0 || from == Position::default()) {
         return MoveRequest::CopyAt { shard, from, level };
@@ -232,7 +234,7 @@ pub fn next_position(command: &Command) -> Option<Position> {
 }
 
 /// Whether the rows at a position may be asked for before those in front of it are committed. The
-/// first request of a round may freeze the shard, so that waits.
+/// first request of a copy pass may freeze the shard, so that waits.
 pub fn may_ask_early(position: &Position) -> bool {
     !position.cursor.key.is_empty()
 }

@@ -1,4 +1,4 @@
-//! The new owner applies the rows of the rounds, in their order.
+//! The new owner applies the rows of the copy passes, in their order.
 
 use crate::features::apply::Apply;
 use crate::features::tombstones::{SWEEP_BYTES, SWEEP_ROWS};
@@ -105,7 +105,7 @@ pub(super) fn complete(
     let (incarnation, all) = (here.incarnation, absence::ALL_KEYS);
     let flushes = apply.rows.get(&keys::deletions(shard, incarnation, all))?;
     if flushes.is_none() {
-        absence::deleted(apply.rows, (shard, incarnation), all, changes)?;
+        absence::deleted(apply.rows, shard, incarnation, all, changes)?;
     }
     *here = here.served();
     apply.keys.put_counters(apply.rows, shard)?;

@@ -1,4 +1,4 @@
-//! What is left of a shard whose last rounds were lost with the majority of its new owner.
+//! What is left of a shard whose last copy passes were lost with the majority of its new owner.
 //!
 //! The rows of such a copy are of different moments. A key in one row is one that existed. The rows
 //! of a long value, a large collection, a session, a transaction or a feed may not fit together,
@@ -58,7 +58,7 @@ pub(crate) fn salvage(
         })?;
     }
     feed::discard(apply.rows, shard, incarnation);
-    absence::deleted(apply.rows, (shard, incarnation), absence::ALL_KEYS, changes)?;
+    absence::deleted(apply.rows, shard, incarnation, absence::ALL_KEYS, changes)?;
     complete(apply, txns, shard, changes)?;
     apply
         .sessions

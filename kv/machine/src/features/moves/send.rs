@@ -1,4 +1,4 @@
-//! The old owner reads the rows of a round, and decides when a round is the last.
+//! The old owner reads the rows of a copy pass, and decides when a pass is the last.
 
 use super::Moves;
 use crate::features::shards::Shards;
@@ -17,7 +17,8 @@ use kv_redis::level::COPY_PASSES;
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 
-/// Rows of a round, and the first one that follows them in it.
+/// Rows of a copy pass, each with its value or `None` if it is deleted, and the cursor of the rest
+/// of the pass, if there is any.
 type Found = (Vec<(Bytes, Option<Bytes>)>, Option<Cursor>);
 
 fn behind(row: &[u8]) -> Cursor {
@@ -46,45 +47,45 @@ impl Moves {
             return Ok(PullReply::NoRounds);
         }
         let CopyPasses {
-            attempt, mut round, ..
+            attempt, round: mut pass, ..
         } = row.rounds;
         let is_beyond = feed::is_beyond(rows, shard, row.incarnation, level)?;
         if is_beyond && !row.frozen || chunk::is_beyond(rows, shard, row, shards.level(), level)? {
             return Ok(PullReply::NotYet);
         }
         if row.frozen && (is_beyond || asked.attempt == FROZEN_FIRST) {
-            round = 0;
+            pass = 0;
         }
-        let present = match (round, row.frozen) {
+        let present = match (pass, row.frozen) {
             (0, true) => Some(FROZEN_FIRST),
             (0, false) => None,
             _ => Some(attempt),
         };
-        let from = match present == Some(asked.attempt) && asked.round <= round {
+        let from = match present == Some(asked.attempt) && asked.round <= pass {
             true => asked.clone(),
             false => Position::start(present.unwrap_or(attempt), 0),
         };
         let (found, rest) = match from.round {
-            0 => self.all_rows(rows, (shard, row, level), &from.cursor)?,
+            0 => self.all_rows(rows, shard, row, level, &from.cursor)?,
             _ => self.changed_rows(shards, rows, shard, row, &from)?,
         };
-        if from.round == round && !row.frozen {
+        if from.round == pass && !row.frozen {
             // The shard is frozen when one delta has all that is missing.
             let is_short = rest.is_none();
-            return Ok(match round {
+            return Ok(match pass {
                 0 if is_short || attempt >= MAX_ATTEMPTS => PullReply::Freeze,
                 _ => PullReply::Turn(Turn {
                     shard,
                     num: shards.config(),
                     attempt,
-                    round,
-                    last: is_short || round >= MAX_ROUNDS,
+                    round: pass,
+                    last: is_short || pass >= MAX_ROUNDS,
                 }),
             });
         }
         let next = match rest {
             Some(cursor) => Next::At(Position { cursor, ..from }),
-            None if from.round < round => Next::At(Position::start(from.attempt, from.round + 1)),
+            None if from.round < pass => Next::At(Position::start(from.attempt, from.round + 1)),
             None => Next::End {
                 changes: row.changes,
                 // A script that holds keys may have shown any moment of that millisecond.
@@ -102,23 +103,27 @@ impl Moves {
         }))
     }
 
-    /// Rows of round 0.
+    /// Rows of copy pass 0, which sends all rows of the shard.
     fn all_rows(
         &self,
         rows: &Rows,
-        copy @ (shard, row, _): (ShardId, &ShardRow, u32),
+        shard: ShardId,
+        row: &ShardRow,
+        level: u32,
         from: &Cursor,
     ) -> Result<Found, StoreError> {
         let found = sent_rows(
             rows,
-            copy,
+            shard,
+            row,
+            level,
             &from.key,
             Threshold::ChunkRows.get(),
             self.chunk_bytes,
         )?;
         let mut rest = found.last().map(|(key, _)| behind(&key[COPY_LEN..]));
         if let Some(next) = &rest
-            && sent_rows(rows, copy, &next.key, 1, 1)?.is_empty()
+            && sent_rows(rows, shard, row, level, &next.key, 1, 1)?.is_empty()
         {
             rest = None;
         }
@@ -128,7 +133,7 @@ impl Moves {
         Ok((copied.collect(), rest))
     }
 
-    /// Rows of a later round, as they are now.
+    /// Rows of a later copy pass, as they are now.
     fn changed_rows(
         &self,
         shards: &Shards,
@@ -153,12 +158,11 @@ impl Moves {
                 return Err(rows.damaged(format_args!("the journal of a move has {note:02x?}")));
             };
             let value = rows.get(&[&prefix[..], &key].concat())?;
-            let changed = (key, value);
-            bytes += row_bytes(&changed);
+            bytes += row_bytes(&key, value.as_ref());
             if bytes > self.chunk_bytes && !found.is_empty() {
                 break;
             }
-            found.push(changed);
+            found.push((key, value));
         }
         let mut rest = found.last().map(|(key, _)| behind(key));
         if let Some(next) = &rest

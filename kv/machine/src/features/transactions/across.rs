@@ -49,41 +49,41 @@ fn compute(
     allowance: &mut Allowance,
 ) -> Result<(Vec<Outcome>, Parts), Failure> {
     check_keys(claims.values().flat_map(|claim| claim.keys.keys())).map_err(Failure::TooLarge)?;
-    let (mut scratch, mut left) = (Workspace::new(apply.shards.level()), MAX_FOUND_BYTES as u64);
+    let (mut workspace, mut left) = (Workspace::new(apply.shards.level()), MAX_FOUND_BYTES as u64);
     let block = Threshold::StringBlock.get();
     for (shard, claim) in claims {
         let target = apply.target(*shard);
-        let mut look = look_to_change(
+        let mut shard_read = look_to_change(
             apply,
             target,
             claim,
-            if scratch.is_whole { left } else { 0 },
+            if workspace.is_whole { left } else { 0 },
             &mut left,
         )?;
         // A long string is read in blocks.
-        for ((key, needed), found) in claim.keys.iter().zip(&mut look.found) {
-            let is_short = found.kind != Kind::String || found.len <= block as u64;
-            if *needed && is_short && found.exists() && found.value.is_none() && !scratch.is_whole {
-                found.value = View::of(apply.rows, target).get(key)?;
+        for ((key, needed), state) in claim.keys.iter().zip(&mut shard_read.found) {
+            let is_short = state.kind != Kind::String || state.len <= block as u64;
+            if *needed && is_short && state.exists() && state.value.is_none() && !workspace.is_whole {
+                state.value = View::of(apply.rows, target).get(key)?;
             }
         }
-        scratch.add(*shard, claim, look);
+        workspace.add(*shard, claim, shard_read);
     }
     let light = Threshold::LightWork.get() as u64;
     loop {
-        let mut run = scratch.clone();
-        run.work = light.saturating_sub(allowance.work).max(1);
-        let outcomes = run.run(ops);
-        allowance.work = light - run.work;
-        let lacking = match run.lack() {
+        let mut execution = workspace.clone();
+        execution.work = light.saturating_sub(allowance.work).max(1);
+        let outcomes = execution.run(ops);
+        allowance.work = light - execution.work;
+        let missing = match execution.lack() {
             Some(MissingData::Pages(pages))
-                if run.work > ROW_WORK * run.count_lacking_pages() as u64 =>
+                if execution.work > ROW_WORK * execution.count_lacking_pages() as u64 =>
             {
                 pages
             }
             None => {
-                allowance.count_copies(apply.shards.level(), run.spent);
-                let (outcomes, parts) = (allowance.judge(outcomes), run.into_parts());
+                allowance.count_copies(apply.shards.level(), execution.spent);
+                let (outcomes, parts) = (allowance.judge(outcomes), execution.into_parts());
                 return match is_heavy(&outcomes) || parts.values().any(|part| part.check().is_err())
                 {
                     true => Err(Failure::heavy()),
@@ -93,17 +93,17 @@ fn compute(
             Some(_) => return Err(Failure::heavy()),
         };
         // Commands on strings count no work of their own, and run again too.
-        allowance.work += RERUN_WORK + 256 * (scratch.found().count() + 4 * run.spent) as u64;
-        for (shard, asked) in lacking {
+        allowance.work += RERUN_WORK + 256 * (workspace.found().count() + 4 * execution.spent) as u64;
+        for (shard, asked) in missing {
             let (mut view, mut pages) = (View::of(apply.rows, apply.target(shard)), Vec::new());
             for &number in &asked.numbers {
-                let page = match scratch.has_blocks(&asked.key) {
+                let page = match workspace.has_blocks(&asked.key) {
                     true => view.block(&asked.key, None, number, block)?,
                     false => view.page(&asked.key, number)?,
                 };
                 pages.extend(page.map(|page| (number, page)));
             }
-            scratch.supply(&asked, pages);
+            workspace.supply(&asked, pages);
         }
     }
 }

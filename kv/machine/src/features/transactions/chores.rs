@@ -17,9 +17,10 @@ use std::collections::BTreeMap;
 const SILENCE_MS: u64 = 2000;
 /// It is aborted this long after its beginning.
 const MAX_AGE_MS: u64 = 30_000;
-/// The same for one that is prolonged, however often that is.
+/// A prolonged transaction is aborted this long after its beginning, however often it is prolonged,
+/// milliseconds.
 const LONGEST_MS: u64 = 600_000;
-/// The home is asked about a lock of this age.
+/// A shard asks the primary shard about a lock that has reached this age, milliseconds.
 const DOUBT_MS: u64 = 1000;
 
 impl Transactions {
@@ -67,7 +68,7 @@ impl Transactions {
                 && shards.serves(shard)
                 && self
                     .fate(shard, id)
-                    .is_none_or(|fate| fate == KnownOutcome::Open)
+                    .is_none_or(|outcome| outcome == KnownOutcome::Open)
                 && !self.tables.get(&shard).is_some_and(has_record)
             {
                 world::mark!("txn: a shard asks about an old lock");
@@ -78,7 +79,7 @@ impl Transactions {
     }
 
     /// See [`Query::Remains`](crate::formats::query::Query::Remains). Light shards share an entry:
-    /// those with at most half a slice, perhaps behind an empty one.
+    /// those with at most half a slice, perhaps after an empty one.
     pub(crate) fn remains(&self, shards: &Shards, id: TxnId) -> Vec<Vec<ShardId>> {
         let (mut all, mut light) = (Vec::new(), Vec::new());
         let slice = Threshold::SliceBytes.get();
@@ -119,14 +120,15 @@ impl Transactions {
         backlog
     }
 
-    /// The changes of a committed transaction outside its home.
+    /// The changes of a committed transaction that its record keeps for other shards than the
+    /// primary one. `None`: it has no committed record here.
     pub(crate) fn parts(&self, id: TxnId) -> Option<Parts> {
         let record = self.tables.get(&id.primary)?.records.get(&id)?;
         record.committed.as_ref().map(|(parts, _)| parts.clone())
     }
 
     /// The locks and committed records of all complete copies, and the slices that may take effect,
-    /// at a log time and a time of day.
+    /// at a log time and a wall-clock time.
     pub(crate) fn unfinished(
         &self,
         shards: &Shards,

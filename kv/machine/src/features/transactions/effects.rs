@@ -1,4 +1,5 @@
-//! Commits what scripts have done on a copy, if their keys are as they were. It takes no locks.
+//! Commits the effects of scripts that were executed optimistically in a workspace, if no key of
+//! their read set has changed since. It takes no locks.
 
 use super::Transactions;
 use super::values::{Audiences, look_at_key, replaced_bytes, store_part};
@@ -26,8 +27,8 @@ impl Transactions {
         effects: &Effects,
     ) -> Result<ShareResult, StoreError> {
         let stopped = |obstacle| Ok((Vec::new(), Some(obstacle)));
-        let found = match self.find_again(apply, effects)? {
-            Ok(found) => found,
+        let states = match self.find_again(apply, effects)? {
+            Ok(states) => states,
             Err(obstacle) => return stopped(obstacle),
         };
         if !effects
@@ -69,7 +70,7 @@ impl Transactions {
             let target = apply.target(shard);
             let version = target.change;
             let id = *first.get_or_insert(TransactionId { shard, version });
-            let part = with_exact_deadlines(part, effects, &found);
+            let part = with_exact_deadlines(part, effects, &states);
             let total = apply.shards.total();
             let holds =
                 |key: &Bytes| effects.place_of(key).is_some() && slot::shard(key, total) == shard;
@@ -92,24 +93,24 @@ impl Transactions {
                 return Ok(Err(obstacle));
             }
             let audiences = Audiences::new(apply.feeds, &apply.keys.returns, shard);
-            let (hearers, target) = (audiences.hearers, apply.target(shard));
+            let (subscribers, target) = (audiences.hearers, apply.target(shard));
             let mut view = View::of(apply.rows, target);
-            let looked = look_at_key(&mut view, audiences, &seen.key, None)
-                .and_then(|found| Ok((found, view.has_expired_fields(&seen.key)?)));
-            let found = match looked {
+            let key_read = look_at_key(&mut view, audiences, &seen.key, None)
+                .and_then(|state| Ok((state, view.has_expired_fields(&seen.key)?)));
+            let state = match key_read {
                 Ok((_, true)) => return Ok(Err(Obstacle::Changed)),
-                Ok((found, false)) => found,
+                Ok((state, false)) => state,
                 Err(failure) => return failure.limit().map(|_| Err(Obstacle::Crowded)),
             };
-            if found.version != seen.version
-                || (found.audience.at_any_level(), hearers.classes())
+            if state.version != seen.version
+                || (state.audience.at_any_level(), subscribers.classes())
                     != (seen.audience, seen.classes)
             {
                 world::mark!("script: a key has changed since the leader ran it");
                 return Ok(Err(Obstacle::Changed));
             }
-            bytes += replaced_bytes(&found) as usize;
-            all.push(found);
+            bytes += replaced_bytes(&state) as usize;
+            all.push(state);
         }
         // Changing a key reads its old value.
         Ok((bytes <= MAX_FOUND_BYTES)
@@ -122,13 +123,13 @@ impl Transactions {
 fn with_exact_deadlines<'a>(
     part: &'a Part,
     effects: &Effects,
-    found: &[KeyState],
+    states: &[KeyState],
 ) -> Cow<'a, Part> {
     let mut exact = Cow::Borrowed(part);
     for (number, (key, change)) in part.changes.iter().enumerate() {
         if let Some(place) = effects.place_of(key)
             && change.expires() == effects.seen[place].kept
-            && let Some(left) = found[place].expires
+            && let Some(left) = states[place].expires
             && let Some(expires) = exact.to_mut().changes[number].1.expires_mut()
         {
             *expires = left;

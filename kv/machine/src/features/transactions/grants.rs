@@ -63,11 +63,11 @@ impl Grants {
         self.held.values().flatten()
     }
 
-    /// The same for one shard.
+    /// The grants in one shard, in the order of their transactions.
     pub(super) fn of(&self, shard: ShardId) -> impl Iterator<Item = &Grant> {
         let all = (self.holders(shard).1 > 0).then(|| self.held.values());
-        let own = move |grants| VecDeque::get(grants, place(grants, shard).ok()?);
-        all.into_iter().flatten().filter_map(own)
+        let in_shard = move |grants| VecDeque::get(grants, place(grants, shard).ok()?);
+        all.into_iter().flatten().filter_map(in_shard)
     }
 
     /// Locks a key that is free, and above those that its transaction holds in the shard.

@@ -49,12 +49,12 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
-    pub(crate) fn new(wakeup: Arc<MemberShared>) -> Transactions {
+    pub(crate) fn new(shared: Arc<MemberShared>) -> Transactions {
         Transactions {
             tables: ByShard::default(),
             totals: Counts::default(),
             grants: Grants::default(),
-            wakeup,
+            wakeup: shared,
         }
     }
 
@@ -102,7 +102,7 @@ impl Transactions {
         }
     }
 
-    /// Whether the totals and the line agree with the tables and the grants.
+    /// Whether the totals and the lock queue agree with the tables and the grants.
     pub(crate) fn add_up(&self) -> bool {
         let sum =
             |of: fn(&Table) -> usize| self.tables.iter().map(|(_, one)| of(one)).sum::<usize>();
@@ -167,7 +167,7 @@ impl Transactions {
             .then_some(Obstacle::Locked(shard))
     }
 
-    /// The keys that a scan or a count waits for, in the served shards that it looks at.
+    /// The keys that a scan or a count waits for, in the served shards that it reads.
     pub(crate) fn locked_for(&self, shards: &Shards, query: &Query) -> Vec<Bytes> {
         let (range, database) = match *query {
             Query::Scan { shard, .. } => (shard..=shard, Some(0)),
@@ -226,8 +226,8 @@ impl Transactions {
         let served = tables.filter(|(shard, _)| shards.serves(**shard));
         let large = served.flat_map(|(_, table)| table.last_keys(only));
         let all = grants.into_iter().flat_map(|of| &of.keys).chain(large);
-        let own = all.filter(|key| only.is_none_or(|only| only == database::of(key)));
-        own.cloned().collect()
+        let in_database = all.filter(|key| only.is_none_or(|only| only == database::of(key)));
+        in_database.cloned().collect()
     }
 
     /// The lock that a transaction has in a shard.
@@ -236,12 +236,14 @@ impl Transactions {
         small.or_else(|| self.tables.get(&shard)?.locks.get(&id).copied())
     }
 
-    /// Frees the keys of a small transaction in a shard that is here. The line is not told.
+    /// Frees the keys of a small transaction in a shard that is here, and returns them. The caller
+    /// must tell the lock queue.
     fn unlock(
         &mut self,
         shards: &Shards,
         rows: &mut Rows,
-        (shard, id): (ShardId, TxnId),
+        shard: ShardId,
+        id: TxnId,
     ) -> Result<SmallVec<Bytes, 1>, StoreError> {
         let Some(Grant { keys, .. }) = self.grants.remove(shard, id) else {
             return Ok(SmallVec::new());

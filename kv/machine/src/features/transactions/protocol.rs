@@ -1,4 +1,5 @@
-//! The steps and notices of a transaction: it locks keys, is decided in its home, and finishes.
+//! The steps and notices of a transaction: it locks keys, is decided in its primary shard, and
+//! finishes.
 
 use super::Transactions;
 use super::grants::weight;
@@ -16,7 +17,7 @@ use kv_wire::read_only::{READ_ONLY, refuses_part};
 use kv_wire::step::{LockOwner, Obstacle, StepReply};
 use kv_wire::txn::slices::AT_ONCE;
 use kv_wire::txn::{
-    AddressedNotice, Claim, Claims, Fact, Notice, Part, Parts, TxnId, check_recorded,
+    Claim, Claims, Fact, Notice, Part, Parts, TxnId, check_recorded,
 };
 use raft::store::{Rows, StoreError};
 
@@ -25,13 +26,14 @@ pub const MAX_RECORDS: usize = Threshold::Records.usual();
 /// Most bytes of the locks and records of a group. Shards that arrive may bring more.
 pub const MAX_BYTES: usize = 32 << 20;
 
-/// The shards of a step's looks share this many times the room of one.
+/// The shard reads of a step that locks several shards share this many times the bytes of values
+/// that a single shard read may return. Each gets at least as many as a single one.
 const ROOM_OF_ALL: usize = 16;
 
 /// Where a commit changes keys at once.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Commit {
-    /// In the home.
+    /// Only in the primary shard.
     AtHome,
     /// In all shards that are served here. Unless it `adds` data, it may exceed the quota a little.
     InGroup { adds: bool },
@@ -70,21 +72,21 @@ impl Transactions {
     pub(crate) fn begin_txn(
         &mut self,
         apply: &mut Apply<'_>,
-        home: ShardId,
+        primary: ShardId,
         secret: u64,
         claim: &Claim,
     ) -> Result<StepReply, StoreError> {
         if !self.has_room_for_a_record() {
             return Ok(StepReply::Stopped(Obstacle::Crowded));
         }
-        let target = apply.target(home);
+        let target = apply.target(primary);
         let (version, now_ms) = (target.change, target.now.log_ms);
         let id = TxnId {
-            primary: home,
+            primary,
             version,
             secret,
         };
-        let answer = self.lock_keys(apply, home, id, claim)?;
+        let answer = self.lock_keys(apply, primary, id, claim)?;
         if matches!(answer, StepReply::Granted(..)) {
             self.open(apply.shards, apply.rows, id, now_ms)?;
         }
@@ -105,26 +107,27 @@ impl Transactions {
         self.take_locks(apply, shard, id, claim)
     }
 
-    /// Locks the keys of several shards, or of none. The session's shard is `home`.
+    /// Locks the keys of several shards, or of none. `session_shard` must be among them, and
+    /// becomes the primary shard if the step begins the transaction.
     pub(crate) fn lock_all(
         &mut self,
         apply: &mut Apply<'_>,
-        home: ShardId,
+        session_shard: ShardId,
         locker: LockOwner,
         claims: &Claims,
     ) -> Result<StepReply, StoreError> {
-        if !claims.contains_key(&home) {
-            return Ok(StepReply::Invalid(format!("expected keys of shard {home}")));
+        if !claims.contains_key(&session_shard) {
+            return Ok(StepReply::Invalid(format!("expected keys of shard {session_shard}")));
         } else if !claims.keys().all(|shard| apply.shards.serves(*shard)) {
             return Ok(StepReply::Stopped(Obstacle::Split));
         }
-        let first = apply.target(home);
+        let first = apply.target(session_shard);
         let id = match locker {
             LockOwner::Lock(id) | LockOwner::Widen(id) => id,
             LockOwner::Begin(secret) if self.has_room_for_a_record() => {
                 let version = first.change;
                 TxnId {
-                    primary: home,
+                    primary: session_shard,
                     version,
                     secret,
                 }
@@ -135,10 +138,10 @@ impl Transactions {
             return Ok(StepReply::Stopped(Obstacle::Crowded));
         }
         let room = Threshold::ShortValues.get() * ROOM_OF_ALL.div_ceil(claims.len());
-        let mut looks = Vec::with_capacity(claims.len());
+        let mut shard_reads = Vec::with_capacity(claims.len());
         for (shard, claim) in claims {
             match self.judge_claim(apply, *shard, id, claim, room)? {
-                StepReply::Granted(_, look) => looks.push((*shard, look)),
+                StepReply::Granted(_, shard_read) => shard_reads.push((*shard, shard_read)),
                 refusal => return Ok(refusal),
             }
         }
@@ -148,7 +151,7 @@ impl Transactions {
         if matches!(locker, LockOwner::Begin(_)) {
             self.open(apply.shards, apply.rows, id, first.now.log_ms)?;
         }
-        Ok(StepReply::GrantedAll(id, looks.into_iter().collect()))
+        Ok(StepReply::GrantedAll(id, shard_reads.into_iter().collect()))
     }
 
     /// Locks all keys of a claim, or none, in the place of those that the transaction holds in the
@@ -206,7 +209,7 @@ impl Transactions {
         }
         let mut left = MAX_FOUND_BYTES as u64;
         match look_to_change(apply, target, claim, room as u64, &mut left) {
-            Ok(look) => Ok(StepReply::Granted(id, look)),
+            Ok(shard_read) => Ok(StepReply::Granted(id, shard_read)),
             Err(failure) => failure.limit().map(StepReply::Invalid),
         }
     }
@@ -221,7 +224,7 @@ impl Transactions {
     ) -> Result<(), StoreError> {
         let target = apply.target(shard);
         let lock = Lock::of(id, &target);
-        let held = self.unlock(apply.shards, apply.rows, (shard, id))?;
+        let held = self.unlock(apply.shards, apply.rows, shard, id)?;
         if !held.is_empty() {
             let freed = held.iter().filter(|key| !claim.keys.contains_key(key));
             self.wakeup.lock_queue().unlock(freed);
@@ -242,12 +245,12 @@ impl Transactions {
     pub(crate) fn commit_txn(
         &mut self,
         apply: &mut Apply<'_>,
-        home: ShardId,
+        primary: ShardId,
         id: TxnId,
         parts: &Parts,
         commit: Commit,
     ) -> Result<StepReply, StoreError> {
-        if self.open_record(home, id).is_none() {
+        if self.open_record(primary, id).is_none() {
             world::mark!("txn: a commit finds no open record");
             return Ok(StepReply::Over);
         }
@@ -257,7 +260,7 @@ impl Transactions {
             ));
         }
         // The other shards may be of other groups, and get their pauses at about the same time.
-        if apply.shards.is_read_only(home) && parts.values().any(|of| refuses_part(of, Some(id))) {
+        if apply.shards.is_read_only(primary) && parts.values().any(|of| refuses_part(of, Some(id))) {
             return Ok(StepReply::Full(READ_ONLY.to_owned()));
         }
         let adds = commit != Commit::InGroup { adds: false };
@@ -273,10 +276,10 @@ impl Transactions {
             return Ok(StepReply::Full(reason));
         }
         let (nothing, mut others) = (Part::default(), Vec::new());
-        let mut own = vec![(home, parts.get(&home).map_or(&nothing, |part| part))];
-        for (shard, part) in parts.iter().filter(|(shard, _)| **shard != home) {
+        let mut local_parts = vec![(primary, parts.get(&primary).map_or(&nothing, |part| part))];
+        for (shard, part) in parts.iter().filter(|(shard, _)| **shard != primary) {
             match commit != Commit::AtHome && apply.shards.serves(*shard) {
-                true => own.push((*shard, part)),
+                true => local_parts.push((*shard, part)),
                 false => others.push((*shard, part.clone())),
             }
         }
@@ -286,15 +289,15 @@ impl Transactions {
         }
         world::show!(&Fact::Decided(id));
         let mut left = AT_ONCE;
-        for (shard, part) in own {
+        for (shard, part) in local_parts {
             self.finish_txn(apply, shard, id, Some(part))?;
             self.hasten(apply, shard, id, &mut left)?;
         }
         world::mark!("txn: it is decided");
         if commit != Commit::AtHome && others.is_empty() {
-            self.with_table(apply.shards, home, |table| table.remove(apply.rows, id))?;
+            self.with_table(apply.shards, primary, |table| table.remove(apply.rows, id))?;
         } else {
-            self.with_table(apply.shards, home, |table| {
+            self.with_table(apply.shards, primary, |table| {
                 table.decide(apply.rows, id, others)
             });
             self.wakeup.has_chores();
@@ -302,8 +305,8 @@ impl Transactions {
         Ok(StepReply::Done)
     }
 
-    fn open_record(&self, home: ShardId, id: TxnId) -> Option<&Record> {
-        self.tables.get(&home)?.open(id)
+    fn open_record(&self, primary: ShardId, id: TxnId) -> Option<&Record> {
+        self.tables.get(&primary)?.open(id)
     }
 
     /// Changes the keys that a transaction holds in a shard, and frees them. Without a part it has
@@ -323,10 +326,10 @@ impl Transactions {
                 let holds = |key: &Bytes| self.tables[&shard].keys.get(key) == Some(id);
                 store_part(apply, target, id.into(), part, false, holds)?;
             }
-            let fate = part.map_or(KnownOutcome::Dropped, |_| KnownOutcome::Committed);
-            return self.decide_staging(apply.shards, apply.rows, shard, id, fate);
+            let outcome = part.map_or(KnownOutcome::Dropped, |_| KnownOutcome::Committed);
+            return self.decide_staging(apply.shards, apply.rows, shard, id, outcome);
         }
-        let held = self.unlock(apply.shards, apply.rows, (shard, id))?;
+        let held = self.unlock(apply.shards, apply.rows, shard, id)?;
         // They were locked, and are loaded, in their order.
         let holds = |key: &Bytes| held.binary_search(key).is_ok();
         if let Some(part) = part {
@@ -341,11 +344,12 @@ impl Transactions {
     pub(crate) fn notice(
         &mut self,
         apply: &mut Apply<'_>,
-        (shard, id, notice): &AddressedNotice,
+        shard: ShardId,
+        id: TxnId,
+        notice: &Notice,
         now_ms: u64,
         left: &mut usize,
     ) -> Result<Response, StoreError> {
-        let (shard, id) = (*shard, *id);
         if let Some(refusal) = apply.shards.refusal(shard) {
             return Ok(refusal);
         }
@@ -392,7 +396,8 @@ impl Transactions {
         Ok(Response::StepReply(StepReply::Done))
     }
 
-    /// The answer to [`kv_wire::txn::Call::Ask`]. A home that is not served here knows nothing.
+    /// The answer to [`kv_wire::txn::Call::Ask`]. A primary shard that is not served here knows
+    /// nothing.
     pub(crate) fn has_record(&self, shards: &Shards, id: TxnId) -> Response {
         let table = self.tables.get(&id.primary);
         match shards.served_for_read(id.primary) {

@@ -67,14 +67,14 @@ impl Here<'_> {
             true => Threshold::StringBlock.get(),
             false => MAX_PAGE,
         };
-        let found = look_at_key(&mut view, audiences, key, Some(room as u64))?;
+        let key_state = look_at_key(&mut view, audiences, key, Some(room as u64))?;
         let here = &self.shards[shard];
         let state = self.shards.target(shard, here, here.time(self.state_ms), 0);
-        if !found.exists() && view.lives_at(key, state.now)? || view.has_expired_fields(key)? {
+        if !key_state.exists() && view.lives_at(key, state.now)? || view.has_expired_fields(key)? {
             world::mark!("script: a key has expired since the last command");
             lock(&self.trouble).is_ahead = true;
         }
-        Ok((audiences.hearers.classes(), found))
+        Ok((audiences.hearers.classes(), key_state))
     }
 
     fn noting<T>(&self, result: Result<T, Failure>) -> Option<T> {
@@ -97,8 +97,8 @@ impl Source for Here<'_> {
             lock(&self.trouble).obstacle.get_or_insert(obstacle);
             return None;
         }
-        let (classes, found) = self.noting(self.find(shard, key))?;
-        Some((shard, classes, found))
+        let (classes, key_state) = self.noting(self.find(shard, key))?;
+        Some((shard, classes, key_state))
     }
 
     fn page(&self, shard: ShardId, key: &Bytes, number: u64) -> Option<Option<Bytes>> {
@@ -140,9 +140,9 @@ impl Transactions {
             now,
             trouble,
         };
-        let mut scratch = Workspace::of(&here, shards.level(), now.unix_ms);
-        let outcomes = (programs.0)(&mut scratch);
-        let effects = scratch.into_effects();
+        let mut workspace = Workspace::of(&here, shards.level(), now.unix_ms);
+        let outcomes = (programs.0)(&mut workspace);
+        let effects = workspace.into_effects();
         keys.note_reads(effects.keys());
         let trouble = std::mem::take(&mut *lock(&here.trouble));
         if let Some(error) = trouble.error {

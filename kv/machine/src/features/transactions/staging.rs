@@ -41,7 +41,8 @@ impl Transactions {
         Some(self.staging(shard, id)?.fate)
     }
 
-    /// That of a transaction which may go on, with its lock. `None`: the shard knows its outcome.
+    /// The staging of a transaction that may go on, with `lock` as its lock. It is a new one if the
+    /// shard has none. `None`: the shard already knows the transaction's outcome.
     fn open_staging(&self, shard: ShardId, lock: Lock) -> Option<Staging> {
         match self.staging(shard, lock.id) {
             Some(known) => (known.fate == KnownOutcome::Open).then(|| Staging {
@@ -110,14 +111,14 @@ impl Transactions {
     ) -> Result<StepReply, StoreError> {
         let of = (shard, staging.lock.id);
         // What it has held before its first staging moves into its lists.
-        let earlier = self.unlock(shards, rows, of)?;
+        let earlier = self.unlock(shards, rows, shard, staging.lock.id)?;
         self.with_table(shards, shard, |table| {
             table.put_staging(rows, staging, &[&earlier, further])
         })?;
-        let line = self.wakeup.lock_queue();
-        line.list(of, earlier.iter());
-        line.list(of, further.iter());
-        line.unlock(earlier.iter());
+        let lock_queue = self.wakeup.lock_queue();
+        lock_queue.list(of, earlier.iter());
+        lock_queue.list(of, further.iter());
+        lock_queue.unlock(earlier.iter());
         Ok(StepReply::Done)
     }
 
@@ -180,13 +181,13 @@ impl Transactions {
         rows: &mut Rows,
         shard: ShardId,
         id: TxnId,
-        fate: KnownOutcome,
+        outcome: KnownOutcome,
     ) -> Result<(), StoreError> {
         let open = self
             .staging(shard, id)
             .filter(|staging| staging.fate == KnownOutcome::Open);
         let Some(staging) = open.map(|open| Staging {
-            fate,
+            fate: outcome,
             ..open.clone()
         }) else {
             return Ok(());
@@ -249,7 +250,8 @@ impl Transactions {
             } else if let Some(target) = self.target_of(apply.shards, shard, id) {
                 world::mark!("staged: a slice is applied");
                 let Slice { part, is_cut } = Slice::from_row(&encoded)?;
-                // Mostly it is the one behind the last.
+                // Changes come in the order of their keys, so a key is mostly the one after the
+                // last.
                 let (held, next) = (table.held(id), Cell::new(0));
                 let holds = |key: &Bytes| {
                     let guessed = Some(next.get()).filter(|place| held.get(*place) == Some(key));

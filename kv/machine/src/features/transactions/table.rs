@@ -35,7 +35,7 @@ pub(super) struct Table {
     pub(super) records: BTreeMap<TxnId, Record>,
     /// What its records count against the limit of the group.
     pub(super) bytes: usize,
-    /// The same for the locks of large transactions, which have a limit of their own.
+    /// What the locks of large transactions count against their own limit in the group.
     pub(super) staged_bytes: usize,
 }
 
@@ -147,7 +147,7 @@ impl Table {
     /// Keys that are free only when all of its locks are gone, or those in one database.
     pub(super) fn last_keys(&self, only: Option<u8>) -> impl Iterator<Item = &Bytes> {
         self.keys.lists().values().flat_map(move |keys| {
-            // It frees them in their order. Only database 0 has keys behind the next one.
+            // It frees them in their order. Only database 0 has keys after the next one.
             let next = database::key(only.unwrap_or(0).saturating_add(1), &Bytes::new());
             let end = keys.partition_point(|key| *key < next);
             let last = keys.range(end.max(keys.len() - 1)..);

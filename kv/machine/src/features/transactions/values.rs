@@ -44,7 +44,7 @@ pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Res
     }
 }
 
-/// Those who must hear of changes to the keys of a shard: subscribers, and the returns of pops.
+/// Who must hear of changes to the keys of a shard: subscribers, and the returns of pops.
 #[derive(Clone, Copy)]
 pub(crate) struct Audiences<'a> {
     pub(super) hearers: Subscribers<'a>,
@@ -53,8 +53,8 @@ pub(crate) struct Audiences<'a> {
 
 impl<'a> Audiences<'a> {
     pub(crate) fn new(feeds: &'a Feeds, returns: &'a Returns, shard: ShardId) -> Audiences<'a> {
-        let hearers = feeds.report(shard).hearers;
-        Audiences { hearers, returns }
+        let subscribers = feeds.report(shard).hearers;
+        Audiences { hearers: subscribers, returns }
     }
 
     fn of(self, target: &Target, key: &Bytes) -> Audience {
@@ -69,7 +69,8 @@ impl<'a> Audiences<'a> {
     }
 }
 
-/// Looks at a key. It comes with its value if that has at most `room` bytes.
+/// Reads the state of a key. The state includes the value if that has at most `room` bytes. With
+/// `None` it never does.
 pub(super) fn look_at_key(
     view: &mut View<'_>,
     audiences: Audiences<'_>,
@@ -96,7 +97,7 @@ pub(super) fn look_at_key(
     })
 }
 
-/// Looks at keys, with up to `room` bytes of their values. Changes will get `version`.
+/// Reads the keys of a claim, with up to `room` bytes of their values. Changes will get `version`.
 fn look(
     view: &mut View<'_>,
     audiences: Audiences<'_>,
@@ -104,32 +105,32 @@ fn look(
     version: u64,
     mut room: u64,
 ) -> Result<ShardRead, Failure> {
-    let (now, mut found) = (view.now(), Vec::with_capacity(claim.keys.len()));
+    let (now, mut states) = (view.now(), Vec::with_capacity(claim.keys.len()));
     for (key, needed) in claim.keys.iter() {
-        let one = look_at_key(view, audiences, key, needed.then_some(room))?;
-        room -= one.value.as_ref().map_or(0, |_| one.len);
-        found.push(one);
+        let state = look_at_key(view, audiences, key, needed.then_some(room))?;
+        room -= state.value.as_ref().map_or(0, |_| state.len);
+        states.push(state);
     }
     let unix_ms = now.unix_ms;
     Ok(ShardRead {
         version,
         unix_ms,
-        found,
+        found: states,
         classes: audiences.hearers.classes(),
     })
 }
 
 /// The bytes that a change of a key reads. Pages are deleted later.
-pub(super) fn replaced_bytes(found: &KeyState) -> u64 {
-    if found.len > MAX_VALUE as u64 {
+pub(super) fn replaced_bytes(state: &KeyState) -> u64 {
+    if state.len > MAX_VALUE as u64 {
         0
     } else {
-        found.len
+        state.len
     }
 }
 
-/// Looks at keys that may be changed, which reads their old values. `left` is how many bytes of
-/// those the entry may still have.
+/// Reads keys that may be changed. A change reads the old value, so their lengths are subtracted
+/// from `left`, the bytes of values that the log entry may still read.
 pub(super) fn look_to_change(
     apply: &Apply<'_>,
     target: Target,
@@ -137,18 +138,18 @@ pub(super) fn look_to_change(
     room: u64,
     left: &mut u64,
 ) -> Result<ShardRead, Failure> {
-    let look = look(
+    let shard_read = look(
         &mut View::of(apply.rows, target),
         Audiences::new(apply.feeds, &apply.keys.returns, target.shard),
         claim,
         target.change,
         room,
     )?;
-    let bytes: u64 = look.found.iter().map(replaced_bytes).sum();
+    let bytes: u64 = shard_read.found.iter().map(replaced_bytes).sum();
     let all = MAX_FOUND_BYTES - *left as usize + bytes as usize;
     let too_many = || Failure::TooLarge(too_many_values(all, target.level));
     *left = left.checked_sub(bytes).ok_or_else(too_many)?;
-    Ok(look)
+    Ok(shard_read)
 }
 
 /// Deletes a key. If it is absent, the transaction has created it too, which a `WATCH` must notice.
@@ -257,18 +258,19 @@ pub(super) fn store_changes(
 }
 
 impl Transactions {
-    /// The answer to [`kv_wire::txn::Call::ShardRead`].
+    /// The answer to [`kv_wire::txn::Call::ReadKeys`].
     pub(crate) fn look_at(
         &self,
         shards: &Shards,
         audiences: Audiences<'_>,
         rows: &Rows,
-        (shard, now_ms): (ShardId, u64),
+        shard: ShardId,
+        now_ms: u64,
         holder: Option<TxnId>,
         claim: &Claim,
         room: u64,
     ) -> Result<Answer, StoreError> {
-        let answer = |stepped| Ok(Answer::Timed(None, Response::StepReply(stepped)));
+        let answer = |reply| Ok(Answer::Timed(None, Response::StepReply(reply)));
         let here = match shards.served_for_read(shard) {
             Ok(here) => here,
             Err(refusal) => return Ok(Answer::Timed(None, refusal)),
@@ -292,9 +294,9 @@ impl Transactions {
             target.change,
             room.min(MAX_VALUE as u64),
         ) {
-            Ok(look) => {
+            Ok(shard_read) => {
                 // Who asks for all that an answer can have would ask again and again.
-                let mut needed = claim.keys.values().zip(&look.found).filter(|one| *one.0);
+                let mut needed = claim.keys.values().zip(&shard_read.found).filter(|one| *one.0);
                 if room >= MAX_VALUE as u64
                     && let Some((_, long)) = needed.find(|one| one.1.len > MAX_VALUE as u64)
                 {
@@ -304,7 +306,7 @@ impl Transactions {
                 let deadline = deadline.map(|at| here.log_deadline(at));
                 Ok(Answer::Timed(
                     deadline,
-                    Response::StepReply(StepReply::KeysRead(look)),
+                    Response::StepReply(StepReply::KeysRead(shard_read)),
                 ))
             }
             Err(failure) => answer(StepReply::Invalid(failure.limit()?)),

@@ -17,9 +17,9 @@ pub const CHANNEL: u8 = 7;
 /// A request to a member of a group. To repeat any is safe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// Asks any member for its [`Standing`].
+    /// Asks any member for its [`MemberStatus`].
     Look,
-    /// Asks the leader to commit a step. It sets the time of day in it.
+    /// Asks the leader to commit a step. It sets the wall-clock time in it.
     Step(Step),
     /// Asks any member to go on keeping the state of a hold.
     Keep {
@@ -56,7 +56,7 @@ pub enum Request {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Response {
-    /// To Look.
+    /// To Status.
     Standing(Standing),
     /// To Step.
     Stepped(BackupStepReply),

@@ -70,7 +70,7 @@ pub enum MoveRequest {
         level: u32,
     },
     /// The new owner, which has entered the configuration and is above level 2, asks for rows of a
-    /// round. A group without rounds answers [`MoveReply::Malformed`].
+    /// copy pass. A group without copy passes answers [`MoveReply::Malformed`].
     Copy {
         /// The shard.
         shard: ShardId,
@@ -89,7 +89,7 @@ pub enum MoveRequest {
 }
 
 impl MoveRequest {
-    /// Whether it asks for rows of a round.
+    /// Whether it asks for rows of a copy pass.
     pub fn is_copy(&self) -> bool {
         matches!(self, MoveRequest::Copy { .. } | MoveRequest::CopyAt { .. })
     }

@@ -26,7 +26,7 @@ pub enum Intent {
     LockAll,
     /// Lock them, and then those of higher shards. It may hold lower ones.
     LockNext,
-    /// The same for a caller without a ticket.
+    /// Lock them like [`Intent::LockNext`], for a caller that has no ticket.
     Lock,
 }
 
@@ -39,14 +39,14 @@ impl Intent {
 /// A place: its ticket, and the number of its arrival.
 pub type Number = (Ticket, u64);
 
-/// What somebody waits for.
+/// What a waiter in the lock queue waits for.
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub struct WaitRequest {
-    /// What it will do.
+    /// What the waiter will do with the keys.
     pub intent: Intent,
-    /// With these keys.
+    /// The keys that it waits for.
     pub keys: BTreeSet<Bytes>,
-    /// Their shards, if it locks or flushes.
+    /// The shards of those keys, if the waiter locks or flushes.
     pub shards: BTreeSet<ShardId>,
 }
 
@@ -71,7 +71,8 @@ impl Waiter {
 /// The locks of a group, and those who wait for them.
 #[derive(Clone, Debug, Default, PartialEq, Hash)]
 pub struct Places {
-    /// The keys of small transactions with the homes of those, and the keys of large ones.
+    /// The locked keys of small transactions, each with the primary shard of its holder. The keys
+    /// of large transactions are in `listed`.
     locked: BTreeMap<Bytes, ShardId>,
     listed: Lists<(ShardId, TxnId)>,
     /// When somebody has first waited at the present lock of a key.
@@ -99,7 +100,8 @@ impl Places {
         }
     }
 
-    /// The same for a large transaction in a shard. The keys are in their order.
+    /// Records that a large transaction has locked keys in a shard. The keys must be sorted. The
+    /// transaction's place does not wait for them any more.
     pub(super) fn list<'a>(&mut self, of: (ShardId, TxnId), keys: impl Iterator<Item = &'a Bytes>) {
         let keys = Vec::from_iter(keys);
         self.listed.list(of, keys.iter().copied());
@@ -108,7 +110,7 @@ impl Places {
         }
     }
 
-    /// Takes in that it has freed so many of the lowest of those.
+    /// Records that a large transaction has freed the lowest `count` of its keys in a shard.
     pub(super) fn unlist(&mut self, of: (ShardId, TxnId), count: usize) {
         for key in self.listed.unlist(of, count) {
             self.free(&key);
@@ -133,9 +135,9 @@ impl Places {
 
     /// Gives a place. One with a name replaces that of the same name. Without a time it is the
     /// last, unless it comes back for the same keys.
-    pub fn join(&mut self, name: Option<Name>, time: Option<u64>, wish: WaitRequest) -> Number {
+    pub fn join(&mut self, name: Option<Name>, time: Option<u64>, request: WaitRequest) -> Number {
         let before = name.and_then(|name| self.names.get(&name).copied());
-        let same = before.filter(|place| self.waiters[place].wish == wish);
+        let same = before.filter(|place| self.waiters[place].wish == request);
         let time = time.or(same.map(|(ticket, _)| ticket.time));
         let time = time.unwrap_or(self.highest.saturating_add(1));
         let woken = self.woken.len();
@@ -144,7 +146,7 @@ impl Places {
         if same.is_some_and(|(ticket, _)| ticket.time == time) {
             self.woken.truncate(woken);
         }
-        self.lock_holders += usize::from(wish.intent.may_hold_locks());
+        self.lock_holders += usize::from(request.intent.may_hold_locks());
         (self.highest, self.arrivals) = (self.highest.max(time), self.arrivals + 1);
         let ticket = Ticket {
             time,
@@ -154,18 +156,18 @@ impl Places {
         world::show!(&QueueEvent::Joined {
             place: place.1,
             ticket,
-            intent: format!("{:?}", wish.intent),
-            keys: wish.keys.iter().cloned().collect(),
+            intent: format!("{:?}", request.intent),
+            keys: request.keys.iter().cloned().collect(),
         });
-        for key in &wish.keys {
+        for key in &request.keys {
             let queue = self.queues.entry(key.clone()).or_default();
-            queue.insert(place, wish.intent);
+            queue.insert(place, request.intent);
         }
         self.flushes
-            .extend((wish.intent == Intent::Flush).then_some(place));
+            .extend((request.intent == Intent::Flush).then_some(place));
         self.names.extend(name.map(|name| (name, place)));
         let waiter = Waiter {
-            wish,
+            wish: request,
             lapses: None,
             is_stuck: false,
             met: None,
@@ -179,20 +181,20 @@ impl Places {
     ///
     /// A request that is late, or a second copy of one whose place is gone, changes nothing: its
     /// owner may have locked or left, and would never free that place.
-    pub fn poll(&mut self, ticket: Ticket, request: u32, wish: WaitRequest) -> Option<Number> {
+    pub fn poll(&mut self, ticket: Ticket, request_number: u32, request: WaitRequest) -> Option<Number> {
         let Ticket { time, name } = ticket;
         let before = self.names.get(&name).copied();
-        match self.requests.note(name, request) {
+        match self.requests.note(name, request_number) {
             Ordering::Equal if before.is_some() => before,
             Ordering::Less | Ordering::Equal => {
                 world::mark!("txn: a poll of a lock queue comes too late");
                 None
             }
-            Ordering::Greater if wish.keys.is_empty() => {
+            Ordering::Greater if request.keys.is_empty() => {
                 before.inspect(|place| self.leave(*place));
                 None
             }
-            Ordering::Greater => Some(self.join(Some(name), Some(time), wish)),
+            Ordering::Greater => Some(self.join(Some(name), Some(time), request)),
         }
     }
 
@@ -240,7 +242,8 @@ impl Places {
         }
     }
 
-    /// How a place stands. `None`: it is gone.
+    /// The queue status of a place: whether it is its turn, and what it waits for. `None`: the
+    /// place is gone.
     pub fn standing(&mut self, place: Number, now: Duration) -> Option<QueueStatus> {
         let waiter = self.waiters.get_mut(&place)?;
         let (mut is_free, mut lasting) = (true, Vec::new());
@@ -254,41 +257,41 @@ impl Places {
             }
         }
         waiter.set_stuck(place, !lasting.is_empty());
-        let Waiter { wish, met, .. } = &self.waiters[&place];
+        let Waiter { wish: request, met, .. } = &self.waiters[&place];
         let is_first = || {
-            !wish.shards.iter().any(|shard| self.is_flushed(*shard))
-                && wish
+            !request.shards.iter().any(|shard| self.is_flushed(*shard))
+                && request
                     .keys
                     .iter()
-                    .all(|key| self.ahead(key, place, wish.intent).next().is_none())
+                    .all(|key| self.ahead(key, place, request.intent).next().is_none())
         };
         let is_overtaken = |key| {
-            self.ahead(key, place, wish.intent)
+            self.ahead(key, place, request.intent)
                 .any(|(other, intent)| intent == Intent::Lock || other > place)
         };
         Some(QueueStatus {
-            is_turn: is_free && (matches!(wish.intent, Intent::Use | Intent::Flush) || is_first()),
+            is_turn: is_free && (matches!(request.intent, Intent::Use | Intent::Flush) || is_first()),
             highest: self.highest,
             lasting,
             met: *met,
             is_overtaken: self.lock_holders > 0
-                && wish.intent == Intent::LockAll
-                && wish.keys.iter().any(is_overtaken),
+                && request.intent == Intent::LockAll
+                && request.keys.iter().any(is_overtaken),
         })
     }
 
     /// The keys of a place that are locked, or at which another waiter is ahead of it.
     pub fn blocked(&self, place: Number) -> Vec<Bytes> {
-        let Some(Waiter { wish, .. }) = self.waiters.get(&place) else {
+        let Some(Waiter { wish: request, .. }) = self.waiters.get(&place) else {
             return Vec::new();
         };
-        let is_flushed = wish.shards.iter().any(|shard| self.is_flushed(*shard));
+        let is_flushed = request.shards.iter().any(|shard| self.is_flushed(*shard));
         let is_blocked = |key: &&Bytes| {
             is_flushed
                 || self.is_locked(key)
-                || self.ahead(key, place, wish.intent).next().is_some()
+                || self.ahead(key, place, request.intent).next().is_some()
         };
-        wish.keys.iter().filter(is_blocked).cloned().collect()
+        request.keys.iter().filter(is_blocked).cloned().collect()
     }
 
     /// The lowest shard of a step in which somebody is ahead of its place. Only the keys of the
@@ -299,10 +302,10 @@ impl Places {
         mut claims: impl Iterator<Item = (ShardId, &'a Claim)>,
     ) -> Option<ShardId> {
         let WaitRequest { intent, keys, .. } = &self.waiters.get(&place)?.wish;
-        let is_behind =
+        let is_blocked =
             |key| keys.contains(key) && self.ahead(key, place, *intent).next().is_some();
         let found = claims
-            .find(|(shard, claim)| self.is_flushed(*shard) || claim.keys.keys().any(is_behind));
+            .find(|(shard, claim)| self.is_flushed(*shard) || claim.keys.keys().any(is_blocked));
         found.map(|(shard, _)| shard)
     }
 
@@ -315,18 +318,19 @@ impl Places {
         keys.any(|key| self.waiters[&place].wish.keys.contains(key))
     }
 
-    /// Those who go before a place that is to lock a key. Whoever may hold locks goes before one
-    /// that holds none: that may be waiting for those very locks.
+    /// The waiters that go before a place that is to lock a key, each with its intent. A waiter
+    /// that may hold locks goes before one that holds none, because the latter may be waiting for
+    /// those very locks.
     fn ahead(
         &self,
         key: &Bytes,
         place: Number,
-        own: Intent,
+        place_intent: Intent,
     ) -> impl Iterator<Item = (Number, Intent)> {
         let goes_first = move |(other, intent): &(&Number, &Intent)| {
-            let is_ahead = match (**intent, own) {
+            let is_ahead = match (**intent, place_intent) {
                 (other, Intent::LockAll) if other.may_hold_locks() => true,
-                (Intent::LockAll, own) if own.may_hold_locks() => false,
+                (Intent::LockAll, place_intent) if place_intent.may_hold_locks() => false,
                 _ => **other < place,
             };
             is_ahead && !self.waiters[other].is_stuck
@@ -344,11 +348,11 @@ impl Places {
 
     fn strike(&mut self, name: Name, key: &Bytes) {
         if let Some(place) = self.names.get(&name).copied()
-            && let Some(Waiter { wish, .. }) = self.waiters.get_mut(&place)
-            && wish.keys.remove(key)
+            && let Some(Waiter { wish: request, .. }) = self.waiters.get_mut(&place)
+            && request.keys.remove(key)
         {
             world::show!(&QueueEvent::Struck(place.1, key.clone()));
-            let is_served = wish.keys.is_empty();
+            let is_served = request.keys.is_empty();
             self.dequeue(key, place);
             if is_served {
                 self.leave(place);
@@ -383,9 +387,9 @@ impl Places {
         };
         let mut is_woken = [false; 2];
         for (place, intent) in queue {
-            let own = &mut is_woken[usize::from(intent.may_hold_locks())];
+            let is_kind_woken = &mut is_woken[usize::from(intent.may_hold_locks())];
             let is_due = matches!(intent, Intent::Use | Intent::Flush)
-                || !*own && !self.waiters[place].is_stuck && !std::mem::replace(own, true);
+                || !*is_kind_woken && !self.waiters[place].is_stuck && !std::mem::replace(is_kind_woken, true);
             self.woken.extend(is_due.then_some(*place));
         }
     }

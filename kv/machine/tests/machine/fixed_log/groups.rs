@@ -42,8 +42,8 @@ impl Member {
     }
 }
 
-fn machine(group: GroupId, wakeup: &Arc<MemberShared>) -> KvMachine {
-    KvMachine::new(group, wakeup.clone()).with_chunk_bytes(CHUNK_BYTES)
+fn machine(group: GroupId, shared: &Arc<MemberShared>) -> KvMachine {
+    KvMachine::new(group, shared.clone()).with_chunk_bytes(CHUNK_BYTES)
 }
 
 /// What an entry did.
@@ -73,12 +73,12 @@ pub struct Groups(BTreeMap<GroupId, Member>);
 impl Groups {
     pub fn member(&mut self, group: GroupId) -> &mut Member {
         self.0.entry(group).or_insert_with(|| {
-            let wakeup = Arc::default();
+            let shared = Arc::default();
             Member {
                 group,
                 index: 0,
-                machine: machine(group, &wakeup),
-                wakeup,
+                machine: machine(group, &shared),
+                wakeup: shared,
                 rows: Rows::in_memory(),
             }
         })

@@ -1,5 +1,5 @@
 //! Logs what level 4 adds to a shard's settings: limits and eviction, the names of changed keys,
-//! the pause of its time of day, and the lists of small databases.
+//! the pause of its wall-clock time, and the lists of small databases.
 
 use super::recorder::{Recorder, claim};
 use kv_machine::command::Command;
@@ -40,8 +40,8 @@ fn evictions(log: &mut Recorder) {
             },
         ));
         log.redis(0, "set {b}kept v; set {b}timed v px 9000");
-        let (id, look) = log.lock(0, Step::Begin(stamp, claim("mget {b}kept {b}timed")));
-        let versions = look.found.iter().map(|found| found.version);
+        let (id, shard_read) = log.lock(0, Step::Begin(stamp, claim("mget {b}kept {b}timed")));
+        let versions = shard_read.found.iter().map(|found| found.version);
         let keys = ["{b}kept".into(), "{b}timed".into()];
         let victims = Vec::from_iter(keys.into_iter().zip(versions));
         log.propose(Command::Evict(victims.clone()));

@@ -138,13 +138,13 @@ fn commit(log: &mut Recorder) {
          set {c}t v exat 1900000000; rpush {c}paged 30@#^100; sadd {c}s m; zadd {c}z 1 m; \
          xadd {c}x * f v",
     );
-    let (claims, mut scratch) = (claims(&all, SHARDS), Workspace::new(NEWEST));
-    let (id, look) = log.lock(0, Step::Begin(11, claims[&0].clone()));
-    scratch.add(0, &claims[&0], look);
+    let (claims, mut workspace) = (claims(&all, SHARDS), Workspace::new(NEWEST));
+    let (id, shard_read) = log.lock(0, Step::Begin(11, claims[&0].clone()));
+    workspace.add(0, &claims[&0], shard_read);
     log.lock(1, Step::Lock(id, claim("mget {c}n {c}m")));
     log.step(1, None, Step::Lock(id, claim("get {c}t")));
-    let (_, look) = log.lock(1, Step::Widen(id, claims[&1].clone()));
-    scratch.add(1, &claims[&1], look);
+    let (_, shard_read) = log.lock(1, Step::Widen(id, claims[&1].clone()));
+    workspace.add(1, &claims[&1], shard_read);
 
     let session = log.open(1);
     log.write(1, seq(session, 1), ops("incr {c}n"));
@@ -156,7 +156,7 @@ fn commit(log: &mut Recorder) {
         log.notice(0, id, notice);
     }
 
-    let (outcomes, parts) = scratch.execute(&all);
+    let (outcomes, parts) = workspace.execute(&all);
     assert!(!outcomes.iter().any(Outcome::fails), "{outcomes:?}");
     for _ in 0..2 {
         log.step(0, None, Step::Commit(id, parts.clone()));
@@ -243,11 +243,11 @@ fn flushes(log: &mut Recorder) {
 
 fn feeds(log: &mut Recorder) {
     let topic = Topic::Key("{b}n".into());
-    let Some(Response::Feed(told)) = log.feed(Call::Join(topic.clone())) else {
+    let Some(Response::Feed(replies)) = log.feed(Call::Join(topic.clone())) else {
         panic!("two shards are served");
     };
-    let FeedReply::At(at) = told[0].1 else {
-        panic!("{told:?}");
+    let FeedReply::At(at) = replies[0].1 else {
+        panic!("{replies:?}");
     };
     let renew = |log: &mut Recorder, shards| {
         let call = Call::Join(topic.clone());

@@ -38,27 +38,27 @@ pub fn prepare(
     requests: &str,
 ) -> Option<(TxnId, Workspace<'static>)> {
     let all = ops(requests);
-    let (claims, mut scratch) = (claims(&all, SHARDS), Workspace::new(NEWEST));
-    let home = *claims.keys().next().expect("a key");
-    let granted = log.step(home, None, Step::LockAll(locker, claims.clone()));
-    let Some(Response::StepReply(StepReply::GrantedAll(id, looks))) = granted else {
+    let (claims, mut workspace) = (claims(&all, SHARDS), Workspace::new(NEWEST));
+    let session_shard = *claims.keys().next().expect("a key");
+    let granted = log.step(session_shard, None, Step::LockAll(locker, claims.clone()));
+    let Some(Response::StepReply(StepReply::GrantedAll(id, shard_reads))) = granted else {
         return None;
     };
-    for (shard, look) in looks {
-        scratch.add(shard, &claims[&shard], look);
+    for (shard, shard_read) in shard_reads {
+        workspace.add(shard, &claims[&shard], shard_read);
     }
-    Some((id, scratch))
+    Some((id, workspace))
 }
 
-pub fn changes(scratch: Workspace<'_>, requests: &str) -> Parts {
-    let (outcomes, parts) = scratch.execute(&ops(requests));
+pub fn changes(workspace: Workspace<'_>, requests: &str) -> Parts {
+    let (outcomes, parts) = workspace.execute(&ops(requests));
     assert!(!outcomes.iter().any(Outcome::fails), "{outcomes:?}");
     parts
 }
 
 /// What a script with these requests has seen and changed.
 pub fn effects(log: &mut Recorder, requests: &str) -> Box<Effects> {
-    let (id, scratch) = prepare(log, LockOwner::Begin(1), requests).expect("free keys");
+    let (id, workspace) = prepare(log, LockOwner::Begin(1), requests).expect("free keys");
     let released = [(0, id, Notice::Abort), (1, id, Notice::Release)];
     log.propose(Command::Notices(released.into()));
     let see = |(key, found): (&Bytes, &kv_wire::txn::KeyState)| ReadSetEntry {
@@ -68,9 +68,9 @@ pub fn effects(log: &mut Recorder, requests: &str) -> Box<Effects> {
         audience: found.audience.at_any_level(),
         classes: Recorder::classes(),
     };
-    let mut seen = Vec::from_iter(scratch.found().map(see));
+    let mut seen = Vec::from_iter(workspace.found().map(see));
     seen.sort_by(|a, b| a.key.cmp(&b.key));
-    let (parts, adds) = (changes(scratch, requests), true);
+    let (parts, adds) = (changes(workspace, requests), true);
     Box::new(Effects { seen, parts, adds })
 }
 
@@ -100,10 +100,10 @@ fn commit_all(log: &mut Recorder) {
     for refused in ["mget {b}k2 {c}n", "mget {b}k2 {a}n"] {
         assert!(prepare(log, LockOwner::Begin(12), refused).is_none());
     }
-    let (_, scratch) = prepare(log, LockOwner::Widen(id), requests).expect("its own keys");
+    let (_, workspace) = prepare(log, LockOwner::Widen(id), requests).expect("its own keys");
     let shares = vec![run(&["incr {c}n", "incr {b}n"]), run(&["incr {b}n"])];
     log.step(0, None, Step::Shared(shares));
-    let mut parts = changes(scratch, requests);
+    let mut parts = changes(workspace, requests);
     // Another group has that shard, so the record stays.
     parts.insert(2, Arc::default());
     for _ in 0..2 {
@@ -170,8 +170,8 @@ pub fn decide(log: &mut Recorder, id: TxnId, commits: bool) {
 /// What only moves data may exceed it a little.
 fn quota(log: &mut Recorder) {
     let requests = "rename {b}k7 {c}k7";
-    let (id, scratch) = prepare(log, LockOwner::Begin(31), requests).expect("free keys");
-    let (parts, bytes) = (changes(scratch, requests), log.member().rows.bytes());
+    let (id, workspace) = prepare(log, LockOwner::Begin(31), requests).expect("free keys");
+    let (parts, bytes) = (changes(workspace, requests), log.member().rows.bytes());
     let disks = [(1, bytes)].into();
     log.log(Command::Quota { disks });
     let (more, staged) = ("set {b}q v^9000", Change::Set("v".into(), None));

@@ -1,4 +1,4 @@
-//! Logs moves of shard 0: in rounds and in chunks, whole and cut short, and between levels.
+//! Logs moves of shard 0: in copy passes and in chunks, whole and cut short, and between levels.
 
 use super::recorder::{Recorder, claim, runs, seq};
 use super::requests::ops;
@@ -16,11 +16,11 @@ use raft::Machine;
 pub enum Way {
     Chunks,
     Rounds,
-    /// In rounds, and the shard is frozen during the first.
+    /// In copy passes, and the shard is frozen during the first.
     Frozen,
-    /// In rounds, and the shard is flushed during the first.
+    /// In copy passes, and the shard is flushed during the first.
     Flushed,
-    /// In rounds, and the rest of the first is lost.
+    /// In copy passes, and the rest of the first is lost.
     Salvaged,
 }
 

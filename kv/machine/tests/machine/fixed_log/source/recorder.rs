@@ -102,7 +102,7 @@ impl Recorder {
         self.log(command);
     }
 
-    /// Logs a command as a leader does for a client: from level 3 on, with the time of day.
+    /// Logs a command as a leader does for a client: from level 3 on, with the wall-clock time.
     fn propose_as(&mut self, text: &str, command: &Command) -> Bytes {
         match self.member().machine.feature_level() {
             3.. => self.append(text, command.to_dated_bytes(self.unix_ms())),
@@ -158,7 +158,7 @@ impl Recorder {
     /// Logs a step that gets its locks.
     pub fn lock(&mut self, shard: ShardId, step: Step) -> (TxnId, ShardRead) {
         match self.step(shard, None, step) {
-            Some(Response::StepReply(StepReply::Granted(id, look))) => (id, look),
+            Some(Response::StepReply(StepReply::Granted(id, shard_read))) => (id, shard_read),
             other => panic!("{other:?}"),
         }
     }

@@ -5,7 +5,7 @@ use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action};
 use kv_wire::api::Op;
 
-/// The time of day at which the log begins.
+/// The wall-clock time at which the log begins.
 pub const NOON: u64 = 1_800_000_000_000;
 
 /// All requests that a pattern stands for.

@@ -1,5 +1,5 @@
-//! Logs what level 5 adds to transactions: rounds with their receipts, JSON in several shards, and
-//! staged messages. It also logs the steps that reach a home after the abort.
+//! Logs what level 5 adds to transactions: transaction batches with their receipts, JSON in several
+//! shards, and staged messages. It also logs the steps that reach a primary shard after the abort.
 
 use super::large::{changes, decide, effects, prepare, run};
 use super::recorder::{Recorder, claim, seq};
@@ -76,7 +76,7 @@ fn receipt(session: u64, number: u64) -> Receipt {
 }
 
 fn rounds(log: &mut Recorder) {
-    let [own, one, other] = [(); 3].map(|()| log.open(0));
+    let [step_session, one, other] = [(); 3].map(|()| log.open(0));
     let script = effects(log, "incr {b}n; json.numincrby {b}j $.n 1; incr {c}n");
     // Only the fourth takes effect. The keys of the last have changed.
     for receipts in [
@@ -91,19 +91,19 @@ fn rounds(log: &mut Recorder) {
         log.step(0, None, Step::CommitBatch(receipts, ending));
     }
     let requests = "json.arrappend {b}j $.a 300@#; json.set {c}new $ {}; incr {c}n";
-    let (id, scratch) = prepare(log, LockOwner::Begin(2), requests).expect("free keys");
-    let (parts, adds) = (changes(scratch, requests), true);
+    let (id, workspace) = prepare(log, LockOwner::Begin(2), requests).expect("free keys");
+    let (parts, adds) = (changes(workspace, requests), true);
     let commit = BatchCommit::Commit { id, parts, adds };
-    for (number, receipt) in (1..).zip([receipt(own, 1), receipt(one, 2), receipt(one, 3)]) {
+    for (number, receipt) in (1..).zip([receipt(step_session, 1), receipt(one, 2), receipt(one, 3)]) {
         let step = Step::CommitBatch(vec![receipt], commit.clone());
-        log.step(0, Some(seq(own, number)), step.clone());
-        log.step(0, Some(seq(own, number)), step);
+        log.step(0, Some(seq(step_session, number)), step.clone());
+        log.step(0, Some(seq(step_session, number)), step);
     }
     log.step(0, Some(seq(one, 2)), Step::Nothing);
     log.redis(0, "get {b}n; json.get {b}j");
 }
 
-/// The message of the first slice sorts behind the key of the second, which stays locked.
+/// The message of the first slice sorts after the key of the second, which stays locked.
 fn messages(log: &mut Recorder) {
     let (id, _) = log.lock(0, Step::Begin(3, claim("set {b}big v")));
     log.step(0, None, Step::LockMore(id, claim("set {b}k6 v")));
