@@ -81,16 +81,17 @@ pub fn fates<E>(
         if moved == num {
             fates.cancels.insert(shard, *cancel);
         }
-        if cancel.is_kept && next_move((shard, moved), num, &mut owner)? == Some(num) {
+        if cancel.is_kept && next_move(shard, moved, num, &mut owner)? == Some(num) {
             fates.sources.insert(shard, cancel.keeper);
         }
     }
     Ok(fates)
 }
 
-/// The first configuration, up to `last`, that gives the shard of a move another owner.
+/// The first configuration after `moved`, up to `last`, that gives the shard another owner.
 fn next_move<E>(
-    (shard, moved): Move,
+    shard: ShardId,
+    moved: ConfigNum,
     last: ConfigNum,
     mut owner: impl FnMut(ShardId, ConfigNum) -> Result<Option<GroupId>, E>,
 ) -> Result<Option<ConfigNum>, E> {
@@ -107,13 +108,14 @@ fn next_move<E>(
 pub(crate) fn settled_past<E>(
     cancelled: Move,
     cancel: Cancel,
-    (records, latest): (&Records, ConfigNum),
+    records: &Records,
+    latest: ConfigNum,
     mut owner: impl FnMut(ShardId, ConfigNum) -> Result<Option<GroupId>, E>,
 ) -> Result<Option<Concerned>, E> {
-    let Some(later) = next_move(cancelled, latest, &mut owner)? else {
+    let (shard, moved) = cancelled;
+    let Some(later) = next_move(shard, moved, latest, &mut owner)? else {
         return Ok(None);
     };
-    let (shard, moved) = cancelled;
     let all = [
         Some(cancel.keeper),
         owner(shard, moved)?,
@@ -163,7 +165,7 @@ mod tests {
             is_kept: true,
         };
         let owner = |_, num| Ok::<_, ()>([None, Some(1), Some(2), None, Some(3)][num as usize]);
-        let past = settled_past((0, 2), cancel, (&records.collect(), latest), owner);
+        let past = settled_past((0, 2), cancel, &records.collect(), latest, owner);
         Some(past.ok()??.groups.into_iter().collect())
     }
 

@@ -99,7 +99,8 @@ fn observe<M: Machine>(finder: &Finder, replica: &Replica<M>) {
 
 /// Answers a call on the directory's channel. Any user may read the directory.
 pub fn answer<M: Machine>(
-    (finder, replica): (&Finder, &Replica<M>),
+    finder: &Finder,
+    replica: &Replica<M>,
     guard: &Guard,
     peer: &Hello,
     body: &[u8],

@@ -17,8 +17,8 @@ fn golden_bytes() {
     }
 
     let mut sample = Activity::default();
-    sample.reads.record((1, 2), 3);
-    sample.writes.record((2, 4), 5);
+    sample.reads.record(1, 2, 3);
+    sample.writes.record(2, 4, 5);
     sample.failures = 6;
     let mut report = Report::default();
     (report.uptime_ms, report.machine, report.memory) = (7, Some(8), None);
@@ -33,7 +33,7 @@ fn golden_bytes() {
         last: Some(12),
         restoring: false,
     });
-    report.syncs.record((4, 8), 9);
+    report.syncs.record(4, 8, 9);
     report.round_trips = vec![(2, Ok(10)), (3, Err("b".into()))];
     report.samples = vec![(11, sample)];
     report.arrivals = vec![Arriving {
@@ -94,9 +94,9 @@ fn golden_bytes_of_overload() {
 fn a_quantile_is_of_all_histograms_that_were_added() {
     let (mut all, mut other) = (Latencies::default(), Latencies::default());
     assert_eq!(all.quantile(0.5), None);
-    all.record((100, 200), 40);
-    other.record((100, 200), 40);
-    other.record((1_000, 2_000), 20);
+    all.record(100, 200, 40);
+    other.record(100, 200, 40);
+    other.record(1_000, 2_000, 20);
     all.add(&other);
     assert_eq!(all.count(), 100);
     assert_eq!(

@@ -109,7 +109,7 @@
 //! use kv_machine::KvMachine;
 //! use kv_machine::command::{Command, Enter};
 //! use kv_machine::query::{Answer, Query};
-//! use kv_machine::state::Run;
+//! use kv_machine::state::ShardRange;
 //! use kv_client::api::{Op, Response};
 //! use raft::store::Rows;
 //! use raft::{LogPosition, TypedMachine};
@@ -117,7 +117,7 @@
 //! let mut machine = KvMachine::new(1, Default::default());
 //! let mut rows = Rows::in_memory();
 //!
-//! let owners = vec![Run { shards: 1, owner: Some(1) }];
+//! let owners = vec![ShardRange { shards: 1, owner: Some(1) }];
 //! let put = Op::Put { key: "greeting".into(), value: "hello".into() };
 //! let log = [
 //!     Command::Bootstrap { id: 7 },

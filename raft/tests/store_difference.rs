@@ -21,7 +21,7 @@ fn merging() -> StoreOptions {
 fn changes(new: &Rows, old: &Rows, step: usize) -> (Vec<(Bytes, Option<Bytes>)>, usize) {
     let (mut all, mut from) = (Vec::new(), Vec::new());
     for reads in 1.. {
-        let found = new.since(old, &from, &[], (step, 1 << 20)).unwrap();
+        let found = new.since(old, &from, &[], step, 1 << 20).unwrap();
         assert!(found.rows.len() <= step);
         all.extend(found.rows);
         match found.last {

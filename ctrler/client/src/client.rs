@@ -294,8 +294,8 @@ impl Client {
         changes: bool,
         deadline: Duration,
     ) -> Result<T, ClientError> {
-        let call = (channel, world::codec::encode_versioned(request));
-        let answer = self.conn.call_leader(call, changes, deadline).await?;
+        let body = world::codec::encode_versioned(request);
+        let answer = self.conn.call_leader(channel, body, changes, deadline).await?;
         self.conn.learn();
         Ok(answer)
     }

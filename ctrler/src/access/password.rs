@@ -7,8 +7,10 @@ use argon2::{
 use ctrler_client::users::User;
 use ctrler_client::users::rules::Rules;
 
-/// Most KiB and passes of a hash that is taken: every server must be able to check it.
-const MOST: (u32, u32) = (64 << 10, 8);
+/// Most KiB of a hash that is taken: every server must be able to check it.
+const MAX_KIB: u32 = 64 << 10;
+/// Most passes of a hash that is taken.
+const MAX_PASSES: u32 = 8;
 const UNUSABLE: &str = "$argon2id$v=19$m=8,t=1,p=1$bm8gcGFzc3dvcmQh$";
 
 /// Bytes from the system's generator for secrets.
@@ -114,10 +116,10 @@ pub(crate) fn check(hash: &str) -> Result<(), String> {
     let hash = hash.filter(|hash| hash.algorithm == Algorithm::Argon2id.ident());
     let hash = hash.filter(|hash| hash.hash.is_some());
     match hash.and_then(|hash| Params::try_from(&hash).ok()) {
-        Some(cost) if cost.m_cost() <= MOST.0 && cost.t_cost() <= MOST.1 => Ok(()),
+        Some(cost) if cost.m_cost() <= MAX_KIB && cost.t_cost() <= MAX_PASSES => Ok(()),
         _ => Err(format!(
-            "expected the Argon2id hash of a password, with at most {} KiB and {} passes",
-            MOST.0, MOST.1
+            "expected the Argon2id hash of a password, with at most {MAX_KIB} KiB and \
+             {MAX_PASSES} passes"
         )),
     }
 }

@@ -43,8 +43,8 @@ impl Change {
         let done = match self {
             _ if replica.setup().0.group != group => Err("a member of another group".into()),
             Change::Admit(copy, seen) => {
-                let (goal, server) = (goal(&copy), (copy.server.disk, copy.server.address));
-                let admitted = replica.admit(server, goal, seen).await;
+                let (goal, server) = (goal(&copy), copy.server);
+                let admitted = replica.admit(server.disk, server.address, goal, seen).await;
                 admitted.map_err(|error| error.to_string())
             }
             Change::RemoveLearner(node) => {

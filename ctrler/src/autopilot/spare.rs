@@ -79,8 +79,7 @@ impl<'a> Spare<'a> {
         let opened = self.disk.job(move || identity::open(&disk, SPARE, 0));
         let (own, _lock) = opened.await?;
         info!(listen = %server.local_addr(), "spare started");
-        let place = (own.disk, address);
-        let sight = Sight::of_spare(options, None, place, self.is_controller);
+        let sight = Sight::of_spare(options, None, own.disk, address, self.is_controller);
         let waiting = Arc::new(Waiting(Mutex::new(sight)));
         self.measure(options, &waiting).await;
         tokio::select! {

@@ -19,7 +19,7 @@ const ROW: u8 = b'x';
 /// Most moves in one answer to it, and so in one command that forgets them.
 const FORGET_AT_ONCE: usize = 4096;
 
-fn key((shard, num): Move) -> Vec<u8> {
+fn key(shard: ShardId, num: ConfigNum) -> Vec<u8> {
     [&[ROW][..], &shard.to_be_bytes(), &num.to_be_bytes()].concat()
 }
 
@@ -76,7 +76,7 @@ impl Controller {
         }
         for shard in shards {
             let row = ((shard, num), Cancel { keeper, is_kept });
-            rows.put(&key(row.0), &encode_row(&row))?;
+            rows.put(&key(shard, num), &encode_row(&row))?;
             self.cancels.extend([row]);
         }
         Ok(Ok(true))
@@ -120,9 +120,8 @@ impl Controller {
     pub(super) fn settled_cancels(&self, rows: &Rows) -> Result<Bytes, StoreError> {
         let (mut owner, mut moves) = (owners(rows), Vec::new());
         for (cancelled, cancel) in &self.cancels {
-            let present = (&self.records, self.latest());
             moves.extend(cancel::settled_past(
-                *cancelled, *cancel, present, &mut owner,
+                *cancelled, *cancel, &self.records, self.latest(), &mut owner,
             )?);
         }
         // The oldest first: servers that lag hold up only later ones.
@@ -139,8 +138,8 @@ impl Controller {
         rows: &mut Rows,
         moves: &[Move],
     ) -> Result<Result<bool, String>, StoreError> {
-        for cancelled in moves {
-            rows.delete(&key(*cancelled))?;
+        for cancelled @ (shard, num) in moves {
+            rows.delete(&key(*shard, *num))?;
             self.cancels.remove(cancelled);
         }
         Ok(Ok(true))

@@ -19,7 +19,7 @@ pub struct Latencies(BTreeMap<(u64, u64), u64>);
 
 impl Latencies {
     /// Counts `count` more times that lie between `from` and `to`.
-    pub fn record(&mut self, (from, to): (u64, u64), count: u64) {
+    pub fn record(&mut self, from: u64, to: u64, count: u64) {
         if count > 0 {
             let known = self.0.entry((from, to)).or_default();
             *known = known.saturating_add(count);
@@ -30,24 +30,24 @@ impl Latencies {
         let mut from = 0;
         for (end, count) in times.buckets() {
             let to = end.map_or(from, |end| end.as_micros() as u64);
-            self.record((from, to), count);
+            self.record(from, to, count);
             from = to;
         }
     }
 
     /// Adds the times of another histogram.
     pub fn add(&mut self, other: &Latencies) {
-        for (bucket, count) in &other.0 {
-            self.record(*bucket, *count);
+        for (&(from, to), count) in &other.0 {
+            self.record(from, to, *count);
         }
     }
 
     /// The times that were added since this histogram was `earlier`.
     fn since(&self, earlier: &Latencies) -> Latencies {
         let mut added = Latencies::default();
-        for (bucket, count) in &self.0 {
-            let before = earlier.0.get(bucket).unwrap_or(&0);
-            added.record(*bucket, count.saturating_sub(*before));
+        for (&(from, to), count) in &self.0 {
+            let before = earlier.0.get(&(from, to)).unwrap_or(&0);
+            added.record(from, to, count.saturating_sub(*before));
         }
         added
     }

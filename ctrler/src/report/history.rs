@@ -60,7 +60,7 @@ mod tests {
         let (mut history, mut totals) = (History::default(), Activity::default());
         let start = world::clock::now();
         for number in 1..=200 {
-            totals.syncs.record((1, 2), number.into());
+            totals.syncs.record(1, 2, number.into());
             history.push(totals.clone(), start + PERIOD * number);
         }
         assert_eq!(history.syncs().count(), (51..=200).sum::<u64>());

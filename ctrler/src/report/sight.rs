@@ -59,11 +59,12 @@ pub struct Store {
 }
 
 impl Sight {
-    /// That of a spare whose file system has this size.
+    /// The sight of a spare whose file system has this size.
     pub(crate) fn of_spare(
         options: &Options,
         size: Option<u64>,
-        (id, address): (DiskId, &str),
+        id: DiskId,
+        address: &str,
         is_controller: bool,
     ) -> Sight {
         let host = || address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -89,14 +90,14 @@ impl Sight {
         }
     }
 
-    /// That of a member, without its store. It does not wait for the disk, which may hang.
+    /// The sight of a member, without its store. It does not wait for the disk, which may hang.
     pub fn of<M: Machine>(replica: &Replica<M>) -> Sight {
         let own = replica.identity();
-        let place = (own.disk, replica.own_address());
         let sight = Sight::of_spare(
             replica.setup().0,
             replica.disk_size(),
-            place,
+            own.disk,
+            replica.own_address(),
             own.group == 0,
         );
         let health = replica.health();

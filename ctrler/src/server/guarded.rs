@@ -79,8 +79,7 @@ impl Guarded {
         body: Bytes,
     ) -> BoxFuture<Bytes> {
         if channel == directory::CHANNEL {
-            let server = (&self.finder, &self.inner.replica);
-            return finding::answer(server, &self.guard, peer, &body);
+            return finding::answer(&self.finder, &self.inner.replica, &self.guard, peer, &body);
         }
         if channel == autopilot::CHANNEL
             && let Some(request) = decode_versioned(&body)

@@ -83,7 +83,8 @@ impl Bucket {
     /// Awaits one step of a call for the object or folder `name`.
     async fn within<T>(
         &self,
-        (name, limit): (&str, Duration),
+        name: &str,
+        limit: Duration,
         step: impl Future<Output = T>,
     ) -> Result<T, BackupError> {
         timeout(limit, step).await.map_err(|_| {
@@ -108,7 +109,7 @@ impl Store for Bucket {
                 SILENCE
             };
             let put = (client.objects).put_opts(&path, bytes.into(), PutMode::Create.into());
-            let put = self.within((name, limit), put).await;
+            let put = self.within(name, limit, put).await;
             if is_long && !matches!(put, Ok(Err(_))) {
                 let next = (3 * began.elapsed()).max(limit * 3 / 4);
                 *lock(&self.put_limit) = next.clamp(2 * SILENCE, LONGEST_PUT);
@@ -117,7 +118,7 @@ impl Store for Bucket {
                 Ok(_) => Ok(true),
                 // S3 says the same while another call for this name is under way, which may fail.
                 Err(Error::AlreadyExists { .. }) => {
-                    let found = self.within((name, SILENCE), client.objects.head(&path));
+                    let found = self.within(name, SILENCE, client.objects.head(&path));
                     let passing = |error| BackupError::Unavailable(self.failed(&error).to_string());
                     found.await?.map(|_| false).map_err(passing)
                 }
@@ -128,8 +129,8 @@ impl Store for Bucket {
 
     fn get<'a>(&'a self, name: &'a str) -> Boxed<'a, Result<Option<Bytes>, BackupError>> {
         Box::pin(async move {
-            let (client, path, limit) = (self.client(), self.path(name), (name, SILENCE));
-            let found = match self.within(limit, client.objects.get(&path)).await? {
+            let (client, path) = (self.client(), self.path(name));
+            let found = match self.within(name, SILENCE, client.objects.get(&path)).await? {
                 Ok(found) if found.meta.size > MAX_OBJECT as u64 => {
                     return Err(BackupError::Damaged {
                         path: format!("{}/{name}", self.url).into(),
@@ -143,7 +144,7 @@ impl Store for Bucket {
             let mut bytes = BytesMut::with_capacity(found.meta.size as usize);
             let mut pieces = found.into_stream();
             loop {
-                let piece = self.within(limit, pieces.try_next()).await?;
+                let piece = self.within(name, SILENCE, pieces.try_next()).await?;
                 match piece.map_err(|error| self.failed(&error))? {
                     Some(piece) => bytes.extend_from_slice(&piece),
                     None => return Ok(Some(bytes.freeze())),
@@ -167,7 +168,7 @@ impl Store for Bucket {
             };
             let (mut found, mut failures) = (begin(&offset), 0);
             loop {
-                let next = self.within((folder, 2 * SILENCE), found.try_next()).await;
+                let next = self.within(folder, 2 * SILENCE, found.try_next()).await;
                 match next.and_then(|next| next.map_err(|error| self.failed(&error))) {
                     Ok(None) => return Ok(names),
                     Ok(Some(object)) => {
@@ -190,7 +191,7 @@ impl Store for Bucket {
     fn delete<'a>(&'a self, name: &'a str) -> Boxed<'a, Result<(), BackupError>> {
         Box::pin(async move {
             let (client, path) = (self.client(), self.path(name));
-            match self.within((name, SILENCE), client.delete(&path)).await? {
+            match self.within(name, SILENCE, client.delete(&path)).await? {
                 Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
                 Err(error) => Err(self.failed(&error)),
             }

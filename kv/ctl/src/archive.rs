@@ -92,7 +92,7 @@ async fn dispatch(
             let (client, code) = (super::client(&common)?, exit::UNAVAILABLE);
             let reached = reach::controllers(&client, &common).await;
             reached.map_err(|failure| Failure { code, ..failure })?;
-            keep_archiving(&client, (store, key), deadline, &with.own, io).await
+            keep_archiving(&client, store, key, deadline, &with.own, io).await
         }
         ArchiveCommand::List(with) => list::list(&open(io).await?, &with.own, io).await,
         ArchiveCommand::Verify(with) => verify(&open(io).await?, with.own.json.json, io).await,
@@ -108,7 +108,8 @@ async fn dispatch(
             let unfinished = Unfinished(&destination);
             let manifest = extract(
                 &archive,
-                (&cut, &Selection::default()),
+                &cut,
+                &Selection::default(),
                 &destination.disk,
                 io,
             )
@@ -224,7 +225,8 @@ pub fn key_in(path: &Path) -> Result<Key, String> {
 
 async fn keep_archiving(
     client: &Client,
-    place: (&dyn Store, Option<Key>),
+    store: &dyn Store,
+    key: Option<Key>,
     deadline: Duration,
     args: &args::Run,
     io: &mut Io<'_>,
@@ -250,7 +252,7 @@ async fn keep_archiving(
             io.note(format_args!("{now} {line}"));
         }
     };
-    match archive::run(client.ctrlers(), place, options, &report).await? {}
+    match archive::run(client.ctrlers(), store, key, options, &report).await? {}
 }
 
 /// A directory that lasts for one command.
@@ -292,13 +294,14 @@ async fn find(
 
 async fn extract(
     archive: &Archive<'_>,
-    wanted: (&Index, &Selection),
+    cut: &Index,
+    selection: &Selection,
     disk: &Disk,
     io: &mut Io<'_>,
 ) -> Result<Manifest, BackupError> {
     let (aside, screen) = (scratch()?, Screen::new(io));
     let show = |step| screen.show(step);
-    archive::extract(archive, &Directory::new(&aside.0), wanted, disk, &show).await
+    archive::extract(archive, &Directory::new(&aside.0), cut, selection, disk, &show).await
 }
 
 async fn extract_and_restore(
@@ -313,7 +316,7 @@ async fn extract_and_restore(
     kv_admin::backup::check_target(client, &cut.manifest, &options).await?;
     let backup = scratch()?;
     let disk = Disk::real(&backup.0).map_err(BackupError::from)?;
-    extract(archive, (&cut, &options.selection), &disk, io).await?;
+    extract(archive, &cut, &options.selection, &disk, io).await?;
     // `latest` or `10m ago` would be another cut by then.
     let at = moment::format(cut.time_ms());
     io.note(match options.is_dry {
@@ -322,5 +325,5 @@ async fn extract_and_restore(
             format!("restoring the cut at {at}; if this is interrupted, repeat it with --at {at}")
         }
     });
-    restore::restore(client, deadline, (&backup.0, &args.how), io).await
+    restore::restore(client, deadline, &backup.0, &args.how, io).await
 }

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use world::clock::sleep;
 
-/// Pause between two looks.
+/// Pause between two polls.
 const POLL: Duration = Duration::from_millis(500);
 /// Entries of the log that an overview shows.
 pub(crate) const RECENT: u32 = 5;

@@ -22,10 +22,14 @@ use world::disk::{Disk, Open};
 use world::random::random_u64;
 use world::sync::lock;
 
-/// Number of syncs that are measured, and bytes written before each.
-const SYNCS: (usize, usize) = (200, 4096);
-/// Bytes of values in one batch while preloading, and number of such batches in flight.
-const PRELOAD: (usize, usize) = (64 << 10, 16);
+/// Number of syncs that are measured.
+const SYNCS: usize = 200;
+/// Bytes that are written before each measured sync.
+const SYNC_BYTES: usize = 4096;
+/// Bytes of values in one batch while preloading.
+const PRELOAD_BYTES: usize = 64 << 10;
+/// Number of such batches in flight.
+const PRELOAD_BATCHES: usize = 16;
 /// Short batches that are in flight in place of a full one. With many shards all are short.
 const SHORT_BATCHES: usize = 16;
 
@@ -58,7 +62,7 @@ pub(super) async fn bench(client: &Client, args: &Bench, io: &mut Io<'_>) -> Res
         Ok(sync) => io.note(format_args!(
             "disk sync in {} after {} bytes: p50 {}, p99 {}",
             args.data,
-            SYNCS.1,
+            SYNC_BYTES,
             ms(sync.quantile(0.5)),
             ms(sync.quantile(0.99)),
         )),
@@ -231,7 +235,7 @@ async fn preload(
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
     let start = now();
-    let per_batch = (PRELOAD.0 / (args.value + 16)).clamp(1, MAX_BATCH);
+    let per_batch = (PRELOAD_BYTES / (args.value + 16)).clamp(1, MAX_BATCH);
     let put = |key| {
         let value = values.any();
         Op::Put { key, value }
@@ -286,7 +290,7 @@ async fn in_batches(
 ) -> Result<(), Failure> {
     let start = now();
     let shards = client.config().await?.shards.len() as u32;
-    let all = PRELOAD.1 * SHORT_BATCHES;
+    let all = PRELOAD_BATCHES * SHORT_BATCHES;
     let (slots, mut said) = (Arc::new(tokio::sync::Semaphore::new(all)), now());
     let failed: Arc<Mutex<Option<WriteError>>> = Arc::default();
     let mut batches: BTreeMap<u32, Vec<Op>> = BTreeMap::new();
@@ -347,16 +351,15 @@ async fn disk_sync(dir: &str) -> Result<Histogram, std::io::Error> {
     let on = disk.clone();
     disk.job(move || {
         let file = on.open(&name, Open::CreateNew)?;
-        let (times, bytes) = SYNCS;
-        let block = vec![0x5a; bytes];
+        let block = vec![0x5a; SYNC_BYTES];
         let mut histogram = Histogram::default();
         // Written in advance and then overwritten, like the servers' log: a sync allocates no
         // blocks.
-        file.write_all_at(&vec![0; bytes * times], 0)?;
+        file.write_all_at(&vec![0; SYNC_BYTES * SYNCS], 0)?;
         file.sync_data()?;
-        for i in 0..times {
+        for i in 0..SYNCS {
             let start = now();
-            file.write_all_at(&block, (i * bytes) as u64)?;
+            file.write_all_at(&block, (i * SYNC_BYTES) as u64)?;
             file.sync_data()?;
             histogram.add(start.elapsed());
         }

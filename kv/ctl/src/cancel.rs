@@ -16,7 +16,7 @@ use std::time::Duration;
 use world::clock::{now, sleep};
 use world::net::Hello;
 
-/// Pause between two looks.
+/// Pause between two polls.
 const POLL: Duration = Duration::from_millis(300);
 
 /// Shards, by the group that they leave and its configuration.

@@ -15,9 +15,9 @@ use std::time::Duration;
 use world::clock::sleep;
 use world::net::Hello;
 
-/// Pause before another look: longer than an election.
+/// Pause before another check: longer than an election.
 const PAUSE: Duration = Duration::from_millis(1500);
-/// Longest wait for the controllers in one look.
+/// Longest wait for the controllers in one check.
 const CTRLERS_DEADLINE: Duration = Duration::from_secs(4);
 
 pub(super) async fn doctor(

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use world::clock::Retry;
 
-/// Pause between two looks at an unfinished join or leave.
+/// Pause between two checks of an unfinished join or leave.
 pub(super) const POLL: Duration = Duration::from_millis(500);
 /// Time limit for one member's answer while others can be asked.
 pub(super) const MEMBER_DEADLINE: Duration = Duration::from_secs(2);

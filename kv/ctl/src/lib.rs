@@ -273,8 +273,8 @@ async fn dispatch(
         Command::Upgrade(command) => upgrade::run(&client, common.deadline(), command, io).await,
         Command::Backup(with) => backup::back_up(&client, common.deadline(), &with.own, io).await,
         Command::Restore(with) => {
-            let what = (&*with.own.dir, &with.own.how);
-            backup::restore::restore(&client, common.deadline(), what, io).await
+            let (dir, how) = (&*with.own.dir, &with.own.how);
+            backup::restore::restore(&client, common.deadline(), dir, how, io).await
         }
         Command::Query(with) => query::query(&client, common.deadline(), &with.own, io).await,
         Command::Status(with) => status::status(&client, &common, &with.own, io).await,

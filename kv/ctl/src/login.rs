@@ -14,7 +14,7 @@ use world::net::trust::{self, Secret};
 
 /// Longest password, in bytes.
 const MAX_PASSWORD: usize = 1024;
-/// Time between two looks at the files of certificates and of the password.
+/// Time between two checks of the files of certificates and of the password.
 const RELOAD: Duration = Duration::from_secs(1);
 
 /// The flags of every command for a cluster with TLS or users.

@@ -164,7 +164,7 @@ impl Group<'_> {
         }
     }
 
-    /// Waits until a new member has applied what was committed at the first look, its `goal`. If
+    /// Waits until a new member has applied what was committed at the first poll, its `goal`. If
     /// the next change made it the leader before, the group would wait for that.
     async fn unapplied(
         &self,

@@ -15,8 +15,10 @@ const MAX_WORK: u64 = 1 << 31;
 const STEP: u64 = 128;
 /// Work is told to the meter in such portions.
 const PORTION: u64 = 1 << 16;
-/// Most bytes of a regular expression, and of its program.
-const MAX_PATTERN: (usize, usize) = (1 << 10, 64 << 10);
+/// Most bytes of a regular expression.
+const MAX_PATTERN: usize = 1 << 10;
+/// Most bytes of the program of a regular expression.
+const MAX_PROGRAM: usize = 64 << 10;
 
 /// Where a value is: its position in each array or object from the root on.
 pub type Place = SmallVec<u32, 6>;
@@ -219,19 +221,19 @@ impl<'v, 'a> Search<'v, 'a, '_> {
     }
 
     fn matches(&mut self, text: &str, pattern: &str) -> Result<bool, Error> {
-        if pattern.len() > MAX_PATTERN.0 {
-            return Err(format!("a regular expression has at most {} bytes", MAX_PATTERN.0).into());
+        if pattern.len() > MAX_PATTERN {
+            return Err(format!("a regular expression has at most {MAX_PATTERN} bytes").into());
         }
         // Each byte may visit every state, and a count in braces repeats states.
         let states = if pattern.contains('{') {
-            MAX_PATTERN.1 / 64
+            MAX_PROGRAM / 64
         } else {
             pattern.len()
         };
         self.spend(16 * (1 + states as u64) * (1 + text.len() as u64))?;
         if !self.patterns.contains_key(pattern) {
-            self.spend(16 * MAX_PATTERN.1 as u64)?;
-            let built = RegexBuilder::new(pattern).size_limit(MAX_PATTERN.1).build();
+            self.spend(16 * MAX_PROGRAM as u64)?;
+            let built = RegexBuilder::new(pattern).size_limit(MAX_PROGRAM).build();
             self.patterns.insert(pattern.to_owned(), built.ok());
         }
         Ok(self.patterns[pattern]

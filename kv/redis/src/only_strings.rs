@@ -7,7 +7,7 @@ use crate::{Keyspace, Kind, Read, Reply, Write};
 use bytes::Bytes;
 
 fn refusal<K: Keyspace>(db: &mut K, keys: &[&Bytes]) -> Result<Option<Reply>, K::Error> {
-    // Below level 3 there are only strings, and a look at a key would count against its limits.
+    // Below level 3 there are only strings, and a read of a key would count against its limits.
     for key in if db.level() < COLLECTIONS { &[] } else { keys } {
         if db.stat(key)?.is_some_and(|stat| stat.kind != Kind::String) {
             return Ok(Some(wrong_type()));

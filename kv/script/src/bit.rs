@@ -28,12 +28,12 @@ pub(crate) fn library(lua: &Lua) -> Result<Table> {
         ("arshift", shift(|a, by| a >> by)?),
         ("rol", shift(i32::rotate_left)?),
         ("ror", shift(i32::rotate_right)?),
-        ("tohex", lua.create_function(hex)?),
+        ("tohex", lua.create_function(|_, (number, digits)| hex(number, digits))?),
     ])
 }
 
 /// A negative number of digits asks for capitals.
-fn hex(_: &Lua, (number, digits): (f64, Option<f64>)) -> Result<String> {
+fn hex(number: f64, digits: Option<f64>) -> Result<String> {
     let digits = digits.map_or(8, bits);
     let text = format!("{:08x}", bits(number)).split_off(8 - digits.unsigned_abs().min(8) as usize);
     Ok(if digits < 0 {

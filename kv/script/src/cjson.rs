@@ -10,14 +10,17 @@ const ESCAPES: [&[u8; 8]; 2] = [b"\"\\/bfnrt", b"\"\\/\x08\x0c\n\r\t"];
 
 pub(crate) fn library(lua: &Lua) -> Result<Table> {
     lua.create_table_from([
-        ("encode", lua.create_function(encode)?),
-        ("decode", lua.create_function(decode)?),
+        ("encode", lua.create_function(|lua, (value, depth, digits, any_number)| encode(lua, value, depth, digits, any_number))?),
+        ("decode", lua.create_function(|lua, (text, depth)| decode(lua, text, depth))?),
     ])
 }
 
 fn encode(
     lua: &Lua,
-    (value, depth, digits, any_number): (Value, Option<usize>, Option<usize>, bool),
+    value: Value,
+    depth: Option<usize>,
+    digits: Option<usize>,
+    any_number: bool,
 ) -> Result<LuaString> {
     let digits = digits.unwrap_or(14).clamp(1, 14);
     let mut encoder = Encoder {
@@ -122,7 +125,7 @@ impl Encoder<'_> {
     }
 }
 
-fn decode(lua: &Lua, (text, depth): (LuaString, Option<usize>)) -> Result<Value> {
+fn decode(lua: &Lua, text: LuaString, depth: Option<usize>) -> Result<Value> {
     let text = text.as_bytes();
     let mut decoder = Decoder {
         lua,

@@ -17,9 +17,9 @@ pub(crate) fn library(lua: &Lua) -> Result<Table> {
         ("unpack", lua.create_function(all)?),
         (
             "unpack_one",
-            lua.create_function(|lua, (bytes, offset)| some(lua, (bytes, 1, offset)))?,
+            lua.create_function(|lua, (bytes, offset)| some(lua, bytes, 1, offset))?,
         ),
-        ("unpack_limit", lua.create_function(some)?),
+        ("unpack_limit", lua.create_function(|lua, (bytes, count, offset)| some(lua, bytes, count, offset))?),
     ])
 }
 
@@ -73,7 +73,9 @@ fn write(lua: &Lua, out: &mut ByteBuf, value: &Value, depth: usize) -> Result<()
 /// The next offset, or -1 at the end, and up to `count` values.
 fn some(
     lua: &Lua,
-    (bytes, count, offset): (LuaString, usize, Option<usize>),
+    bytes: LuaString,
+    count: usize,
+    offset: Option<usize>,
 ) -> Result<(i64, MultiValue)> {
     let bytes = bytes.as_bytes();
     let rest = &mut &bytes[..];

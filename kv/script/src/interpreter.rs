@@ -215,7 +215,7 @@ fn survive(lua: &Lua, error: Value) -> mlua::Result<Value> {
 }
 
 /// The line of the user's code that runs.
-fn line(lua: &Lua, (): ()) -> mlua::Result<Option<usize>> {
+fn line(lua: &Lua) -> mlua::Result<Option<usize>> {
     let own = |frame: &mlua::debug::Debug| {
         frame
             .source()
@@ -240,7 +240,7 @@ impl Interpreter {
                 lua.create_function(|lua, bytes: f64| limits::check_size(lua, bytes as usize))?,
             ),
             ("moves", lua.create_function(limits::moves)?),
-            ("line", lua.create_function(line)?),
+            ("line", lua.create_function(|lua, ()| line(lua))?),
             (
                 "clock",
                 lua.create_function(move |_, ()| Ok(born.elapsed().as_secs_f64()))?,
@@ -266,7 +266,10 @@ impl Interpreter {
         ])?;
         let flags = lua.create_table_from(FLAGS.map(|flag| (flag, true)))?;
         let strings = lua.load(include_str!("strings.lua")).set_name("=string");
-        strings.call::<()>(lua.create_function(pattern::find)?)?;
+        let find = lua.create_function(|lua, (text, pattern, first, is_plain)| {
+            pattern::find(lua, text, pattern, first, is_plain)
+        })?;
+        strings.call::<()>(find)?;
         let tables = lua.load(include_str!("tables.lua")).set_name("=table");
         tables.call::<()>(&native)?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");

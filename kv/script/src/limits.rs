@@ -13,11 +13,13 @@ use world::clock::{Duration, Instant, now};
 const INSTRUCTIONS: u32 = 100_000_000;
 /// For instructions that take long. The simulation's clock stands still during a script.
 const TIME: Duration = Duration::from_secs(2);
-/// The same for a light run, which shares its thread with a replica.
-const LIGHT: (u32, Duration) = (200_000, Duration::from_millis(20));
+/// Most instructions of a light run, which shares its thread with a replica.
+const LIGHT_INSTRUCTIONS: u32 = 200_000;
+/// Most time of a light run.
+const LIGHT_TIME: Duration = Duration::from_millis(20);
 /// Most elements that one call of a library moves in a light run.
 const LIGHT_MOVES: f64 = 128.0;
-/// The instructions between two looks at both are this divided by the bytes of memory.
+/// The instructions between two checks of the limits are this divided by the bytes of memory.
 const STRIDE_BYTES: usize = 256 << 20;
 /// With so many further bytes of memory it gets its instructions and its time once more.
 const MORE: usize = 16 << 20;
@@ -136,7 +138,7 @@ pub(crate) fn spend(lua: &Lua, instructions: u32) -> Result<()> {
             return Some("Script killed by user with SCRIPT KILL or FUNCTION KILL".to_owned());
         }
         let (most, time) = match used.limits.is_light {
-            true => LIGHT,
+            true => (LIGHT_INSTRUCTIONS, LIGHT_TIME),
             false => {
                 let times = used.limits.times(used.limits.growth.load(Relaxed)) as u32;
                 (times * INSTRUCTIONS, times * TIME)

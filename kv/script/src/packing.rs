@@ -6,8 +6,8 @@ use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
 pub(crate) fn library(lua: &Lua) -> Result<Table> {
     lua.create_table_from([
-        ("pack", lua.create_function(pack)?),
-        ("unpack", lua.create_function(unpack)?),
+        ("pack", lua.create_function(|lua, (format, values)| pack(lua, format, values))?),
+        ("unpack", lua.create_function(|lua, (format, bytes, position)| unpack(lua, format, bytes, position))?),
         ("size", lua.create_function(size)?),
     ])
 }
@@ -83,7 +83,7 @@ fn size(_: &Lua, format: LuaString) -> Result<usize> {
         })
 }
 
-fn pack(lua: &Lua, (format, mut values): (LuaString, MultiValue)) -> Result<LuaString> {
+fn pack(lua: &Lua, format: LuaString, mut values: MultiValue) -> Result<LuaString> {
     let mut out = Vec::new();
     for Field {
         letter,
@@ -122,7 +122,9 @@ fn pack(lua: &Lua, (format, mut values): (LuaString, MultiValue)) -> Result<LuaS
 /// The values, and the position behind them.
 fn unpack(
     lua: &Lua,
-    (format, bytes, position): (LuaString, LuaString, Option<u32>),
+    format: LuaString,
+    bytes: LuaString,
+    position: Option<u32>,
 ) -> Result<MultiValue> {
     let (bytes, mut values) = (bytes.as_bytes(), MultiValue::new());
     let short = || Error::runtime("data string too short");

@@ -26,7 +26,10 @@ struct Matcher<'a> {
 
 pub(crate) fn find(
     lua: &Lua,
-    (text, pattern, first, is_plain): (LuaString, LuaString, Option<f64>, bool),
+    text: LuaString,
+    pattern: LuaString,
+    first: Option<f64>,
+    is_plain: bool,
 ) -> Result<MultiValue> {
     let (text, pattern) = (&*text.as_bytes(), &*pattern.as_bytes());
     let from = match first.unwrap_or(1.0) as isize {

@@ -44,12 +44,14 @@ fn at_once(leader: &Handle, send: impl FnOnce()) {
     gate.wait();
 }
 
-/// Those for one command, while each connection has `depth` in flight. The clients make none.
+/// The allocations for one command, while each connection has `depth` in flight. The clients make
+/// none.
 fn of_one(
     leader: &Handle,
     sockets: &mut [TcpStream],
     depth: usize,
-    (words, reply): (&[&str], &str),
+    words: &[&str],
+    reply: &str,
 ) -> f64 {
     let request = |key: usize| {
         let word = |word: &&str| {
@@ -133,7 +135,7 @@ pub fn a_command_among_many_allocates_a_few_times() {
         (
             depth,
             most,
-            [set, get].map(|command| of_one(&handle, &mut sockets, depth, command)),
+            [set, get].map(|(words, reply)| of_one(&handle, &mut sockets, depth, words, reply)),
         )
     });
     println!("in flight, limit, SET and GET: {counts:.2?}");

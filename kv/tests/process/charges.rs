@@ -61,7 +61,7 @@ fn load(port: u16, requests: impl Fn(usize) -> String, meanwhile: impl Fn(&mut R
     let (began, mut looks, mut most) = (Instant::now(), Vec::new(), 0);
     while began.elapsed() < Duration::from_millis(800) || looks.len() < 8 {
         meanwhile(&mut observer);
-        // A charge may end, or begin, between the two looks.
+        // A charge may end, or begin, between the two readings.
         let (first, live, last) = (charged(&mut observer), live_bytes(), charged(&mut observer));
         looks.push(live.saturating_sub(before + first.max(last)) / MIB);
         most = most.max(last / MIB);

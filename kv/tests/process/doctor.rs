@@ -31,7 +31,7 @@ fn findings(ctrlers: &str, flags: &[&str]) -> Vec<Value> {
     findings
 }
 
-/// Waits for a look that has all these findings: check, and words of its problem.
+/// Waits for a diagnosis that has all these findings: check, and words of its problem.
 fn finds<const N: usize>(ctrlers: &str, flags: &[&str], wanted: [(&str, &str); N]) -> [Value; N] {
     until(&format!("{wanted:?}"), PATIENCE, || {
         let all = findings(ctrlers, flags);

@@ -107,15 +107,15 @@ fn status_says_what_an_old_lock_waits_for() {
         let client = Client::builder(ctrlers.split(',')).build().unwrap();
         let mut claims =
             claims(&["a", "b"].map(|key| Op::Delete { key: key.into() }), 10).into_iter();
-        let [(home, first), (other, second)] = [(); 2].map(|()| claims.next().unwrap());
+        let [(primary, first), (other, second)] = [(); 2].map(|()| claims.next().unwrap());
         let Ok(StepReply::Granted(id, _)) = client
             .cluster()
-            .step(home, Step::Begin(7, first).into())
+            .step(primary, Step::Begin(7, first).into())
             .await
         else {
             panic!("it does not begin");
         };
-        let group = client.config().await.unwrap().shards[home as usize].unwrap();
+        let group = client.config().await.unwrap().shards[primary as usize].unwrap();
         let pid = pids[&format!("kv-{group}-1")];
         signal("STOP", &[pid]);
         client

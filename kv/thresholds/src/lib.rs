@@ -51,7 +51,7 @@ table! {
     /// Commands, and KiB, that the shared entries or queries of a group may always have under way.
     /// Further ones wait unless those finish quickly.
     AdmittedCommands = 2048, least 16;
-    /// The same for scripts and transactions that need the same groups.
+    /// Scripts and transactions that need the same groups and may always be under way.
     AdmittedJobs = 32, least 8;
 
     // Redis connections.
@@ -71,9 +71,9 @@ table! {
     OutboxBytes = 256 << 10, least 16;
     /// Consecutive writes of a connection that go together, as a *run*.
     RunWrites = 256, least 1;
-    /// Their bytes.
+    /// Bytes of the writes of a run.
     RunBytes = 1 << 20, least 64;
-    /// Those of them that return elements, which may be long.
+    /// Writes of a run that return elements, which may be long.
     RunPops = 16, least 1;
     /// Bytes of the runs of several connections that share a log entry.
     SharedRunBytes = 256 << 10, least 64;
@@ -81,7 +81,7 @@ table! {
     FewRuns = 4, least 1;
     /// Pipelines of a port that may do so. The runs of more share their entries, which is cheaper.
     FewPipelines = 8, least 1;
-    /// Scripts and writes that share a round.
+    /// Scripts and writes that share a transaction batch.
     BatchScripts = 256, least 1;
     /// Scripts that the cluster keeps although only `EVAL` has brought them.
     SharedScripts = 500, least 2;
@@ -93,7 +93,8 @@ table! {
     LightWork = 24 << 20, least 4 << 10;
     /// Attempts without locks whose keys change, after which a write or a script takes them.
     WriteTries = 3, least 1;
-    /// Bytes of the values that come along with a lock or a first look. The others are fetched.
+    /// Bytes of the values that come along with a lock or a first shard read. The others are
+    /// fetched.
     ShortValues = 4 << 10, least 1;
     /// Pages that a coordinator asks for in one request.
     FetchPages = 128, least 1;
@@ -159,7 +160,7 @@ table! {
     UpdatedPostings = 4096, least 1;
     /// Due keys of a group from which the writers of its indexes are slowed.
     DueKeys = 4096, least 4;
-    /// Bytes of the changes that a search has not looked at. Beyond, it begins anew in that group.
+    /// Bytes of the changes that a search has not checked. Beyond, it begins anew in that group.
     WatchedBytes = 8 << 20, least 16 << 10;
     /// Bytes of a document that come with its change. A search fetches a longer one.
     WatchedDocument = 256 << 10, least 16;

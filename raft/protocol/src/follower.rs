@@ -42,7 +42,7 @@ impl Core {
         true
     }
 
-    fn prev(&self, (index, term): (Index, Term)) -> Prev {
+    fn prev(&self, index: Index, term: Term) -> Prev {
         if index < self.log.base().index || self.log.term(index) == Some(term) {
             return Prev::Held;
         }
@@ -71,7 +71,7 @@ impl Core {
         if !is_consecutive(prev, &entries, term) {
             return self.malformed(from, "entries that do not follow one another");
         }
-        if let Prev::Missing(hint_index, hint_term) = self.prev(prev) {
+        if let Prev::Missing(hint_index, hint_term) = self.prev(prev.0, prev.1) {
             why!(
                 self,
                 "append after ({}, t{}): not in the log -> refuse, hint ({hint_index}, t{hint_term})",
@@ -156,7 +156,7 @@ impl Core {
         let term = self.hard.term;
         let verdict = if self.state_lost {
             HeartbeatVerdict::NeedSnapshot
-        } else if let Prev::Missing(hint_index, hint_term) = self.prev(prev) {
+        } else if let Prev::Missing(hint_index, hint_term) = self.prev(prev.0, prev.1) {
             why!(
                 self,
                 "heartbeat: ({}, t{}) was acknowledged and is not here",

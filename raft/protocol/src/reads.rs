@@ -47,7 +47,8 @@ impl Core {
     }
 
     /// Answers a read of this node's driver or of a follower.
-    fn reply(&mut self, (node, incarnation, id): ReadRequest, result: Result<Index, ReadRefusal>) {
+    fn reply(&mut self, read: ReadRequest, result: Result<Index, ReadRefusal>) {
+        let (node, incarnation, id) = read;
         if node == self.id {
             return self.answer(id, result);
         }

@@ -12,9 +12,11 @@ use super::Options;
 /// Memory in bytes from which on the caches and queues have their full sizes.
 const AMPLE_MEMORY: u64 = 1 << 30;
 
-/// For each multiple of this memory, as much log again lies between two flushes, up to so many
-/// times the usual. A start applies that log again.
-const LONGER_LOG: (u64, u64) = (4 << 30, 4);
+/// For each multiple of this memory, as much log again lies between two flushes. A start applies
+/// that log again.
+const MEMORY_PER_LOG: u64 = 4 << 30;
+/// The log between two flushes is at most so many times the usual.
+const MAX_LOG_FACTOR: u64 = 4;
 
 /// The overlays grow with it, up to this factor. The first scan of one sorts all its keys, and
 /// nothing is applied meanwhile.
@@ -29,15 +31,21 @@ const MAX_CACHE: u64 = 80 << 20;
 /// Bytes of memory for each client that may connect. An idle one takes a small part of it.
 const PER_CLIENT: u64 = 64 << 10;
 
-/// The part of the memory for one long request, and the most bytes of that. A machine with 4 GiB
-/// reports a little less, and still gets all.
-const LARGE: (u64, u64) = (7, 512 << 20);
+/// One long request gets the memory divided by this. A machine with 4 GiB reports a little less,
+/// and still gets all of [`MAX_LARGE_BYTES`].
+const LARGE_DIVISOR: u64 = 7;
+/// Most bytes for one long request.
+const MAX_LARGE_BYTES: u64 = 512 << 20;
 
-/// The part of the memory for the [account](world::account), and the most bytes of that.
-const ACCOUNT: (u64, u64) = (4, 4 << 30);
+/// The [account](world::account) gets the memory divided by this.
+const ACCOUNT_DIVISOR: u64 = 4;
+/// Most bytes of the account.
+const MAX_ACCOUNT_BYTES: u64 = 4 << 30;
 
-/// The part of the memory that is left for the account's overdrafts, and the least bytes of that.
-const ABOVE_WATERMARK: (u64, u64) = (4, 56 << 20);
+/// The memory divided by this is left above the watermark, for the account's overdrafts.
+const OVERDRAFT_DIVISOR: u64 = 4;
+/// Least bytes that are left for the account's overdrafts.
+const MIN_OVERDRAFT_BYTES: u64 = 56 << 20;
 
 /// Bytes that a queue of frames holds beside the longest frame, so that heartbeats pass.
 const BESIDE_A_FRAME: usize = 2 << 20;
@@ -61,9 +69,9 @@ impl Options {
         let limits = &mut self.limits;
         let share = part(limits.memory as u64, memory);
         limits.memory = connections.unwrap_or(share as usize);
-        limits.large_memory = (memory / LARGE.0).min(LARGE.1) as usize;
-        limits.account = (memory / ACCOUNT.0).min(ACCOUNT.1) as usize;
-        limits.watermark = memory - (memory / ABOVE_WATERMARK.0).max(ABOVE_WATERMARK.1);
+        limits.large_memory = (memory / LARGE_DIVISOR).min(MAX_LARGE_BYTES) as usize;
+        limits.account = (memory / ACCOUNT_DIVISOR).min(MAX_ACCOUNT_BYTES) as usize;
+        limits.watermark = memory - (memory / OVERDRAFT_DIVISOR).max(MIN_OVERDRAFT_BYTES);
         let clients = usize::try_from(memory / PER_CLIENT).unwrap_or(usize::MAX);
         limits.max_connections = limits.max_connections.min(clients);
         self.max_reply_bytes = limits.reply_budget();
@@ -89,7 +97,7 @@ impl Options {
             *size = (part(*size as u64, rest) as usize).max(least);
         }
         self.store.index_bytes = usize::try_from(rest / 4).unwrap_or(usize::MAX);
-        let log = (rest / LONGER_LOG.0).clamp(1, LONGER_LOG.1) as usize;
+        let log = (rest / MEMORY_PER_LOG).clamp(1, MAX_LOG_FACTOR) as usize;
         let overlay = log.min(LARGER_OVERLAY);
         self.flush_log_bytes *= log;
         self.max_unflushed_bytes *= log;

@@ -33,7 +33,8 @@ impl Rows {
         older: &Rows,
         from: &[u8],
         to: &[u8],
-        (max_rows, max_bytes): (usize, usize),
+        max_rows: usize,
+        max_bytes: usize,
     ) -> Result<Difference, StoreError> {
         let (span, mut found) = (Span::new(from, to), Difference::default());
         if !span.is_before_end(from) {

@@ -6,7 +6,8 @@ fn value() -> Bytes {
     Bytes::from_static(b"value")
 }
 
-fn plain((key, value): Change<'_>) -> (&[u8], Option<&[u8]>) {
+fn plain(change: Change<'_>) -> (&[u8], Option<&[u8]>) {
+    let (key, value) = change;
     (key, value.map(|value| &value[..]))
 }
 

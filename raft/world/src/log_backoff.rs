@@ -3,11 +3,10 @@
 
 use crate::clock::{Duration, Instant};
 
-/// First and longest interval between two warnings.
-const INTERVAL: (Duration, Duration) = (
-    Duration::from_secs(10 * 60),
-    Duration::from_secs(24 * 60 * 60),
-);
+/// First interval between two warnings.
+const FIRST_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// Longest interval between two warnings.
+const MAX_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Decides when to log a condition again. One per condition.
 #[derive(Clone, Debug, Default)]
@@ -21,8 +20,8 @@ impl LogBackoff {
     /// after ten minutes, and then at intervals that double up to a day.
     pub fn is_due(&mut self, at: Instant) -> bool {
         let after = match self.next {
-            None => INTERVAL.0,
-            Some((due, after)) if at >= due => (2 * after).min(INTERVAL.1),
+            None => FIRST_INTERVAL,
+            Some((due, after)) if at >= due => (2 * after).min(MAX_INTERVAL),
             Some(_) => return false,
         };
         self.next = Some((at + after, after));

@@ -114,6 +114,6 @@ fn any_moves_are_cancelled_in_every_history_of_four_configurations() {
     let all = all
         .iter()
         .map(|it| Scenario::new(it, &[0]).cancelling(&[2, 3]));
-    // A write makes it too large. Without one, no move needs a last round.
+    // A write makes it too large. Without one, no move needs a last copy pass.
     whole(all, &["cancel", "redirect", "freeze", "shut down"]);
 }

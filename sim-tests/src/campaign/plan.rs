@@ -185,14 +185,14 @@ pub struct Spare {
 
 impl Options {
     /// The spare at a place.
-    pub fn spare(&self, (group, node): (u64, u64)) -> Option<Spare> {
+    pub fn spare(&self, group: u64, node: u64) -> Option<Spare> {
         (group == SPARES).then(|| self.spares.get(node as usize - 1).copied())?
     }
 
     /// The zone and the machine of a server, in a plan with spares.
-    pub fn location(&self, place @ (_, node): (u64, u64)) -> (String, String) {
-        let zone = self.spare(place).map_or(node, |spare| spare.zone);
-        let machine = match self.spare(place) {
+    pub fn location(&self, group: u64, node: u64) -> (String, String) {
+        let zone = self.spare(group, node).map_or(node, |spare| spare.zone);
+        let machine = match self.spare(group, node) {
             Some(spare) if !spare.is_beside_members => format!("spare-{node}"),
             _ => format!("machine-{zone}"),
         };

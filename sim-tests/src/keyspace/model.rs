@@ -23,7 +23,7 @@ pub(super) struct Value {
 pub(super) type Keys = Vec<Value>;
 
 /// Whether a step that was seen like this may have changed anything.
-pub(super) fn changes((step, seen): &(Step, Seen)) -> bool {
+pub(super) fn changes(step: &Step, seen: &Seen) -> bool {
     match (step, seen) {
         (Step::Read(_) | Step::Len(_) | Step::Exists(_) | Step::Ttl(_), _) => false,
         (Step::Put(_, _, Put::IfAbsent(_)), Seen::Tokens(found)) => found.is_empty(),

@@ -86,7 +86,7 @@ impl<'a> Search<'a> {
         let ops = &history.ops;
         let changes: Vec<bool> = ops
             .iter()
-            .map(|op| op.steps.iter().any(model::changes))
+            .map(|op| op.steps.iter().any(|(step, seen)| model::changes(step, seen)))
             .collect();
         let mut witnesses: BTreeMap<Token, Vec<usize>> = BTreeMap::new();
         for (number, op) in ops.iter().enumerate() {
@@ -198,7 +198,7 @@ impl<'a> Search<'a> {
         let exists = |token: &Token| before.keys.iter().any(|key| key.tokens.contains(token));
         // A transaction may add a token, and then remove the one before it.
         let steps = op.iter().flat_map(|op| &self.history.ops[*op].steps);
-        let mut changes = steps.filter(|step| model::changes(step));
+        let mut changes = steps.filter(|(step, seen)| model::changes(step, seen));
         let only_adds = changes.all(|(step, _)| matches!(step, Step::Add(..)));
         let lacks_predecessor =
             |token: &Token| only_adds && self.predecessors.contains_key(token) && !exists(token);

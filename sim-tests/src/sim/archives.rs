@@ -162,7 +162,7 @@ impl Vault {
             archive::find(&archive, at_ms, &drop).await?,
             Selection::default(),
         );
-        let extracted = archive::extract((&archive, &aside), (&cut, &all), &disk, &drop).await;
+        let extracted = archive::extract(&archive, &aside, &cut, &all, &disk, &drop).await;
         if extracted.is_ok() {
             assert_eq!(aside.names(""), [""; 0], "I61: temporary objects stay");
         } else {
@@ -257,7 +257,7 @@ impl KvCluster {
         let ctrlers = self.controller();
         let ended: Result<Infallible, _> = tokio::select! {
             biased;
-            ended = archive::run(&ctrlers, (&vault.bucket, key()), options, &note) => ended,
+            ended = archive::run(&ctrlers, &vault.bucket, key(), options, &note) => ended,
             never = checks => never,
         };
         let Err(error) = ended;

@@ -82,12 +82,12 @@ impl KvOptions {
     /// The program of a server: the same entry point that its binary calls.
     fn program(&self, setup: &Setup, group: GroupId, node: u64) -> Program {
         let replica = Options::new(group, node, members(group, self.members(group)));
-        self.program_of(setup, (group, node), replica)
+        self.program_of(setup, group, node, replica)
     }
 
     /// The program of a server that waits to join a group.
     fn joining(&self, setup: &Setup, group: GroupId, machine: (GroupId, u64)) -> Program {
-        self.program_of(setup, machine, Options::new(group, 0, BTreeMap::new()))
+        self.program_of(setup, machine.0, machine.1, Options::new(group, 0, BTreeMap::new()))
     }
 
     /// Each start gets the present addresses of the server and of the controllers, and the first
@@ -95,7 +95,8 @@ impl KvOptions {
     fn program_of(
         &self,
         setup: &Setup,
-        (group, place): (GroupId, u64),
+        group: GroupId,
+        place: u64,
         mut replica: Options,
     ) -> Program {
         if self.previous_release {

@@ -64,9 +64,10 @@ impl KvCluster {
     /// Controllers and members take their requests on the same channel.
     async fn ask_on<T: DeserializeOwned>(
         &self,
-        (group, place): Machine,
+        machine: Machine,
         request: &impl Serialize,
     ) -> Option<T> {
+        let (group, place) = machine;
         let body = encode(request).to_vec();
         let reply = self.call(group, place, api::CHANNEL, body, SHORT).await?;
         Some(decode(&reply).expect("a server answers with valid bytes"))

@@ -69,7 +69,7 @@ impl KvCluster {
     ///
     /// # Panics
     /// When that member stops, slows or leads the group, exits, or is not named by the doctor.
-    pub async fn carries_on_beside(&self, (group, node): (u64, u64), how: Sickness) {
+    pub async fn carries_on_beside(&self, group: u64, node: u64, how: Sickness) {
         let who = format!("{group}/{node}, whose disk is sick ({how:?})");
         let took = self.try_group(group, NOTICE).await;
         assert!(took < SLOW / 2, "I54: a write takes {took:?} beside {who}");

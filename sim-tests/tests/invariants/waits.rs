@@ -108,7 +108,7 @@ async fn an_overflow_excuses_only_its_own_group_and_time() {
 /// A transaction holds a key for two seconds, and takes a step every 200 ms.
 async fn hold(version: u64, key: &'static str, is_large: bool) {
     let id = TxnId {
-        home: 0,
+        primary: 0,
         version,
         secret: 0,
     };

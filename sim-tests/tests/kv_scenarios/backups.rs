@@ -2,7 +2,7 @@
 //! moment of the history (I33).
 
 use kv_admin::backup::{BackupOptions, Progress, RestoreOptions, Taken};
-use kv_machine::backup::{Step, Stepped};
+use kv_machine::backup::{BackupStepReply, Step};
 use kv_machine::wire::backups::{CHANNEL, Request, Response};
 use kv_redis::Reply;
 use sim_tests::history::{Answer, Call};
@@ -223,7 +223,7 @@ async fn a_leader_or_the_backup_may_die_in_the_hold() {
         link.call(CHANNEL, hold.to_bytes(), OPTIONS.deadline).await
     });
     let held = Response::from_bytes(&held.await.expect("an answer"));
-    assert!(matches!(held, Some(Response::Stepped(Stepped::Held(_)))));
+    assert!(matches!(held, Some(Response::Stepped(BackupStepReply::Held(_)))));
     load.recorder().progress(100).await;
     let (slowest, which) = load.recorder().slowest(true);
     assert!(slowest < Duration::from_millis(600), "{which}");

@@ -32,7 +32,7 @@ async fn sick_leader(group: u64, how: Sickness) {
     let node = cluster.leader(group).await;
     let key = cluster.key(group, node);
     let cure = cluster.sicken(key, how, HANG);
-    cluster.carries_on_beside((group, node), how).await;
+    cluster.carries_on_beside(group, node, how).await;
     let leader = cluster.leader(group).await;
     assert!(!hands_over(&cluster, group, node).await, "it is sick");
     assert_eq!(cluster.leader(group).await, leader);

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use kv_admin::backup::BackupOptions;
 use kv_client::{Client, Op, WriteError};
-use kv_wire::step::{Step, Stepped};
+use kv_wire::step::{Step, StepReply};
 use kv_wire::txn::{TxnId, claims};
 use sim_tests::campaign::crowd::{Crowd, Habit};
 use sim_tests::history::End;
@@ -140,7 +140,7 @@ async fn lock(client: &Client, keys: &[Bytes]) -> TxnId {
             Some(id) => Step::Lock(id, claim),
         };
         match client.cluster().step(shard, step.into()).await {
-            Ok(Stepped::Granted(id, _)) => begun = Some(id),
+            Ok(StepReply::Granted(id, _)) => begun = Some(id),
             other => panic!("{other:?}"),
         }
     }
@@ -161,8 +161,8 @@ async fn the_locks_of_a_silent_coordinator_go_within_seconds_and_it_cannot_commi
         }
         let commit = Step::Commit(id, Default::default());
         assert_eq!(
-            client.cluster().step(id.home, commit.into()).await,
-            Ok(Stepped::Over)
+            client.cluster().step(id.primary, commit.into()).await,
+            Ok(StepReply::Over)
         );
     };
     cluster.nodes.run(test).await;

@@ -2,7 +2,7 @@
 
 use kv_admin::upgrade::{Finished, UpgradeError};
 use kv_redis::level::NEWEST;
-use kv_wire::step::{Step, Stepped};
+use kv_wire::step::{Step, StepReply};
 use kv_wire::txn::{Call, Claim, Notice};
 use sim_tests::sim::faults::between;
 use sim_tests::sim::kv_cluster::small;
@@ -29,7 +29,7 @@ async fn cluster() -> KvCluster {
     cluster
 }
 
-async fn restart(cluster: &KvCluster, (group, node): (u64, u64), reads: u32) {
+async fn restart(cluster: &KvCluster, group: u64, node: u64, reads: u32) {
     let key = cluster.key(group, node);
     cluster.nodes.stop(key).await;
     cluster.install(group, node, reads);
@@ -40,7 +40,7 @@ async fn restart(cluster: &KvCluster, (group, node): (u64, u64), reads: u32) {
 async fn roll(cluster: &KvCluster, groups: &[u64], reads: u32) {
     for group in groups {
         for node in 1..=3 {
-            restart(cluster, (*group, node), reads).await;
+            restart(cluster, *group, node, reads).await;
         }
     }
 }
@@ -80,14 +80,14 @@ async fn a_cluster_of_level_4_can_go_back_until_the_upgrade_is_finished() {
 #[simulated::test]
 async fn a_member_takes_nothing_from_peers_that_are_older_than_the_previous_release() {
     let cluster = cluster_of_level(4).await;
-    restart(&cluster, (1, 1), NEWEST).await;
+    restart(&cluster, 1, 1, NEWEST).await;
     let load = Load::start(&cluster, Mix::default());
     load.recorder().progress(50).await;
     sleep(Duration::from_secs(3)).await;
     let leader = async || cluster.status(1, 1).await.and_then(|it| it.replica.leader);
     assert_eq!(leader().await, None);
     for node in [2, 3] {
-        restart(&cluster, (1, node), NEWEST).await;
+        restart(&cluster, 1, node, NEWEST).await;
     }
     eventually("it has a leader", LONG, || async {
         leader().await.is_some()
@@ -136,11 +136,11 @@ async fn back_and_forth(cluster: KvCluster, from: u32) {
 async fn one_old_or_silent_server_keeps_the_level_and_is_named() {
     let cluster = cluster().await;
     roll(&cluster, &[0, 1, 2], NEWEST).await;
-    for (server, name) in [((2, 3), "node 3 of group 2"), ((0, 2), "controller 2")] {
-        restart(&cluster, server, PREVIOUS).await;
+    for (group, node, name) in [(2, 3, "node 3 of group 2"), (0, 2, "controller 2")] {
+        restart(&cluster, group, node, PREVIOUS).await;
         for is_silent in [false, true] {
             if is_silent {
-                cluster.nodes.kill(cluster.key(server.0, server.1));
+                cluster.nodes.kill(cluster.key(group, node));
                 sleep(Duration::from_secs(3)).await;
             }
             match finish(&cluster).await {
@@ -153,7 +153,7 @@ async fn one_old_or_silent_server_keeps_the_level_and_is_named() {
                 other => panic!("{name}: {other:?}"),
             }
         }
-        restart(&cluster, server, NEWEST).await;
+        restart(&cluster, group, node, NEWEST).await;
     }
     are_at(&cluster, &[0, 1, 2], PREVIOUS).await;
     cluster.nodes.finish().await;
@@ -171,22 +171,22 @@ async fn a_group_that_joins_takes_the_level_of_the_cluster_as_far_as_its_members
 
     // Its leader is new, and has not met the member that is old.
     cluster.nodes.kill(cluster.key(4, 3));
-    restart(&cluster, (4, 1), NEWEST).await;
-    restart(&cluster, (4, 2), NEWEST).await;
+    restart(&cluster, 4, 1, NEWEST).await;
+    restart(&cluster, 4, 2, NEWEST).await;
     cluster.join(&[4]).await;
     cluster.settled().await;
     sleep(Duration::from_secs(3)).await;
     cluster.nodes.start(cluster.key(4, 3));
     sleep(Duration::from_secs(3)).await;
     are_at(&cluster, &[4], PREVIOUS).await;
-    restart(&cluster, (4, 3), NEWEST).await;
+    restart(&cluster, 4, 3, NEWEST).await;
     are_at(&cluster, &[4], NEWEST).await;
     cluster.nodes.finish().await;
 }
 
 /// Group 3 joins while it has never heard of one member, so it stays at the level of the previous
 /// release. Transactions lock keys of all shards meanwhile,
-/// also between the look at a shard and its freeze.
+/// also between the check of a shard and its freeze.
 #[simulated::test]
 async fn no_shard_stays_frozen_for_a_group_that_stays_behind() {
     let options = KvOptions {
@@ -213,7 +213,7 @@ async fn no_shard_stays_frozen_for_a_group_that_stays_behind() {
                 ..Claim::default()
             };
             loop {
-                if let Ok(Stepped::Granted(id, _)) = client
+                if let Ok(StepReply::Granted(id, _)) = client
                     .cluster()
                     .step(shard, Step::Begin(1, claim.clone()).into())
                     .await

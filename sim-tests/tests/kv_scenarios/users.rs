@@ -83,7 +83,7 @@ async fn grant(cluster: &KvCluster, grant: &str) {
     .await;
 }
 
-async fn connect((group, node): (u64, u64)) -> Connection {
+async fn connect(group: u64, node: u64) -> Connection {
     let address = redis_address(RedisPort::Proxy, group, node);
     loop {
         match Connection::open(&address).await {
@@ -113,7 +113,7 @@ async fn a_change_reaches_every_open_connection_within_a_second() {
     with_users(async |cluster| {
         let mut connections = Vec::new();
         for member in MEMBERS {
-            let mut connection = connect(member).await;
+            let mut connection = connect(member.0, member.1).await;
             assert_eq!(ask(&mut connection, "auth ann word").await, "OK");
             assert_eq!(ask(&mut connection, "set a 1").await, "OK");
             connections.push(connection);
@@ -144,7 +144,7 @@ async fn a_change_reaches_every_open_connection_within_a_second() {
             let end = timeout(Duration::from_millis(1), connection.reply()).await;
             assert!(matches!(end, Ok(Err(_))), "it is not closed: {end:?}");
         }
-        let mut again = connect((1, 1)).await;
+        let mut again = connect(1, 1).await;
         assert_eq!(ask(&mut again, "auth ann word").await, "WRONGPASS");
     })
     .await;
@@ -153,7 +153,7 @@ async fn a_change_reaches_every_open_connection_within_a_second() {
 #[simulated::test]
 async fn a_disk_that_hangs_holds_up_no_change_of_rights() {
     with_users(async |cluster| {
-        let mut connection = connect((1, 1)).await;
+        let mut connection = connect(1, 1).await;
         assert_eq!(ask(&mut connection, "auth ann word").await, "OK");
         let disk = cluster.nodes.disk(cluster.key(1, 1));
         let sound = disk.options();
@@ -180,13 +180,13 @@ async fn without_controllers_a_server_keeps_its_users_and_a_new_one_serves_no_ke
         cluster.start_joining(1, 7);
         for member in MEMBERS {
             cluster.nodes.restart(cluster.key(member.0, member.1));
-            let mut connection = connect(member).await;
+            let mut connection = connect(member.0, member.1).await;
             assert_eq!(ask(&mut connection, "get a").await, "NOAUTH");
             assert_eq!(ask(&mut connection, "auth ann word").await, "OK");
             assert_eq!(ask(&mut connection, "set a 1").await, "NOPERM");
         }
         for _ in 0..2 {
-            let reply = ask(&mut connect((1, 7)).await, "get a").await;
+            let reply = ask(&mut connect(1, 7).await, "get a").await;
             assert!(
                 reply.contains("has not heard from the controllers"),
                 "{reply}"
@@ -195,7 +195,7 @@ async fn without_controllers_a_server_keeps_its_users_and_a_new_one_serves_no_ke
         }
         cluster.start_group(0);
         sleep(5 * SECOND).await;
-        assert_eq!(ask(&mut connect((1, 7)).await, "get a").await, "NOAUTH");
+        assert_eq!(ask(&mut connect(1, 7).await, "get a").await, "NOAUTH");
     })
     .await;
 }
@@ -280,7 +280,7 @@ async fn guesses_take_turns_and_a_pool_waits_neither_for_them_nor_for_an_old_pas
         let log_in = |line: &str| {
             let line = line.to_owned();
             world::sync::spawn(async move {
-                let reply = ask(&mut connect((1, 1)).await, &line).await;
+                let reply = ask(&mut connect(1, 1).await, &line).await;
                 (reply, now())
             })
         };
@@ -338,7 +338,7 @@ async fn a_change_of_one_user_among_a_thousand_writes_little_and_forgets_no_pass
     let usual = |_: &mut raft::replica::Options| {};
     with_users_and(usual, async |cluster| {
         add_tenants(&cluster, 0..1000).await;
-        let mut root = connect((1, 1)).await;
+        let mut root = connect(1, 1).await;
         for line in ["auth site7 word", "auth root word"] {
             assert_eq!(ask(&mut root, line).await, "OK");
         }
@@ -360,14 +360,14 @@ async fn a_change_of_one_user_among_a_thousand_writes_little_and_forgets_no_pass
             assert!(after - before < 50_000, "{} bytes", after - before);
         }
         assert_eq!(
-            ask(&mut connect((1, 1)).await, "auth site7 word").await,
+            ask(&mut connect(1, 1).await, "auth site7 word").await,
             "OK"
         );
         assert_eq!(figure(&mut root, "acl_passwords_hashed").await, 2);
 
         cluster.kill_group(0);
         cluster.nodes.restart(cluster.key(2, 1));
-        let mut tenant = connect((2, 1)).await;
+        let mut tenant = connect(2, 1).await;
         assert_eq!(ask(&mut tenant, "auth site14 word").await, "WRONGPASS");
         assert_eq!(ask(&mut tenant, "auth site4 word").await, "OK");
         assert_eq!(ask(&mut tenant, "acl whoami").await, "OK");
@@ -382,7 +382,7 @@ async fn impatient_clients_of_both_protocols_log_in_behind_a_long_backlog() {
     let few = |options: &mut raft::replica::Options| options.limits.max_connections = 75;
     with_users_and(few, async |cluster| {
         add_tenants(&cluster, 0..2 * TENANTS).await;
-        let mut root = connect((1, 1)).await;
+        let mut root = connect(1, 1).await;
         assert_eq!(ask(&mut root, "auth root word").await, "OK");
         // Together the hashes take as long as those of a thousand users.
         let disk = cluster.nodes.disk(cluster.key(1, 1));
@@ -392,7 +392,7 @@ async fn impatient_clients_of_both_protocols_log_in_behind_a_long_backlog() {
             ..sound.clone()
         });
         let on_redis = async |number: usize| loop {
-            let (mut connection, name) = (connect((1, 1)).await, format!("site{number}"));
+            let (mut connection, name) = (connect(1, 1).await, format!("site{number}"));
             let login = [
                 command(&[b"auth", name.as_bytes(), b"word"]),
                 command(&[b"client", b"setname", b"a"]),

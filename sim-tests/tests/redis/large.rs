@@ -10,7 +10,7 @@ use super::*;
 use kv_admin::backup::{BackupOptions, RestoreOptions};
 use kv_client::{Event, Op};
 use kv_thresholds::Threshold;
-use kv_wire::step::Stepped;
+use kv_wire::step::StepReply;
 use kv_wire::txn::{Call, Notice};
 use sim_tests::sim::Recorder;
 use sim_tests::sim::backups::Shelf;
@@ -263,7 +263,7 @@ async fn a_large_write_passes_one_that_waits_in_line_for_its_first_key() {
         }
         let (own, small) = (cluster.client(), wait(&[0, 18], 8));
         let small = world::sync::spawn(async move {
-            while own.cluster().call(shard, small.clone()).await != Ok(Stepped::Done) {}
+            while own.cluster().call(shard, small.clone()).await != Ok(StepReply::Done) {}
         });
         sleep(Duration::from_millis(20)).await;
         let abort = Call::Tell(holder, Notice::Abort);

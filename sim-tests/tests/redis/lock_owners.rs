@@ -3,7 +3,7 @@
 use super::counts::on;
 use super::*;
 use kv_client::Op;
-use kv_wire::txn::scratch::Scratch;
+use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Claim, Claims};
 use world::clock::timeout;
 use world::net::Kind;
@@ -213,7 +213,7 @@ async fn keys_that_are_locked_after_an_abort_are_freed_by_their_coordinator() {
             }
         })));
         let put = put_all(&further, 1);
-        let job = Arc::new(move |keys: &mut Scratch<'static>| keys.run(&put));
+        let job = Arc::new(move |keys: &mut Workspace<'static>| keys.run(&put));
         let written = (client.cluster()).transact(first_shard(&near), job, Default::default());
         written.await.expect("the second attempt commits");
         assert_eq!(hits(ABORTED), 1);

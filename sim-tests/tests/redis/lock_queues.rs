@@ -101,7 +101,7 @@ async fn a_command_passes_the_lock_queue_once_whatever_routes_it_takes() {
         sleep(Duration::from_secs(1)).await;
         let write = "redis.call('incr',KEYS[1])redis.call('incr',KEYS[2])";
         let (heavy, long) = ("for\ti=1,1e6\tdo\tend", "return(('x'):rep(20000))");
-        // A round finds out that a script is heavy or its reply long, and then frees its keys.
+        // A batch finds out that a script is heavy or its reply long, and then frees its keys.
         for (rest, further_routes) in [("", 0), (heavy, 1), (long, 1)] {
             let before = turns(&holders);
             ask(&mut redis, &format!("eval {write}{rest} 2 {near} {far}")).await;

@@ -1,7 +1,7 @@
 //! A transaction over two groups waits for a lock in between. It still happens at one moment.
 
 use super::*;
-use kv_wire::step::{Step, Stepped};
+use kv_wire::step::{Step, StepReply};
 use kv_wire::txn::{Call, Claim, Notice};
 use sim_tests::sim::nodes::Launch;
 use tokio::task::JoinHandle;
@@ -18,7 +18,7 @@ async fn hold(cluster: &KvCluster, key: &str) -> JoinHandle<()> {
         keys: [(key, true)].into(),
         ..Claim::default()
     };
-    let Ok(Stepped::Granted(id, _)) = client
+    let Ok(StepReply::Granted(id, _)) = client
         .cluster()
         .step(shard, Step::Begin(1, claim).into())
         .await

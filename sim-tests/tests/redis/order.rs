@@ -164,7 +164,7 @@ async fn the_message_of_a_transaction_is_sent_before_its_reply() {
         let (mut publisher, mut subscriber) = (proxy(1).await, proxy(2).await);
         let message = |words: [&'static str; 3]| Reply::Array(words.map(Reply::bulk).into());
         let [low, high] = two_keys(&cluster).await;
-        // The home of the transaction is in one group, and then in the other.
+        // The primary shard of the transaction is in one group, and then in the other.
         for group in [1, 2] {
             cluster.move_shard(0, group).await;
             cluster.wait_settled().await;

@@ -137,7 +137,7 @@ async fn under_overload_each_transaction_takes_effect_or_is_refused_in_time() {
     .await;
 }
 
-/// A round has two jobs here, so many rounds wait for each other at the locks.
+/// A transaction batch has two jobs here, so many batches wait for each other at the locks.
 #[simulated::test]
 async fn under_overload_each_transaction_on_hot_keys_takes_effect_or_is_refused_in_time() {
     Threshold::BatchScripts.lower(2);

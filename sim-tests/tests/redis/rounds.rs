@@ -3,7 +3,7 @@
 use super::counts::{cost, on};
 use super::sharing::lock;
 use super::*;
-use kv_wire::step::{Step, Stepped};
+use kv_wire::step::{Step, StepReply};
 use kv_wire::txn::{Call, Claim, Notice};
 use world::clock::now;
 use world::observe::sink::hits;
@@ -139,7 +139,7 @@ async fn the_scripts_of_a_pipeline_share_a_round_and_keep_their_order() {
             assert_eq!(Reply::Array(replies), integers(&Vec::from_iter(17..=32)));
         };
         assert_eq!(cost(&cluster, again).await, 5);
-        // The second is too heavy for a round, the third has no source, and the fifth is long.
+        // The second is too heavy for a batch, the third has no source, and the fifth is long.
         let lines = format!(
             "{TRANSFER} {near} {far};eval for\ti=1,1e6\tdo\tend\treturn(redis.call('incr',KEYS[1])) 1 {far};\
              evalsha {} 0;{TRANSFER} {near} {far};\
@@ -157,7 +157,7 @@ async fn the_scripts_of_a_pipeline_share_a_round_and_keep_their_order() {
     .await;
 }
 
-/// Each client counts its own transfers in the same script. The home dies at a mark.
+/// Each client counts its own transfers in the same script. The batch leader dies at a mark.
 pub(super) async fn kill_the_home(cluster: &KvCluster, clients: usize, mark: &'static str) {
     let (leader, end) = (cluster.leader(1).await, now() + Duration::from_millis(300));
     let began = world::clock::unix_ms();
@@ -372,8 +372,8 @@ async fn a_round_gets_its_turn_among_clients_without_tickets() {
                         ticket,
                         locks,
                     };
-                    while cluster.call(0, wait.clone()).await != Ok(Stepped::Done) {}
-                    if let Ok(Stepped::Granted(id, _)) = cluster
+                    while cluster.call(0, wait.clone()).await != Ok(StepReply::Done) {}
+                    if let Ok(StepReply::Granted(id, _)) = cluster
                         .step(0, Step::Begin(ticket, claim.clone()).into())
                         .await
                     {

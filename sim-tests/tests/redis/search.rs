@@ -75,7 +75,7 @@ async fn a_token_that_never_rests_is_found_once_and_its_movers_go_on() {
     cluster.nodes.finish().await;
 }
 
-/// A key matches at one group only between two looks there, and so does the other at the other.
+/// A key matches at one group only between two passes there, and so does the other at the other.
 #[simulated::test]
 async fn a_count_of_busy_documents_is_that_of_one_moment() {
     on(2, |_| async move {

@@ -19,7 +19,7 @@ fn shown(reply: &Reply) -> String {
     }
 }
 
-async fn open((group, node): (u64, u64)) -> Connection {
+async fn open(group: u64, node: u64) -> Connection {
     let address = format!("10.0.{group}.{node}:{SENTINEL_PORT}");
     Connection::open(&address).await.expect("the server runs")
 }
@@ -27,8 +27,8 @@ async fn open((group, node): (u64, u64)) -> Connection {
 /// Whom these servers name, without repetitions.
 async fn masters(servers: &[(u64, u64)]) -> Vec<String> {
     let mut all = Vec::new();
-    for server in servers {
-        all.push(shown(&ask(&mut open(*server).await, WHERE).await));
+    for &(group, node) in servers {
+        all.push(shown(&ask(&mut open(group, node).await, WHERE).await));
     }
     all.dedup();
     all
@@ -66,7 +66,7 @@ async fn all_servers_name_one_master_until_it_fails() {
 #[simulated::test]
 async fn subscribers_hear_of_a_new_master_once_and_of_nothing_else() {
     on(2, |cluster| async move {
-        let (mut by_name, mut by_pattern) = (open((1, 3)).await, open((2, 2)).await);
+        let (mut by_name, mut by_pattern) = (open(1, 3).await, open(2, 2).await);
         ask(&mut by_name, "subscribe +switch-master").await;
         ask(&mut by_pattern, "psubscribe *").await;
         let published = pipe(
@@ -168,7 +168,7 @@ const CONVERSATIONS: [(&str, &[(&str, &str)]); 6] = [
 async fn each_client_gets_the_replies_that_it_reads() {
     on(2, |_| async move {
         for (client, conversation) in CONVERSATIONS {
-            let mut sentinel = open((2, 1)).await;
+            let mut sentinel = open(2, 1).await;
             for (line, part) in conversation {
                 sentinel.send(&commands(line)).await.expect("it is open");
                 let said = shown(&sentinel.reply().await.expect("a reply"));

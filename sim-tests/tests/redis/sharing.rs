@@ -1,7 +1,7 @@
 //! Connections that share an entry or a query: none is held up by another, or hears another's fate.
 
 use super::*;
-use kv_wire::step::{Step, Stepped};
+use kv_wire::step::{Step, StepReply};
 use kv_wire::txn::{Call, Claim, Notice, TxnId};
 use world::clock::now;
 
@@ -19,7 +19,7 @@ pub(super) async fn lock(cluster: &KvCluster, shard: ShardId, key: &str) -> TxnI
         .step(shard, Step::Begin(1, claim).into())
         .await;
     match begun {
-        Ok(Stepped::Granted(id, _)) => id,
+        Ok(StepReply::Granted(id, _)) => id,
         other => panic!("{other:?}"),
     }
 }
@@ -246,7 +246,7 @@ async fn reads_of_a_hot_key_do_not_pass_its_whole_line() {
                         };
                         client.cluster().call(0, wait).await.expect("an answer");
                         let begin = Step::Begin(ticket, claim.clone());
-                        if let Ok(Stepped::Granted(id, _)) =
+                        if let Ok(StepReply::Granted(id, _)) =
                             client.cluster().step(0, begin.into()).await
                         {
                             break id;

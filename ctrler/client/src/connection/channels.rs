@@ -111,7 +111,8 @@ impl ControllerConn {
     /// Sends a call that only the [leader](crate::leader) answers.
     pub async fn call_leader<T: DeserializeOwned>(
         &self,
-        (channel, body): (u8, Bytes),
+        channel: u8,
+        body: Bytes,
         changes: bool,
         deadline: Duration,
     ) -> Result<T, ClientError> {

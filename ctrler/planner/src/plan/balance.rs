@@ -12,27 +12,52 @@ use std::time::Duration;
 
 /// Scores within which nothing begins to move. The highest alone would leave a new group empty:
 /// beside four full ones, it raises theirs only to 1.25.
-const BEGIN: (f64, f64) = (0.75, 1.25);
-/// Those within which the moves end.
-const END: (f64, f64) = (0.9, 1.1);
+const BEGIN: Band = Band {
+    low: 0.75,
+    high: 1.25,
+};
+/// Scores within which the moves end.
+const END: Band = Band {
+    low: 0.9,
+    high: 1.1,
+};
 /// For how long after a move they count as going on.
 const GOING_ON: Duration = Duration::from_secs(600);
-/// The bytes and the requests of the mean shard, below which they count less. Below both, a weight
-/// is added to every shard, so that an idle cluster balances by count.
-const LEAST: (f64, f64) = (1e6, 300.0);
-/// The same for a group, in such shards. Above it, a measure that counts less is still not spoiled.
+/// The bytes of the mean shard, below which bytes count less. If it is also below
+/// [`LEAST_REQUESTS`], a weight is added to every shard, so that an idle cluster balances by count.
+const LEAST_BYTES: f64 = 1e6;
+/// The requests of the mean shard, below which requests count less.
+const LEAST_REQUESTS: f64 = 300.0;
+/// The least load of the mean group, in shards of [`LEAST_BYTES`] and [`LEAST_REQUESTS`]. Above it,
+/// a measure that counts less is still not spoiled.
 const LEAST_SPARED: f64 = 4.0;
 /// A shard below this share of the mean shard is not worth a move.
 const SLIGHT: f64 = 0.25;
-/// What a move must gain for each unit by which it makes the other measure uneven: while that stays
-/// within [`BEGIN`], and beyond.
-const PRICE: (f64, f64) = (0.5, 4.0);
+/// What a move must gain for each unit by which it makes the other measure uneven, while that stays
+/// within [`BEGIN`].
+const PRICE_WITHIN: f64 = 0.5;
+/// What a move must gain for each such unit if the other measure does not stay within [`BEGIN`].
+const PRICE_BEYOND: f64 = 4.0;
 /// Equal shards must not fail by a rounding.
 const ROUNDING: f64 = 1e-9;
 /// The share of its quota that a target must stay below.
 const ROOM: f64 = 0.8;
 /// Most shards of one move.
 const BATCH: usize = 8;
+
+/// A range of scores.
+#[derive(Clone, Copy)]
+struct Band {
+    low: f64,
+    high: f64,
+}
+
+/// The sum of the loads of some groups, and the number of those groups.
+#[derive(Clone, Copy)]
+struct Total {
+    load: Load,
+    groups: f64,
+}
 
 /// What a group carries.
 #[derive(Clone, Copy, Default)]
@@ -56,22 +81,22 @@ impl Load {
         }
     }
 
-    /// `all`: the sum of so many groups.
-    fn measures(self, (all, groups): (Load, f64)) -> [f64; 2] {
-        let by_bytes = self.bytes / self.quota / (all.bytes / all.quota);
-        [by_bytes, self.requests / (all.requests / groups)]
+    /// The used share of the quota and the requests, each over the mean of `all`.
+    fn measures(self, all: Total) -> [f64; 2] {
+        let by_bytes = self.bytes / self.quota / (all.load.bytes / all.load.quota);
+        [by_bytes, self.requests / (all.load.requests / all.groups)]
     }
 
-    fn score(self, all: (Load, f64)) -> f64 {
+    fn score(self, all: Total) -> f64 {
         let [bytes, requests] = self.measures(all);
         bytes.max(requests)
     }
 
-    /// With at least what so many shards of [`LEAST`] have.
+    /// With at least what so many shards of [`LEAST_BYTES`] and [`LEAST_REQUESTS`] have.
     fn at_least(self, shards: f64) -> Load {
         Load {
-            bytes: self.bytes.max(shards * LEAST.0),
-            requests: self.requests.max(shards * LEAST.1),
+            bytes: self.bytes.max(shards * LEAST_BYTES),
+            requests: self.requests.max(shards * LEAST_REQUESTS),
             ..self
         }
     }
@@ -79,18 +104,18 @@ impl Load {
 
 /// What the groups are compared with.
 struct Scale {
-    /// The sum of so many groups, for what a move gains.
-    all: (Load, f64),
-    /// The same for what it spoils.
-    spared: (Load, f64),
+    /// The total by which the gain of a move is measured.
+    all: Total,
+    /// The total by which the harm of a move in the other measure is measured.
+    spared: Total,
     shards: f64,
 }
 
 impl Scale {
     /// In which measures a source is to give to a target.
-    fn due(&self, source: Load, target: Load, (low, high): (f64, f64)) -> [bool; 2] {
-        let is_low = target.score(self.all) < low;
-        (source.measures(self.all)).map(|own| own > high || is_low)
+    fn due(&self, source: Load, target: Load, band: Band) -> [bool; 2] {
+        let is_low = target.score(self.all) < band.low;
+        (source.measures(self.all)).map(|measure| measure > band.high || is_low)
     }
 
     /// What the move of a shard gains in a measure, less its price. `None`: it does not help.
@@ -98,18 +123,18 @@ impl Scale {
         let (less, more) = (source.with(shard, -1.0), target.with(shard, 1.0));
         let of = |load: Load| load.measures(self.all)[measure];
         let (weight, gain) = (of(source) - of(less), of(source) - of(less).max(of(more)));
-        let mean = self.all.1 / self.shards;
-        let share = weight * [source.quota * self.all.1 / self.all.0.quota, 1.0][measure];
+        let mean = self.all.groups / self.shards;
+        let share = weight * [source.quota * self.all.groups / self.all.load.quota, 1.0][measure];
         // Else the target mostly takes the place of the source.
         let helps = share >= SLIGHT * mean && gain >= weight / 2.0;
 
         let other = |load: Load| load.measures(self.spared)[1 - measure];
-        let is_within = other(more) <= BEGIN.1.min(of(source) - gain) + ROUNDING
-            && other(less) >= BEGIN.0 - ROUNDING;
+        let is_within = other(more) <= BEGIN.high.min(of(source) - gain) + ROUNDING
+            && other(less) >= BEGIN.low - ROUNDING;
         let price = match other(more) <= other(less) + ROUNDING {
             true => 0.0,
-            false if is_within => PRICE.0,
-            false => PRICE.1,
+            false if is_within => PRICE_WITHIN,
+            false => PRICE_BEYOND,
         };
         let worth = gain - price * (other(more) - other(target));
         (helps && worth > 0.0 && more.bytes < ROOM * more.quota).then_some(worth)
@@ -125,8 +150,8 @@ impl Planning<'_> {
             let sum: f64 = survey.shards.values().map(|shard| of(shard) as f64).sum();
             (1.0 - sum / count / least).max(0.0)
         };
-        let idle = missing(LEAST.0, |of| of.bytes).min(missing(LEAST.1, |of| of.requests));
-        let padding = (idle * LEAST.0, idle * LEAST.1);
+        let idle = missing(LEAST_BYTES, |of| of.bytes).min(missing(LEAST_REQUESTS, |of| of.requests));
+        let padding = (idle * LEAST_BYTES, idle * LEAST_REQUESTS);
         let empty = |quota| Load {
             quota: quota as f64,
             padding,
@@ -143,9 +168,13 @@ impl Planning<'_> {
             }
         }
         let groups = loads.len() as f64;
+        let total = |shards| Total {
+            load: all.at_least(shards),
+            groups,
+        };
         let scale = Scale {
-            all: (all.at_least(count), groups),
-            spared: (all.at_least(count.min(LEAST_SPARED * groups)), groups),
+            all: total(count),
+            spared: total(count.min(LEAST_SPARED * groups)),
             shards: count,
         };
         let last = self.record.moved.values().max().copied();
@@ -158,10 +187,10 @@ impl Planning<'_> {
         able.sort_by(|a, b| a.1.score(scale.all).total_cmp(&b.1.score(scale.all)));
         for (from, source) in able.iter().rev() {
             let free = self.free_shards(*from);
-            for target in able.iter().filter(|(to, _)| to != from) {
-                let shards = self.shards_for(&free, *source, *target, &scale, band);
+            for (to, target) in able.iter().filter(|(to, _)| to != from) {
+                let shards = self.shards_for(&free, *source, *to, *target, &scale, band);
                 if !shards.is_empty() {
-                    return self.decide(target.0, Action::Place(shards), Reason::Uneven);
+                    return self.decide(*to, Action::Place(shards), Reason::Uneven);
                 }
             }
         }
@@ -193,9 +222,10 @@ impl Planning<'_> {
         &self,
         free: &[ShardId],
         mut source: Load,
-        (to, mut target): (GroupId, Load),
+        to: GroupId,
+        mut target: Load,
         scale: &Scale,
-        band: (f64, f64),
+        band: Band,
     ) -> Vec<ShardId> {
         let (shards, mut chosen) = (&self.survey.shards, Vec::new());
         let mut due = scale.due(source, target, band);

@@ -105,7 +105,7 @@ impl Code {
         entries
     }
 
-    /// The fields that are to be added to those of a cluster, and the fate of each entry. Pure.
+    /// The fields that are to be added to those of a cluster, and what becomes of each entry. Pure.
     fn merge(self, saved: &Fields, present: &Fields) -> (Fields, Vec<Merged>) {
         let size = |all: &Fields| all.iter().map(|(f, v)| f.len() + v.len()).sum::<usize>();
         let (mut added, mut all, mut bytes) = (Fields::new(), Vec::new(), size(present));

@@ -45,18 +45,20 @@ impl Committed {
                     unix_ms,
                 } => {
                     let changes = parts.get(of).into_iter().copied().flatten();
-                    for change in changes.filter(|(key, _)| keys.binary_search(key).is_ok()) {
-                        committed.add(of.1, change, (*version, *unix_ms));
+                    for (key, change) in changes.filter(|(key, _)| keys.binary_search(key).is_ok()) {
+                        committed.add(of.1, key, change, *version, *unix_ms);
                     }
                 }
                 Unfinished::Staged {
                     of,
-                    locked,
+                    locked: (version, unix_ms),
                     is_committed,
                     part,
                 } if *is_committed || parts.contains_key(of) => {
                     world::mark!("backup: it completes a large transaction");
-                    (part.changes.iter()).for_each(|change| committed.add(of.1, change, *locked));
+                    for (key, change) in part.changes.iter() {
+                        committed.add(of.1, key, change, *version, *unix_ms);
+                    }
                 }
                 Unfinished::Staged { .. } | Unfinished::Committed(..) => {}
             }
@@ -72,12 +74,14 @@ impl Committed {
         committed
     }
 
-    /// Adds the next change of a key that was locked at this version and time of day.
+    /// Adds the next change of a key that was locked at this version and Unix time.
     fn add(
         &mut self,
         shard: ShardId,
-        (key, change): &(Bytes, Change),
-        (version, unix_ms): (u64, u64),
+        key: &Bytes,
+        change: &Change,
+        version: u64,
+        unix_ms: u64,
     ) {
         let keys = self.shards.entry(shard).or_default();
         let own = order(&(key.clone(), 0))..=order(&(key.clone(), WHOLE));
@@ -162,7 +166,7 @@ impl Committed {
     }
 }
 
-/// What a change makes of a key that was locked at this version and time of day.
+/// What a change makes of a key that was locked at this version and Unix time.
 fn records(key: &Bytes, change: &Change, version: u64, unix_ms: u64) -> Keys {
     let expiry = change.expires().map(|left| Expiry {
         unix_ms: left.unix_ms.unwrap_or(unix_ms.saturating_add(left.ms)),
@@ -203,10 +207,10 @@ mod tests {
 
     #[test]
     fn a_slice_counts_if_its_home_or_its_shard_knows_of_the_commit() {
-        let (home, version, secret) = (0, 1, 0);
+        let (primary, version, secret) = (0, 1, 0);
         let of = (
             TxnId {
-                primary: home,
+                primary,
                 version,
                 secret,
             },

@@ -27,7 +27,8 @@ impl<'a> Loader<'a> {
     pub(super) fn new(
         groups: &'a Groups<'a>,
         owners: Vec<GroupId>,
-        (floor, renumber): (u64, bool),
+        floor: u64,
+        renumber: bool,
         keep_existing: bool,
     ) -> Loader<'a> {
         Loader {

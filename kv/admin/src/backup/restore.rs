@@ -175,11 +175,10 @@ async fn verify_and_load(
     // Again, since that may have taken long.
     let target = check(&manifest).await?;
     let floor = version_floor(&manifest, world::clock::unix_ms().max(0) as u64);
-    let numbering = (floor, target.is_new);
     let restoring = Restoring {
         client,
         groups: &groups,
-        loader: Loader::new(&groups, target.owners, numbering, options.keep_existing),
+        loader: Loader::new(&groups, target.owners, floor, target.is_new, options.keep_existing),
         disk,
         manifest: &manifest,
         options,

@@ -7,11 +7,9 @@ use ctrler::autopilot::{Mode, Overview, Waiting};
 
 const SPARE: &str = "kv --spare HOST:PORT --zone ZONE --ctrlers HOST:PORT,… --data DIR";
 const CONTROLLER: &str = "ctrler --spare HOST:PORT --zone ZONE --ctrlers HOST:PORT,… --data DIR";
-const CONFIRM: (&str, &str) = (
-    "Put the addresses that `kvctl member list 0` prints into --ctrlers of all servers and \
-     clients, and then:",
-    "kvctl autopilot confirm",
-);
+const CONFIRM_ADVICE: &str = "Put the addresses that `kvctl member list 0` prints into --ctrlers \
+                              of all servers and clients, and then:";
+const CONFIRM: &str = "kvctl autopilot confirm";
 
 fn running(survey: &Survey) -> Option<&Overview> {
     let overview = survey.autopilot.as_ref();
@@ -36,7 +34,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     }
     if overview.unconfirmed > 0 && !is_named("unconfirmed") {
         let problem = "the autopilot has replaced a controller, and may not replace a majority.";
-        findings.push(Finding::new(Check::Autopilot, problem, CONFIRM));
+        findings.push(Finding::new(Check::Autopilot, problem, (CONFIRM_ADVICE, CONFIRM)));
     }
     findings
 }
@@ -59,7 +57,7 @@ fn waiting(wait: &Waiting) -> Option<Finding> {
             "Start a spare in the zone of the member that is to go:",
             spare,
         ),
-        "unconfirmed" => CONFIRM,
+        "unconfirmed" => (CONFIRM_ADVICE, CONFIRM),
         "outage" => ("Mend the network, or start the servers:", "kvctl status"),
         _ => ("See what has failed:", "kvctl autopilot log"),
     };

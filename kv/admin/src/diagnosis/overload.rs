@@ -23,8 +23,9 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let waiting = by_largest(survey, |of| {
         (of.memory_wait_ms >= LONG_WAIT_MS).then_some(&of.charged)
     });
-    let refusing = refusing.into_iter().map(refuses);
-    refusing.chain(waiting.into_iter().map(waits)).collect()
+    let refusing = refusing.into_iter().map(|(name, shares)| refuses(name, shares));
+    let waiting = waiting.into_iter().map(|(name, shares)| waits(name, shares));
+    refusing.chain(waiting).collect()
 }
 
 /// Groups the servers by the name of the largest of some figures, unless that is zero.
@@ -44,7 +45,8 @@ fn by_largest(
     all
 }
 
-fn refuses((name, (servers, counts)): (&str, Shares)) -> Finding {
+fn refuses(name: &str, shares: Shares) -> Finding {
+    let (servers, counts) = shares;
     let refused = counts.into_iter().fold(0, u64::saturating_add);
     if name == MEMORY {
         let problem = format!(
@@ -86,7 +88,8 @@ fn refuses((name, (servers, counts)): (&str, Shares)) -> Finding {
     finding.critical_if(true).about(servers)
 }
 
-fn waits((name, (servers, bytes)): (&str, Shares)) -> Finding {
+fn waits(name: &str, shares: Shares) -> Finding {
+    let (servers, bytes) = shares;
     let problem = format!(
         "{} work waiting for memory. The largest use is {name}, with up to {} on a server.",
         subject(&servers, ["keeps", "keep"]),

@@ -6,9 +6,11 @@ use ctrler::report::Family;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The least transactions of a family that are worth advice, and the least time in which they came.
-const LEAST: (u64, Duration) = (100, Duration::from_secs(10));
-/// The same for each second.
+/// The least transactions of a family that are worth advice.
+const LEAST_COUNT: u64 = 100;
+/// The least time in which those transactions came.
+const LEAST_TIME: Duration = Duration::from_secs(10);
+/// The least transactions of a family for each second that are worth advice.
 const LEAST_RATE: u64 = 1;
 
 impl Finding {
@@ -22,7 +24,7 @@ impl Finding {
             *lasted = Duration::from_millis(family.lasted_ms).max(*lasted);
         }
         sums.retain(|_, (count, lasted)| {
-            *count >= LEAST.0.max(LEAST_RATE * lasted.as_secs()) && *lasted >= LEAST.1
+            *count >= LEAST_COUNT.max(LEAST_RATE * lasted.as_secs()) && *lasted >= LEAST_TIME
         });
         let (prefix, (count, lasted)) = sums.into_iter().max_by_key(|(_, sum)| *sum)?;
         let prefix = String::from_utf8_lossy(prefix);

@@ -160,8 +160,8 @@ fn syncs_are_slow_by_their_half_or_by_their_tail() {
         move |s: &mut Survey| {
             let syncs = &mut s.report_mut(1, 2).syncs;
             *syncs = Default::default();
-            syncs.record((500, 1_000), quick);
-            syncs.record((slow_ms * 1_000, slow_ms * 1_000), slow);
+            syncs.record(500, 1_000, quick);
+            syncs.record(slow_ms * 1_000, slow_ms * 1_000, slow);
         }
     };
     silent(syncs(0, (99, 1_000)));

@@ -18,8 +18,10 @@ use world::sync::lock;
 
 /// Bytes of the steps of one transaction, beyond its first.
 const BATCH_BYTES: usize = 4 << 20;
-/// How often a lane without steps looks at its record, and one that is held.
-const POLL: (Duration, Duration) = (Duration::from_millis(250), Duration::from_millis(2));
+/// How often a lane without steps polls its record.
+const IDLE_POLL: Duration = Duration::from_millis(250);
+/// How often a lane that is held polls its record.
+const HELD_POLL: Duration = Duration::from_millis(2);
 /// A hold that stays for this long is one of a comparison that has died.
 const HOLD: Duration = Duration::from_secs(10);
 /// Most keys of two databases that one transaction exchanges.
@@ -71,7 +73,7 @@ impl Applier<'_> {
         let Some(history) = history else {
             loop {
                 persist(self.tell, || self.record()).await?;
-                sleep(POLL.0).await;
+                sleep(IDLE_POLL).await;
             }
         };
         let mut lane = self.enter(history).await?;
@@ -99,7 +101,7 @@ impl Applier<'_> {
                 continue;
             } else if count == 0 && position.id == history.id() {
                 let more = history.commands.reaches(steps.cursor.offset);
-                if timeout(POLL.0, more).await.is_err() {
+                if timeout(IDLE_POLL, more).await.is_err() {
                     lane = persist(self.tell, || self.record()).await?;
                 }
                 continue;
@@ -235,7 +237,7 @@ impl Applier<'_> {
             if lane.hold != hold {
                 return Ok(lane);
             }
-            sleep(POLL.1).await;
+            sleep(HELD_POLL).await;
         }
         let lift = move |lane: &mut Lane| {
             lane.hold = lane.hold.filter(|own| Some(*own) != hold);

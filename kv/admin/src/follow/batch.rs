@@ -38,7 +38,7 @@ pub(super) enum Verdict {
 impl Batch {
     pub async fn send(self, client: &Client) -> Result<Verdict, Stop> {
         let ops = self.ops(self.steps.iter().enumerate()).1;
-        let keys = (
+        let (claims, further) = (
             claims(&ops, state::shards(client).await?),
             self.further_keys(),
         );
@@ -50,7 +50,7 @@ impl Batch {
             })
         );
         let count = self.steps.len();
-        match state::transact(client, keys, runs_lua, move |keys| self.run(keys)).await {
+        match state::transact(client, claims, further, runs_lua, move |keys| self.run(keys)).await {
             Err(Stop::Refused(why)) if count == 1 => Ok(Verdict::Failed(0, why)),
             result => result,
         }

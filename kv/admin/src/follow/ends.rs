@@ -9,8 +9,10 @@ use kv_client::Op;
 use kv_redis::number::integer;
 use std::collections::BTreeMap;
 
-/// An end from which fewer elements go is not worth a read, and no more than so many are read.
-const COUNTS: (i64, i64) = (32, 100_000);
+/// An end from which fewer elements go is not worth a read.
+const MIN_ELEMENTS: i64 = 32;
+/// Most elements that are read from an end.
+const MAX_ELEMENTS: i64 = 100_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum End {
@@ -52,7 +54,7 @@ pub(super) fn reads(ops: &[Op]) -> Vec<kv_redis::Op> {
             && let Some((end, count)) = taken(words)
         {
             let sum = all.entry((&words[1], end)).or_default();
-            *sum = sum.saturating_add(count).min(COUNTS.1);
+            *sum = sum.saturating_add(count).min(MAX_ELEMENTS);
         }
     }
     let read = |((key, end), count): ((&Bytes, End), i64)| {
@@ -72,7 +74,7 @@ pub(super) fn reads(ops: &[Op]) -> Vec<kv_redis::Op> {
         .ok()
     };
     all.into_iter()
-        .filter(|(_, count)| *count >= COUNTS.0)
+        .filter(|(_, count)| *count >= MIN_ELEMENTS)
         .filter_map(read)
         .collect()
 }

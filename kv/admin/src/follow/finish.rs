@@ -14,8 +14,10 @@ use std::time::Duration;
 use world::Boxed;
 use world::clock::{Retry, now, sleep, timeout};
 
-/// The most lag with which a cut-over begins, and the time for the last writes.
-const LAG: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+/// The most lag with which a cut-over begins.
+const MAX_LAG: Duration = Duration::from_secs(1);
+/// The time that a cut-over has for the last writes.
+const LAST_WRITES: Duration = Duration::from_secs(5);
 /// For this long, a source whose writers are stopped must get no write.
 const SILENCE: Duration = Duration::from_millis(250);
 /// With these a master refuses writes. Those that `CLIENT PAUSE` holds back would be acknowledged
@@ -68,7 +70,7 @@ pub fn finish<'a>(
                 .then_some(())
                 .ok_or_else(unverified)?;
         }
-        drain(client, &mut finder, &masters, LAG.0).await?;
+        drain(client, &mut finder, &masters, MAX_LAG).await?;
         // The same command must succeed again after a cut-over whose outcome was not heard.
         let recorded = origin::record(client, source, true).await;
         recorded.map_err(|stop| match stop {
@@ -95,7 +97,7 @@ pub fn finish<'a>(
                     )
                     .await?;
             }
-            let marks = drain(client, &mut finder, &masters, LAG.1).await?;
+            let marks = drain(client, &mut finder, &masters, LAST_WRITES).await?;
             // Another master may have writes that these lack.
             if finder.masters().await? != masters {
                 return Err(Stop::Unavailable(
@@ -282,7 +284,7 @@ async fn close(client: &Client, plan: &Plan, end: End, marks: Vec<Mark>) -> Resu
     loop {
         match state::transact(
             client,
-            (Claims::new(), state::all_keys(count)),
+            Claims::new(), state::all_keys(count),
             false,
             close.clone(),
         )

@@ -59,7 +59,8 @@ impl Lag {
     pub fn sample(
         &mut self,
         time: Duration,
-        (offset, applied): (u64, u64),
+        offset: u64,
+        applied: u64,
         backlog: u64,
     ) -> Progress {
         if self.recent.back().is_some_and(|last| last.1 > offset) {
@@ -95,7 +96,7 @@ mod tests {
 
     fn after(seconds: u64, written: u64, applied: u64) -> Progress {
         let mut lag = Lag::default();
-        let sample = |at| lag.sample(Duration::from_secs(at), (written * at, applied * at), 3000);
+        let sample = |at| lag.sample(Duration::from_secs(at), written * at, applied * at, 3000);
         let last = Vec::from_iter((0..=seconds).map(sample))
             .pop()
             .expect("a sample");

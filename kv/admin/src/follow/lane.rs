@@ -17,7 +17,7 @@ use world::clock::{now, sleep};
 use world::disk::Disk;
 use world::sync::lock;
 
-/// The time between two looks at a master. Every fourth is told.
+/// The time between two checks of a master. Every fourth is told.
 const LOOK: Duration = Duration::from_millis(250);
 
 /// How to follow.
@@ -117,7 +117,7 @@ impl Copier<'_> {
             stop = receiver.run() => stop,
             stop = apply => stop,
             stop = self.guard(plan) => stop,
-            stop = self.watch(slots, shared, applied) => stop,
+            stop = self.watch(&plan.slots, lane, shared, applied) => stop,
         }
     }
 
@@ -136,7 +136,8 @@ impl Copier<'_> {
     /// Looks who the master of a lane is, and how far ahead.
     async fn watch(
         &self,
-        (slots, lane): (&[Slots], usize),
+        slots: &[Slots],
+        lane: usize,
         shared: &Mutex<Shared>,
         applied: &Mutex<Applied>,
     ) -> Result<Infallible, Stop> {
@@ -154,8 +155,9 @@ impl Copier<'_> {
                 let Ok(info) = finder.replication(&master).await else {
                     break;
                 };
-                let offsets = (Mark::of(&info).offset, lock(applied).offset);
-                progress = lag.sample(began.elapsed(), offsets, info.number("repl_backlog_size"));
+                let (offset, applied_offset) = (Mark::of(&info).offset, lock(applied).offset);
+                let backlog = info.number("repl_backlog_size");
+                progress = lag.sample(began.elapsed(), offset, applied_offset, backlog);
             }
             let loading = lock(applied)
                 .loaded

@@ -120,7 +120,7 @@ impl Left {
         let members = on_set("smembers", &set, []);
         let read =
             move |keys: &mut Workspace<'static>| members.execute(keys).map_err(Stop::Refused);
-        let found = state::transact(client, (Claims::new(), vec![set.clone()]), false, read);
+        let found = state::transact(client, Claims::new(), vec![set.clone()], false, read);
         let (Reply::Set(all) | Reply::Array(all)) = found.await? else {
             return Err(Stop::Refused(
                 "the list of the keys that are left out cannot be read".into(),

@@ -28,7 +28,10 @@ impl<'a> Listing<'a> {
     ) -> Result<Listing<'a>, Stop> {
         let total = state::shards(client).await?;
         let shards =
-            Vec::from_iter((0..total).filter(|shard| slots.overlap(slot::slots(*shard, total))));
+            Vec::from_iter((0..total).filter(|shard| {
+                let (first, last) = slot::slots(*shard, total);
+                slots.overlap(first, last)
+            }));
         let mut sizes = client.cluster().sizes(&shards).await?;
         sizes.retain(|size| {
             size.keys > 0

@@ -37,7 +37,7 @@ pub(super) async fn record(client: &Client, source: &Source, keeps: bool) -> Res
         let kept = stored.filter(|_| keeps).unwrap_or_default();
         state::put(keys, &origin_key(), &(&kept | &names))
     };
-    state::transact(client, (Claims::new(), vec![origin_key()]), false, record).await
+    state::transact(client, Claims::new(), vec![origin_key()], false, record).await
 }
 
 /// Refuses another Redis than the copy is made of.

@@ -131,7 +131,7 @@ impl Copier<'_> {
             }
         };
         let (plan, owner) = self.replace(found, None, slots).await?;
-        // A write may have come between the look at the keys and the pause.
+        // A write may have come between the check of the keys and the pause.
         match persist(self.tell, || self.check_empty()).await {
             Ok(()) => Ok((plan, owner)),
             Err(stop) => self.withdraw(&plan, owner).await.and(Err(stop)),
@@ -179,9 +179,9 @@ impl Copier<'_> {
                 state::put(keys, &key, &Lane { owner, ..lane })
             })
         };
-        let keys = || (Claims::new(), state::all_keys(count));
+        let keys = || state::all_keys(count);
         persist(self.tell, || {
-            state::transact(self.client, keys(), false, take)
+            state::transact(self.client, Claims::new(), keys(), false, take)
         })
         .await?;
         Ok(owner)
@@ -244,9 +244,9 @@ impl Copier<'_> {
             }
             state::put(keys, &plan_key(), &new)
         };
-        let keys = || (Claims::new(), state::all_keys(count));
+        let keys = || state::all_keys(count);
         persist(self.tell, || {
-            state::transact(self.client, keys(), false, replace.clone())
+            state::transact(self.client, Claims::new(), keys(), false, replace.clone())
         })
         .await?;
         persist(self.tell, || state::pause(self.client, plan.stamp, false)).await?;
@@ -265,7 +265,7 @@ impl Copier<'_> {
         };
         state::transact(
             self.client,
-            (Claims::new(), state::all_keys(count)),
+            Claims::new(), state::all_keys(count),
             false,
             delete,
         )

@@ -45,13 +45,13 @@ impl Slots {
         Slots(vec![(0, SLOTS - 1)])
     }
 
-    pub fn overlap(&self, (first, last): (u32, u32)) -> bool {
+    pub fn overlap(&self, first: u32, last: u32) -> bool {
         let next = self.0.get(self.0.partition_point(|range| range.1 < first));
         next.is_some_and(|range| range.0 <= last)
     }
 
     pub fn have(&self, key: &[u8]) -> bool {
-        self.0[..] == [(0, SLOTS - 1)] || self.overlap((slot::slot(key), slot::slot(key)))
+        self.0[..] == [(0, SLOTS - 1)] || self.overlap(slot::slot(key), slot::slot(key))
     }
 }
 
@@ -355,7 +355,7 @@ mod tests {
         let all = of_cluster("asked:1", &rows).expect("all slots");
         assert_eq!((&*all[0].address, &*all[1].address), ("asked:7", "[::1]:7"));
         assert_eq!(all[0].slots, Slots(vec![(0, 9), (20, 16_383)]));
-        assert!(all[0].slots.overlap((12, 20)) && !all[0].slots.overlap((10, 19)));
+        assert!(all[0].slots.overlap(12, 20) && !all[0].slots.overlap(10, 19));
         assert_eq!(of_cluster("asked:1", &rows[..3]), None);
         assert_eq!(of_cluster("asked:1", &rows[1..]), None);
     }

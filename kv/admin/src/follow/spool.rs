@@ -13,8 +13,10 @@ use world::codec::{decode_versioned, encode_versioned};
 use world::disk::Disk;
 use world::sync::lock;
 
-/// What stays free on the disk: so many bytes, or one part in so many if that is less.
-const RESERVE: (u64, u64) = (1 << 30, 20);
+/// The bytes that stay free on the disk.
+const RESERVE_BYTES: u64 = 1 << 30;
+/// One part in so many of the disk stays free instead, if that is less.
+const RESERVE_DIVISOR: u64 = 20;
 
 /// The file `head`. It is written when the copy is complete.
 #[derive(Clone, Serialize, Deserialize)]
@@ -191,7 +193,7 @@ impl Spool {
         let usage = self.job(|disk, _| disk.usage()).await.map_err(failed)?;
         match usage
             .size
-            .is_some_and(|all| usage.free < RESERVE.0.min(all / RESERVE.1))
+            .is_some_and(|all| usage.free < RESERVE_BYTES.min(all / RESERVE_DIVISOR))
         {
             false => Ok(()),
             true => Err(Stop::Refused(format!(

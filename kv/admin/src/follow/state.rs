@@ -162,7 +162,8 @@ pub(super) async fn shards(client: &Client) -> Result<u32, Stop> {
 /// fails. `runs_lua`: it may take long.
 pub(super) async fn transact<T: Send + 'static>(
     client: &Client,
-    (mut claims, further): (Claims, Vec<Bytes>),
+    mut claims: Claims,
+    further: Vec<Bytes>,
     runs_lua: bool,
     job: impl Fn(&mut Workspace<'static>) -> Result<T, Stop> + Send + Sync + 'static,
 ) -> Result<T, Stop> {
@@ -195,7 +196,7 @@ pub(super) async fn change(
     let key = lane_key(lane);
     transact(
         client,
-        (Claims::new(), vec![key.clone()]),
+        Claims::new(), vec![key.clone()],
         false,
         move |keys| {
             let mut record = get(keys, &key)?.ok_or(Stop::Lost)?;

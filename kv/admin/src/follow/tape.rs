@@ -14,8 +14,10 @@ use world::sync::lock;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const HEADER: usize = 12;
-/// Most bytes of a record, and of one read.
-const BYTES: (usize, usize) = (64 << 10, 256 << 10);
+/// Most bytes of a record.
+const RECORD_BYTES: usize = 64 << 10;
+/// Most bytes of one read.
+const READ_BYTES: usize = 256 << 10;
 /// An append syncs if the last sync is this old.
 const SYNC: Duration = Duration::from_secs(1);
 
@@ -150,7 +152,7 @@ impl Tape {
                 }
             };
             let mut out = Vec::with_capacity(bytes.len() + HEADER);
-            for (record, offset) in bytes.chunks(BYTES.0).zip((end..).step_by(BYTES.0)) {
+            for (record, offset) in bytes.chunks(RECORD_BYTES).zip((end..).step_by(RECORD_BYTES)) {
                 out.extend((record.len() as u32).to_le_bytes());
                 out.extend(xxh3_64_with_seed(record, offset).to_le_bytes());
                 out.extend_from_slice(record);
@@ -223,7 +225,7 @@ impl Tape {
             let read = move || {
                 let file = disk.open(&name, Open::Read)?;
                 let mut bytes =
-                    vec![0; file.len()?.saturating_sub(place).min(BYTES.1 as u64) as usize];
+                    vec![0; file.len()?.saturating_sub(place).min(READ_BYTES as u64) as usize];
                 file.read_exact_at(&mut bytes, place).map(|()| bytes)
             };
             for record in records(&self.disk.job(read).await?, offset) {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use world::Boxed;
 use world::clock::{Retry, now, sleep};
 
-/// The time between two looks at a lane that is awaited.
+/// The time between two checks of a lane that is awaited.
 const POLL: Duration = Duration::from_millis(2);
 
 /// What a comparison has found.

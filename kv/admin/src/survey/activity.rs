@@ -97,7 +97,7 @@ mod tests {
 
     fn sample(age_ms: u32, writes: u64) -> (u32, Activity) {
         let mut activity = Activity::default();
-        activity.writes.record((100, 200), writes);
+        activity.writes.record(100, 200, writes);
         (age_ms, activity)
     }
 

@@ -61,7 +61,7 @@ fn server(group: GroupId, node: u64, owners: &[Option<GroupId>]) -> Server {
         last: Some((NOW_MS - DAY_MS / 2) as u64),
         restoring: false,
     });
-    report.syncs.record((500, 1_000), 1_000);
+    report.syncs.record(500, 1_000, 1_000);
     let others = (1..=3).filter(|other| *other != node);
     report.round_trips = others.map(|other| (other, Ok(300))).collect();
     let owned = (0..).zip(owners).filter(|(_, o)| **o == Some(group));
@@ -218,10 +218,10 @@ pub fn timeline(groups: u64) -> Timeline {
     let sample = |periods_ago: u32| {
         let mut sample = Activity::default();
         let wave = u64::from(periods_ago % 40).abs_diff(20);
-        sample.reads.record((200, 400), 12_000 + wave * 150);
-        sample.writes.record((1_000, 2_000), 3_900 - wave);
-        sample.writes.record((4_000, 8_000), 100 + wave);
-        sample.syncs.record((500, 1_000), 900);
+        sample.reads.record(200, 400, 12_000 + wave * 150);
+        sample.writes.record(1_000, 2_000, 3_900 - wave);
+        sample.writes.record(4_000, 8_000, 100 + wave);
+        sample.syncs.record(500, 1_000, 900);
         (500 + periods_ago * 2_000, sample)
     };
     let samples: Vec<_> = (0..150).rev().map(sample).collect();

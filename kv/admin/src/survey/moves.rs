@@ -21,7 +21,7 @@ pub struct Move {
     pub copied: u64,
     /// Bytes that the old owner has, if it says so.
     pub bytes: Option<u64>,
-    /// What the new owner says of its rounds, if they have begun.
+    /// What the new owner says of its copy passes, if they have begun.
     pub rounds: Option<Arriving>,
 }
 
@@ -114,11 +114,11 @@ mod tests {
     fn a_move_is_followed_through_its_phases() {
         use ShardState::{Arriving, Leaving, Serving};
         let mut survey = made_up::healthy(2, 2);
-        let look = |survey: &crate::survey::Survey| moves(survey.config.as_ref(), &survey.groups);
-        assert_eq!(look(&survey), []);
+        let moves_of = |survey: &crate::survey::Survey| moves(survey.config.as_ref(), &survey.groups);
+        assert_eq!(moves_of(&survey), []);
 
         survey.config.as_mut().unwrap().shards[0] = Some(2);
-        let mut seen = vec![look(&survey)];
+        let mut seen = vec![moves_of(&survey)];
         for (frozen, state, bytes) in [
             (false, Arriving, 0),
             (true, Arriving, 10),
@@ -136,7 +136,7 @@ mod tests {
                 2,
                 made_up::copy(0, state, Some(1), false, bytes),
             );
-            seen.push(look(&survey));
+            seen.push(moves_of(&survey));
         }
         assert!(
             seen.iter()
@@ -160,11 +160,11 @@ mod tests {
     #[test]
     fn rounds_that_only_replace_rows_are_progress() {
         let mut survey = made_up::healthy(2, 2);
-        let mut look = |round, received| {
-            made_up::copy_in_rounds(&mut survey, 0, round, received);
+        let mut moves_at = |pass, received| {
+            made_up::copy_in_rounds(&mut survey, 0, pass, received);
             survey.moves.clone()
         };
-        let (first, second, later) = (look(0, 100), look(1, 200), look(1, 300));
+        let (first, second, later) = (moves_at(0, 100), moves_at(1, 200), moves_at(1, 300));
         assert_eq!(first[0].phase, Phase::Copying);
         // A third of the shard has taken five seconds.
         assert_eq!(

@@ -14,7 +14,7 @@ use world::clock::Retry;
 // The controllers keep the level of the cluster, so they must know each that a group does.
 const _: () = assert!(ctrler::machine::LEVEL == NEWEST);
 
-/// Pause between two looks at the groups.
+/// Pause between two checks of the groups.
 const POLL: Duration = Duration::from_millis(100);
 /// How long the leader of the controllers may take to learn the build of one that has just started.
 const INTRODUCTION: Duration = Duration::from_secs(2);
@@ -95,7 +95,7 @@ async fn raise_and_wait(ctrlers: &Client, deadline: Duration) -> Result<Finished
         if !retry.again().await {
             return Err(UpgradeError::Behind { to, behind });
         }
-        // After an error, the last look stands.
+        // After an error, the result of the last check stands.
         if let Ok(next) = take_survey(ctrlers, deadline).await {
             survey = next;
         }

@@ -34,7 +34,8 @@ pub(crate) fn options(args: &Restoring, deadline: Duration) -> RestoreOptions {
 pub(crate) async fn restore(
     client: &Client,
     deadline: Duration,
-    (dir, args): (&Path, &Restoring),
+    dir: &Path,
+    args: &Restoring,
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
     if dir.join("cuts").is_dir() || is_remote(&dir.to_string_lossy()) {

@@ -10,9 +10,11 @@ use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 use world::clock::{Instant, now};
 
-/// How long the same warning is not repeated, and the progress of a lane in the same phase.
-const QUIET: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(5));
-/// Most warnings within the first of those times, and most keys that are named as different.
+/// How long the same warning is not repeated.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
+/// How long the progress of a lane in the same phase is not repeated.
+const PROGRESS_PAUSE: Duration = Duration::from_secs(5);
+/// Most warnings within [`WARNING_PAUSE`], and most keys that are named as different.
 const MOST: usize = 100;
 
 pub(super) struct Printer<'a, 'io> {
@@ -42,7 +44,7 @@ impl<'a, 'io> Printer<'a, 'io> {
             Notice::Note(note) => self.io.note(note),
             Notice::Warning(warning) => self.warn(warning),
             Notice::Progress(lane, progress) => self.show(lane, &progress),
-            Notice::Compared(keys) if self.counted.elapsed() >= QUIET.1 => {
+            Notice::Compared(keys) if self.counted.elapsed() >= PROGRESS_PAUSE => {
                 self.counted = now();
                 self.io.note(format_args!("{keys} keys so far"));
             }
@@ -78,7 +80,7 @@ impl<'a, 'io> Printer<'a, 'io> {
     }
 
     fn warn(&mut self, warning: String) {
-        self.warned.retain(|_, since| since.elapsed() < QUIET.0);
+        self.warned.retain(|_, since| since.elapsed() < WARNING_PAUSE);
         if self.warned.len() < MOST && !self.warned.contains_key(&warning) {
             self.io.note(format_args!("warning: {warning}"));
             self.warned.insert(warning, now());
@@ -98,7 +100,7 @@ impl<'a, 'io> Printer<'a, 'io> {
             ));
         }
         let phase = discriminant(&progress.phase);
-        let is_known = |(last, since): &(_, Instant)| *last == phase && since.elapsed() < QUIET.1;
+        let is_known = |(last, since): &(_, Instant)| *last == phase && since.elapsed() < PROGRESS_PAUSE;
         if self.is_json {
             self.line(as_json(progress));
         } else if !self.shown.get(&lane).is_some_and(is_known) && !progress.master.is_empty() {

@@ -28,9 +28,6 @@ pub(super) enum Start {
     Commands(Box<dyn Read + Send>),
 }
 
-/// Whether the commands of modules are left out, and the display.
-type Options<'a> = (bool, &'a Meter);
-
 /// Refuses an input that is one part of an append-only file, unless the user accepts that.
 pub(super) fn leave_other_parts(skips_bad: bool, send: Sink<'_>) -> Result<(), Stop> {
     let why = "this is one part of an append-only file, and the others are left out: its directory \
@@ -42,10 +39,11 @@ pub(super) fn leave_other_parts(skips_bad: bool, send: Sink<'_>) -> Result<(), S
     Ok(())
 }
 
-/// Reads one file that has all.
+/// Reads one file that has all. `skips_bad`: the commands of modules are left out.
 pub(super) fn read(
     start: Start,
-    (skips_bad, meter): Options<'_>,
+    skips_bad: bool,
+    meter: &Meter,
     send: Sink<'_>,
 ) -> Result<(), Stop> {
     shelf::with(|shelf| {
@@ -61,7 +59,8 @@ pub(super) fn read(
 /// Reads the files of a manifest.
 pub(super) fn read_files(
     files: &[PathBuf],
-    (skips_bad, meter): Options<'_>,
+    skips_bad: bool,
+    meter: &Meter,
     send: Sink<'_>,
 ) -> Result<(), Stop> {
     let lengths = files

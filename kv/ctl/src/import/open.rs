@@ -50,7 +50,7 @@ impl Source {
         };
         if let Some(files) = aof::manifest::files(path)? {
             self.check_no_lines()?;
-            return aof::read_files(&files, (self.skips_bad, &self.meter), send);
+            return aof::read_files(&files, self.skips_bad, &self.meter, send);
         }
         self.begin("importing");
         self.read_from(open(path, &self.meter)?, send)
@@ -93,10 +93,10 @@ impl Source {
         }
     }
 
-    fn read_from(&self, (first, bytes): Opened, send: Sink<'_>) -> Result<(), Stop> {
+    fn read_from(&self, opened: Opened, send: Sink<'_>) -> Result<(), Stop> {
+        let (first, bytes) = opened;
         let is_named =
             first.starts_with(b"*") && self.name().contains(".aof") && self.from_line.is_none();
-        let options = (self.skips_bad, &self.meter);
         if Dialect::of(&first).is_some() {
             self.check_no_lines()?;
             let reader = rdb::Reader::open(bytes)?;
@@ -104,14 +104,14 @@ impl Source {
             match reader.is_base || self.is_aof {
                 true => {
                     self.begin("replaying");
-                    aof::read(aof::Start::Base(reader), options, send)
+                    aof::read(aof::Start::Base(reader), self.skips_bad, &self.meter, send)
                 }
                 false => self.read_snapshot(reader, send),
             }
         } else if self.is_aof || is_named || first.starts_with(b"#TS:") {
             self.check_whole(send)?;
             self.begin("replaying");
-            aof::read(aof::Start::Commands(bytes), options, send)
+            aof::read(aof::Start::Commands(bytes), self.skips_bad, &self.meter, send)
         } else if first.is_empty() && self.name().contains(".rdb") {
             Err(Stop::no("byte 0: the file is empty"))
         } else {

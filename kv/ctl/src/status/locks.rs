@@ -43,12 +43,12 @@ impl Picture {
 impl fmt::Display for OldLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (shard, age) = (self.shard, self.age_ms / 1000);
-        let home = self
+        let primary = self
             .decided_by
             .map_or("no group".into(), |group| format!("group {group}"));
         write!(
             f,
-            "keys of shard {shard} are locked for {age} s: a transaction in {home} waits for {}",
+            "keys of shard {shard} are locked for {age} s: a transaction in {primary} waits for {}",
             self.waits_for
         )
     }

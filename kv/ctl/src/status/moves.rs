@@ -1,4 +1,4 @@
-//! How far the shards are that a group copies in rounds.
+//! How far the shards are that a group copies in passes.
 
 use super::{Picture, report};
 use crate::table::size;
@@ -15,9 +15,9 @@ pub(super) struct Copying {
     round: u8,
     /// Bytes of keys and values here.
     copied_bytes: u64,
-    /// The same at the old owner, if it answers.
+    /// Bytes of keys and values at the old owner, if it answers.
     bytes: Option<u64>,
-    /// Until round 0 ends.
+    /// The time until the first copy pass ends.
     left_ms: Option<u64>,
 }
 

@@ -13,8 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The latest deadline that Redis takes for a field, milliseconds since 1970.
 pub const LATEST: i64 = (1 << 46) - 1;
 
-/// Most elements, and about the most bytes, of one of [`Content::commands`].
-const COMMAND: (usize, usize) = (256, 256 << 10);
+/// Most elements of one of [`Content::commands`].
+const COMMAND_ELEMENTS: usize = 256;
+/// About the most bytes of one of [`Content::commands`].
+const COMMAND_BYTES: usize = 256 << 10;
 
 /// The elements of a collection.
 #[derive(Clone, Debug, PartialEq)]
@@ -231,7 +233,7 @@ impl Content {
             let own: usize = element.iter().map(Bytes::len).sum();
             bytes += own;
             match commands.last_mut() {
-                Some(last) if last.len() < COMMAND.0 * width && bytes <= COMMAND.1 => {
+                Some(last) if last.len() < COMMAND_ELEMENTS * width && bytes <= COMMAND_BYTES => {
                     last.extend_from_slice(element)
                 }
                 _ => {

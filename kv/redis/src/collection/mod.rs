@@ -228,7 +228,8 @@ pub(crate) fn copy(
     from: &Bytes,
     to: &Bytes,
     stat: crate::Stat,
-    (level, capacity): (u32, usize),
+    level: u32,
+    capacity: usize,
 ) -> CommandResult<()> {
     let source = Collection::open(db, from, stat.kind)?;
     let (kind, mut head) = (stat.kind, db.read(from, stat.len)?);

@@ -214,7 +214,7 @@ impl<'a> Tree<'a> {
     /// Like [`Tree::remove`], for any number of items. A coordinator reads only the pages at both
     /// ends of the range, and [cuts off](super::cuts) what is between.
     pub(crate) fn trim(&mut self, range: Range<u64>) -> CommandResult<()> {
-        self.splice_root(range, (&[], 0), self.pages.cuts())
+        self.splice_root(range, &[], 0, self.pages.cuts())
     }
 
     /// Replaces the items in a range by any number of others.
@@ -228,7 +228,7 @@ impl<'a> Tree<'a> {
             self.put_item(&mut leaf, item.as_ref())?;
             added += 1;
         }
-        self.splice_root(range, (&leaf, added), false)
+        self.splice_root(range, &leaf, added, false)
     }
 
     fn put_item(&self, leaf: &mut Vec<u8>, item: &[u8]) -> CommandResult<()> {
@@ -245,7 +245,8 @@ impl<'a> Tree<'a> {
     fn splice_root(
         &mut self,
         range: Range<u64>,
-        (leaf, added): Counted<'_>,
+        leaf: &[u8],
+        added: u64,
         cuts: bool,
     ) -> CommandResult<()> {
         if range.start > range.end || range.end > self.len {
@@ -270,7 +271,7 @@ impl<'a> Tree<'a> {
                 .concat();
         }
         while root.len() > if self.is_small() { small } else { page } {
-            root = self.store((&root, self.len), self.height, Freed::new())?;
+            root = self.store(&root, self.len, self.height, Freed::new())?;
             self.height += 1;
         }
         while self.height > 0 && cells(&root).nth(1).is_none() {
@@ -352,14 +353,15 @@ impl<'a> Tree<'a> {
             }
             _ => {}
         }
-        let children = self.store((&joined, items), height - 1, freed)?;
+        let children = self.store(&joined, items, height - 1, freed)?;
         Ok([&node[..span.start], &children, &node[span.end..]].concat())
     }
 
     /// Cuts a node into pages of about equal length. Returns their cells.
     fn store(
         &self,
-        (mut node, mut items): Counted<'_>,
+        mut node: &[u8],
+        mut items: u64,
         height: u64,
         mut freed: Freed,
     ) -> CommandResult<Vec<u8>> {

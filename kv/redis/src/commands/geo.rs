@@ -300,7 +300,7 @@ impl Search {
         Ok(found)
     }
 
-    fn shown(&self, (member, score, distance): Found) -> Reply {
+    fn shown(&self, member: Bytes, score: f64, distance: f64) -> Reply {
         if self.with == [false; 3] {
             return Reply::Bulk(member);
         }
@@ -337,7 +337,7 @@ fn search_with(cx: &Cx, form: Form, may_repeat: bool) -> CommandResult<Reply> {
     }
     let found = search.find(cx, &set)?.into_iter();
     let Some(target) = target else {
-        return Ok(array(found.map(|one| search.shown(one))));
+        return Ok(array(found.map(|(member, score, distance)| search.shown(member, score, distance))));
     };
     let kept = found.map(|(member, score, distance)| {
         (

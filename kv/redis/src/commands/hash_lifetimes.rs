@@ -72,7 +72,8 @@ pub(super) fn only_fields<'a>(cx: &Cx<'a>) -> CommandResult<&'a [Bytes]> {
 /// false. `no_count` is the error for a wrong number of fields.
 fn fields_among<'a>(
     rest: &'a [Bytes],
-    (width, no_count): (usize, &str),
+    width: usize,
+    no_count: &str,
     mut option: impl FnMut(&[u8], &mut Options<'a>) -> CommandResult<bool>,
 ) -> CommandResult<&'a [Bytes]> {
     let (mut options, mut fields) = (Options { rest }, None);
@@ -166,8 +167,8 @@ impl<'a> Timing<'a> {
 fn expire(cx: &Cx, unit: Unit) -> CommandResult<Reply> {
     let (hash, new) = (cx.open(Hash)?, moment(cx, unit, &cx.args[1])?);
     let mut conditions = Vec::new();
-    let counted = (1, "Parameter `numFields` should be greater than 0");
-    let fields = fields_among(&cx.args[2..], counted, |name, _| {
+    let no_count = "Parameter `numFields` should be greater than 0";
+    let fields = fields_among(&cx.args[2..], 1, no_count, |name, _| {
         let is_known = matches!(name, b"nx" | b"xx" | b"gt" | b"lt");
         conditions.extend(is_known.then(|| name[0]));
         Ok(is_known)
@@ -249,7 +250,7 @@ fn get_and_expire(cx: &Cx) -> CommandResult<Reply> {
     let (hash, mut given) = (cx.open(Hash)?, None);
     let fields = fields_among(
         &cx.args[1..],
-        (1, "invalid number of fields"),
+        1, "invalid number of fields",
         |name, options| lifetime(cx, name, options, "PERSIST", &mut given),
     )?;
     let mut timing = Timing::new(cx, hash, given.flatten());
@@ -268,7 +269,7 @@ fn set_and_expire(cx: &Cx) -> CommandResult<Reply> {
     let (mut given, mut of_key, mut of_fields) = (None, None, None);
     let words = fields_among(
         &cx.args[1..],
-        (2, "invalid number of fields"),
+        2, "invalid number of fields",
         |name, options| {
             let (condition, names) = match name {
                 b"nx" | b"xx" => (&mut of_key, "XX or NX"),

@@ -169,9 +169,9 @@ fn transfer<K: KeyspaceMut>(
         let value = db.read(from, 0..stat.len)?;
         db.set(to, value, stat.deadline)?;
     } else if !is_moved {
-        let limits = (db.level(), db.capacity());
+        let (level, capacity) = (db.level(), db.capacity());
         let copied = writing(db, |db| {
-            collection::copy(db, from, to, stat, limits).map(|()| Reply::Null)
+            collection::copy(db, from, to, stat, level, capacity).map(|()| Reply::Null)
         })?;
         if let Reply::Error(text) = &copied {
             db.give_up(text.trim_start_matches("ERR "))?;

@@ -57,7 +57,8 @@ pub(super) fn shown_id(id: Id) -> Reply {
     Reply::Bulk(id_text(id))
 }
 
-pub(super) fn shown((id, words): Entry) -> Reply {
+pub(super) fn shown(entry: Entry) -> Reply {
+    let (id, words) = entry;
     array([shown_id(id), bulks(words)])
 }
 

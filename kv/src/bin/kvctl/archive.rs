@@ -130,7 +130,7 @@ impl Archiving {
         };
         loop {
             let Err(error) =
-                archive::run(&client, (&store, Some(self.key.clone())), OPTIONS, &report).await;
+                archive::run(&client, &store, Some(self.key.clone()), OPTIONS, &report).await;
             say(format_args!("warning: nothing is archived: {error}"));
             match error {
                 BackupError::Unavailable(_) => {}

@@ -15,15 +15,18 @@ use world::sync::lock;
 
 /// A log file that would grow longer is renamed to NAME.log.old, which it replaces; bytes.
 const MAX_LOG: u64 = 16 << 20;
-/// Lines of a child's log that are printed when it fails, and bytes that are kept in memory for
-/// this.
-const TAIL: (usize, usize) = (8, 4096);
+/// Lines of a child's log that are printed when it fails.
+const TAIL_LINES: usize = 8;
+/// Bytes of a child's log that are kept in memory for those lines.
+const TAIL_BYTES: usize = 4096;
 /// Bytes of a child's output that are read at a time.
 const CHUNK: usize = 64 << 10;
 /// Time limit for the rest of a child's output after it has exited.
 const LAST_WORDS: Duration = Duration::from_secs(1);
-/// First and longest pause before a child is restarted.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
+/// First pause before a child is restarted.
+const FIRST_BACKOFF: Duration = Duration::from_millis(500);
+/// Longest pause before a child is restarted.
+const MAX_BACKOFF: Duration = Duration::from_secs(15);
 /// After a run of this length the pause is the first one again.
 const HEALTHY: Duration = Duration::from_secs(30);
 /// Time limit for a child to stop cleanly before it is killed.
@@ -57,7 +60,7 @@ pub async fn watch(
     news: mpsc::Sender<News>,
     mut stop: oneshot::Receiver<()>,
 ) {
-    let mut pause = BACKOFF.0;
+    let mut pause = FIRST_BACKOFF;
     let mut ran = false;
     // The end of its log after the previous failure: the same reason is printed only once.
     let mut last_words = Vec::new();
@@ -84,7 +87,7 @@ pub async fn watch(
                     return;
                 }
                 if since.elapsed() >= HEALTHY {
-                    pause = BACKOFF.0;
+                    pause = FIRST_BACKOFF;
                 }
                 let words = match &ended {
                     // Somebody asked it to stop: its log has no reason.
@@ -115,7 +118,7 @@ pub async fn watch(
             _ = &mut stop => return,
             () = tokio::time::sleep(pause) => {}
         }
-        pause = (pause * 2).min(BACKOFF.1);
+        pause = (pause * 2).min(MAX_BACKOFF);
     }
 }
 
@@ -191,7 +194,7 @@ fn start(server: &Server, dir: &Disk) -> io::Result<(Child, Log)> {
 
 /// The output of a child, which a thread copies to its log file.
 struct Log {
-    /// The end of the output, at most [`TAIL`] bytes.
+    /// The end of the output, at most [`TAIL_BYTES`] bytes.
     tail: Arc<Mutex<Vec<u8>>>,
     /// Resolves when all output is read.
     ended: oneshot::Receiver<()>,
@@ -214,7 +217,7 @@ impl Log {
                 let _ = append(&dir, &name, &chunk[..n]);
                 let mut tail = lock(&kept);
                 tail.extend_from_slice(&chunk[..n]);
-                let surplus = tail.len().saturating_sub(TAIL.1);
+                let surplus = tail.len().saturating_sub(TAIL_BYTES);
                 tail.drain(..surplus);
             }
             let _ = end.send(());
@@ -228,7 +231,7 @@ impl Log {
         let tail = lock(&self.tail);
         let text = String::from_utf8_lossy(&tail).into_owned();
         let lines: Vec<&str> = text.lines().collect();
-        let last = &lines[lines.len().saturating_sub(TAIL.0)..];
+        let last = &lines[lines.len().saturating_sub(TAIL_LINES)..];
         last.iter().map(|line| line.to_string()).collect()
     }
 }

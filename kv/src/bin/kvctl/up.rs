@@ -32,7 +32,7 @@ const QUESTION: Duration = Duration::from_secs(5);
 const SLOW_START: Duration = Duration::from_secs(10);
 /// With spares: for how long a member may be gone.
 const REPLACE_AFTER: Duration = Duration::from_secs(10);
-/// Pause between two looks.
+/// Pause between two polls.
 const POLL: Duration = Duration::from_millis(100);
 
 /// Runs the cluster until SIGINT or SIGTERM.

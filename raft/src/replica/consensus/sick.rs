@@ -206,8 +206,8 @@ impl Consensus {
         let waiting = unapplied.iter().chain(unsynced).map(Entry::size);
         let pending = self.handed_bytes + waiting.sum::<usize>();
         let sizes = entries.iter().map(|one| (one.size(), one.index <= *commit));
-        let room = (space.ledger.available(Claim::Merge), space.floor());
-        entries.truncate(fitting(sizes, pending, room));
+        let (free, floor) = (space.ledger.available(Claim::Merge), space.floor());
+        entries.truncate(fitting(sizes, pending, free, floor));
         if entries.is_empty() && pending == 0 {
             self.shared.vitals.refused();
         }

@@ -18,11 +18,13 @@ const STALLED: Duration = Duration::from_secs(5);
 /// this long. (The answer to the last chunk may take long, because the whole snapshot becomes
 /// durable first.)
 const ANSWERED: Duration = Duration::from_secs(60);
-/// Pause after the second failed transfer in a row, and the longest pause. It doubles with each
-/// further failure. There is none after the first one: the follower may have refused just because
-/// the log has already brought it past the snapshot. But if it has no space, each attempt would
-/// copy the whole state for nothing.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(20));
+/// Pause after the second failed transfer in a row. It doubles with each further failure. There is
+/// none after the first one: the follower may have refused just because the log has already brought
+/// it past the snapshot. But if it has no space, each attempt would copy the whole state for
+/// nothing.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+/// Longest pause between two failed transfers.
+const MAX_PAUSE: Duration = Duration::from_secs(20);
 
 /// Snapshot transfers, and the followers that lag.
 #[derive(Default)]
@@ -118,7 +120,7 @@ impl Snapshots {
         *times += 1;
         let pause = match *times {
             1 => Duration::ZERO,
-            n => PAUSE.1.min(PAUSE.0 * (1 << (n - 2).min(8))),
+            n => MAX_PAUSE.min(FIRST_PAUSE * (1 << (n - 2).min(8))),
         };
         *until = now() + pause;
     }
@@ -204,14 +206,14 @@ mod tests {
             assert!(snapshots.is_due(2), "at once");
             snapshots.ended(2, None);
             assert!(!snapshots.is_due(2) && snapshots.is_due(3));
-            sleep(PAUSE.0 + PAUSE.0 / 5).await;
+            sleep(FIRST_PAUSE + FIRST_PAUSE / 5).await;
             assert!(snapshots.is_due(2));
             for _ in 0..100 {
                 snapshots.ended(2, None);
             }
             let (_, until) = snapshots.failed[&2];
             let left = until.saturating_duration_since(now());
-            assert!(left <= PAUSE.1 && left > PAUSE.1 / 2, "{left:?}");
+            assert!(left <= MAX_PAUSE && left > MAX_PAUSE / 2, "{left:?}");
             snapshots.ended(2, Some(9));
             assert!(snapshots.is_due(2));
             snapshots.ended(2, None);

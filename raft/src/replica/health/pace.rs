@@ -12,9 +12,11 @@ const PERIODS: usize = 9;
 /// A sync of so many bytes may take twice as long as a short one. A member that catches up has
 /// longer batches than the others, and no worse disk.
 const BYTES: u64 = 256 << 10;
-/// A disk is slow when it takes so many times the usual time, and this much more. It is well again
-/// at half of either.
-const SLOW: (u32, Duration) = (4, Duration::from_millis(10));
+/// A disk is slow when it takes so many times the usual time, and [`SLOW_MARGIN`] more than that
+/// time. It is well again at half of either.
+const SLOW_FACTOR: u32 = 4;
+/// The least time by which a slow disk exceeds the usual time.
+const SLOW_MARGIN: Duration = Duration::from_millis(10);
 
 /// The latest periods in which a disk has synced anything.
 #[derive(Debug, Default)]
@@ -65,7 +67,7 @@ pub(super) fn usual(members: &Membership, syncs: &BTreeMap<NodeId, Duration>) ->
 
 /// Whether a disk is slow, given whether it `was`.
 pub(super) fn is_slow(own: Duration, usual: Duration, was: bool) -> bool {
-    let (times, more) = if was { (SLOW.0 / 2, SLOW.1 / 2) } else { SLOW };
+    let (times, more) = if was { (SLOW_FACTOR / 2, SLOW_MARGIN / 2) } else { (SLOW_FACTOR, SLOW_MARGIN) };
     own >= usual.saturating_mul(times) && own >= usual.saturating_add(more)
 }
 

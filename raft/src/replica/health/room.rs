@@ -38,7 +38,8 @@ impl Starved {
 pub(crate) fn fitting(
     entries: impl Iterator<Item = (usize, bool)>,
     pending: usize,
-    (free, floor): (u64, u64),
+    free: u64,
+    floor: u64,
 ) -> usize {
     let mut bytes = pending as u64;
     let fits = |(size, is_committed): &(usize, bool)| {
@@ -74,7 +75,7 @@ mod tests {
     fn a_follower_takes_what_fits() {
         let takes = |size, is_committed, pending| {
             let entries = std::iter::repeat_n((size, is_committed), 50);
-            fitting(entries, pending, (500, 800))
+            fitting(entries, pending, 500, 800)
         };
         assert_eq!((takes(10, false, 0), takes(10, true, 0)), (16, 10));
         assert_eq!(takes(10, true, 60), 4);

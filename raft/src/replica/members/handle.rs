@@ -92,7 +92,8 @@ impl<M: Machine> Replica<M> {
     /// of the era and the [index](Members::index) `seen`. So a late request has no effect.
     pub async fn admit(
         &self,
-        (disk, address): (DiskId, String),
+        disk: DiskId,
+        address: String,
         goal: Goal,
         seen: (u64, u64),
     ) -> Result<NodeId, ChangeError> {
@@ -150,7 +151,7 @@ impl<M: Machine> Replica<M> {
         members: &BTreeSet<NodeId>,
         voters: BTreeMap<NodeId, String>,
     ) {
-        self.shared.members.heard_of(at, members, voters);
+        self.shared.members.heard_of(at.0, at.1, members, voters);
     }
 
     /// If the removal of this member is committed: where the voters of its group are now.

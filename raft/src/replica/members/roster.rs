@@ -110,7 +110,8 @@ impl Roster {
     /// gets that entry. Numbers do not return, so it is enough that later members lack its own.
     pub(crate) fn heard_of(
         &self,
-        (era, index): (u64, Index),
+        era: u64,
+        index: Index,
         members: &BTreeSet<NodeId>,
         voters: BTreeMap<NodeId, String>,
     ) {

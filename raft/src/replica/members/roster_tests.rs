@@ -64,8 +64,8 @@ fn a_removal_outlasts_the_next_change_of_members() {
 fn others_can_say_that_the_removal_at_the_end_of_the_log_is_committed() {
     let roster = third_member();
     roster.publish(log_names(&[1, 2], 10, false));
-    roster.heard_of((0, 9), &[1, 2].into(), BTreeMap::new());
+    roster.heard_of(0, 9, &[1, 2].into(), BTreeMap::new());
     assert!(!roster.is_removed());
-    roster.heard_of((0, 10), &[1, 2].into(), BTreeMap::new());
+    roster.heard_of(0, 10, &[1, 2].into(), BTreeMap::new());
     assert!(roster.is_removed());
 }

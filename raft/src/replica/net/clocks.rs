@@ -87,7 +87,8 @@ impl Clocks {
     pub(crate) fn reached(
         &self,
         membership: &Membership,
-        (own, unix_ms): (NodeId, u64),
+        own: NodeId,
+        unix_ms: u64,
         now: Instant,
     ) -> Option<u64> {
         let mut seen = lock(&self.0);
@@ -123,19 +124,19 @@ mod tests {
             };
             let (clocks, start) = (Clocks::default(), world::clock::now());
             let after = |ms| start + Duration::from_millis(ms);
-            assert_eq!(clocks.reached(&membership, (1, 90_000), start), None);
+            assert_eq!(clocks.reached(&membership, 1, 90_000, start), None);
 
             // The leader's clock is ahead, and so is that of a learner.
             clocks.report(4, 90_000, None, start);
             clocks.report(2, 1_000, None, start);
-            let reached = clocks.reached(&membership, (1, 90_100), after(100));
+            let reached = clocks.reached(&membership, 1, 90_100, after(100));
             assert_eq!(reached, Some(1_100));
 
             // It is behind.
             clocks.report(3, 1_300, None, after(200));
-            let reached = clocks.reached(&membership, (1, 5), after(200));
+            let reached = clocks.reached(&membership, 1, 5, after(200));
             assert_eq!(reached, Some(1_200));
-            assert_eq!(clocks.reached(&membership, (1, 6), after(2_300)), None);
+            assert_eq!(clocks.reached(&membership, 1, 6, after(2_300)), None);
         });
     }
 

@@ -44,11 +44,11 @@ impl Transfers {
         lock(&self.outgrown).advice(applied)
     }
 
-    /// Takes in that a snapshot (its index and bytes) did not fit. Returns what to log, if that is
-    /// due.
-    pub(super) fn note_no_space(&self, snapshot: (Index, u64), applied: Index) -> Option<String> {
+    /// Takes in that a snapshot at `index` with `bytes` bytes did not fit. Returns what to log, if
+    /// that is due.
+    pub(super) fn note_no_space(&self, index: Index, bytes: u64, applied: Index) -> Option<String> {
         let mut outgrown = lock(&self.outgrown);
-        let is_due = outgrown.refused(snapshot, applied, now());
+        let is_due = outgrown.refused(index, bytes, applied, now());
         is_due.then(|| outgrown.advice(applied))?
     }
 }

@@ -24,7 +24,8 @@ impl Outgrown {
     /// last applied index. True if that should be logged.
     pub(crate) fn refused(
         &mut self,
-        (index, bytes): (Index, u64),
+        index: Index,
+        bytes: u64,
         applied: Index,
         at: Instant,
     ) -> bool {
@@ -56,10 +57,10 @@ mod tests {
     fn it_is_said_until_the_member_has_caught_up_and_logged_once() {
         let mut outgrown = Outgrown::default();
         assert_eq!(outgrown.advice(0), None);
-        assert!(outgrown.refused((10, 5000), 4, now()));
-        assert!(!outgrown.refused((12, 7000), 4, now()), "offered again");
+        assert!(outgrown.refused(10, 5000, 4, now()));
+        assert!(!outgrown.refused(12, 7000, 4, now()), "offered again");
         assert!(outgrown.advice(11).is_some_and(|a| a.contains("7000")));
         assert_eq!(outgrown.advice(12), None);
-        assert!(outgrown.refused((30, 9000), 12, now()), "it begins again");
+        assert!(outgrown.refused(30, 9000, 12, now()), "it begins again");
     }
 }

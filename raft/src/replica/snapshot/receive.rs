@@ -219,19 +219,19 @@ impl Receiver {
 async fn refused(shared: &Arc<Shared>, index: Index, bytes: u64, error: StoreError) -> Answer {
     if error.is_full() {
         old_state::make_way(shared, index, bytes).await;
-        note_outgrown(shared, (index, bytes));
+        note_outgrown(shared, index, bytes);
     }
     Answer::Refused(error.to_string())
 }
 
-/// Tells the operator of a snapshot (its index and bytes) that did not fit, unless this replica
-/// ends to make way for it.
-fn note_outgrown(shared: &Shared, snapshot: (Index, u64)) {
+/// Tells the operator of a snapshot at `index` with `bytes` bytes that did not fit, unless this
+/// replica ends to make way for it.
+fn note_outgrown(shared: &Shared, index: Index, bytes: u64) {
     if shared.lifecycle.is_stopping() {
         return;
     }
     let applied = shared.apply.applied();
-    if let Some(advice) = shared.transfers.note_no_space(snapshot, applied) {
+    if let Some(advice) = shared.transfers.note_no_space(index, bytes, applied) {
         let (group, node) = (shared.site.group, shared.site.node);
         tracing::warn!(group, node, "this member stores no writes: {advice}");
     }

@@ -12,11 +12,11 @@ use std::time::Duration;
 use world::clock::sleep;
 use world::net::Link;
 
-/// Time for the next answer: the first one, and the longest. It doubles with each call in a row
-/// that fails. A lost answer costs only the first deadline. Installing the last chunk may take the
-/// longest one; the receiver continues with that after the call has timed out, and the next offer
-/// gets the result.
-const DEADLINE: (Duration, Duration) = (Duration::from_secs(1), LONGEST);
+/// Time for the next answer. It doubles with each call in a row that fails, up to [`LONGEST`]. A
+/// lost answer costs only this first deadline. Installing the last chunk may take the longest one;
+/// the receiver continues with that after the call has timed out, and the next offer gets the
+/// result.
+const FIRST_DEADLINE: Duration = Duration::from_secs(1);
 /// The sender gives up after this many calls in a row without an answer (two and a half minutes).
 const MAX_FAILURES: u32 = 10;
 /// Pause after a call without an answer.
@@ -82,7 +82,7 @@ async fn transfer(
             world::mark!("snapshot: its sender is deposed");
             return None; // The new leader sends a snapshot if it is still needed.
         }
-        let deadline = DEADLINE.1.min(DEADLINE.0 * (1 << failures.min(8)));
+        let deadline = LONGEST.min(FIRST_DEADLINE * (1 << failures.min(8)));
         let answer = window.answer(deadline).await.and_then(|body| {
             shared.transfers.note_answer();
             decode::<Answer>(&body)
@@ -100,7 +100,8 @@ async fn transfer(
                 shared.transfers.note_chunks(to, number);
                 window.wanted(number);
                 while let Some((number, cursor)) = window.fill(snapshot.chunks) {
-                    window.add(chunk(shared, snapshot, number, cursor).await?);
+                    let (bytes, next) = chunk(shared, snapshot, number, cursor).await?;
+                    window.add(bytes, next);
                 }
             }
             Ok(Answer::Installed(index)) => return Some(index),

@@ -16,8 +16,10 @@ use world::net::{CallError, Link};
 
 /// The longest time for which a call is awaited.
 pub(super) const LONGEST: Duration = Duration::from_secs(20);
-/// Most chunks in flight, and the bytes from which no further one is sent.
-const WINDOW: (usize, usize) = (16, 2 << 20);
+/// Most chunks in flight.
+const WINDOW_CHUNKS: usize = 16;
+/// The bytes in flight from which no further chunk is sent.
+const WINDOW_BYTES: usize = 2 << 20;
 
 /// A call that is under way. It ends when this is dropped.
 struct Call {
@@ -88,7 +90,7 @@ impl Window<'_> {
     /// Takes in the last answer: the receiver wants this chunk.
     pub(super) fn wanted(&mut self, number: u64) {
         if self.expected.is_some_and(|behind| number >= behind) {
-            self.size = WINDOW.0.min(self.size + 1);
+            self.size = WINDOW_CHUNKS.min(self.size + 1);
             self.next = self.next.max(number);
         } else {
             // An answer to a chunk may be older than those before it. That to an offer is not.
@@ -113,7 +115,7 @@ impl Window<'_> {
         loop {
             let sent = (self.next - self.first) as usize;
             let bytes: usize = self.chunks.iter().take(sent).map(Bytes::len).sum();
-            let has_room = self.calls.len() < self.size && bytes < WINDOW.1 && self.next < total;
+            let has_room = self.calls.len() < self.size && bytes < WINDOW_BYTES && self.next < total;
             if !has_room && !self.calls.is_empty() {
                 return None;
             }
@@ -126,7 +128,7 @@ impl Window<'_> {
     }
 
     /// Adds the chunk that [`Window::fill`] has asked for, with the cursor behind it.
-    pub(super) fn add(&mut self, (chunk, cursor): (Bytes, Cursor)) {
+    pub(super) fn add(&mut self, chunk: Bytes, cursor: Cursor) {
         self.chunks.push_back(chunk);
         self.cursor = cursor;
     }

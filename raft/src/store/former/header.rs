@@ -15,8 +15,10 @@ const BYTES: usize = 320;
 const FLAGS: usize = 9;
 /// The flag that says which slot holds the last commit.
 const PRIMARY: u8 = 1;
+/// Where the header states its [`GEOMETRY`].
+const GEOMETRY_OFFSET: usize = 12;
 /// Pages of 4 KiB, in regions of 2^20 pages without a header. redb computes every offset from this.
-const GEOMETRY: (usize, [u8; 12]) = (12, [0, 0x10, 0, 0, 0, 0, 0, 0, 0, 0, 0x10, 0]);
+const GEOMETRY: [u8; 12] = [0, 0x10, 0, 0, 0, 0, 0, 0, 0, 0, 0x10, 0];
 const SLOTS: [usize; 2] = [64, 192];
 const SLOT_BYTES: usize = 128;
 const CHECKSUM: usize = 112;
@@ -38,7 +40,7 @@ pub(super) fn check(file: &ChecksummedFile) -> Result<()> {
     }
     let primary = usize::from(header[FLAGS] & PRIMARY);
     let (primary, other) = (slots[primary], slots[1 - primary]);
-    if !intact(primary) || other[0] != VERSION || !header[GEOMETRY.0..].starts_with(&GEOMETRY.1) {
+    if !intact(primary) || other[0] != VERSION || !header[GEOMETRY_OFFSET..].starts_with(&GEOMETRY) {
         return Err(Error::new(ErrorKind::InvalidData, "its header is damaged"));
     }
     Ok(())

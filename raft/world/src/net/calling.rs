@@ -20,9 +20,11 @@ use std::task::{Context, Poll};
 const PING_TICKS: u32 = TICKS / 2;
 const DEAD_TICKS: u32 = TICKS;
 
-/// Ticks of idleness after which the link pings. The second value is for links that are kept
-/// connected: they must find a dead connection before it is needed.
-const IDLE_TICKS: (u32, u32) = (5 * TICKS, TICKS);
+/// Ticks of idleness after which the link pings.
+const IDLE_TICKS: u32 = 5 * TICKS;
+/// Ticks of idleness after which a link pings that is kept connected: it must find a dead
+/// connection before that is needed.
+const KEPT_IDLE_TICKS: u32 = TICKS;
 
 /// See the module.
 pub(super) struct Calling {
@@ -265,7 +267,7 @@ impl Calling {
             }
         } else {
             self.idle_ticks += 1;
-            let due = if kept { IDLE_TICKS.1 } else { IDLE_TICKS.0 };
+            let due = if kept { KEPT_IDLE_TICKS } else { IDLE_TICKS };
             if self.idle_ticks >= due {
                 self.wire.put_signal(Kind::Ping);
             }

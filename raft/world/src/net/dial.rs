@@ -14,8 +14,10 @@ use std::sync::Arc;
 use std::task::Poll;
 use tracing::{debug, info, warn};
 
-/// Pause after a failed attempt to connect: the first, and the longest after doubling.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// First pause after a failed attempt to connect.
+const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+/// Longest pause between attempts to connect, after doubling.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Longest pause while a call waits.
 const CALL_BACKOFF: Duration = Duration::from_millis(100);
@@ -35,7 +37,7 @@ const REDIS: &str = "this is a port for clients of Redis: expected a server's ow
 
 /// Runs until the last clone of the link is dropped.
 pub(super) async fn run(shared: Arc<Shared>) {
-    let mut backoff = BACKOFF.0;
+    let mut backoff = FIRST_BACKOFF;
     let mut ended: Option<Instant> = None;
     let mut refusals = LogBackoff::default();
     let mut if_kept = KEPT_BACKOFF;
@@ -62,12 +64,12 @@ pub(super) async fn run(shared: Arc<Shared>) {
             }
         };
         if lasted >= SUCCESS {
-            (ended, backoff) = (None, BACKOFF.0);
+            (ended, backoff) = (None, FIRST_BACKOFF);
         } else {
             backoff = if ended.is_some() {
-                (backoff * 2).min(BACKOFF.1)
+                (backoff * 2).min(MAX_BACKOFF)
             } else {
-                BACKOFF.0
+                FIRST_BACKOFF
             };
             ended = Some(now());
         }
@@ -140,7 +142,8 @@ async fn unused(shared: &Shared) {
 
 /// Uses a connection until it ends and returns how long it lasted. `None` when the link is no
 /// longer used.
-async fn drive(shared: &Arc<Shared>, (wire, own, peer): Connected) -> Option<Duration> {
+async fn drive(shared: &Arc<Shared>, connected: Connected) -> Option<Duration> {
+    let (wire, own, peer) = connected;
     let target = &shared.target;
     debug!("{target}: connected: {peer:?}");
     let began = now();

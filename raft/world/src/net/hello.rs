@@ -5,10 +5,13 @@ use super::frame::FrameError;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+/// A lowest and a highest protocol version, as a [`Hello`] carries them.
+pub type ProtocolRange = (u16, u16);
+
 /// Lowest and highest protocol version that this build speaks. A connection uses the highest
 /// version that both ends speak ([`common_protocol`]).
 /// Release 0.4.0 was the first to speak version 4.
-pub const PROTOCOL: (u16, u16) = (4, 4);
+pub const PROTOCOL: ProtocolRange = (4, 4);
 
 /// How every release begins the refusal of a peer whose protocol it does not speak.
 const NO_PROTOCOL: &str = "no common protocol version";
@@ -35,7 +38,7 @@ pub(super) const SERVER: u64 = u64::from_le_bytes(*b"a server");
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// Lowest and highest protocol version that the sender speaks.
-    pub protocol: (u16, u16),
+    pub protocol: ProtocolRange,
     /// The sender's cluster. `None` when the sender does not know it yet; that matches any cluster.
     pub cluster: Option<u128>,
     /// The sender's replica group (0: the controllers); `None` for a client.
@@ -247,7 +250,7 @@ impl Hello {
 }
 
 /// The highest protocol version in both ranges. Without one, a refusal that names both ranges.
-pub fn common_protocol(ours: (u16, u16), theirs: (u16, u16)) -> Result<u16, String> {
+pub fn common_protocol(ours: ProtocolRange, theirs: ProtocolRange) -> Result<u16, String> {
     let highest = ours.1.min(theirs.1);
     if highest >= ours.0.max(theirs.0) {
         return Ok(highest);

@@ -66,7 +66,7 @@ mod wire;
 
 pub use budget::FLOOR;
 pub use frame::{Frame, FrameError, HEADER, Head, Kind, MARK, header, take};
-pub use hello::{Hello, MAX_HELLO, PROTOCOL, STARTS, TOO_OLD, common_protocol};
+pub use hello::{Hello, MAX_HELLO, PROTOCOL, ProtocolRange, STARTS, TOO_OLD, common_protocol};
 pub use link::Link;
 pub use link_state::{HelloCheck, HelloSource, MailSink};
 pub use pressure::{Limited, Pressure};

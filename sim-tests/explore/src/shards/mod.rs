@@ -15,8 +15,8 @@
 //! client of each shard has all its writes in flight at once, and sends each to any group,
 //! repeatedly, with any acknowledgement that it had by then.
 //!
-//! **In rounds**, a delta has a few rows, and writes come between any two. Every round may be the
-//! last, and the journal may be dropped by a freeze at any time after the new owner has asked.
+//! **In copy passes**, a delta has a few rows, and writes come between any two. Every pass may be
+//! the last, and the journal may be dropped by a freeze at any time after the new owner has asked.
 //!
 //! **A cancellation** may reach the old owner at any time, also after the freeze.
 //!

@@ -26,7 +26,7 @@ pub struct Scenario {
     pub one_by_one: bool,
     /// Shard 0 does not fit into one chunk.
     pub two_chunks: bool,
-    /// The groups are at level 3, and shards move in rounds of a few rows at a time.
+    /// The groups are at level 3, and shards move in copy passes of a few rows at a time.
     pub rounds: bool,
     /// An operator asks at any time to cancel the moves of shard 0 in these configurations, which
     /// are below 8 and not the last. The groups are at level 4.
@@ -61,13 +61,13 @@ impl Scenario {
         self
     }
 
-    /// The same scenario with moves in rounds.
+    /// The same scenario with moves in copy passes.
     pub fn in_rounds(mut self) -> Scenario {
         self.rounds = true;
         self
     }
 
-    /// The same scenario with moves in rounds, of which these may be cancelled.
+    /// The same scenario with moves in copy passes, of which these may be cancelled.
     pub fn cancelling(mut self, configs: &[ConfigNum]) -> Scenario {
         self.cancels = configs.to_vec();
         self.in_rounds()

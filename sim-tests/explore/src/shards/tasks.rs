@@ -20,7 +20,7 @@ fn party(group: usize) -> GroupRef {
     }
 }
 
-/// The ways in which a round may end: as the old owner has decided, as the last one, and with a
+/// The ways in which a copy pass may end: as the old owner has decided, as the last one, and with a
 /// freeze that drops the journal.
 fn endings(turn: Turn) -> Vec<Command> {
     let Turn { shard, num, .. } = turn;
@@ -147,7 +147,7 @@ impl Model {
         commands.iter().map(|c| self.send_order(group, c)).collect()
     }
 
-    /// The new owner stores rows, and meanwhile asks for the rows after them in their round.
+    /// The new owner stores rows, and meanwhile asks for the rows after them in their pass.
     fn rows(
         &mut self,
         group: usize,

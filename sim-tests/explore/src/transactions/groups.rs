@@ -51,7 +51,8 @@ pub(super) struct State {
     pub(super) chores: Vec<Chore>,
 }
 
-fn open((group, stored): &Stored) -> (KvMachine, Rows) {
+fn open(stored: &Stored) -> (KvMachine, Rows) {
+    let (group, stored) = stored;
     let (mut machine, mut rows) = (
         KvMachine::new(*group, Default::default()),
         Rows::in_memory(),

@@ -1,7 +1,8 @@
-//! Two servers each send a job to its home, on the real machines of two groups, while that moves.
+//! Two servers each send a job to its batch leader, on the real machines of two groups, while the
+//! shard moves.
 //!
 //! Each job appends its letter to one key. At any time a leader, old or new, may run any of the
-//! requests that were ever sent as a round, or propose an empty step for one. Such an entry may
+//! requests that were ever sent as a batch, or propose an empty step for one. Such an entry may
 //! arrive at either group at any later time. A server whose job was not carried out sends it again
 //! under the next number. In every state:
 //!
@@ -30,9 +31,9 @@ const NUMBERS: u64 = 2;
 /// What is explored.
 #[derive(Clone, Copy, Debug)]
 pub struct Bound {
-    /// How many rounds are run.
+    /// How many transaction batches are run.
     pub rounds: usize,
-    /// The home moves to the other group.
+    /// The shard of the batch leader moves to the other group.
     pub moves: bool,
 }
 
@@ -96,7 +97,7 @@ impl Receipts {
         self.groups.message(Command::Step { shard, seq, step })
     }
 
-    /// The entry of a round on a state. A request with the number 0 is not in it.
+    /// The entry of a batch on a state. A request with the number 0 is not in it.
     fn round(&mut self, state: StateId, numbers: [u64; 2]) -> Option<Message> {
         let claim = claims(&append(0), SHARDS)[&HOME].clone();
         let query = Query::Look {

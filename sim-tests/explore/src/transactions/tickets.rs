@@ -1,7 +1,7 @@
-//! Three transactions in the real lines of two groups, each of which has one key.
+//! Three transactions in the real lock queues of two groups, each of which has one key.
 //!
 //! No time passes, so nothing here is saved by a timeout. A turn may be outdated when its step
-//! comes, a new leader may have an empty line, and a copy of a poll may come at any later time. In
+//! comes, a new leader may have an empty queue, and a copy of a poll may come at any later time. In
 //! every state:
 //!
 //! - somebody can go on, unless all have committed;
@@ -23,7 +23,7 @@ use std::time::Duration;
 pub enum Kind {
     /// It asks for its locks, and waits only after a refusal.
     Attempt,
-    /// It waits in all lines first.
+    /// It waits in all lock queues first.
     Round,
     /// It locks in order, as a large write does.
     InOrder,
@@ -36,7 +36,7 @@ pub enum Kind {
 pub struct Bound {
     /// The transactions in the order of their tickets, each with its groups: 0, 1 or both.
     pub all: [(Kind, &'static [u32]); 3],
-    /// How often a line is lost.
+    /// How often a lock queue is lost.
     pub losses: u8,
     /// How often the first poll of a transaction in a group arrives once more.
     pub copies: u8,

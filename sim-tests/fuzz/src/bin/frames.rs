@@ -8,7 +8,7 @@ use fuzz::{Keys, SEPARATOR, mix, pieces, request};
 use kv_client::api::{self, Op, Request, check_read, check_write};
 use kv_machine::wire::backups;
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveRequest};
-use kv_wire::step::{Batch, Step};
+use kv_wire::step::{AtomicWrite, Step};
 use raft::protocol::{Body, Entry, Membership, Message};
 use raft::replica;
 use raft_api::Seq;
@@ -143,7 +143,7 @@ fn requests() -> Vec<Request> {
     let mut all = vec![Request::Get { shard, key }, Request::Status];
     for op in ops {
         let ops = vec![Op::Redis(op.clone())];
-        let step = Step::Run(vec![Batch(ops.clone())]).into();
+        let step = Step::Run(vec![AtomicWrite(ops.clone())]).into();
         all.push(Request::Step { shard, seq, step });
         all.push(match op {
             kv_redis::Op::Read(read) => Request::Read {

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use fuzz::{SEPARATOR, pieces};
-use kv_search::messages::{Counts, Edition, Seen};
-use kv_search::{Command, Definition, Document, Entry, Matches, Request, Rounds, Verdict, posting};
+use kv_search::messages::{Counts, ResultVersion, PassResult};
+use kv_search::{Command, Definition, Document, Entry, Matches, Request, ScatterGather, Verdict, posting};
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -43,8 +43,8 @@ fn read(input: &[u8]) -> bool {
             assert!(is_proposed(&request, &Entry(&entry).postings(b"k")));
             matches.put(b"k", Some((hit, None)));
         }
-        let seen = Seen {
-            edition: Edition {
+        let seen = PassResult {
+            edition: ResultVersion {
                 written: 0,
                 aged: 0,
             },
@@ -52,7 +52,7 @@ fn read(input: &[u8]) -> bool {
             is_settled: true,
             loaded: vec![("k".into(), 1, request.load(&document).ok()?)],
         };
-        let mut rounds = Rounds::new(request, (command, &args), counts, 0);
+        let mut rounds = ScatterGather::new(request, (command, &args), counts, 0);
         assert!(rounds.take(vec![seen], true));
         Some(rounds.reply(Default::default()))
     });

@@ -232,13 +232,13 @@ mod tests {
         }
     }
 
-    const START: (u64, &str, &[(&str, u64)]) = (10, "start", &[("term", 4)]);
+    const TERM_4: &[(&str, u64)] = &[("term", 4)];
 
     #[test]
     fn down_until_the_end() {
         let leads: &[_] = &[("role", 3), ("term", 5)];
         let lane = lane(&[
-            START,
+            (10, "start", TERM_4),
             (50, "role", leads),
             (60, "down", &[]),
             (61, "role", &[]),
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_start_without_a_word_of_the_end() {
-        let lane = lane(&[START, (70, "sync", &[]), (400, "start", &[("term", 6)])]);
+        let lane = lane(&[(10, "start", TERM_4), (70, "sync", &[]), (400, "start", &[("term", 6)])]);
         assert_eq!(lane.down, [(70, 400, false)]);
         assert_eq!(lane.roles, [span(10, 70, 0, 4), span(400, 1000, 0, 6)]);
     }
@@ -259,7 +259,7 @@ mod tests {
         let index = [("index", 1), ("index", 2), ("index", 3)];
         let [one, two, three] = [&index[..1], &index[1..2], &index[2..]];
         let lane = lane(&[
-            START,
+            (10, "start", TERM_4),
             (101, "commit", one),
             (102, "commit", two),
             (103, "commit", three),

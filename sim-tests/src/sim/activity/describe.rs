@@ -9,8 +9,8 @@ use kv_client::api::{Request, Response};
 use kv_engine::answer::Answer;
 use kv_redis::database;
 use kv_wire::activity::Activity;
-use kv_wire::line::NumberedQueue;
-use kv_wire::step::{Ending, Locker, Step, Stepped};
+use kv_wire::lock_queue::NumberedQueue;
+use kv_wire::step::{BatchCommit, LockOwner, Step, StepReply};
 use kv_wire::txn::{Call, Notice};
 use std::any::Any;
 use std::fmt::{Debug, Write};
@@ -111,15 +111,15 @@ fn fill(span: &mut Span, request: &Request) {
 
 fn owner(step: &Step) -> Option<u64> {
     match step {
-        Step::Begin(secret, _) | Step::LockAll(Locker::Begin(secret), _) => Some(*secret),
+        Step::Begin(secret, _) | Step::LockAll(LockOwner::Begin(secret), _) => Some(*secret),
         Step::Lock(id, _)
         | Step::Commit(id, _)
         | Step::Widen(id, _)
         | Step::LockMore(id, _)
-        | Step::LockAll(Locker::Lock(id) | Locker::Widen(id), _)
+        | Step::LockAll(LockOwner::Lock(id) | LockOwner::Widen(id), _)
         | Step::CommitAll { id, .. }
         | Step::Stage { id, .. }
-        | Step::Round(_, Ending::Commit { id, .. }) => Some(id.secret),
+        | Step::CommitBatch(_, BatchCommit::Commit { id, .. }) => Some(id.secret),
         _ => None,
     }
 }
@@ -127,7 +127,7 @@ fn owner(step: &Step) -> Option<u64> {
 fn fill_call(span: &mut Span, shard: u32, call: &Call) {
     span.text = variant(call);
     match call {
-        Call::Look { holder, claim, .. } => {
+        Call::ReadKeys { holder, claim, .. } => {
             span.owner = holder.map(|id| id.secret);
             span.keys = names(claim.keys.keys());
         }
@@ -179,19 +179,19 @@ pub(super) fn outcome(outcome: &dyn Outcome) -> String {
 
 fn answer(response: &Response) -> String {
     match response {
-        Response::Stepped(Stepped::Standing(own) | Stepped::Waiting(own, _)) if own.is_turn => {
+        Response::StepReply(StepReply::Standing(own) | StepReply::Waiting(own, _)) if own.is_turn => {
             "its turn".into()
         }
-        Response::Stepped(Stepped::Standing(_) | Stepped::Waiting(..)) => "not its turn".into(),
-        Response::Stepped(Stepped::Ran(_, Some(obstacle))) => format!("Stopped({obstacle:?})"),
-        Response::Stepped(Stepped::Report(report)) => {
+        Response::StepReply(StepReply::Standing(_) | StepReply::Waiting(..)) => "not its turn".into(),
+        Response::StepReply(StepReply::Ran(_, Some(obstacle))) => format!("Stopped({obstacle:?})"),
+        Response::StepReply(StepReply::Report(report)) => {
             let fates = report.fates.iter().take(8).map(variant);
             Vec::from_iter(fates).join(", ")
         }
-        Response::Stepped(
-            refusal @ (Stepped::Stopped(_) | Stepped::Full(_) | Stepped::Invalid(_)),
+        Response::StepReply(
+            refusal @ (StepReply::Stopped(_) | StepReply::Full(_) | StepReply::Invalid(_)),
         ) => short(refusal),
-        Response::Stepped(other) => variant(other),
+        Response::StepReply(other) => variant(other),
         Response::WrongGroup { .. }
         | Response::Refused(_)
         | Response::Invalid(_)

@@ -4,7 +4,7 @@ use super::describe::{names, notice, priority};
 use super::log::Log;
 use crate::campaign::span::{Kind, Span};
 use bytes::Bytes;
-use kv_wire::activity::{Noticed, Queued};
+use kv_wire::activity::{AppliedNotice, QueueEvent};
 use kv_wire::txn::{Fact, TxnId};
 use madsim::task::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +59,7 @@ impl Locks {
     }
 
     fn lock(&mut self, log: &mut Log, id: TxnId, keys: &[Bytes]) {
-        let text = format!("its record belongs in shard {}", id.home);
+        let text = format!("its record belongs in shard {}", id.primary);
         let Some(span) = self.of_entry(log, Kind::Lock, id, text) else {
             return;
         };
@@ -100,18 +100,18 @@ impl Locks {
         }
     }
 
-    pub(super) fn noticed(&self, log: &mut Log, Noticed(shard, id, what): &Noticed) {
+    pub(super) fn noticed(&self, log: &mut Log, AppliedNotice(shard, id, what): &AppliedNotice) {
         let text = format!("{} in shard {shard}", notice(what));
         if let Some(span) = self.of_entry(log, Kind::Entry, *id, text) {
             log.moment(span);
         }
     }
 
-    pub(super) fn queued(&mut self, log: &mut Log, queued: &Queued) {
+    pub(super) fn queued(&mut self, log: &mut Log, queued: &QueueEvent) {
         let member = madsim::plugin::node();
         match queued {
-            Queued::Joined { keys, .. } if keys.is_empty() => {}
-            Queued::Joined {
+            QueueEvent::Joined { keys, .. } if keys.is_empty() => {}
+            QueueEvent::Joined {
                 place,
                 ticket,
                 intent,
@@ -133,9 +133,9 @@ impl Locks {
                 let number = log.reopen(is_same).unwrap_or_else(|| log.begin(span));
                 self.places.insert((member, *place), number);
             }
-            Queued::Lapsed(place) => self.leave(log, (member, *place), "it lapses"),
-            Queued::Left(place) => self.leave(log, (member, *place), ""),
-            Queued::Unnumbered(_) | Queued::Struck(..) | Queued::Stuck(..) | Queued::Passed(..) => {
+            QueueEvent::Lapsed(place) => self.leave(log, (member, *place), "it lapses"),
+            QueueEvent::Left(place) => self.leave(log, (member, *place), ""),
+            QueueEvent::Unnumbered(_) | QueueEvent::Struck(..) | QueueEvent::Stuck(..) | QueueEvent::Passed(..) => {
             }
         }
     }

@@ -89,7 +89,7 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
         };
     }
     if !options.spares.is_empty() {
-        let (zone, machine) = options.location((replica.group.min(1), replica.node));
+        let (zone, machine) = options.location(replica.group.min(1), replica.node);
         (replica.zone, replica.machine) = (zone, Some(machine));
     }
     // The first controllers decide the level of the cluster.
@@ -170,8 +170,9 @@ pub(super) fn reset_disks(machines: &Machines, plan: &Plan) {
         .any(|event| matches!(event.fault, Fault::Quota { .. }));
     for key in machines.all() {
         let disk = machines.cluster.nodes.disk(key);
-        let capacity = capacity(plan, machines.site(key));
-        let is_small = (plan.options.spare(machines.site(key))).is_some_and(|one| one.is_small);
+        let (group, node) = machines.site(key);
+        let capacity = capacity(plan, group, node);
+        let is_small = (plan.options.spare(group, node)).is_some_and(|one| one.is_small);
         disk.set_options(SimDiskOptions {
             capacity,
             size: (capacity < u64::MAX && !plan.options.no_quota)
@@ -183,7 +184,7 @@ pub(super) fn reset_disks(machines: &Machines, plan: &Plan) {
 }
 
 /// Capacity of a member's disk, in bytes.
-pub(super) fn capacity(plan: &Plan, (group, node): (GroupId, u64)) -> u64 {
+pub(super) fn capacity(plan: &Plan, group: GroupId, node: u64) -> u64 {
     let options = &plan.options;
     let less = options.uneven_disks && group > 0 && node == 1 + plan.seed % options.replicas;
     match (options.disk_kib << 10, less) {

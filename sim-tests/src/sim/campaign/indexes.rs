@@ -38,7 +38,7 @@ pub fn check(rows: &Rows) -> Result<(), String> {
             let tally = Tally::from_row(tally).map_err(|error| error.to_string())?;
             ids.insert(own.2.to_be_bytes());
             if !matches!(tally.phase, Phase::Dropped(_)) {
-                check_index(rows, (own, here.incarnation), &definition, &tally)?;
+                check_index(rows, own, here.incarnation, &definition, &tally)?;
             }
         }
         let mut all = [ENTRIES, POSTINGS].into_iter().flat_map(of_kind);
@@ -51,7 +51,8 @@ pub fn check(rows: &Rows) -> Result<(), String> {
 
 fn check_index(
     rows: &Rows,
-    (own @ IndexRows(shard, generation, _), incarnation): (IndexRows, u64),
+    own @ IndexRows(shard, generation, _): IndexRows,
+    incarnation: u64,
     definition: &Definition,
     tally: &Tally,
 ) -> Result<(), String> {
@@ -79,7 +80,7 @@ fn check_index(
         if is_due(&key) || is_ahead && stored.is_none() {
             continue;
         }
-        let anew = anew(rows, (own, incarnation), definition, &key);
+        let anew = anew(rows, own, incarnation, definition, &key);
         if stored != anew {
             return Err(format!(
                 "the entry {stored:?} for {key:?}, which gives {anew:?}"
@@ -99,7 +100,8 @@ fn check_index(
 /// The version and the entry of a key, if it is a document.
 fn anew(
     rows: &Rows,
-    (IndexRows(shard, generation, _), incarnation): (IndexRows, u64),
+    IndexRows(shard, generation, _): IndexRows,
+    incarnation: u64,
     definition: &Definition,
     key: &Bytes,
 ) -> Option<(u64, Bytes)> {

@@ -101,7 +101,7 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
     // The load phase: clients and faults.
     let traffic = Traffic::start(cluster, &plan, &observed.recorder).await;
     let elections = failover::Elections::follow();
-    let orders = faults(&desk, &machines, &plan, &observed, &traffic).await;
+    let (orders, vault) = faults(&desk, &machines, &plan, &observed, &traffic).await;
     elections.judge(&plan, &lock(&observed.bands));
     supervisor.abort();
     // An aborted task is dropped when it would run next.
@@ -121,7 +121,7 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
 
     // The liveness phase: the cluster converges and serves.
     if !options.spares.is_empty() {
-        let ends = piloted::end(witness, observed.recorder.clone(), orders.0, stopped);
+        let ends = piloted::end(witness, observed.recorder.clone(), orders, stopped);
         desk.launch(ends)
             .await
             .expect("the liveness phase panicked");
@@ -134,7 +134,7 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
             .expect("the liveness phase panicked");
     } else if !options.over_budget && !options.safety_only {
         let (machines, recorder) = (machines.clone(), observed.recorder.clone());
-        let converges = converge(machines, plan.clone(), recorder, orders, stopped, troubles);
+        let converges = converge(machines, plan.clone(), recorder, orders, vault, stopped, troubles);
         desk.launch(converges)
             .await
             .expect("the liveness phase panicked");
@@ -274,7 +274,8 @@ async fn converge(
     machines: Machines,
     plan: Arc<Plan>,
     recorder: super::Recorder,
-    (orders, vault): (Orders, Vault),
+    orders: Orders,
+    vault: Vault,
     stopped: Stopped,
     troubles: Lasting,
 ) {

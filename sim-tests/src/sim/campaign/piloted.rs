@@ -29,7 +29,7 @@ const QUIET: Duration = Duration::from_secs(70);
 
 pub(super) fn start_spares(cluster: &KvCluster, options: &Options) {
     for (number, spare) in (1..).zip(&options.spares) {
-        let (zone, machine) = options.location((SPARES, number.into()));
+        let (zone, machine) = options.location(SPARES, number.into());
         cluster.start_spare_at(number, &zone, Some(machine), spare.is_controller);
     }
 }

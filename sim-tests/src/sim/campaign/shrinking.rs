@@ -8,23 +8,25 @@ use std::time::Duration;
 use tokio::time::sleep;
 use world::random::random_u64;
 
-/// The keys that are deleted, and the bytes of each. Small limits flush and merge so many.
-const JUNK: (usize, usize) = (12, 32 << 10);
+/// The keys that are deleted. Small limits flush and merge so many.
+const JUNK_KEYS: usize = 12;
+/// The bytes of each key that is deleted.
+const JUNK_BYTES: usize = 32 << 10;
 /// Limit for it. A group rests after 10 s.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// # Panics
 /// When half of what was deleted is not free in time.
 pub(super) async fn frees(machines: &Machines) {
-    let (cluster, (count, bytes)) = (&machines.cluster, JUNK);
+    let cluster = &machines.cluster;
     let (client, failed) = (cluster.client(), "I17: a write fails in the healed cluster");
     let hour = PutOptions::new().ttl(Duration::from_secs(3600));
     let (limited, junk) = (cluster.key_of(0, 3), || {
-        (4..4 + count).map(|n| cluster.key_of(0, n))
+        (4..4 + JUNK_KEYS).map(|n| cluster.key_of(0, n))
     });
     client.put_with(&limited, b"", hour).await.expect(failed);
     for key in junk() {
-        let noise = Vec::from_iter((0..bytes / 8).flat_map(|_| random_u64().to_le_bytes()));
+        let noise = Vec::from_iter((0..JUNK_BYTES / 8).flat_map(|_| random_u64().to_le_bytes()));
         client.put(&key, &noise).await.expect(failed);
     }
     sleep(Duration::from_secs(1)).await;
@@ -42,7 +44,7 @@ pub(super) async fn frees(machines: &Machines) {
     let deletes = junk().map(|key| kv_client::Op::Delete { key: key.into() });
     client.batch(deletes.collect()).await.expect(failed);
     let (goal, since) = (
-        most.saturating_sub((count * bytes / 2) as u64),
+        most.saturating_sub((JUNK_KEYS * JUNK_BYTES / 2) as u64),
         world::clock::now(),
     );
     while let Some(full) = members.iter().find(|key| runs(key) > goal) {

@@ -28,14 +28,11 @@ fn invalidates(message: &Reply, key: &str) -> bool {
 
 /// Caches until one of its two connections fails.
 async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option<()> {
-    let (way, server) = (
-        (RedisPort::Proxy, User::Admin, ASIDE[2]),
-        scene.any_server(),
-    );
+    let server = scene.any_server();
     let opened = now_us();
     let (mut listener, mut reader) = (
-        Line::open(scene, way, server).await?,
-        Line::open(scene, way, server).await?,
+        Line::open(scene, RedisPort::Proxy, User::Admin, ASIDE[2], server).await?,
+        Line::open(scene, RedisPort::Proxy, User::Admin, ASIDE[2], server).await?,
     );
     let Ok(Reply::Integer(id)) = listener.ask(scene, &["CLIENT", "ID"]).await else {
         return None;

@@ -253,8 +253,7 @@ impl Closer<'_> {
     async fn line(&mut self) -> Option<&mut Line> {
         self.line.take_if(|line| !line.is_open());
         if self.line.is_none() {
-            let way = (RedisPort::Proxy, User::Writer, self.round.names.database);
-            self.line = Line::open(self.scene, way, self.scene.well_server()).await;
+            self.line = Line::open(self.scene, RedisPort::Proxy, User::Writer, self.round.names.database, self.scene.well_server()).await;
         }
         self.line.as_mut()
     }

@@ -88,8 +88,7 @@ impl Stream {
     }
 
     async fn line(&self) -> Option<Line> {
-        let way = (RedisPort::Proxy, User::Admin, ASIDE[0]);
-        Line::open(&self.scene, way, self.scene.well_server()).await
+        Line::open(&self.scene, RedisPort::Proxy, User::Admin, ASIDE[0], self.scene.well_server()).await
     }
 
     /// Each connection is a consumer of its own.

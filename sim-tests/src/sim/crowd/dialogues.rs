@@ -135,7 +135,7 @@ async fn hold(scene: &Scene, dialogue: &str, name: &str) -> Result<(), End> {
                 's' => (RedisPort::Sentinel, own),
                 _ => (RedisPort::Proxy, own),
             };
-            let line = Line::open(scene, (port, User::Admin, 0), server).await;
+            let line = Line::open(scene, port, User::Admin, 0, server).await;
             place.insert(line.ok_or(End::Refused)?);
         }
     }
@@ -161,14 +161,14 @@ impl Talk<'_> {
         let names = commands
             .split(';')
             .filter_map(|it| it.split_whitespace().next());
-        let replies = (requests.len().max(1), names.map(scanning).sum());
+        let (count, further) = (requests.len().max(1), names.map(scanning).sum());
         let wait = Wait::new(Some(self.line(who).machine));
         loop {
             let _ = self.line(who).connection.send(&requests).await;
             let Some((sign, (_, due))) = parts else {
                 return Ok(());
             };
-            let Some(reply) = self.reply(who, replies, due).await? else {
+            let Some(reply) = self.reply(who, count, further, due).await? else {
                 self.lines.remove(&who);
                 return Ok(());
             };
@@ -213,7 +213,8 @@ impl Talk<'_> {
     async fn reply(
         &mut self,
         who: char,
-        (count, further): (usize, u64),
+        count: usize,
+        further: u64,
         due: &str,
     ) -> Result<Option<String>, End> {
         let (scene, begun) = (self.scene, self.begun);

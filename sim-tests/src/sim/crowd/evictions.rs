@@ -14,8 +14,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::sleep;
 
-/// Bytes of the database, and of a value.
-const SIZES: (usize, usize) = (4000, 400);
+/// Bytes of the database.
+const DATABASE_BYTES: usize = 4000;
+/// Bytes of a value.
+const VALUE_BYTES: usize = 400;
 
 struct Filler {
     scene: Arc<Scene>,
@@ -70,11 +72,10 @@ impl Filler {
     async fn overfill(&mut self, round: u64) -> Result<(), End> {
         let policy = pick(&["lru", "lfu", "random", "ttl", "lrm"]);
         self.ask(&format!(
-            "CONFIG SET maxmemory {} maxmemory-policy volatile-{policy}",
-            SIZES.0
+            "CONFIG SET maxmemory {DATABASE_BYTES} maxmemory-policy volatile-{policy}"
         ))
         .await?;
-        let value = "v".repeat(SIZES.1);
+        let value = "v".repeat(VALUE_BYTES);
         for batch in 0..3 {
             let keys = Vec::from_iter((0..8).map(|n| format!("e{round}-{batch}-{n}")));
             let pairs = Vec::from_iter(keys.iter().map(|key| format!("{key} {value}")));
@@ -94,7 +95,7 @@ impl Filler {
             sleep(between(0, 300)).await;
         } else {
             let wait = Wait::new(None);
-            while self.count().await? > self.kept.len() + SIZES.0 / SIZES.1 {
+            while self.count().await? > self.kept.len() + DATABASE_BYTES / VALUE_BYTES {
                 wait.check(|| "a database is still above its limit (I49)".into());
                 sleep(between(20, 100)).await;
             }

@@ -67,8 +67,8 @@ pub(super) async fn run(scene: Arc<Scene>) {
 /// Opens up to so many connections. It ends early if the server accepts none.
 async fn connect(scene: &Arc<Scene>, server: Server, count: u64) -> Vec<Line> {
     let open = |_| {
-        let (scene, way) = (scene.clone(), (RedisPort::Proxy, User::Admin, DATABASE));
-        spawn(async move { Line::open(&scene, way, server).await })
+        let scene = scene.clone();
+        spawn(async move { Line::open(&scene, RedisPort::Proxy, User::Admin, DATABASE, server).await })
     };
     let mut lines = Vec::new();
     for first in (0..count).step_by(AT_ONCE as usize) {

@@ -181,7 +181,7 @@ async fn subscribe(scene: &Scene, round: &Round, channel: Key) -> Option<Line> {
     } else {
         RedisPort::Proxy
     };
-    let mut line = Line::open(scene, (port, User::Reader, 0), scene.any_server()).await?;
+    let mut line = Line::open(scene, port, User::Reader, 0, scene.any_server()).await?;
     let request = match (round.names.is_sharded, one_in(3)) {
         (true, _) => format!("SSUBSCRIBE {}", round.names.name(channel)),
         (false, true) => format!("PSUBSCRIBE {}*", round.names.prefix),

@@ -119,7 +119,9 @@ impl Line {
     /// Connects, logs in, and selects a database. `None`: that has failed.
     pub(super) async fn open(
         scene: &Scene,
-        (port, user, database): (RedisPort, User, u8),
+        port: RedisPort,
+        user: User,
+        database: u8,
         server: Server,
     ) -> Option<Line> {
         let address = redis_address(port, server.0, server.1);

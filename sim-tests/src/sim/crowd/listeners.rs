@@ -72,7 +72,7 @@ impl Room<'_> {
                 first
             };
             let port = pick(&[RedisPort::Proxy, RedisPort::Cluster]);
-            let line = Line::open(self.scene, (port, User::Admin, 0), server).await?;
+            let line = Line::open(self.scene, port, User::Admin, 0, server).await?;
             let filters = BTreeSet::new();
             self.listeners.push(Listener { line, filters });
         }

@@ -163,8 +163,7 @@ async fn team(scene: Arc<Scene>, number: u64, alive: Arc<impl Send + Sync + 'sta
             }
             _ => (RedisPort::Proxy, User::Writer),
         };
-        let way = (port, user, database);
-        world::sync::spawn(work(scene.clone(), client as usize, way, present.clone()));
+        world::sync::spawn(work(scene.clone(), client as usize, port, user, database, present.clone()));
     }
     let client = scene.native_client();
     if scene.has(Habit::Native) && database == 0 {
@@ -207,11 +206,11 @@ async fn next_round(scene: &Scene, present: &Present) -> Option<Arc<Round>> {
 }
 
 /// One Redis client.
-async fn work(scene: Arc<Scene>, client: usize, way: (RedisPort, User, u8), present: Arc<Present>) {
+async fn work(scene: Arc<Scene>, client: usize, port: RedisPort, user: User, database: u8, present: Arc<Present>) {
     let mut line: Option<Line> = None;
     while let Some(round) = next_round(&scene, &present).await {
         match &mut line {
-            None => line = Line::open(&scene, way, scene.any_server()).await,
+            None => line = Line::open(&scene, port, user, database, scene.any_server()).await,
             Some(open) => {
                 let mut requests = requests::draw(&scene, &round, client, open);
                 // A client reads and thinks between its WATCH and its transaction.
@@ -231,7 +230,7 @@ async fn work(scene: Arc<Scene>, client: usize, way: (RedisPort, User, u8), pres
                     open.exchange(&scene, &round, requests).await;
                 }
                 if let Some(server) = open.moved_to() {
-                    line = Line::open(&scene, way, server).await;
+                    line = Line::open(&scene, port, user, database, server).await;
                 } else {
                     line.take_if(|line| !line.is_open() || one_in(150));
                 }
@@ -250,8 +249,7 @@ async fn flush(scene: Arc<Scene>) {
             60
         };
         sleep(between(0, pauses * scene.crowd.pause_ms.max(20))).await;
-        let way = (RedisPort::Proxy, User::Admin, database.unwrap_or(0));
-        let Some(mut line) = Line::open(&scene, way, scene.any_server()).await else {
+        let Some(mut line) = Line::open(&scene, RedisPort::Proxy, User::Admin, database.unwrap_or(0), scene.any_server()).await else {
             continue;
         };
         let words = if database.is_some() {

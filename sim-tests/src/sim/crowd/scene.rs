@@ -175,7 +175,8 @@ impl Scene {
         drawn.into_iter().find(is_well).unwrap_or(self.favourite)
     }
 
-    pub(super) fn machine(&self, (group, place): Server) -> Key {
+    pub(super) fn machine(&self, server: Server) -> Key {
+        let (group, place) = server;
         self.cluster.key(group, place)
     }
 

@@ -167,7 +167,8 @@ impl Ledger {
         Ok(())
     }
 
-    fn is_current(&self, (key, found): &Reading) -> Result<(), String> {
+    fn is_current(&self, reading: &Reading) -> Result<(), String> {
+        let (key, found) = reading;
         if let Some(&(_, version, lasts)) = self.keys.get(key) {
             ensure!(
                 found.map_or(!lasts, |found| found == version),
@@ -182,7 +183,7 @@ impl Ledger {
 fn each_rule_is_broken_by_a_story() {
     use kv_wire::txn::{Change, Part, TxnId};
     let id = |version| TxnId {
-        home: 0,
+        primary: 0,
         version,
         secret: 0,
     };

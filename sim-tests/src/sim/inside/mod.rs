@@ -16,7 +16,7 @@ use super::conditions;
 use super::trace::{self, now_us};
 use crate::campaign::sites::RELOAD;
 use copies::Copies;
-use kv_wire::activity::Queued;
+use kv_wire::activity::QueueEvent;
 use kv_wire::txn::Fact;
 use locks::Ledger;
 use madsim::task::NodeId;
@@ -101,18 +101,18 @@ impl Inside {
         *last = index.max(*last);
     }
 
-    fn queued(&mut self, event: &Queued) {
+    fn queued(&mut self, event: &QueueEvent) {
         // A process that ends drops its places outside of any task.
         if madsim::runtime::Handle::try_current().is_err() {
             return;
         }
-        if let Queued::Joined { keys, .. } = event {
+        if let QueueEvent::Joined { keys, .. } = event {
             conditions::progress::queued(keys);
         }
         let queue = self.queues.entry(madsim::plugin::node()).or_default();
         match event {
-            Queued::Unnumbered(name) => _ = self.owners.unnumbered.insert(*name),
-            Queued::Lapsed(place) => {
+            QueueEvent::Unnumbered(name) => _ = self.owners.unnumbered.insert(*name),
+            QueueEvent::Lapsed(place) => {
                 let place = &queue.places[place];
                 let orphan = self.owners.lapses(place.ticket.name, &place.keys, now_us());
                 orphan.into_iter().for_each(judge_orphan);

@@ -111,7 +111,7 @@ fn first_of(keys: &BTreeSet<Bytes>) -> String {
 #[test]
 fn i64_a_lock_or_a_place_is_an_orphan_a_while_after_its_owner_has_ended() {
     let id = TxnId {
-        home: 0,
+        primary: 0,
         version: 1,
         secret: 7,
     };

@@ -5,8 +5,8 @@
 //! nobody. Reads and plain writes take no locks, and are not judged.
 
 use bytes::Bytes;
-use kv_wire::activity::Queued;
-use kv_wire::line::Ticket;
+use kv_wire::activity::QueueEvent;
+use kv_wire::lock_queue::Ticket;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Place {
@@ -30,9 +30,9 @@ pub(super) struct LockQueue {
 
 impl LockQueue {
     /// The error says who has overtaken whom.
-    pub(super) fn take(&mut self, event: &Queued) -> Result<(), String> {
+    pub(super) fn take(&mut self, event: &QueueEvent) -> Result<(), String> {
         match event {
-            Queued::Joined {
+            QueueEvent::Joined {
                 place,
                 ticket,
                 intent,
@@ -50,15 +50,15 @@ impl LockQueue {
                 };
                 self.places.insert(*place, joined);
             }
-            Queued::Left(place) => _ = self.places.remove(place),
-            Queued::Struck(place, key) => {
+            QueueEvent::Left(place) => _ = self.places.remove(place),
+            QueueEvent::Struck(place, key) => {
                 (self.places.entry(*place)).and_modify(|it| _ = it.keys.remove(key));
             }
-            Queued::Stuck(place, is_stuck) => {
+            QueueEvent::Stuck(place, is_stuck) => {
                 (self.places.entry(*place)).and_modify(|it| it.is_stuck = *is_stuck);
             }
-            Queued::Passed(place, keys) => return self.judge(*place, keys),
-            Queued::Lapsed(_) | Queued::Unnumbered(_) => {}
+            QueueEvent::Passed(place, keys) => return self.judge(*place, keys),
+            QueueEvent::Lapsed(_) | QueueEvent::Unnumbered(_) => {}
         }
         Ok(())
     }
@@ -89,7 +89,7 @@ impl LockQueue {
 
 #[test]
 fn i65_only_a_holder_of_locks_passes_an_earlier_waiter_unless_that_is_stuck() {
-    let join = |place, intent: &str| Queued::Joined {
+    let join = |place, intent: &str| QueueEvent::Joined {
         place,
         ticket: Ticket {
             time: place,
@@ -103,12 +103,12 @@ fn i65_only_a_holder_of_locks_passes_an_earlier_waiter_unless_that_is_stuck() {
         ("Use", "LockAll", None, false),
         ("LockNext", "LockNext", None, false),
         ("LockAll", "LockNext", None, true),
-        ("LockAll", "LockAll", Some(Queued::Stuck(1, true)), true),
-        ("LockAll", "LockAll", Some(Queued::Left(1)), true),
+        ("LockAll", "LockAll", Some(QueueEvent::Stuck(1, true)), true),
+        ("LockAll", "LockAll", Some(QueueEvent::Left(1)), true),
     ] {
         let mut queue = LockQueue::default();
         let before = [join(1, first), join(2, second)].into_iter().chain(between);
-        let mut all = before.chain([Queued::Passed(2, vec!["k".into()])]);
+        let mut all = before.chain([QueueEvent::Passed(2, vec!["k".into()])]);
         let verdict = all.try_for_each(|event| queue.take(&event));
         assert_eq!(verdict.is_ok(), is_right, "{first}, {second}: {verdict:?}");
     }

@@ -85,8 +85,7 @@ impl Group {
                     vote,
                     ..Write::default()
                 };
-                let before = (node.memory.term, node.memory.vote);
-                same_vote(group, me, before, write.term, write.vote);
+                same_vote(group, me, node.memory.term, node.memory.vote, write.term, write.vote);
                 write.put(&mut node.memory);
                 node.pending.push(write);
             }
@@ -191,8 +190,7 @@ impl Group {
     pub(super) fn sync(&mut self, group: u64, me: u64, through: u64) {
         let node = self.nodes.entry(me).or_default();
         for write in node.pending.extract_if(.., |w| w.number <= through) {
-            let before = (node.synced.term, node.synced.vote);
-            same_vote(group, me, before, write.term, write.vote);
+            same_vote(group, me, node.synced.term, node.synced.vote, write.term, write.vote);
             // The state was switched before its log began anew.
             node.stateless &= write.reset.is_none();
             let held = node.synced.clone();
@@ -214,8 +212,7 @@ impl Group {
         let (found, excuse) = node.found.take().expect("a start before it");
         let pending = std::mem::take(&mut node.pending);
         if excuse != Excuse::Full {
-            let before = (node.synced.term, node.synced.vote);
-            same_vote(group, me, before, found.term, found.vote);
+            same_vote(group, me, node.synced.term, node.synced.vote, found.term, found.vote);
             let mut expected = node.synced.clone();
             let mut same = expected.same_behind_bases(&found);
             if same && !pending.is_empty() {
@@ -257,7 +254,7 @@ impl Group {
     }
 }
 
-fn same_vote(group: u64, me: u64, (term, vote): (u64, u64), new_term: u64, new_vote: u64) {
+fn same_vote(group: u64, me: u64, term: u64, vote: u64, new_term: u64, new_vote: u64) {
     assert!(
         new_term >= term,
         "I6: {group}/{me}: the term went from {term} to {new_term}"

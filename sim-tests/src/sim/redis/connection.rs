@@ -12,9 +12,11 @@ use world::net::socket::{Socket, prepare};
 
 /// Bytes that the socket's buffers hold during [`Connection::long_pipeline`].
 const SMALL_BUFFERS: usize = 64 << 10;
-/// Commands of that pipeline, and the bytes of each. Together they exceed those buffers in both
-/// directions, and the replies that a server keeps for a connection.
-const LONG_PIPELINE: (usize, usize) = (64, 10_000);
+/// Commands of that pipeline. Together they exceed those buffers in both directions, and the
+/// replies that a server keeps for a connection.
+const LONG_PIPELINE_COMMANDS: usize = 64;
+/// Bytes of each command of that pipeline.
+const LONG_PIPELINE_BYTES: usize = 10_000;
 
 /// Why a command has no reply that says what it did.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,9 +129,8 @@ impl Connection {
             .await
             .remove(0)?;
         self.stream.limit_buffers(SMALL_BUFFERS);
-        let (number, bytes) = LONG_PIPELINE;
-        let text = |n| Bytes::from(vec![n as u8; bytes]);
-        let commands: Vec<Bytes> = (0..number).map(|n| command(&[b"ECHO", &text(n)])).collect();
+        let text = |n| Bytes::from(vec![n as u8; LONG_PIPELINE_BYTES]);
+        let commands: Vec<Bytes> = (0..LONG_PIPELINE_COMMANDS).map(|n| command(&[b"ECHO", &text(n)])).collect();
         for (n, answer) in self
             .exchange(&commands, limit)
             .await

@@ -262,7 +262,7 @@ async fn a_running_archiver_notices_lost_edits_and_a_full_copy_passes_changed_on
     // The check of each cut would fail meanwhile.
     archived.archiver.abort();
     let (ctrlers, bucket) = (cluster.controller(), vault.bucket.clone());
-    let unchecked = async move { archive::run(&ctrlers, (&bucket, key()), OPTIONS, &drop).await };
+    let unchecked = async move { archive::run(&ctrlers, &bucket, key(), OPTIONS, &drop).await };
     let unchecked = cluster.nodes.client_node().launch(unchecked);
     sleep(3 * OPTIONS.every).await;
     lock(&vault.bucket.objects).remove(&lost);
@@ -319,7 +319,7 @@ async fn a_running_archiver_notices_damage_of_what_it_has_read_before() {
     // The check of each cut would fail meanwhile.
     archived.archiver.abort();
     let (ctrlers, bucket) = (cluster.controller(), vault.bucket.clone());
-    let unchecked = async move { archive::run(&ctrlers, (&bucket, key()), OPTIONS, &drop).await };
+    let unchecked = async move { archive::run(&ctrlers, &bucket, key(), OPTIONS, &drop).await };
     let unchecked = cluster.nodes.client_node().launch(unchecked);
     for folder in ["cuts/", "data/"] {
         say(cluster, RedisPort::Proxy, &format!("set k {folder}")).await;

@@ -36,7 +36,7 @@ async fn retention_waits_for_a_slow_reader_and_not_for_a_dead_one() {
         }
         (lock(&store.faults).delay, lock(&store.faults).percent) = (Duration::from_secs(9), 5);
     };
-    let extract = archive::extract((&archive, &aside), (&cut, &all), &disk, &drop);
+    let extract = archive::extract(&archive, &aside, &cut, &all, &disk, &drop);
     let (extracted, ()) = tokio::join!(extract, slow_down);
     assert_eq!(records(&disk, &extracted.expect("its cuts stay")).len(), 2);
 
@@ -147,7 +147,7 @@ async fn a_restore_goes_around_an_unreadable_base_or_label_and_not_around_an_out
     let (store, all) = (&archived.vault.bucket, Selection::default());
     let extract = async |archive: &Archive<'_>| {
         let (aside, Shelf { disk, .. }) = (Bucket::default(), Shelf::default());
-        archive::extract((archive, &aside), (&newest, &all), &disk, &drop).await
+        archive::extract(archive, &aside, &newest, &all, &disk, &drop).await
     };
     let edits = edits_of(store, &base, &all_cuts(store).await);
     for name in [edits, base, "archive".to_owned()] {
@@ -203,7 +203,7 @@ async fn a_list_notices_a_damaged_index_among_hundreds() {
     let (ctrlers, store) = (cluster.controller(), vault.bucket.clone());
     let every = Duration::from_millis(1);
     let options = ArchiveOptions { every, ..OPTIONS };
-    let unchecked = async move { archive::run(&ctrlers, (&store, key()), options, &drop).await };
+    let unchecked = async move { archive::run(&ctrlers, &store, key(), options, &drop).await };
     let (unchecked, store) = (cluster.nodes.client_node().launch(unchecked), &vault.bucket);
     while store.names("cuts/").len() < 260 {
         sleep(OPTIONS.every).await;
@@ -255,7 +255,7 @@ async fn room_is_checked_for_the_selected_keys_and_for_temporary_runs() {
             ..SimDiskOptions::default()
         };
         let disk = SimDisk::new("small", random_u64(), options).disk();
-        let done = archive::extract((&archive, &aside), (cut, selection), &disk, &drop).await;
+        let done = archive::extract(&archive, &aside, cut, selection, &disk, &drop).await;
         let case = format!("{selection:?} in {percent} %: {:?}", done.as_ref().err());
         assert_eq!(done.is_ok(), fits, "{case}");
         assert!(fits || is_refused(done, "needs about"), "{case}");

@@ -51,7 +51,8 @@ pub struct ArchiveOptions {
 /// reported as notes, and tried again.
 pub fn run<'a>(
     ctrlers: &'a Client,
-    (store, key): (&'a dyn Store, Option<Key>),
+    store: &'a dyn Store,
+    key: Option<Key>,
     options: ArchiveOptions,
     report: Report<'a>,
 ) -> Boxed<'a, Result<Infallible, BackupError>> {
@@ -248,10 +249,10 @@ impl Archiver<'_> {
                     pause = period;
                 }
             }
-            let Some(age) = lock(&self.shared).age else {
+            let Some((time, keep)) = lock(&self.shared).age else {
                 continue;
             };
-            let trimmed = retention.trim(&self.archive, age, self.report).await;
+            let trimmed = retention.trim(&self.archive, time, keep, self.report).await;
             lock(&self.shared).trim_fails = !trimmed.as_ref().is_ok_and(|done| !done.is_blocked);
             if let Err(error) = trimmed {
                 (self.report)(Progress::Note(format!("old cuts stay for now: {error}")));

@@ -22,8 +22,10 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use world::Boxed;
 
-/// Shards that are read ahead, and the bytes of each.
-const AHEAD: (usize, usize) = (8, 4 << 20);
+/// Shards that are read ahead.
+const AHEAD_SHARDS: usize = 8;
+/// Bytes that are read ahead of each shard.
+const AHEAD_BYTES: usize = 4 << 20;
 
 /// What a cut says besides its edits.
 #[derive(Default)]
@@ -65,7 +67,7 @@ pub(super) async fn write<'a>(
         })
     };
     let shards = stream::iter(0..new.manifest.settings.shards);
-    let mut ways = shards.map(begin).buffered(AHEAD.0);
+    let mut ways = shards.map(begin).buffered(AHEAD_SHARDS);
     while let Some((shard, way)) = ways.try_next().await? {
         let reader = match way {
             Way::Changes(reader) => Some(reader),
@@ -100,24 +102,24 @@ async fn way<'a>(
     let Some(part) = new.part(shard) else {
         return Ok(Way::Whole(None, false));
     };
-    let whole = |cut: (&'a Kept, &'a Part)| ShardReader::new(source, cut, None, shard);
+    let whole = |cut: &'a Kept, part: &'a Part| ShardReader::new(source, cut, part, None, shard);
     let old = old.and_then(|old| Some((old, old.part(shard)?)));
     let mut is_flushed = false;
     if let Some(old) = old.filter(|(_, part)| keepers.contains(&part.group)) {
-        let mut reader = ShardReader::new(source, (new, part), Some(old), shard);
+        let mut reader = ShardReader::new(source, new, part, Some(old), shard);
         let unrelated = match old.1.group == part.group {
-            true => reader.read_ahead(AHEAD.1).await?,
+            true => reader.read_ahead(AHEAD_BYTES).await?,
             false => Some(Unrelated::Moved),
         };
         match unrelated {
             None => return Ok(Way::Changes(reader)),
             Some(Unrelated::Moved) => {
-                return Ok(Way::Compared([whole(old), whole((new, part))].into()));
+                return Ok(Way::Compared([whole(old.0, old.1), whole(new, part)].into()));
             }
             Some(Unrelated::Flushed) => is_flushed = true,
         }
     }
-    let mut reader = whole((new, part));
+    let mut reader = whole(new, part);
     reader.read_ahead(0).await?;
     Ok(Way::Whole(Some(reader), is_flushed))
 }

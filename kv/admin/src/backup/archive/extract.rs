@@ -21,7 +21,8 @@ use world::disk::Disk;
 pub fn extract<'a>(
     archive: &'a Archive<'a>,
     aside: &'a dyn Store,
-    (cut, selection): (&'a Index, &'a Selection),
+    cut: &'a Index,
+    selection: &'a Selection,
     disk: &'a Disk,
     report: Report<'a>,
 ) -> Boxed<'a, Result<Manifest, BackupError>> {

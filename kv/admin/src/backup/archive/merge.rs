@@ -23,10 +23,14 @@ use world::Boxed;
 
 /// The bytes of objects in memory at which a group of cuts ends.
 const GROUP_BYTES: usize = 40 << 20;
-/// Most objects that are fetched side by side, and the stored bytes at which they end.
-const FETCHES: (usize, u64) = (12, 8 << 20);
-/// Most runs, and the bytes of their objects. Each has one in memory while it is merged.
-const RUNS: (usize, usize) = (24, 1 << 20);
+/// Most objects that are fetched side by side.
+const MAX_FETCHES: usize = 12;
+/// The stored bytes of those objects at which no further one is fetched.
+const FETCH_BYTES: u64 = 8 << 20;
+/// Most runs. Each has one object in memory while it is merged.
+const MAX_RUNS: usize = 24;
+/// The bytes of an object of a run.
+const RUN_OBJECT_BYTES: usize = 1 << 20;
 /// The later runs may have this part of the first one beside it, however large that is.
 const SLACK: u64 = 8;
 
@@ -122,7 +126,7 @@ impl Layer {
 }
 
 /// The place of the first run that is merged with a new one, by their bytes. Pure.
-fn first_to_merge(runs: &[u64], new: u64, (most, room): (usize, u64)) -> usize {
+fn first_to_merge(runs: &[u64], new: u64, most: usize, room: u64) -> usize {
     let after = |place: usize| runs[place + 1..].iter().sum::<u64>() + new;
     match runs.first() {
         Some(first) if first + after(0) > room && after(0) >= first / SLACK => 0,
@@ -166,10 +170,8 @@ impl<'a> Merger<'a> {
     /// Merges a route. Each object of the archive is read once.
     pub(super) async fn merge(&'a self, route: &'a Route) -> Result<Merge<'a>, BackupError> {
         let (base, mut cuts) = route.layers.split_at(1);
-        let limits = (
-            RUNS.0.min(Threshold::MergedCuts.get()),
-            route.backup_bytes(),
-        );
+        let most_runs = MAX_RUNS.min(Threshold::MergedCuts.get());
+        let room = route.backup_bytes();
         let (mut runs, shards) = (Vec::<Layer>::new(), route.last.manifest.settings.shards);
         loop {
             let group = self.open_group(&mut cuts).await?;
@@ -185,7 +187,7 @@ impl<'a> Merger<'a> {
                 false => {
                     let sizes = Vec::from_iter(runs.iter().map(|run| run.data.bytes));
                     let new = group.iter().map(|own| own.layer.data.bytes).sum();
-                    first_to_merge(&sizes, new, limits)
+                    first_to_merge(&sizes, new, most_runs, room)
                 }
             };
             for run in runs.split_off(first) {
@@ -221,8 +223,8 @@ impl<'a> Merger<'a> {
         let (mut group, mut memory, most) = (Vec::new(), 0, Threshold::MergedCuts.get());
         while !layers.is_empty() && memory < GROUP_BYTES && group.len() < most {
             let (mut fetches, mut stored) = (Vec::<Boxed<'a, _>>::new(), 0);
-            while fetches.len() < FETCHES.0.min(most - group.len())
-                && stored < FETCHES.1
+            while fetches.len() < MAX_FETCHES.min(most - group.len())
+                && stored < FETCH_BYTES
                 && let Some(layer) = layers.split_off_first()
             {
                 stored += layer.data.bytes;
@@ -246,7 +248,7 @@ impl<'a> Merger<'a> {
                 Ok(())
             })
         };
-        let object_bytes = RUNS.1.min(Threshold::ObjectBytes.get());
+        let object_bytes = RUN_OBJECT_BYTES.min(Threshold::ObjectBytes.get());
         let (data, ()) = stream::write(self.aside, 0, object_bytes, fill).await?;
         Ok(Layer { data, emptied })
     }
@@ -341,10 +343,10 @@ fn runs_stay_within_their_room_and_are_written_a_few_times() {
     for (state, most_written) in [(1000, 40_000), (100_000, 28_000)] {
         let (mut runs, mut written) = (Vec::new(), 0);
         for _ in 0..4000 {
-            let merged = runs.split_off(first_to_merge(&runs, 1, (RUNS.0, state)));
+            let merged = runs.split_off(first_to_merge(&runs, 1, MAX_RUNS, state));
             runs.push((merged.iter().sum::<u64>() + 1).min(state));
             written += runs[runs.len() - 1];
-            assert!(runs.len() <= RUNS.0 && runs.iter().sum::<u64>() <= state + state / SLACK);
+            assert!(runs.len() <= MAX_RUNS && runs.iter().sum::<u64>() <= state + state / SLACK);
         }
         assert!(written <= most_written, "{written}");
     }

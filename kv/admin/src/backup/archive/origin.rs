@@ -105,7 +105,7 @@ impl Witness {
 fn a_cut_is_foreign_if_it_is_ahead_of_its_groups_or_its_replaced_archiver_goes_on() {
     use Origin::{Foreign, Open, Own};
     let start = world::testing::block_on_test(async { world::clock::now() });
-    // Each look: the second, the cut's number and stamp, the group's stamp, and the verdict.
+    // Each check: the second, the cut's number and stamp, the group's stamp, and the verdict.
     for looks in [
         &[(0, 7, (5, 9), (5, 9), Own)][..],
         &[(0, 7, (5, 9), (5, 8), Foreign)],

@@ -104,7 +104,8 @@ impl Retention {
     pub(super) async fn trim(
         &mut self,
         archive: &Archive<'_>,
-        (now, keep): (Times, Duration),
+        now: Times,
+        keep: Duration,
         report: Report<'_>,
     ) -> Result<Pruned, BackupError> {
         let numbers = archive.numbers(BASES, 0).await?;
@@ -233,7 +234,7 @@ pub fn prune<'a>(
             None => stored(archive, Some(&newest)).await?,
         };
         let (mut retention, now) = (Retention::new(Leases::Dated), Times::of(&newest));
-        retention.trim(archive, (now, keep), report).await
+        retention.trim(archive, now, keep, report).await
     })
 }
 

@@ -74,7 +74,8 @@ impl<'a> ShardReader<'a> {
     /// Reads it whole, or since an earlier cut that has taken it from the same group.
     pub(super) fn new(
         source: &'a Source<'a>,
-        (cut, part): (&'a Kept, &'a Part),
+        cut: &'a Kept,
+        part: &'a Part,
         since: Option<(&Kept, &Part)>,
         shard: ShardId,
     ) -> ShardReader<'a> {

@@ -21,8 +21,10 @@ use kv_wire::txn::{Claims, claims};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Keys that are read together, and their bytes beyond the first. The source holds those up too.
-const PAGE: (usize, i64) = (1000, 8 << 20);
+/// Keys that are read together.
+const PAGE_KEYS: usize = 1000;
+/// Bytes of those keys beyond the first. The source holds those up too.
+const PAGE_BYTES: i64 = 8 << 20;
 /// How often something is tried that a failover or a lapsed hold can spoil.
 const TRIES: usize = 5;
 
@@ -85,7 +87,7 @@ impl Pass<'_, '_> {
                 let reply = self
                     .ask(
                         number,
-                        vec![command(&format!("SCAN {cursor} COUNT {}", PAGE.0), [])],
+                        vec![command(&format!("SCAN {cursor} COUNT {PAGE_KEYS}"), [])],
                     )
                     .await?
                     .remove(0);
@@ -148,7 +150,7 @@ impl Pass<'_, '_> {
             } else {
                 0
             };
-            if end == names.len() || end - first == PAGE.0 || bytes >= PAGE.1 {
+            if end == names.len() || end - first == PAGE_KEYS || bytes >= PAGE_BYTES {
                 self.compare_page(database, &names[first..end]).await?;
                 (first, bytes) = (end, 0);
             }
@@ -298,10 +300,8 @@ impl Pass<'_, '_> {
                 keys.iter()
                     .map(|key| Op::Redis(kv_redis::Op::Read(Read::Dump(key.clone())))),
             );
-            let (claims, record) = (
-                (claims(&ops, shards), Vec::from_iter(record.clone())),
-                record.clone(),
-            );
+            let (claims, further) = (claims(&ops, shards), Vec::from_iter(record.clone()));
+            let record = record.clone();
             let job = move |scratch: &mut Workspace<'static>| {
                 let lane: Option<Lane> = record
                     .as_ref()
@@ -313,7 +313,7 @@ impl Pass<'_, '_> {
                     found.collect::<Result<Vec<_>, _>>()?,
                 ))
             };
-            match state::transact(self.client, claims, false, job).await {
+            match state::transact(self.client, claims, further, false, job).await {
                 Ok((stage, found)) => {
                     stages.insert(stage);
                     all.extend(found);
@@ -350,7 +350,7 @@ impl Pass<'_, '_> {
             };
             let ours = state::transact(
                 self.client,
-                (Claims::new(), vec![libraries::key()]),
+                Claims::new(), vec![libraries::key()],
                 false,
                 read,
             )

@@ -15,10 +15,10 @@ const CACHE: usize = 64 << 20;
 /// The number of a [place](Shelf::places), and a name.
 type Key = (u64, &'static [u8]);
 /// Whether it is a string, its deadline, and its value or payload.
-type Row = (bool, Option<i64>, &'static [u8]);
+type Row<'a> = (bool, Option<i64>, &'a [u8]);
 
 pub(super) struct Shelf<'a> {
-    rows: Table<'a, Key, Row>,
+    rows: Table<'a, Key, Row<'static>>,
     /// Where the keys of each database are. A flush leaves its rows behind.
     places: [u64; COUNT as usize],
     /// Of all values that were put, the replaced ones too.
@@ -52,7 +52,8 @@ pub(super) fn with(work: impl FnOnce(Shelf<'_>) -> Result<(), Stop>) -> Result<(
     })
 }
 
-fn change((is_string, deadline, value): (bool, Option<i64>, &[u8])) -> Change {
+fn change(row: Row<'_>) -> Change {
+    let (is_string, deadline, value) = row;
     let (value, lifetime) = (
         Bytes::copy_from_slice(value),
         deadline.map_or(Lifetime::Unlimited, Lifetime::Until),

@@ -7,6 +7,10 @@ use bytes::Bytes;
 /// A question about the arguments behind a command's name.
 pub(crate) type Predicate = fn(&[Bytes]) -> bool;
 
+/// The places of a command's first and last key, and the step between keys, as `COMMAND` lists
+/// them. A negative last place counts from the end.
+type KeyRange = (i32, i32, i32);
+
 /// The form of a command's requests, and its properties.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Signature {
@@ -14,7 +18,7 @@ pub(crate) struct Signature {
     /// Words of the name.
     pub(crate) words: u8,
     pub(crate) arity: i32,
-    pub(crate) keys: (i32, i32, i32),
+    pub(crate) keys: KeyRange,
     pub(crate) movable: Option<Movable>,
     /// It has the flag `write`.
     pub(crate) writes: bool,
@@ -67,15 +71,16 @@ pub(super) fn takes(arity: i32, arguments: usize) -> bool {
 
 /// The places of the keys in a request with a number of arguments that its command takes.
 pub(super) fn places(
-    (first, last, step): (i32, i32, i32),
+    keys: KeyRange,
     movable: Option<Movable>,
     request: &[Bytes],
 ) -> impl Iterator<Item = usize> + use<> {
+    let (first, last, step) = keys;
     let last = if last < 0 {
         request.len() as i32 + last
     } else {
         last
     };
     let fixed = (first.max(1) as usize..=last as usize).step_by(step.max(1) as usize);
-    fixed.chain(movable.map_or((0..0).step_by(1), |keys| keys.each(request)))
+    fixed.chain(movable.map_or((0..0).step_by(1), |movable| movable.each(request)))
 }

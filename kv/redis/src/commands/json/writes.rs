@@ -40,7 +40,8 @@ fn places(cx: &Cx, path: &Path<'_>, root: &Value<'_>) -> CommandResult<Vec<Place
 /// for only if it is needed.
 fn put(
     cx: &Cx,
-    (exists, before): (bool, &dyn Fn() -> CommandResult<Bytes>),
+    exists: bool,
+    before: &dyn Fn() -> CommandResult<Bytes>,
     [path, given]: [&Bytes; 2],
     how: Put,
 ) -> CommandResult<Option<Bytes>> {
@@ -96,8 +97,8 @@ fn add<'t>(cx: &Cx, root: &mut Value<'t>, path: Path<'t>, value: Value<'t>) -> C
 
 fn put_one(cx: &Cx, how: Put) -> CommandResult<Reply> {
     let document = Document::open(cx)?;
-    let before = (document.exists(), &(|| document.needed()) as _);
-    match put(cx, before, [&cx.args[1], &cx.args[2]], how)? {
+    let (exists, before) = (document.exists(), || document.needed());
+    match put(cx, exists, &before, [&cx.args[1], &cx.args[2]], how)? {
         Some(text) => document.save(text, cx.name()).map(|()| Reply::ok()),
         None => Ok(Reply::Null),
     }
@@ -132,7 +133,8 @@ pub(super) fn set_several(cx: &Cx) -> CommandResult<Reply> {
         let before = || newer.clone().map_or_else(|| document.needed(), Ok);
         match put(
             cx,
-            (document.exists() || newer.is_some(), &before),
+            document.exists() || newer.is_some(),
+            &before,
             [path, value],
             Put::Always,
         )? {

@@ -64,7 +64,7 @@ impl Drawing {
     }
 
     pub(super) fn drain(&mut self, at: u64, zone: u64, for_ms: Option<u64>) {
-        let (_, machine) = self.options.location((1, zone));
+        let (_, machine) = self.options.location(1, zone);
         let order = Order::Drain(machine, for_ms);
         self.add(at, 0, Fault::Order(order));
     }

@@ -35,8 +35,8 @@ impl Nemesis {
             }
             reached.recv().await
         };
-        if let Ok(Some(hit)) = timeout(running.long, last).await {
-            self.strike(running, hit, strike).await;
+        if let Ok(Some((mark, server))) = timeout(running.long, last).await {
+            self.strike(running, mark, server, strike).await;
         }
     }
 
@@ -56,22 +56,22 @@ impl Nemesis {
             }
             loop {
                 let left = running.long.saturating_sub(since.elapsed());
-                let Ok(Some(hit)) = timeout(left, reached.recv()).await else {
+                let Ok(Some((mark, server))) = timeout(left, reached.recv()).await else {
                     return;
                 };
-                if count(hit.0) {
+                if count(mark) {
                     // In half of the cases, what the step has sent gets a little way.
                     if random_u64().is_multiple_of(2) {
                         sleep(between(0, 2 * self.plan.options.latency_ms.1)).await;
                     }
-                    break self.strike(running, hit, *strike).await;
+                    break self.strike(running, mark, server, *strike).await;
                 }
             }
         }
     }
 
     /// Strikes after a server has reached a mark. That has a band of its own in the timeline.
-    async fn strike(&self, running: &Running<'_>, (mark, server): (&str, Key), strike: Strike) {
+    async fn strike(&self, running: &Running<'_>, mark: &str, server: Key, strike: Strike) {
         let (hit, long) = (self.victims(server, strike.whom), ms(strike.ms));
         let band = self.begin_band(running.number, running.fault, &hit);
         lock(&self.bands)[band].text = format!("{strike:?} at \"{mark}\"");

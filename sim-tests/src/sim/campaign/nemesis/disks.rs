@@ -88,7 +88,7 @@ impl Nemesis {
             Fault::DiskFull { left, .. } => {
                 // The fault hits one machine.
                 let site = running.hit.first().map(|key| self.machines.site(*key));
-                let whole = site.map_or(u64::MAX, |site| cluster::capacity(&self.plan, site));
+                let whole = site.map_or(u64::MAX, |(group, node)| cluster::capacity(&self.plan, group, node));
                 let full = |disk: &SimDisk, on: bool| {
                     let mut options = disk.options();
                     options.capacity = if on { disk.used() + left } else { whole };
@@ -127,7 +127,8 @@ impl Nemesis {
             self.works(running, true);
             self.machines.disk_is_late(*key);
             let cure = cluster.sicken(*key, how, running.long);
-            let check = cluster.carries_on_beside(self.machines.site(*key), how);
+            let (group, node) = self.machines.site(*key);
+            let check = cluster.carries_on_beside(group, node, how);
             // The minimiser shortens events.
             if tokio::time::timeout(running.long, check).await.is_ok() {
                 world::mark!("campaign: a group carries on beside a sick disk");

@@ -164,7 +164,7 @@ impl<'a> Judge<'a> {
                 let last = self.story.transferred.replace(at);
                 let is_soon = last.is_some_and(|last| at - last < 10_000 - 2 * SURVEY);
                 demand(
-                    !is_soon || self.is_blind((at - 20_000, at)),
+                    !is_soon || self.is_blind(at - 20_000, at),
                     "too soon after the last",
                 )?;
                 demand(
@@ -199,7 +199,7 @@ impl<'a> Judge<'a> {
     }
 
     fn replace(&mut self, at: i64, group: u64, old: Place, new: Place, why: &str) -> Verdict {
-        let drain = self.story.drains.get(&self.options.location(old).1);
+        let drain = self.story.drains.get(&self.location(old).1);
         let is_suspended = drain.is_some_and(|end| end.is_some_and(|end| at < end - SURVEY));
         demand(!is_suspended, "its machine is drained for a while")?;
         match why {
@@ -240,7 +240,7 @@ impl<'a> Judge<'a> {
             self.story.assigned.insert(spare) || self.story.abandoned.remove(&spare),
             "the spare is assigned twice",
         )?;
-        let drain = self.story.drains.get(&self.options.location(spare).1);
+        let drain = self.story.drains.get(&self.location(spare).1);
         let is_drained = drain.is_some_and(|end| end.is_none_or(|end| at < end - SURVEY));
         demand(!is_drained, "the spare's machine is drained")?;
         demand(self.may_be_steady(at, spare), "the spare is not steady")
@@ -329,8 +329,13 @@ impl<'a> Judge<'a> {
         demand(is_rested, "a shard has moved within the hour")
     }
 
+    /// The zone and the machine of the server at a place.
+    fn location(&self, place: Place) -> (String, String) {
+        self.options.location(place.0, place.1)
+    }
+    
     /// Whether the controllers may have made no survey at some moment of this time.
-    fn is_blind(&self, (from, to): Span) -> bool {
+    fn is_blind(&self, from: i64, to: i64) -> bool {
         let spares = (1..)
             .zip(&self.options.spares)
             .filter(|(_, one)| one.is_controller);
@@ -353,7 +358,7 @@ impl<'a> Judge<'a> {
     fn may_be_steady(&self, at: i64, server: Place) -> bool {
         let is_missed = |(from, to): Span| {
             let (from, to) = (from.max(at - STEADY), to.min(at));
-            to - from >= MISSED && !self.is_blind((from, to))
+            to - from >= MISSED && !self.is_blind(from, to)
         };
         at >= STEADY && !self.down(server).into_iter().any(is_missed)
     }
@@ -403,7 +408,7 @@ impl<'a> Judge<'a> {
             let down = spans
                 .iter()
                 .filter(|(from, to)| from + MISSED <= *time && time <= to);
-            3 * down.count() > all && !self.is_blind((time - MISSED, *time))
+            3 * down.count() > all && !self.is_blind(time - MISSED, *time)
         };
         let times = (0..at / 500).rev().map(|step| 500 * step);
         times
@@ -415,7 +420,7 @@ impl<'a> Judge<'a> {
     /// Why a spare must not take the place of one of these voters.
     pub(super) fn misfit(&self, voters: &[Place], old: Place, new: Place) -> Option<&'static str> {
         let crowding = |servers: &[Place]| {
-            let all = Vec::from_iter(servers.iter().map(|one| self.options.location(*one)));
+            let all = Vec::from_iter(servers.iter().map(|one| self.location(*one)));
             let most = |is_same: fn(&(String, String), &(String, String)) -> bool| {
                 let beside = |one| all.iter().filter(|other| is_same(one, other)).count();
                 all.iter().map(beside).max()
@@ -427,7 +432,7 @@ impl<'a> Judge<'a> {
             crowding(voters),
             crowding(&Vec::from_iter(voters.iter().map(swap))),
         );
-        if self.options.spare(new).is_some_and(|spare| spare.is_small) {
+        if self.options.spare(new.0, new.1).is_some_and(|spare| spare.is_small) {
             return Some("the spare's disk is smaller");
         }
         (after.0 > before.0 || after.1 > before.1).then_some("the spare crowds a zone or a machine")
@@ -442,7 +447,7 @@ impl<'a> Judge<'a> {
     }
 
     pub(super) fn is_drained_for_good(&self, server: Place) -> bool {
-        self.story.drains.get(&self.options.location(server).1) == Some(&None)
+        self.story.drains.get(&self.location(server).1) == Some(&None)
     }
 
     pub(super) fn is_resting(&self, group: u64) -> bool {

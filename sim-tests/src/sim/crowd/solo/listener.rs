@@ -55,7 +55,7 @@ impl Listener {
     pub(super) async fn open(scene: &Scene, server: Server, prefix: &str) -> Option<Listener> {
         let (options, read) = pick(CACHES);
         let mut listener = Listener {
-            line: Line::open(scene, (RedisPort::Proxy, User::Admin, 0), server).await?,
+            line: Line::open(scene, RedisPort::Proxy, User::Admin, 0, server).await?,
             opened: now_us(),
             read,
             messages: Messages::new(),

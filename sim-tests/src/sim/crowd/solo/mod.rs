@@ -234,7 +234,7 @@ impl<'a> Soloist<'a> {
         self.worlds.forget_order();
         self.are_messages_ordered &= !std::mem::take(&mut self.has_late_messages);
         let server = server.unwrap_or_else(|| self.scene.newest_server());
-        let mut line = Line::open(self.scene, (self.port, User::Admin, 0), server).await?;
+        let mut line = Line::open(self.scene, self.port, User::Admin, 0, server).await?;
         if self.style.protocol == Protocol::V3 {
             line.ask(self.scene, &["HELLO", "3"]).await.ok()?;
         }
