@@ -1,5 +1,11 @@
-//! The steps of `FT.AGGREGATE`. Each group carries out the first filters, and as much of the next
-//! step as it can by itself.
+//! The pipeline of `FT.AGGREGATE`: `LOAD`, `FILTER`, `GROUPBY`, `SORTBY` and `LIMIT`.
+//!
+//! It is executed in two phases. Each leader executes the leading filters on its own matches, and
+//! as much of the next step as it can: a partial aggregation, or a local top-k
+//! ([`Pipeline::begin`]). The coordinator merges these partial results, and executes the other
+//! steps ([`Pipeline::finish`]).
+//!
+//! In this file, a *group* is a set of rows that `GROUPBY` combines, and not a Raft group.
 
 use crate::arguments::Arguments;
 use crate::columns::{Column, MAX_COLUMNS, Names, PAGE, Source, bare, limit, paths};
@@ -10,11 +16,12 @@ use crate::{CommandResult, MAX_RESULTS, fail, shown, unsupported};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Most steps, and most names in one.
+/// The most steps in a pipeline, and also the most arguments or reducers in one step.
 const MAX_STEPS: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pipeline {
+    /// The columns of `LOAD`, until [`Pipeline::resolve`] moves them into the request.
     loaded: Vec<Column>,
     steps: Vec<Step>,
 }
@@ -22,6 +29,7 @@ pub(crate) struct Pipeline {
 #[derive(Debug)]
 enum Step {
     Filter(Filter),
+    /// `GROUPBY`, with the names to group by and the reducers.
     Group(Vec<Bytes>, Vec<Reducer>),
     Arrange(Arrange),
 }
@@ -29,7 +37,7 @@ enum Step {
 /// `SORTBY` and `LIMIT`. As in Redis they are one step, in either order, up to the next `GROUPBY`.
 #[derive(Debug)]
 struct Arrange {
-    /// Names, each with whether it descends.
+    /// The names to sort by, each with whether its order is descending.
     by: Vec<(Bytes, bool)>,
     offset: usize,
     count: usize,
@@ -38,8 +46,9 @@ struct Arrange {
 #[derive(Debug)]
 struct Reducer {
     function: Function,
-    /// Empty for `COUNT`.
+    /// The property that is reduced. It is empty for `COUNT`.
     of: Bytes,
+    /// The name of the result.
     name: Bytes,
 }
 
@@ -53,7 +62,8 @@ enum Function {
 }
 
 impl Pipeline {
-    /// False: the option is not one of its own.
+    /// Parses one option of `FT.AGGREGATE`. Returns `false`, and takes no arguments, if the option
+    /// does not belong to the pipeline.
     pub(crate) fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> CommandResult<bool> {
         match option {
             "LOAD" if self.is_grouped() => return fail("LOAD must come before GROUPBY"),
@@ -103,6 +113,8 @@ impl Pipeline {
             .any(|step| matches!(step, Step::Group(..)))
     }
 
+    /// Returns the step that `SORTBY` and `LIMIT` modify, and adds it if there is none since the
+    /// last `GROUPBY`.
     fn arrange(&mut self) -> &mut Arrange {
         let last = self
             .steps
@@ -121,12 +133,14 @@ impl Pipeline {
         }
     }
 
-    /// Adds the columns that its steps need, and checks their other names.
+    /// Adds the columns that the steps need from each document, and checks the other names that
+    /// they use.
     pub(crate) fn resolve(&mut self, names: &mut Names<'_>) -> CommandResult<()> {
         for mut column in std::mem::take(&mut self.loaded) {
             names.resolve(&mut column);
             names.1.push(column);
         }
+        // After a `GROUPBY`, rows have only its names and the results of its reducers.
         let mut grouped: Option<Vec<&Bytes>> = None;
         for step in &self.steps {
             let used = match step {
@@ -149,7 +163,7 @@ impl Pipeline {
             if let Step::Group(by, reducers) = step {
                 grouped = Some(
                     by.iter()
-                        .chain(reducers.iter().map(|own| &own.name))
+                        .chain(reducers.iter().map(|reducer| &reducer.name))
                         .collect(),
                 );
             }
@@ -157,7 +171,7 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Its first filters, and the steps behind them.
+    /// Returns the leading filters, and the steps after them.
     fn split(&self) -> (impl Iterator<Item = &Filter> + Clone, &[Step]) {
         let filters = self.steps.iter().map_while(|step| match step {
             Step::Filter(filter) => Some(filter),
@@ -166,12 +180,14 @@ impl Pipeline {
         (filters.clone(), &self.steps[filters.count()..])
     }
 
-    /// What a group makes of its matches.
+    /// Executes the first phase on the matches of one leader, and returns its partial result.
     pub(crate) fn begin<'a>(&self, hits: impl Iterator<Item = &'a Hit>) -> Vec<Hit> {
         let (filters, rest) = self.split();
         let hits = hits.filter(|hit| filters.clone().all(|filter| filter.passes(&hit.row)));
         match rest.first() {
             Some(Step::Group(by, reducers)) => {
+                // Each group becomes a row of unnamed values: first those of the group, and then
+                // the count and the accumulator of each reducer.
                 let sums = hits.map(|hit| summand(&hit.row, by, reducers));
                 let each = merge(sums, reducers).map(|(group, sums)| {
                     let sums = sums.into_iter().flatten().map(Value::Number);
@@ -185,6 +201,8 @@ impl Pipeline {
                 each.collect()
             }
             Some(Step::Arrange(arrange)) => {
+                // Only the coordinator can skip the offset, because any leader may have the rows
+                // before it.
                 let mut hits = Vec::from_iter(hits);
                 hits.sort_by_cached_key(|hit| arrange.ranks(&hit.row));
                 (hits
@@ -197,7 +215,8 @@ impl Pipeline {
         }
     }
 
-    /// The result, from what all groups have made. `total` becomes the number of the last groups.
+    /// Executes the second phase on the partial results of all leaders. If there is a `GROUPBY`,
+    /// `total` becomes the number of groups that the last one has made.
     pub(crate) fn finish(&self, hits: Vec<Hit>, total: &mut u64) -> Vec<Row> {
         let mut rows = Vec::from_iter(hits.into_iter().map(|hit| hit.row));
         for (number, step) in self.split().1.iter().enumerate() {
@@ -208,12 +227,13 @@ impl Pipeline {
                     rows = (rows.into_iter().skip(arrange.offset).take(arrange.count)).collect();
                 }
                 Step::Group(by, reducers) => {
+                    // If this is the first step, the leaders have already aggregated their rows.
                     let sums = rows.iter().map(|row| match number {
                         0 => told_summand(row, by.len()),
                         _ => summand(row, by, reducers),
                     });
                     let each = merge(sums, reducers).map(|(group, sums)| {
-                        let results = reducers.iter().zip(sums).map(|(of, sum)| of.result(sum));
+                        let results = reducers.iter().zip(sums).map(|(reducer, sum)| reducer.result(sum));
                         Row(by.iter().cloned().zip(group).chain(results).collect())
                     });
                     rows = each.collect();
@@ -225,10 +245,10 @@ impl Pipeline {
     }
 }
 
-fn names<'a>(args: &mut Arguments<'a>, of: &str) -> CommandResult<&'a [Bytes]> {
-    match args.list(of)? {
-        all if all.len() <= MAX_STEPS => Ok(all),
-        _ => fail(format_args!("{of} has at most {MAX_STEPS} arguments")),
+fn names<'a>(args: &mut Arguments<'a>, option: &str) -> CommandResult<&'a [Bytes]> {
+    match args.list(option)? {
+        names if names.len() <= MAX_STEPS => Ok(names),
+        _ => fail(format_args!("{option} has at most {MAX_STEPS} arguments")),
     }
 }
 
@@ -240,10 +260,11 @@ impl Arrange {
     }
 }
 
-/// The values of a group, and for each reducer how many numbers it has had, and what it has made
-/// of them.
+/// A partial aggregate: the values that identify a group, and for each reducer the number of its
+/// inputs and its accumulator (a sum, minimum or maximum).
 type Summand = (Vec<Value>, Vec<[f64; 2]>);
 
+/// Returns the partial aggregate of a single row.
 fn summand(row: &Row, by: &[Bytes], reducers: &[Reducer]) -> Summand {
     let group = by.iter().map(|name| row.get(name).cloned());
     let sums = reducers.iter().map(|reducer| {
@@ -260,21 +281,23 @@ fn summand(row: &Row, by: &[Bytes], reducers: &[Reducer]) -> Summand {
     (group.collect(), sums.collect())
 }
 
-/// One that [`Pipeline::begin`] has made a row of.
+/// Decodes a partial aggregate from a row that [`Pipeline::begin`] has made. The first `values` of
+/// the row identify the group.
 fn told_summand(row: &Row, values: usize) -> Summand {
-    let all = row.0.iter().map(|(_, value)| value);
-    let sums = Vec::from_iter(all.clone().skip(values).filter_map(Value::number));
+    let cells = row.0.iter().map(|(_, value)| value);
+    let sums = Vec::from_iter(cells.clone().skip(values).filter_map(Value::number));
     (
-        all.take(values).cloned().collect(),
+        cells.take(values).cloned().collect(),
         sums.as_chunks().0.to_vec(),
     )
 }
 
-fn merge(all: impl Iterator<Item = Summand>, of: &[Reducer]) -> impl Iterator<Item = Summand> {
+/// Combines the partial aggregates of each group, and returns them in the order of the groups.
+fn merge(partials: impl Iterator<Item = Summand>, reducers: &[Reducer]) -> impl Iterator<Item = Summand> {
     let mut groups = BTreeMap::new();
-    for (group, summands) in all {
-        let sums = groups.entry(group).or_insert(vec![[0.0; 2]; of.len()]);
-        for ((reducer, [count, sum]), [more, other]) in of.iter().zip(sums).zip(summands) {
+    for (group, summands) in partials {
+        let sums = groups.entry(group).or_insert(vec![[0.0; 2]; reducers.len()]);
+        for ((reducer, [count, sum]), [more, other]) in reducers.iter().zip(sums).zip(summands) {
             *sum = match reducer.function {
                 _ if more == 0.0 => *sum,
                 _ if *count == 0.0 => other,

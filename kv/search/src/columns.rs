@@ -1,13 +1,14 @@
-//! The values that the results of a search have, and the options that name them.
+//! Columns: the named values that each result of a search has, and where they come from. The
+//! parsers of both search commands use this for `RETURN`, `LOAD`, `SORTBY` and `LIMIT`.
 
 use crate::arguments::Arguments;
 use crate::definition::{Definition, Type};
 use crate::{CommandResult, MAX_RESULTS, fail, shown};
 use bytes::Bytes;
 
-/// Results of a page whose length is not given.
+/// The number of results on a page whose length is not given.
 pub(crate) const PAGE: usize = 10;
-/// Most values that a request names for each result.
+/// The most values that a request may name for each result.
 pub(crate) const MAX_COLUMNS: usize = 1024;
 
 #[derive(Clone, Debug)]
@@ -16,20 +17,21 @@ pub(crate) struct Column {
     pub(crate) source: Source,
 }
 
+/// Where the value of a column comes from.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Source {
     Key,
-    /// From a probe.
+    /// The document's distance from the probe with this number.
     Distance(usize),
-    /// The first value of a field, as it is sorted.
+    /// The first value of the indexed field with this number, in the form by which it is sorted.
     Field(usize),
-    /// What the document has there.
+    /// A hash field or a JSON path, which is read from the document itself.
     Path(Bytes),
-    /// All that it has, under its own names.
+    /// The whole document, under the names of its own fields.
     Document,
 }
 
-/// Reads `offset count`.
+/// Parses the arguments of `LIMIT`, and returns the offset and the count.
 pub(crate) fn limit(args: &mut Arguments<'_>) -> CommandResult<(usize, usize)> {
     let (offset, count) = (args.count("LIMIT")?, args.count("LIMIT")?);
     match offset.saturating_add(count) {
@@ -38,16 +40,16 @@ pub(crate) fn limit(args: &mut Arguments<'_>) -> CommandResult<(usize, usize)> {
     }
 }
 
-/// A name without the `@` that it may have.
+/// Removes the `@` that a name may begin with.
 pub(crate) fn bare(name: &Bytes) -> Bytes {
     name.slice_ref(name.strip_prefix(b"@").unwrap_or(name))
 }
 
-/// Reads `count path [AS name] …`. What the paths stand for is not known yet.
-pub(crate) fn paths(args: &mut Arguments<'_>, of: &str) -> CommandResult<Vec<Column>> {
-    let (mut args, mut all) = (Arguments(args.list(of)?), Vec::new());
+/// Parses `count path [AS name] …`. [`Names::resolve`] finds out later what the paths stand for.
+pub(crate) fn paths(args: &mut Arguments<'_>, option: &str) -> CommandResult<Vec<Column>> {
+    let (mut args, mut columns) = (Arguments(args.list(option)?), Vec::new());
     while let Some(path) = args.0.split_off_first() {
-        let path = if of == "LOAD" {
+        let path = if option == "LOAD" {
             bare(path)
         } else {
             path.clone()
@@ -57,26 +59,27 @@ pub(crate) fn paths(args: &mut Arguments<'_>, of: &str) -> CommandResult<Vec<Col
             false => path.clone(),
         };
         let source = Source::Path(path);
-        all.push(Column { name, source });
-        if all.len() > MAX_COLUMNS {
-            return fail(format_args!("{of} names at most {MAX_COLUMNS} values"));
+        columns.push(Column { name, source });
+        if columns.len() > MAX_COLUMNS {
+            return fail(format_args!("{option} names at most {MAX_COLUMNS} values"));
         }
     }
-    Ok(all)
+    Ok(columns)
 }
 
-/// What names mean: the fields of an index, and the columns so far.
+/// The scope in which names are resolved: the fields of an index, and the columns so far.
 pub(crate) struct Names<'a>(pub(crate) &'a Definition, pub(crate) &'a mut Vec<Column>);
 
 impl Names<'_> {
-    /// Finds out what a path of `RETURN` or `LOAD` stands for.
+    /// Resolves a path of `RETURN` or `LOAD`, which may name a distance, an indexed field or the
+    /// key.
     pub(crate) fn resolve(&self, column: &mut Column) {
         let Source::Path(path) = &column.source else {
             return;
         };
-        let is_distance = |own: &&Column| matches!(own.source, Source::Distance(_));
+        let is_distance = |other: &&Column| matches!(other.source, Source::Distance(_));
         let mut distances = self.1.iter().filter(is_distance);
-        if let Some(distance) = distances.find(|own| own.name == path) {
+        if let Some(distance) = distances.find(|other| other.name == path) {
             column.source = distance.source.clone();
         } else if let Some(number) = self.0.named(path) {
             column.source = Source::Path(self.0.fields[number].path.clone());
@@ -85,7 +88,7 @@ impl Names<'_> {
         }
     }
 
-    /// Sees to it that each match has a value of this name.
+    /// Makes sure that each match gets a value of this name, by adding a column if necessary.
     pub(crate) fn need(&mut self, name: &Bytes) -> CommandResult<()> {
         let has = |is: &dyn Fn(&Column) -> bool| self.1.iter().any(is);
         let source = match self.0.named(name) {

@@ -1,4 +1,9 @@
-//! What `FT.CREATE` says. The catalogue, logs and rows contain its encoding.
+//! The definition of an index, as `FT.CREATE` gives it: which keys it covers, and the schema of its
+//! fields.
+//!
+//! The catalogue, logs and rows contain the encoded definition, and so does each request to a
+//! group. The catalogue is a hidden hash that maps the names of indexes to their definitions.
+//! Shards know an index only by its [`IndexId`].
 
 use crate::arguments::Arguments;
 use crate::vector::Space;
@@ -11,32 +16,34 @@ use std::collections::BTreeSet;
 use world::codec::{decode, encode};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// That of the encoding, of entries, and of how text is split. A build that changes any of them
-/// gives new indexes the next one, and keeps the old way for the others.
+/// The version of the definition's encoding, of the format of entries, and of text analysis. A
+/// build that changes any of them gives new indexes the next version, and keeps the old behaviour
+/// for the existing ones.
 const VERSION: u8 = 1;
 
 /// The hash of an encoded definition. Indexes that differ only in their names share their rows.
 pub type IndexId = u64;
 
-/// An index, without its name.
+/// The definition of an index. It does not include the name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Definition {
     version: u8,
-    /// Of its documents: hashes or JSON.
+    /// The type of the documents: hashes or JSON.
     pub kind: Kind,
-    /// Their keys begin with one of these.
+    /// The index covers the keys that begin with one of these prefixes.
     pub prefixes: Vec<Bytes>,
+    /// The option `SCORE`, by which the score of each hit is multiplied.
     pub(crate) score: f64,
-    /// In their order. `None`: the usual ones.
+    /// The stop words, sorted and case-folded. `None` stands for the default list.
     pub(crate) stopwords: Option<Vec<Bytes>>,
     pub(crate) fields: Vec<Field>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Field {
-    /// A field of a hash, or a path.
+    /// The hash field or the JSON path that is indexed.
     pub(crate) path: Bytes,
-    /// What queries call it.
+    /// The name by which queries refer to the field.
     pub(crate) name: Bytes,
     pub(crate) holds: Type,
     /// A bit for each [`Flag`].
@@ -45,10 +52,10 @@ pub(crate) struct Field {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Type {
-    /// With the byte between two tags.
+    /// Tags, with the byte that separates them. Without a separator, each value is one tag.
     Tag(Option<u8>),
     Numeric,
-    /// With its weight.
+    /// Full text, with the weight of the field in scores.
     Text(f64),
     Vector(Space),
 }
@@ -58,7 +65,7 @@ pub(crate) enum Type {
 pub(crate) enum Flag {
     CaseSensitive,
     Sortable,
-    /// It is sorted as it is written, and not in lower case.
+    /// The field is sorted as it is written, without case folding.
     Unnormalized,
     NoStem,
     NoIndex,
@@ -67,7 +74,7 @@ pub(crate) enum Flag {
     IndexMissing,
 }
 
-/// In the order of `FT.INFO`.
+/// The flags with their keywords, in the order in which `FT.INFO` lists them.
 pub(crate) const FLAGS: [(Flag, &str); 8] = [
     (Flag::CaseSensitive, "CASESENSITIVE"),
     (Flag::Sortable, "SORTABLE"),
@@ -80,10 +87,10 @@ pub(crate) const FLAGS: [(Flag, &str); 8] = [
 ];
 
 impl Definition {
-    /// Reads the arguments of `FT.CREATE` behind the name.
+    /// Parses the arguments of `FT.CREATE` after the name of the index.
     ///
     /// # Errors
-    /// The reply that says what is wrong with them.
+    /// Returns the reply that says what is wrong with them.
     pub fn parse(args: &[Bytes]) -> CommandResult<Definition> {
         let (mut args, mut new) = (Arguments(args), Definition::of_all_hashes());
         while !args.takes("SCHEMA") {
@@ -126,6 +133,7 @@ impl Definition {
         }
     }
 
+    /// Parses one of the options before `SCHEMA`.
     fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> CommandResult<()> {
         match option {
             "ON" if args.takes("HASH") => self.kind = Kind::Hash,
@@ -142,7 +150,7 @@ impl Definition {
                 self.stopwords = Some(words.map(Bytes::from).collect());
             }
             "LANGUAGE" => text::check_language(args.value(option)?)?,
-            // They save memory in Redis.
+            // These options tune the memory layout of Redis, and have no effect here.
             "MAXTEXTFIELDS" | "NOOFFSETS" | "NOHL" | "NOFIELDS" | "NOFREQS" => {}
             "FILTER" | "LANGUAGE_FIELD" | "SCORE_FIELD" | "PAYLOAD_FIELD" | "TEMPORARY"
             | "SKIPINITIALSCAN" | "INDEXALL" => {
@@ -153,44 +161,45 @@ impl Definition {
         Ok(())
     }
 
-    /// Its encoding.
+    /// Encodes the definition as it is stored and sent.
     pub fn to_bytes(&self) -> Bytes {
         encode(self)
     }
 
-    /// `None`: it is damaged, or of a newer build.
+    /// Decodes a definition. Returns `None` if it is damaged, or was made by a newer build.
     pub fn from_bytes(bytes: &[u8]) -> Option<Definition> {
-        let is_sound = |own: &Definition| {
-            own.version == VERSION
-                && matches!(own.kind, Kind::Hash | Kind::Json)
-                && own.fields.len() <= MAX_FIELDS
+        let is_sound = |definition: &Definition| {
+            definition.version == VERSION
+                && matches!(definition.kind, Kind::Hash | Kind::Json)
+                && definition.fields.len() <= MAX_FIELDS
         };
         decode(bytes).filter(is_sound)
     }
 
-    /// The id of an encoded one.
+    /// Computes the id of an encoded definition.
     pub fn id(encoded: &[u8]) -> IndexId {
         xxh3_64(encoded)
     }
 
-    /// Whether a key of its kind is one of its documents.
+    /// Whether the index covers a key, provided that the key has the right type. Only database 0 is
+    /// indexed.
     pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix)) && database::of(key) == 0
     }
 
-    /// The fields of a hash that it indexes.
+    /// The hash fields or JSON paths that are indexed.
     pub fn paths(&self) -> impl Iterator<Item = &Bytes> {
         self.fields.iter().map(|field| &field.path)
     }
 
-    /// The number of a field.
+    /// Returns the number of the field with this name, which is its position in the schema.
     pub(crate) fn named(&self, name: &[u8]) -> Option<usize> {
         self.fields.iter().position(|field| field.name == name)
     }
 
     pub(crate) fn is_stopword(&self, word: &[u8]) -> bool {
         match &self.stopwords {
-            Some(own) => own.binary_search_by(|own| own[..].cmp(word)).is_ok(),
+            Some(stopwords) => stopwords.binary_search_by(|stopword| stopword[..].cmp(word)).is_ok(),
             None => text::is_stopword(word),
         }
     }
@@ -235,6 +244,8 @@ impl Field {
         Ok(field)
     }
 
+    /// Parses the next argument if it is an option for this type of field. Returns `false` if it is
+    /// not, which ends the field.
     fn takes_option(&mut self, args: &mut Arguments<'_>) -> CommandResult<bool> {
         match &mut self.holds {
             Type::Tag(separator) if args.takes("SEPARATOR") => match args.value("SEPARATOR")?[..] {
@@ -253,8 +264,8 @@ impl Field {
                     Flag::IndexMissing => true,
                     _ => !matches!(holds, Type::Vector(_)),
                 };
-                let mut all = FLAGS.into_iter();
-                let Some((flag, _)) = all.find(|(flag, word)| fits(*flag) && args.takes(word))
+                let mut flags = FLAGS.into_iter();
+                let Some((flag, _)) = flags.find(|(flag, word)| fits(*flag) && args.takes(word))
                 else {
                     return Ok(false);
                 };
@@ -268,12 +279,12 @@ impl Field {
         self.flags >> flag as u8 & 1 == 1
     }
 
-    /// Whether it is sorted in lower case.
+    /// Whether the field's values are case-folded for sorting.
     pub(crate) fn is_normalized(&self) -> bool {
         self.has(Flag::Sortable) && !self.has(Flag::Unnormalized)
     }
 
-    /// A tag as this field compares it.
+    /// Returns a tag in the form in which this field compares it.
     pub(crate) fn tag(&self, text: &[u8]) -> Vec<u8> {
         match self.has(Flag::CaseSensitive) {
             true => text.to_vec(),

@@ -1,4 +1,7 @@
-//! A document as a search reads it, and the values that it takes from one.
+//! Documents as a search reads them, and the values that it takes from them.
+//!
+//! `kv-machine` reads a [`Document`] from a shard's rows. It is the input for an entry, and for the
+//! [`Row`] of values that a result shows. [`Rank`] defines how results are sorted by such values.
 
 use crate::{CommandResult, fail};
 use bytes::Bytes;
@@ -7,10 +10,10 @@ use kv_redis::{Reply, double};
 use serde::{Deserialize, Serialize};
 use std::cmp::{Ordering, Reverse};
 
-/// What a key holds.
+/// The content of a key that an index covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Document {
-    /// The [`WantedFields`] fields of a hash, with their values.
+    /// The fields of a hash that [`WantedFields`] has selected, with their values.
     Hash(Vec<(Bytes, Bytes)>),
     /// The text of a JSON document.
     Json(Bytes),
@@ -19,29 +22,28 @@ pub enum Document {
 /// Which fields of a hash are read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WantedFields {
-    /// Those of the index, and these.
+    /// The fields of the index, and these further ones.
     Indexed(Vec<Bytes>),
-    /// All that it has.
+    /// All fields of the hash.
     All,
 }
 
 /// A value in a result.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Value {
-    /// JSON's `null`, or the value of a group whose documents have none.
+    /// JSON's `null`, or the `GROUPBY` value of the documents that lack the property.
     Null,
-    /// A number.
     Number(f64),
-    /// Anything else.
+    /// Any other value, including a printed JSON array or object.
     Text(Bytes),
 }
 
-/// The values of a result, with their names.
+/// The values of one result, each after its name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Row(pub(crate) Vec<(Bytes, Value)>);
 
 impl Document {
-    /// Its bytes.
+    /// The approximate bytes of the document in memory.
     pub fn size(&self) -> usize {
         match self {
             Document::Hash(pairs) => pairs.iter().map(|(f, v)| f.len() + v.len() + 64).sum(),
@@ -65,12 +67,14 @@ pub(crate) struct LazyDocument<'a> {
 
 /// What a document has at a path.
 pub(crate) enum PathValue<'v, 'a> {
+    /// The value of a hash field.
     Field(&'a Bytes),
-    /// There is at least one.
+    /// The values that a JSON path matches. There is at least one.
     Json(Vec<&'v kv_json::Value<'a>>),
 }
 
 impl<'a> LazyDocument<'a> {
+    /// Looks up a hash field or a JSON path. Returns `None` if the document has nothing there.
     pub(crate) fn at<'v>(&'v self, path: &[u8]) -> Result<Option<PathValue<'v, 'a>>, String> {
         let text = match self.document {
             Document::Json(text) => text,
@@ -83,44 +87,46 @@ impl<'a> LazyDocument<'a> {
             return Ok(None);
         };
         let root = (self.root).get_or_init(|| kv_json::Value::parse(text).unwrap_or_default());
-        let found = path.select(root, FREE).map_err(|error| error.0)?;
-        let values = Vec::from_iter(found.into_iter().map(|(_, value)| value));
+        let selected = path.select(root, FREE).map_err(|error| error.0)?;
+        let values = Vec::from_iter(selected.into_iter().map(|(_, value)| value));
         Ok((!values.is_empty()).then_some(PathValue::Json(values)))
     }
 
-    /// What a reply shows of a path. `lists`: it has all that the path matches, in an array.
-    pub(crate) fn value(&self, path: &[u8], lists: bool) -> CommandResult<Option<Value>> {
+    /// Returns what a reply shows for a path: the first value that the path matches, or with
+    /// `as_array` a JSON array of all of them. Returns `None` if it matches nothing.
+    pub(crate) fn value(&self, path: &[u8], as_array: bool) -> CommandResult<Option<Value>> {
         let printed = |text: Result<Vec<u8>, kv_json::Error>| Ok(Value::Text(text?.into()));
         let value: CommandResult<Value> = match (self.document, path) {
-            (Document::Json(text), b"$") if !lists => Ok(Value::Text(text.clone())),
+            (Document::Json(text), b"$") if !as_array => Ok(Value::Text(text.clone())),
             _ => match self.at(path).or_else(fail)? {
                 None => return Ok(None),
                 Some(PathValue::Field(value)) => Ok(Value::Text(value.clone())),
-                Some(PathValue::Json(all)) if lists => {
-                    printed(Style::default().print_all(&all, MAX_BYTES + 2))
+                Some(PathValue::Json(values)) if as_array => {
+                    printed(Style::default().print_all(&values, MAX_BYTES + 2))
                 }
-                Some(PathValue::Json(all)) => Value::of_scalar(all[0])
-                    .map_or_else(|| printed(Style::default().print(all[0], MAX_BYTES)), Ok),
+                Some(PathValue::Json(values)) => Value::of_scalar(values[0])
+                    .map_or_else(|| printed(Style::default().print(values[0], MAX_BYTES)), Ok),
             },
         };
         value.map(Some)
     }
 
-    /// Adds all of it to a row.
-    pub(crate) fn add_all(&self, row: &mut Row, lists: bool) -> CommandResult<()> {
+    /// Adds the whole document to a row: each field of a hash, or the JSON text under the name `$`.
+    pub(crate) fn add_all(&self, row: &mut Row, as_array: bool) -> CommandResult<()> {
         match self.document {
             Document::Hash(pairs) => {
-                let has = Vec::from_iter(row.0.iter().map(|(name, _)| name.clone()));
-                let further = pairs.iter().filter(|(field, _)| !has.contains(field));
+                let present = Vec::from_iter(row.0.iter().map(|(name, _)| name.clone()));
+                let further = pairs.iter().filter(|(field, _)| !present.contains(field));
                 (row.0).extend(further.map(|(f, value)| (f.clone(), Value::Text(value.clone()))));
             }
-            Document::Json(_) => row.add(&"$".into(), self.value(b"$", lists)?),
+            Document::Json(_) => row.add(&"$".into(), self.value(b"$", as_array)?),
         }
         Ok(())
     }
 }
 
 impl Value {
+    /// Converts a JSON scalar. Returns `None` for an array or an object.
     pub(crate) fn of_scalar(json: &kv_json::Value<'_>) -> Option<Value> {
         Some(match json {
             kv_json::Value::Null => Value::Null,
@@ -139,8 +145,8 @@ impl Value {
         }
     }
 
-    /// Redis prints twelve digits, and so rounds the fraction of a timestamp away. This prints
-    /// as many as it takes to read the same number again.
+    /// Converts the value for a reply. Redis prints twelve digits of a number, and so rounds the
+    /// fraction of a timestamp away. This prints as many as it takes to read the same number again.
     pub(crate) fn reply(self) -> Reply {
         match self {
             Value::Null => Reply::Null,
@@ -150,12 +156,12 @@ impl Value {
     }
 }
 
-/// The place of a hit among others, but for its key.
+/// The sort key of a hit. Smaller ranks come first, and the documents' keys break ties.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank {
     Up(Value),
     Down(Reverse<Value>),
-    /// It has no value to be sorted by.
+    /// The hit has no value to be sorted by, so it comes last in both directions.
     Last,
 }
 
@@ -169,7 +175,7 @@ impl Rank {
     }
 }
 
-/// The shortest text that means this number.
+/// Prints the shortest text that parses as this number.
 pub(crate) fn print(number: f64) -> String {
     match number.abs() {
         0.0 | 1e-5..1e19 => number.to_string(),
@@ -177,7 +183,7 @@ pub(crate) fn print(number: f64) -> String {
     }
 }
 
-/// `Null` comes before numbers, and those before text.
+/// `Null` comes before numbers, and numbers come before text.
 impl Ord for Value {
     fn cmp(&self, other: &Value) -> Ordering {
         let class = |value: &Value| match value {
@@ -186,8 +192,8 @@ impl Ord for Value {
             Value::Text(_) => 2,
         };
         match (self, other) {
-            (Value::Number(own), Value::Number(other)) => ordered(*own).cmp(&ordered(*other)),
-            (Value::Text(own), Value::Text(other)) => own.cmp(other),
+            (Value::Number(left), Value::Number(other)) => ordered(*left).cmp(&ordered(*other)),
+            (Value::Text(left), Value::Text(other)) => left.cmp(other),
             _ => class(self).cmp(&class(other)),
         }
     }
@@ -207,7 +213,7 @@ impl PartialEq for Value {
 
 impl Eq for Value {}
 
-/// Has the order of the numbers. Both zeros are equal, and what is no number comes last.
+/// Maps a number to an integer with the same order. Both zeros are equal, and NaN comes last.
 pub(crate) fn ordered(number: f64) -> u64 {
     match (number + 0.0).to_bits() {
         _ if number.is_nan() => u64::MAX,
@@ -218,10 +224,10 @@ pub(crate) fn ordered(number: f64) -> u64 {
 
 impl Row {
     pub(crate) fn get(&self, name: &[u8]) -> Option<&Value> {
-        Some(&self.0.iter().find(|(own, _)| own == name)?.1)
+        Some(&self.0.iter().find(|(stored, _)| stored == name)?.1)
     }
 
-    /// A name that it has keeps its value.
+    /// Appends a value, unless it is `None` or the row already has a value of this name.
     pub(crate) fn add(&mut self, name: &Bytes, value: Option<Value>) {
         if let Some(value) = value.filter(|_| self.get(name).is_none()) {
             // Most rows have one value, and the first push would make room for four.
@@ -230,7 +236,7 @@ impl Row {
         }
     }
 
-    /// Its bytes in memory, about.
+    /// The approximate bytes of the row in memory.
     pub fn size(&self) -> usize {
         let each = self.0.iter().map(|(name, value)| match value {
             Value::Text(text) => name.len() + text.len(),

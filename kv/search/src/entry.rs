@@ -1,15 +1,18 @@
-//! The entry of a document: all that a search needs to judge it. Logs and rows contain it.
+//! The forward index: a document's *entry* has all that a search needs to match, score and sort it.
+//!
+//! A leader makes the entry with [`Definition::entry`] and proposes it. Each member stores it, and
+//! derives the postings from it. Logs and rows contain this format:
 //!
 //! ```text
-//!  entry     words in its text │ for each field: bytes │ section         none: it is missing
-//!  section   slot │ bytes │ terms │ bytes │ value │ rest
-//!  terms     for each, in their order: bytes │ term │ how often it occurs
-//!  value     the first: 00 null; 01 a number f64; 02 text; 03 the start of a long text
-//!  rest      of text: for each word 1 + its place among the terms, and 0 between two values;
-//!            of vectors: these
+//!  entry     words in its text │ for each field: length │ section    length 0: field is missing
+//!  section   slot │ length │ terms │ length │ value │ rest
+//!  terms     for each term, in sorted order: length │ term │ how often it occurs
+//!  value     the first value: 00 null; 01 a number f64; 02 text; 03 the start of a long text
+//!  rest      of text: for each word 1 + its position in `terms`, and 0 after each value
+//!            of a vector field: the vectors
 //! ```
 //!
-//! Numbers are LEB128. A numeric term has the order of its number.
+//! Lengths and counts are LEB128. Numeric terms are encoded so that they sort like their numbers.
 
 use crate::definition::{Definition, Field, Flag, Type};
 use crate::document::{Document, PathValue, Value, ordered};
@@ -20,23 +23,25 @@ use kv_json::Value as Json;
 use kv_redis::double;
 use std::collections::BTreeMap;
 
-/// Most bytes of a value in an entry.
+/// The most bytes of a text value that an entry keeps for sorting.
 const VALUE_BYTES: usize = 256;
-/// Most bytes of the postings of a document. They are written by one log entry.
+/// The most bytes of the postings of a document, all of which one log entry writes.
 const POSTING_BYTES: usize = 512 << 10;
-/// What a posting counts besides its key.
+/// The bytes that a posting counts towards [`POSTING_BYTES`] besides its document's key.
 const POSTING_OVERHEAD: usize = 48;
 
-/// An entry. One that is damaged has fewer fields, and nothing else happens.
+/// A view of an encoded entry. Reading never fails: a damaged entry just has fewer fields.
 #[derive(Clone, Copy)]
 pub struct Entry<'a>(pub &'a [u8]);
 
-/// One field of an entry.
+/// The part of an entry that belongs to one field.
 #[derive(Clone, Copy)]
 pub(crate) struct Section<'a> {
+    /// The slot of the field's postings: the field's number, or [`TEXT`].
     slot: u16,
     terms: &'a [u8],
     value: &'a [u8],
+    /// The sequence of words of a text field, or the vectors of a vector field.
     pub(crate) rest: &'a [u8],
 }
 
@@ -71,7 +76,7 @@ fn take_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 impl<'a> Entry<'a> {
-    /// Number of the words in its text.
+    /// The number of words in the document's text fields.
     pub fn words(self) -> u64 {
         take_number(&mut &*self.0).unwrap_or(0) as u64
     }
@@ -82,46 +87,49 @@ impl<'a> Entry<'a> {
         std::iter::from_fn(move || take_bytes(&mut rest))
     }
 
+    /// The section of the field with this number, or `None` if the document lacks the field.
     pub(crate) fn field(self, number: usize) -> Option<Section<'a>> {
         Section::read(self.sections().nth(number)?)
     }
 
-    /// Those that are not missing, with their numbers.
+    /// The sections of the fields that the document has, each after the number of its field.
     pub(crate) fn fields(self) -> impl Iterator<Item = (usize, Section<'a>)> {
-        let all = self.sections().enumerate();
-        all.filter_map(|(number, bytes)| Some((number, Section::read(bytes)?)))
+        let sections = self.sections().enumerate();
+        sections.filter_map(|(number, bytes)| Some((number, Section::read(bytes)?)))
     }
 
-    /// Number of its terms. It has at most so many postings.
+    /// The number of terms in the entry, which is an upper bound for the number of its postings.
     pub fn terms(self) -> usize {
-        self.fields().map(|(_, own)| own.terms().count()).sum()
+        self.fields().map(|(_, section)| section.terms().count()).sum()
     }
 
-    /// Whether its text has a word or a stem.
+    /// Whether any text field contains this word or stem.
     pub fn has_word(self, word: &[u8]) -> bool {
         let mut texts = self.fields().filter(|(_, section)| section.slot == TEXT);
         texts.any(|(_, section)| section.find(word).is_some())
     }
 
-    /// Its postings if it is that of this key, in their order. Members call this while they apply
-    /// their log.
+    /// Returns the sorted postings of the document with this key. Members call this while they
+    /// apply their log, so all builds must get the same result.
     pub fn postings(self, key: &[u8]) -> Vec<Vec<u8>> {
         let mut sections = Vec::from_iter(self.fields().map(|(_, section)| section));
+        // The smallest fields get their postings first. A field whose postings no longer fit gets a
+        // single wide posting instead, which bounds the rows that one log entry writes.
         sections.sort_by_key(|section| section.terms.len());
-        let (mut all, mut room) = (Vec::new(), POSTING_BYTES / (key.len() + POSTING_OVERHEAD));
+        let (mut postings, mut budget) = (Vec::new(), POSTING_BYTES / (key.len() + POSTING_OVERHEAD));
         for section in sections {
             let posting = |term| posting::posting(section.slot, term, key);
-            match room.checked_sub(section.terms().count()) {
-                Some(left) => {
-                    all.extend(section.terms().map(|(term, _)| posting(Some(term))));
-                    room = left;
+            match budget.checked_sub(section.terms().count()) {
+                Some(remaining) => {
+                    postings.extend(section.terms().map(|(term, _)| posting(Some(term))));
+                    budget = remaining;
                 }
-                None => all.push(posting(None)),
+                None => postings.push(posting(None)),
             }
         }
-        all.sort_unstable();
-        all.dedup();
-        all
+        postings.sort_unstable();
+        postings.dedup();
+        postings
     }
 }
 
@@ -135,30 +143,31 @@ impl<'a> Section<'a> {
         })
     }
 
-    /// Each with how often it occurs.
+    /// The field's terms in sorted order, each with how often it occurs.
     pub(crate) fn terms(self) -> impl Iterator<Item = (&'a [u8], usize)> {
         let mut rest = self.terms;
         std::iter::from_fn(move || take_bytes(&mut rest).zip(take_number(&mut rest)))
     }
 
-    /// The place of a term, and how often it occurs.
+    /// Returns the position of a term among the sorted terms, and how often it occurs.
     pub(crate) fn find(self, term: &[u8]) -> Option<(usize, usize)> {
-        let (place, (own, count)) = self.terms().enumerate().find(|(_, own)| own.0 >= term)?;
-        (own == term).then_some((place, count))
+        let mut terms = self.terms().enumerate();
+        let (place, (stored, count)) = terms.find(|(_, (stored, _))| *stored >= term)?;
+        (stored == term).then_some((place, count))
     }
 
-    /// Whether its text has these words in a row.
+    /// Whether the field's text has these words directly after each other.
     pub(crate) fn has_phrase(self, words: &[Vec<u8>]) -> bool {
         let places = words.iter().map(|word| Some(self.find(word)?.0 + 1));
         let Some(places) = places.collect::<Option<Vec<usize>>>() else {
             return false;
         };
         let mut rest = self.rest;
-        let all = Vec::from_iter(std::iter::from_fn(|| take_number(&mut rest)));
-        all.windows(places.len()).any(|own| own == places)
+        let sequence = Vec::from_iter(std::iter::from_fn(|| take_number(&mut rest)));
+        sequence.windows(places.len()).any(|window| window == places)
     }
 
-    /// Its first value, and whether that is whole.
+    /// Returns the field's first value, and `false` if the entry has only the start of it.
     pub(crate) fn value(self) -> (Value, bool) {
         match self.value {
             [1, number @ ..] => {
@@ -171,29 +180,30 @@ impl<'a> Section<'a> {
     }
 }
 
-/// A section while it is made.
+/// A [`Section`] under construction.
 #[derive(Default)]
 struct Draft {
-    /// Each with its number in the order of appearance, and how often it occurs.
+    /// For each term: its number in the order of first appearance, and how often it occurs.
     terms: BTreeMap<Vec<u8>, (usize, usize)>,
-    /// Of text: those numbers.
+    /// The words of a text field, as the numbers of their terms. `None` ends a value, so that no
+    /// phrase spans two values.
     sequence: Vec<Option<usize>>,
     value: Vec<u8>,
     rest: Vec<u8>,
 }
 
 impl Definition {
-    /// The entry of a document.
+    /// Computes the encoded entry of a document.
     ///
     /// # Errors
-    /// Why it has none. As in Redis, no search finds such a document.
+    /// Returns why the document cannot be indexed. As in Redis, no search finds such a document.
     pub fn entry(&self, document: &Document) -> Result<Bytes, String> {
         let (document, mut sections, mut words) = (document.open(), Vec::new(), 0);
         for (number, field) in self.fields.iter().enumerate() {
             let named = |why| format!("field `{}`: {why}", shown(&field.name));
             let section = match document.at(&field.path).map_err(named)? {
-                Some(held) => {
-                    let draft = self.draft(field, held).map_err(named)?;
+                Some(value) => {
+                    let draft = self.draft(field, value).map_err(named)?;
                     words += draft.sequence.iter().flatten().count();
                     draft.finish(number as u16, field)
                 }
@@ -210,9 +220,10 @@ impl Definition {
         Ok(entry.into())
     }
 
-    fn draft(&self, field: &Field, held: PathValue<'_, '_>) -> Result<Draft, String> {
+    /// Collects the terms, the first value and the vectors from what a document has for one field.
+    fn draft(&self, field: &Field, path_value: PathValue<'_, '_>) -> Result<Draft, String> {
         let mut draft = Draft::default();
-        let values = match (held, &field.holds) {
+        let values = match (path_value, &field.holds) {
             (PathValue::Field(vector), Type::Vector(space)) => {
                 draft.rest = space.prepare(vector)?;
                 return Ok(draft);
@@ -228,11 +239,12 @@ impl Definition {
             }
             (PathValue::Json(values), _) => values,
         };
+        // A single JSON array is a list of values, unless it is itself a vector.
         let values = match (&values[..], &field.holds) {
-            ([Json::Array(all)], Type::Vector(_)) if matches!(all[..], [Json::Number(_), ..]) => {
+            ([Json::Array(items)], Type::Vector(_)) if matches!(items[..], [Json::Number(_), ..]) => {
                 values
             }
-            ([Json::Array(all)], _) => all.iter().collect(),
+            ([Json::Array(items)], _) => items.iter().collect(),
             _ => values,
         };
         for value in values {
@@ -242,6 +254,8 @@ impl Definition {
                     draft.add_text(self, field, text.as_bytes());
                 }
                 (Json::Bool(truth), Type::Tag(_)) => {
+                    // A boolean is indexed as the tag `true` or `false`, but its value is 1 or 0
+                    // unless the field is sortable.
                     if draft.value.is_empty() && !field.has(Flag::Sortable) {
                         draft.value = [&[1][..], &f64::from(*truth).to_le_bytes()].concat();
                     }
@@ -266,7 +280,8 @@ impl Definition {
 }
 
 impl Draft {
-    /// Returns the term's number in the order of appearance.
+    /// Counts `count` occurrences of a term, and returns its number in the order of first
+    /// appearance.
     fn add(&mut self, term: Vec<u8>, count: usize) -> usize {
         let next = self.terms.len();
         let (number, sum) = self.terms.entry(term).or_insert((next, 0));
@@ -303,6 +318,7 @@ impl Draft {
         self.sequence.push(None);
     }
 
+    /// Adds the stems of the words as further terms, except where a word is its own stem.
     fn add_stems(&mut self) {
         let long = (self.terms.iter()).filter(|(word, _)| word.len() >= text::SHORTEST_STEMMED);
         let stems = long.map(|(word, (_, count))| (text::stem(word), word, *count));
@@ -312,6 +328,7 @@ impl Draft {
         }
     }
 
+    /// Encodes the section. `slot` is the number of the field.
     fn finish(mut self, mut slot: u16, field: &Field) -> Vec<u8> {
         if field.has(Flag::NoIndex) {
             (self.terms, self.sequence) = Default::default();

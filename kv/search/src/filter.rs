@@ -1,4 +1,5 @@
-//! The expressions of `FILTER`: comparisons, `exists`, `!`, `&&`, `||` and brackets.
+//! The expressions of the `FILTER` step of `FT.AGGREGATE`: comparisons, `exists`, `!`, `&&`, `||`
+//! and brackets. They are parsed by recursive descent, and evaluated on each row of the pipeline.
 
 use crate::document::{Row, Value};
 use crate::{CommandResult, MAX_DEPTH, MAX_TERMS, fail, shown, unsupported};
@@ -9,16 +10,20 @@ use std::cmp::Ordering;
 #[derive(Debug)]
 pub(crate) enum Filter {
     Constant(Value),
+    /// The value of a property, written `@name`.
     Name(Bytes),
     Exists(Bytes),
     Not(Box<Filter>),
     All(Vec<Filter>),
     Any(Vec<Filter>),
+    /// Two operands, and the test that their ordering has to pass.
     Compare(Box<[Filter; 2]>, fn(Ordering) -> bool),
 }
 
+/// A comparison operator: how it is written, and which orderings satisfy it.
 type Sign = (&'static str, fn(Ordering) -> bool);
 
+/// The comparison operators. `<=` and `>=` have to be tried before `<` and `>`.
 const SIGNS: [Sign; 6] = [
     ("==", Ordering::is_eq),
     ("!=", Ordering::is_ne),
@@ -45,17 +50,18 @@ impl Filter {
         }
     }
 
-    /// Those that it reads.
+    /// The names of the properties that the expression reads.
     pub(crate) fn names(&self) -> Vec<&Bytes> {
         match self {
             Filter::Constant(_) => Vec::new(),
             Filter::Name(name) | Filter::Exists(name) => vec![name],
             Filter::Not(inner) => inner.names(),
-            Filter::All(all) | Filter::Any(all) => all.iter().flat_map(Filter::names).collect(),
+            Filter::All(operands) | Filter::Any(operands) => operands.iter().flat_map(Filter::names).collect(),
             Filter::Compare(both, _) => both.iter().flat_map(Filter::names).collect(),
         }
     }
 
+    /// Whether the expression is true for a row. A comparison with a missing property is false.
     pub(crate) fn passes(&self, row: &Row) -> bool {
         match self {
             Filter::Constant(_) | Filter::Name(_) => match self.value(row) {
@@ -65,13 +71,13 @@ impl Filter {
             },
             Filter::Exists(name) => row.get(name).is_some(),
             Filter::Not(inner) => !inner.passes(row),
-            Filter::All(all) => all.iter().all(|own| own.passes(row)),
-            Filter::Any(all) => all.iter().any(|own| own.passes(row)),
-            Filter::Compare(both, holds) => match both.each_ref().map(|own| own.value(row)) {
-                [Some(Value::Text(one)), Some(Value::Text(other))] => holds(one.cmp(&other)),
-                [Some(one), Some(other)] => match one.number().zip(other.number()) {
-                    Some((one, other)) => one.partial_cmp(&other).is_some_and(holds),
-                    None => holds(one.cmp(&other)),
+            Filter::All(operands) => operands.iter().all(|operand| operand.passes(row)),
+            Filter::Any(operands) => operands.iter().any(|operand| operand.passes(row)),
+            Filter::Compare(both, holds) => match both.each_ref().map(|operand| operand.value(row)) {
+                [Some(Value::Text(left)), Some(Value::Text(right))] => holds(left.cmp(&right)),
+                [Some(left), Some(right)] => match left.number().zip(right.number()) {
+                    Some((left, right)) => left.partial_cmp(&right).is_some_and(holds),
+                    None => holds(left.cmp(&right)),
                 },
                 _ => false,
             },
@@ -99,8 +105,8 @@ impl<'a> Parser<'a> {
     }
 
     fn takes(&mut self, text: &str) -> bool {
-        let behind = self.rest.trim_ascii_start().strip_prefix(text.as_bytes());
-        behind.map(|behind| self.rest = behind).is_some()
+        let after = self.rest.trim_ascii_start().strip_prefix(text.as_bytes());
+        after.map(|after| self.rest = after).is_some()
     }
 
     fn take_while(&mut self, is: impl Fn(u8) -> bool) -> &'a [u8] {
@@ -108,25 +114,28 @@ impl<'a> Parser<'a> {
         self.rest.split_off(..len).unwrap_or_default()
     }
 
+    /// Parses a whole expression, in which `&&` binds more tightly than `||`.
     fn any(&mut self) -> CommandResult<Filter> {
-        let all = |own: &mut Self| own.joined("&&", Parser::comparison, Filter::All);
-        self.joined("||", all, Filter::Any)
+        let conjunction = |parser: &mut Self| parser.joined("&&", Parser::comparison, Filter::All);
+        self.joined("||", conjunction, Filter::Any)
     }
 
+    /// Parses operands with `sign` between them, and combines them with `join` if there are
+    /// several.
     fn joined(
         &mut self,
         sign: &str,
         each: fn(&mut Self) -> CommandResult<Filter>,
         join: fn(Vec<Filter>) -> Filter,
     ) -> CommandResult<Filter> {
-        let mut all = vec![each(self)?];
+        let mut operands = vec![each(self)?];
         while self.takes(sign) {
-            all.push(each(self)?);
+            operands.push(each(self)?);
         }
-        Ok(if all.len() > 1 {
-            join(all)
+        Ok(if operands.len() > 1 {
+            join(operands)
         } else {
-            all.remove(0)
+            operands.remove(0)
         })
     }
 
@@ -162,6 +171,7 @@ impl<'a> Parser<'a> {
         Ok(operand)
     }
 
+    /// Takes the closing bracket that has to follow `inner`.
     fn closed(&mut self, inner: Filter) -> CommandResult<Filter> {
         match self.takes(")") {
             true => Ok(inner),

@@ -1,4 +1,6 @@
-//! The reply to `FT.INFO`. Libraries rebuild their schemas from it, some by position.
+//! Builds the reply to `FT.INFO` from a definition and the status that the groups have reported.
+//! Client libraries rebuild their schemas from this reply, and some read it by position, so the
+//! order of its items matters.
 
 use crate::definition::{Definition, FLAGS, Field, Type};
 use crate::document::print;
@@ -12,12 +14,12 @@ fn fraction(number: f64) -> Reply {
     Reply::Double(print(number))
 }
 
-fn list(all: &[Bytes]) -> Reply {
-    Reply::Array(all.iter().cloned().map(Reply::Bulk).collect())
+fn list(items: &[Bytes]) -> Reply {
+    Reply::Array(items.iter().cloned().map(Reply::Bulk).collect())
 }
 
 impl Definition {
-    /// What `FT.INFO` says of it under a name.
+    /// Returns the reply to `FT.INFO` for the index with this definition and `name`.
     pub fn info(&self, name: &Bytes, status: &Status, protocol: Protocol) -> Reply {
         let count = |count: u64| Reply::Integer(count as i64);
         let kind = if self.kind == Kind::Json {
@@ -38,7 +40,7 @@ impl Definition {
             ("last indexing error", Reply::bulk(why)),
             ("last indexing error key", Reply::Bulk(key)),
         ];
-        let all = [
+        let pairs = [
             ("index_name", Reply::Bulk(name.clone())),
             ("index_options", list(&[])),
             ("index_definition", map(definition)),
@@ -58,29 +60,30 @@ impl Definition {
         let stopwords = self
             .stopwords
             .iter()
-            .map(|own| ("stopwords_list", list(own)));
-        map(all.into_iter().chain(stopwords))
+            .map(|words| ("stopwords_list", list(words)));
+        map(pairs.into_iter().chain(stopwords))
     }
 }
 
 impl Field {
+    /// Describes the field for the list `attributes`.
     fn info(&self, protocol: Protocol) -> Reply {
-        let mut all = vec![
+        let mut properties = vec![
             ("identifier", Reply::Bulk(self.path.clone())),
             ("attribute", Reply::Bulk(self.name.clone())),
             ("type", word(self.holds.name())),
         ];
         match &self.holds {
             Type::Numeric => {}
-            Type::Text(weight) => all.push(("WEIGHT", fraction(*weight))),
-            Type::Tag(byte) => all.push(("SEPARATOR", Reply::bulk(byte.as_slice()))),
+            Type::Text(weight) => properties.push(("WEIGHT", fraction(*weight))),
+            Type::Tag(byte) => properties.push(("SEPARATOR", Reply::bulk(byte.as_slice()))),
             Type::Vector(space) => {
                 let metric = match space.metric {
                     Metric::Cosine => "COSINE",
                     Metric::L2 => "L2",
                     Metric::Ip => "IP",
                 };
-                all.extend([
+                properties.extend([
                     ("algorithm", word(space.graph.map_or("FLAT", |_| "HNSW"))),
                     (
                         "data_type",
@@ -94,17 +97,19 @@ impl Field {
                     ("distance_metric", word(metric)),
                 ]);
                 let graph = space.graph.into_iter().flatten().map(Reply::count);
-                all.extend(["M", "ef_construction"].into_iter().zip(graph));
+                properties.extend(["M", "ef_construction"].into_iter().zip(graph));
             }
         }
         let flags = FLAGS.iter().filter(|(flag, _)| self.has(*flag));
         let flags = flags.map(|(_, name)| word(name));
+        // RESP3 has the flags in an array of their own. RESP2 appends them to the flat list of
+        // pairs.
         if protocol == Protocol::V3 {
-            return map(all
+            return map(properties
                 .into_iter()
                 .chain([("flags", Reply::Array(flags.collect()))]));
         }
-        let pairs = all
+        let pairs = properties
             .into_iter()
             .flat_map(|(name, value)| [word(name), value]);
         Reply::Array(pairs.chain(flags).collect())

@@ -1,4 +1,8 @@
-//! Whether a document matches, and with which score and values.
+//! Evaluates a query on one document: whether it matches, its BM25 score, and its values.
+//!
+//! A leader calls [`Request::judge`] for each candidate of its scan, and for each document that is
+//! written during the search. The entry is usually enough for that. [`Request::load`] later reads
+//! what the reply shows from the documents on the page.
 
 use crate::columns::{Column, Source};
 use crate::definition::{Flag, Type};
@@ -11,33 +15,36 @@ use crate::{CommandResult, TOO_LARGE_UNIT, fail, text};
 use bytes::Bytes;
 use kv_redis::double;
 
-/// The constants of BM25: how soon repetitions count less, and how much length matters.
+/// The BM25 parameter for how quickly repetitions of a term stop adding to the score.
 const K1: f64 = 1.2;
+/// The BM25 parameter for how much the length of a document lowers its score.
 const B: f64 = 0.75;
-/// Most bytes of one result: the largest JSON document, and a little.
+/// The most bytes of one result: the largest JSON document, and a little more.
 const MAX_ROW: usize = MAX_ANSWER + (256 << 10);
 
-/// What a search makes of an entry.
+/// The result of evaluating a query on a document's entry.
 pub enum Verdict {
-    /// It does not match.
+    /// The document does not match.
     Miss,
-    /// It matches.
+    /// The document matches.
     Hit(Hit),
-    /// It matches, and its values are only in its document.
+    /// The document matches, but the entry lacks some of its values. The caller has to fetch the
+    /// document, and judge it again.
     NeedsDocument,
 }
 
+/// Evaluates the nodes of a request's query on one entry.
 struct Judge<'a> {
     request: &'a Request,
     entry: Entry<'a>,
 }
 
 impl Request {
-    /// Judges the entry of a key with this version. `document` has what the request
-    /// [wants](Request::wanted), if it is given.
+    /// Evaluates the query on the entry of a key with this version. If `document` is given, it has
+    /// the fields that [`Request::wanted_to_judge`] names.
     ///
     /// # Errors
-    /// A path matches too much in the document.
+    /// Fails if a path matches too much in the document.
     pub fn judge(
         &self,
         key: &[u8],
@@ -50,6 +57,7 @@ impl Request {
             request: self,
             entry,
         };
+        // An empty entry belongs to a document that could not be indexed.
         if entry.0.is_empty() || !judge.matches(&self.query.filter) {
             return Ok(Verdict::Miss);
         }
@@ -61,6 +69,7 @@ impl Request {
             None => None,
         };
         let (document, mut row) = (document.map(Document::open), Row::default());
+        // A search that only counts its matches needs no values.
         for column in self.columns.iter().filter(|_| self.told() > 0) {
             let value = match (&column.source, &document) {
                 (Source::Key, _) => Some(Value::Text(Bytes::copy_from_slice(key))),
@@ -94,7 +103,7 @@ impl Request {
         }))
     }
 
-    /// Adds what a document has for a column to a row.
+    /// Adds a column's value to a row, if the column is one that is read from the document.
     fn read(
         &self,
         column: &Column,
@@ -127,16 +136,16 @@ impl Request {
         }
     }
 
-    /// What a page shows of a document.
+    /// Returns the values that a page shows of a document.
     ///
     /// # Errors
-    /// A path matches too much in it.
+    /// Fails if a path matches too much in the document.
     pub fn load(&self, document: &Document) -> CommandResult<Row> {
         let (document, mut row) = (document.open(), Row::default());
         match &self.output {
             Output::Page(Page {
-                shown: Some(all), ..
-            }) => (all.iter()).try_for_each(|column| self.read(column, &document, &mut row))?,
+                shown: Some(columns), ..
+            }) => (columns.iter()).try_for_each(|column| self.read(column, &document, &mut row))?,
             _ => document.add_all(&mut row, self.lists)?,
         }
         Ok(row)
@@ -144,7 +153,8 @@ impl Request {
 }
 
 impl<'a> Judge<'a> {
-    /// The sections of some text fields, each with its weight and whether it has stems.
+    /// The sections of the text fields with these numbers, each with the field's weight and whether
+    /// the field has stems.
     fn texts(&self, numbers: &[usize]) -> impl Iterator<Item = (Section<'a>, f64, bool)> {
         self.entry.fields().filter_map(|(number, section)| {
             let field = self.request.definition.fields.get(number)?;
@@ -164,8 +174,8 @@ impl<'a> Judge<'a> {
                 .flat_map(Section::terms)
         };
         match node {
-            Node::And(all) => all.iter().all(|node| self.matches(node)),
-            Node::Or(all) => all.iter().any(|node| self.matches(node)),
+            Node::And(children) => children.iter().all(|node| self.matches(node)),
+            Node::Or(children) => children.iter().any(|node| self.matches(node)),
             Node::Not(node) => !self.matches(node),
             Node::Optional(_) => true,
             Node::Weighted(_, node) => self.matches(node),
@@ -185,18 +195,18 @@ impl<'a> Judge<'a> {
                 (section.terms()).any(|(word, _)| is_word(word) && affix.matches(word))
             }),
             Node::Tags(field, exact, affixes) => terms(field).any(|(tag, _)| {
-                exact.binary_search_by(|own| own[..].cmp(tag)).is_ok()
+                exact.binary_search_by(|wanted| wanted[..].cmp(tag)).is_ok()
                     || affixes.iter().any(|affix| affix.matches(tag))
             }),
             Node::Range(field, range) => terms(field).any(|(term, _)| {
                 (term.try_into()).is_ok_and(|number| range.contains(&u64::from_be_bytes(number)))
             }),
             Node::Missing(field) => self.entry.field(*field).is_none(),
-            Node::Within(probe, radius) => self.distance(*probe).is_some_and(|own| own <= *radius),
+            Node::Within(probe, radius) => self.distance(*probe).is_some_and(|distance| distance <= *radius),
         }
     }
 
-    /// The least of its vectors, if it has any.
+    /// The least distance between a probe and the document's vectors, or `None` if it has none.
     fn distance(&self, probe: usize) -> Option<f64> {
         let probe = &self.request.query.probes[probe];
         let Type::Vector(space) = &self.request.definition.fields[probe.field].holds else {
@@ -204,11 +214,13 @@ impl<'a> Judge<'a> {
         };
         let vectors = self.entry.field(probe.field)?.rest;
         let each = vectors.chunks_exact(probe.vector.len());
-        each.map(|own| space.distance(own, &probe.vector))
+        each.map(|vector| space.distance(vector, &probe.vector))
             .reduce(f64::min)
     }
 
-    /// The first value of a field, if it has one. `None`: only the document has all of it.
+    /// Returns the first value of a field, as it is sorted. `Some(None)` means that the field has
+    /// no value. `None` means that the entry has only the start of the value, and `document` is
+    /// needed.
     fn value(
         &self,
         number: usize,
@@ -222,19 +234,21 @@ impl<'a> Judge<'a> {
             (_, None) => return Ok(None),
         };
         Ok(Some(value.map(|value| match value {
-            Value::Text(own) if field.is_normalized() => Value::Text(text::folded(&own).into()),
+            Value::Text(written) if field.is_normalized() => Value::Text(text::folded(&written).into()),
             value => value,
         })))
     }
 
-    /// BM25 for a term that occurs so often, and in so many documents.
+    /// The BM25 score of a term. `occurs` is its weighted frequency in this document, and
+    /// `documents` is the number of documents that contain it.
     fn bm25(&self, occurs: f64, documents: u64, counts: &Counts) -> f64 {
-        let (all, with) = (counts.documents.max(1) as f64, documents.max(1) as f64);
-        let rarity = (1.0 + (all.max(with) - with + 0.5) / (with + 0.5)).ln();
-        let length = self.entry.words() as f64 * all / counts.words.max(1) as f64;
+        let (total, with_term) = (counts.documents.max(1) as f64, documents.max(1) as f64);
+        let rarity = (1.0 + (total.max(with_term) - with_term + 0.5) / (with_term + 0.5)).ln();
+        let length = self.entry.words() as f64 * total / counts.words.max(1) as f64;
         rarity * occurs * (K1 + 1.0) / (occurs + K1 * (1.0 - B + B * length))
     }
 
+    /// The score of a node that matches the document.
     fn score(&self, node: &Node, counts: &Counts) -> f64 {
         let of_word = |fields: &[usize], word: usize| {
             let term = &self.request.query.words[word];
@@ -244,8 +258,8 @@ impl<'a> Judge<'a> {
             self.bm25(each.sum(), documents, counts)
         };
         match node {
-            Node::And(all) | Node::Or(all) => {
-                let matching = all.iter().filter(|node| self.matches(node));
+            Node::And(children) | Node::Or(children) => {
+                let matching = children.iter().filter(|node| self.matches(node));
                 matching.map(|node| self.score(node, counts)).sum()
             }
             Node::Optional(node) if self.matches(node) => self.score(node, counts),
@@ -254,11 +268,12 @@ impl<'a> Judge<'a> {
             Node::Phrase(fields, words, first) => {
                 (0..words.len()).map(|n| of_word(fields, first + n)).sum()
             }
-            // Its words are not counted, so they are taken for common ones.
+            // The words that an affix matches have not been counted. They are scored as one common
+            // word, which half of all documents contain.
             Node::Affix(fields, affix) => {
                 let each = self.texts(fields).flat_map(|(section, weight, _)| {
-                    let own = (section.terms()).filter(|(w, _)| is_word(w) && affix.matches(w));
-                    own.map(move |(_, count)| weight * count as f64)
+                    let matched = (section.terms()).filter(|(w, _)| is_word(w) && affix.matches(w));
+                    matched.map(move |(_, count)| weight * count as f64)
                 });
                 self.bm25(each.sum(), counts.documents / 2, counts)
             }
@@ -267,6 +282,7 @@ impl<'a> Judge<'a> {
     }
 }
 
+/// Whether a term is a word as it was written, rather than a stem.
 fn is_word(term: &[u8]) -> bool {
     term.first() != Some(&text::STEM)
 }

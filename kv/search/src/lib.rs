@@ -1,16 +1,47 @@
-//! Indexes on hashes and JSON documents, and their queries, as Redis has them. Pure.
+//! Secondary indexes on hashes and JSON documents, and the queries of Redis's `FT.*` commands. This
+//! crate is pure: it does no I/O and reads no clock. `kv-machine` stores the indexes, and `kv-node`
+//! maintains them and sends the messages.
+//!
+//! # Local secondary indexes
+//!
+//! Each shard indexes only its own documents, in rows that are replicated and moved with them. So a
+//! write involves no other group, but a search has to ask all groups. An index has a
+//! [`Definition`], and two kinds of rows:
+//!
+//! - The *forward index* has an [`Entry`] for each document, with its terms, sort values and
+//!   vectors.
+//! - The *inverted index* has a [posting] for each term of each document. Postings only propose
+//!   candidates. Whether a candidate matches is decided from its entry.
+//!
+//! A write only marks its key as *due*. The group's leader computes the entry later, and proposes
+//! it to the log. Until then a search computes the entry itself, so it is never stale. A new index
+//! marks the existing keys as due, which is its *backfill*.
+//!
+//! # Scatter-gather
+//!
+//! The server of the client's connection is the search's *coordinator*. It sends the search to the
+//! leader of each group. A leader scans the postings that the [`Plan`] selects, judges each
+//! candidate, and keeps its [`Matches`] current while writes go on. Groups answer at different
+//! times, so the coordinator repeats this *search pass* until no group's result has changed. The
+//! merged result was then true at a single point in time: see [`ScatterGather`].
 //!
 //! ```text
 //!  FT.CREATE ─▶ Definition ─┬─ document ─▶ Entry ─▶ postings            rows of each shard
 //!                           │                │          ▲
 //!  FT.SEARCH ─▶ Request ────┴─▶ Plan ────────┼──────────┘ proposes candidates
 //!                  └─ judges ◀───────────────┘
-//!                       └─▶ Matches ─▶ Summary ─▶ Rounds ─▶ reply
-//!                           (each leader)         (the connection's server)
+//!                       └─▶ Matches ─▶ Summary ─▶ ScatterGather ─▶ reply
+//!                           (each leader)         (the coordinator)
 //! ```
 //!
-//! Only [`Definition::covers`] and [`Entry::postings`] run while members apply their log.
-//! `kv/docs/internals.md` has the rules.
+//! Members never split text or parse JSON while they apply their log, because builds with different
+//! Unicode tables would diverge. They only select keys with [`Definition::covers`], and derive
+//! [`Entry::postings`] from the entry in the log. `kv/docs/internals.md` has all the rules.
+
+#![allow(
+    missing_docs,
+    reason = "a comment that would only repeat the name is left out"
+)]
 
 mod aggregate;
 mod arguments;
@@ -46,42 +77,43 @@ pub use scatter_gather::ScatterGather;
 
 use kv_redis::Reply;
 
-/// Most indexes of a cluster.
+/// The most indexes that a cluster may have.
 pub const MAX_INDEXES: usize = 1024;
-/// Most bytes of the names and definitions of all indexes. A flush copies them.
+/// The most bytes in the catalogue, which has the names and definitions of all indexes. A flush
+/// copies them.
 pub const MAX_CATALOGUE_BYTES: usize = 4 << 20;
-/// Most fields of an index, and most prefixes.
+/// The most fields that an index may have, and also the most prefixes.
 pub const MAX_FIELDS: usize = 1024;
-/// Most bytes of an encoded definition.
+/// The most bytes of an encoded definition.
 pub const MAX_DEFINITION: usize = 64 << 10;
-/// Most bytes of a document's entry.
+/// The most bytes of a document's entry.
 pub const MAX_ENTRY: usize = 8 << 20;
-/// Most bytes of the arguments of a search.
+/// The most bytes of the arguments of a search.
 pub const MAX_REQUEST: usize = 2 << 20;
-/// Most words, tags and ranges in a query.
+/// The most words, tags and ranges in a query.
 pub const MAX_TERMS: usize = 16 << 10;
-/// Most brackets and operators within each other.
+/// How deeply the brackets and operators of a query or a `FILTER` may be nested.
 pub const MAX_DEPTH: usize = 128;
-/// Most results up to the end of a page, and most nearest neighbours.
+/// The most results up to the end of a page (offset plus count), and the most nearest neighbours.
 pub const MAX_RESULTS: usize = 1_000_000;
 
 /// The unit in every error of a search whose results are too large. These errors travel as text,
 /// and `FT.DROPINDEX … DD` knows by this word that it has to ask for fewer results.
 pub const TOO_LARGE_UNIT: &str = "MiB";
 
-/// The error is the command's reply.
+/// A result whose error is the reply that the client gets.
 pub type CommandResult<T> = Result<T, Reply>;
 
 fn fail<T>(text: impl std::fmt::Display) -> CommandResult<T> {
     Err(Reply::error(text))
 }
 
-/// Refuses what Redis has, and this does not.
+/// Returns the error for a feature that Redis has and Holdfast does not.
 fn unsupported<T>(what: impl std::fmt::Display) -> CommandResult<T> {
     fail(format_args!("{what} is not supported"))
 }
 
-/// The error for a hash that no reply can hold.
+/// Returns the error for a hash that no reply can hold.
 pub fn too_large(key: &[u8]) -> Reply {
     let (key, mib) = (shown(key), messages::MAX_ANSWER >> 20);
     Reply::error(format_args!(
@@ -90,7 +122,7 @@ pub fn too_large(key: &[u8]) -> Reply {
     ))
 }
 
-/// A user's bytes in an error.
+/// Makes a user's bytes fit for an error message: at most 128 of them, without control characters.
 pub fn shown(text: &[u8]) -> String {
     let start = String::from_utf8_lossy(&text[..text.len().min(128)]);
     start.replace(char::is_control, " ")

@@ -1,4 +1,9 @@
-//! The matches of one search in one group, while keys change.
+//! The result of one search in one group, which is maintained incrementally while keys change.
+//!
+//! The leader [puts](Matches::put) each candidate of its scan in, and then each key that is
+//! written. In every search pass it takes a [`Summary`] for the coordinator. Only the best hits are
+//! kept in full (top-k), with some spares to replace those that stop matching. The other matches
+//! are only counted.
 
 use crate::document::{Rank, Value};
 use crate::messages::{Hit, Summary};
@@ -10,13 +15,14 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-/// Later deadlines are not kept, milliseconds. No search lasts that long.
+/// Deadlines that are further away than this are not tracked, because no search lasts that long.
 const HORIZON_MS: u64 = 300_000;
-/// Hits that are kept beyond those that are told, besides a quarter of these.
+/// How many hits are kept beyond those that the group reports, in addition to a quarter of those.
 const SPARE: usize = 16;
 
 impl Request {
-    /// That by which the best are chosen.
+    /// The rank by which the best hits are chosen: the distance in a search for the nearest
+    /// neighbours, and otherwise the order of the page.
     pub(crate) fn rank(&self, hit: &Hit) -> Rank {
         match hit.distance {
             Some(distance) => Rank::Up(Value::Number(distance)),
@@ -24,7 +30,7 @@ impl Request {
         }
     }
 
-    /// That by which the chosen ones are sorted.
+    /// The rank by which the chosen hits are sorted in the reply.
     pub(crate) fn rank_on_page(&self, hit: &Hit) -> Rank {
         match &self.output {
             _ if self.is_by_score() => Rank::Down(Reverse(Value::Number(hit.score))),
@@ -35,24 +41,30 @@ impl Request {
     }
 }
 
-/// The best matches, and which others there are.
+/// The matches of a search in one group: the best in full, and the others as hashes of their keys.
 pub struct Matches {
     request: Arc<Request>,
+    /// The best hits, sorted by rank and key.
     best: BTreeMap<(Rank, Bytes), Hit>,
+    /// The rank of each key in `best`, by which its hit is found there.
     ranks: HashMap<Bytes, Rank>,
-    /// All matches before it are among the best, and none from it on.
+    /// The position of the hit that was last evicted from `best`. All matches before it are in
+    /// `best`, and none from it on. `None` means that none was evicted.
     floor: Option<(Rank, Bytes)>,
-    /// A hash of each match's key. A search for the nearest counts no others than the best.
+    /// A 96-bit hash of each match's key, for the total. It stays empty in a search for the nearest
+    /// neighbours, which counts only the best.
     all: HashSet<[u32; 3]>,
     seed: u64,
-    /// Those that expire before the horizon.
+    /// The matches that expire before `horizon`, with their deadlines.
     mortal: BTreeMap<Bytes, Deadline>,
     horizon: Now,
+    /// The bytes of the hits in `best`.
     bytes: usize,
 }
 
 impl Matches {
-    /// None yet, at a time of the group. Nobody else must know the `seed`.
+    /// Creates an empty set of matches at the group's time `now`. The `seed` has to be secret, so
+    /// that nobody can choose keys whose hashes collide.
     pub fn new(request: Arc<Request>, now: Now, seed: u64) -> Matches {
         Matches {
             request,
@@ -70,11 +82,11 @@ impl Matches {
         }
     }
 
-    /// Takes in what a key is now: a hit with its deadline, or none. Returns whether that
-    /// *matters*, which it does if it may change the summary.
+    /// Records the current state of a key: its hit and its deadline, or `None` if it does not
+    /// match. Returns whether the summary may have changed.
     pub fn put(&mut self, key: &[u8], hit: Option<(Hit, Option<Deadline>)>) -> bool {
-        let (counts, is_hit) = (self.request.query.nearest.is_none(), hit.is_some());
-        let is_recounted = counts && (is_hit || !self.all.is_empty()) && {
+        let (counts_all, is_hit) = (self.request.query.nearest.is_none(), hit.is_some());
+        let is_recounted = counts_all && (is_hit || !self.all.is_empty()) && {
             let hash = xxh3_128_with_seed(key, self.seed);
             let hash = [0, 32, 64].map(|shift| (hash >> shift) as u32);
             match is_hit {
@@ -90,13 +102,15 @@ impl Matches {
         let (is_same, key) = (before.as_ref() == Some(&hit), hit.key.clone());
         let is_kept = self.keep(hit);
         if let Some(at) = deadline.filter(|at| at.remaining(self.horizon) == 0)
-            && (counts || is_kept)
+            && (counts_all || is_kept)
         {
             self.mortal.insert(key, at);
         }
+        // A change to a match outside the best hits shows only if it changes the total.
         is_recounted || !is_same && (is_kept || before.is_some())
     }
 
+    /// Removes a key from the best hits, and returns its hit if it was among them.
     fn take(&mut self, key: &[u8]) -> Option<Hit> {
         let (key, rank) = self.ranks.remove_entry(key)?;
         let hit = self.best.remove(&(rank, key))?;
@@ -104,19 +118,20 @@ impl Matches {
         Some(hit)
     }
 
-    /// Returns whether it is among the best.
+    /// Adds a hit to the best ones, and evicts the worst if they are too many. Returns `false` if
+    /// the hit ranks too low to be added.
     fn keep(&mut self, hit: Hit) -> bool {
-        let (told, place) = (
+        let (reported, place) = (
             self.request.told(),
             (self.request.rank(&hit), hit.key.clone()),
         );
-        if told == 0 || self.floor.as_ref().is_some_and(|floor| place >= *floor) {
+        if reported == 0 || self.floor.as_ref().is_some_and(|floor| place >= *floor) {
             return false;
         }
         self.bytes += hit.size();
         self.ranks.insert(place.1.clone(), place.0.clone());
         self.best.insert(place, hit);
-        if self.best.len() > told.saturating_add(told / 4 + SPARE)
+        if self.best.len() > reported.saturating_add(reported / 4 + SPARE)
             && let Some(last) = self.best.keys().next_back().cloned()
         {
             self.take(&last.1);
@@ -128,26 +143,28 @@ impl Matches {
         true
     }
 
-    /// Drops those that have expired. Returns whether that matters.
+    /// Removes the matches that have expired. Returns whether the summary may have changed.
     pub fn age(&mut self, now: Now) -> bool {
         let expired = self.mortal.iter().filter(|(_, at)| at.remaining(now) == 0);
         let expired = Vec::from_iter(expired.map(|(key, _)| key.clone()));
         (expired.iter()).fold(false, |matters, key| self.put(key, None) | matters)
     }
 
-    /// The deadlines that may come while the search lasts.
+    /// The deadlines of the matches that may expire while the search lasts.
     pub fn deadlines(&self) -> impl Iterator<Item = Deadline> {
         self.mortal.values().copied()
     }
 
-    /// Whether the search has to begin anew: too many of the best are gone, or a clock has leapt.
+    /// Whether the group has to scan again. That is so if evicted hits are needed because too many
+    /// of the best are gone, or if a clock has jumped past the deadlines that are tracked.
     pub fn is_spent(&self, now: Now) -> bool {
         self.floor.is_some() && self.best.len() < self.request.told()
             || now.log_ms > self.horizon.log_ms
             || now.unix_ms > self.horizon.unix_ms
     }
 
-    /// The keys of the best, if the first page will show some of their documents.
+    /// The keys of the best hits, if the search asks for the first page and shows their documents.
+    /// The leader sends these documents unasked, which can save a search pass.
     pub fn first_page(&self) -> Vec<Bytes> {
         let count = match &self.request.output {
             Output::Page(page) if page.offset == 0 && self.request.loads() => page.count,
@@ -157,7 +174,7 @@ impl Matches {
         best.map(|hit| hit.key.clone()).collect()
     }
 
-    /// What the group tells of them.
+    /// Returns what the group reports to the coordinator.
     pub fn summary(&self) -> Summary {
         let best = self.best.values().take(self.request.told());
         let hits: Vec<Hit> = match &self.request.output {
@@ -168,7 +185,7 @@ impl Matches {
         Summary { total, hits }
     }
 
-    /// Its bytes in memory, about.
+    /// The approximate bytes of the matches in memory.
     pub fn size(&self) -> usize {
         let places = self.best.len() * 3 * size_of::<(Rank, Bytes)>();
         self.bytes + places + self.all.capacity() * 16 + self.mortal.len() * 128

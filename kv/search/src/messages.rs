@@ -1,10 +1,16 @@
-//! What the server of a connection asks each group's leader about an index. Level 5.
+//! The messages between the coordinator of a search, which is the server of the client's
+//! connection, and the leader of each group. They need feature level 5.
+//!
+//! The coordinator sends the same [`IndexRequest`] to all groups, and each returns an [`Answer`]. A
+//! search sends [`Task::Count`] if it needs scores, then [`Task::Pass`] until the results are
+//! stable, and finally [`Task::End`].
 
 use crate::document::Row;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Most bytes of the hits and the documents in one answer, unless it has only one document.
+/// The most bytes of hits and documents in one answer. An answer with a single document may have
+/// more.
 pub const MAX_ANSWER: usize = 8 << 20;
 
 /// A command that searches.
@@ -16,102 +22,104 @@ pub enum Command {
     Aggregate,
 }
 
-/// A request. It may be repeated, lost or late.
+/// A request to a group's leader about one index. It may be repeated, lost or late.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct IndexRequest {
-    /// The encoded definition. Shards that lack the index begin to build it.
+    /// The encoded definition of the index. Shards that lack the index begin to build it.
     pub definition: Bytes,
-    /// What is asked.
     pub task: Task,
 }
 
-/// What is asked about an index.
+/// What an [`IndexRequest`] asks the leader to do.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Task {
-    /// Its [`Status`].
+    /// Report the [`Status`] of the index.
     Status,
-    /// Its [`Counts`], with those of these words.
+    /// Report the [`Counts`] of the index, including those of these words.
     Count(Vec<Bytes>),
-    /// One round of a search.
+    /// Execute one pass of a search.
     Pass(Box<SearchPass>),
-    /// The search with this id is over.
+    /// Forget the search with this id, which is over.
     End(u64),
 }
 
-/// One round of a search. A leader that does not know the search begins it.
+/// A search pass. Each pass has the whole search, so a leader that does not know the search,
+/// for example after a failover, can begin it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SearchPass {
-    /// A random name of the search.
+    /// A random id, under which each leader keeps the state of the search between passes.
     pub id: u64,
-    /// Its command.
     pub command: Command,
-    /// Its arguments, behind the name of the index.
+    /// The command's arguments after the name of the index. Each leader parses them itself.
     pub args: Vec<Bytes>,
-    /// Those of the whole cluster, if it needs scores.
+    /// The statistics of the whole cluster, if the search needs scores.
     pub counts: Counts,
-    /// The summaries that need not be sent.
+    /// The versions whose summaries the coordinator already has. A leader does not send those
+    /// again.
     pub known: Vec<ResultVersion>,
-    /// Deadlines are judged anew, even if nothing was written.
+    /// Whether the leader drops expired matches even if nothing was written. It is false in a pass
+    /// that only has to confirm the one before.
     pub ages: bool,
-    /// New writers of the index wait a moment.
+    /// Whether the leader briefly delays new writes to the index, so that its result can become
+    /// stable.
     pub holds: bool,
-    /// The hits whose documents are missing. Without any, a summary brings its first ones.
+    /// The keys of the hits whose documents the coordinator still needs. If there are none, a
+    /// leader that sends a summary adds the documents of its first hits.
     pub load: Vec<Bytes>,
 }
 
-/// The answer of a group.
+/// A group's answer to an [`IndexRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Answer {
-    /// The shards that it speaks for: all that it serves.
+    /// The shards that the answer covers, which are all that the group serves.
     pub shards: Vec<u32>,
-    /// What it says.
     pub told: IndexReply,
 }
 
-/// What a group says.
+/// The content of an [`Answer`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum IndexReply {
-    /// To `Status`, and to any task that waits for a backfill.
+    /// The reply to [`Task::Status`], and to any task that is still waiting for a backfill.
     Status(Status),
-    /// To `Count`.
+    /// The reply to [`Task::Count`].
     Counts(Counts),
-    /// To `Look`: it goes on with the next one.
+    /// The leader has not finished a [`Task::Pass`] yet, and continues when it gets the next one.
     Working,
-    /// To `Look`.
+    /// The reply to a [`Task::Pass`] that the leader has finished.
     Pass(PassResult),
-    /// The error that the client gets.
+    /// The request has failed, and the client gets this error.
     Refused(String),
-    /// To `End`.
+    /// The reply to [`Task::End`].
     Ended,
 }
 
-/// The sums of some shards for an index.
+/// The size and the backfill progress of an index, summed over some shards.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Status {
-    /// Number of these shards.
+    /// The number of shards in these sums.
     pub shards: u64,
-    /// Those that have marked all their older keys.
+    /// The number of shards whose backfill has marked all existing keys as due.
     pub complete: u64,
-    /// The same with the part that the others have done.
+    /// The sum of the shards' backfill progress, where each shard counts from 0 to 1.
     pub progress: f64,
-    /// Documents with an entry.
+    /// The number of documents that have an entry.
     pub documents: u64,
-    /// Those that cannot have one.
+    /// The number of documents that cannot be indexed, for example because a value has the wrong
+    /// type.
     pub failures: u64,
-    /// The key of one that has failed lately, and the reason.
+    /// The key of a document that has recently failed to be indexed, and the reason.
     pub last_failure: Option<(Bytes, String)>,
-    /// Number of postings.
     pub postings: u64,
-    /// Bytes of entries and postings.
+    /// The bytes of all entries and postings.
     pub bytes: u64,
-    /// Keys of any index whose entries are still to be made.
+    /// The number of keys whose entries are still to be made, for this or any other index.
     pub due: u64,
-    /// Why a backfill stands still.
+    /// Why the backfill cannot proceed, if something prevents it.
     pub obstacle: Option<String>,
 }
 
 impl Status {
-    /// Adds those of other shards.
+    /// Adds the sums of other shards.
     pub fn add(&mut self, other: Status) {
         self.shards += other.shards;
         self.complete += other.complete;
@@ -125,12 +133,12 @@ impl Status {
         self.obstacle = self.obstacle.take().or(other.obstacle);
     }
 
-    /// Whether it can be searched.
+    /// Whether all shards have finished their backfill, so that the index can be searched.
     pub fn is_complete(&self) -> bool {
         self.complete == self.shards
     }
 
-    /// The part of its backfill that is done, from 0 to 1.
+    /// The fraction of the backfill that is done, from 0 to 1. Only a complete index reports 1.
     pub fn share(&self) -> f64 {
         match self.is_complete() {
             true => 1.0,
@@ -139,75 +147,79 @@ impl Status {
     }
 }
 
-/// What scores need.
+/// The statistics of an index that BM25 scores need.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Counts {
-    /// Number of documents.
     pub documents: u64,
-    /// Number of the words in them.
+    /// The number of words in the text fields of all documents.
     pub words: u64,
-    /// For each word of a query: the documents that have it. Large numbers are estimates.
+    /// The document frequency of each word of a query: how many documents contain it. Large numbers
+    /// are estimates.
     pub with_word: Vec<u64>,
 }
 
 impl Counts {
-    /// Adds those of other documents.
+    /// Adds the counts of other documents.
     pub fn add(&mut self, other: &Counts) {
         self.documents += other.documents;
         self.words += other.words;
         let len = self.with_word.len().max(other.with_word.len());
         self.with_word.resize(len, 0);
         let pairs = self.with_word.iter_mut().zip(&other.with_word);
-        pairs.for_each(|(own, other)| *own += other);
+        pairs.for_each(|(sum, other)| *sum += other);
     }
 }
 
-/// Names what a leader has found. As long as it stays, nothing has happened that matters.
+/// The version of a leader's result for one search. As long as the version stays the same, so does
+/// the [`Summary`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResultVersion {
-    /// Begins at random, and changes with writes.
+    /// Changes when a write may have changed the result. It begins at a random number, so that the
+    /// versions of different leaders differ.
     pub written: u64,
     /// Changes when matches expire.
     pub aged: u64,
 }
 
-/// What a leader has found.
+/// What a leader has found in one search pass.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PassResult {
-    /// Its name.
     pub edition: ResultVersion,
-    /// Its content, unless that is known.
+    /// The group's matches. It is `None` if the coordinator already has this version.
     pub summary: Option<Summary>,
-    /// It is of one state of the group, in which no transaction was under way.
+    /// Whether the result reflects a single state of the group, in which no transaction had locked
+    /// keys of the index.
     pub is_settled: bool,
-    /// What the page shows of some hits, each with its key and version.
+    /// The documents of some hits: for each the key, its version, and the values that the page
+    /// shows.
     pub loaded: Vec<(Bytes, u64, Row)>,
 }
 
-/// The matches of a group.
+/// The matches of one group, reduced to what the coordinator needs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Summary {
-    /// Their number.
+    /// The number of matches. A search for the nearest neighbours does not count them.
     pub total: u64,
-    /// The best, or what the first steps of a pipeline have made of all.
+    /// The best matches, or what the first steps of an `FT.AGGREGATE` have made of all matches.
     pub hits: Vec<Hit>,
 }
 
-/// A document that matches.
+/// A document that matches the query.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Hit {
-    /// Its key.
     pub key: Bytes,
-    /// Its version, or 0 if nothing of it is loaded.
+    /// The version of the key, which a loaded document must have too. It is 0 if the search loads
+    /// no documents, so that a write which changes nothing else leaves the result as it is.
     pub version: u64,
     pub(crate) score: f64,
-    /// In a search for the nearest.
+    /// The distance from the query's vector, in a search for the nearest neighbours.
     pub(crate) distance: Option<f64>,
+    /// The values of the request's columns, such as the one to sort by.
     pub(crate) row: Row,
 }
 
 impl Hit {
-    /// Its bytes in memory, about.
+    /// The approximate bytes of the hit in memory.
     pub(crate) fn size(&self) -> usize {
         size_of::<Hit>() + self.key.len() + self.row.size()
     }

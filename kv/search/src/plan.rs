@@ -1,29 +1,36 @@
-//! Which postings propose the candidates of a query.
+//! The query planner, which selects the ranges of the inverted index that a search scans.
+//!
+//! A leader derives one [`Plan`] from the query, and `kv-machine` [chooses](Plan::choose) among its
+//! alternatives for each shard. Posting lists are never intersected. For an AND, only the operand
+//! with the fewest postings is scanned, and the whole query is checked on each candidate's entry.
 
 use crate::posting::{Range, TEXT};
 use crate::query::{Affix, Node, Query};
 use crate::request::Request;
 use std::collections::BTreeSet;
 
-/// Postings that are counted of each alternative, one limit after the other, until some have fewer.
+/// The limits up to which the postings of each alternative are counted. They are tried in turn
+/// until some alternative stays below one, so a rare term is found without counting the common
+/// ones.
 const LIMITS: [usize; 3] = [16, 256, 4096];
 
-/// Ranges of postings that have all matches of a query among them.
+/// Ranges of postings whose documents include all matches of a query.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// These.
+    /// A single range.
     Range(Range),
-    /// Those of all these plans together.
+    /// All of these plans have to be scanned.
     Union(Vec<Plan>),
-    /// Those of any one of these.
+    /// Scanning any one of these plans is enough.
     Choice(Vec<Plan>),
 }
 
-/// Counts the postings of a range, up to a limit.
+/// A callback that counts the postings in a range, up to a limit.
 type Count<'a, E> = dyn FnMut(&Range, usize) -> Result<usize, E> + 'a;
 
 impl Request {
-    /// `None`: all documents are candidates.
+    /// Returns the plan for the query, or `None` if postings cannot narrow it, so that all entries
+    /// have to be scanned.
     pub fn plan(&self) -> Option<Plan> {
         plan(&self.query.filter, &self.query)
     }
@@ -38,19 +45,20 @@ fn plan(node: &Node, query: &Query) -> Option<Plan> {
     Some(match node {
         Node::Not(_) | Node::Optional(_) | Node::Missing(_) | Node::Within(..) => return None,
         Node::Weighted(_, node) => plan(node, query)?,
-        Node::Or(all) => {
-            let each = all.iter().map(|node| plan(node, query));
+        Node::Or(children) => {
+            let each = children.iter().map(|node| plan(node, query));
             Plan::Union(each.collect::<Option<_>>()?)
         }
-        Node::And(all) => {
-            let each = Vec::from_iter(all.iter().filter_map(|node| plan(node, query)));
+        Node::And(children) => {
+            let each = Vec::from_iter(children.iter().filter_map(|node| plan(node, query)));
             Plan::Choice(Some(each).filter(|each| !each.is_empty())?)
         }
         Node::Word(_, forms, _) => {
             Plan::Union(forms.iter().map(|n| word(&query.words[*n])).collect())
         }
-        Node::Phrase(_, words, _) => Plan::Choice(words.iter().map(|own| word(own)).collect()),
-        // All postings of all text are many more than the entries.
+        Node::Phrase(_, words, _) => Plan::Choice(words.iter().map(|text| word(text)).collect()),
+        // A leading wildcard would need all postings of all text, which are many more than the
+        // entries.
         Node::Affix(
             _,
             Affix {
@@ -65,7 +73,7 @@ fn plan(node: &Node, query: &Query) -> Option<Plan> {
                 .map(|tag| Plan::Range(Range::between(slot, tag, tag)));
             Plan::Union(
                 exact
-                    .chain(affixes.iter().map(|own| like(slot, own)))
+                    .chain(affixes.iter().map(|affix| like(slot, affix)))
                     .collect(),
             )
         }
@@ -77,11 +85,11 @@ fn plan(node: &Node, query: &Query) -> Option<Plan> {
 }
 
 impl Plan {
-    /// The ranges that seem to have the fewest postings in a shard, with their wide ones if that
-    /// `has_wide` documents.
+    /// Returns the ranges that seem to have the fewest postings in a shard. If the shard `has_wide`
+    /// documents, the wide postings of the chosen slots are included.
     ///
     /// # Errors
-    /// That of `count`.
+    /// Passes on an error of `count`.
     pub fn choose<E>(&self, has_wide: bool, count: &mut Count<'_, E>) -> Result<Vec<Range>, E> {
         let mut chosen = Vec::new();
         self.collect(&mut chosen, count, &mut (4 * LIMITS[2]))?;
@@ -91,62 +99,64 @@ impl Plan {
         Ok(chosen)
     }
 
-    /// `left`: how many more postings and ranges may be counted.
+    /// Adds the cheapest ranges of this plan to `chosen`. `budget` limits the work of counting.
+    /// When it is used up, a choice that has no winner yet takes its first alternative.
     fn collect<E>(
         &self,
         chosen: &mut Vec<Range>,
         count: &mut Count<'_, E>,
-        left: &mut usize,
+        budget: &mut usize,
     ) -> Result<(), E> {
         match self {
             Plan::Range(range) => chosen.push(range.clone()),
-            Plan::Union(all) => {
-                (all.iter()).try_for_each(|own| own.collect(chosen, count, left))?
+            Plan::Union(plans) => {
+                (plans.iter()).try_for_each(|plan| plan.collect(chosen, count, budget))?
             }
-            Plan::Choice(all) => {
+            Plan::Choice(plans) => {
                 let mut best = None;
-                for mut limit in LIMITS.into_iter().filter(|_| all.len() > 1) {
-                    for own in all {
-                        if let Some(size) = own.size(limit, count, left)? {
-                            (best, limit) = (Some(own), size);
+                for mut limit in LIMITS.into_iter().filter(|_| plans.len() > 1) {
+                    for plan in plans {
+                        if let Some(size) = plan.size(limit, count, budget)? {
+                            (best, limit) = (Some(plan), size);
                         }
                     }
                     if best.is_some() {
                         break;
                     }
                 }
-                best.unwrap_or(&all[0]).collect(chosen, count, left)?;
+                best.unwrap_or(&plans[0]).collect(chosen, count, budget)?;
             }
         }
         Ok(())
     }
 
-    /// Number of its postings, if that is known to be below a limit.
+    /// Returns the number of the plan's postings, or `None` if it reaches `limit` or the `budget`
+    /// does not suffice to count them.
     fn size<E>(
         &self,
         limit: usize,
         count: &mut Count<'_, E>,
-        left: &mut usize,
+        budget: &mut usize,
     ) -> Result<Option<usize>, E> {
         let mut sum = 0;
         match self {
-            _ if limit == 0 || *left < limit => return Ok(None),
+            _ if limit == 0 || *budget < limit => return Ok(None),
             Plan::Range(range) => {
                 sum = count(range, limit)?;
-                *left = left.saturating_sub(sum + LIMITS[0]);
+                *budget = budget.saturating_sub(sum + LIMITS[0]);
             }
-            Plan::Union(all) => {
-                for own in all {
-                    match own.size(limit - sum, count, left)? {
+            Plan::Union(plans) => {
+                for plan in plans {
+                    match plan.size(limit - sum, count, budget)? {
                         Some(size) => sum += size,
                         None => return Ok(None),
                     }
                 }
             }
-            Plan::Choice(all) => {
+            Plan::Choice(plans) => {
                 sum = limit;
-                for own in all {
-                    sum = own.size(sum, count, left)?.unwrap_or(sum);
+                for plan in plans {
+                    sum = plan.size(sum, count, budget)?.unwrap_or(sum);
                 }
             }
         }

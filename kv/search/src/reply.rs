@@ -1,4 +1,5 @@
-//! The replies to searches, whose shapes differ between RESP2 and RESP3.
+//! Builds the reply to `FT.SEARCH` or `FT.AGGREGATE` at the coordinator, after the last search
+//! pass. RESP2 gets a flat array and RESP3 gets nested maps, as in Redis.
 
 use crate::columns::Source;
 use crate::document::{Row, Value, print};
@@ -18,18 +19,18 @@ pub(crate) fn map<'a>(pairs: impl IntoIterator<Item = (&'a str, Reply)>) -> Repl
 }
 
 impl ScatterGather {
-    /// The reply to a search that is over.
+    /// Builds the client's reply. Call it after [`ScatterGather::add_pass`] has returned `true`.
     pub fn reply(self, protocol: Protocol) -> Reply {
         reply(&self.request.clone(), self, protocol)
     }
 }
 
-fn reply(request: &Request, mut rounds: ScatterGather, protocol: Protocol) -> Reply {
-    let (mut total, mut results) = (rounds.total, Vec::new());
+fn reply(request: &Request, mut search: ScatterGather, protocol: Protocol) -> Reply {
+    let (mut total, mut results) = (search.total, Vec::new());
     match &request.output {
         Output::Page(page) => {
-            for hit in rounds.hits {
-                let loaded = rounds.loaded.remove(&hit.key).unwrap_or_default().1;
+            for hit in search.hits {
+                let loaded = search.loaded.remove(&hit.key).unwrap_or_default().1;
                 let mut parts = vec![("id", Reply::Bulk(hit.key.clone()))];
                 parts.extend((page.has_scores).then(|| ("score", Reply::Double(print(hit.score)))));
                 if !page.has_no_content() {
@@ -42,9 +43,11 @@ fn reply(request: &Request, mut rounds: ScatterGather, protocol: Protocol) -> Re
             }
         }
         Output::Rows(pipeline) => {
+            // The nearest neighbours are known only after the merge, so the leaders could not begin
+            // the pipeline on them.
             let hits = match request.query.nearest {
-                Some(_) => pipeline.begin(rounds.hits.iter()),
-                None => rounds.hits,
+                Some(_) => pipeline.begin(search.hits.iter()),
+                None => search.hits,
             };
             let rows = pipeline.finish(hits, &mut total).into_iter();
             results.extend(rows.map(|row| vec![("extra_attributes", row.reply())]));
@@ -68,26 +71,27 @@ fn reply(request: &Request, mut rounds: ScatterGather, protocol: Protocol) -> Re
     ])
 }
 
-/// The values of a result. As in Redis, those that it was found and sorted by come first.
+/// Returns the values that a result shows, from the columns of its hit and its `loaded` document.
+/// As in Redis, the values by which it was found and sorted come first.
 fn shown(request: &Request, page: &Page, hit: Hit, loaded: Row) -> Row {
     let mut row = Row::default();
     let Some(named) = &page.shown else {
         let first = hit.row.0.into_iter();
-        let own = |(name, value): (Bytes, Value)| {
+        let prefer_loaded = |(name, value): (Bytes, Value)| {
             let value = loaded.get(&name).cloned().unwrap_or(value);
             (name, value)
         };
-        let first = Row(first.map(own).collect());
+        let first = Row(first.map(prefer_loaded).collect());
         let rest = (loaded.0.into_iter()).filter(|(name, _)| first.get(name).is_none());
         return Row([first.0.clone(), rest.collect()].concat());
     };
-    let is_first = |name: &Bytes| request.columns.iter().any(|own| own.name == name);
+    let is_first = |name: &Bytes| request.columns.iter().any(|other| other.name == name);
     let (first, rest): (Vec<_>, _) = named.iter().partition(|column| is_first(&column.name));
     for column in first.into_iter().chain(rest) {
         let computed = request
             .columns
             .iter()
-            .find(|own| own.source == column.source);
+            .find(|other| other.source == column.source);
         let value = match (&column.source, computed) {
             (Source::Key, _) => Some(Value::Text(hit.key.clone())),
             (_, Some(computed)) => hit.row.get(&computed.name).cloned(),

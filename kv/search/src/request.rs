@@ -1,4 +1,7 @@
-//! What `FT.SEARCH` and `FT.AGGREGATE` ask for.
+//! Parses the arguments of `FT.SEARCH` and `FT.AGGREGATE` into a [`Request`].
+//!
+//! The coordinator parses them first, and then each leader parses the same arguments again. Other
+//! files add the methods that execute a request: see `plan.rs`, `judge.rs` and `matches.rs`.
 
 use crate::aggregate::Pipeline;
 use crate::arguments::Arguments;
@@ -14,39 +17,42 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Options of Redis that are refused by name.
+/// Options that Redis has and Holdfast does not. Their error says so, instead of calling them
+/// unknown.
 const ABSENT: &str = "ADDSCORES APPLY EXPANDER EXPLAINSCORE FILTER GEOFILTER HIGHLIGHT INFIELDS \
     INKEYS INORDER NOSTOPWORDS PAYLOAD SLOP SUMMARIZE WITHCURSOR WITHPAYLOADS WITHSCHEMA WITHSORTKEYS";
 
-/// A search, with its arguments.
+/// A parsed `FT.SEARCH` or `FT.AGGREGATE`.
 #[derive(Debug)]
 pub struct Request {
-    /// Its index.
+    /// The index that is searched.
     pub definition: Arc<Definition>,
-    /// How long it may take, if it says so.
+    /// The option `TIMEOUT`, if it was given. `TIMEOUT 0` becomes [`Duration::MAX`].
     pub timeout: Option<Duration>,
     pub(crate) query: Query,
-    /// The values that each match has.
+    /// The values that are computed for each match, such as distances and the value to sort by.
     pub(crate) columns: Vec<Column>,
     pub(crate) output: Output,
-    /// A path gives all that it matches, as an array.
+    /// Whether a JSON path yields an array of all that it matches, as from `DIALECT 3` on.
     pub(crate) lists: bool,
 }
 
+/// What is made of the matches: a page for `FT.SEARCH`, or rows for `FT.AGGREGATE`.
 #[derive(Debug)]
 pub(crate) enum Output {
     Page(Page),
     Rows(Pipeline),
 }
 
+/// The options of `FT.SEARCH` that select, sort and show the results.
 #[derive(Debug)]
 pub(crate) struct Page {
     pub(crate) offset: usize,
     pub(crate) count: usize,
-    /// The name of a column, and whether it descends.
+    /// The column of `SORTBY`, and whether the order is descending.
     pub(crate) order: Option<(Bytes, bool)>,
     pub(crate) has_scores: bool,
-    /// What is shown of each result. `None`: its columns, and its whole document.
+    /// The values that each result shows. `None` stands for its columns and its whole document.
     pub(crate) shown: Option<Vec<Column>>,
 }
 
@@ -93,7 +99,8 @@ impl Common {
 }
 
 impl Page {
-    /// False: the option is not one of its own.
+    /// Parses one option of `FT.SEARCH`. Returns `false`, and takes no arguments, if the option
+    /// does not belong to the page.
     fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> CommandResult<bool> {
         match option {
             "NOCONTENT" => self.shown = Some(Vec::new()),
@@ -118,10 +125,10 @@ impl Page {
 }
 
 impl Request {
-    /// Reads the arguments behind the name of the index. There is at least one.
+    /// Parses the arguments after the name of the index. The first of them is the query.
     ///
     /// # Errors
-    /// The reply that says what is wrong with them.
+    /// Returns the reply that says what is wrong with them.
     pub fn parse(
         definition: Arc<Definition>,
         command: Command,
@@ -143,17 +150,19 @@ impl Request {
             }),
         };
         while let Some(option) = args.keyword() {
-            let is_own = match &mut output {
+            let is_handled = match &mut output {
                 Output::Page(page) => page.set(&option, &mut args)?,
                 Output::Rows(pipeline) => pipeline.set(&option, &mut args)?,
             };
-            if !is_own {
+            if !is_handled {
                 common.set(&option, &mut args)?;
             }
         }
+        // The query comes first, but what it means depends on the options after it.
         let dialect = common.dialect.unwrap_or(1);
-        let how = (dialect, common.is_verbatim);
-        let query = query::parse(text, &definition, &common.parameters, how)?;
+        let is_verbatim = common.is_verbatim;
+        let query = query::parse(text, &definition, &common.parameters, dialect, is_verbatim)?;
+        // The distances become columns first, because other options may refer to them by name.
         let mut columns = Vec::new();
         for (number, probe) in query.probes.iter().enumerate() {
             let source = Source::Distance(number);
@@ -177,6 +186,7 @@ impl Request {
             columns,
             output,
         };
+        // Another scorer is refused only if the reply would depend on it.
         let is_bm25 = |name: &Bytes| matches!(&name.to_ascii_uppercase()[..], b"BM25" | b"BM25STD");
         match common.scorer {
             Some(name) if request.uses_scores() && !is_bm25(&name) => {
@@ -186,13 +196,14 @@ impl Request {
         }
     }
 
-    /// Whether its reply shows scores, or is sorted by them.
+    /// Whether the reply shows scores, or is sorted by them.
     fn uses_scores(&self) -> bool {
         matches!(&self.output, Output::Page(page)
             if page.count > 0 && (page.has_scores || self.is_by_score()))
     }
 
-    /// The words whose [`Counts`](crate::messages::Counts) it needs. None: it needs no scores.
+    /// The words whose [`Counts`](crate::messages::Counts) the search needs. There are none if it
+    /// needs no scores.
     pub fn scored_words(&self) -> &[Bytes] {
         match self.uses_scores() {
             true => &self.query.words,
@@ -206,7 +217,8 @@ impl Request {
             && matches!(&self.output, Output::Page(page) if page.order.is_none())
     }
 
-    /// How many of its best matches each group tells.
+    /// How many of its best matches each group reports. A single group may have all hits up to the
+    /// end of the page.
     pub(crate) fn told(&self) -> usize {
         self.query.nearest.unwrap_or(match &self.output {
             Output::Page(Page { count: 0, .. }) => 0,
@@ -215,14 +227,14 @@ impl Request {
         })
     }
 
-    /// Whether its reply has something of the documents on its page.
+    /// Whether the reply shows values that have to be read from the documents on the page.
     pub(crate) fn loads(&self) -> bool {
         let is_read = |column: &Column| matches!(column.source, Source::Path(_));
         matches!(&self.output, Output::Page(page)
-            if page.count > 0 && page.shown.as_ref().is_none_or(|all| all.iter().any(is_read)))
+            if page.count > 0 && page.shown.as_ref().is_none_or(|shown| shown.iter().any(is_read)))
     }
 
-    /// Number of the terms of its query.
+    /// The number of terms in the query, as a measure of the work for each candidate.
     pub fn terms(&self) -> usize {
         self.query.terms
     }
@@ -235,7 +247,7 @@ impl Request {
         }
     }
 
-    /// The fields of a hash that its reply needs.
+    /// The fields of a hash that the reply needs.
     pub fn wanted(&self) -> WantedFields {
         let named = match &self.output {
             Output::Page(Page { shown: None, .. }) => return WantedFields::All,
@@ -248,8 +260,8 @@ impl Request {
             _ => Some(None),
         });
         let paths: Option<Vec<_>> = paths.collect();
-        paths.map_or(WantedFields::All, |all| {
-            WantedFields::Indexed(all.into_iter().flatten().collect())
+        paths.map_or(WantedFields::All, |paths| {
+            WantedFields::Indexed(paths.into_iter().flatten().collect())
         })
     }
 }

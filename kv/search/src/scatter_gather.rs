@@ -1,8 +1,12 @@
-//! A search, as the server of its connection sees it: it asks all groups in *rounds*, until one
-//! brings no news.
+//! The coordinator's side of a search: scatter-gather, repeated until the result is stable.
 //!
-//! Each group's summary was then true from its former answer to this one. All those times contain
-//! the moment at which the last round began.
+//! In each *search pass*, the server of the client's connection sends [`ScatterGather::next_pass`]
+//! to all groups, and gives their results to [`ScatterGather::add_pass`]. The search ends with a
+//! pass in which every group reports the same [`ResultVersion`] as in the pass before.
+//!
+//! Each group's summary was then true from its previous answer until this one. All those intervals
+//! contain the moment at which the last pass began, so the merged result is a snapshot of that
+//! moment, although the search has taken no locks.
 
 use crate::document::Row;
 use crate::messages::{Command, Counts, Hit, PassResult, ResultVersion, SearchPass, Summary};
@@ -11,31 +15,37 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Rounds with news in which writers go on, and then those in which they wait. So it continues.
+/// After this many passes that writes have disturbed, the leaders begin to delay new writers.
 const FREE_ROUNDS: u32 = 3;
+/// Writers are delayed for this many disturbed passes. Then the cycle begins again.
 const HELD_ROUNDS: u32 = 5;
-/// Bytes of the keys whose documents one round asks for.
+/// The approximate limit on the bytes of the keys whose documents one pass asks for.
 const LOAD_BYTES: usize = 1 << 20;
 
-/// The state of a search between two rounds.
+/// The coordinator's state of a search between two passes.
 pub struct ScatterGather {
     pub(crate) request: Arc<Request>,
     next: SearchPass,
+    /// The summary of each group from the last pass.
     summaries: Vec<(ResultVersion, Summary)>,
-    /// The matches of all groups, and those on the page in their order.
+    /// The number of matches in all groups.
     pub(crate) total: u64,
+    /// The hits on the requested page in their order, or all input rows of a pipeline.
     pub(crate) hits: Vec<Hit>,
-    /// With the version that each is of.
+    /// The documents that have arrived, by key: the key's version, and the values to show.
     pub(crate) loaded: BTreeMap<Bytes, (u64, Row)>,
-    /// Rounds in which a write has mattered.
+    /// The number of passes in which a write may have changed some group's result. The first pass
+    /// counts too, because all its versions are new.
     noisy: u32,
 }
 
 impl ScatterGather {
-    /// Before the first. `id` is random.
+    /// Creates the state before the first pass. `request` was parsed from `command` and `args`, and
+    /// `id` has to be random.
     pub fn new(
         request: Arc<Request>,
-        (command, args): (Command, &[Bytes]),
+        command: Command,
+        args: &[Bytes],
         counts: Counts,
         id: u64,
     ) -> ScatterGather {
@@ -59,33 +69,36 @@ impl ScatterGather {
         }
     }
 
-    /// What all groups are asked in the next round.
+    /// The request that all groups get in the next pass.
     pub fn look(&self) -> &SearchPass {
         &self.next
     }
 
-    /// Takes in a round. `is_whole`: these answers speak for each shard once. Returns whether the
-    /// search is over.
-    pub fn take(&mut self, answers: Vec<PassResult>, mut is_whole: bool) -> bool {
+    /// Merges the results of a pass, and prepares the next one. `is_whole` says whether the results
+    /// cover each shard exactly once. Returns whether the search is over.
+    pub fn take(&mut self, results: Vec<PassResult>, mut is_whole: bool) -> bool {
         let mut before = std::mem::take(&mut self.summaries);
-        let is_known = |seen: &PassResult| before.iter().any(|(own, _)| *own == seen.edition);
+        let is_known = |result: &PassResult| before.iter().any(|(version, _)| *version == result.edition);
         let is_written =
-            |seen: &PassResult| before.iter().all(|of| of.0.written != seen.edition.written);
-        let (is_quiet, is_written) = (answers.iter().all(is_known), answers.iter().any(is_written));
-        // One group needs no second look at a moment that it has had by itself.
-        let is_moment = is_quiet || matches!(&answers[..], [only] if only.is_settled);
-        for seen in answers {
-            let known = before.iter().position(|(own, _)| *own == seen.edition);
-            match known.map(|at| before.swap_remove(at).1).or(seen.summary) {
-                Some(summary) => self.summaries.push((seen.edition, summary)),
+            |result: &PassResult| before.iter().all(|(version, _)| version.written != result.edition.written);
+        let (is_quiet, is_written) = (results.iter().all(is_known), results.iter().any(is_written));
+        // The results are a snapshot if no version has changed. A single group whose result is
+        // settled is a snapshot by itself, and needs no second pass.
+        let is_snapshot = is_quiet || matches!(&results[..], [only] if only.is_settled);
+        for result in results {
+            let known = before.iter().position(|(version, _)| *version == result.edition);
+            match known.map(|at| before.swap_remove(at).1).or(result.summary) {
+                Some(summary) => self.summaries.push((result.edition, summary)),
                 None => is_whole = false,
             }
-            let loaded = seen.loaded.into_iter();
+            let loaded = result.loaded.into_iter();
             (self.loaded).extend(loaded.map(|(key, version, row)| (key, (version, row))));
         }
-        self.next.known = self.summaries.iter().map(|(edition, _)| *edition).collect();
-        // Keys may expire all the time. After a round without writes, one that only confirms it
-        // shows that no write came between the moments at which the groups judged deadlines.
+        self.next.known = self.summaries.iter().map(|(version, _)| *version).collect();
+        // Keys may expire all the time, so a search that waited for a pass without expiry might
+        // never end. If only expiry has changed the results, the next pass does not apply it. That
+        // pass only confirms that no write came between the moments at which the groups checked
+        // deadlines.
         self.next.ages = !is_whole || is_quiet || is_written;
         self.noisy += u32::from(is_whole && is_written);
         self.next.holds = self.noisy % (FREE_ROUNDS + HELD_ROUNDS) >= FREE_ROUNDS;
@@ -93,11 +106,13 @@ impl ScatterGather {
             return false;
         }
         self.merge();
+        // Keep only the documents that are on the page and have the version of their hit. The next
+        // pass asks for the rest of the page.
         let (mut missing, mut bytes) = (Vec::new(), 0);
         let mut loaded = std::mem::take(&mut self.loaded);
         for hit in self.hits.iter().filter(|_| self.request.loads()) {
-            match loaded.remove(&hit.key).filter(|own| own.0 == hit.version) {
-                Some(own) => _ = self.loaded.insert(hit.key.clone(), own),
+            match loaded.remove(&hit.key).filter(|(version, _)| *version == hit.version) {
+                Some(document) => _ = self.loaded.insert(hit.key.clone(), document),
                 None if bytes < LOAD_BYTES => {
                     bytes += hit.key.len() + 4;
                     missing.push(hit.key.clone());
@@ -106,14 +121,15 @@ impl ScatterGather {
             }
         }
         self.next.load = missing;
-        is_moment && self.next.load.is_empty()
+        is_snapshot && self.next.load.is_empty()
     }
 
+    /// Merges the summaries of all groups into the total and the requested page.
     fn merge(&mut self) {
-        let (request, all) = (&self.request, self.summaries.iter().map(|(_, own)| own));
-        let mut hits = Vec::from_iter(all.clone().flat_map(|summary| &summary.hits));
+        let (request, summaries) = (&self.request, self.summaries.iter().map(|(_, summary)| summary));
+        let mut hits = Vec::from_iter(summaries.clone().flat_map(|summary| &summary.hits));
         hits.sort_by_cached_key(|hit| (request.rank(hit), &hit.key));
-        self.total = all.map(|summary| summary.total).sum();
+        self.total = summaries.map(|summary| summary.total).sum();
         if let Some(count) = request.query.nearest {
             hits.truncate(count);
             hits.sort_by_cached_key(|hit| request.rank_on_page(hit));
@@ -126,14 +142,14 @@ impl ScatterGather {
         self.hits = hits.into_iter().skip(offset).take(count).cloned().collect();
     }
 
-    /// Its bytes in memory, about.
+    /// The approximate bytes of the hits and documents in memory.
     pub fn size(&self) -> usize {
-        let told = self.summaries.iter().flat_map(|(_, summary)| &summary.hits);
-        let hits: usize = told.chain(&self.hits).map(Hit::size).sum();
-        hits + self.loaded.values().map(|own| own.1.size()).sum::<usize>()
+        let reported = self.summaries.iter().flat_map(|(_, summary)| &summary.hits);
+        let hits: usize = reported.chain(&self.hits).map(Hit::size).sum();
+        hits + self.loaded.values().map(|(_, row)| row.size()).sum::<usize>()
     }
 
-    /// The keys on the page of a search that is over, and the number of all matches.
+    /// Returns the keys on the page of a finished search, and the number of all matches.
     pub fn keys(self) -> (Vec<Bytes>, u64) {
         (
             self.hits.into_iter().map(|hit| hit.key).collect(),

@@ -1,4 +1,5 @@
-//! Searches over documents in memory, through all parts but the rows.
+//! Tests of whole searches over documents in memory. They cover everything from the parser to the
+//! reply, but no stored rows and no network.
 
 mod moments;
 
@@ -9,7 +10,7 @@ use kv_redis::{Now, Protocol};
 use std::convert::Infallible;
 use std::sync::Arc;
 
-/// Words between spaces. Within one, `·` is a space.
+/// Splits a line into arguments at its spaces. Within an argument, `·` stands for a space.
 fn args(line: &str) -> Vec<Bytes> {
     (line.split(' ').map(|word| word.replace('·', " ").into())).collect()
 }
@@ -18,12 +19,13 @@ fn index(line: &str) -> Arc<Definition> {
     Definition::parse(&args(line)).expect("valid").into()
 }
 
+/// Prints a reply on one line, with brackets around arrays and maps.
 fn said(reply: &Reply) -> String {
     let list =
-        |all: Vec<&Reply>| format!("({})", Vec::from_iter(all.into_iter().map(said)).join(" "));
+        |items: Vec<&Reply>| format!("({})", Vec::from_iter(items.into_iter().map(said)).join(" "));
     match reply {
-        Reply::Array(all) => list(all.iter().collect()),
-        Reply::Map(all) => list(all.iter().flat_map(|(name, value)| [name, value]).collect()),
+        Reply::Array(items) => list(items.iter().collect()),
+        Reply::Map(items) => list(items.iter().flat_map(|(name, value)| [name, value]).collect()),
         Reply::Bulk(text) => String::from_utf8_lossy(text).into(),
         Reply::Simple(text) | Reply::Error(text) | Reply::Double(text) => text.clone(),
         Reply::Integer(number) => number.to_string(),
@@ -47,7 +49,8 @@ const DOCUMENTS: [(&str, &str); 5] = [
     ("e", r#"{"w":"dog","n":"no number"}"#),
 ];
 
-/// The reply of two groups. It also checks that postings propose every match.
+/// Searches [`DOCUMENTS`], split over two groups, and prints the reply. It also checks that the
+/// postings propose every match.
 fn search(command: Command, line: &str) -> String {
     let (definition, args) = (index(SCHEMA), args(line));
     let request = match Request::parse(definition.clone(), command, &args) {
@@ -69,10 +72,10 @@ fn search(command: Command, line: &str) -> String {
             with_word,
         });
     }
-    let seen = |(written, own): (u64, &[(&[u8], Document)])| {
+    let pass_result = |(written, in_group): (u64, &[(&[u8], Document)])| {
         let (mut matches, mut loaded) =
             (Matches::new(request.clone(), Now::default(), 1), Vec::new());
-        for (key, document) in own {
+        for (key, document) in in_group {
             let entry = definition.entry(document).unwrap_or_default();
             if let Ok(Verdict::Hit(hit)) =
                 request.judge(key, 1, Entry(&entry), Some(document), &counts)
@@ -85,26 +88,27 @@ fn search(command: Command, line: &str) -> String {
                 matches.put(key, Some((hit, None)));
             }
         }
-        let (edition, summary) = (ResultVersion { written, aged: 0 }, Some(matches.summary()));
+        let (version, summary) = (ResultVersion { written, aged: 0 }, Some(matches.summary()));
         PassResult {
-            edition,
+            edition: version,
             summary,
             is_settled: true,
             loaded,
         }
     };
-    let mut rounds = ScatterGather::new(request.clone(), (command, &args), counts.clone(), 0);
-    let answers = Vec::from_iter((0..).zip(documents.chunks(3)).map(seen));
-    assert!(!rounds.take(answers.clone(), true) && rounds.take(answers, true));
-    said(&rounds.reply(Protocol::V2))
+    let mut search = ScatterGather::new(request.clone(), command, &args, counts.clone(), 0);
+    let answers = Vec::from_iter((0..).zip(documents.chunks(3)).map(pass_result));
+    assert!(!search.take(answers.clone(), true) && search.take(answers, true));
+    said(&search.reply(Protocol::V2))
 }
 
+/// Whether the plan of a request leads to one of these postings.
 fn is_proposed(request: &Request, postings: &[Vec<u8>]) -> bool {
     let within = |range: &posting::Range| {
-        let own = postings
+        let in_range = postings
             .iter()
-            .filter(|own| (&range.0..&range.1).contains(own));
-        own.count()
+            .filter(|key| (&range.0..&range.1).contains(key));
+        in_range.count()
     };
     request.plan().is_none_or(|plan| {
         let Ok(ranges) = plan.choose(true, &mut |range, _| Ok::<_, Infallible>(within(range)));
@@ -144,10 +148,10 @@ fn queries_match_as_in_redis() {
         ("-@n:[0]=>[KNN·1·@v·$v]", "b"),
     ] {
         let line = format!("{query} NOCONTENT DIALECT 2 PARAMS 4 tag X·Y v AAAA");
-        let found = search(Command::Search, &line);
-        let mut found = Vec::from_iter(found.trim_matches(['(', ')']).split(' ').skip(1));
-        found.sort_unstable();
-        assert_eq!(found.join(" "), keys, "{query}");
+        let matched = search(Command::Search, &line);
+        let mut matched = Vec::from_iter(matched.trim_matches(['(', ')']).split(' ').skip(1));
+        matched.sort_unstable();
+        assert_eq!(matched.join(" "), keys, "{query}");
     }
 }
 
@@ -158,13 +162,13 @@ fn the_first_dialect_binds_otherwise() {
         ("-cat·dog", "(2 a d)", "(1 a)"),
         ("@u:running·cat", "(0)", "(1 b)"),
     ] {
-        let found = |dialect| {
+        let reply = |dialect| {
             search(
                 Command::Search,
                 &format!("{query} NOCONTENT DIALECT {dialect}"),
             )
         };
-        assert_eq!([found(1), found(2)], [first, second], "{query}");
+        assert_eq!([reply(1), reply(2)], [first, second], "{query}");
     }
 }
 
@@ -256,16 +260,16 @@ fn what_is_lacking_is_refused_by_name_and_so_are_excesses() {
     }
 }
 
-/// Rows and logs contain all of this. A change needs a new version of definitions.
+/// Rows and logs contain these bytes. Changing them needs a new version of definitions.
 #[test]
 fn definitions_entries_and_postings_keep_their_bytes() {
-    let (definition, mut all) = (index(SCHEMA), Vec::new());
+    let (definition, mut stored) = (index(SCHEMA), Vec::new());
     let language = r#"{"w":"Straße İSTANBUL ǅ generously skies e\\-mail snake_case 3.14 中文"}"#;
     for (key, text) in DOCUMENTS[..4].iter().chain(&[("l", language)]) {
         let entry = definition
             .entry(&Document::Json((*text).into()))
             .expect("sound");
-        all.extend(
+        stored.extend(
             [
                 entry.to_vec(),
                 Entry(&entry).postings(key.as_bytes()).concat(),
@@ -273,9 +277,9 @@ fn definitions_entries_and_postings_keep_their_bytes() {
             .concat(),
         );
     }
-    let letters = String::from_iter((char::MIN..=char::MAX).filter(|own| !own.is_ascii()));
+    let letters = String::from_iter((char::MIN..=char::MAX).filter(|letter| !letter.is_ascii()));
     let folded = text::folded(letters.as_bytes());
-    let hashes = [&definition.to_bytes()[..], &all, &folded].map(Definition::id);
+    let hashes = [&definition.to_bytes()[..], &stored, &folded].map(Definition::id);
     assert_eq!(
         hashes,
         [
@@ -293,7 +297,7 @@ fn a_document_with_too_many_words_has_few_postings_and_is_still_proposed() {
     let document = Document::Hash(vec![("w".into(), words.into()), ("t".into(), "a".into())]);
     let postings = Entry(&definition.entry(&document).expect("sound")).postings(b"k");
     assert_eq!(
-        Vec::from_iter(postings.iter().map(|own| posting::is_wide(own))),
+        Vec::from_iter(postings.iter().map(|key| posting::is_wide(key))),
         [false, true]
     );
     let request = Request::parse(definition, Command::Search, &args("w777")).expect("valid");
@@ -302,10 +306,10 @@ fn a_document_with_too_many_words_has_few_postings_and_is_still_proposed() {
 
 #[test]
 fn scores_come_only_from_bm25() {
-    let found = |options| search(Command::Search, &format!("cat NOCONTENT {options}"));
-    assert_eq!(found("SCORER bm25std"), found("VERBATIM"));
-    assert_eq!(found("SCORER TFIDF"), "ERR SCORER TFIDF is not supported");
-    assert_eq!(found("SCORER TFIDF SORTBY n"), found("SORTBY n"));
+    let reply = |options| search(Command::Search, &format!("cat NOCONTENT {options}"));
+    assert_eq!(reply("SCORER bm25std"), reply("VERBATIM"));
+    assert_eq!(reply("SCORER TFIDF"), "ERR SCORER TFIDF is not supported");
+    assert_eq!(reply("SCORER TFIDF SORTBY n"), reply("SORTBY n"));
 }
 
 #[test]

@@ -1,16 +1,17 @@
-//! How text becomes words. Entries depend on it, so its libraries have exact versions.
+//! Text analysis: tokenizing, case folding, stop words and English stemming, for both documents and
+//! queries. Stored entries depend on the results, so the libraries are pinned to exact versions.
 
 use crate::{CommandResult, shown, unsupported};
 use rust_stemmers::{Algorithm, Stemmer};
 
-/// Marks a stem among words, which have no control characters.
+/// The byte before a stem. It tells stems from words, which have no control characters.
 pub(crate) const STEM: u8 = 1;
-/// Shorter words are indexed without a stem, bytes.
+/// Words with fewer bytes than this are indexed without a stem.
 pub(crate) const SHORTEST_STEMMED: usize = 4;
-/// So are longer ones, which are no language.
+/// Words with more bytes than this are not natural language, and count as their own stems.
 const LONGEST_STEMMED: usize = 64;
 
-/// In their order.
+/// The default stop words, sorted for binary search.
 const STOPWORDS: [&str; 33] = [
     "a", "an", "and", "are", "as", "at", "be", "but", "by", "for", "if", "in", "into", "is", "it",
     "no", "not", "of", "on", "or", "such", "that", "the", "their", "then", "there", "these",
@@ -18,7 +19,7 @@ const STOPWORDS: [&str; 33] = [
 ];
 
 pub(crate) fn is_stopword(word: &[u8]) -> bool {
-    (STOPWORDS.binary_search_by(|own| own.as_bytes().cmp(word))).is_ok()
+    (STOPWORDS.binary_search_by(|stopword| stopword.as_bytes().cmp(word))).is_ok()
 }
 
 pub(crate) fn check_language(name: &[u8]) -> CommandResult<()> {
@@ -28,7 +29,7 @@ pub(crate) fn check_language(name: &[u8]) -> CommandResult<()> {
     }
 }
 
-/// Without the differences of case. Bytes that are no UTF-8 stay.
+/// Applies Unicode case folding. Bytes that are not UTF-8 stay as they are.
 pub(crate) fn folded(text: &[u8]) -> Vec<u8> {
     if text.is_ascii() {
         return text.to_ascii_lowercase();
@@ -47,7 +48,7 @@ fn separates(byte: u8) -> bool {
     byte.is_ascii_whitespace() || byte.is_ascii_punctuation() && !b"_\\".contains(&byte)
 }
 
-/// The words of a text, folded.
+/// Splits a text into its case-folded words.
 pub(crate) fn words(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let mut bytes = text.iter().copied();
     std::iter::from_fn(move || {
@@ -64,7 +65,7 @@ pub(crate) fn words(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
-/// The stem of a word, behind [`STEM`].
+/// Returns the stem of a word, after the byte [`STEM`].
 pub(crate) fn stem(word: &[u8]) -> Vec<u8> {
     let text = str::from_utf8(word).ok();
     let text = text.filter(|text| text.len() <= LONGEST_STEMMED);
@@ -76,8 +77,9 @@ pub(crate) fn stem(word: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-/// The tags in a value, without the white space around each.
+/// Splits a value into its tags, without the white space around each. Without a separator, the
+/// whole value is one tag.
 pub(crate) fn tags(text: &[u8], separator: Option<u8>) -> impl Iterator<Item = &[u8]> {
-    let all = text.split(move |byte| Some(*byte) == separator);
-    all.map(move |tag| separator.map_or(tag, |_| tag.trim_ascii()))
+    let tags = text.split(move |byte| Some(*byte) == separator);
+    tags.map(move |tag| separator.map_or(tag, |_| tag.trim_ascii()))
 }

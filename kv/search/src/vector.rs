@@ -1,23 +1,27 @@
-//! Vectors, and their exact distances.
+//! Vector fields: their options in `FT.CREATE`, their encoding, and the distances between vectors.
+//!
+//! Nearest neighbours are exact. There is no approximate index such as an HNSW graph: a search
+//! computes the distance of every document that passes its filter.
 
 use crate::arguments::Arguments;
 use crate::{CommandResult, fail, unsupported};
 use serde::{Deserialize, Serialize};
 
-/// Most numbers of a vector.
 const MAX_DIMENSIONS: usize = 32 << 10;
-/// Sums that are kept side by side. The compiler makes vector instructions of them, and every
-/// processor gets the same bits.
+/// The number of partial sums in a distance. The compiler turns them into SIMD instructions. The
+/// order of the additions is fixed, so every processor gets the same bits, and all groups rank
+/// alike.
 const LANES: usize = 16;
 
-/// The vectors of a field. Each is its numbers, with the lowest byte first.
+/// The vector space of a field. A vector is encoded as its numbers, each in little-endian order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Space {
     pub(crate) dimensions: usize,
-    /// `FLOAT64`, and not `FLOAT32`.
+    /// Whether the numbers are `FLOAT64` rather than `FLOAT32`.
     pub(crate) is_double: bool,
     pub(crate) metric: Metric,
-    /// `M` and `EF_CONSTRUCTION` of `HNSW`. They are only reported.
+    /// The options `M` and `EF_CONSTRUCTION` of `HNSW`, or `None` for `FLAT`. Only `FT.INFO` uses
+    /// them.
     pub(crate) graph: Option<[usize; 2]>,
 }
 
@@ -30,7 +34,7 @@ pub(crate) enum Metric {
     Ip,
 }
 
-/// The sum of a term for each pair of numbers in two vectors.
+/// Sums `$term` over the pairs of corresponding numbers in two encoded vectors.
 macro_rules! sum {
     ($float:ty, $one:expr, $other:expr, $term:expr) => {{
         const WIDTH: usize = size_of::<$float>();
@@ -52,7 +56,7 @@ macro_rules! sum {
 }
 
 impl Space {
-    /// Reads the arguments behind `VECTOR`.
+    /// Parses the arguments after `VECTOR`.
     pub(crate) fn parse(args: &mut Arguments<'_>) -> CommandResult<Space> {
         let mut graph = match args.keyword().as_deref() {
             Some("FLAT") => None,
@@ -75,6 +79,7 @@ impl Space {
                 }
                 ("M", Some([links, _])) => *links = args.count(&option)?,
                 ("EF_CONSTRUCTION", Some([_, breadth])) => *breadth = args.count(&option)?,
+                // These options tune data structures of Redis, and have no effect here.
                 ("INITIAL_CAP" | "BLOCK_SIZE", _) | ("EF_RUNTIME" | "EPSILON", Some(_)) => {
                     args.number(&option)?;
                 }
@@ -94,12 +99,12 @@ impl Space {
         }
     }
 
-    /// Bytes of one vector.
+    /// The bytes of one encoded vector.
     pub(crate) fn bytes(&self) -> usize {
         (self.dimensions).saturating_mul(if self.is_double { 8 } else { 4 })
     }
 
-    /// Appends a number to a vector.
+    /// Appends a number to an encoded vector.
     pub(crate) fn push(&self, vector: &mut Vec<u8>, number: f64) {
         match self.is_double {
             true => vector.extend(number.to_le_bytes()),
@@ -107,7 +112,8 @@ impl Space {
         }
     }
 
-    /// A vector as it is compared: for the cosine, with a length of 1.
+    /// Checks the size of a vector, and returns it in the form in which it is compared. For the
+    /// cosine it is scaled to length 1, so that an inner product gives the distance.
     pub(crate) fn prepare(&self, vector: &[u8]) -> Result<Vec<u8>, String> {
         if vector.len() != self.bytes() {
             let (has, needs) = (vector.len(), self.bytes());
@@ -129,13 +135,13 @@ impl Space {
         Ok(scaled)
     }
 
-    /// That of two prepared vectors. It is no number if one has no direction.
-    pub(crate) fn distance(&self, one: &[u8], other: &[u8]) -> f64 {
+    /// The distance between two prepared vectors. The cosine distance from a zero vector is NaN.
+    pub(crate) fn distance(&self, left: &[u8], right: &[u8]) -> f64 {
         match (self.metric, self.is_double) {
-            (Metric::L2, false) => sum!(f32, one, other, |a: f32, b: f32| (a - b) * (a - b)),
-            (Metric::L2, true) => sum!(f64, one, other, |a: f64, b: f64| (a - b) * (a - b)),
-            (_, false) => (1.0 - sum!(f32, one, other, |a: f32, b: f32| a * b) as f32).into(),
-            (_, true) => 1.0 - sum!(f64, one, other, |a: f64, b: f64| a * b),
+            (Metric::L2, false) => sum!(f32, left, right, |a: f32, b: f32| (a - b) * (a - b)),
+            (Metric::L2, true) => sum!(f64, left, right, |a: f64, b: f64| (a - b) * (a - b)),
+            (_, false) => (1.0 - sum!(f32, left, right, |a: f32, b: f32| a * b) as f32).into(),
+            (_, true) => 1.0 - sum!(f64, left, right, |a: f64, b: f64| a * b),
         }
     }
 }

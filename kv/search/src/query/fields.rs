@@ -1,4 +1,6 @@
-//! What a query asks of tags, numbers and vectors.
+//! The part of the query parser that reads conditions on tag, numeric and vector fields:
+//! `@f:{a | b}`, `@f:[1 5]`, `@f > 1`, `ismissing(@f)`, `VECTOR_RANGE` and `KNN`. The rest is in
+//! `parser.rs`.
 
 use super::lexer::{Token, find, unescaped};
 use super::parser::Parser;
@@ -9,9 +11,9 @@ use crate::{CommandResult, MAX_RESULTS, arguments, fail, shown, unsupported};
 use kv_redis::double;
 use std::ops::RangeInclusive;
 
-/// Most vectors of a query.
+/// The most vectors in a query.
 const MAX_PROBES: usize = 64;
-/// They say how Redis goes through its graph.
+/// Options of `KNN` that tune the approximate search of Redis. They are accepted and ignored.
 const HINTS: [&str; 5] = [
     "ef_runtime",
     "epsilon",
@@ -31,24 +33,43 @@ impl Type {
     }
 }
 
-/// The numbers from one to another. Each comes with whether it is left out.
-fn between((low, above): (f64, bool), (high, below): (f64, bool)) -> RangeInclusive<u64> {
-    ordered(low) + u64::from(above)..=ordered(high) - u64::from(below)
+/// One end of a numeric range.
+#[derive(Clone, Copy)]
+struct Bound {
+    number: f64,
+    is_excluded: bool,
+}
+
+impl Bound {
+    fn new(number: f64, is_excluded: bool) -> Bound {
+        Bound {
+            number,
+            is_excluded,
+        }
+    }
+}
+
+/// The numbers from `low` to `high`, as a range of [`ordered`] numbers.
+fn between(low: Bound, high: Bound) -> RangeInclusive<u64> {
+    let first = ordered(low.number) + u64::from(low.is_excluded);
+    let last = ordered(high.number) - u64::from(high.is_excluded);
+    first..=last
 }
 
 impl Parser<'_> {
-    /// The number of a field with this type. In dialect 1, any other matches nothing.
-    pub(super) fn field(&self, name: &[u8], holds: &str) -> CommandResult<Option<usize>> {
+    /// Returns the number of the field with this name and type. If there is no such field, dialect
+    /// 1 gets `None`, which matches nothing, and the later dialects get an error.
+    pub(super) fn field(&self, name: &[u8], type_name: &str) -> CommandResult<Option<usize>> {
         let (definition, name) = (self.of.definition, unescaped(name));
         match definition.named(&name) {
-            Some(number) if definition.fields[number].holds.name() == holds => Ok(Some(number)),
+            Some(number) if definition.fields[number].holds.name() == type_name => Ok(Some(number)),
             _ if self.of.dialect == 1 => Ok(None),
-            Some(_) => fail(format_args!("`{}` is no {holds} field", shown(&name))),
+            Some(_) => fail(format_args!("`{}` is no {type_name} field", shown(&name))),
             None => fail(format_args!("Unknown field `{}`", shown(&name))),
         }
     }
 
-    /// Behind `ismissing(`.
+    /// Parses what follows `ismissing(`.
     pub(super) fn missing(&mut self) -> CommandResult<Node> {
         let Token::Field(name) = self.lexer.next() else {
             return self.syntax_error();
@@ -66,7 +87,8 @@ impl Parser<'_> {
         }
     }
 
-    /// Behind `{`. Punctuation in a tag needs no backslash here, though it does in Redis.
+    /// Parses what follows `@name:{`. Punctuation in a tag needs no backslash here, though it does
+    /// in Redis.
     pub(super) fn tags(&mut self, name: &[u8]) -> CommandResult<Node> {
         let number = self.field(name, "TAG")?;
         let field = number.map(|number| &self.of.definition.fields[number]);
@@ -92,7 +114,8 @@ impl Parser<'_> {
         Ok(number.map_or(Node::NOTHING, |number| Node::Tags(number, exact, affixes)))
     }
 
-    /// One tag, and whether it has a star before it and behind it.
+    /// Parses one tag. The flags say whether it has a star before it, and whether it has one after
+    /// it.
     fn tag(&mut self) -> CommandResult<(Vec<u8>, [bool; 2])> {
         self.lexer.skip_space();
         let rest = self.lexer.rest();
@@ -131,20 +154,21 @@ impl Parser<'_> {
         }
     }
 
-    /// A number, and whether it is left out.
-    fn bound(&mut self) -> CommandResult<(f64, bool)> {
+    /// Parses one end of a numeric range. A `(` excludes the number, and may be part of a
+    /// parameter.
+    fn bound(&mut self) -> CommandResult<Bound> {
         if let Token::Parameter(name) = self.lexer.peek()
             && let [b'(', text @ ..] = &self.parameter(name)?[..]
             && let Some(number) = double::parse(text)
         {
             self.lexer.next();
-            return Ok((number, true));
+            return Ok(Bound::new(number, true));
         }
-        let is_left_out = self.lexer.takes(&Token::Mark(b'('));
-        Ok((self.number()?, is_left_out))
+        let is_excluded = self.lexer.takes(&Token::Mark(b'('));
+        Ok(Bound::new(self.number()?, is_excluded))
     }
 
-    /// Behind `[`.
+    /// Parses what follows `@name:[`, which is a numeric range or a `VECTOR_RANGE`.
     pub(super) fn range(&mut self, name: &[u8]) -> CommandResult<Node> {
         if self.takes_word("VECTOR_RANGE") {
             let radius = self.number()?;
@@ -156,7 +180,7 @@ impl Parser<'_> {
             };
         }
         let (field, low) = (self.field(name, "NUMERIC")?, self.bound()?);
-        let is_alone = self.lexer.peek() == Token::Mark(b']') && !low.1 && self.of.dialect > 1;
+        let is_alone = self.lexer.peek() == Token::Mark(b']') && !low.is_excluded && self.of.dialect > 1;
         let high = if is_alone { low } else { self.bound()? };
         self.expect(&Token::Mark(b']'))?;
         Ok(field.map_or(Node::NOTHING, |field| {
@@ -164,21 +188,20 @@ impl Parser<'_> {
         }))
     }
 
-    /// What follows a field as in `@price <= 5`, if that does.
+    /// Parses what follows the field in a comparison such as `@price <= 5`. Returns `None` if no
+    /// comparison operator follows.
     pub(super) fn comparison(&mut self, name: &[u8]) -> CommandResult<Option<Node>> {
         self.lexer.skip_space();
         let mut signs = ["==", "!=", ">=", "<=", ">", "<"].into_iter();
         let Some(sign) = signs.find(|sign| self.lexer.takes_text(sign.as_bytes())) else {
             return Ok(None);
         };
-        let (field, own) = (
-            self.field(name, "NUMERIC")?,
-            (self.number()?, sign.len() == 1),
-        );
+        let field = self.field(name, "NUMERIC")?;
+        let bound = Bound::new(self.number()?, sign.len() == 1);
         let range = match sign {
-            ">" | ">=" => between(own, (f64::INFINITY, false)),
-            "<" | "<=" => between((f64::NEG_INFINITY, false), own),
-            _ => between(own, own),
+            ">" | ">=" => between(bound, Bound::new(f64::INFINITY, false)),
+            "<" | "<=" => between(Bound::new(f64::NEG_INFINITY, false), bound),
+            _ => between(bound, bound),
         };
         let node = field.map_or(Node::NOTHING, |field| Node::Range(field, range));
         Ok(Some(match sign {
@@ -189,18 +212,19 @@ impl Parser<'_> {
 
     fn takes_word(&mut self, word: &str) -> bool {
         let next = self.lexer.peek();
-        matches!(next, Token::Word(own) if own.eq_ignore_ascii_case(word.as_bytes()))
+        matches!(next, Token::Word(text) if text.eq_ignore_ascii_case(word.as_bytes()))
             && self.lexer.takes(&next)
     }
 
-    /// Reads the parameter with a vector, and returns the number of its probe.
+    /// Parses the parameter that has a vector for the field `name`, and returns the number of the
+    /// new probe.
     fn probe(&mut self, name: &[u8]) -> CommandResult<usize> {
         let Token::Parameter(parameter) = self.lexer.next() else {
             return self.syntax_error();
         };
         let (vector, field) = (self.parameter(parameter)?, self.field(name, "VECTOR")?);
-        let holds = field.map(|field| &self.of.definition.fields[field].holds);
-        let (Some(field), Some(Type::Vector(space))) = (field, holds) else {
+        let field_type = field.map(|field| &self.of.definition.fields[field].holds);
+        let (Some(field), Some(Type::Vector(space))) = (field, field_type) else {
             return self.syntax_error();
         };
         if self.probes.len() == MAX_PROBES {
@@ -215,7 +239,7 @@ impl Parser<'_> {
         Ok(self.probes.len() - 1)
     }
 
-    /// Behind the last `=>`. Returns how many are asked for.
+    /// Parses the `KNN` clause after the last `=>`, and returns how many neighbours it asks for.
     pub(super) fn nearest(&mut self) -> CommandResult<usize> {
         if !self.lexer.takes(&Token::Mark(b'[')) || !self.takes_word("KNN") {
             return self.syntax_error();

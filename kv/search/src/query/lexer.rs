@@ -1,20 +1,24 @@
-//! Cuts a query into tokens. Punctuation without a meaning separates them, as white space does.
+//! Splits the text of a query into tokens for the parser. Punctuation that has no meaning separates
+//! tokens, as white space does.
 
+/// A token of a query. Its text still has the backslashes of escapes: see [`unescaped`].
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token<'a> {
-    /// With its backslashes, as are the next ones.
     Word(&'a [u8]),
     /// A word that is a number.
     Number(&'a [u8]),
-    /// What is between two quotation marks.
+    /// The text between two quotation marks.
     Quoted(&'a [u8]),
-    /// Behind `@`.
+    /// The name after `@`.
     Field(&'a [u8]),
-    /// Behind `$`.
+    /// The name after `$`.
     Parameter(&'a [u8]),
-    /// One of the former with a star before it, or behind it.
+    /// A word, number, quoted text or parameter with a wildcard. The flags say whether there is a
+    /// star before it, and whether there is one after it.
     Starred(Box<Token<'a>>, [bool; 2]),
+    /// `=>`.
     Arrow,
+    /// A punctuation character that has a meaning.
     Mark(u8),
     End,
 }
@@ -22,6 +26,7 @@ pub(super) enum Token<'a> {
 #[derive(Clone)]
 pub(super) struct Lexer<'a> {
     pub(super) text: &'a [u8],
+    /// The offset in `text` of the next byte to read.
     pub(super) at: usize,
 }
 
@@ -29,6 +34,7 @@ fn is_in_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii()
 }
 
+/// The length of the word at the start of `text`, or 0 if there is none.
 fn word_len(text: &[u8]) -> usize {
     let mut len = 0;
     loop {
@@ -40,6 +46,7 @@ fn word_len(text: &[u8]) -> usize {
     }
 }
 
+/// The length of the number at the start of `text`, or 0 if there is none.
 fn number_len(text: &[u8]) -> usize {
     let digits = |from: usize| {
         let rest = text.iter().skip(from);
@@ -62,7 +69,7 @@ fn number_len(text: &[u8]) -> usize {
     len
 }
 
-/// The place of the first of these bytes that has no backslash before it.
+/// Returns the offset of the first unescaped byte of `text` that is one of `any`.
 pub(super) fn find(text: &[u8], any: &[u8]) -> Option<usize> {
     let mut at = 0;
     while !any.contains(text.get(at)?) {
@@ -71,6 +78,7 @@ pub(super) fn find(text: &[u8], any: &[u8]) -> Option<usize> {
     Some(at)
 }
 
+/// Removes each backslash that escapes an ASCII character other than a letter or a digit.
 pub(super) fn unescaped(text: &[u8]) -> Vec<u8> {
     let (mut plain, mut bytes) = (Vec::with_capacity(text.len()), text.iter().peekable());
     while let Some(byte) = bytes.next() {
@@ -90,7 +98,7 @@ impl<'a> Lexer<'a> {
         self.at = self.text.len() - self.rest().trim_ascii_start().len();
     }
 
-    /// Takes these bytes if they come next.
+    /// Takes these bytes if they come next, and returns whether they did.
     pub(super) fn takes_text(&mut self, text: &[u8]) -> bool {
         let is_next = self.rest().starts_with(text);
         self.at += if is_next { text.len() } else { 0 };
@@ -101,7 +109,7 @@ impl<'a> Lexer<'a> {
         self.clone().next()
     }
 
-    /// Takes this token if it comes next.
+    /// Takes this token if it comes next, and returns whether it did.
     pub(super) fn takes(&mut self, token: &Token<'_>) -> bool {
         let mut ahead = self.clone();
         let is_next = ahead.next() == *token;
@@ -135,18 +143,19 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// A token that may have stars around it, if one begins here.
+    /// Takes a word, number, quoted text or parameter, if one begins here. Only these tokens may
+    /// have stars around them.
     fn text_token(&mut self) -> Option<Token<'a>> {
         let rest = self.rest();
         let (len, token) = match rest {
-            [b'"', behind @ ..] => {
-                let len = find(behind, b"\"")?;
-                (len + 2, Token::Quoted(&behind[..len]))
+            [b'"', after @ ..] => {
+                let len = find(after, b"\"")?;
+                (len + 2, Token::Quoted(&after[..len]))
             }
             [b'\'', b'\'', ..] => (2, Token::Quoted(&[])),
-            [b'$', behind @ ..] => {
-                let len = Some(word_len(behind)).filter(|len| *len > 0)?;
-                (len + 1, Token::Parameter(&behind[..len]))
+            [b'$', after @ ..] => {
+                let len = Some(word_len(after)).filter(|len| *len > 0)?;
+                (len + 1, Token::Parameter(&after[..len]))
             }
             _ => match (word_len(rest), number_len(rest)) {
                 (0, 0) => return None,

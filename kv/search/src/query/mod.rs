@@ -1,4 +1,8 @@
-//! A query, with its fields and parameters resolved.
+//! The syntax tree of a query, such as `@genre:{fiction} -dragon`, with its field names and
+//! parameters resolved.
+//!
+//! The tree is part of a [`Request`](crate::Request). `plan.rs` derives from it which postings to
+//! scan, and `judge.rs` evaluates it on the entry of each candidate.
 
 mod fields;
 mod lexer;
@@ -12,59 +16,67 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub(crate) struct Query {
+    /// The condition that a document has to satisfy.
     pub(crate) filter: Node,
-    /// Of the documents that pass it, so many with the least distance from the last probe.
+    /// The k of a `KNN` clause: of the documents that pass the filter, only the k nearest to the
+    /// last probe match.
     pub(crate) nearest: Option<usize>,
     pub(crate) probes: Vec<Probe>,
-    /// The words and stems that have a score.
+    /// The words and stems that contribute to scores.
     pub(crate) words: Vec<Bytes>,
-    /// Number of its words, tags, ranges and operators.
+    /// The number of words, tags, ranges and operators in the query.
     pub(crate) terms: usize,
 }
 
-/// A vector of the query.
+/// A query vector, from a `KNN` or `VECTOR_RANGE` clause.
 #[derive(Debug)]
 pub(crate) struct Probe {
+    /// The number of the vector field that the probe is compared with.
     pub(crate) field: usize,
     pub(crate) vector: Vec<u8>,
-    /// What results call their distance from it.
+    /// The name under which results show their distance from the probe, if they do.
     pub(crate) name: Option<Bytes>,
 }
 
-/// The numbers of some text fields, in their order.
+/// The numbers of some text fields, in ascending order.
 pub(crate) type Texts = Arc<[usize]>;
 
+/// A node of the syntax tree. Fields are given by their numbers in the definition.
 #[derive(Debug)]
 pub(crate) enum Node {
-    /// Without any, it matches everything.
+    /// Matches if all children do. Without children, it matches everything.
     And(Vec<Node>),
-    /// Without any, it matches nothing.
+    /// Matches if any child does. Without children, it matches nothing.
     Or(Vec<Node>),
     Not(Box<Node>),
-    /// It matches everything, and adds to the score.
+    /// Matches everything, and adds the child's score where the child matches.
     Optional(Box<Node>),
-    /// Its score counts so many times.
+    /// Matches like the child, and multiplies its score by a weight.
     Weighted(f64, Box<Node>),
-    /// Places in [`Query::words`]: a word, and what it may be in fields with stems. True: in the
-    /// others too, because the query names no fields.
+    /// A word in any of these fields. The numbers are positions in [`Query::words`]: first the word
+    /// itself, and then its stemmed forms. Those count in fields with stems, or in all fields if
+    /// the flag is set, which means that the query names no fields.
     Word(Texts, Vec<usize>, bool),
-    /// At least one word, and the place of the first. The others follow it.
+    /// One or more consecutive words in any of these fields. [`Query::words`] has them too, from
+    /// the given position on.
     Phrase(Texts, Vec<Vec<u8>>, usize),
+    /// A word with a wildcard, in any of these fields.
     Affix(Texts, Affix),
-    /// One of these tags, which are in their order, or one like these.
+    /// A tag field that has one of these sorted tags, or a tag that matches one of the affixes.
     Tags(usize, Vec<Vec<u8>>, Vec<Affix>),
-    /// Of [`ordered`](crate::document::ordered) numbers.
+    /// A numeric field with a value in a range of [`ordered`](crate::document::ordered) numbers.
     Range(usize, RangeInclusive<u64>),
+    /// A field that the document lacks.
     Missing(usize),
-    /// At most so far from a probe.
+    /// The number of a probe, and the greatest distance from it that matches.
     Within(usize, f64),
 }
 
-/// A part of a word or a tag. At least one side is open.
+/// A prefix, suffix or infix of a word or a tag. At least one side has a wildcard.
 #[derive(Debug)]
 pub(crate) struct Affix {
     pub(crate) text: Vec<u8>,
-    /// Whether something may come before it, and behind it.
+    /// Whether there is a wildcard before the text, and whether there is one after it.
     pub(crate) open: [bool; 2],
 }
 
@@ -78,7 +90,7 @@ impl Affix {
         match self.open {
             [false, _] => term.starts_with(&self.text),
             [true, false] => term.ends_with(&self.text),
-            [true, true] => term.windows(self.text.len()).any(|own| own == self.text),
+            [true, true] => term.windows(self.text.len()).any(|window| window == self.text),
         }
     }
 }

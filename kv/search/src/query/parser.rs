@@ -1,4 +1,6 @@
-//! Operators and text. What binds more tightly differs between the dialects:
+//! The recursive-descent parser for queries, which [`Request::parse`](crate::Request::parse) calls.
+//! This file has the operators and the conditions on text, and `fields.rs` has the other types of
+//! fields. Precedence differs between the dialects of Redis:
 //!
 //! | | dialect 1 | from 2 on |
 //! |---|---|---|
@@ -14,12 +16,12 @@ use bytes::Bytes;
 use kv_redis::double;
 use std::collections::BTreeMap;
 
-/// What a request says about its query.
+/// The index and the options of a request, which determine what its query means.
 pub(crate) struct Setting<'a> {
     pub(crate) definition: &'a Definition,
     pub(crate) parameters: &'a BTreeMap<Bytes, Bytes>,
     pub(crate) dialect: usize,
-    /// Words have no stems.
+    /// Whether words match only as they are written, without stemming.
     pub(crate) is_verbatim: bool,
 }
 
@@ -27,14 +29,14 @@ pub(super) struct Parser<'a> {
     pub(super) of: Setting<'a>,
     pub(super) lexer: Lexer<'a>,
     pub(super) probes: Vec<Probe>,
-    /// All text fields.
+    /// All text fields of the index.
     texts: Texts,
     words: Vec<Bytes>,
     terms: usize,
     depth: usize,
 }
 
-/// What waits for an operand.
+/// The operator whose operand is being parsed. It decides how far that operand extends.
 #[derive(Clone, Copy, PartialEq)]
 enum Open {
     Bracket,
@@ -45,14 +47,17 @@ enum Open {
     Field,
 }
 
-/// `None`: it has only stop words, and does not count.
+/// The result of parsing a part of a query. `None` means that the part has only stop words, and is
+/// ignored.
 pub(super) type Parsed = CommandResult<Option<Node>>;
 
+/// Parses the text of a query. `parameters` are those of the option `PARAMS`.
 pub(crate) fn parse(
     text: &[u8],
     definition: &Definition,
     parameters: &BTreeMap<Bytes, Bytes>,
-    (dialect, is_verbatim): (usize, bool),
+    dialect: usize,
+    is_verbatim: bool,
 ) -> CommandResult<Query> {
     let fields = definition.fields.iter().enumerate();
     let texts = fields.filter(|(_, field)| matches!(field.holds, Type::Text(_)));
@@ -80,7 +85,8 @@ pub(crate) fn parse(
         false => None,
     };
     parser.expect(&Token::End)?;
-    // A filter of stop words leaves the nearest of all, as in Redis.
+    // As in Redis, a filter that has only stop words matches nothing, except before `KNN`, where it
+    // matches everything.
     let otherwise = nearest.map_or(Node::NOTHING, |_| Node::ALL);
     Ok(Query {
         filter: filter.unwrap_or(otherwise),
@@ -91,17 +97,19 @@ pub(crate) fn parse(
     })
 }
 
+/// Combines two operands with OR or AND. If `left` already has that operator, it gains a child, so
+/// a long chain does not make the tree deep.
 fn joined(left: Option<Node>, right: Option<Node>, is_or: bool) -> Option<Node> {
     let (left, right) = match (left, right) {
         (Some(left), Some(right)) => (left, right),
         (left, right) => return left.or(right),
     };
-    let mut all = match (left, is_or) {
-        (Node::Or(all), true) | (Node::And(all), false) => all,
+    let mut operands = match (left, is_or) {
+        (Node::Or(operands), true) | (Node::And(operands), false) => operands,
         (left, _) => vec![left],
     };
-    all.push(right);
-    Some(if is_or { Node::Or(all) } else { Node::And(all) })
+    operands.push(right);
+    Some(if is_or { Node::Or(operands) } else { Node::And(operands) })
 }
 
 impl<'a> Parser<'a> {
@@ -134,7 +142,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Whether a token belongs to the operand of what is open.
+    /// Whether the token `next` still belongs to the operand of `open`. These are the precedence
+    /// rules of the dialects.
     fn continues(&self, open: Open, next: &Token<'_>) -> bool {
         let is_or = *next == Token::Mark(b'|');
         let is_word = matches!(next, Token::Word(_) | Token::Starred(..));
@@ -153,6 +162,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Parses the operand of `open`. Its words are searched in the fields `texts`.
     fn expression(&mut self, open: Open, texts: &Texts) -> Parsed {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
@@ -181,10 +191,10 @@ impl<'a> Parser<'a> {
                 self.expect(&Token::Mark(b')')).map(|()| inner)?
             }
             Token::Mark(b'-') => {
-                (self.expression(Open::Not, texts)?).map(|of| Node::Not(of.into()))
+                (self.expression(Open::Not, texts)?).map(|inner| Node::Not(inner.into()))
             }
             Token::Mark(b'~') => {
-                (self.expression(Open::Optional, texts)?).map(|of| Node::Optional(of.into()))
+                (self.expression(Open::Optional, texts)?).map(|inner| Node::Optional(inner.into()))
             }
             Token::Mark(b'%') => return unsupported("a fuzzy match (%)"),
             Token::Field(name) => self.in_field(name, texts)?,
@@ -209,13 +219,14 @@ impl<'a> Parser<'a> {
         })
     }
 
+    /// Whether `word` begins a call of `ismissing`. If so, this takes the opening bracket.
     fn is_missing(&mut self, word: &[u8]) -> bool {
         self.of.dialect > 1
             && word.eq_ignore_ascii_case(b"ismissing")
             && self.lexer.takes(&Token::Mark(b'('))
     }
 
-    /// What a token stands for.
+    /// Returns the unescaped text of a token, or the value of a parameter.
     pub(super) fn text_of(&self, token: &Token<'_>) -> CommandResult<Vec<u8>> {
         match token {
             Token::Word(text) | Token::Number(text) | Token::Quoted(text) => Ok(unescaped(text)),
@@ -224,25 +235,28 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// A word. In dialect 1, those behind it belong to it.
+    /// Parses a word. In dialect 1, the words directly after it belong to the same operand.
     fn words(&mut self, first: &'a [u8], texts: &Texts) -> Parsed {
-        let (mut all, mut text) = (None, first);
+        let (mut node, mut text) = (None, first);
         loop {
             let word = text::folded(&unescaped(text));
             if !self.of.definition.is_stopword(&word) {
-                all = joined(all, Some(self.word(word, texts)), false);
+                node = joined(node, Some(self.word(word, texts)), false);
             }
             match self.lexer.peek() {
                 Token::Word(next) | Token::Number(next) if self.of.dialect == 1 => text = next,
-                _ => return Ok(all),
+                _ => return Ok(node),
             }
             self.lexer.next();
             self.count_term()?;
         }
     }
 
+    /// Makes the node for a case-folded word, and adds its forms to the words of the query.
     fn word(&mut self, word: Vec<u8>, texts: &Texts) -> Node {
         let (first, stem) = (self.words.len(), text::stem(&word));
+        // An entry has no marked stem for a word that is short or is its own stem. So the stem is
+        // also searched as a plain word.
         let bare = Some(stem[1..].to_vec()).filter(|bare| *bare != word);
         self.words.push(word.into());
         if !self.of.is_verbatim {
@@ -275,7 +289,8 @@ impl<'a> Parser<'a> {
         Ok(Node::Phrase(texts.clone(), words, first))
     }
 
-    /// What follows the name of a field.
+    /// Parses what follows `@name`. `outer` are the text fields that the enclosing expression
+    /// allows.
     fn in_field(&mut self, name: &[u8], outer: &Texts) -> Parsed {
         let mut names = vec![name];
         if let Some(comparison) = self.comparison(name)? {
@@ -302,11 +317,11 @@ impl<'a> Parser<'a> {
         self.expression(Open::Field, &texts.collect())
     }
 
-    /// Takes in `=> { $name: value; … }`, if that follows.
+    /// Applies the attributes `=> { $name: value; … }` to a node, if they follow.
     fn with_attributes(&mut self, node: Option<Node>) -> Parsed {
-        let mut all = self.attributes()?;
-        let weight = all.remove("weight");
-        for (name, value) in all {
+        let mut attributes = self.attributes()?;
+        let weight = attributes.remove("weight");
+        for (name, value) in attributes {
             match (&name[..], &node) {
                 ("yield_distance_as", Some(Node::Within(probe, _))) => {
                     self.probes[*probe].name = Some(value.into());
@@ -317,16 +332,17 @@ impl<'a> Parser<'a> {
         }
         match weight.map(|weight| double::parse(&weight)) {
             None => Ok(node),
-            Some(Some(weight @ 0.0..)) => Ok(node.map(|own| Node::Weighted(weight, own.into()))),
+            Some(Some(weight @ 0.0..)) => Ok(node.map(|inner| Node::Weighted(weight, inner.into()))),
             Some(_) => fail("$weight needs a number from 0 on"),
         }
     }
 
-    /// Their names, in lower case, and their values.
+    /// Parses `=> { $name: value; … }` if it follows, and returns the values by their lower-case
+    /// names.
     pub(super) fn attributes(&mut self) -> CommandResult<BTreeMap<String, Vec<u8>>> {
-        let (mut ahead, mut all) = (self.lexer.clone(), BTreeMap::new());
+        let (mut ahead, mut attributes) = (self.lexer.clone(), BTreeMap::new());
         if !ahead.takes(&Token::Arrow) || !ahead.takes(&Token::Mark(b'{')) {
-            return Ok(all);
+            return Ok(attributes);
         }
         self.lexer = ahead;
         while !self.lexer.takes(&Token::Mark(b'}')) {
@@ -335,9 +351,9 @@ impl<'a> Parser<'a> {
             };
             self.expect(&Token::Mark(b':'))?;
             let value = self.lexer.next();
-            all.insert(shown(name).to_ascii_lowercase(), self.text_of(&value)?);
+            attributes.insert(shown(name).to_ascii_lowercase(), self.text_of(&value)?);
             self.lexer.takes(&Token::Mark(b';'));
         }
-        Ok(all)
+        Ok(attributes)
     }
 }

@@ -1,4 +1,5 @@
-//! [`Matches`] and [`ScatterGather`] in random schedules: each reply is that of some moment of its search.
+//! Tests [`Matches`] and [`ScatterGather`] under random schedules of writes and search passes. Each
+//! reply has to be the right one for some moment during its search.
 
 use super::*;
 use kv_redis::Deadline;
@@ -6,18 +7,21 @@ use std::collections::BTreeMap;
 
 const GROUPS: usize = 2;
 
-/// The number in each document, by its key. The key's first byte is its group.
+/// The number in each document, by the document's key. The first byte of a key is its group.
 type Documents = BTreeMap<[u8; 2], u64>;
 
 struct Model {
     request: Arc<Request>,
+    /// The state of the random number generator.
     chance: u64,
 }
 
-/// A leader's part, with the changes that it has not taken in.
+/// A leader's state of the search: its matches, their version, and the writes that it has not
+/// applied to them yet. A write is a key with its new number, or with `None` if it was deleted.
 type Part = (Matches, ResultVersion, Vec<([u8; 2], Option<u64>)>);
 
 impl Model {
+    /// Returns a random number below `end`.
     fn below(&mut self, end: u64) -> u64 {
         self.chance = Definition::id(&self.chance.to_le_bytes());
         self.chance % end
@@ -35,25 +39,26 @@ impl Model {
         }
     }
 
-    fn scan(&mut self, all: &Documents, group: usize) -> Part {
+    fn scan(&mut self, documents: &Documents, group: usize) -> Part {
         let mut matches = Matches::new(self.request.clone(), Now::default(), 0);
-        for (key, number) in all.iter().filter(|(key, _)| usize::from(key[0]) == group) {
+        for (key, number) in documents.iter().filter(|(key, _)| usize::from(key[0]) == group) {
             matches.put(key, self.hit(*key, Some(*number)));
         }
         let (written, aged) = (self.below(u64::MAX), 0);
         (matches, ResultVersion { written, aged }, Vec::new())
     }
 
-    fn look(&mut self, all: &Documents, group: usize, part: &mut Option<Part>) -> PassResult {
-        if let Some((matches, edition, changes)) = part {
+    /// Executes one search pass at the leader of a group.
+    fn look(&mut self, documents: &Documents, group: usize, part: &mut Option<Part>) -> PassResult {
+        if let Some((matches, version, changes)) = part {
             for (key, number) in changes.drain(..) {
-                edition.written += u64::from(matches.put(&key, self.hit(key, number)));
+                version.written += u64::from(matches.put(&key, self.hit(key, number)));
             }
         }
         part.take_if(|part| part.0.is_spent(Now::default()));
-        let (matches, edition, _) = part.get_or_insert_with(|| self.scan(all, group));
+        let (matches, version, _) = part.get_or_insert_with(|| self.scan(documents, group));
         PassResult {
-            edition: *edition,
+            edition: *version,
             summary: Some(matches.summary()),
             is_settled: true,
             loaded: Vec::new(),
@@ -61,9 +66,9 @@ impl Model {
     }
 }
 
-/// The right reply to the search of the test.
-fn truth(all: &Documents) -> (Vec<Bytes>, u64) {
-    let mut matches = Vec::from_iter(all.iter().filter(|(_, number)| **number < 50));
+/// The right reply to the test's search: the keys on the page, and the number of matches.
+fn truth(documents: &Documents) -> (Vec<Bytes>, u64) {
+    let mut matches = Vec::from_iter(documents.iter().filter(|(_, number)| **number < 50));
     matches.sort_by_key(|(key, number)| (**number, **key));
     let first = matches
         .iter()
@@ -79,39 +84,40 @@ fn a_reply_was_true_at_some_moment_of_its_search() {
     let (request, mut longest) = (Arc::new(request.expect("valid")), 0);
     for chance in 0..2000 {
         let request = request.clone();
-        let mut rounds = ScatterGather::new(
+        let mut search = ScatterGather::new(
             request.clone(),
-            (Command::Search, &sent),
+            Command::Search,
+            &sent,
             Counts::default(),
             0,
         );
-        let (mut model, mut all) = (Model { request, chance }, Documents::new());
+        let (mut model, mut documents) = (Model { request, chance }, Documents::new());
         // With many keys, most matches are not among the best.
         let (keys, mut parts) = (
             [2, 2, 60][chance as usize % 3],
             [const { None::<Part> }; GROUPS],
         );
         for key in (0..keys).flat_map(|key| [[0, key], [1, key]]) {
-            all.insert(key, model.below(70));
+            documents.insert(key, model.below(70));
         }
-        let (mut truths, mut is_over, mut count) = (vec![truth(&all)], false, 0);
+        let (mut truths, mut is_over, mut count) = (vec![truth(&documents)], false, 0);
         while !is_over {
             let (first, mut answers) = (model.below(2) as usize, Vec::new());
             for group in [first, 1 - first] {
                 while model.below(2) == 0 {
                     let key = [model.below(2) as u8, model.below(keys.into()) as u8];
                     let number = Some(model.below(100)).filter(|number| *number < 80);
-                    all.remove(&key);
-                    all.extend(number.map(|number| (key, number)));
+                    documents.remove(&key);
+                    documents.extend(number.map(|number| (key, number)));
                     (parts[usize::from(key[0])].iter_mut())
-                        .for_each(|own| own.2.push((key, number)));
-                    truths.push(truth(&all));
+                        .for_each(|(_, _, changes)| changes.push((key, number)));
+                    truths.push(truth(&documents));
                 }
-                answers.push(model.look(&all, group, &mut parts[group]));
+                answers.push(model.look(&documents, group, &mut parts[group]));
             }
-            (is_over, count) = (rounds.take(answers, true), count + 1);
+            (is_over, count) = (search.take(answers, true), count + 1);
         }
-        assert!(truths.contains(&rounds.keys()), "schedule {chance}");
+        assert!(truths.contains(&search.keys()), "schedule {chance}");
         longest = longest.max(count);
     }
     assert!(longest > 5, "writes have disturbed it");
@@ -122,8 +128,8 @@ fn it_begins_anew_when_too_few_of_the_best_are_left() {
     let sent = args("* SORTBY n LIMIT 0 2");
     let request = Request::parse(index("SCHEMA n NUMERIC"), Command::Search, &sent);
     let (request, chance) = (Arc::new(request.expect("valid")), 0);
-    let all = Documents::from_iter((0..40).map(|n| ([0, n], n.into())));
-    let (mut matches, ..) = Model { request, chance }.scan(&all, 0);
+    let documents = Documents::from_iter((0..40).map(|n| ([0, n], n.into())));
+    let (mut matches, ..) = Model { request, chance }.scan(&documents, 0);
     let is_spent = |n: &u8| matches.put(&[0, *n], None) && matches.is_spent(Now::default());
     assert_eq!((0..40).find(is_spent), Some(16));
 }

@@ -1,5 +1,10 @@
-//! Asks all groups about an index. Each answers for all shards that it serves, so a round is
-//! *whole* when the answers have each shard once.
+//! The coordinator of a search: it scatters requests about an index to all groups, and gathers
+//! their answers. [`ScatterGather`] decides what each search pass asks, and when the search is
+//! over.
+//!
+//! A request is routed by an *anchor*, which is any shard of the group, and the group answers for
+//! all shards that it serves. Shards may move meanwhile. So a pass counts only if it is *whole*,
+//! which means that its answers cover each shard exactly once.
 
 use super::Index;
 use crate::redis::command_context::CommandContext;
@@ -18,22 +23,26 @@ use world::clock::{Duration, timeout};
 use world::codec::{decode, encode};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The most time that a search may ask for.
+/// The longest `TIMEOUT` that a search can have.
 const LONGEST: Duration = Duration::from_secs(120);
-/// The time in which the groups are told that a search is over. Later they forget it themselves.
+/// The time limit for telling the groups that a search is over. A group that is not reached forgets
+/// the search by itself.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// It begins with the words of Redis.
+/// The error of a search that has timed out. It begins with the words of Redis's error.
 const LATE: &str = "Timeout limit was reached, which a search can raise with TIMEOUT";
 
+/// Sends the requests of one command about one index to all groups. When it is dropped, it tells
+/// them to forget its search.
 pub(super) struct Groups<'a> {
     store: &'a CommandContext,
     index: &'a Index,
-    /// A shard of each group. Requests follow these.
+    /// A shard of each group, by which requests are routed to it.
     anchors: Vec<ShardId>,
-    /// That of the last round, if it has found a backfill.
+    /// The progress of the backfill, if the last pass found it incomplete. A search that fails
+    /// reports it.
     backfill: Option<Status>,
-    /// The search that they keep something of.
+    /// The id of the search for which the groups keep state, once that has begun.
     search: Option<u64>,
 }
 
@@ -55,9 +64,9 @@ impl Drop for Groups<'_> {
 }
 
 impl<'a> Groups<'a> {
-    pub(super) fn new(store: &'a CommandContext, index: &'a Index) -> Groups<'a> {
+    pub(super) fn new(context: &'a CommandContext, index: &'a Index) -> Groups<'a> {
         Groups {
-            store,
+            store: context,
             index,
             anchors: Vec::new(),
             backfill: None,
@@ -65,7 +74,8 @@ impl<'a> Groups<'a> {
         }
     }
 
-    /// Adds one of these shards for each group that seems to have some.
+    /// Adds one of these shards as an anchor for each group that has some of them, as far as this
+    /// server knows.
     fn anchor(&mut self, shards: impl Iterator<Item = ShardId>) {
         let (cluster, mut firsts) = (self.store.cluster(), BTreeMap::new());
         for shard in shards {
@@ -74,62 +84,67 @@ impl<'a> Groups<'a> {
         self.anchors.extend(firsts.into_values());
     }
 
-    /// What the groups have told, and whether that is whole.
+    /// Sends a task to all groups. Returns their replies, which cover no shard twice, and whether
+    /// they cover all shards.
     async fn round(&mut self, task: Task) -> CommandResult<(Vec<IndexReply>, bool)> {
-        let (store, total) = (self.store, self.store.shards().await?);
+        let (context, total) = (self.store, self.store.shards().await?);
         if self.anchors.is_empty() {
             self.anchor(0..total);
         }
         let definition = self.index.encoded.clone();
-        let (ask, anchors) = (encode(&IndexRequest { definition, task }), &self.anchors);
+        let (request, anchors) = (encode(&IndexRequest { definition, task }), &self.anchors);
         let call = |cluster: Cluster| async move {
-            try_join_all(anchors.iter().map(|own| cluster.search(*own, ask.clone()))).await
+            try_join_all(anchors.iter().map(|anchor| cluster.search(*anchor, request.clone()))).await
         };
-        let answers = match store.context().call_everywhere(call).await {
-            Err(Failure::Unavailable(why)) => Err(store.unavailable(&format!("{LATE}; {why}"))),
-            answers => store.told(answers),
+        let answers = match context.context().call_everywhere(call).await {
+            Err(Failure::Unavailable(why)) => Err(context.unavailable(&format!("{LATE}; {why}"))),
+            answers => context.told(answers),
         }?;
-        let (mut all, mut is_covered) = (Vec::new(), vec![false; total as usize]);
+        let (mut replies, mut is_covered) = (Vec::new(), vec![false; total as usize]);
         for (anchor, answer) in std::mem::take(&mut self.anchors).into_iter().zip(answers) {
-            let unreadable = || store.unavailable("the answer of a group is unreadable");
-            let Answer { shards, told } = decode(&answer).ok_or_else(unreadable)?;
-            if let IndexReply::Refused(error) = told {
+            let unreadable = || context.unavailable("the answer of a group is unreadable");
+            let Answer { shards, told: reply } = decode(&answer).ok_or_else(unreadable)?;
+            if let IndexReply::Refused(error) = reply {
+                // The anchor is kept so that this group is told when the search is over.
                 self.anchors.push(anchor);
                 return Err(Reply::Error(error));
             }
-            // Two anchors have led to one group, or a shard has moved between the answers.
+            // An answer is ignored if it overlaps an earlier one. Then two anchors have led to one
+            // group, or a shard has moved between the answers.
             if shards
                 .iter()
-                .all(|own| is_covered.get(*own as usize) == Some(&false))
+                .all(|shard| is_covered.get(*shard as usize) == Some(&false))
             {
                 shards
                     .iter()
-                    .for_each(|own| is_covered[*own as usize] = true);
+                    .for_each(|shard| is_covered[*shard as usize] = true);
                 self.anchors.push(anchor);
-                all.push(told);
+                replies.push(reply);
             }
         }
+        // The shards that no answer has covered get new anchors for the next pass.
         let before = self.anchors.len();
         self.anchor((0..total).filter(|shard| !is_covered[*shard as usize]));
         let mut sum = Status::default();
-        for told in &all {
-            if let IndexReply::Status(own) = told {
-                sum.add(own.clone());
+        for reply in &replies {
+            if let IndexReply::Status(status) = reply {
+                sum.add(status.clone());
             }
         }
+        // Shards for which no status was reported count as complete.
         sum.progress += f64::from(total) - sum.shards as f64;
         (sum.complete, sum.shards) = (sum.complete + u64::from(total) - sum.shards, total.into());
         self.backfill = Some(sum).filter(|sum| !sum.is_complete());
-        Ok((all, self.anchors.len() == before))
+        Ok((replies, self.anchors.len() == before))
     }
 
-    /// The sums of all shards.
+    /// Returns the status of the index, summed over all shards.
     pub(super) async fn status(&mut self) -> CommandResult<Status> {
         loop {
-            let (mut sum, (all, is_whole)) = (Status::default(), self.round(Task::Status).await?);
-            for told in all {
-                if let IndexReply::Status(own) = told {
-                    sum.add(own);
+            let (mut sum, (replies, is_whole)) = (Status::default(), self.round(Task::Status).await?);
+            for reply in replies {
+                if let IndexReply::Status(status) = reply {
+                    sum.add(status);
                 }
             }
             if is_whole {
@@ -138,18 +153,19 @@ impl<'a> Groups<'a> {
         }
     }
 
+    /// Returns the cluster's statistics for scoring these words. Without words, it asks no group.
     async fn count(&mut self, words: &[Bytes]) -> CommandResult<Counts> {
         let mut is_whole = words.is_empty();
         let mut sum = Counts::default();
         while !is_whole {
-            let all;
-            (sum, (all, is_whole)) = (
+            let replies;
+            (sum, (replies, is_whole)) = (
                 Counts::default(),
                 self.round(Task::Count(words.to_vec())).await?,
             );
-            for told in all {
-                match told {
-                    IndexReply::Counts(own) => sum.add(&own),
+            for reply in replies {
+                match reply {
+                    IndexReply::Counts(counts) => sum.add(&counts),
                     _ => is_whole = false,
                 }
             }
@@ -157,60 +173,68 @@ impl<'a> Groups<'a> {
         Ok(sum)
     }
 
+    /// Executes search passes until the result is a snapshot and the page's documents are loaded.
+    /// `request` was parsed from `command` and `args`.
     async fn find(
         &mut self,
         request: Arc<Request>,
-        sent: (Command, &[Bytes]),
+        command: Command,
+        args: &[Bytes],
         memory: &mut Charge,
     ) -> CommandResult<ScatterGather> {
         let counts = self.count(request.scored_words()).await?;
         let id = *self.search.insert(world::random::random_u64());
-        let mut rounds = ScatterGather::new(request, sent, counts, id);
+        let mut search = ScatterGather::new(request, command, args, counts, id);
         loop {
-            let look = Task::Pass(rounds.look().clone().into());
-            let (all, is_whole) = self.round(look).await?;
-            let groups = all.len();
-            let seen = Vec::from_iter(all.into_iter().filter_map(|told| match told {
-                IndexReply::Pass(seen) => Some(seen),
+            let task = Task::Pass(search.look().clone().into());
+            let (replies, is_whole) = self.round(task).await?;
+            let groups = replies.len();
+            let results = Vec::from_iter(replies.into_iter().filter_map(|reply| match reply {
+                IndexReply::Pass(result) => Some(result),
                 _ => None,
             }));
-            let is_whole = is_whole && seen.len() == groups;
-            let is_over = rounds.take(seen, is_whole);
-            check_size(rounds.size(), self.store.capacity().read)?;
-            self.store.hold_listing(memory, rounds.size()).await?;
+            // A group that is still scanning or backfilling has no result yet.
+            let is_whole = is_whole && results.len() == groups;
+            let is_over = search.take(results, is_whole);
+            check_size(search.size(), self.store.capacity().read)?;
+            self.store.hold_listing(memory, search.size()).await?;
             if is_over {
-                return Ok(rounds);
+                return Ok(search);
             }
         }
     }
 }
 
-/// Carries a search out to its end. It has no result unless that is complete.
+/// Executes a search to its end, within its time limit. It never returns a partial result. `args`
+/// are the arguments after the name of the index, and `memory` is charged for the hits.
 pub(super) async fn search(
-    store: &CommandContext,
+    context: &CommandContext,
     index: &Index,
     command: Command,
     args: &[Bytes],
     memory: &mut Charge,
 ) -> CommandResult<ScatterGather> {
     let request = Arc::new(Request::parse(index.definition.clone(), command, args)?);
-    let own = request.timeout.map(|time| time.min(LONGEST));
-    let longer = own
-        .filter(|own| *own > store.timeout())
-        .map(|own| store.anew(own));
-    let mut groups = Groups::new(longer.as_ref().unwrap_or(store), index);
-    let time = own.unwrap_or(store.timeout());
-    let found = timeout(time, async {
-        let (store, class) = (groups.store, xxh3_64(&index.encoded) | 1);
-        let permit = store.told(store.context().admit_search(class).await)?;
-        let rounds = groups.find(request, (command, args), memory).await?;
+    let requested = request.timeout.map(|time| time.min(LONGEST));
+    // A `TIMEOUT` beyond the usual time limit needs a context whose calls may take that long.
+    let longer = requested
+        .filter(|time| *time > context.timeout())
+        .map(|time| context.anew(time));
+    let mut groups = Groups::new(longer.as_ref().unwrap_or(context), index);
+    let time = requested.unwrap_or(context.timeout());
+    let result = timeout(time, async {
+        // Admission tells searches apart by their index, as a number that must not be 0.
+        let (context, class) = (groups.store, xxh3_64(&index.encoded) | 1);
+        let permit = context.told(context.context().admit_search(class).await)?;
+        let search = groups.find(request, command, args, memory).await?;
         permit.finish(1);
-        Ok(rounds)
+        Ok(search)
     });
-    let found = found.await;
-    match (found, groups.backfill.take()) {
-        (Ok(Ok(rounds)), _) => Ok(rounds),
-        (_, Some(status)) => Err(store.unavailable(&format!(
+    let result = result.await;
+    // If a backfill was under way, its progress explains a failure better than the timeout does.
+    match (result, groups.backfill.take()) {
+        (Ok(Ok(search)), _) => Ok(search),
+        (_, Some(status)) => Err(context.unavailable(&format!(
             "the index `{}` is being built, and has {:.0} % of the keys{}",
             shown(&index.name),
             100.0 * status.share(),
@@ -219,6 +243,6 @@ pub(super) async fn search(
                 .map_or(String::new(), |why| format!("; {why}"))
         ))),
         (Ok(Err(error)), None) => Err(error),
-        (Err(_), None) => Err(store.unavailable(LATE)),
+        (Err(_), None) => Err(context.unavailable(LATE)),
     }
 }

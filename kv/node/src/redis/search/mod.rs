@@ -1,4 +1,10 @@
-//! The commands on indexes. On both ports they concern the whole cluster.
+//! Executes the `FT.*` commands on the server of the client's connection. On both Redis ports they
+//! concern the whole cluster.
+//!
+//! Each command begins with the *catalogue*, a hidden hash that maps the names of indexes to their
+//! definitions. `FT.CREATE` and `FT.DROPINDEX` write to it, and the groups follow. `FT.SEARCH`,
+//! `FT.AGGREGATE` and `FT.INFO` look the definition up, and then ask all groups through
+//! `groups.rs`. The overview in [`kv_search`] explains the design.
 
 mod groups;
 
@@ -17,11 +23,12 @@ use std::sync::Arc;
 use world::account::{Charge, Use};
 use world::clock::{Duration, timeout};
 
-/// Most bytes of the name of an index.
+/// The most bytes in the name of an index.
 const MAX_NAME: usize = 1024;
-/// `FT.CREATE` waits so long for the groups to begin the index. Otherwise its first search does.
+/// How long `FT.CREATE` waits for the groups to install and backfill the index. A group that it
+/// does not reach installs the index at the first search.
 const BEGIN: Duration = Duration::from_secs(1);
-/// Documents that `FT.DROPINDEX … DD` finds and deletes at a time, if their keys are short.
+/// How many documents `FT.DROPINDEX … DD` finds and deletes at a time, if their keys are short.
 const DELETED: usize = 16 << 10;
 
 /// An index of the catalogue.
@@ -31,9 +38,9 @@ struct Index {
     encoded: Bytes,
 }
 
-/// One of these commands, as a connection has sent it.
+/// An `FT.*` command that a connection has sent, with what it needs of the connection's state.
 pub(super) struct Call {
-    /// As the proxy port sees the keys.
+    /// A context that reaches the keys of all groups, as on the proxy port.
     pub(super) store: CommandContext,
     pub(super) command: &'static table::Command,
     pub(super) asked: Search,
@@ -41,13 +48,15 @@ pub(super) struct Call {
     pub(super) protocol: Protocol,
 }
 
-/// Clients compare these errors word for word, so they have no code.
+/// Returns an error without a code such as `ERR`, for the errors that clients compare word for
+/// word.
 fn exactly<T>(text: impl Into<String>) -> CommandResult<T> {
     Err(Reply::Error(text.into()))
 }
 
 impl Call {
-    /// `args` are those after its name. `memory` is charged for the hits of a search.
+    /// Executes the command. `args` are the arguments after its name, and `memory` is charged for
+    /// the hits of a search.
     pub(super) async fn answer(self, args: Vec<Bytes>, memory: &mut Charge) -> Reply {
         let result = match (self.asked, &args[..]) {
             (Search::List, _) => self.list().await,
@@ -70,6 +79,7 @@ impl Call {
         result.unwrap_or_else(|error| error)
     }
 
+    /// Whether the user has this right on all keys that the index can cover.
     fn may(&self, right: Right, definition: &Definition) -> bool {
         let may = |prefix: &Bytes| {
             super::acl::has_prefix(self.store.rights(), self.command, right, prefix)
@@ -86,13 +96,14 @@ impl Call {
         }
     }
 
+    /// Reads the whole catalogue: the encoded definitions by their names.
     async fn all(&self) -> CommandResult<std::collections::BTreeMap<Bytes, Bytes>> {
         let read = |cluster| async move { catalogue::all(&cluster).await };
         self.store
             .told(self.store.context().call_everywhere(read).await)
     }
 
-    /// One that the user may read.
+    /// Looks an index up in the catalogue, and checks that the user may read it.
     async fn index(&self, name: &Bytes) -> CommandResult<Index> {
         let read = |cluster| async move {
             catalogue::read(&cluster, catalogue::op("hget", &[name])).await
@@ -118,11 +129,11 @@ impl Call {
     }
 
     async fn list(&self) -> CommandResult<Reply> {
-        let is_seen = |encoded: &Bytes| {
-            Definition::from_bytes(encoded).is_some_and(|own| self.may(Right::Read, &own))
+        let is_visible = |encoded: &Bytes| {
+            Definition::from_bytes(encoded).is_some_and(|definition| self.may(Right::Read, &definition))
         };
-        let all = self.all().await?.into_iter();
-        let names = all.filter(|(_, encoded)| is_seen(encoded));
+        let definitions = self.all().await?.into_iter();
+        let names = definitions.filter(|(_, encoded)| is_visible(encoded));
         Ok(Reply::Set(
             names.map(|(name, _)| Reply::Bulk(name)).collect(),
         ))
@@ -139,10 +150,10 @@ impl Call {
         }
         let definition = Arc::new(Definition::parse(args)?);
         self.check(Right::Write, &definition)?;
-        let (encoded, all) = (definition.to_bytes(), self.all().await?);
-        let bytes: usize = all.iter().map(|(name, own)| name.len() + own.len()).sum();
-        let is_full = all.len() >= MAX_INDEXES || bytes + encoded.len() > MAX_CATALOGUE_BYTES;
-        if name.len() > MAX_NAME || is_full && !all.contains_key(name) {
+        let (encoded, definitions) = (definition.to_bytes(), self.all().await?);
+        let bytes: usize = definitions.iter().map(|(name, stored)| name.len() + stored.len()).sum();
+        let is_full = definitions.len() >= MAX_INDEXES || bytes + encoded.len() > MAX_CATALOGUE_BYTES;
+        if name.len() > MAX_NAME || is_full && !definitions.contains_key(name) {
             return Err(Reply::error(format_args!(
                 "a cluster has at most {MAX_INDEXES} indexes, with names of {MAX_NAME} bytes, and {} MiB of definitions",
                 MAX_CATALOGUE_BYTES >> 20
@@ -150,8 +161,10 @@ impl Call {
         } else if write(&self.store, catalogue::op("hsetnx", &[name, &encoded])).await? == 0 {
             return exactly("Index already exists");
         }
+        // The index exists from here on. Asking for its status makes the groups install it now, but
+        // the command succeeds even if they do not answer.
         let name = name.clone();
-        let (index, store) = (
+        let (index, context) = (
             Index {
                 name,
                 definition,
@@ -159,7 +172,7 @@ impl Call {
             },
             self.store.apart(),
         );
-        let _ = timeout(BEGIN, Groups::new(&store, &index).status()).await;
+        let _ = timeout(BEGIN, Groups::new(&context, &index).status()).await;
         Ok(Reply::ok())
     }
 
@@ -177,11 +190,12 @@ impl Call {
         memory: &mut Charge,
     ) -> CommandResult<Reply> {
         let index = self.index(name).await?;
-        let rounds = groups::search(&self.store, &index, command, args, memory).await?;
-        Ok(rounds.reply(self.protocol))
+        let search = groups::search(&self.store, &index, command, args, memory).await?;
+        Ok(search.reply(self.protocol))
     }
 
-    /// The documents go first, so one that fails halfway can be repeated.
+    /// Executes `FT.DROPINDEX`. The documents are deleted before the index, so a command that fails
+    /// halfway can be repeated.
     async fn drop(&self, name: &Bytes, with_documents: bool) -> CommandResult<Reply> {
         let (index, mut deleted) = (self.index(name).await?, 0);
         self.check(Right::Write, &index.definition)?;
@@ -198,10 +212,12 @@ impl Call {
         }
     }
 
+    /// Deletes the documents of an index page by page, which is not atomic. `deleted` counts them,
+    /// so that the caller knows after an error whether some are gone.
     async fn delete_documents(&self, index: &Index, deleted: &mut i64) -> CommandResult<()> {
         let (mut count, mut has_documents) = (DELETED, true);
         while has_documents {
-            let (store, page) = (self.store.apart(), count.to_string().into());
+            let (context, page) = (self.store.apart(), count.to_string().into());
             let args = [
                 "*".into(),
                 "NOCONTENT".into(),
@@ -209,15 +225,15 @@ impl Call {
                 "0".into(),
                 page,
             ];
-            let mut memory = store.account().charge(Use::Listings);
-            let found = groups::search(&store, index, Command::Search, &args, &mut memory).await;
-            let (keys, total) = match found {
+            let mut memory = context.account().charge(Use::Listings);
+            let result = groups::search(&context, index, Command::Search, &args, &mut memory).await;
+            let (keys, total) = match result {
                 // Keys may be so long that the page exceeds a limit.
                 Err(Reply::Error(why)) if why.contains(TOO_LARGE_UNIT) && count > 1 => {
                     count = count.div_ceil(16);
                     continue;
                 }
-                rounds => rounds?.keys(),
+                search => search?.keys(),
             };
             has_documents = total > keys.len() as u64;
             for part in keys.chunks(kv_thresholds::Threshold::SliceKeys.get()) {
@@ -231,18 +247,18 @@ impl Call {
     }
 }
 
-/// Carries out a write whose reply is a number.
-async fn write(store: &CommandContext, op: Op) -> CommandResult<i64> {
-    match super::command_context::only_reply(store.write(vec![kv_wire::Op::Redis(op)]).await?) {
+/// Executes a write whose reply is a number.
+async fn write(context: &CommandContext, op: Op) -> CommandResult<i64> {
+    match super::command_context::only_reply(context.write(vec![kv_wire::Op::Redis(op)]).await?) {
         Reply::Integer(count) => Ok(count),
         other => Err(other),
     }
 }
 
 /// Drops all indexes, as a flush of database 0 does in Redis. Returns whether there were any.
-pub(super) async fn drop_all(store: &CommandContext) -> CommandResult<bool> {
+pub(super) async fn drop_all(context: &CommandContext) -> CommandResult<bool> {
     let read =
         |cluster| async move { catalogue::read(&cluster, catalogue::op("exists", &[])).await };
-    let has_any = store.told(store.context().call_everywhere(read).await)? != Reply::Integer(0);
-    Ok(has_any && write(store, catalogue::op("del", &[])).await? > 0)
+    let has_any = context.told(context.context().call_everywhere(read).await)? != Reply::Integer(0);
+    Ok(has_any && write(context, catalogue::op("del", &[])).await? > 0)
 }

@@ -1,8 +1,9 @@
-//! What a search takes at a leader: memory, and a place among the long scans.
+//! Admission control for searches at a leader: the memory of their matches, and the number of long
+//! scans, which are those that need more than one step.
 //!
-//! Side by side, many long scans would share the processor evenly, and all run out of time
-//! together. So only a few are [admitted](world::admission), and the others wait only while they
-//! could finish.
+//! Many concurrent long scans would share the processor evenly, and all time out together. So only
+//! a few are [admitted](world::admission), and the others wait only as long as they could still
+//! finish.
 
 use super::{EarlyExit, LONG_SCANS, RequestContext};
 use kv_engine::timeouts::TIMEOUT;
@@ -14,7 +15,7 @@ use world::admission::{Permit, Refusal, Request, Work};
 use world::clock::{Instant, now, timeout};
 use world::sync::lock;
 
-/// The error of a search that has more bytes than one may have.
+/// Returns the client's error if a search needs more `bytes` than the `limit` for one search.
 pub(crate) fn check_size(bytes: usize, limit: usize) -> Result<(), Reply> {
     if bytes <= limit {
         return Ok(());
@@ -32,15 +33,16 @@ fn refused(why: impl Display) -> EarlyExit {
     EarlyExit::Refused(error)
 }
 
-/// Lets the charge of a search have so many bytes.
+/// Sets the memory charge of a search for matches of this many bytes. If other searches hold the
+/// memory, it waits for up to half of the request's remaining time, and then refuses the search.
 pub(super) async fn hold(
-    asked: &RequestContext<'_>,
+    context: &RequestContext<'_>,
     memory: &mut Charge,
     bytes: usize,
 ) -> Result<(), EarlyExit> {
-    check_size(bytes, asked.service.capacity.read)?;
+    check_size(bytes, context.service.capacity.read)?;
     // The nodes of a B-tree are about two thirds full.
-    let (bytes, deadline) = (bytes + bytes / 2, now() + asked.left() / 2);
+    let (bytes, deadline) = (bytes + bytes / 2, now() + context.left() / 2);
     if bytes > SMALL && !memory.grow(bytes, deadline).await {
         memory.account().note_refusal();
         return Err(refused(
@@ -51,20 +53,25 @@ pub(super) async fn hold(
     Ok(())
 }
 
-/// The place of a long scan. It lasts through the requests of its search.
+/// The admission of a long scan. It is kept between the requests of its search, so the scan does
+/// not lose its place in the queue when a time slice ends.
 #[derive(Default)]
 pub(super) enum Turn {
+    /// The scan has not asked for admission, or has finished.
     #[default]
     None,
+    /// The scan is queued.
     Awaited(std::pin::Pin<Box<dyn Future<Output = Result<Permit, Refusal>> + Send + Sync>>),
+    /// The scan was admitted at this instant.
     Held(Permit, Instant),
 }
 
 impl Turn {
-    /// Waits for it, at most until the end of the request's slice.
-    pub(super) async fn take(&mut self, asked: &RequestContext<'_>) -> Result<(), EarlyExit> {
+    /// Waits for admission, at most until the end of the request's time slice.
+    pub(super) async fn take(&mut self, context: &RequestContext<'_>) -> Result<(), EarlyExit> {
         if let Turn::None = self {
-            let last = *lock(&asked.service.searcher.last_scan);
+            let last = *lock(&context.service.searcher.last_scan);
+            // The wait has to leave time for the scan itself, which is estimated from the last one.
             let patience = TIMEOUT.saturating_sub(last * 5 / 4).min(TIMEOUT / 2);
             let request = Request {
                 class: (Work::Searches, 0),
@@ -76,11 +83,11 @@ impl Turn {
                 patience,
                 deadline: now() + patience,
             };
-            let gate = asked.service.usage.gate().clone();
+            let gate = context.service.usage.gate().clone();
             *self = Turn::Awaited(Box::pin(async move { gate.enter(request).await }));
         }
         if let Turn::Awaited(permit) = self {
-            let slice = asked.until.saturating_duration_since(now());
+            let slice = context.until.saturating_duration_since(now());
             let permit = timeout(slice, permit).await;
             let permit = permit.map_err(|_| EarlyExit::Working)?;
             *self = Turn::Held(permit.map_err(|_| refused(Refusal::Overloaded))?, now());
@@ -88,10 +95,10 @@ impl Turn {
         Ok(())
     }
 
-    /// Takes in that the scan is complete.
-    pub(super) fn finish(&mut self, asked: &RequestContext<'_>) {
+    /// Releases the permit of a scan that is complete, and records how long the scan took.
+    pub(super) fn finish(&mut self, context: &RequestContext<'_>) {
         if let Turn::Held(permit, since) = std::mem::take(self) {
-            *lock(&asked.service.searcher.last_scan) = since.elapsed();
+            *lock(&context.service.searcher.last_scan) = since.elapsed();
             permit.finish(1);
         }
     }

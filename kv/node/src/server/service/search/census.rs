@@ -1,4 +1,5 @@
-//! What `kvctl status` and the page are told of indexes. A member answers from its own state.
+//! Reports the indexes for `kvctl status` and the status page. A member answers from its own state,
+//! without confirming that it leads, so the numbers may be slightly stale.
 
 use crate::catalogue;
 use crate::server::service::KvService;
@@ -14,6 +15,8 @@ use kv_wire::slot;
 use std::collections::BTreeMap;
 
 impl KvService {
+    /// Returns the sums of each index over this group's shards. The group that stores the catalogue
+    /// also returns the names. Returns `None` if this member cannot read its state.
     pub(in crate::server::service) async fn indexes(&self) -> Option<Indexes> {
         let census: Census =
             inspect(&self.replica, Query::Index(IndexQuery::Census.into())).await?;
@@ -21,13 +24,13 @@ impl KvService {
             let prefixes = Definition::from_bytes(&encoded)?.prefixes;
             Some((name, Definition::id(&encoded), prefixes))
         };
-        let summed = |(id, own): (u64, Status)| {
+        let summed = |(id, status): (u64, Status)| {
             let sums = IndexSums {
-                documents: own.documents,
-                failures: own.failures,
-                bytes: own.bytes,
-                complete: own.complete,
-                percents: (own.progress * 100.0) as u64,
+                documents: status.documents,
+                failures: status.failures,
+                bytes: status.bytes,
+                complete: status.complete,
+                percents: (status.progress * 100.0) as u64,
             };
             (id, sums)
         };
@@ -38,7 +41,9 @@ impl KvService {
         })
     }
 
-    /// `None`: another group has it.
+    /// Reads the catalogue from this member's state: the encoded definitions by their names.
+    /// `shards` is the number of shards in the cluster. Returns `None` if it cannot be read here,
+    /// usually because another group stores it.
     pub(super) async fn catalogue(&self, shards: u32) -> Option<BTreeMap<Bytes, Bytes>> {
         let query = Query::Read {
             shard: slot::shard(&catalogue::key(), shards.max(1)),

@@ -1,4 +1,8 @@
-//! Makes the entries of due documents. The indexer and all searches share that work.
+//! Computes the index entries of due documents, whose stored entries are missing or out of date.
+//!
+//! The indexer needs these entries to propose them, and every search needs them until they are
+//! stored. An LRU cache lets them all share the work. Heavy computations run on another thread, so
+//! that they do not stall the server.
 
 use bytes::Bytes;
 use kv_machine::index_query::DocumentState;
@@ -9,51 +13,55 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 use world::sync::{aside, lock};
 
-/// Work on more bytes of documents is done on another thread.
+/// Work on more bytes of documents than this is done on another thread.
 pub(super) const LIGHT: usize = 32 << 10;
-/// What an entry counts besides its bytes and those of its key.
+/// The bytes that a cached entry counts besides its own and those of its key.
 const OVERHEAD: usize = 160;
 
-/// An entry, or why there is none.
+/// An encoded entry, or the reason why the document cannot be indexed.
 pub(super) type EntryResult = Result<Bytes, String>;
 
 /// A document that needs an entry.
 pub(super) struct Source {
     pub(super) index: (IndexId, Arc<Definition>),
     pub(super) key: Bytes,
-    /// That of the key. `None`: it does not tell what the document holds, because fields expire.
+    /// The version of the key, under which the entry is cached. It is `None` if the hash has fields
+    /// with a TTL. The version then does not determine the content, and the entry is not cached.
     pub(super) version: Option<u64>,
     pub(super) document: Document,
 }
 
 struct Cache {
+    /// For an index and a key: the key's version, and the entry of that version.
     all: LruCache<(IndexId, Bytes), (u64, EntryResult), FxBuildHasher>,
     bytes: usize,
 }
 
+/// Computes entries for one server, and caches the most recently used ones.
 pub(super) struct Entries {
     cache: Mutex<Cache>,
+    /// The most bytes in the cache.
     limit: usize,
-    /// One computation is heavy at a time: parsed JSON takes many times its bytes.
+    /// Allows one heavy computation at a time, because parsed JSON takes many times its bytes.
     heavy: Arc<Semaphore>,
 }
 
-fn size(key: &Bytes, made: &EntryResult) -> usize {
-    OVERHEAD + key.len() + made.as_ref().map_or(0, Bytes::len)
+fn size(key: &Bytes, entry: &EntryResult) -> usize {
+    OVERHEAD + key.len() + entry.as_ref().map_or(0, Bytes::len)
 }
 
 impl Entries {
-    /// It keeps so many bytes of the latest ones.
+    /// Creates an empty cache of at most `limit` bytes.
     pub(super) fn new(limit: usize) -> Entries {
-        let all = LruCache::unbounded_with_hasher(FxBuildHasher);
+        let entries = LruCache::unbounded_with_hasher(FxBuildHasher);
         Entries {
-            cache: Mutex::new(Cache { all, bytes: 0 }),
+            cache: Mutex::new(Cache { all: entries, bytes: 0 }),
             limit,
             heavy: Semaphore::new(1).into(),
         }
     }
 
-    /// Computes something, on another thread if it `is_heavy`.
+    /// Executes `work`, on another thread if it `is_heavy`.
     pub(super) async fn compute<T: Send + 'static>(
         &self,
         is_heavy: bool,
@@ -63,72 +71,76 @@ impl Entries {
             return work();
         }
         let turn = self.heavy.clone().acquire_owned().await;
+        // The permit moves to the thread, because the work goes on even if this future is dropped.
         aside(move || (work(), drop(turn)).0).await
     }
 
+    /// Returns the cached entry of a document, if it is of the same version.
     fn known(&self, source: &Source) -> Option<EntryResult> {
         let mut cache = lock(&self.cache);
-        let (version, made) = cache.all.get(&(source.index.0, source.key.clone()))?;
-        (Some(*version) == source.version).then(|| made.clone())
+        let (version, entry) = cache.all.get(&(source.index.0, source.key.clone()))?;
+        (Some(*version) == source.version).then(|| entry.clone())
     }
 
-    fn keep(&self, source: &Source, made: &EntryResult) {
-        let (Some(version), Cache { all, bytes }) = (source.version, &mut *lock(&self.cache))
+    /// Caches an entry, and evicts the least recently used ones beyond the limit.
+    fn keep(&self, source: &Source, entry: &EntryResult) {
+        let (Some(version), Cache { all: entries, bytes }) = (source.version, &mut *lock(&self.cache))
         else {
             return;
         };
         let name = (source.index.0, Bytes::copy_from_slice(&source.key));
-        *bytes += size(&name.1, made);
-        let mut gone = all.push(name, (version, made.clone()));
-        while let Some(((_, key), (_, made))) = gone
+        *bytes += size(&name.1, entry);
+        let mut evicted = entries.push(name, (version, entry.clone()));
+        while let Some(((_, key), (_, entry))) = evicted
             .take()
-            .or_else(|| (*bytes > self.limit).then(|| all.pop_lru())?)
+            .or_else(|| (*bytes > self.limit).then(|| entries.pop_lru())?)
         {
-            *bytes -= size(&key, &made);
+            *bytes -= size(&key, &entry);
         }
     }
 
-    /// Those of some documents.
+    /// Returns the entries of these documents in the same order, from the cache where possible.
     pub(super) async fn make(&self, sources: Vec<Source>) -> Vec<EntryResult> {
-        let mut all = Vec::from_iter(sources.iter().map(|source| self.known(source)));
-        let lacking = sources
+        let mut entries = Vec::from_iter(sources.iter().map(|source| self.known(source)));
+        let missing = sources
             .into_iter()
             .enumerate()
-            .filter(|(at, _)| all[*at].is_none());
-        let lacking = Vec::from_iter(lacking);
-        let bytes: usize = lacking.iter().map(|(_, own)| own.document.size()).sum();
-        let make = |(at, own): (usize, Source)| (at, own.index.1.entry(&own.document), own);
-        let work = move || Vec::from_iter(lacking.into_iter().map(make));
-        for (at, made, source) in self.compute(bytes > LIGHT, work).await {
-            self.keep(&source, &made);
-            all[at] = Some(made);
+            .filter(|(at, _)| entries[*at].is_none());
+        let missing = Vec::from_iter(missing);
+        let bytes: usize = missing.iter().map(|(_, source)| source.document.size()).sum();
+        let make = |(at, source): (usize, Source)| (at, source.index.1.entry(&source.document), source);
+        let work = move || Vec::from_iter(missing.into_iter().map(make));
+        for (at, entry, source) in self.compute(bytes > LIGHT, work).await {
+            self.keep(&source, &entry);
+            entries[at] = Some(entry);
         }
-        all.into_iter().flatten().collect()
+        entries.into_iter().flatten().collect()
     }
 
-    /// Gives each of these documents its entry.
+    /// Fills in the entry of each document that has only its content. A document that cannot be
+    /// indexed gets an empty entry, which matches nothing.
     pub(super) async fn complete(
         &self,
         index: (IndexId, Arc<Definition>),
-        mut all: Vec<(Bytes, DocumentState)>,
+        mut states: Vec<(Bytes, DocumentState)>,
     ) -> Vec<(Bytes, DocumentState)> {
         let (mut places, mut sources) = (Vec::new(), Vec::new());
-        for (key, found) in &mut all {
-            if let DocumentState::Document(stock) = found
-                && let (None, Some(document)) = (&stock.entry, &stock.content)
+        for (key, state) in &mut states {
+            if let DocumentState::Document(stored) = state
+                && let (None, Some(document)) = (&stored.entry, &stored.content)
             {
                 sources.push(Source {
                     index: index.clone(),
                     key: key.clone(),
-                    version: stock.until.is_none().then_some(stock.version),
+                    version: stored.until.is_none().then_some(stored.version),
                     document: document.clone(),
                 });
-                places.push(&mut stock.entry);
+                places.push(&mut stored.entry);
             }
         }
-        for (place, made) in places.into_iter().zip(self.make(sources).await) {
-            *place = Some(made.unwrap_or_default());
+        for (place, entry) in places.into_iter().zip(self.make(sources).await) {
+            *place = Some(entry.unwrap_or_default());
         }
-        all
+        states
     }
 }

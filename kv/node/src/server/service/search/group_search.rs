@@ -1,4 +1,8 @@
-//! A group's part of one search, from one round to the next.
+//! A group's part of one search, which its leader keeps from one search pass to the next.
+//!
+//! The first pass scans the index. Later passes only apply the writes since then, and tell the
+//! coordinator by a [`ResultVersion`] whether the result has changed. The coordinator ends the
+//! search when no group's version has changed: see [`kv_search::ScatterGather`].
 
 use super::entries::LIGHT;
 use super::scan::Scan;
@@ -15,26 +19,32 @@ use std::sync::Arc;
 use world::clock::timeout;
 use world::codec::with_encoded;
 
-/// Bytes of the documents that a summary brings unasked.
+/// The approximate limit on the bytes of the documents that are sent with a summary before the
+/// coordinator asks for them.
 const UNASKED: usize = 256 << 10;
 
+/// The state of one search at one leader.
 pub(super) struct GroupSearch {
     request: Arc<Request>,
+    /// The statistics of the whole cluster, for scores.
     counts: Arc<Counts>,
-    /// It is taken out during a look. So one that is given up halfway leaves nothing behind.
+    /// The scan with its matches, or `None` if the next pass has to begin one. A pass takes it out
+    /// while it works. So a pass that is cancelled or fails halfway leaves no half-updated matches.
     scan: Option<Scan>,
+    /// The version of the matches. It outlives a scan, and a new scan counts as a write.
     edition: ResultVersion,
+    /// Delays new writers of the index, while the coordinator asks for that.
     hold: Option<ThrottleGuard>,
 }
 
 impl GroupSearch {
     pub(super) fn new(
         definition: Arc<Definition>,
-        look: &SearchPass,
+        pass: &SearchPass,
     ) -> CommandResult<GroupSearch> {
         Ok(GroupSearch {
-            request: Request::parse(definition, look.command, &look.args)?.into(),
-            counts: look.counts.clone().into(),
+            request: Request::parse(definition, pass.command, &pass.args)?.into(),
+            counts: pass.counts.clone().into(),
             scan: None,
             edition: ResultVersion {
                 written: world::random::random_u64(),
@@ -44,59 +54,67 @@ impl GroupSearch {
         })
     }
 
-    /// One round.
+    /// Executes one search pass: brings the matches up to date, and returns their version, their
+    /// summary unless the coordinator has it, and documents for the page.
     pub(super) async fn look(
         &mut self,
-        asked: &mut RequestContext<'_>,
-        look: &SearchPass,
+        context: &mut RequestContext<'_>,
+        pass: &SearchPass,
     ) -> Result<PassResult, EarlyExit> {
-        let (gate, definition) = (&asked.service.searcher.gate, &self.request.definition);
+        let (throttle, definition) = (&context.service.searcher.gate, &self.request.definition);
+        // An existing hold is kept and not renewed, so that it still ends at its original time.
         let hold = self.hold.take();
-        self.hold = (look.holds).then(|| hold.unwrap_or_else(|| gate.hold(definition.clone())));
+        self.hold = (pass.holds).then(|| hold.unwrap_or_else(|| throttle.hold(definition.clone())));
         let (scan, is_settled) = loop {
+            // Each attempt begins with a linearizable read. It confirms that this member still
+            // leads, and that its state has all writes that were acknowledged before this pass.
             let (mut scan, overview) = match self.scan.take() {
-                Some(scan) => (scan, asked.overview().await?),
-                None => self.begin(asked).await?,
+                Some(scan) => (scan, context.overview().await?),
+                None => self.begin(context).await?,
             };
-            match self.catch_up(asked, &mut scan, overview, look.ages).await {
+            match self.catch_up(context, &mut scan, overview, pass.ages).await {
                 Ok(Some(is_settled)) => break (&*self.scan.insert(scan), is_settled),
-                Ok(None) if asked.is_over() => return Err(EarlyExit::Working),
+                Ok(None) if context.is_over() => return Err(EarlyExit::Working),
                 Ok(None) => world::mark!("search: a group begins its part anew"),
                 Err(working @ EarlyExit::Working) => {
+                    // The next request continues this scan. After any other early exit, it is
+                    // dropped.
                     self.scan = Some(scan);
                     return Err(working);
                 }
-                Err(stop) => return Err(stop),
+                Err(exit) => return Err(exit),
             }
         };
-        let summary = (!look.known.contains(&self.edition)).then(|| scan.matches.summary());
+        let summary = (!pass.known.contains(&self.edition)).then(|| scan.matches.summary());
         let used = with_encoded(&summary, <[u8]>::len);
-        let room = MAX_ANSWER.checked_sub(used).ok_or_else(|| {
+        let budget = MAX_ANSWER.checked_sub(used).ok_or_else(|| {
             Reply::error(format_args!(
                 "the results of one group have more than {} {TOO_LARGE_UNIT}: narrow the search, \
                  or ask for fewer",
                 MAX_ANSWER >> 20
             ))
         })?;
-        let shards = asked.service.wakeup.shards().max(1);
+        let shards = context.service.wakeup.shards().max(1);
         let is_here = |key: &&Bytes| {
-            asked
+            context
                 .shards
                 .binary_search(&slot::shard(key, shards))
                 .is_ok()
         };
-        let (keys, enough) = match &look.load[..] {
+        // If the coordinator has named no keys, a new summary comes with the documents of its best
+        // hits, which can save a pass. All groups get the same named keys, and each loads its own.
+        let (keys, enough) = match &pass.load[..] {
             [] if summary.is_some() => (scan.matches.first_page(), UNASKED),
-            keys => (keys.iter().filter(is_here).cloned().collect(), room / 2),
+            keys => (keys.iter().filter(is_here).cloned().collect(), budget / 2),
         };
         Ok(PassResult {
             edition: self.edition,
             loaded: load(
-                asked,
+                context,
                 &self.request,
                 keys,
                 enough,
-                summary.as_ref().map(|_| room),
+                summary.as_ref().map(|_| budget),
             )
             .await?,
             summary,
@@ -104,109 +122,154 @@ impl GroupSearch {
         })
     }
 
+    /// Waits until the backfill is complete, and returns a new scan with the overview that it
+    /// starts from.
     async fn begin(
         &self,
-        asked: &mut RequestContext<'_>,
+        context: &mut RequestContext<'_>,
     ) -> Result<(Scan, Box<Overview>), EarlyExit> {
         loop {
-            let watch = asked.service.wakeup.searches().watch(asked.id);
-            let overview = asked.overview().await?;
+            // The watch begins before the read, so that no write falls between the two.
+            let watch = context.service.wakeup.searches().watch(context.id);
+            let overview = context.overview().await?;
             if overview.status.is_complete() {
-                let own = (self.request.clone(), self.counts.clone());
-                return Ok((Scan::new(asked, own, watch, overview.now), overview));
+                let (request, counts) = (self.request.clone(), self.counts.clone());
+                let scan = Scan::new(context, request, counts, watch, overview.now);
+                return Ok((scan, overview));
             }
+            // The scan will see the writes until then anyway, so they need not be collected.
             drop(watch);
-            asked.await_backfill(overview).await?;
+            context.await_backfill(overview).await?;
         }
     }
 
-    /// Brings the matches to a state that has the `overview`, and the outcomes of the transactions
-    /// with locks in that. Returns whether that state is settled. `None`: it has to begin anew.
+    /// Brings the matches up to a state of the group that includes everything in `overview`, and
+    /// the outcomes of the transactions that hold locks in it. Advances the version if the result
+    /// may have changed. With `applies_expiry`, it drops expired matches even if nothing was
+    /// written.
+    ///
+    /// Returns whether the result is [settled](PassResult::is_settled). Returns `None` if the scan
+    /// is no longer usable, and the caller has to begin a new one.
     async fn catch_up(
         &mut self,
-        asked: &RequestContext<'_>,
+        context: &RequestContext<'_>,
         scan: &mut Scan,
         mut overview: Box<Overview>,
-        ages: bool,
+        applies_expiry: bool,
     ) -> Result<Option<bool>, EarlyExit> {
-        let (service, is_first) = (asked.service, !scan.is_complete());
-        if !scan.complete(asked).await? {
+        let (service, is_first) = (context.service, !scan.is_complete());
+        // Finish the scan, if there is any left. Here and below, `false` means that the watch has
+        // lost changes, for example because a shard has moved, so the matches cannot be trusted.
+        if !scan.complete(context).await? {
             return Ok(None);
         }
+        // A transaction that holds locks here may already have committed, and be visible in another
+        // group. Without waiting for its writes, the search could see half of it. Only the locks in
+        // `overview` are awaited, because on busy keys there are always newer ones.
+        //
+        // The overview is then renewed to include those writes. That is also needed after scanning,
+        // which has read states later than `overview`. A local read is enough, because the caller
+        // has already confirmed the leadership for this pass.
         if is_first || !overview.locked.is_empty() {
-            pass_locks(asked, overview.locked).await?;
-            overview = asked.glance().await?;
+            pass_locks(context, overview.locked).await?;
+            overview = context.glance().await?;
         }
-        // As for any read: a key that has expired by the leader's clocks must not come back under
-        // the next one.
-        let field = scan.until.filter(|_| is_first).map(|at| Deadline {
+        // Hash fields expire by wall-clock time alone. Their earliest deadline is checked only in
+        // the pass that finishes the scan.
+        let field_deadline = scan.until.filter(|_| is_first).map(|at| Deadline {
             log_ms: u64::MAX,
             unix_ms: Some(at),
         });
+        // The clocks of the replicated state advance only with the log. A deadline is overdue if it
+        // has passed by the leader's clocks, but not yet by those of the state.
         let is_overdue = |at: &Deadline| {
             let has_come = |log_ms| service.has_come(*at, log_ms);
             at.remaining(overview.now) > 0 && service.replica.log_time().is_some_and(has_come)
         };
-        if !scan.follow(asked, overview.changes).await? {
+        // Apply the writes first, because they may add matches, remove them or change their
+        // deadlines. Changes after the overview stay in the watch, since their locks have not been
+        // checked.
+        if !scan.follow(context, overview.changes).await? {
             return Ok(None);
         }
-        let is_field_overdue = field.as_ref().is_some_and(is_overdue);
-        if ages && (is_field_overdue || scan.matches.deadlines().any(|at| is_overdue(&at))) {
+        let is_field_overdue = field_deadline.as_ref().is_some_and(is_overdue);
+        if applies_expiry && (is_field_overdue || scan.matches.deadlines().any(|at| is_overdue(&at))) {
             world::mark!("search: a match has expired since the last command");
-            service.proposer.expire(asked.anchor, asked.left()).await;
-            overview = asked.glance().await?;
+            // The search must not return an expired key. But it cannot just leave the key out,
+            // because the next leader's clocks may be slower, and the key would come back. So, as
+            // for any read, a log entry first advances the time of the state.
+            service.proposer.expire(context.anchor, context.left()).await;
+            overview = context.glance().await?;
+            // An expired key simply stops matching. A document that loses a field may start or stop
+            // matching, and the watch does not report expiry, so only a new scan can tell.
             if is_field_overdue {
                 return Ok(None);
             }
         }
+        // If the time was advanced, the overview is newer, and the writes up to it have to be
+        // applied too. `is_ahead` is set again if that fetches a document from an even later state.
         scan.is_ahead = false;
-        if !scan.follow(asked, overview.changes).await? {
+        if !scan.follow(context, overview.changes).await? {
             return Ok(None);
         }
+        // The coordinator takes an unchanged version as proof that the result was true all the time
+        // between two passes. So any write that may have changed the result advances the version,
+        // even if a later write has undone it.
         let is_written = std::mem::take(&mut scan.is_written);
         self.edition.written = self.edition.written.wrapping_add(is_written.into());
-        if ages || is_written {
+        // A pass that only confirms the previous one leaves expired matches in. Otherwise a search
+        // over keys that expire all the time would never end. After a write there is nothing to
+        // confirm, because the version has changed anyway.
+        if applies_expiry || is_written {
             self.edition.aged += u64::from(scan.matches.age(overview.now));
         }
+        // With locks, or with a document from a later state, the matches may not be a snapshot.
+        // Then even a search of a single group needs another pass.
         let is_settled = overview.locked.is_empty() && !scan.is_ahead;
+        // Writes and expiry may have removed so many of the best hits that evicted ones are needed.
         Ok((!scan.matches.is_spent(overview.now)).then_some(is_settled))
     }
 }
 
-/// Waits until the present locks of these keys are gone.
-async fn pass_locks(asked: &RequestContext<'_>, keys: Vec<Bytes>) -> Result<(), EarlyExit> {
+/// Waits until the locks that these keys have now are released. It does not join the lock queue, so
+/// it delays no transaction.
+async fn pass_locks(context: &RequestContext<'_>, keys: Vec<Bytes>) -> Result<(), EarlyExit> {
     if !keys.is_empty() {
         world::mark!("search: it waits for a lock");
     }
-    // For longer than a slice: the next round would have newer locks to wait for.
+    // The wait may outlast the time slice, because the next pass would only have newer locks to
+    // wait for.
     let freed = timeout(
-        asked.left() / 2,
-        asked.service.wakeup.lock_queue().freed(keys),
+        context.left() / 2,
+        context.service.wakeup.lock_queue().freed(keys),
     );
     freed.await.map_err(|_| EarlyExit::Working)
 }
 
-/// What the page shows of the first of these keys, until that is `enough` bytes. Beside a summary
-/// there is only so much room.
+/// Loads what the page shows of these keys, in their order, until it has more than `enough` bytes.
+/// Returns the key, the version and the values of each document that still exists.
+///
+/// `budget` is the space that a summary leaves in the answer. Without a summary it is `None`, and
+/// the first document is returned whatever its size, so that the search makes progress.
 async fn load(
-    asked: &RequestContext<'_>,
+    context: &RequestContext<'_>,
     request: &Arc<Request>,
     mut keys: Vec<Bytes>,
     enough: usize,
-    room: Option<usize>,
+    budget: Option<usize>,
 ) -> Result<Vec<(Bytes, u64, Row)>, EarlyExit> {
     let (mut loaded, mut bytes) = (Vec::new(), 0);
     while !keys.is_empty() && bytes <= enough {
         let step = Threshold::SearchBytes.get().min(enough);
-        let fetch = IndexQuery::Fetch(asked.id, keys.clone(), request.wanted(), step);
-        let batch = asked.step(fetch, bytes > 0).await?;
+        let fetch = IndexQuery::Fetch(context.id, keys.clone(), request.wanted(), step);
+        let batch = context.step(fetch, bytes > 0).await?;
         keys.drain(..batch.found.len());
-        let read: usize = batch.found.iter().map(|(_, found)| found.size()).sum();
+        let read: usize = batch.found.iter().map(|(_, state)| state.size()).sum();
         let request = request.clone();
-        let row = move |(key, found): (Bytes, DocumentState)| match found {
-            DocumentState::Document(stock) => {
-                let row = request.load(stock.content.as_ref()?);
-                Some(row.map(|row| (key, stock.version, row)))
+        let load_row = move |(key, state): (Bytes, DocumentState)| match state {
+            DocumentState::Document(stored) => {
+                let row = request.load(stored.content.as_ref()?);
+                Some(row.map(|row| (key, stored.version, row)))
             }
             DocumentState::TooLarge => Some(Err(kv_search::too_large(&key))),
             DocumentState::Nothing | DocumentState::Unread(_) => None,
@@ -215,21 +278,21 @@ async fn load(
             batch
                 .found
                 .into_iter()
-                .filter_map(row)
+                .filter_map(load_row)
                 .collect::<CommandResult<Vec<_>>>()
         };
-        for own in asked
+        for (key, version, row) in context
             .service
             .searcher
             .entries
             .compute(read > 8 * LIGHT, work)
             .await?
         {
-            bytes += own.0.len() + own.2.size();
-            if bytes > room.unwrap_or(MAX_ANSWER) && (room.is_some() || !loaded.is_empty()) {
+            bytes += key.len() + row.size();
+            if bytes > budget.unwrap_or(MAX_ANSWER) && (budget.is_some() || !loaded.is_empty()) {
                 return Ok(loaded);
             }
-            loaded.push(own);
+            loaded.push((key, version, row));
         }
     }
     Ok(loaded)

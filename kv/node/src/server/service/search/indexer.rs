@@ -1,5 +1,9 @@
-//! The leader's tasks for indexes. One makes the entries of due keys and drives backfills. The
-//! other begins and drops indexes as the catalogue says.
+//! The two background tasks with which a group's leader maintains its indexes.
+//!
+//! A write only marks its key as *due*. The first task computes the entries of due keys, outside
+//! the state machine, and proposes them to the log. It also drives backfills and the removal of
+//! dropped indexes. The second task compares the group's indexes with the catalogue, installs those
+//! that are missing, and drops those that the catalogue no longer names.
 
 use super::entries::Source;
 use crate::catalogue;
@@ -19,32 +23,35 @@ use std::convert::Infallible;
 use world::clock::{Duration, Instant, now, sleep, timeout};
 use world::codec::{decode, encode};
 
-/// Time between two looks for work that nobody has announced.
+/// The time between two checks for work that nobody has announced.
 const TICK: Duration = Duration::from_millis(500);
-/// Few due keys wait so long for more. Each update is a log entry, which writers wait behind.
+/// How long a few due keys wait for more, to be indexed as one batch. Each batch is a log entry,
+/// which delays the writes after it.
 const GATHER: Duration = Duration::from_millis(10);
-/// So many do not.
+/// From this many due keys on, the indexer does not wait for more.
 const BATCH: usize = 256;
-/// Time limit for one command.
+/// The time limit for proposing one command.
 const PROPOSE: Duration = Duration::from_secs(5);
-/// Time between two looks at the catalogue.
+/// The time between two checks of the catalogue.
 const REVIEW: Duration = Duration::from_secs(10);
-/// A dropped index is kept up for so long. Some libraries drop theirs and create it again at each
-/// start.
+/// How long an index is still maintained after it has left the catalogue. Some libraries drop their
+/// index and create it again at each start, which then needs no backfill.
 const KEPT: Duration = Duration::from_secs(60);
 
-/// Runs until the future is dropped. Changes nothing on a member that does not lead.
+/// Runs both tasks until the future is dropped. They change nothing on a member that does not lead.
 pub(in crate::server) async fn run(service: KvService, cluster: Cluster) -> Infallible {
     join(keep_up(&service), review(&service, &cluster)).await.0
 }
 
-async fn chores(service: &KvService, behind: Option<(u32, bytes::Bytes)>) -> Option<Box<Chores>> {
+/// Reads the indexer's next work, starting after the given shard and key. Returns `None` if this
+/// member does not lead, has neither indexes nor due keys, or cannot read its state.
+async fn chores(service: &KvService, after: Option<(u32, bytes::Bytes)>) -> Option<Box<Chores>> {
     let is_at_work = service.replica.is_leader() && service.wakeup.searches().has_work();
-    let query = Query::Index(IndexQuery::Chores(behind).into());
+    let query = Query::Index(IndexQuery::Chores(after).into());
     inspect(&service.replica, is_at_work.then_some(query)?).await
 }
 
-/// Returns whether it has taken effect.
+/// Proposes a step to the group's log, once no backup pauses it. Returns whether it took effect.
 async fn propose(service: &KvService, step: Step) -> bool {
     let Some((_inside, left)) = service.wakeup.backup_pause().enter(PROPOSE).await else {
         return false;
@@ -55,6 +62,7 @@ async fn propose(service: &KvService, step: Step) -> bool {
     (reply.await).is_ok_and(|reply| Ack::from_bytes(&reply) == Ack::Done)
 }
 
+/// Indexes the due keys, and advances backfills and removals, whenever there is such work.
 async fn keep_up(service: &KvService) -> Infallible {
     let searches = service.wakeup.searches();
     loop {
@@ -63,19 +71,21 @@ async fn keep_up(service: &KvService) -> Infallible {
         if (1..BATCH).contains(&searches.due()) || !service.replica.is_leader() {
             sleep(GATHER).await;
         }
-        let mut behind = None;
-        while let Some(found) = chores(service, behind.take()).await {
-            let is_done = update(service, found.jobs).await
-                && (!found.proceeds || propose(service, Step::Proceed).await);
-            behind = found.next.filter(|_| is_done);
-            if behind.is_none() {
+        let mut after = None;
+        while let Some(work) = chores(service, after.take()).await {
+            let is_done = update(service, work.jobs).await
+                && (!work.proceeds || propose(service, Step::Proceed).await);
+            // After a failure, the next sweep begins again with the first due key.
+            after = work.next.filter(|_| is_done);
+            if after.is_none() {
                 break;
             }
         }
     }
 }
 
-/// Returns whether all commands have taken effect.
+/// Computes the entries for these jobs, and proposes them in log entries of bounded size. Returns
+/// whether all proposals took effect.
 async fn update(service: &KvService, mut jobs: Vec<Job>) -> bool {
     let source = |job: &mut Job| {
         let (id, definition, document) = job.source.take()?;
@@ -87,27 +97,29 @@ async fn update(service: &KvService, mut jobs: Vec<Job>) -> bool {
         };
         Some((id, source))
     };
+    // Not every job needs an entry: its key may have been deleted, for example. `ids` remembers
+    // which jobs do, so that the computed entries can be paired with them again.
     let sources = Vec::from_iter(jobs.iter_mut().map(source));
-    let ids = Vec::from_iter(sources.iter().map(|own| own.as_ref().map(|own| own.0)));
-    let sources = sources.into_iter().flatten().map(|own| own.1).collect();
-    let mut made = service.searcher.entries.make(sources).await.into_iter();
+    let ids = Vec::from_iter(sources.iter().map(|source| source.as_ref().map(|(id, _)| *id)));
+    let sources = sources.into_iter().flatten().map(|(_, source)| source).collect();
+    let mut computed = service.searcher.entries.make(sources).await.into_iter();
     let (mut updates, mut postings, mut bytes) = (Vec::new(), 0, 0);
     for (job, id) in jobs.into_iter().zip(ids) {
-        let entry = id.and_then(|id| Some((id, made.next()?)));
-        let new = entry.as_ref().and_then(|(_, made)| made.as_deref().ok());
+        let entry = id.and_then(|id| Some((id, computed.next()?)));
+        let new = entry.as_ref().and_then(|(_, computed)| computed.as_deref().ok());
         let new = new.unwrap_or_default();
-        let own = (
-            1 + job.postings + Entry(new).terms(),
-            job.key.len() + new.len(),
-        );
-        (postings, bytes) = (postings + own.0, bytes + own.1);
+        // Applying an update may delete all old postings and write all new ones, so both count
+        // towards the size of the log entry.
+        let job_postings = 1 + job.postings + Entry(new).terms();
+        let job_bytes = job.key.len() + new.len();
+        (postings, bytes) = (postings + job_postings, bytes + job_bytes);
         let is_full =
             postings > Threshold::UpdatedPostings.get() || bytes > Threshold::SearchBytes.get();
         if is_full && !updates.is_empty() {
             if !propose(service, Step::Update(std::mem::take(&mut updates))).await {
                 return false;
             }
-            (postings, bytes) = own;
+            (postings, bytes) = (job_postings, job_bytes);
         }
         let (key, version) = (job.key, job.version);
         updates.push(Update {
@@ -119,27 +131,29 @@ async fn update(service: &KvService, mut jobs: Vec<Job>) -> bool {
     updates.is_empty() || propose(service, Step::Update(updates)).await
 }
 
+/// Periodically reconciles the group's indexes with the catalogue.
 async fn review(service: &KvService, cluster: &Cluster) -> Infallible {
-    let mut missed = BTreeMap::<IndexId, Instant>::new();
+    // When each installed index was first found to be absent from the catalogue.
+    let mut absent_since = BTreeMap::<IndexId, Instant>::new();
     loop {
         sleep(REVIEW).await;
         begin_lacking(service, cluster).await;
-        let mut own = chores(service, None)
+        let mut installed = chores(service, None)
             .await
-            .map_or(Vec::new(), |all| all.indexes);
-        if !own.is_empty() {
+            .map_or(Vec::new(), |work| work.indexes);
+        if !installed.is_empty() {
             let Ok(named) = catalogue::all(cluster).await else {
                 continue;
             };
             let named = Vec::from_iter(named.values().map(|encoded| Definition::id(encoded)));
-            own.retain(|id| !named.contains(id));
+            installed.retain(|id| !named.contains(id));
         }
-        missed.retain(|id, _| own.contains(id));
-        for id in own {
-            if missed.entry(id).or_insert_with(now).elapsed() >= KEPT {
+        absent_since.retain(|id, _| installed.contains(id));
+        for id in installed {
+            if absent_since.entry(id).or_insert_with(now).elapsed() >= KEPT {
                 while chores(service, None)
                     .await
-                    .is_some_and(|all| all.indexes.contains(&id))
+                    .is_some_and(|work| work.indexes.contains(&id))
                     && propose(service, Step::Drop(id)).await
                 {}
             }
@@ -147,24 +161,27 @@ async fn review(service: &KvService, cluster: &Cluster) -> Infallible {
     }
 }
 
-/// If this group has the catalogue, it has all groups begin the indexes that it lacks itself, as
-/// after a restore. Otherwise their first searches would. Its own turn is the last, so that it
-/// tries again if another group is down.
+/// If this group stores the catalogue and lacks one of its indexes, as after a restore, this makes
+/// all groups install that index. Otherwise only the first search would. This group comes last, so
+/// that it still lacks the index and tries again if another group is down.
+///
+/// Returns `None` if it has stopped early, which needs no handling.
 async fn begin_lacking(service: &KvService, cluster: &Cluster) -> Option<()> {
     let query = (service.replica.is_leader()).then(|| Query::Index(IndexQuery::Census.into()))?;
     let Census { total, sums } = inspect(&service.replica, query).await?;
     let named = service.catalogue(total).await?.into_values();
-    for definition in named.filter(|own| !sums.contains_key(&Definition::id(own))) {
+    for definition in named.filter(|encoded| !sums.contains_key(&Definition::id(encoded))) {
+        // Asking for the status makes a group install an index that it lacks.
         let task = Task::Status;
-        let (ask, mut left) = (
+        let (request, mut remaining) = (
             encode(&IndexRequest { definition, task }),
             BTreeSet::from_iter(0..total),
         );
         let is_own = |shard: &u32| cluster.group_of(*shard) == Some(service.group);
-        while let Some(anchor) = left.iter().copied().min_by_key(is_own) {
-            left.remove(&anchor);
-            let answer: Answer = decode(&cluster.search(anchor, ask.clone()).await.ok()?)?;
-            answer.shards.iter().for_each(|own| _ = left.remove(own));
+        while let Some(anchor) = remaining.iter().copied().min_by_key(is_own) {
+            remaining.remove(&anchor);
+            let answer: Answer = decode(&cluster.search(anchor, request.clone()).await.ok()?)?;
+            answer.shards.iter().for_each(|shard| _ = remaining.remove(shard));
         }
     }
     Some(())

@@ -1,5 +1,16 @@
-//! Indexes at the leader of a group: its part of each search, and the indexer that keeps their
-//! entries up. [`kv_search::messages`] has what it is asked.
+//! The side of search that runs at a group's leader. The overview in [`kv_search`] explains the
+//! terms, and [`kv_search::messages`] has the protocol.
+//!
+//! The coordinator of a search (`redis/search`) sends an [`IndexRequest`] to every group, and it
+//! arrives in [`KvService::take_search`]. A request works for about one time slice. Longer work
+//! keeps its state in the [`Searcher`], and continues with the coordinator's next request.
+//!
+//! - `group_search` executes the passes of one search, and `scan` finds and maintains its matches.
+//! - `admission` limits the memory of searches, and the number of long scans.
+//! - `indexer` brings the stored indexes up to date in the background.
+//! - `entries` computes and caches index entries, for both searches and the indexer.
+//! - `write_throttle` delays writes for a search or for the indexer.
+//! - `census` reports the indexes for the cluster's status.
 
 mod admission;
 mod census;
@@ -37,40 +48,47 @@ use world::codec::{decode, encode};
 use world::sync::lock;
 use write_throttle::WriteThrottle;
 
-/// A request is answered after about so long, with what has been done.
+/// A request is answered after about this long, even if its work is not finished.
 const SLICE: Duration = Duration::from_millis(250);
-/// A search is forgotten when it has not been asked about for so long.
+/// The state of a search is dropped when no request has used it for this long.
 const LAPSE: Duration = Duration::from_secs(3);
-/// A backfill is looked at so often, if nothing is heard of it.
+/// The longest wait for the indexer's next step, before the index is checked again.
 const POLL: Duration = Duration::from_millis(50);
-/// Words of a query that are counted. Further ones are taken for rare ones.
+/// The most words of a query whose documents are counted. Further words are scored as rare ones.
 const MAX_COUNTED: usize = 512;
-/// Long scans that take a step at a time. Writes wait for no more than those steps.
+/// How many long scans may execute a step at the same time. So writes wait for no more than this
+/// many of their steps.
 const LONG_SCANS: usize = 2;
 
-/// When a part was last used, and the part once it has begun.
+/// When a search was last used, and its state, which is `None` until its first pass has created it.
+/// The mutex makes repeated or late requests of one search take turns.
 type SearchSlot = (Instant, Arc<tokio::sync::Mutex<Option<GroupSearch>>>);
 
-/// What the searches of a server share.
+/// The state that all searches and the indexer of one server share.
 pub(crate) struct Searcher {
+    /// The searches under way, by their ids.
     parts: Mutex<BTreeMap<u64, SearchSlot>>,
     entries: Entries,
     pub(super) gate: WriteThrottle,
-    /// How long the last long scan has taken.
+    /// How long the last long scan took, as an estimate for the next one.
     last_scan: Mutex<Duration>,
+    /// Has [`LONG_SCANS`] permits. A long scan holds one during each of its steps.
     long_scans: Semaphore,
+    /// Held while a request proposes to install an index, so that others do not propose too.
     installing: tokio::sync::Mutex<()>,
 }
 
-/// Why a request ends early.
+/// Why a request ends without the result of its task. [`KvService::take_search`] turns all variants
+/// but `Retry` into an [`IndexReply`].
 enum EarlyExit {
-    /// The caller tries again, here or elsewhere.
+    /// This member cannot answer. The caller gets this response, and may try again here or
+    /// elsewhere.
     Retry(Box<Response>),
-    /// The work has had its time slice, and goes on with the caller's next request.
+    /// The work has used up its time slice, and continues with the caller's next request.
     Working,
-    /// The index has not marked all older keys yet.
+    /// The backfill of the index has not marked all existing keys yet.
     Backfilling(Box<Status>),
-    /// The error that the client gets.
+    /// The request has failed, and the client gets this error.
     Refused(String),
 }
 
@@ -89,23 +107,25 @@ impl From<Reply> for EarlyExit {
     }
 }
 
-/// One request about an index.
+/// The context of one [`IndexRequest`] while the leader executes it.
 struct RequestContext<'a> {
     service: &'a KvService,
-    /// The shard by which it has found this group.
+    /// The shard by which the request was routed to this group.
     anchor: ShardId,
     id: IndexId,
+    /// The encoded definition of the index.
     encoded: Bytes,
-    /// The end of its slice.
+    /// The end of the request's time slice.
     until: Instant,
     deadline: Instant,
     watch: &'a Stopwatch,
-    /// Those that were served when it last looked.
+    /// The shards that the group served when the request last checked. The answer covers these.
     shards: Vec<ShardId>,
 }
 
 impl Searcher {
-    /// One of its searches may have so many bytes of memory.
+    /// Creates the state of a server on which one search may use `memory` bytes. The cache of
+    /// entries gets an eighth of that.
     pub(in crate::server) fn new(memory: usize) -> Searcher {
         Searcher {
             parts: Mutex::default(),
@@ -117,26 +137,28 @@ impl Searcher {
         }
     }
 
-    /// Forgets the searches whose servers have gone silent.
+    /// Drops the searches whose coordinators have gone silent, unless a request is still using
+    /// them.
     fn lapse(&self) {
         lock(&self.parts)
-            .retain(|_, (used, part)| used.elapsed() < LAPSE || Arc::strong_count(part) > 1);
+            .retain(|_, (used, search)| used.elapsed() < LAPSE || Arc::strong_count(search) > 1);
     }
 }
 
 impl KvService {
-    /// See [`Call::Search`](kv_wire::txn::Call::Search).
+    /// Executes an encoded [`IndexRequest`] that was routed here by the shard `anchor`. See
+    /// [`Call::Search`](kv_wire::txn::Call::Search).
     pub(super) async fn take_search(
         &self,
         anchor: ShardId,
-        ask: &[u8],
+        request: &[u8],
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
-        let Some(IndexRequest { definition, task }) = decode(ask) else {
+        let Some(IndexRequest { definition, task }) = decode(request) else {
             return Response::Malformed("a search that this version does not know".into()).into();
         };
-        let mut asked = RequestContext {
+        let mut context = RequestContext {
             service: self,
             anchor,
             id: Definition::id(&definition),
@@ -146,24 +168,24 @@ impl KvService {
             watch,
             shards: Vec::new(),
         };
-        let told = match task {
-            Task::Status => asked.status().await.map(IndexReply::Status),
-            Task::Count(words) => asked.count(words).await.map(IndexReply::Counts),
-            Task::Pass(look) => asked.look(&look).await,
+        let reply = match task {
+            Task::Status => context.status().await.map(IndexReply::Status),
+            Task::Count(words) => context.count(words).await.map(IndexReply::Counts),
+            Task::Pass(pass) => context.look(&pass).await,
             Task::End(id) => {
                 lock(&self.searcher.parts).remove(&id);
                 Ok(IndexReply::Ended)
             }
         };
-        let told = match told {
-            Ok(told) => told,
+        let reply = match reply {
+            Ok(reply) => reply,
             Err(EarlyExit::Working) => IndexReply::Working,
             Err(EarlyExit::Backfilling(status)) => IndexReply::Status(*status),
             Err(EarlyExit::Refused(error)) => IndexReply::Refused(error),
             Err(EarlyExit::Retry(response)) => return (*response).into(),
         };
-        let shards = asked.shards;
-        Response::StepReply(StepReply::Searched(encode(&Answer { shards, told }))).into()
+        let shards = context.shards;
+        Response::StepReply(StepReply::Searched(encode(&Answer { shards, told: reply }))).into()
     }
 }
 
@@ -182,30 +204,34 @@ impl RequestContext<'_> {
         definition.map(Arc::new).ok_or_else(unknown)
     }
 
+    /// Queries this member's current state, without confirming that the member leads.
     async fn inspect<T: TryFrom<query::Answer>>(
         &self,
-        inquiry: IndexQuery,
+        query: IndexQuery,
     ) -> Result<T, EarlyExit> {
-        let answer = inspect(&self.service.replica, Query::Index(inquiry.into())).await;
+        let answer = inspect(&self.service.replica, Query::Index(query.into())).await;
         answer.ok_or_else(|| EarlyExit::retry(Response::Busy))
     }
 
-    /// The same for a further step of long work. The runtime first looks at its sockets and timers:
-    /// tasks that wake each other would keep it from that for dozens of steps.
-    async fn step(&self, inquiry: IndexQuery, is_further: bool) -> Result<Box<Batch>, EarlyExit> {
+    /// Executes a query that is one step of longer work. Before each step but the first
+    /// (`is_further`), it yields so that the runtime polls its sockets and timers. Tasks that wake
+    /// each other would otherwise keep the runtime from that for dozens of steps.
+    async fn step(&self, query: IndexQuery, is_further: bool) -> Result<Box<Batch>, EarlyExit> {
         if is_further {
             tokio::task::yield_now().await;
         }
-        self.inspect(inquiry).await
+        self.inspect(query).await
     }
 
-    /// The index in the present state of this member.
+    /// Returns an overview of the index in this member's current state, without confirming that the
+    /// member leads.
     async fn glance(&self) -> Result<Box<Overview>, EarlyExit> {
         self.inspect(IndexQuery::Overview(self.id, self.encoded.clone()))
             .await
     }
 
-    /// The same with all that was committed before now.
+    /// Returns an overview of the index by a linearizable read, which includes all that was
+    /// committed before the call. It fails if this group cannot answer for the index.
     async fn overview(&mut self) -> Result<Box<Overview>, EarlyExit> {
         let service = self.service;
         let query = Query::Index(IndexQuery::Overview(self.id, self.encoded.clone()).into());
@@ -214,6 +240,8 @@ impl RequestContext<'_> {
             return Err(EarlyExit::retry(Response::Busy));
         };
         if overview.shards.binary_search(&self.anchor).is_err() {
+            // The anchor is not served here. An ordinary read of that shard yields the refusal that
+            // tells the caller why. If the shard has arrived meanwhile, the caller just retries.
             let here = Query::Presence(self.anchor, Bytes::new());
             let here = Served::of_read(service.read(here, self.left(), self.watch).await);
             return Err(EarlyExit::retry(match here.into_response() {
@@ -232,7 +260,8 @@ impl RequestContext<'_> {
         Ok(overview)
     }
 
-    /// Begins the index where it is lacking, and waits for a step of its backfill.
+    /// Installs the index in the shards that lack it, and waits briefly for a step of its backfill.
+    /// At the end of the time slice, it ends the request with the backfill's status instead.
     async fn await_backfill(&self, overview: Box<Overview>) -> Result<(), EarlyExit> {
         let (service, progress) = (self.service, self.service.wakeup.searches().next_progress());
         if self.is_over() {
@@ -243,14 +272,14 @@ impl RequestContext<'_> {
         {
             self.definition()?;
             let install = Command::Index(Step::Install(self.encoded.clone())).to_bytes();
-            // If it fails, the next look tells why.
+            // If the proposal fails, the next overview shows why.
             let _ = service.replica.propose_own(install, self.left()).await;
         }
         let _ = timeout(POLL, progress).await;
         Ok(())
     }
 
-    /// That of the index when it is complete.
+    /// Waits until the backfill is complete in all served shards, and returns that overview.
     async fn complete(&mut self) -> Result<Box<Overview>, EarlyExit> {
         loop {
             match self.overview().await? {
@@ -260,7 +289,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// It counts what was written just now, unless writes keep coming.
+    /// Executes [`Task::Status`]. It waits briefly for the indexer, so that the sums include recent
+    /// writes unless more keep coming.
     async fn status(&mut self) -> Result<Status, EarlyExit> {
         let mut overview = self.complete().await?;
         let until = self.until.min(now() + POLL);
@@ -272,6 +302,7 @@ impl RequestContext<'_> {
         Ok(overview.status)
     }
 
+    /// Executes [`Task::Count`].
     async fn count(&mut self, mut words: Vec<Bytes>) -> Result<Counts, EarlyExit> {
         self.complete().await?;
         words.truncate(MAX_COUNTED);
@@ -280,9 +311,11 @@ impl RequestContext<'_> {
             .await?;
         let (mut counts, index) = (batch.counts, (self.id, self.definition()?));
         let entries = &self.service.searcher.entries;
-        for (_, found) in entries.complete(index, batch.found).await {
-            if let DocumentState::Document(stock) = found
-                && let Some(entry) = stock.entry.filter(|entry| !entry.is_empty())
+        // The stored counts leave out due keys, which are counted here from their documents. So
+        // scores do not depend on how far the indexer has got.
+        for (_, state) in entries.complete(index, batch.found).await {
+            if let DocumentState::Document(stored) = state
+                && let Some(entry) = stored.entry.filter(|entry| !entry.is_empty())
             {
                 let has = |word: &Bytes| Entry(&entry).has_word(word).into();
                 counts.add(&Counts {
@@ -295,19 +328,20 @@ impl RequestContext<'_> {
         Ok(counts)
     }
 
-    async fn look(&mut self, look: &SearchPass) -> Result<IndexReply, EarlyExit> {
+    /// Executes [`Task::Pass`], and first creates the state of the search if this server has none.
+    async fn look(&mut self, pass: &SearchPass) -> Result<IndexReply, EarlyExit> {
         let parts = &self.service.searcher.parts;
-        let known = (lock(parts).entry(look.id))
+        let slot = (lock(parts).entry(pass.id))
             .or_insert_with(|| (now(), Arc::default()))
             .1
             .clone();
-        let mut part = known.lock().await;
-        let part = match &mut *part {
-            Some(part) => part,
-            none => none.insert(GroupSearch::new(self.definition()?, look)?),
+        let mut search = slot.lock().await;
+        let search = match &mut *search {
+            Some(search) => search,
+            none => none.insert(GroupSearch::new(self.definition()?, pass)?),
         };
-        let seen = part.look(self, look).await;
-        lock(parts).entry(look.id).and_modify(|own| own.0 = now());
-        seen.map(IndexReply::Pass)
+        let result = search.look(self, pass).await;
+        lock(parts).entry(pass.id).and_modify(|(used, _)| *used = now());
+        result.map(IndexReply::Pass)
     }
 }

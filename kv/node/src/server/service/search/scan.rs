@@ -1,4 +1,8 @@
-//! Finds the matches of a search in one group, and follows their changes.
+//! Finds the matches of a search in one group, and keeps them current while writes go on.
+//!
+//! A [`Scan`] reads its candidates in short steps, so that the group can apply writes in between.
+//! It has no snapshot. Instead, a [`Watch`] reports each state that a document passes through, and
+//! the scan judges those states too. `GroupSearch` drives it in each search pass.
 
 use super::admission::{Turn, hold};
 use super::entries::LIGHT;
@@ -14,42 +18,50 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use world::account::{Charge, Use};
 
-/// Terms times documents that are judged on the server's own thread.
+/// Judging is done on another thread if the query's terms times the documents exceed this.
 const LIGHT_TERMS: usize = 16 << 10;
 
-/// What a key is for a search.
+/// The result of judging one key.
 enum MatchState {
+    /// The key's hit and deadline, or `None` if the key does not match.
     Known(Option<(Hit, Option<Deadline>)>),
-    /// Its document has to be fetched.
+    /// The document has to be fetched first. This is the version that was to be judged, or `None`
+    /// if a large transaction has written only a part of the document.
     Unread(Option<u64>),
 }
 
-/// It lasts until its watch is lost.
+/// The scan of one search in one group, and its matches. It is usable until its watch is *lost*,
+/// which happens if too many changes pile up, or if a shard arrives, leaves or is emptied.
 pub(super) struct Scan {
     request: Arc<Request>,
     counts: Arc<Counts>,
+    /// The postings to scan. With `None`, all entries are scanned.
     plan: Option<Arc<Plan>>,
     watch: Arc<Watch>,
-    /// `None`: all candidates have been read.
+    /// Where the scan continues, or `None` when all candidates have been read.
     cursor: Option<Cursor>,
     pub(super) matches: Matches,
-    /// Keys that are not judged yet, each with the version that is to be.
+    /// The keys whose documents still have to be fetched, each with the version that is expected:
+    /// see [`MatchState::Unread`].
     unread: BTreeMap<Bytes, Option<u64>>,
-    /// The time of day at which a field of a candidate expires first.
+    /// The earliest Unix time, in milliseconds, at which a hash field of any candidate expires.
     pub(super) until: Option<u64>,
-    /// A change has mattered, or may have.
+    /// Set when a write may have changed the result. The search pass clears it.
     pub(super) is_written: bool,
-    /// It has seen something of a later state than the changes that it has taken.
+    /// Set when a fetched document may be from a later state than the changes applied so far.
     pub(super) is_ahead: bool,
+    /// The charge for the matches on the server's memory account.
     memory: Charge,
     turn: Turn,
 }
 
 impl Scan {
-    /// `watch` has begun before the index was found complete, at `now`.
+    /// Creates a scan that has read nothing yet. `watch` must have begun before the read that found
+    /// the index complete, and `now` is the group's time in that read.
     pub(super) fn new(
-        asked: &RequestContext<'_>,
-        (request, counts): (Arc<Request>, Arc<Counts>),
+        context: &RequestContext<'_>,
+        request: Arc<Request>,
+        counts: Arc<Counts>,
         watch: Arc<Watch>,
         now: Now,
     ) -> Scan {
@@ -64,7 +76,7 @@ impl Scan {
             until: None,
             is_written: true,
             is_ahead: false,
-            memory: asked.service.usage.account().charge(Use::Searches),
+            memory: context.service.usage.account().charge(Use::Searches),
             turn: Turn::None,
         }
     }
@@ -73,98 +85,105 @@ impl Scan {
         self.cursor.is_none()
     }
 
-    /// Reads the candidates that are left. False: its watch is lost.
-    pub(super) async fn complete(&mut self, asked: &RequestContext<'_>) -> Result<bool, EarlyExit> {
+    /// Reads and judges the remaining candidates. Returns `false` if the watch is lost. At the end
+    /// of the time slice it returns [`EarlyExit::Working`], and can be called again.
+    pub(super) async fn complete(&mut self, context: &RequestContext<'_>) -> Result<bool, EarlyExit> {
         while let Some(cursor) = self.cursor.clone() {
+            // The first step needs no admission, so that a small search never queues after long
+            // scans.
             let is_long = cursor != Cursor::default();
-            let turns = &asked.service.searcher.long_scans;
+            let turns = &context.service.searcher.long_scans;
             let _turn = if is_long {
-                self.turn.take(asked).await?;
+                self.turn.take(context).await?;
                 Some(turns.acquire().await)
             } else {
                 None
             };
-            let inquiry = IndexQuery::Scan(asked.id, self.plan.clone(), cursor);
-            let batch = asked.step(inquiry, is_long).await?;
+            let query = IndexQuery::Scan(context.id, self.plan.clone(), cursor);
+            let batch = context.step(query, is_long).await?;
             self.cursor = batch.next;
-            self.absorb(asked, batch.found, false).await?;
-            if !self.follow(asked, u64::MAX).await? {
+            self.absorb(context, batch.found, false).await?;
+            // Applying the changes after each step keeps the watch from overflowing in a long scan.
+            if !self.follow(context, u64::MAX).await? {
                 return Ok(false);
-            } else if asked.is_over() && !self.is_complete() {
+            } else if context.is_over() && !self.is_complete() {
                 return Err(EarlyExit::Working);
             }
         }
-        self.turn.finish(asked);
+        self.turn.finish(context);
         Ok(true)
     }
 
-    /// Takes in the changes up to a number. False: its watch is lost.
+    /// Applies the watched changes up to the number `last`, and then fetches the documents that are
+    /// needed to judge them or earlier candidates. Returns `false` if the watch is lost.
     pub(super) async fn follow(
         &mut self,
-        asked: &RequestContext<'_>,
+        context: &RequestContext<'_>,
         last: u64,
     ) -> Result<bool, EarlyExit> {
         let Some(changes) = self.watch.take(last) else {
             return Ok(false);
         };
         let (work, request) = (
-            changes.iter().map(|own| own.work()).sum::<usize>(),
+            changes.iter().map(|change| change.work()).sum::<usize>(),
             self.request.clone(),
         );
         let index = move || {
             let each = changes.iter();
-            Vec::from_iter(each.map(|own| (own.key.clone(), own.indexed(&request.definition))))
+            Vec::from_iter(each.map(|change| (change.key.clone(), change.indexed(&request.definition))))
         };
-        let found = asked.service.searcher.entries.compute(work > LIGHT, index);
-        self.absorb(asked, found.await, false).await?;
+        let states = context.service.searcher.entries.compute(work > LIGHT, index);
+        self.absorb(context, states.await, false).await?;
         let mut keys = Vec::from_iter(self.unread.keys().cloned());
-        let all = keys.len();
+        let total = keys.len();
         while !keys.is_empty() {
             let (wanted, bytes) = (self.request.wanted_to_judge(), Threshold::SearchBytes.get());
-            let fetch = IndexQuery::Fetch(asked.id, keys.clone(), wanted, bytes);
-            let batch = asked.step(fetch, keys.len() < all).await?;
+            let fetch = IndexQuery::Fetch(context.id, keys.clone(), wanted, bytes);
+            let batch = context.step(fetch, keys.len() < total).await?;
             keys.drain(..batch.found.len());
-            self.absorb(asked, batch.found, true).await?;
+            self.absorb(context, batch.found, true).await?;
         }
         Ok(true)
     }
 
-    /// Judges keys, in their order. `are_fetched`: they have what the request wants of them.
+    /// Judges these states of keys in their order, and updates the matches. `are_fetched` says that
+    /// they were fetched with the fields that the request needs for judging.
     async fn absorb(
         &mut self,
-        asked: &RequestContext<'_>,
-        found: Vec<(Bytes, DocumentState)>,
+        context: &RequestContext<'_>,
+        states: Vec<(Bytes, DocumentState)>,
         are_fetched: bool,
     ) -> Result<(), EarlyExit> {
-        if found.is_empty() {
+        if states.is_empty() {
             return Ok(());
         }
         let (request, counts) = (self.request.clone(), self.counts.clone());
-        let entries = &asked.service.searcher.entries;
-        let found = entries
-            .complete((asked.id, request.definition.clone()), found)
+        let entries = &context.service.searcher.entries;
+        let states = entries
+            .complete((context.id, request.definition.clone()), states)
             .await;
-        let bytes: usize = found.iter().map(|(_, found)| found.size()).sum();
+        let bytes: usize = states.iter().map(|(_, state)| state.size()).sum();
         let is_heavy = are_fetched && bytes > LIGHT
-            || request.terms() * (found.len() + bytes / 4096) > LIGHT_TERMS;
+            || request.terms() * (states.len() + bytes / 4096) > LIGHT_TERMS;
         let work = move || {
-            let each = found.into_iter().map(|(key, found)| {
-                let judged = judge(&request, &counts, &key, &found, are_fetched)?;
-                Ok((key, found, judged))
+            let each = states.into_iter().map(|(key, state)| {
+                let judged = judge(&request, &counts, &key, &state, are_fetched)?;
+                Ok((key, state, judged))
             });
             each.collect::<CommandResult<Vec<_>>>()
         };
-        for (key, found, judged) in entries.compute(is_heavy, work).await? {
-            let version = match found {
-                DocumentState::Document(stock) => {
-                    self.until = self.until.into_iter().chain(stock.until).min();
-                    Some(stock.version)
+        for (key, state, judged) in entries.compute(is_heavy, work).await? {
+            let version = match state {
+                DocumentState::Document(stored) => {
+                    self.until = self.until.into_iter().chain(stored.until).min();
+                    Some(stored.version)
                 }
                 DocumentState::Unread(version) => version,
                 DocumentState::Nothing | DocumentState::TooLarge => None,
             };
-            // A state that is gone unread may have matched.
-            if (self.unread.remove(&key)).is_some_and(|own| own.is_none() || own != version) {
+            // The state that was to be fetched has been replaced. It may have matched, so the
+            // result has to count as changed.
+            if (self.unread.remove(&key)).is_some_and(|expected| expected.is_none() || expected != version) {
                 world::mark!("search: a document has changed before it was read");
                 (self.is_written, self.is_ahead) = (true, self.is_ahead || are_fetched);
             }
@@ -173,29 +192,30 @@ impl Scan {
                 MatchState::Unread(version) => _ = self.unread.insert(key, version),
             }
         }
-        hold(asked, &mut self.memory, self.matches.size()).await
+        hold(context, &mut self.memory, self.matches.size()).await
     }
 }
 
+/// Judges one state of a key. A document's entry must have been filled in.
 fn judge(
     request: &Request,
     counts: &Counts,
     key: &Bytes,
-    found: &DocumentState,
+    state: &DocumentState,
     is_fetched: bool,
 ) -> CommandResult<MatchState> {
-    let (stock, entry) = match found {
-        DocumentState::Document(stock) => (stock, stock.entry.as_deref().unwrap_or_default()),
+    let (stored, entry) = match state {
+        DocumentState::Document(stored) => (stored, stored.entry.as_deref().unwrap_or_default()),
         DocumentState::Unread(version) => return Ok(MatchState::Unread(*version)),
         DocumentState::TooLarge => return Err(kv_search::too_large(key)),
         DocumentState::Nothing => return Ok(MatchState::Known(None)),
     };
-    let document = stock.content.as_ref().filter(|_| is_fetched);
+    let document = stored.content.as_ref().filter(|_| is_fetched);
     Ok(
-        match request.judge(key, stock.version, Entry(entry), document, counts)? {
+        match request.judge(key, stored.version, Entry(entry), document, counts)? {
             Verdict::Miss => MatchState::Known(None),
-            Verdict::Hit(hit) => MatchState::Known(Some((hit, stock.deadline))),
-            Verdict::NeedsDocument => MatchState::Unread(Some(stock.version)),
+            Verdict::Hit(hit) => MatchState::Known(Some((hit, stored.deadline))),
+            Verdict::NeedsDocument => MatchState::Unread(Some(stored.version)),
         },
     )
 }

@@ -1,5 +1,10 @@
-//! Where new writers of an index wait: for a search that finds no quiet moment, and for the
-//! indexer. No result depends on it.
+//! Delays new writes to indexed keys before the leader proposes them, for two reasons:
+//!
+//! - A *hold* gives a search a quiet moment, if writes keep changing its result.
+//! - Backpressure lets the indexer catch up, if too many keys are due.
+//!
+//! Both delays are bounded, and the correctness of a search depends on neither. A transaction that
+//! already holds locks is not delayed.
 
 use kv_machine::command::Command;
 use kv_machine::searches::Searches;
@@ -12,11 +17,11 @@ use world::clock::{Duration, Instant, now, timeout};
 use world::fair_gate::FairGate;
 use world::sync::lock;
 
-/// How long a hold lasts at most, and how long a write waits for all holds.
+/// The longest that a hold lasts, and also the longest that a write waits for all holds together.
 const HOLD: Duration = Duration::from_millis(100);
-/// A write waits up to so long for each [`Threshold::DueKeys`] keys that are due.
+/// A write waits up to this long for each [`Threshold::DueKeys`] keys that are due.
 const BRAKE: Duration = Duration::from_millis(50);
-/// The most that this adds up to.
+/// The longest that a write waits for the indexer, however many keys are due.
 const LONGEST_BRAKE: Duration = Duration::from_millis(500);
 
 /// An index whose new writers wait, and until when.
@@ -25,23 +30,26 @@ type Hold = (Arc<Definition>, Instant);
 #[derive(Default)]
 struct Shared {
     holds: Mutex<Vec<Arc<Hold>>>,
-    /// Number of the holds, and of the writes that wait. Every write looks.
+    /// The number of holds and waiting writes. Every write checks it, which needs no lock.
     users: AtomicUsize,
+    /// Notified when a hold is dropped.
     released: Notify,
-    /// Writes keep their order, so one that waits holds up those behind it.
+    /// Keeps the writes in their order, so a write that waits also delays those after it.
     line: FairGate,
 }
 
+/// The place where a server's writes wait for searches and for the indexer.
 #[derive(Default)]
 pub(in crate::server) struct WriteThrottle(Arc<Shared>);
 
-/// A hold, or a write in the line.
+/// Counts as a user of the throttle until it is dropped. It belongs to a hold, or with `None` to a
+/// write in the queue.
 pub(super) struct ThrottleGuard(Arc<Shared>, Option<Arc<Hold>>);
 
 impl Drop for ThrottleGuard {
     fn drop(&mut self) {
-        if let Some(own) = &self.1 {
-            lock(&self.0.holds).retain(|hold| !Arc::ptr_eq(hold, own));
+        if let Some(dropped) = &self.1 {
+            lock(&self.0.holds).retain(|hold| !Arc::ptr_eq(hold, dropped));
             self.0.released.notify_waiters();
         }
         self.0.users.fetch_sub(1, SeqCst);
@@ -55,13 +63,14 @@ impl WriteThrottle {
         ThrottleGuard(self.0.clone(), hold)
     }
 
-    /// Holds the new writers of an index back.
+    /// Delays new writers of an index until the guard is dropped, and at most for [`HOLD`].
     pub(super) fn hold(&self, definition: Arc<Definition>) -> ThrottleGuard {
         world::mark!("search: it holds writers back");
         self.enter(Some(Arc::new((definition, now() + HOLD))))
     }
 
-    /// Whether a command has to [pass](WriteThrottle::pass).
+    /// Whether a command has to go through [`WriteThrottle::pass`]. This is the cheap check that
+    /// most writes get no further than.
     pub(in crate::server) fn concerns(&self, searches: &Searches, command: &Command) -> bool {
         (self.0.users.load(SeqCst) > 0 || searches.due() > Threshold::DueKeys.get())
             && matches!(
@@ -70,17 +79,21 @@ impl WriteThrottle {
             )
     }
 
-    /// Lets it through, behind the earlier ones, and in at most `most`. Returns how long that took.
+    /// Waits until a command may be proposed, after the commands that came earlier. Its own delay
+    /// ends at the latest `max_wait` after the call. Returns how long it has waited.
     pub(in crate::server) async fn pass(
         &self,
         searches: &Searches,
         command: &Command,
-        most: Duration,
+        max_wait: Duration,
     ) -> Duration {
         let (began, keys, _user) = (now(), command.first_keys(), self.enter(None));
-        let left = |wait: Duration| (began + wait.min(most)).saturating_duration_since(now());
+        let left = |wait: Duration| (began + wait.min(max_wait)).saturating_duration_since(now());
         let waiting = async {
             let is_indexed = || keys.iter().any(|key| searches.covers(key));
+            // Backpressure: the further the indexer lags, the longer the write may wait. Both loops
+            // create their notification before they check the condition, so that they miss no
+            // wake-up.
             while let (progress, due) = (searches.next_progress(), searches.due())
                 && due > Threshold::DueKeys.get()
                 && is_indexed()
@@ -104,9 +117,10 @@ impl WriteThrottle {
         began.elapsed()
     }
 
+    /// When the last hold that covers any of these keys ends, or `None` if there is no such hold.
     fn held_until(&self, keys: &[&bytes::Bytes]) -> Option<Instant> {
         let holds = lock(&self.0.holds);
-        let covers = |own: &Definition| keys.iter().any(|key| own.covers(key));
+        let covers = |definition: &Definition| keys.iter().any(|key| definition.covers(key));
         holds
             .iter()
             .filter(|hold| covers(&hold.0))
