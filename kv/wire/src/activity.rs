@@ -1,4 +1,5 @@
-//! What clients and servers show to the trace of a simulation, so that a failure can be explained.
+//! Trace events that clients and servers emit for the simulation, which uses them to check
+//! invariants and to explain a failure. They are not evaluated outside the simulation.
 
 use crate::api::{Op, Request};
 use crate::lock_queue::Ticket;
@@ -15,38 +16,37 @@ pub enum Activity {
     Write(Vec<Op>),
     /// A request to the server at an address.
     Call(String, Request),
-    /// The copy of a call that its caller has given up, and that a fault site has delayed.
+    /// A request that its caller has given up, and that a fault site still delivers late.
     LateCall(String, Request),
-    /// The life of the owner of a ticket, which wants these keys.
+    /// The life of a coordinator or another owner of a ticket, with the keys that it wants.
     Coordinator(Ticket, Vec<Bytes>),
 }
 
-/// What is [shown](world::show) of the lock queues of a member. A place is named by the number of
-/// its arrival there.
+/// A change in the lock queue of a member, [shown](world::show) to the simulation. Each place in
+/// the queue is identified by its arrival number.
 #[derive(Debug)]
 pub enum QueueEvent {
-    /// Somebody takes a place.
+    /// A waiter takes a place.
     Joined {
-        /// The place.
         place: u64,
-        /// Its priority, and the secret of its transaction, or 0 if it has none.
+        /// The waiter's priority, and the secret of its transaction, or 0 if it has none.
         ticket: Ticket,
-        /// What it will do with the keys.
+        /// What the waiter will do with the keys.
         intent: String,
-        /// The keys.
         keys: Vec<Bytes>,
     },
-    /// The places with this name are asked for without a number, as by release 0.5.0.
+    /// The place with this ticket name is polled without a sequence number, as release 0.5.0 does.
     Unnumbered(u64),
-    /// A place stands for a key no longer, because its transaction has locked that.
+    /// A place no longer waits for this key, because its transaction has locked it.
     Struck(u64, Bytes),
-    /// Whether a place is at a lasting lock, and so holds up nobody.
+    /// A place begins (`true`) or ceases (`false`) to wait at a lasting lock. Meanwhile it holds up
+    /// no other waiter.
     Stuck(u64, bool),
     /// The step of a place may lock these keys.
     Passed(u64, Vec<Bytes>),
-    /// The owner of a place has not come back in time.
+    /// The owner of a place has not polled again in time.
     Lapsed(u64),
-    /// A place is gone.
+    /// A place is removed from the queue.
     Left(u64),
 }
 

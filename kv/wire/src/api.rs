@@ -66,41 +66,41 @@ pub enum Request {
     Identify,
     /// Asks for this server's status.
     Status,
-    /// Commands of Redis that change nothing, on one state. Any member may be asked.
+    /// Executes read-only Redis commands on one consistent state. Any member may be asked.
     Read {
         /// The shard of all keys.
         shard: ShardId,
         /// The commands.
         #[serde(deserialize_with = "bounded")]
         reads: Vec<kv_redis::Read>,
-        /// Most bytes of the replies together. Beyond, the answer is only their size.
+        /// Most bytes of the replies together. Longer replies are answered with only their size.
         limit: u64,
     },
-    /// Keys of a shard, in bounded steps. A key that exists throughout is found. Any member may be
-    /// asked.
+    /// Lists the keys of a shard, in bounded steps. A key that exists throughout the scan is found.
+    /// Any member may be asked.
     Scan {
         /// The shard.
         shard: ShardId,
         /// Where to begin: 0, or the last answer's `next`. The upper 32 bits are a hash slot.
         from: u64,
-        /// Keys wanted, about.
+        /// About how many keys are wanted.
         count: u32,
     },
-    /// Where this server's Redis ports are.
+    /// Asks for the addresses of this server's Redis ports.
     Doors,
     /// Asks the leader to hand over to this member of the group, or to any.
     Transfer {
-        /// Number of the member.
+        /// The number of the member, or `None` for any.
         to: Option<u64>,
     },
-    /// Asks who the members of the group are. Only the leader knows how far they are.
+    /// Asks for the members of the group. Only the leader knows how far each has replicated.
     Members,
     /// Asks the leader to change the members.
     ChangeMembers(MemberChange),
-    /// Carries out a step, exactly once. Feature level 3.
+    /// Executes a step, exactly once. Feature level 3.
     #[doc(hidden)]
     Step {
-        /// Its home.
+        /// The session shard.
         shard: ShardId,
         /// The session, and the step's number in it.
         seq: Seq,
@@ -110,7 +110,7 @@ pub enum Request {
     /// A request about a transaction that needs no session. Feature level 3.
     #[doc(hidden)]
     Txn {
-        /// The shard that it is for.
+        /// The shard that the request is addressed to.
         shard: ShardId,
         /// The request.
         call: Box<Call>,
@@ -118,16 +118,16 @@ pub enum Request {
     /// A request about the feeds of shards. Feature level 3.
     #[doc(hidden)]
     Feed(Arc<FeedRequest>),
-    /// Like `Scan`, for other keys than all of database 0. Feature level 3.
+    /// Like `Scan`, but for another database than 0, or only for keys of one kind. Feature level 3.
     #[doc(hidden)]
     ScanFiltered {
         /// The shard.
         shard: ShardId,
         /// Where to begin.
         from: u64,
-        /// Keys to look at, about.
+        /// About how many keys to examine.
         count: u32,
-        /// Which of them are returned.
+        /// Which of the examined keys are returned.
         filter: ScanFilter,
     },
 }
@@ -136,7 +136,8 @@ pub enum Request {
 pub use crate::question::ScanFilter;
 
 impl Request {
-    /// For how long a server may hold it, if it is meant to wait.
+    /// For how long a server may hold the request open, if it is a long poll. `None` for other
+    /// requests.
     #[doc(hidden)]
     pub fn hold(&self) -> Option<Duration> {
         match self {
@@ -183,10 +184,10 @@ pub enum Response {
     Identity {
         /// The group's number.
         group: GroupId,
-        /// Its bootstrap id: a random number that identifies the group's data. `None` until the
+        /// The bootstrap id: a random number that identifies the group's data. `None` until the
         /// group's first log entry is committed.
         uid: Option<u128>,
-        /// The addresses of its members.
+        /// The addresses of the group's members.
         servers: Vec<String>,
     },
     /// To Status.
@@ -198,7 +199,7 @@ pub enum Response {
     Full(String),
     /// To Read: one reply per command.
     Replies(Vec<kv_redis::Reply>),
-    /// To Read: the bytes that the replies have, more than the limit.
+    /// To Read: the replies exceed the limit, and have this many bytes.
     Long(u64),
     /// To Scan.
     Keys {
@@ -207,26 +208,26 @@ pub enum Response {
         /// Where the next step begins; `None`: these were the shard's last.
         next: Option<u64>,
     },
-    /// To Doors.
+    /// To RedisPorts.
     Doors {
         /// The server's number in its group.
         node: u64,
         /// The leader of the group, as far as the server knows.
         leader: Option<u64>,
-        /// The term of that.
+        /// The Raft term of that leader.
         term: u64,
-        /// Its port for clients that know where keys are, "host:port".
+        /// The server's cluster port, for clients that know where keys are, as "host:port".
         redis: Option<String>,
-        /// Its port for any client, "host:port".
+        /// The server's proxy port, for any client, as "host:port".
         proxy: Option<String>,
-        /// Keys that its group serves.
+        /// The number of keys that the server's group serves.
         keys: u64,
     },
     /// To Transfer: the member that leads now.
     Leader(u64),
     /// To Members.
     Members(Members),
-    /// To ChangeMembers: the change is committed. The number of the member that it concerns.
+    /// To ChangeMembers: the change is committed, and concerns the member with this number.
     Member(u64),
     /// To Step and Txn.
     #[doc(hidden)]
@@ -255,7 +256,7 @@ pub enum ShardState {
 /// The status of one server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvStatus {
-    /// Its Raft replica.
+    /// The status of the server's Raft replica.
     pub replica: ReplicaStatus,
     /// The configuration that the group is in.
     pub config: ConfigNum,
@@ -265,9 +266,9 @@ pub struct KvStatus {
     pub sweeping: u64,
     /// Copies of handed-off shards that are not deleted yet, copies without keys included.
     pub dead: u64,
-    /// The server's port for clients that know where keys are, "host:port".
+    /// The server's cluster port, for clients that know where keys are, as "host:port".
     pub redis: Option<String>,
-    /// Its port for any client of Redis, "host:port".
+    /// The server's proxy port, for any Redis client, as "host:port".
     pub redis_proxy: Option<String>,
 }
 
@@ -276,13 +277,13 @@ pub struct KvStatus {
 pub struct ShardStatus {
     /// The shard.
     pub shard: ShardId,
-    /// Its state in this group.
+    /// The shard's state in this group.
     pub state: ShardState,
-    /// The configuration in which the group got it.
+    /// The configuration in which the group got the copy.
     pub incarnation: ConfigNum,
     /// True when the copy is leaving and accepts no more operations.
     pub frozen: bool,
-    /// The group that it comes from or goes to.
+    /// The group that the shard comes from or goes to, if it is moving.
     pub peer: Option<GroupId>,
     /// Number of keys.
     pub keys: u64,

@@ -1,4 +1,8 @@
-//! The limits of one transaction. They depend on its coordinator's memory, which no member judges.
+//! The size limits of one transaction.
+//!
+//! A transaction that fits into one log entry has fixed limits. Those of a larger one depend on its
+//! coordinator's memory, so only the coordinator checks them: members with different amounts of
+//! memory would diverge. [`Size`] tells which case a write is.
 
 use crate::op::{MAX_BATCH, MAX_VALUE, Op, check_key};
 use crate::op::{MAX_BATCH_BYTES, MAX_FOUND_BYTES, MAX_LARGE_BYTES, MAX_LARGE_KEYS};
@@ -6,23 +10,27 @@ use kv_thresholds::Threshold;
 
 /// Most keys of one log entry.
 pub const MAX_KEYS: usize = 16 << 10;
-/// Most shards that one step locks or flushes, and those of a transaction below feature level 4.
+/// Most shards that one step locks or flushes. Below feature level 4 this also limits a whole
+/// transaction.
 pub const MAX_SHARDS: usize = 256;
-/// A transaction with more keys waits until its client runs only a few like it.
+/// A transaction with more keys than this needs admission: it waits until its coordinator runs only
+/// a few such transactions.
 pub const UNADMITTED_KEYS: usize = 256;
-/// The memory for one request with which a coordinator has the full limits.
+/// The memory per request from which on a coordinator has the full limits.
 const AMPLE: usize = 512 << 20;
-/// The work of a heavy computation, with the least memory and with that: some seconds.
-const WORK: (u64, u64) = (3 << 30, 8 << 30);
+/// The work budget of a heavy computation with the least memory. It takes some seconds.
+const MIN_HEAVY_WORK: u64 = 3 << 30;
+/// The work budget of a heavy computation with [`AMPLE`] memory.
+const MAX_HEAVY_WORK: u64 = 8 << 30;
 
-/// What one transaction may have.
+/// The size limits of one transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
-    /// Keys, and commands.
+    /// Most keys, and most commands.
     pub keys: usize,
-    /// Bytes of its changes, and those of its replies.
+    /// Most bytes of the changes, and separately of the replies.
     pub bytes: usize,
-    /// Bytes of the strings that it reads or makes.
+    /// Most bytes of the strings that the transaction reads or builds.
     pub read: usize,
 }
 
@@ -33,20 +41,21 @@ impl Default for Capacity {
 }
 
 impl Capacity {
-    /// That of one log entry, and of all transactions below feature level 4.
+    /// The limits of one log entry, and of all transactions below feature level 4.
     pub const ENTRY: Capacity = Capacity {
         keys: MAX_KEYS,
         bytes: MAX_BATCH_BYTES,
         read: MAX_FOUND_BYTES,
     };
-    /// That of a coordinator with ample memory.
+    /// The limits of a coordinator with ample memory.
     pub const FULL: Capacity = Capacity {
         keys: MAX_LARGE_KEYS,
         bytes: MAX_LARGE_BYTES,
         read: AMPLE,
     };
 
-    /// That of a server which has `memory` bytes for one request.
+    /// The limits of a server that has `memory` bytes for one request. They grow in proportion to
+    /// that, between [`Capacity::ENTRY`] and [`Capacity::FULL`].
     pub fn of(memory: usize) -> Capacity {
         let part = |full: usize| (full as u64 * memory.min(AMPLE) as u64 / AMPLE as u64) as usize;
         Capacity {
@@ -56,16 +65,18 @@ impl Capacity {
         }
     }
 
-    /// Bytes of the pages that a computation may fetch.
+    /// Most bytes of pages that a computation may fetch.
     pub fn fetched(self) -> usize {
         self.read.max(2 * MAX_FOUND_BYTES)
     }
 
-    /// The [work](kv_redis::Keyspace::spend) of a heavy computation, besides that for its input.
+    /// The [work](kv_redis::Keyspace::spend) budget of a heavy computation, without the allowance
+    /// for its arguments.
     pub fn work(self) -> u64 {
-        (WORK.1 / AMPLE as u64 * self.read as u64).max(WORK.0)
+        (MAX_HEAVY_WORK / AMPLE as u64 * self.read as u64).max(MIN_HEAVY_WORK)
     }
 
+    /// Checks the length of each key, their number, and their total bytes.
     pub(crate) fn check_keys<'a>(
         self,
         mut keys: impl Iterator<Item = &'a bytes::Bytes>,
@@ -84,7 +95,7 @@ impl Capacity {
         }
     }
 
-    /// The limit of its changes.
+    /// Checks the total bytes of a transaction's keys and new values.
     ///
     /// # Errors
     /// The reason names the limit.
@@ -102,16 +113,16 @@ impl Capacity {
 /// How a write compares with one log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Size {
-    /// It is for one.
+    /// The write suits one entry.
     Small,
-    /// It fits into one, for which all other keys of its group would wait.
+    /// The write fits into one entry, but applying that would hold up all other keys of its group.
     Slow,
-    /// It fits into none.
+    /// The write does not fit into one entry.
     Large,
 }
 
 impl Size {
-    /// That of these operations.
+    /// Classifies the write that consists of `ops`.
     pub fn of(ops: &[Op]) -> Size {
         let (mut keys, mut arguments, mut bytes) = (0, 0, 0);
         for op in ops {
@@ -132,7 +143,7 @@ impl Size {
     }
 }
 
-/// Whether so many keys are locked in slices.
+/// Whether a transaction with this many keys locks them in slices.
 pub fn are_many(keys: usize) -> bool {
     keys > 2 * Threshold::SliceKeys.get()
 }

@@ -1,39 +1,43 @@
-//! What the operations of a write do. Members execute them on their rows, and the coordinator of a
-//! transaction on its copy, so nothing here changes within a released feature level.
+//! Executes the operations of a write, atomically.
+//!
+//! The state machine runs this code on its rows when it applies an entry, and the coordinator of a
+//! transaction runs it on its workspace. All members must compute the same results from the same
+//! log, so nothing here may change within a released feature level.
 
 use crate::op::{MAX_BATCH_BYTES, MAX_VALUE, Op, Outcome};
 use bytes::Bytes;
 use kv_redis::op::{Condition, Lifetime, SetReply};
 use kv_redis::{KeyspaceMut, Write};
 
-/// Longest present value that the reply to a failed comparison contains, bytes.
+/// Most bytes of the current value that the reply to a failed comparison contains.
 pub const MAX_ACTUAL: usize = 4 << 10;
 
-/// Why a member refuses more than [light work](kv_thresholds::Threshold::LightWork). A coordinator
-/// then does it, beside the group.
+/// The error with which a member refuses more than [light
+/// work](kv_thresholds::Threshold::LightWork). A coordinator then executes the command, outside the
+/// group's log.
 pub const HEAVY: &str = "the command is too much work for one log entry or one read";
 
-/// The beginning of the reason for which a member does not send a value above [`MAX_VALUE`].
+/// The beginning of the error with which a member refuses to send a value above [`MAX_VALUE`].
 pub const LONG_VALUE: &str = "the value is too long for one answer";
 
-/// That reason, for a client that does not fetch such a value in parts.
+/// The whole [`LONG_VALUE`] error, for a client that cannot fetch a value of `len` bytes in parts.
 pub fn long_value(len: u64) -> String {
     format!("{LONG_VALUE}: it has {len} bytes, and this client or call reads up to {MAX_VALUE}")
 }
 
-/// Whether a write has had no effect, and is left to a coordinator.
+/// Whether a write was refused as [`HEAVY`]. It has had no effect, and is left to a coordinator.
 pub fn is_heavy(outcomes: &[Outcome]) -> bool {
     outcomes
         .iter()
         .any(|outcome| matches!(outcome, Outcome::TooLarge(why) if why == HEAVY))
 }
 
-/// Keys whose changes can be discarded.
+/// A keyspace whose changes can be discarded if an operation of the write fails.
 pub trait Atomic: KeyspaceMut {
     /// An error that leaves the write without outcomes.
     type Fatal;
 
-    /// The limit that an error names, unless it is fatal.
+    /// Classifies an error: `Ok` has the text of the limit that was exceeded, and `Err` is fatal.
     fn limit(error: Self::Error) -> Result<String, Self::Fatal>;
 
     /// Most bytes of the replies of one write.
@@ -41,10 +45,11 @@ pub trait Atomic: KeyspaceMut {
         MAX_BATCH_BYTES
     }
 
-    /// An operation is about to be executed.
+    /// Is called before each Redis command is executed.
     fn begins(&mut self, _op: &kv_redis::Op) {}
 
-    /// Whether a key is as it was when it had this version, which may be that of an absent key.
+    /// Whether a key is unchanged since it had `version`, which may be the version of an absent
+    /// key. `None` only requires the key to be absent.
     fn is_unchanged(&mut self, key: &Bytes, version: Option<u64>) -> Result<bool, Self::Error>;
 }
 
@@ -74,7 +79,7 @@ pub fn all<K: Atomic>(changes: &mut K, ops: &[Op]) -> Result<Vec<Outcome>, K::Fa
     Ok(outcomes)
 }
 
-/// Bytes of the replies among these.
+/// The total bytes of the Redis replies among `outcomes`.
 pub fn reply_bytes(outcomes: &[Outcome]) -> usize {
     let size = |outcome: &Outcome| match outcome {
         Outcome::Reply(reply) => reply.size(),
@@ -83,14 +88,15 @@ pub fn reply_bytes(outcomes: &[Outcome]) -> usize {
     outcomes.iter().map(size).sum()
 }
 
-/// The outcomes of `count` operations, of which the one `at` this place has failed.
+/// The outcomes of a failed write of `count` operations: `outcome` at index `at`, and `Aborted` for
+/// all others.
 pub fn failed(count: usize, at: usize, outcome: Outcome) -> Vec<Outcome> {
     let mut outcomes = vec![Outcome::Aborted; count];
     outcomes[at] = outcome;
     outcomes
 }
 
-/// Judges the length of a value. The error names the limit.
+/// Checks the length that a value would get. The error names the limit.
 pub fn check_length(len: usize, limit: usize) -> Result<(), String> {
     match len <= limit {
         true => Ok(()),
@@ -100,7 +106,8 @@ pub fn check_length(len: usize, limit: usize) -> Result<(), String> {
     }
 }
 
-/// Put, Append and Delete are the Redis writes SET, APPEND and DEL with outcomes of their own.
+/// Executes one operation. Put, Append and Delete are the Redis writes `SET`, `APPEND` and `DEL`,
+/// with outcomes instead of replies.
 fn run<K: Atomic>(changes: &mut K, op: &Op) -> Result<Outcome, K::Error> {
     if let Op::Append { key, .. } | Op::CompareAndSet { key, .. } = op
         && let Some(Err(reason)) = changes.stat(key)?.map(|stat| stat.kind.expect_string())
@@ -160,8 +167,8 @@ fn compare_and_set<K: Atomic>(
     expected: Option<&Bytes>,
     value: Option<&Bytes>,
 ) -> Result<Outcome, K::Error> {
-    let found = changes.stat(key)?.map(|stat| stat.len);
-    let equal = match (found, expected) {
+    let current_len = changes.stat(key)?.map(|stat| stat.len);
+    let equal = match (current_len, expected) {
         (None, None) => true,
         // A value of another length differs, and need not be read.
         (Some(len), Some(expected)) if len == expected.len() => {
@@ -171,8 +178,8 @@ fn compare_and_set<K: Atomic>(
     };
     if !equal {
         return Ok(Outcome::Mismatch {
-            exists: found.is_some(),
-            actual: match found {
+            exists: current_len.is_some(),
+            actual: match current_len {
                 Some(len) if len <= MAX_ACTUAL => Some(changes.read(key, 0..len)?),
                 _ => None,
             },

@@ -1,5 +1,10 @@
-//! The messages of feeds, which carry changes to watchers and messages to subscribers.
-//! `kv/docs/internals.md` has the design. From feature level 3 on.
+//! The messages of feeds, which carry key changes to watchers and pub/sub messages to subscribers.
+//! From feature level 3 on.
+//!
+//! A feed is a queue of numbered rows in one shard, for one [`Topic`]. Commands append entries to
+//! it when they are applied. A reader subscribes with [`Call::Join`], and then long-polls each
+//! group from its [`Position`]. [`FeedRequest`] also reads and sets the per-shard settings, such as
+//! keyspace notifications and eviction limits. `kv/docs/internals.md` has the design.
 //!
 //! Logs and rows contain these types, so variants are only appended.
 
@@ -14,25 +19,25 @@ use serde::{Deserialize, Serialize};
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
-/// How long a server holds a pull for which it has nothing.
+/// How long a server holds a pull open while it has no entries for it.
 pub const HOLD: Duration = Duration::from_secs(5);
 
-/// What a subscription collects. All readers of a topic share one in each shard.
+/// What a subscription collects. In each shard, all readers of a topic share one subscription.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Topic {
     /// The changes of a key.
     Key(Bytes),
-    /// The changes of all keys that begin like this.
+    /// The changes of all keys with this prefix.
     Prefix(Bytes),
-    /// The messages for the subscribers of one server, which has drawn this number.
+    /// The pub/sub messages for the subscribers of one server, which has this random id.
     Messages(u64),
-    /// The names of all keys that change, in any database, for servers whose clients cache. Level
-    /// 4.
+    /// The names of all keys that change, in any database. Servers use it to invalidate client-side
+    /// caches. Level 4.
     Names,
 }
 
 impl Topic {
-    /// Its key or its prefix.
+    /// The topic's key or prefix. It is empty for other topics.
     pub fn name(&self) -> &[u8] {
         match self {
             Topic::Key(name) | Topic::Prefix(name) => name,
@@ -40,17 +45,19 @@ impl Topic {
         }
     }
 
-    /// The shards in which it can have entries, of a cluster that has `total`.
+    /// The shards in which the topic can have entries, in a cluster of `total` shards.
     pub fn shards(&self, total: u32) -> Range<ShardId> {
         let shard = slot::shard(self.name(), total);
         match self {
             Topic::Key(_) => shard..shard + 1,
+            // A prefix with a whole hash tag puts all its keys into one shard.
             Topic::Prefix(name) if slot::hashed(name).len() < name.len() => shard..shard + 1,
             _ => 0..total,
         }
     }
 
-    /// How long its entries are kept, and the subscription after its last renewal.
+    /// How long the topic's entries are kept, and how long its subscription outlives the last
+    /// renewal.
     pub fn lifetime(&self) -> Duration {
         match self {
             Topic::Messages(_) | Topic::Names => Duration::from_secs(30),
@@ -58,7 +65,7 @@ impl Topic {
         }
     }
 
-    /// The time after which a reader renews it.
+    /// The interval at which a reader renews its subscription.
     pub fn renewal(&self) -> Duration {
         match self {
             Topic::Messages(_) | Topic::Names => HOLD,
@@ -67,7 +74,8 @@ impl Topic {
     }
 }
 
-/// The shards in which messages for a filter can arise. `None`: in all.
+/// The shards in which messages for a filter can arise, in a cluster of `total` shards. `None`
+/// means all of them.
 pub fn sources(Filter { kind, name }: &Filter, total: u32) -> Option<[ShardId; 2]> {
     let key = subject(name);
     let is_anywhere = *kind == Kind::Pattern || name.starts_with(KEYEVENT);
@@ -77,32 +85,33 @@ pub fn sources(Filter { kind, name }: &Filter, total: u32) -> Option<[ShardId; 2
 /// A place in the entries of a subscription in one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// The version of the shard at which the subscription began. No other one there has it.
+    /// The version of the shard when the subscription began. No other subscription there has this
+    /// version, so a reader notices if the one that it read has lapsed.
     pub since: u64,
-    /// The number of its next row.
+    /// The number of the next row to read.
     pub ordinal: u64,
 }
 
-/// A place in the entries of a topic in all shards of a group. Only the server that has made it
-/// understands it, and only for a while.
+/// A place in the entries of a topic in all shards of a group, which a reader sends instead of a
+/// [`Position`] for each shard. Only the server that made it understands it, and only for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// The random name of that server's list of entries.
+    /// The random id of that server's list of recent entries.
     pub list: u64,
-    /// The number of those before it.
+    /// The number of the list's entries before this place.
     pub entries: u64,
 }
 
-/// What a subscription holds.
+/// One item in a feed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Entry {
     /// A change of keys.
     Changed(Event),
     /// A message, and the key or channel that its reader must have the right to read.
     Published(Message, Bytes),
-    /// From here on, the [`Call::Listen`] of this number holds.
+    /// From this entry on, the [`Call::Listen`] with this number is in force.
     Listening(u64),
-    /// For [`Topic::Names`]: a key with this name has changed. `None`: any may have.
+    /// For [`Topic::Names`]: a key with this name has changed. `None` means that any key may have.
     Touched(Option<Bytes>),
 }
 
@@ -116,11 +125,11 @@ pub enum Event {
     Put {
         /// The key.
         key: Bytes,
-        /// Its whole value. `None`: that is longer than 16 KiB, and must be read.
+        /// The whole value, or `None` if it is longer than 16 KiB and must be read separately.
         value: Option<Bytes>,
-        /// Its new version.
+        /// The key's new version.
         version: u64,
-        /// The transaction over several shards that has written it.
+        /// The transaction over several shards that has written the key, if any.
         transaction: Option<TransactionId>,
     },
     /// A key was deleted.
@@ -129,113 +138,116 @@ pub enum Event {
         key: Bytes,
         /// The version of the deletion.
         version: u64,
-        /// The transaction over several shards that has deleted it.
+        /// The transaction over several shards that has deleted the key, if any.
         transaction: Option<TransactionId>,
     },
     /// A key has expired.
     Expire {
         /// The key.
         key: Bytes,
-        /// The version that it had.
+        /// The version that the key had.
         version: u64,
     },
     /// `FLUSHALL` has deleted all keys of some hash slots.
     Flush {
-        /// The slots. [`slot::slot`] gives that of a key.
+        /// The hash slots. [`slot::slot`] computes the slot of a key.
         slots: RangeInclusive<u32>,
         /// The version of the deletion.
         version: u64,
     },
 }
 
-/// The same in all events of one transaction.
+/// Identifies a transaction over several shards. All its events have the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TransactionId {
-    /// Its lowest shard.
+    /// The transaction's lowest shard.
     pub shard: ShardId,
-    /// Its version there.
+    /// The transaction's version in that shard.
     pub version: u64,
 }
 
-/// `notify-keyspace-events` in one shard. Of two, the higher one holds.
+/// The value of `notify-keyspace-events` in one shard. Of two settings the greater one wins, so
+/// updates may arrive in any order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Setting {
-    /// Above all that its author has found.
+    /// Orders the updates. Its author chooses one above all stamps that it has read.
     pub stamp: u64,
     /// The notifications that are sent.
     pub classes: Classes,
 }
 
-/// Whether the time of day of one shard stands still, as it does while the cluster follows a Redis.
-/// Nothing then expires by it, nothing is evicted, and the shard is [read-only](crate::read_only).
-/// Of two, the higher one holds.
+/// Whether the wall clock of one shard stands still, as it does while the cluster follows a Redis.
+/// No key then expires by that clock, nothing is evicted, and the shard is
+/// [read-only](crate::read_only). Of two pauses the greater one wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Pause {
-    /// Above all that its author has found. 0: there never was one.
+    /// Orders the pauses. Its author chooses one above all stamps that it has read. 0 means that
+    /// the shard was never paused.
     pub stamp: u64,
-    /// It has ended, so no late request can begin it again.
+    /// The pause has ended. This outranks its beginning, so no late request can begin it again.
     pub is_over: bool,
 }
 
 impl Pause {
-    /// Whether it has begun, and not ended.
+    /// Whether the pause has begun, and not ended.
     pub fn lasts(self) -> bool {
         self.stamp > 0 && !self.is_over
     }
 }
 
-/// A request for several shards. A group answers for those that it serves. It may be repeated, and
-/// come at any later time.
+/// A request for several shards. A group answers for the shards that it serves. The request is
+/// idempotent, and may arrive at any later time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedRequest {
-    /// What is asked of each.
+    /// What is asked of each shard.
     pub call: Call,
     /// The shards, each with the caller's position if it has one.
     pub shards: Vec<(ShardId, Option<Position>)>,
 }
 
-/// What an [`FeedRequest`] asks of a shard.
+/// What a [`FeedRequest`] asks of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
     /// Renews a subscription. Without a position, begins one if there is none.
     Join(Topic),
     /// Returns the entries from the position on. Waits up to [`HOLD`] for the first.
     Pull(Topic),
-    /// Sets the numbers of a server's subscribers, unless a later call has.
+    /// Sets how many subscribers a server has for each filter, unless a later call has done so.
     Listen {
-        /// The number in its [`Topic::Messages`].
+        /// The server's id in its [`Topic::Messages`].
         server: u64,
-        /// Rises with each change.
+        /// The sequence number of the call, which rises with each change.
         number: u64,
-        /// All filters whose change some of these shards may lack, with their subscribers.
+        /// Each filter whose latest change some of these shards may have missed, with its number of
+        /// subscribers.
         counts: Vec<(Filter, u64)>,
     },
-    /// Counts the subscribers of the filters of a kind whose names belong to the shard: of these,
-    /// or of all.
+    /// Counts the subscribers of the filters of one kind whose names belong to the shard: of the
+    /// listed names, or of all for `None`.
     Count(Kind, Option<Vec<Bytes>>),
-    /// Returns the setting.
+    /// Returns the shard's [`Setting`].
     Setting,
-    /// Raises the setting.
+    /// Replaces the shard's [`Setting`], if this one is greater.
     Set(Setting),
-    /// Returns the position behind the last entry.
+    /// Returns the position after the last entry.
     End(Topic),
-    /// Returns the limit of a database, and its size.
+    /// Returns the size limit of a database, and its size.
     Limit(u8),
-    /// Raises the limit of a database. Level 4.
+    /// Replaces the size limit of a database, if this setting is newer. Level 4.
     SetLimit(u8, Limit),
     /// Counts the hashes whose fields have deadlines. Level 4.
     Timed,
-    /// Returns the pause. Level 4.
+    /// Returns the shard's [`Pause`]. Level 4.
     Pause,
-    /// Raises it. Level 4.
+    /// Replaces the shard's [`Pause`], if this one is greater. Level 4.
     SetPause(Pause),
-    /// Like Pull. A mark stands for the positions of all shards of the last call, so one shard is
-    /// enough to name.
+    /// Like `Pull`. A mark stands for the positions of all shards of the last call, so a request
+    /// with a mark needs to name only one shard.
     Follow(Topic, Option<Mark>),
 }
 
 impl Call {
-    /// The topic whose entries it waits for.
+    /// The topic whose entries the call waits for, or `None` if it is no long poll.
     pub fn pulls(&self) -> Option<&Topic> {
         match self {
             Call::Pull(topic) | Call::Follow(topic, _) => Some(topic),
@@ -245,13 +257,13 @@ impl Call {
 }
 
 impl FeedRequest {
-    /// One without positions.
+    /// A request for `shards` without positions.
     pub fn new(call: Call, shards: impl IntoIterator<Item = ShardId>) -> FeedRequest {
         let shards = shards.into_iter().map(|shard| (shard, None)).collect();
         FeedRequest { call, shards }
     }
 
-    /// Whether it goes into the log.
+    /// Whether the request changes state, and so needs a log entry.
     pub fn changes(&self) -> bool {
         matches!(
             self.call,
@@ -263,7 +275,7 @@ impl FeedRequest {
         )
     }
 
-    /// The lowest feature level whose log may have it.
+    /// The lowest feature level that has this request.
     pub fn level(&self) -> u32 {
         match self.call {
             Call::Join(Topic::Names)
@@ -277,7 +289,7 @@ impl FeedRequest {
         }
     }
 
-    /// Its limits, whatever the state is.
+    /// Checks the limits of the request that do not depend on the stored data.
     ///
     /// # Errors
     /// The reason names the limit.
@@ -291,7 +303,7 @@ impl FeedRequest {
             }
             Call::SetLimit(database::COUNT.., _) => Err("no such database".to_owned()),
             Call::Listen { counts, .. } => {
-                counts.iter().try_for_each(|(of, _)| check_key(&of.name))
+                counts.iter().try_for_each(|(filter, _)| check_key(&filter.name))
             }
             Call::Count(..)
             | Call::Setting
@@ -311,27 +323,28 @@ pub const MAX_NAMES: usize = MAX_VALUE;
 /// The answer of one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FeedReply {
-    /// To Join: where the caller reads on.
+    /// To Join: the position from which the caller continues to read.
     At(Position),
-    /// To Pull: each [`Entry`], encoded, with the ordinal behind it.
+    /// To Pull: each [`Entry`], encoded, with the ordinal that follows it.
     Entries(Vec<(Bytes, u64)>),
-    /// The subscription has lapsed, or the position is below its floor.
+    /// The subscription has lapsed, or the entries at the position have been trimmed.
     Compacted,
     /// To Listen, Set, SetLimit and SetPause.
     Done,
-    /// To Count: names with the subscribers of one server each.
+    /// To Count: names, each with its number of subscribers on one server.
     Counts(Vec<(Bytes, u64)>),
     /// To Setting.
     Setting(Setting),
     /// To End.
     End(ShardId, Position),
-    /// To Limit: with the bytes that the database has in the shard, if it evicts.
+    /// To Limit: the limit, and the bytes that the database has in the shard if it evicts.
     Limit(Limit, u64),
-    /// To Timed: the databases that have any, with their numbers.
+    /// To Timed: each database that has such hashes, with their count.
     Timed(Vec<(u8, u64)>),
     /// To Pause.
     Pause(Pause),
-    /// To Follow, for all its shards at once: the entries of those that have any, and a mark if
-    /// there are no further ones. If one is elsewhere or compacted, the answers are those to Pull.
+    /// To Follow, for all its shards at once: a mark if no further entries remain, and the entries
+    /// of each shard that has any. If a shard is in another group or compacted, the request is
+    /// answered like a Pull instead.
     Followed(Option<Mark>, Vec<(ShardId, Vec<(Bytes, u64)>)>),
 }

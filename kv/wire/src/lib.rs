@@ -1,7 +1,37 @@
-//! The requests that a group takes, the parts of them that its log keeps, and what their operations
-//! do to keys. Nothing here does I/O.
+//! The protocol of a Holdfast group: the requests that its servers take, the parts of them that its
+//! Raft log stores, and what their operations do to keys. Nothing here does I/O.
 //!
-//! The state machine and those who send to it share this crate. Programs use `kv-client`.
+//! Both ends share this crate: `kv-engine`, which routes commands and coordinates transactions, and
+//! `kv-machine`, the replicated state machine. Applications use `kv-client`.
+//!
+//! # From a command to the log
+//!
+//! A command becomes an [`Op`], and [`slot`] maps its keys to shards. The operation is sent in a
+//! [`Request`](api::Request) to the group that serves them. A write is numbered in a session, which
+//! makes retries idempotent. Each member applies the committed entry with [`execute`], and the
+//! caller gets an [`Outcome`] for each operation.
+//!
+//! - [`step`]: numbered requests for several shards of a group. They carry the writes of many
+//!   connections in one entry (group commit), and the phases of transactions.
+//! - [`question`]: batched reads and script executions, which a leader answers without an entry.
+//! - [`txn`]: transactions across groups, by two-phase locking with one commit record in a primary
+//!   shard. Their commands execute on a [`Workspace`](txn::workspace::Workspace).
+//! - [`txn::effects`]: the read set and the write set of scripts that were executed optimistically.
+//! - [`lock_queue`]: how transactions wait for locks, in the order of their tickets.
+//! - [`txn_batch`]: conflicting transactions, which go to one leader and commit as a batch.
+//! - [`feed`]: change streams and pub/sub messages.
+//! - [`limits`] and [`capacity`]: how large a write or a transaction may be.
+//!
+//! # Compatibility
+//!
+//! Messages and log entries are encoded with postcard, which identifies fields and variants by
+//! their position. So never reorder them, and add variants only at the end. "Level 4" on an item
+//! means that a group takes it from that [feature level](kv_redis::level) on.
+
+#![allow(
+    missing_docs,
+    reason = "comments that only repeat a name are left out; what kv-client re-exports has docs"
+)]
 
 pub mod activity;
 pub mod api;

@@ -1,5 +1,5 @@
-//! Checks requests before they are sent. The servers check the same limits. Each error text names
-//! the limit. [`bounded`] stops the decoding of a batch that is far too long.
+//! Checks of a write's size. Clients run them before sending, and servers check the same limits.
+//! Each error text names the limit. [`bounded`] protects servers while they decode a request.
 
 use crate::capacity::{Capacity, Size};
 use crate::op::{MAX_BATCH, MAX_STRING, Op, check_key, check_write};
@@ -9,17 +9,17 @@ use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use std::marker::PhantomData;
 
-/// Bytes of all keys and values, expected values included.
+/// The bytes of all keys and values in `ops`, including the expected values of comparisons.
 pub fn size(ops: &[Op]) -> usize {
     ops.iter().map(Op::bytes).sum()
 }
 
-/// Checks the length of a value.
+/// Checks that a value is no longer than [`MAX_STRING`].
 pub fn value(value: &[u8]) -> Result<(), String> {
     value_within(value, MAX_STRING)
 }
 
-/// The same against a limit.
+/// Checks that a value has at most `limit` bytes.
 pub fn value_within(value: &[u8], limit: usize) -> Result<(), String> {
     match value.len() {
         len if len <= limit => Ok(()),
@@ -27,7 +27,8 @@ pub fn value_within(value: &[u8], limit: usize) -> Result<(), String> {
     }
 }
 
-/// The limits of a write that may take many log entries.
+/// Checks a write that may take many log entries against the `capacity` of its coordinator. A write
+/// that fits into one entry is checked with [`check_write`].
 pub fn large_write(ops: &[Op], capacity: Capacity) -> Result<(), String> {
     if Size::of(ops) < Size::Large {
         return check_write(ops);
@@ -38,9 +39,10 @@ pub fn large_write(ops: &[Op], capacity: Capacity) -> Result<(), String> {
         ));
     }
     for op in ops {
+        // `check_write` is called only for its errors: these operations fit no large write.
         match op {
             Op::Redis(kv_redis::Op::Read(kv_redis::Read::Sizes)) => check_write(ops)?,
-            Op::Put { value: own, .. } | Op::Append { value: own, .. } => value(own)?,
+            Op::Put { value: new_value, .. } | Op::Append { value: new_value, .. } => value(new_value)?,
             _ if op.is_flush() => check_write(ops)?,
             _ => {}
         }
@@ -51,18 +53,19 @@ pub fn large_write(ops: &[Op], capacity: Capacity) -> Result<(), String> {
     capacity.check_bytes(size(ops))
 }
 
-/// The lowest shard of a batch, and whether it is the only one. An error when it has no key.
+/// Returns the lowest shard among the keys of `ops`, and whether all keys are in that shard. Fails
+/// if there is no key, or if the cluster has no shards.
 pub fn home(ops: &[Op], shards: u32) -> Result<(ShardId, bool), String> {
     if shards == 0 {
         return Err("the cluster has no shards".into());
     }
-    let mut all = ops
+    let mut key_shards = ops
         .iter()
         .flat_map(Op::key_list)
         .map(|key| slot::shard(key, shards));
-    let first = all.next().ok_or("the batch is empty")?;
-    Ok(all.fold((first, true), |(home, only), shard| {
-        (home.min(shard), only && shard == home)
+    let first = key_shards.next().ok_or("the batch is empty")?;
+    Ok(key_shards.fold((first, true), |(lowest, is_only), shard| {
+        (lowest.min(shard), is_only && shard == lowest)
     }))
 }
 

@@ -1,73 +1,84 @@
-//! How a transaction waits for its keys in the line of a group's leader.
+//! The messages with which a transaction waits for its keys in the lock queue of a group's leader.
+//!
+//! A coordinator that has conflicted with another transaction long-polls the leader of each of its
+//! groups with a [`NumberedQueueRequest`], and locks when every [`QueueStatus`] gives it the turn.
+//! All queues are ordered by [`Ticket`], so older commands go first in every group. The queues
+//! exist only in the leaders' memory.
+//!
+//! A *lasting lock* is one that has been held for a second.
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How long a leader holds a poll at most. A group that is late by as much counts as silent.
+/// The longest time for which a leader holds a poll open. A group whose answer is late by this much
+/// again counts as unresponsive.
 pub const HOLD: Duration = Duration::from_millis(250);
 
-/// The order of a transaction in all lines. The lower one is ahead.
+/// The priority of a transaction in all lock queues. The lower ticket goes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ticket {
-    /// When its command has begun, in microseconds since 1970, by a clock that is put ahead of all
-    /// tickets that its owner hears of.
+    /// When the transaction's command began, in microseconds since 1970. As with a Lamport clock,
+    /// the owner advances its clock past every ticket that it hears of.
     pub time: u64,
-    /// The [secret](crate::txn::TxnId::secret) with which it will lock.
+    /// The [secret](crate::txn::TxnId::secret) with which the transaction will lock. It also
+    /// identifies its place in a queue.
     pub name: u64,
 }
 
-/// Takes a place in the line, or keeps it. A transaction has one in each group.
+/// Takes, renews or gives up a place in the lock queue. A transaction has one place in each group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueRequest {
-    /// Its keys in this group. None: it gives its place up.
+    /// The transaction's keys in this group. An empty list gives the place up.
     pub keys: Vec<Bytes>,
-    /// Its ticket.
     pub ticket: Ticket,
-    /// It locks shard after shard, and may hold locks meanwhile.
+    /// The transaction locks shard after shard, so it may hold locks while it waits.
     pub is_in_order: bool,
-    /// It knows of the lasting locks, so they do not end the poll.
+    /// The sender already knows of the lasting locks, so they do not end the poll early.
     pub is_patient: bool,
 }
 
-/// A [`QueueRequest`] that leaves no place behind if it arrives late or twice. Leaders of 0.5.0 answer
-/// `Malformed`, and are sent the `queue` alone.
+/// A [`QueueRequest`] with a sequence number, so that a late or duplicate copy leaves no stale
+/// place in the queue. Leaders of 0.5.0 answer `Malformed`, and are then sent `queue` alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NumberedQueue {
-    /// The place.
     pub queue: QueueRequest,
-    /// It rises with each request under the name of the ticket. A leader ignores an earlier one.
+    /// Rises with each request under the same ticket name. A leader ignores a request that is older
+    /// than the last one.
     pub number: u32,
     /// How long the leader may hold the poll, up to [`HOLD`].
     pub hold_ms: u32,
-    /// What ends the poll, and what its answer has.
+    /// What ends the poll, and whether its answer lists the blocked keys.
     pub wants: WaitCondition,
 }
 
-/// What the sender of a [`NumberedQueue`] waits for. A key is *blocked* while it is locked, or
-/// another waiter is ahead at it.
+/// What the sender of a [`NumberedQueueRequest`] waits for. A key is *blocked* while it is locked,
+/// or while another waiter is ahead in its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WaitCondition {
-    /// Its turn at all keys.
+    /// Waits for the turn at all keys.
     Turn,
-    /// Its turn at all keys. If the poll ends before that, the answer names the blocked ones.
+    /// Waits for the turn at all keys. If the poll ends earlier, the answer lists the blocked keys.
     TurnOrBlockedKeys,
-    /// Its turn at any key. The answer names the blocked ones.
+    /// Waits for the turn at any one key. The answer lists the blocked keys.
     AnyKey,
 }
 
 /// The answer to a [`QueueRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueStatus {
-    /// Its keys are free, and nobody is ahead.
+    /// The transaction may lock now: its keys are free, and no waiter is ahead of it.
     pub is_turn: bool,
-    /// The highest time of any ticket here.
+    /// The highest [`Ticket::time`] that this leader has seen. The sender advances its clock past
+    /// it.
     pub highest: u64,
-    /// Those of its keys whose locks have lasted for a second.
+    /// The requested keys whose locks have lasted for a second.
     pub lasting: Vec<Bytes>,
-    /// The lowest home of the transactions that it has waited for.
+    /// The lowest primary shard among the lock holders that this place has waited for, if any is
+    /// known. It helps to choose a common batch leader.
     pub met: Option<ShardId>,
-    /// Later waiters that may hold locks go first, until it locks in order too.
+    /// Later waiters that may hold locks go first. The transaction must lock shard after shard too,
+    /// or it could starve.
     pub is_overtaken: bool,
 }

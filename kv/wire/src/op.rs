@@ -1,4 +1,7 @@
-//! The operations of a write, what each results in, and the limits of both.
+//! The operations of a write, their outcomes, and the limits of one log entry.
+//!
+//! The Rust client and the Redis ports turn commands into [`Op`]s. [`execute`](crate::execute)
+//! applies them to keys, and returns an [`Outcome`] for each.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,11 +14,12 @@ pub const MAX_VALUE: usize = kv_redis::MAX_VALUE;
 pub const MAX_STRING: usize = kv_redis::MAX_STRING;
 /// Most keys of a write that takes many log entries.
 pub const MAX_LARGE_KEYS: usize = 1 << 20;
-/// Most bytes of its keys and values.
+/// Most bytes of keys and values in a write that takes many log entries.
 pub const MAX_LARGE_BYTES: usize = 320 << 20;
 /// Most operations of a batch in one log entry.
 pub const MAX_BATCH: usize = 1024;
-/// Most bytes of keys and values in such a batch, the expected values of comparisons included.
+/// Most bytes of keys and values of a batch in one log entry, including the expected values of
+/// comparisons.
 pub const MAX_BATCH_BYTES: usize = MAX_VALUE + MAX_KEY;
 /// Most bytes of current values that one write replaces, deletes or compares, because every member
 /// reads them while it applies the write. Of a long value that is appended to, only the last piece
@@ -29,7 +33,7 @@ pub enum Op {
     Put {
         /// The key.
         key: Bytes,
-        /// Its new value.
+        /// The new value.
         value: Bytes,
     },
     /// Appends to the value of a key. An absent key counts as empty.
@@ -45,31 +49,32 @@ pub enum Op {
         key: Bytes,
     },
     /// Sets a key to `value` if its value is `expected`. `None` stands for an absent key. If the
-    /// value is another one, the whole batch changes nothing.
+    /// key has another value, the whole batch changes nothing.
     CompareAndSet {
         /// The key.
         key: Bytes,
-        /// The value that it must have; `None`: it must be absent.
+        /// The value that the key must have. `None` means that it must be absent.
         expected: Option<Bytes>,
-        /// The value that it gets; `None`: it is deleted.
+        /// The new value. `None` deletes the key.
         value: Option<Bytes>,
     },
-    /// A command of Redis. An error is a reply like any other: what else the write does takes
+    /// A Redis command. An error is a reply like any other: the write's other operations still take
     /// effect.
     Redis(kv_redis::Op),
-    /// Changes nothing. If the key has changed, the whole write does nothing.
+    /// Asserts the version of a key, and changes nothing. If the key has changed, the whole write
+    /// does nothing.
     Expect {
         /// The key.
         key: Bytes,
-        /// Number of its last change; `None`: it does not exist. Or the number that
-        /// [`kv_redis::Read::Watch`] has returned for it.
+        /// The version of the key's last change, or the number that [`kv_redis::Read::Watch`] has
+        /// returned for it. `None` means that the key must be absent.
         version: Option<u64>,
     },
 }
 
 impl Op {
-    /// True when the operation may make the stored data grow. A server with a full disk refuses
-    /// those.
+    /// Whether the operation may make the stored data grow. A server with a full disk refuses such
+    /// operations.
     pub fn stores(&self) -> bool {
         match self {
             Op::Put { .. } | Op::Append { .. } => true,
@@ -79,29 +84,30 @@ impl Op {
         }
     }
 
-    /// The operation that deletes all keys of a shard, or those in one database.
+    /// The operation that deletes the keys of one database in a shard, or of all databases if
+    /// `database` is `None`.
     #[doc(hidden)]
     pub fn flush(database: Option<u8>) -> Op {
-        let all = kv_redis::Write::Flush;
+        let flush_all = kv_redis::Write::Flush;
         Op::Redis(kv_redis::Op::Write(
-            database.map_or(all, kv_redis::Write::FlushDatabase),
+            database.map_or(flush_all, kv_redis::Write::FlushDatabase),
         ))
     }
 
-    /// Whether it empties a shard.
+    /// Whether the operation is a [flush](Op::flush).
     #[doc(hidden)]
     pub fn is_flush(&self) -> bool {
         matches!(self, Op::Redis(kv_redis::Op::Write(write)) if write.is_flush())
     }
 
-    /// Whether it [stores](Op::stores) data that the cluster did not have, and does not only move
-    /// some.
+    /// Whether the operation [stores](Op::stores) data that the cluster did not have, instead of
+    /// only moving data between keys.
     #[doc(hidden)]
     pub fn adds(&self) -> bool {
         self.stores() && !matches!(self, Op::Redis(op) if op.only_moves())
     }
 
-    /// Its request, if it is a command on collections.
+    /// The request's words, if the operation is a command on collections.
     #[doc(hidden)]
     pub fn words(&self) -> Option<&kv_redis::Words> {
         match self {
@@ -110,12 +116,12 @@ impl Op {
         }
     }
 
-    /// Its keys.
+    /// The keys that the operation names.
     pub fn keys(&self) -> Vec<&Bytes> {
         self.key_list().into_vec()
     }
 
-    /// The same, without an allocation if they are few.
+    /// Like [`Op::keys`], but allocates nothing if the keys are few.
     #[doc(hidden)]
     #[inline]
     pub fn key_list(&self) -> kv_redis::KeyList<'_> {
@@ -129,7 +135,7 @@ impl Op {
         }
     }
 
-    /// Bytes of its keys and values.
+    /// The bytes of the operation's keys and values.
     #[inline]
     pub fn bytes(&self) -> usize {
         let optional = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
@@ -145,7 +151,7 @@ impl Op {
         }
     }
 
-    /// The longest value it brings, bytes.
+    /// The length of the longest value that the operation carries.
     pub(crate) fn longest(&self) -> usize {
         match self {
             Op::Put { value, .. } | Op::Append { value, .. } => value.len(),
@@ -155,13 +161,13 @@ impl Op {
                 let values = [expected, value].into_iter().flatten();
                 values.map(Bytes::len).max().unwrap_or(0)
             }
-            // The command itself judges its values.
+            // A Redis command checks the lengths of its values itself.
             Op::Delete { .. } | Op::Expect { .. } | Op::Redis(_) => 0,
         }
     }
 }
 
-/// The limits of a key.
+/// Checks the length of a key.
 ///
 /// # Errors
 /// The reason names the limit.
@@ -172,7 +178,7 @@ pub fn check_key(key: &[u8]) -> Result<(), String> {
     }
 }
 
-/// The limits of a read.
+/// Checks the number of commands in a read, and the lengths of their keys.
 ///
 /// # Errors
 /// The reason names the limit.
@@ -187,9 +193,11 @@ pub fn check_read(reads: &[kv_redis::Read]) -> Result<(), String> {
     keys.try_for_each(|key| check_key(key))
 }
 
-/// The limits of a write, whatever the state is. A client looks before it sends, and every member
-/// when it applies: a change of these limits needs a new feature level. A write without operations
-/// is allowed: a client uses up with it the number of a write that its caller gave up.
+/// Checks the limits of a write that do not depend on the stored data.
+///
+/// A client checks before it sends, and every member checks when it applies the write, so a change
+/// of these limits needs a new feature level. A write without operations is allowed: a client sends
+/// one to use up the number of a write that its caller has given up.
 ///
 /// # Errors
 /// The reason names the limit.
@@ -220,7 +228,7 @@ pub fn check_write(ops: &[Op]) -> Result<(), String> {
             ));
         }
     }
-    // A compare of two longest values is more than a frame or a log entry holds.
+    // A comparison carries two values, which together can exceed a frame or a log entry.
     let total: usize = ops.iter().map(Op::bytes).sum();
     if total > MAX_BATCH_BYTES {
         return Err(format!(
@@ -260,16 +268,17 @@ pub enum Outcome {
     Aborted,
     /// What a Redis command replied.
     Reply(kv_redis::Reply),
-    /// Expect done: the key is as expected.
+    /// Expect succeeded: the key has the expected version.
     Unchanged,
-    /// Expect failed.
+    /// Expect failed: the key has changed. The whole batch changed nothing.
     Changed,
-    /// Done. The reply was longer than 64 KiB, and is not kept for a write that is repeated.
+    /// The operation succeeded, but its reply is lost: it was longer than 64 KiB, and such replies
+    /// are not kept for a write that is repeated.
     Forgotten,
 }
 
 impl Outcome {
-    /// Whether it makes the whole write do nothing.
+    /// Whether this outcome means that the whole write changed nothing.
     pub fn fails(&self) -> bool {
         matches!(
             self,

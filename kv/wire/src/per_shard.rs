@@ -1,5 +1,7 @@
-//! A map whose keys are shards, in one sorted list. A transaction builds, copies and decodes
-//! several with a value for each of its shards, and a tree costs more than those values do.
+//! A map whose keys are shards, stored as one sorted vector.
+//!
+//! A transaction builds, copies and decodes several maps with a value for each of its shards:
+//! claims, shard reads and parts. A `BTreeMap` would cost more than those values do.
 
 use ctrler_client::config::ShardId;
 use serde::de::{MapAccess, Visitor};
@@ -8,38 +10,36 @@ use std::marker::PhantomData;
 use std::ops::Index;
 use std::{fmt, iter, slice, vec};
 
-/// Most values for which room is made on the word of the sender.
+/// Most entries that are allocated in advance, since the length in a message is not to be trusted.
 const TRUSTED: usize = 256;
 
-/// Has the methods, the order and the encoding of a `BTreeMap`. Inserting below the highest shard
-/// moves the values above: [`Extend`] is for many.
+/// A map from shards to values, with the methods, the order and the encoding of a `BTreeMap`.
+/// Inserting below the highest shard moves the values above it, so use [`Extend`] for many.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PerShard<T>(Vec<(ShardId, T)>);
 
-/// The place of a shard, with a value or without.
+/// The entry of a shard in a [`PerShard`], which may be vacant.
 pub struct Entry<'a, T>(&'a mut PerShard<T>, ShardId);
 
-/// The shards with their values, in their order.
+/// An iterator over shards and their values, in ascending order of the shards.
 pub type Iter<'a, T> =
     iter::Map<slice::Iter<'a, (ShardId, T)>, fn(&'a (ShardId, T)) -> (&'a ShardId, &'a T)>;
 
 impl<T> PerShard<T> {
-    /// One without shards.
     pub const fn new() -> Self {
         PerShard(Vec::new())
     }
 
-    /// The number of its shards.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether it has none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Where a shard is, or belongs. Neither the end nor a list without gaps takes a search.
+    /// The index of a shard, or as `Err` the index at which to insert it. No search is needed
+    /// beyond the last shard, or if the shards are consecutive.
     fn place(&self, shard: ShardId) -> Result<usize, usize> {
         let (Some((first, _)), Some((last, _))) = (self.0.first(), self.0.last()) else {
             return Err(0);
@@ -49,22 +49,19 @@ impl<T> PerShard<T> {
         } else if shard >= *first && (last - first) as usize + 1 == self.len() {
             Ok((shard - first) as usize)
         } else {
-            self.0.binary_search_by_key(&shard, |(own, _)| *own)
+            self.0.binary_search_by_key(&shard, |(other, _)| *other)
         }
     }
 
-    /// The value of a shard.
     pub fn get(&self, shard: &ShardId) -> Option<&T> {
         Some(&self.0[self.place(*shard).ok()?].1)
     }
 
-    /// The same, to be changed.
     pub fn get_mut(&mut self, shard: &ShardId) -> Option<&mut T> {
-        let place = self.place(*shard).ok()?;
-        Some(&mut self.0[place].1)
+        let index = self.place(*shard).ok()?;
+        Some(&mut self.0[index].1)
     }
 
-    /// Whether it has a shard.
     pub fn contains_key(&self, shard: &ShardId) -> bool {
         self.place(*shard).is_ok()
     }
@@ -72,73 +69,63 @@ impl<T> PerShard<T> {
     /// Sets the value of a shard, and returns the former one.
     pub fn insert(&mut self, shard: ShardId, value: T) -> Option<T> {
         match self.place(shard) {
-            Ok(place) => return Some(std::mem::replace(&mut self.0[place].1, value)),
-            Err(place) => self.0.insert(place, (shard, value)),
+            Ok(index) => return Some(std::mem::replace(&mut self.0[index].1, value)),
+            Err(index) => self.0.insert(index, (shard, value)),
         }
         None
     }
 
-    /// The place of a shard.
     pub fn entry(&mut self, shard: ShardId) -> Entry<'_, T> {
         Entry(self, shard)
     }
 
-    /// Takes a shard out.
     pub fn remove(&mut self, shard: &ShardId) -> Option<T> {
         Some(self.0.remove(self.place(*shard).ok()?).1)
     }
 
-    /// Takes out those that do not pass a test.
     pub fn retain(&mut self, mut stays: impl FnMut(&ShardId, &mut T) -> bool) {
         self.0.retain_mut(|(shard, value)| stays(shard, value));
     }
 
-    /// Takes all out.
     pub fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// The shards with their values.
     pub fn iter(&self) -> Iter<'_, T> {
         self.0.iter().map(|(shard, value)| (shard, value))
     }
 
-    /// The same, to change the values.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&ShardId, &mut T)> {
         self.0.iter_mut().map(|(shard, value)| (&*shard, value))
     }
 
-    /// The shards.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &ShardId> + Clone {
         self.0.iter().map(|(shard, _)| shard)
     }
 
-    /// The shards.
     pub fn into_keys(self) -> impl Iterator<Item = ShardId> {
         self.0.into_iter().map(|(shard, _)| shard)
     }
 
-    /// The values.
     pub fn values(&self) -> impl Iterator<Item = &T> + Clone {
         self.0.iter().map(|(_, value)| value)
     }
 
-    /// The same, to be changed.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.0.iter_mut().map(|(_, value)| value)
     }
 
-    /// The values.
     pub fn into_values(self) -> impl Iterator<Item = T> {
         self.0.into_iter().map(|(_, value)| value)
     }
 
-    /// Restores the order. Of the values of one shard, the last stays.
+    /// Restores the order. If a shard has several values, the last one is kept.
     fn sort(&mut self) {
         if !self.0.is_sorted_by(|a, b| a.0 < b.0) {
             self.0.sort_by_key(|(shard, _)| *shard);
             self.0.dedup_by(|later, kept| {
                 let is_same = later.0 == kept.0;
+                // `dedup_by` drops the later element, so move its value into the earlier one.
                 if is_same {
                     std::mem::swap(later, kept);
                 }
@@ -149,17 +136,17 @@ impl<T> PerShard<T> {
 }
 
 impl<'a, T> Entry<'a, T> {
-    /// Its value, which is made if there is none.
+    /// Returns the shard's value, after inserting `new()` if it has none.
     pub fn or_insert_with(self, new: impl FnOnce() -> T) -> &'a mut T {
-        let Entry(all, shard) = self;
-        let place = all.place(shard).unwrap_or_else(|place| {
-            all.0.insert(place, (shard, new()));
-            place
+        let Entry(map, shard) = self;
+        let index = map.place(shard).unwrap_or_else(|index| {
+            map.0.insert(index, (shard, new()));
+            index
         });
-        &mut all.0[place].1
+        &mut map.0[index].1
     }
 
-    /// The same with the default.
+    /// Returns the shard's value, after inserting the default if it has none.
     pub fn or_default(self) -> &'a mut T
     where
         T: Default,
@@ -196,16 +183,16 @@ impl<T> Extend<(ShardId, T)> for PerShard<T> {
 }
 
 impl<T> FromIterator<(ShardId, T)> for PerShard<T> {
-    fn from_iter<I: IntoIterator<Item = (ShardId, T)>>(all: I) -> Self {
-        let mut all = PerShard(Vec::from_iter(all));
-        all.sort();
-        all
+    fn from_iter<I: IntoIterator<Item = (ShardId, T)>>(entries: I) -> Self {
+        let mut entries = PerShard(Vec::from_iter(entries));
+        entries.sort();
+        entries
     }
 }
 
 impl<T, const N: usize> From<[(ShardId, T); N]> for PerShard<T> {
-    fn from(all: [(ShardId, T); N]) -> Self {
-        all.into_iter().collect()
+    fn from(entries: [(ShardId, T); N]) -> Self {
+        entries.into_iter().collect()
     }
 }
 
@@ -243,11 +230,11 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Decoding<T> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<PerShard<T>, A::Error> {
-        let mut all = Vec::with_capacity(from.size_hint().unwrap_or(0).min(TRUSTED));
+        let mut entries = Vec::with_capacity(from.size_hint().unwrap_or(0).min(TRUSTED));
         while let Some(entry) = from.next_entry()? {
-            all.push(entry);
+            entries.push(entry);
         }
-        Ok(all.into_iter().collect())
+        Ok(entries.into_iter().collect())
     }
 }
 
@@ -271,20 +258,20 @@ mod tests {
         ) {
             // Released builds take a map in any order, and keep the last value of a shard.
             let sent = postcard::to_vec(&first).unwrap();
-            let mut own: PerShard<u8> = postcard::from_bytes(&sent).unwrap();
+            let mut map: PerShard<u8> = postcard::from_bytes(&sent).unwrap();
             let mut tree: BTreeMap<ShardId, u8> = postcard::from_bytes(&sent).unwrap();
             for (kind, shard, value) in changes {
                 match kind {
-                    0 => assert_eq!(own.insert(shard, value), tree.insert(shard, value)),
-                    1 => assert_eq!(own.remove(&shard), tree.remove(&shard)),
-                    2 => assert_eq!(own.entry(shard).or_default(), tree.entry(shard).or_default()),
+                    0 => assert_eq!(map.insert(shard, value), tree.insert(shard, value)),
+                    1 => assert_eq!(map.remove(&shard), tree.remove(&shard)),
+                    2 => assert_eq!(map.entry(shard).or_default(), tree.entry(shard).or_default()),
                     _ => {
-                        own.extend([(shard, value), (3, value)]);
+                        map.extend([(shard, value), (3, value)]);
                         tree.extend([(shard, value), (3, value)]);
                     }
                 }
-                assert!((0..9).all(|shard| own.get(&shard) == tree.get(&shard)));
-                assert_eq!(postcard::to_vec(&own), postcard::to_vec(&tree));
+                assert!((0..9).all(|shard| map.get(&shard) == tree.get(&shard)));
+                assert_eq!(postcard::to_vec(&map), postcard::to_vec(&tree));
             }
         }
     }

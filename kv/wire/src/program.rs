@@ -1,4 +1,9 @@
-//! A script or a transaction on its way to another server. Fields and variants are the wire format.
+//! The encoding of a script or a `MULTI` that another server is to execute.
+//!
+//! The server of the client's connection encodes the program, and sends it either for optimistic
+//! execution ([`Question::Programs`](crate::question::Question::Programs)) or to a batch leader
+//! ([`EncodedJob`](crate::txn_batch::EncodedJob)). The order of fields and variants is the wire
+//! format.
 
 use crate::op::Op;
 use bytes::Bytes;
@@ -8,41 +13,40 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// Steps that take effect together.
+/// Commands that take effect atomically.
 #[derive(Serialize, Deserialize)]
 pub struct EncodedProgram<'a> {
-    /// `None`: its user may do everything with keys.
+    /// The rights of the program's user. `None` means that the user may do everything with keys.
     pub grants: Option<BTreeSet<Grant>>,
-    /// The feature level whose behaviour the commands of its scripts have.
+    /// The feature level that determines how the commands of the program's scripts behave.
     pub level: u32,
-    /// Its steps.
     pub steps: Vec<ShippedStep<'a>>,
 }
 
-/// One command of a [`EncodedProgram`].
+/// One command of an [`EncodedProgram`].
 #[derive(Serialize, Deserialize)]
 pub enum ShippedStep<'a> {
-    /// One on keys.
+    /// A command on keys.
     Op(Cow<'a, Op>),
-    /// One whose reply is known.
+    /// A command whose reply the sender already knows.
     Reply(Cow<'a, Reply>),
     /// A script or a function.
     Script {
-        /// That of its source.
+        /// The digest of the source.
         digest: Cow<'a, str>,
-        /// A long one is sent only on demand.
+        /// The source. A long one is left out until the receiver asks for it.
         source: Option<Bytes>,
         /// The name of the function, if the source is a library.
         function: Option<Cow<'a, str>>,
-        /// Its `KEYS`.
+        /// The script's `KEYS`.
         keys: Cow<'a, [Bytes]>,
-        /// Its `ARGV`.
+        /// The script's `ARGV`.
         args: Cow<'a, [Bytes]>,
-        /// That of its random numbers.
+        /// The seed of the script's random numbers.
         seed: u64,
-        /// The database in which it begins.
+        /// The database in which the script begins.
         database: u8,
-        /// It may write.
+        /// Whether the script may write.
         writes: bool,
     },
 }

@@ -1,5 +1,9 @@
-//! What one server asks a group's leader for all its connections at once: reads, scripts, and the
-//! changes of awaited keys.
+//! Requests to a group's leader that need no log entry.
+//!
+//! A server's engine batches the reads and scripts of all its connections into one [`Questions`],
+//! and the leader answers each with a [`QuestionReply`]. [`Interest`] and [`Poll`] serve blocking
+//! commands such as `BLPOP`: the server registers the keys that its clients await, and long-polls
+//! for their changes.
 
 use crate::limits::bounded;
 use crate::obstacle::Obstacle;
@@ -15,32 +19,33 @@ use std::time::Duration;
 
 /// Most questions of one request, and most keys of one message about awaited keys.
 pub const MAX_QUESTIONS: usize = 1024;
-/// How long a leader holds a poll of awaited keys.
+/// How long a leader holds a [`Poll`] open when no awaited key changes.
 pub const POLL: Duration = Duration::from_millis(500);
 
-/// Questions that are answered in their order, each on one state.
+/// A batch of questions. They are answered in order, each from one consistent state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Questions {
-    /// The questions.
     #[serde(deserialize_with = "bounded")]
     pub all: Vec<Question>,
     /// Most bytes of the reply to each read.
     pub limit: u64,
 }
 
-/// A question. None has an effect.
+/// One request in a batch of [`Questions`]. No question changes any data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
-    /// A command on keys of this shard.
+    /// Executes a read-only command on keys of this shard.
     Read(ShardId, Read),
     /// Like `EXISTS` of one key, but a locked key counts as one that exists.
     Probe(ShardId, Bytes),
-    /// Runs programs, one after the other, on a copy of the group's keys. Their encoding is the
-    /// servers' own.
+    /// Executes programs optimistically, one after the other, on a workspace with the group's keys.
+    /// Each is an encoded [`EncodedProgram`](crate::program::EncodedProgram).
     Programs(#[serde(deserialize_with = "bounded")] Vec<Bytes>),
-    /// Like `Call::Look` without locks, with room for so many bytes of values.
+    /// Like [`Call::ReadKeys`](crate::txn::Call::ReadKeys) without a lock holder. The number is the
+    /// reply budget for values, in bytes.
     Look(ShardId, Box<Claim>, u64),
-    /// About so many keys of these shards, from a cursor on.
+    /// Lists keys of these shards. The numbers are the cursor to start from, and about how many
+    /// keys are wanted.
     Scan(RangeInclusive<ShardId>, u64, u32, ScanFilter),
 }
 
@@ -48,68 +53,71 @@ pub enum Question {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanFilter {
-    /// Those of this database.
+    /// Only keys of this database are returned.
     pub database: u8,
-    /// Only those of this kind.
+    /// Only keys of this kind are returned. `None` allows every kind.
     pub kind: Option<Kind>,
 }
 
 /// The answer to a [`Question`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuestionReply {
-    /// To a read.
+    /// To a read or a probe: the command's reply.
     Reply(Reply),
-    /// To a read: the bytes of its reply, which are above the limit.
+    /// To a read whose reply exceeds [`Questions::limit`]: the size of that reply in bytes.
     Long(u64),
-    /// The outcomes of the first programs, at least of one. If there are effects, the outcomes
-    /// stand only once those are committed.
+    /// To programs: the outcomes of a prefix of them, at least of one. If there are effects, the
+    /// outcomes are valid only once the caller has committed those.
     Computed(Vec<Vec<Outcome>>, Option<Box<Effects>>),
-    /// The first program cannot run in this way.
+    /// The leader cannot execute the first program optimistically, for this reason.
     Stopped(Obstacle),
-    /// The leader lacks the source of the first program.
+    /// The leader does not have the script source of the first program.
     NoSource,
-    /// It has to wait for something, or its shard is elsewhere. It is to be asked alone.
+    /// The question is not answered: it would have to wait, or its shard is in another group. The
+    /// caller must send it as a request of its own.
     Open,
-    /// To a look.
+    /// To [`Question::ReadKeys`].
     Looked(Box<ShardRead>),
-    /// To a scan: keys, and the next cursor unless they are the last of its shards.
+    /// To a scan: the keys, and the next cursor. `None` means that its shards have no further keys.
     Keys(Vec<Bytes>, Option<u64>),
 }
 
-/// Changes the keys that a server awaits in a group. The leader keeps them in its memory.
+/// Updates the set of keys that a server awaits in a group. The leader keeps the set only in
+/// memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interest {
-    /// A random name of the set of keys.
+    /// The random id of the set.
     pub id: u64,
-    /// Counts from 1, which creates the set.
+    /// The sequence number of this update. Number 1 creates the set.
     pub number: u64,
-    /// These keys count as changed.
+    /// Keys to add. They count as changed, so the next [`Poll`] reports their state.
     #[serde(deserialize_with = "bounded")]
     pub added: Vec<Bytes>,
-    /// Nobody waits for these any more.
+    /// Keys for which nobody waits any more.
     #[serde(deserialize_with = "bounded")]
     pub removed: Vec<Bytes>,
 }
 
-/// Asks for the awaited keys that have changed.
+/// A long poll for the awaited keys that have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Poll {
-    /// The set of keys.
+    /// The [`Interest::id`] of the set of keys.
     pub id: u64,
-    /// The number of its last confirmed [`Interest`].
+    /// The number of the set's last confirmed [`Interest`].
     pub number: u64,
-    /// The number of the last change that the server has heard of.
+    /// The number of the last change that the server has received. The leader keeps later ones, so
+    /// a lost answer loses no change.
     pub heard: u64,
 }
 
-/// The version and the kind of a key, if it holds a collection.
+/// The version and the kind of a key that holds a collection, or `None` for any other key.
 pub type Presence = Option<(u64, Kind)>;
 
-/// What an awaited key holds. It is a hint: only a pop decides who gets an element.
+/// What an awaited key holds. This is only a hint: a pop decides who gets an element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AwaitedKeyState {
-    /// It is like this, with so many elements.
+    /// The group serves the key: its presence, and the number of its elements.
     Here(Presence, u64),
-    /// The group does not serve its shard.
+    /// The group does not serve the key's shard.
     Elsewhere,
 }

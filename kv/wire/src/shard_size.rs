@@ -1,4 +1,4 @@
-//! How many keys a shard has.
+//! How many keys a shard has, decoded from a group's reply to a request for its sizes.
 
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
@@ -9,9 +9,9 @@ use kv_redis::Reply;
 pub struct ShardSize {
     /// The shard.
     pub shard: ShardId,
-    /// Number of its keys.
+    /// The number of keys in the shard.
     pub keys: u64,
-    /// Number of those with a time to live.
+    /// The number of keys that have a time to live.
     pub expiring: u64,
     /// The database whose keys are counted.
     #[doc(hidden)]
@@ -19,9 +19,11 @@ pub struct ShardSize {
 }
 
 impl ShardSize {
-    /// Reads the replies to [`Read::Sizes`].
+    /// Decodes the replies to [`kv_redis::Read::Sizes`]. Returns `None` if they are malformed.
     #[doc(hidden)]
     pub fn from_replies(replies: &[Reply]) -> Option<Vec<ShardSize>> {
+        // The first array has (shard, keys, expiring) for database 0. The optional second one has
+        // the database in front of each triple, so reading backwards decodes both.
         let size = |numbers: &[Reply]| {
             let mut numbers = numbers.iter().rev().map_while(|reply| match reply {
                 Reply::Integer(number) => u64::try_from(*number).ok(),

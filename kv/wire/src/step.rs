@@ -1,8 +1,12 @@
 //! Steps: numbered requests that may concern several shards of one group. From feature level 3 on.
 //!
-//! A step belongs to a session of its *home*, one of those shards. Whatever it results in uses up
-//! its number and is stored, also a refusal: a late copy must not run when the reason has passed.
-//! Logs contain steps and sessions their results, so variants are only appended.
+//! The engine sends writes and the phases of transactions as [`Step`]s. Each becomes one log entry,
+//! which the state machine applies and answers with a [`StepReply`].
+//!
+//! A step is numbered in a session of one of its shards, its *session shard*, so that retries are
+//! idempotent. Every result uses up the number and is stored, even a refusal: a late copy must not
+//! execute after the reason for the refusal has passed. Logs contain steps and sessions contain
+//! their results, so variants are only appended.
 
 use crate::limits::{bounded, size};
 use crate::lock_queue::QueueStatus;
@@ -23,22 +27,23 @@ use std::collections::BTreeSet;
 
 /// Most writes of one [`Step::Run`].
 pub const MAX_RUN: usize = Threshold::RunWrites.usual();
-/// A [`Step::Shared`] may have this many times the writes and operations of a run.
+/// A [`Step::Shared`] may have this many times the writes and operations of a [`Step::Run`].
 pub const SHARED_RUNS: usize = 4;
 
-/// One of the sessions of a client. Only within one do writes keep their order.
+/// Identifies one of a client's sessions. Writes keep their order only within one session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SessionKey {
-    /// That of the writes to a shard.
+    /// The session for the writes to this shard.
     Writes(ShardId),
-    /// That of the steps with this home.
+    /// The session for the steps that have this session shard.
     Steps(ShardId),
-    /// One of those of the [jobs](crate::round::Jobs) for this home.
+    /// One of several sessions for the [jobs](crate::txn_batch::JobsRequest) that go to this
+    /// shard's batch leader, with its index.
     Jobs(ShardId, u8),
 }
 
 impl SessionKey {
-    /// The shard that has the session.
+    /// The shard that stores the session.
     pub fn shard(self) -> ShardId {
         let (SessionKey::Writes(shard) | SessionKey::Steps(shard) | SessionKey::Jobs(shard, _)) =
             self;
@@ -46,106 +51,106 @@ impl SessionKey {
     }
 }
 
-/// A step.
+/// A request that is numbered in a session, and applied as one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Only uses up its number.
+    /// Does nothing but use up its number.
     #[default]
     Nothing,
     /// Executes writes in their order, until one meets an [`Obstacle`].
     Run(#[serde(deserialize_with = "bounded")] Vec<AtomicWrite>),
-    /// Begins a transaction with this secret: locks the keys of the home, and opens a record.
+    /// Begins a transaction with this secret. Locks the claimed keys in the session shard, which
+    /// becomes the primary shard, and opens the commit record there.
     Begin(u64, Claim),
-    /// Locks the keys of another shard of a transaction.
+    /// Locks a transaction's keys in a shard other than its primary shard.
     Lock(TxnId, Claim),
-    /// Decides a transaction, if its record is open.
+    /// Commits a transaction with these changes, if its record is still open.
     Commit(TxnId, Parts),
-    /// Meets [`Obstacle::Locked`]. A leader proposes it for a lock that must let others go first.
+    /// Always results in [`Obstacle::Locked`]. A leader proposes it instead of a lock request that
+    /// must let other waiters go first, so that the refusal is stored in the session.
     Yield,
-    /// Locks keys of any shard anew, in the place of those that the transaction holds there. Its
-    /// coordinator never waits for them, so they need no order.
+    /// Replaces the locks that a transaction holds in any one shard by those of this claim. The
+    /// coordinator never waits for these locks, so they need no order to avoid deadlocks.
     Widen(TxnId, Claim),
-    /// Carries out the shares of several connections. An obstacle stops only its own. Level 4.
+    /// Executes the shares of several connections as a group commit. An obstacle stops only the
+    /// share that meets it. Level 4.
     Shared(#[serde(deserialize_with = "bounded")] Vec<Share>),
     /// Locks the keys of several shards of one group, all or none. Level 4.
     LockAll(LockOwner, Claims),
-    /// Like Commit, and finishes at once in all shards of the home's group. Unless it `adds` data,
-    /// it may exceed the quota a little. Level 4.
+    /// Like `Commit`, but also applies the changes at once in all shards of the primary shard's
+    /// group. Level 4.
     CommitAll {
-        /// The transaction.
         id: TxnId,
-        /// Its changes.
         parts: Parts,
-        /// It does more than move data or change deadlines.
+        /// Whether the transaction adds data. One that only moves data or changes deadlines may
+        /// exceed the quota a little.
         adds: bool,
     },
-    /// Like Yield, for another shard than the home. Level 4.
+    /// Like `Yield`, but names a shard other than the session shard as locked. Level 4.
     YieldIn(ShardId),
-    /// Locks further keys of its own shard. All that the transaction holds there count as locked
-    /// now, so earlier looks are void. Level 4.
+    /// Locks further keys in the session shard. All keys that the transaction holds there count as
+    /// locked at this moment, so its earlier shard reads are void. Level 4.
     LockMore(TxnId, Claim),
-    /// Keeps changes of locked keys in shards of one group, where nobody sees them. They take
-    /// effect if the transaction commits, which it must not after a refusal other than
+    /// Stores changes of locked keys in shards of one group, invisible to readers. They take effect
+    /// if the transaction commits. It must not commit after this step was refused, except with
     /// [`Obstacle::Split`]. Level 4.
     Stage {
-        /// The transaction.
         id: TxnId,
         /// For each shard, the changes that follow those staged before.
         #[serde(deserialize_with = "bounded")]
         slices: Vec<(ShardId, Slice)>,
-        /// See [`Step::CommitAll`].
+        /// Whether the transaction adds data, as in [`Step::CommitAll`].
         adds: bool,
     },
-    /// Deletes all keys of these shards, or those in one database. It leaves out a shard that is
-    /// elsewhere, moves, has locks, or has keys that must stay. Level 4.
+    /// Deletes the keys of one database in these shards, or of all databases for `None`. Skips a
+    /// shard that is in another group, is moving, has locks, or has keys that must stay. Level 4.
     Flush(BTreeSet<ShardId>, Option<u8>),
-    /// Commits a round and stores its receipts in sessions of the home, or does neither. Level 5.
+    /// Commits a transaction batch and stores its receipts in sessions of the session shard, or
+    /// does neither. Level 5.
     CommitBatch(
         #[serde(deserialize_with = "bounded")] Vec<Receipt>,
         BatchCommit,
     ),
 }
 
-/// How a round takes effect.
+/// How a transaction batch commits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchCommit {
-    /// It has taken no locks.
+    /// The batch was executed optimistically, and commits if its read set is unchanged.
     Effects(Box<Effects>),
-    /// See [`Step::CommitAll`].
+    /// The batch holds locks, and commits like [`Step::CommitAll`].
     Commit {
-        /// The transaction.
         id: TxnId,
-        /// Its changes.
         parts: Parts,
-        /// It does more than move data or change deadlines.
+        /// Whether the batch does more than move data or change deadlines.
         adds: bool,
     },
 }
 
-/// What one connection, or one batch of scripts, has in a [`Step::Shared`].
+/// What one connection, or one batch of scripts, contributes to a [`Step::Shared`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Share {
-    /// See [`Step::Run`].
+    /// Writes that are executed in order, as in [`Step::Run`].
     Run(#[serde(deserialize_with = "bounded_writes")] Writes),
-    /// Counts as one write without outcomes.
+    /// The effects of optimistically executed scripts. They count as one write without outcomes.
     Effects(Box<Effects>),
 }
 
-/// Those of a share. Most connections have one at a time.
+/// The writes of a share. Most connections have one at a time, which needs no allocation.
 pub type Writes = smallvec::SmallVec<AtomicWrite, 1>;
 
 fn bounded_writes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Writes, D::Error> {
     bounded(deserializer).map(Writes::from_vec)
 }
 
-/// Who takes the locks of a [`Step::LockAll`].
+/// The transaction that takes the locks of a [`Step::LockAll`], and the phase that it is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockOwner {
-    /// See [`Step::Begin`].
+    /// A new transaction with this secret, as in [`Step::Begin`].
     Begin(u64),
-    /// See [`Step::Lock`].
+    /// An open transaction that locks further shards, as in [`Step::Lock`].
     Lock(TxnId),
-    /// See [`Step::Widen`].
+    /// An open transaction that replaces its locks, as in [`Step::Widen`].
     Widen(TxnId),
 }
 
@@ -153,62 +158,68 @@ pub enum LockOwner {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AtomicWrite(#[serde(deserialize_with = "bounded")] pub Vec<Op>);
 
-/// What a step did.
+/// The answer to a [`Step`], or to a [`Call`](crate::txn::Call).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StepReply {
-    /// To Nothing.
+    /// To [`Step::Nothing`].
     Nothing,
-    /// To Run: the results of the first writes, and what has stopped the others.
+    /// To [`Step::Run`]: the results of the first writes, and the obstacle that has stopped the
+    /// rest, if any.
     Ran(Vec<WriteResult>, Option<Obstacle>),
-    /// To Begin and Lock: the keys are locked.
+    /// To [`Step::Begin`] and [`Step::Lock`]: the keys are locked, and these are their states.
     Granted(TxnId, ShardRead),
-    /// To a look at keys.
+    /// To `Call::ReadKeys`.
     KeysRead(ShardRead),
-    /// It has taken effect; or the wait is over; or the transaction has a record.
+    /// The request has taken effect, or the wait is over. To `Call::Ask`: the transaction has a
+    /// record.
     Done,
-    /// The transaction has no record, or no locks here.
+    /// What the request refers to is gone: the transaction's record, its locks in this shard, the
+    /// version of a key whose pages are fetched, or a set of awaited keys.
     Over,
-    /// Nothing happened.
+    /// Nothing happened, because of this obstacle.
     Stopped(Obstacle),
-    /// Nothing happened: the quota refuses it, for this reason.
+    /// Nothing happened: the quota refuses the step, for this reason.
     Full(String),
-    /// Nothing happened: it exceeds this limit, or is not well formed.
+    /// Nothing happened: the step exceeds the limit that the text names, or is malformed.
     Invalid(String),
-    /// To a request for pages: those that exist, with their numbers.
+    /// To `Call::Pages` and `Call::Blocks`: the pages that exist, each with its number.
     Pages(Vec<(u64, Bytes)>),
-    /// To a wait for a key.
+    /// To `Call::Await`.
     Seen(Presence),
-    /// To Shared: what each share did. A `SET` without options may have no outcome: that is `OK`.
+    /// To [`Step::Shared`]: the result of each share. A `SET` without options may have no outcome,
+    /// which stands for `OK`.
     Shared(Vec<ShareResult>),
-    /// To LockAll: the keys are locked. The session keeps no looks.
+    /// To [`Step::LockAll`]: the keys are locked. The session does not store the shard reads, so
+    /// the answer to a retry is without them.
     GrantedAll(TxnId, ShardReads),
-    /// To several notices, or to Flush: whether each shard has carried it out.
+    /// To `Call::TellAll` and [`Step::Flush`]: for each shard, whether it has executed the request.
     Confirmed(Vec<bool>),
-    /// To questions: the answers to the first of them, at least to one.
+    /// To `Call::Questions`: the answers to a prefix of the questions, at least to one.
     Answered(Vec<QuestionReply>),
-    /// To a poll of awaited keys: the number of the last change that it tells, and those keys.
+    /// To `Call::Poll`: the number of the last change that is reported, and the changed keys.
     Changed(u64, Vec<(Bytes, AwaitedKeyState)>),
-    /// To Round: nothing happened, because the number of a receipt is not the next of its session.
+    /// To [`Step::CommitBatch`]: nothing happened, because the number of a receipt is not the next
+    /// one in its session.
     Misnumbered,
-    /// To jobs.
+    /// To `Call::Jobs` and `Call::AgedJobs`.
     Report(Box<JobsReport>),
-    /// To a poll of the line.
+    /// To `Call::Queue`.
     Standing(Box<QueueStatus>),
-    /// To a question about an index.
+    /// To `Call::Search`: the encoded answer.
     Searched(bytes::Bytes),
-    /// To a numbered poll of the line, with the blocked keys if it wants them.
+    /// To `Call::NumberedQueue`: the status, and the blocked keys if the poll has asked for them.
     Waiting(Box<QueueStatus>, Vec<Bytes>),
 }
 
-/// The results of the first writes of a share, and what has stopped the next. If nothing has, the
-/// step had no room for it.
+/// The results of the first writes of a share, and the obstacle that has stopped the next one. If
+/// writes remain without an obstacle, the step had no room for them.
 pub type ShareResult = (Vec<WriteResult>, Option<Obstacle>);
 
-/// The result of a write. The error is the reason for which the quota refuses it.
+/// The outcomes of a write, or the reason for which the quota refuses it.
 pub type WriteResult = Result<Vec<Outcome>, String>;
 
 impl Share {
-    /// Its writes.
+    /// The share's writes. A share of scripts has none.
     pub fn writes(&self) -> &[AtomicWrite] {
         match self {
             Share::Run(writes) => writes,
@@ -216,7 +227,7 @@ impl Share {
         }
     }
 
-    /// The effects of its scripts.
+    /// The effects of the share's scripts, or `None` for a share of writes.
     pub fn effects(&self) -> Option<&Effects> {
         match self {
             Share::Run(_) => None,
@@ -224,7 +235,7 @@ impl Share {
         }
     }
 
-    /// Bytes of its keys and values.
+    /// The bytes of the share's keys and values.
     pub fn bytes(&self) -> usize {
         let written = self.writes().iter().map(|write| size(&write.0));
         written.sum::<usize>() + self.effects().map_or(0, Effects::bytes)
@@ -232,9 +243,10 @@ impl Share {
 }
 
 impl Step {
-    /// The lowest feature level that has it, whatever its operations need.
+    /// The lowest feature level that has this step and its changes. Its operations may need a
+    /// higher one.
     pub fn level(&self) -> u32 {
-        let own = match self {
+        let step_level = match self {
             Step::Nothing
             | Step::Run(_)
             | Step::Begin(..)
@@ -248,10 +260,10 @@ impl Step {
             Step::LockMore(..) | Step::Stage { .. } | Step::Flush(..) => level::STAGED_WRITES,
             Step::CommitBatch(..) => return level::JOBS,
         };
-        self.parts().map(Part::level).fold(own, u32::max)
+        self.parts().map(Part::level).fold(step_level, u32::max)
     }
 
-    /// Those of a [`Step::Shared`].
+    /// The shares of a [`Step::Shared`]. Other steps have none.
     pub fn shares(&self) -> &[Share] {
         match self {
             Step::Shared(shares) => shares,
@@ -259,32 +271,32 @@ impl Step {
         }
     }
 
-    /// What it commits without locks.
+    /// The effects that the step commits optimistically, without locks.
     pub fn effects(&self) -> impl Iterator<Item = &Effects> + Clone {
-        let own = match self {
+        let batch_effects = match self {
             Step::CommitBatch(_, BatchCommit::Effects(effects)) => Some(&**effects),
             _ => None,
         };
-        own.into_iter()
+        batch_effects.into_iter()
             .chain(self.shares().iter().filter_map(Share::effects))
     }
 
-    /// Its writes.
+    /// The step's writes, including those in its shares.
     pub fn writes(&self) -> impl Iterator<Item = &AtomicWrite> {
-        let own = match self {
+        let run_writes = match self {
             Step::Run(writes) => &writes[..],
             _ => &[],
         };
-        own.iter()
+        run_writes.iter()
             .chain(self.shares().iter().flat_map(Share::writes))
     }
 
-    /// The operations of its writes.
+    /// The operations of all the step's writes.
     pub fn ops(&self) -> impl Iterator<Item = &Op> {
         self.writes().flat_map(|write| &write.0)
     }
 
-    /// Whether it asks for further locks of a transaction that has some.
+    /// Whether the step asks for further locks for a transaction that already holds some.
     pub fn has_locks(&self) -> bool {
         matches!(
             self,
@@ -295,9 +307,9 @@ impl Step {
         )
     }
 
-    /// What it asks to lock.
+    /// The claims that the step asks to lock.
     pub fn claims(&self) -> impl Iterator<Item = &Claim> {
-        let (one, all) = match self {
+        let (single, several) = match self {
             Step::Begin(_, claim)
             | Step::Lock(_, claim)
             | Step::Widen(_, claim)
@@ -305,23 +317,23 @@ impl Step {
             Step::LockAll(_, claims) => (None, Some(claims)),
             _ => (None, None),
         };
-        one.into_iter()
-            .chain(all.into_iter().flat_map(Claims::values))
+        single.into_iter()
+            .chain(several.into_iter().flat_map(Claims::values))
     }
 
-    /// The changes of each transaction that it commits.
+    /// The write set of each transaction that the step commits.
     pub fn commits(&self) -> impl Iterator<Item = &Parts> {
-        let own = match self {
+        let locked_parts = match self {
             Step::Commit(_, parts)
             | Step::CommitAll { parts, .. }
             | Step::CommitBatch(_, BatchCommit::Commit { parts, .. }) => Some(parts),
             _ => None,
         };
-        own.into_iter()
+        locked_parts.into_iter()
             .chain(self.effects().map(|effects| &effects.parts))
     }
 
-    /// All changes that it commits or stages.
+    /// All changes that the step commits or stages.
     pub fn parts(&self) -> impl Iterator<Item = &Part> {
         let staged = match self {
             Step::Stage { slices, .. } => &slices[..],
@@ -331,7 +343,7 @@ impl Step {
         (committed.map(|part| &**part)).chain(staged.iter().map(|(_, slice)| &slice.part))
     }
 
-    /// Bytes of its keys and values.
+    /// The bytes of the step's keys and values.
     pub fn bytes(&self) -> usize {
         let claimed = self.claims().flat_map(|claim| claim.keys.keys());
         (claimed.map(Bytes::len))
@@ -340,19 +352,20 @@ impl Step {
             .sum()
     }
 
-    /// Whether it may make the stored data grow.
+    /// Whether the step may make the stored data grow.
     pub fn stores(&self) -> bool {
         self.ops().any(Op::stores)
             || self.claims().any(|claim| claim.stores.is_some())
             || self.parts().any(Part::stores)
     }
 
-    /// Whether it is a step of a transaction that needs the time of day.
+    /// Whether the step belongs to a transaction that needs the wall-clock time.
     pub fn is_dated(&self) -> bool {
         self.claims().any(|claim| claim.dated) || self.parts().any(Part::is_dated)
     }
 
-    /// The limits of a step, whatever the state is. Every member looks when it applies one.
+    /// Checks the limits of a step that do not depend on the stored data. Every member does so when
+    /// it applies the step.
     ///
     /// # Errors
     /// The reason names the limit.
@@ -391,7 +404,8 @@ impl Step {
         check_parts(parts.map(|part| &**part))
     }
 
-    /// The limits of each write, and those of so many `runs` for all.
+    /// Checks each write, and all of them together against `runs` times the limits of a
+    /// [`Step::Run`].
     fn check_writes(&self, runs: usize) -> Result<(), String> {
         let (mut writes, mut ops, mut bytes) = (0, 0, 0);
         for AtomicWrite(write) in self.writes() {

@@ -1,9 +1,14 @@
-//! Jobs that a server sends to their *home*, and the receipts that make them run once. Feature
-//! level 5.
+//! The messages with which servers forward jobs on hot keys to a *batch leader*, and the receipts
+//! that make each job execute exactly once. From feature level 5 on.
 //!
-//! The home is a shard. Its leader runs all jobs that wait as one transaction, a *round*, whose
-//! record is in that shard. So is the session in which their request has its number. Logs contain
-//! receipts and sessions their reports, so variants are only appended.
+//! A job is a script, a `MULTI` or a command that may need locks. Instead of competing for the same
+//! locks, the engines of all servers send conflicting jobs to the leader of one shard. That leader
+//! executes all waiting jobs as one transaction, a *transaction batch*.
+//!
+//! The batch's commit record is in that shard, and so is the session that numbers each request. One
+//! log entry therefore commits the changes together with a [`Receipt`] for each request, and a
+//! retry gets the stored report. Logs contain receipts and sessions contain reports, so variants
+//! are only appended.
 
 use crate::limits::bounded;
 use crate::op::Outcome;
@@ -15,92 +20,97 @@ use serde::{Deserialize, Serialize};
 /// Most bytes of an encoded [`JobsReport`] in a receipt. A session keeps a little more.
 pub const MAX_REPORT: usize = 63 << 10;
 
-/// A request of a server. Its session has no other under way.
+/// The jobs that one server forwards to a batch leader. A session has only one such request in
+/// flight.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobsRequest {
     /// The session, and the request's number in it.
     pub seq: Seq,
-    /// The jobs.
     #[serde(deserialize_with = "bounded")]
     pub all: Vec<EncodedJob>,
     /// See [`BatchLeader::locks`].
     pub locks: bool,
 }
 
-/// One job.
+/// One job of a [`JobsRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EncodedJob {
-    /// An encoded [`EncodedProgram`](crate::program::EncodedProgram). Empty: its caller is gone.
+    /// An encoded [`EncodedProgram`](crate::program::EncodedProgram). It is empty if the job's
+    /// caller is gone.
     pub program: Bytes,
-    /// It is carried out only if the one before it is.
+    /// The job is executed only if the preceding job is. This keeps a pipeline in order.
     pub follows: bool,
 }
 
-/// Where the jobs on some keys go.
+/// Where the jobs on some hot keys are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BatchLeader {
-    /// The lowest shard of a group.
+    /// The lowest shard of the group whose leader executes the jobs.
     pub shard: ShardId,
-    /// They join the rounds that take locks. Others do not wait for those.
+    /// Whether the jobs join the batches that take locks. If `false`, they join batches that
+    /// execute optimistically within one group, and do not wait for the locking ones.
     pub locks: bool,
 }
 
-/// What has come of a job. Only `Done` has had an effect.
+/// The result of a job in a transaction batch. Only `Done` has had an effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobOutcome {
-    /// It was carried out.
+    /// The job was executed, with these outcomes.
     Done(Vec<Outcome>),
-    /// It may be sent again.
+    /// The job was left out of the batch, and may be sent again.
     Again,
-    /// The home lacks the source of its script.
+    /// The batch leader does not have the source of the job's script.
     NoSource,
-    /// The group of this shard is silent, or has a lasting lock on one of its keys.
+    /// The group of this shard is unresponsive, or has a lasting lock on one of the job's keys.
     Blocked(ShardId),
-    /// It needs more than a job may have beside strangers.
+    /// The job needs more work or memory than it may use in a batch with other clients' jobs.
     Heavy,
-    /// Its reply is too long for a receipt.
+    /// The job's reply is too long for a receipt.
     Long,
-    /// It is a write of one group. Others like it are changing its keys, so it can join them.
+    /// The job is a write within one group, and other such writes are changing its keys without
+    /// locks. It can go back and take their route.
     Free,
 }
 
 /// The answer to [`JobsRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobsReport {
-    /// One for each job. None: the number was used up, and no job was carried out.
+    /// The outcome of each job. If the list is empty, the request's number was used up and no job
+    /// was executed.
     #[serde(deserialize_with = "bounded")]
     pub fates: Vec<JobOutcome>,
-    /// Channels that are locked until the round's messages are sent, each with its shard.
+    /// Channels that stay locked until the batch's messages are sent, each with its shard.
     #[serde(deserialize_with = "bounded")]
     pub channels: Vec<(ShardId, Bytes)>,
-    /// For each job, where its keys belong now. A receipt does not keep these.
+    /// For each job, the leader hint for further jobs on its keys, or `None` if those need no batch
+    /// leader. A receipt does not store the hints.
     #[serde(deserialize_with = "bounded")]
     pub homes: Vec<Option<BatchLeader>>,
-    /// Hashes of the keys of its round that belong to this home now. Nor does it keep these.
+    /// Hashes of the batch's keys that now belong to this batch leader. A receipt does not store
+    /// them.
     #[serde(deserialize_with = "bounded")]
     pub hot: Vec<u64>,
 }
 
 impl JobsReport {
-    /// Whether a job was carried out.
+    /// Whether at least one job was executed.
     pub fn has_done(&self) -> bool {
         self.fates
             .iter()
-            .any(|fate| matches!(fate, JobOutcome::Done(_)))
+            .any(|outcome| matches!(outcome, JobOutcome::Done(_)))
     }
 }
 
-/// Uses up the number of a request, and keeps its answer.
+/// Uses up the number of a [`JobsRequest`] in its session, and stores the answer for retries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// That of the request.
+    /// The session and the number of the request.
     pub seq: Seq,
-    /// The answer.
     pub report: JobsReport,
 }
 
 impl Receipt {
-    /// Whether a session can keep it.
+    /// Whether the report is short enough for a session to store.
     pub fn fits(&self) -> bool {
         postcard::serialized_size(&self.report).is_ok_and(|size| size <= MAX_REPORT)
     }

@@ -1,4 +1,5 @@
-//! The keys of a claim. With many shards most claims have one, and that needs no allocation.
+//! The set of keys in a [`Claim`](super::Claim). A transaction over many shards mostly has one key
+//! in each, so the first key is stored without an allocation.
 
 use bytes::Bytes;
 use serde::ser::SerializeMap;
@@ -8,7 +9,7 @@ use std::collections::{BTreeMap, btree_map};
 use std::iter::Chain;
 use std::option;
 
-/// Keys in their order, each with whether its value is needed. It is encoded as a map.
+/// Sorted keys, each with whether the transaction needs its value. They are encoded as a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClaimedKeys {
     lowest: Option<(Bytes, bool)>,
@@ -16,12 +17,10 @@ pub struct ClaimedKeys {
 }
 
 impl ClaimedKeys {
-    /// The number of keys.
     pub fn len(&self) -> usize {
         usize::from(self.lowest.is_some()) + self.others.len()
     }
 
-    /// Whether it has none.
     pub fn is_empty(&self) -> bool {
         self.lowest.is_none()
     }
@@ -32,7 +31,6 @@ impl ClaimedKeys {
         lowest.chain(&self.others)
     }
 
-    /// Each key.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &Bytes> + Clone {
         self.iter().map(|(key, _)| key)
     }
@@ -42,17 +40,15 @@ impl ClaimedKeys {
         self.iter().map(|(_, needed)| needed)
     }
 
-    /// Each key.
     pub fn into_keys(self) -> impl Iterator<Item = Bytes> {
         self.into_iter().map(|(key, _)| key)
     }
 
-    /// Whether it has a key.
     pub fn contains_key(&self, key: &[u8]) -> bool {
-        self.lowest.as_ref().is_some_and(|(own, _)| own == key) || self.others.contains_key(key)
+        self.lowest.as_ref().is_some_and(|(lowest, _)| lowest == key) || self.others.contains_key(key)
     }
 
-    /// Adds a key. A value that was needed stays so. Returns whether the key is new.
+    /// Adds a key, and returns whether it is new. A value that was needed before stays needed.
     pub fn insert(&mut self, key: Bytes, needed: bool) -> bool {
         let before = self.len();
         match &mut self.lowest {
@@ -72,7 +68,7 @@ impl Extend<(Bytes, bool)> for ClaimedKeys {
     }
 }
 
-/// Of the same key the last one counts. Keys in their order take no search.
+/// If a key occurs twice, its last flag counts. Keys that are already sorted need no search.
 impl FromIterator<(Bytes, bool)> for ClaimedKeys {
     fn from_iter<I: IntoIterator<Item = (Bytes, bool)>>(keys: I) -> ClaimedKeys {
         let mut keys = keys.into_iter();
@@ -124,7 +120,7 @@ mod tests {
 
     #[test]
     fn it_has_the_order_and_the_bytes_of_a_map() {
-        let (mut own, mut map) = (ClaimedKeys::default(), BTreeMap::<Bytes, bool>::new());
+        let (mut claimed, mut map) = (ClaimedKeys::default(), BTreeMap::<Bytes, bool>::new());
         for (key, needed) in [
             ("c", false),
             ("a", true),
@@ -134,11 +130,11 @@ mod tests {
         ] {
             let is_new = !map.contains_key(key.as_bytes());
             *map.entry(key.into()).or_default() |= needed;
-            assert_eq!(own.insert(key.into(), needed), is_new);
+            assert_eq!(claimed.insert(key.into(), needed), is_new);
             let bytes = postcard::to_vec(&map).expect("it is encoded");
-            assert_eq!(postcard::to_vec(&own).as_ref(), Ok(&bytes));
-            assert_eq!(postcard::from_bytes(&bytes).as_ref(), Ok(&own));
-            assert!(own.contains_key(key.as_bytes()) && !own.contains_key(b"d"));
+            assert_eq!(postcard::to_vec(&claimed).as_ref(), Ok(&bytes));
+            assert_eq!(postcard::from_bytes(&bytes).as_ref(), Ok(&claimed));
+            assert!(claimed.contains_key(key.as_bytes()) && !claimed.contains_key(b"d"));
         }
     }
 }

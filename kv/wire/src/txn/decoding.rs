@@ -1,4 +1,5 @@
-//! Decodes the collections of a transaction with few allocations.
+//! Decodes the short lists in a transaction's messages directly into a `SmallVec`, with few
+//! allocations.
 
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -6,7 +7,7 @@ use smallvec::SmallVec;
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Most items for which room is made on the word of the sender.
+/// Most items that are allocated in advance, since the length in a message is not to be trusted.
 const TRUSTED: usize = 1024;
 
 struct Few<T, const N: usize>(PhantomData<T>);
@@ -19,15 +20,15 @@ impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for Few<T, N> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<Self::Value, A::Error> {
-        let mut all = SmallVec::with_capacity(from.size_hint().unwrap_or(0).min(TRUSTED));
+        let mut items = SmallVec::with_capacity(from.size_hint().unwrap_or(0).min(TRUSTED));
         while let Some(item) = from.next_element()? {
-            all.push(item);
+            items.push(item);
         }
-        Ok(all)
+        Ok(items)
     }
 }
 
-/// A sequence that is mostly short.
+/// Decodes a sequence that usually has at most `N` items.
 pub(crate) fn few<'de, D: Deserializer<'de>, T: Deserialize<'de>, const N: usize>(
     from: D,
 ) -> Result<SmallVec<T, N>, D::Error> {

@@ -1,48 +1,52 @@
-//! A transaction without locks: what scripts have read and changed. Feature level 4.
+//! The read set and the write set of optimistically executed scripts. From feature level 4 on.
+//!
+//! A group's leader executes scripts on a workspace without taking locks, and returns their
+//! [`Effects`]. These are then sent in a [step](crate::step), and the state machine applies them
+//! only if every key in the read set is unchanged and not locked.
 
 use super::{Audience, Parts, RemainingTtl};
 use bytes::Bytes;
 use kv_redis::channels::Classes;
 use serde::{Deserialize, Serialize};
 
-/// Changes that take effect if all keys are still as they were seen, and are served by one group.
+/// Changes that take effect if all keys are still as they were read, and one group serves them all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effects {
-    /// Each key that was read or changed, in their order.
+    /// Each key that was read or changed, sorted by key.
     pub seen: Vec<ReadSetEntry>,
-    /// The changes. A new deadline counts from their log entry.
+    /// The write set. A new TTL counts from the log entry that commits it.
     pub parts: Parts,
-    /// They do more than move data or change deadlines.
+    /// Whether the changes do more than move data or change deadlines.
     pub adds: bool,
 }
 
-/// A key as scripts have found it.
+/// The state in which scripts have read a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadSetEntry {
-    /// The key.
     pub key: Bytes,
-    /// See [`Found::version`](super::Found::version).
+    /// See [`KeyState::version`](super::KeyState::version).
     pub version: u64,
-    /// What was left of its deadline, if it keeps that. A change that names it leaves it exact.
+    /// The key's remaining TTL when it was read, unless the scripts have set a new one. A change
+    /// with this same TTL leaves the stored deadline exactly as it is.
     pub kept: Option<RemainingTtl>,
-    /// Who heard of it.
+    /// The key's watchers and subscribers when it was read.
     pub audience: Audience,
-    /// The keyspace notifications of its shard.
+    /// The keyspace notifications that were enabled in the key's shard.
     pub classes: Classes,
 }
 
 impl Effects {
-    /// Its keys.
+    /// The keys of the read set.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
-        self.seen.iter().map(|seen| &seen.key)
+        self.seen.iter().map(|entry| &entry.key)
     }
 
-    /// The place of a key among those that were seen.
+    /// The index of `key` in the read set, or `None` if it is not there.
     pub fn place_of(&self, key: &Bytes) -> Option<usize> {
-        self.seen.binary_search_by(|seen| seen.key.cmp(key)).ok()
+        self.seen.binary_search_by(|entry| entry.key.cmp(key)).ok()
     }
 
-    /// Bytes of its keys, values and notes.
+    /// The bytes of all keys, values and notes.
     pub fn bytes(&self) -> usize {
         let changed = self.parts.values().map(|part| part.bytes());
         self.keys().map(Bytes::len).chain(changed).sum()

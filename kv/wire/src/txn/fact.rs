@@ -1,4 +1,5 @@
-//! What members and coordinators [show](world::show) to the simulation's ledger of transactions.
+//! Events that members and coordinators [show](world::show) to the simulation. From them it keeps a
+//! ledger of transactions, and checks locking and atomicity.
 
 use super::{Parts, TxnId};
 use crate::feed::TransactionId;
@@ -6,41 +7,44 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use std::time::Duration;
 
-/// A key, and the version that somebody has found of it. `None`: it was absent.
+/// A key, and the version at which a transaction has read it. `None` means that the key was absent.
 pub type Reading = (Bytes, Option<u64>);
 
-/// Something that has happened to keys.
+/// An event in the life of a transaction or a key.
 #[derive(Clone, Debug)]
 pub enum Fact {
-    /// A member of a group begins to apply the entry at an index. The facts down to
-    /// [`Fact::Compared`] are of that entry.
+    /// A member begins to apply a log entry: its group, and the entry's index. The variants from
+    /// here to [`Fact::Compared`] belong to that entry.
     Entry(u64, u64),
-    /// A transaction holds these keys.
+    /// A transaction has locked these keys.
     Locked(TxnId, Vec<Bytes>),
-    /// It holds them no more, unless the same entry locks them for it again.
+    /// A transaction has released these keys, unless the same entry locks them for it again.
     Unlocked(TxnId, Vec<Bytes>),
-    /// It is large, and has locked, kept, applied or deleted a slice.
+    /// A large transaction has locked, staged, applied or deleted a slice.
     Staged(TxnId),
-    /// It has committed.
+    /// A transaction has committed.
     Decided(TxnId),
-    /// The changes from here on are those of this transaction, or of none.
+    /// The following changes belong to this transaction, or with `None` to no transaction.
     Storing(Option<TransactionId>),
-    /// That transaction has made a whole change of a key, or sent a note about it.
+    /// The transaction of the last [`Fact::Storing`] has completed a change of this key, or sent a
+    /// note about it.
     Stored(Bytes),
-    /// A key of a shard has got a version, with which it is there for good, or else may be absent.
+    /// A key of a shard has got a new version. The flag is `true` if the key now exists without a
+    /// deadline, and `false` if it may be absent.
     Changed(ShardId, Bytes, u64, bool),
     /// A shard has lost all its keys.
     Flushed(ShardId),
-    /// Changes that were computed from this, without locks, are taken.
+    /// Optimistically computed changes are accepted, and this was in their read set.
     Compared(Reading),
-    /// A coordinator has computed these parts from these keys, and will send the commit.
+    /// A coordinator has computed this write set from this read set, and will send the commit.
     Computed(TxnId, Vec<Reading>, Parts),
-    /// It holds its locks for this long, until the clocks of its groups are past a time.
+    /// A coordinator holds its locks for about this long, until the clocks of its groups have
+    /// passed the time that a script has read.
     AwaitsClocks(Duration),
-    /// It tells its caller that an attempt has committed, or that it never will.
+    /// A coordinator reports that an attempt has committed (`true`), or never will (`false`).
     Told(TxnId, bool),
     /// The coordinator with this secret is gone, so none of its open attempts has an owner.
     CoordinatorEnded(u64),
-    /// The owner of the places with this name in the lock queues is gone.
+    /// The owner of the lock queue places with this ticket name is gone.
     WaiterEnded(u64),
 }

@@ -1,5 +1,12 @@
-//! Transactions over shards of several groups: their messages, and the pure parts of their
-//! coordinator. `kv/docs/internals.md` has the protocol. From feature level 3 on.
+//! Transactions over shards of several groups: their messages, and the parts of their coordinator
+//! that need no I/O. From feature level 3 on.
+//!
+//! The protocol is two-phase locking with one commit record. The coordinator in `kv-engine` turns
+//! operations into [`Claims`], and locks those with [steps](crate::step). It loads the resulting
+//! [`ShardReads`] into a [`workspace`], and executes the commands there. That yields the write set,
+//! a [`Part`] for each shard. One log entry in the *primary shard* commits it, and that shard's
+//! leader then sends the other shards their parts in a [`Notice`]. So the coordinator may die at
+//! any time after the commit. `kv/docs/internals.md` has the rules.
 //!
 //! Logs and rows contain these types, so variants are only appended.
 
@@ -40,61 +47,59 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::sync::{Arc, LazyLock};
 
-/// What the deletion of a page counts, in bytes: every member reads it.
+/// The bytes that the deletion of a page counts, because every member reads the page.
 const DELETED_PAGE: usize = 512;
 
-/// The name of a transaction.
+/// Identifies a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TxnId {
-    /// The lowest shard with which it began, which has its record.
+    /// The primary shard, which has the commit record. It is the lowest shard with which the
+    /// transaction began.
     pub primary: ShardId,
-    /// The version of the entry that began it.
+    /// The version of the entry that began the transaction.
     pub version: u64,
-    /// A random number of its coordinator. No other user can end the transaction.
+    /// A random number that the coordinator has chosen, so that no other user can end the
+    /// transaction.
     pub secret: u64,
 }
 
 impl From<TxnId> for TransactionId {
-    fn from(
-        TxnId {
-            primary: home,
-            version,
-            ..
-        }: TxnId,
-    ) -> TransactionId {
+    fn from(id: TxnId) -> TransactionId {
         TransactionId {
-            shard: home,
-            version,
+            shard: id.primary,
+            version: id.version,
         }
     }
 }
 
-/// What a transaction makes of a key.
+/// A transaction's change of one key. Each TTL is the one that the key has afterwards, and `None`
+/// means that it does not expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// It is deleted.
+    /// Deletes the key.
     Delete,
-    /// It gets this value and this deadline.
+    /// Sets the key to this string.
     Set(Bytes, Option<RemainingTtl>),
-    /// Its collection changes, and it gets this deadline.
+    /// Changes the head and some pages of the key's collection.
     Patch(Patch, Option<RemainingTtl>),
-    /// Parts of its string change, and it gets this deadline. Level 4, and never in a record.
+    /// Changes parts of the key's string. Level 4. It is always staged, and never in a commit
+    /// record.
     Write(Overwrite, Option<RemainingTtl>),
 }
 
 /// A change of parts of a string.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overwrite {
-    /// It replaces whatever the key held.
+    /// Whether the string starts empty, and so replaces whatever the key held.
     pub fresh: bool,
     /// The string grows to this length, with zeros.
     pub len: u64,
-    /// Offsets within that, each with the bytes from there on.
+    /// The changed ranges within that length, each as its offset and its new bytes.
     pub runs: Vec<(u64, Bytes)>,
 }
 
 impl Change {
-    /// When the key expires afterwards.
+    /// The key's TTL after the change, or `None` if it has none.
     pub fn expires(&self) -> Option<RemainingTtl> {
         match self {
             Change::Delete => None,
@@ -102,7 +107,7 @@ impl Change {
         }
     }
 
-    /// The same, to be changed.
+    /// The key's TTL after the change, for adjusting it.
     pub fn expires_mut(&mut self) -> Option<&mut RemainingTtl> {
         match self {
             Change::Delete => None,
@@ -124,7 +129,7 @@ impl Change {
         }
     }
 
-    /// Whether it leaves a hash whose fields have deadlines.
+    /// Whether the change leaves a hash whose fields have deadlines.
     fn is_timed(&self) -> bool {
         matches!(self, Change::Patch(patch, _) if Lifetimes::of(patch.kind, &patch.head).is_some())
     }
@@ -169,21 +174,23 @@ impl Change {
     }
 }
 
-/// What a transaction does in one shard.
+/// A transaction's write set in one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// The changes of keys, in their order. A watched key may have several.
+    /// The changes of keys, in the order in which they are applied. A watched key may have several,
+    /// so that its watchers see each write.
     #[serde(deserialize_with = "few")]
     pub changes: SmallVec<(Bytes, Change), 1>,
-    /// What subscribers are told, and what matters to the returns of pops.
+    /// Messages and keyspace notifications for subscribers, and events that affect pop returns.
     pub notes: Vec<Note>,
 }
 
-/// A part for each shard that a transaction has locked, also if nothing changes there.
+/// A transaction's write set: a part for each shard that it has locked, even if nothing changes
+/// there.
 pub type Parts = PerShard<Arc<Part>>;
 
 impl Part {
-    /// One without changes, which takes no allocation.
+    /// An empty part. All callers share it, so it takes no allocation.
     pub(crate) fn none() -> Arc<Part> {
         static NONE: LazyLock<Arc<Part>> = LazyLock::new(Arc::default);
         NONE.clone()
@@ -193,7 +200,7 @@ impl Part {
         self.changes.iter().map(|(_, change)| change)
     }
 
-    /// The limits of each change.
+    /// Checks the limits of each change.
     ///
     /// # Errors
     /// The reason names the limit.
@@ -205,12 +212,12 @@ impl Part {
         self.changes.iter().map(|(key, _)| key)
     }
 
-    /// The keys and channels that it writes to.
+    /// The keys and channels that the part writes to.
     pub fn subjects(&self) -> impl Iterator<Item = &Bytes> {
         self.keys().chain(self.notes.iter().map(Note::subject))
     }
 
-    /// Bytes of its keys, values and notes.
+    /// The bytes of the part's keys, values and notes.
     pub fn bytes(&self) -> usize {
         let changes = self
             .changes
@@ -219,12 +226,12 @@ impl Part {
         changes.chain(self.notes.iter().map(Note::bytes)).sum()
     }
 
-    /// Whether it may make the stored data grow.
+    /// Whether the part may make the stored data grow.
     pub fn stores(&self) -> bool {
         self.each().any(Change::stores)
     }
 
-    /// The lowest feature level that has all its changes.
+    /// The lowest feature level that can apply all of the part.
     pub fn level(&self) -> u32 {
         if (self.notes.iter()).any(|note| matches!(note, Note::Returns(..))) {
             return level::POP_RETURNS;
@@ -241,35 +248,37 @@ impl Part {
         }
     }
 
-    /// Whether a key or a field gets a time of day for its deadline.
+    /// Whether a key or a hash field gets a Unix time as its deadline.
     pub fn is_dated(&self) -> bool {
         let mut deadlines = self.each().filter_map(Change::expires);
         deadlines.any(|at| at.unix_ms.is_some()) || self.each().any(Change::is_timed)
     }
 }
 
-/// A message about a transaction that may be repeated, and come at any later time.
+/// A message about a transaction that needs no session: it is idempotent, and may arrive at any
+/// later time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Notice {
-    /// To the home: the coordinator lives.
+    /// To the primary shard: the coordinator is alive, so the record must not time out.
     Renew,
-    /// To the home: ends it, unless it is committed.
+    /// To the primary shard: aborts the transaction, unless it has committed.
     Abort,
-    /// To another shard: it will never commit.
+    /// To another shard: the transaction will never commit, so its locks are released.
     Release,
-    /// To another shard, from the home: it is committed.
+    /// From the primary shard to another one: the transaction has committed, with these changes.
     Finish(Arc<Part>),
-    /// To the home: all shards have finished it.
+    /// To the primary shard: all shards have finished the transaction, so its record is deleted.
     Forget,
-    /// To a shard that knows the outcome: applies or deletes a slice, and frees keys. `Done`:
-    /// nothing is left. Level 4.
+    /// To a shard that knows the outcome: applies or deletes one staged slice, and unlocks its
+    /// keys. The answer is `Done` when no slice is left. Level 4.
     Proceed,
-    /// To the home: it is large, so it may last for ten minutes in all. Level 4.
+    /// To the primary shard: the transaction is large, so it may last for ten minutes in all. Level
+    /// 4.
     Prolong,
 }
 
 impl Notice {
-    /// The lowest feature level that has it.
+    /// The lowest feature level that has this notice.
     pub fn level(&self) -> u32 {
         match self {
             Notice::Renew | Notice::Abort | Notice::Release | Notice::Forget => level::TRANSACTIONS,
@@ -279,65 +288,69 @@ impl Notice {
     }
 }
 
-/// A request about transactions that is no step.
+/// A request that is not a [step](crate::step::Step). The answer is a
+/// [`StepReply`](crate::step::StepReply).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
-    /// Reads keys.
+    /// Reads the states of keys in one shard.
     ReadKeys {
-        /// The transaction that has locked them. `None`: waits until they are not locked.
+        /// The transaction that has locked the keys. With `None`, the read waits until they are not
+        /// locked.
         holder: Option<TxnId>,
-        /// The keys.
         claim: Claim,
-        /// Most bytes of values in the answer.
+        /// The reply budget: most bytes of values in the answer.
         room: u64,
     },
-    /// Waits at the leader, for a while, until it is the caller's turn at these keys of one shard.
-    /// A caller that will lock them takes its shards in their order.
+    /// Waits at the leader, for a limited time, until it is the caller's turn at these keys of one
+    /// shard. A caller that will lock them takes its shards in ascending order.
     Wait {
-        /// The keys.
         keys: Vec<Bytes>,
-        /// Names the caller's place in the line. For locks it is the transaction's secret.
+        /// Names the caller's place in the lock queue. If it will lock, this is the transaction's
+        /// secret.
         ticket: u64,
-        /// The caller will lock the keys, and not only write them.
+        /// Whether the caller will lock the keys, instead of only writing them.
         locks: bool,
     },
-    /// Asks the home whether a transaction has a record.
+    /// Asks the primary shard whether a transaction has a record.
     Ask(TxnId),
     /// Puts a notice into the log.
     Tell(TxnId, Notice),
-    /// Reads pages of a collection, locked or not.
+    /// Reads pages of a collection, whether or not its key is locked.
     Pages(Fetch),
-    /// Reads the presence of a key at once, whatever the caller has last seen. A server sends it to
-    /// find the group of a shard.
+    /// Reads the presence of a key without waiting. The given presence is ignored. A server sends
+    /// this to find the group of a shard.
     Await(Bytes, Presence),
     /// Puts notices for several shards of a group into one log entry. Level 4.
     TellAll(#[serde(deserialize_with = "bounded")] Vec<AddressedNotice>),
     /// Asks the leader questions about any shards of its group.
     Questions(Arc<Questions>),
-    /// Tells the leader which keys are awaited. `Over`: it does not have their set.
+    /// Tells the leader which keys are awaited. The answer is `Over` if it does not know the set.
     Interest(Interest),
-    /// Waits at the leader, for a while, until one of them has changed. `Over` likewise.
+    /// Waits at the leader, for a limited time, until an awaited key has changed. The answer is
+    /// `Over` if it does not know the set.
     Poll(Poll),
-    /// Like Pages for a string, in blocks of `width` bytes. Zeros at their ends are left out.
+    /// Like `Pages`, but reads a string in blocks of `width` bytes. Zeros at the end of a block are
+    /// left out.
     Blocks(Fetch),
-    /// Polls the leader's line, which holds that until it has news.
+    /// Polls the leader's lock queue. The leader holds the poll open until it has news.
     Queue(QueueRequest),
-    /// Lets the leader carry out jobs. Unlike the others it has a number. Level 5.
+    /// Forwards jobs to a batch leader. Unlike other calls, this one is numbered in a session.
+    /// Level 5.
     Jobs(Arc<JobsRequest>),
-    /// Asks the leader about an index, in all shards of its group. The encoding is the servers'
-    /// own. Level 5.
+    /// Asks the leader about an index, in all shards of its group. Only servers know the
+    /// encoding. Level 5.
     Search(Bytes),
-    /// Polls the leader's line in the place of Queue.
+    /// Like `Queue`, with a sequence number. It replaces that call where the leader knows it.
     NumberedQueue(NumberedQueue),
-    /// Jobs, with the microseconds since the command of each has begun. They keep that priority.
-    /// Last come the milliseconds for which their sender still waits.
+    /// Like `Jobs`, with the age of each job's command in microseconds, so that it keeps its
+    /// priority. The last member is for how many more milliseconds the sender waits.
     AgedJobs(
         Arc<JobsRequest>,
         #[serde(deserialize_with = "bounded")] Vec<u64>,
         u32,
     ),
-    /// Waits at the leader, for a while, until the clocks of a majority are past a time of day in
-    /// milliseconds since 1970. `Busy`: they are not yet.
+    /// Waits at the leader, for a limited time, until the clocks of a majority have passed this
+    /// Unix time in milliseconds. The answer is `Busy` if they have not yet.
     AwaitTime(u64),
 }
 
@@ -347,46 +360,65 @@ pub type AddressedNotice = (ShardId, TxnId, Notice);
 /// Most pages that one [`Fetch`] names.
 pub const MAX_FETCH: usize = Threshold::FetchPages.usual();
 
-/// Pages that a coordinator lacks.
+/// A coordinator's request for pages of a collection, or blocks of a string, that its workspace is
+/// missing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetch {
-    /// The key of their collection.
     pub key: Bytes,
-    /// The version that the key must still have.
+    /// The version that the key must still have, so that all pages are of one state.
     pub version: u64,
-    /// Their numbers.
+    /// The numbers of the pages or blocks.
     pub numbers: Vec<u64>,
-    /// The first page may come with all of its block of this many numbers, a power of two.
+    /// For pages, the read-ahead: the first page may come with its whole aligned range of this many
+    /// numbers, a power of two. For a string, the bytes of a block.
     pub width: u64,
 }
 
-/// What operations ask of their shards, in a cluster that has `shards`.
+/// One operation's use of one key, from which [`claims`] builds a [`Claim`].
+struct KeyUse<'a> {
+    shard: ShardId,
+    key: &'a Bytes,
+    needs_value: bool,
+    /// This key's share of [`Claim::stores`].
+    stores: Option<u64>,
+    dated: bool,
+}
+
+/// The claim of `ops` on each of their shards, in a cluster of `shards` shards.
 pub fn claims<'a>(ops: impl IntoIterator<Item = &'a Op>, shards: u32) -> Claims {
-    let mut all = Vec::new();
+    let mut uses: Vec<KeyUse<'a>> = Vec::new();
     for op in ops {
-        let (keys, needs_values) = (op.key_list(), needs_values(op));
-        let share = op.stores().then(|| match op.adds() {
+        let (keys, needs_value) = (op.key_list(), needs_values(op));
+        // An operation's bytes are spread evenly over its keys.
+        let stores = op.stores().then(|| match op.adds() {
             true => op.bytes().div_ceil(keys.len().max(1)).max(1) as u64,
             false => 0,
         });
         let dated = matches!(op, Op::Redis(kv_redis::Op::Write(w)) if w.names_time_of_day());
-        let each = |key: &'a Bytes| ((slot::shard(key, shards), key, needs_values), share, dated);
-        all.extend(keys.into_iter().map(each));
+        uses.extend(keys.into_iter().map(|key: &'a Bytes| KeyUse {
+            shard: slot::shard(key, shards),
+            key,
+            needs_value,
+            stores,
+            dated,
+        }));
     }
-    // Of the same key the last stays, which needs its value if any does.
-    all.sort_unstable_by_key(|(key, ..)| *key);
-    let each = all.chunk_by(|a, b| a.0.0 == b.0.0).map(|own| {
-        let keys = own
+    // `ClaimedKeys` keeps the last flag of a key. `true` sorts last, so a value is needed if any
+    // operation needs it.
+    uses.sort_unstable_by_key(|used| (used.shard, used.key, used.needs_value));
+    let claims = uses.chunk_by(|a, b| a.shard == b.shard).map(|in_shard| {
+        let keys = in_shard
             .iter()
-            .map(|((_, key, needed), ..)| (Bytes::clone(key), *needed));
+            .map(|used| (Bytes::clone(used.key), used.needs_value));
+        let stores = in_shard.iter().filter_map(|used| used.stores);
         let claim = Claim {
             keys: keys.collect(),
-            stores: own.iter().filter_map(|one| one.1).reduce(|a, b| a + b),
-            dated: own.iter().any(|one| one.2),
+            stores: stores.reduce(|a, b| a + b),
+            dated: in_shard.iter().any(|used| used.dated),
         };
-        (own[0].0.0, claim)
+        (in_shard[0].shard, claim)
     });
-    each.collect()
+    claims.collect()
 }
 
 /// Whether an operation may read a value, or keep a part of it.
@@ -410,7 +442,7 @@ fn needs_values(op: &Op) -> bool {
     }
 }
 
-/// The limits of the locks of one log entry.
+/// Checks that one log entry can take these locks.
 ///
 /// # Errors
 /// The reason names the limit.
@@ -425,7 +457,7 @@ pub fn check_claims(claims: &Claims) -> Result<(), String> {
 }
 
 impl Capacity {
-    /// The limits of the keys that a coordinator asks for.
+    /// Checks the keys that a coordinator asks for against this capacity.
     ///
     /// # Errors
     /// The reason names the limit.
@@ -434,7 +466,7 @@ impl Capacity {
     }
 }
 
-/// The limits of the keys of one log entry.
+/// Checks that one log entry can take these keys.
 ///
 /// # Errors
 /// The reason names the limit.
@@ -442,7 +474,7 @@ pub fn check_keys<'a>(keys: impl Iterator<Item = &'a Bytes>) -> Result<(), Strin
     Capacity::ENTRY.check_keys(keys)
 }
 
-/// The limits of the changes of one log entry.
+/// Checks that one log entry can take these changes.
 ///
 /// # Errors
 /// The reason names the limit.
@@ -458,7 +490,8 @@ pub fn check_parts<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Result<
     Capacity::ENTRY.check_bytes(parts.map(Part::bytes).sum())
 }
 
-/// The same for changes that a record may keep. Any group of level 3 must be able to read them.
+/// Like [`check_parts`], for changes that a commit record may store. Any group of level 3 must be
+/// able to read those, so they may not change parts of a string.
 ///
 /// # Errors
 /// The reason names the limit.

@@ -1,4 +1,7 @@
-//! What a transaction asks of a shard's keys, and what it finds.
+//! What a transaction asks of a shard, and what it reads there.
+//!
+//! A coordinator sends a [`Claim`] to lock or to read keys. The shard answers with a [`ShardRead`],
+//! which has a [`KeyState`] for each key. The coordinator loads those into its workspace.
 
 use super::ClaimedKeys;
 use crate::per_shard::PerShard;
@@ -7,101 +10,109 @@ use kv_redis::channels::Classes;
 use kv_redis::{Deadline, Kind, Now};
 use serde::{Deserialize, Serialize};
 
-/// Marks the version of an absent key. That of a key that exists is lower.
+/// The bit that marks the version of an absent key. Versions of existing keys are lower.
 pub const ABSENT: u64 = 1 << 63;
 
-/// What a transaction asks of one shard.
+/// The keys that a transaction locks or reads in one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// Its keys there, each with whether the value is needed.
+    /// The keys, each with whether its value is needed.
     pub keys: ClaimedKeys,
-    /// About how many bytes it stores there. `None`: nothing grows. 0: data are only moved there.
+    /// About how many bytes the transaction adds to the shard, for the quota. `None` means that
+    /// nothing grows, and 0 that data are only moved there.
     pub stores: Option<u64>,
-    /// It needs the time of day.
+    /// Whether the transaction needs the wall-clock time.
     pub dated: bool,
 }
 
 /// What a transaction asks of each of its shards.
 pub type Claims = PerShard<Claim>;
 
-/// A look at each of them.
+/// What a transaction has read in each of its shards.
 pub type ShardReads = PerShard<ShardRead>;
 
-/// The keys of a [`Claim`] at one moment.
+/// The states of a [`Claim`]'s keys at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardRead {
-    /// Under locks: the version that changed keys get.
+    /// If the keys were read under locks, the version that changed keys will get.
     pub version: u64,
-    /// The group's time of day, or 0 if it keeps none.
+    /// The group's wall-clock time, or 0 if it keeps none.
     pub unix_ms: u64,
-    /// The keys in their order. Empty if a session had no room for them.
+    /// The state of each key, in the claim's order. The list is empty if the reply comes from a
+    /// session that had no room for it.
     pub found: Vec<KeyState>,
     /// The keyspace notifications that somebody may listen to.
     pub classes: Classes,
 }
 
-/// A key at one moment.
+/// The state of a key at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyState {
-    /// Its version. If it does not exist: [`ABSENT`] plus the highest that it may have had.
+    /// The key's version. For an absent key it is [`ABSENT`] plus the highest version that the key
+    /// may have had.
     pub version: u64,
-    /// Length of its value.
+    /// The length of the value in bytes.
     pub len: u64,
-    /// When it expires.
+    /// The remaining TTL, or `None` if the key does not expire.
     pub expires: Option<RemainingTtl>,
-    /// Its value, if that was asked for and the answer had room.
+    /// The value, if it was asked for and fitted into the reply budget. For a collection this is
+    /// its head.
     pub value: Option<Bytes>,
-    /// Who hears of it.
     pub audience: Audience,
-    /// What it holds. The value of a collection is its head.
     pub kind: Kind,
 }
 
-/// Who hears of a key, and of the channels with its name.
+/// Who must be notified about a key, and about the channels that have its name.
+///
+/// It also has two flags for *pop returns*: the elements of a pop whose reply never reached its
+/// client are pushed back, unless a later change of the key has cancelled that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audience {
-    /// The key is watched.
+    /// Whether a watch covers the key.
     pub watched: bool,
-    /// The subscribers that `PUBLISH` and `SPUBLISH` reach. See [`Audience::reached`].
+    /// How many subscribers `PUBLISH` and `SPUBLISH` reach. The second count also holds the flags
+    /// for pop returns, so read both with [`Audience::reached`].
     pub subscribers: [u64; 2],
 }
 
 impl Audience {
-    /// The bit of the second count that marks a key with pops. Clients of 0.5.0 decode a look that
-    /// has it, and never read that count.
+    /// The bit of the second count that marks a key with pending pop returns. It is kept there
+    /// because clients of 0.5.0 can still decode such a shard read, and never use that count.
     const POPPED: u64 = 1 << 63;
-    /// The bit of the second count that marks a key whose group can store notes for returns.
+    /// The bit of the second count that marks a key whose group can store notes for pop returns.
     const POPPABLE: u64 = 1 << 62;
 
-    /// This audience for a key whose group can store notes for returns. Level 6.
+    /// Marks that the key's group can store notes for pop returns. Level 6.
     pub fn for_pops(mut self) -> Audience {
         self.subscribers[1] |= Audience::POPPABLE;
         self
     }
 
-    /// Whether the key's group takes notes for returns. It may be below the cluster's level.
+    /// Whether the key's group can store notes for pop returns. A group may lag behind the
+    /// cluster's feature level.
     pub fn takes_pop_events(self) -> bool {
         self.subscribers[1] & Audience::POPPABLE != 0
     }
 
-    /// This audience without what depends only on the level of the key's group.
+    /// Clears the flag that depends only on the feature level of the key's group.
     pub fn at_any_level(mut self) -> Audience {
         self.subscribers[1] &= !Audience::POPPABLE;
         self
     }
 
-    /// This audience for a key with pops whose elements may still go back. Level 6.
+    /// Marks that elements which were popped from the key may still be returned. Level 6.
     pub fn with_pops(mut self) -> Audience {
         self.subscribers[1] |= Audience::POPPED;
         self
     }
 
-    /// Whether it is such a key, so that its shard must hear what cancels those returns.
+    /// Whether popped elements may still be returned to the key. If so, its shard must be told of
+    /// changes that cancel those returns.
     pub fn has_pops(self) -> bool {
         self.subscribers[1] & Audience::POPPED != 0
     }
 
-    /// The subscribers that a message reaches. `sharded`: it is of `SPUBLISH`.
+    /// How many subscribers a message reaches: one of `SPUBLISH` if `sharded`, else of `PUBLISH`.
     pub fn reached(self, sharded: bool) -> u64 {
         self.subscribers[usize::from(sharded)] & !(Audience::POPPED | Audience::POPPABLE)
     }
@@ -114,12 +125,13 @@ impl KeyState {
     }
 }
 
-/// A deadline on its way between groups, whose log times are unrelated.
+/// A deadline as a duration. Deadlines are sent between groups in this form, because the log times
+/// of different groups are unrelated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemainingTtl {
-    /// Milliseconds from the moment at which the key was locked, or looked at.
+    /// Milliseconds from the moment at which the key was locked or read.
     pub ms: u64,
-    /// The time of day, if a client has named one.
+    /// The deadline as a Unix time, if a client has set it as one.
     pub unix_ms: Option<u64>,
 }
 
@@ -130,7 +142,8 @@ impl RemainingTtl {
         RemainingTtl { ms, unix_ms }
     }
 
-    /// The reverse of [`RemainingTtl::of`].
+    /// The deadline that this TTL gives when it counts from `now`. This reverses
+    /// [`RemainingTtl::of`].
     pub fn after(self, now: Now) -> Deadline {
         let (log_ms, unix_ms) = (now.log_ms.saturating_add(self.ms), self.unix_ms);
         Deadline { log_ms, unix_ms }

@@ -1,6 +1,12 @@
-//! Cuts the keys and the changes of a large transaction into slices, one for each log entry. Pure.
+//! Cuts the keys and the changes of a large transaction into slices, so that no log entry holds up
+//! its group for long.
 //!
-//! A shard's slices have its keys in their order, so it frees each key when it is past that.
+//! The coordinator locks the slices of [`of_claim`] one by one. After the execution it cuts each
+//! shard's changes with [`of_part`], and stages them in [`steps`]. Once the transaction has
+//! committed, each shard applies its slices. They are sorted by key, so a shard can unlock each key
+//! as soon as it is past it.
+//!
+//! Slices are measured by *weight*: an estimate, in bytes, of what they cost a member.
 
 use super::{Change, Claim, Overwrite, Part};
 use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, MAX_VALUE};
@@ -13,88 +19,93 @@ use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
 use std::mem::take;
 
-/// Slices of a transaction that a group reads or applies at a time. Its other keys wait for them.
+/// How many slices of one transaction a group reads or applies at a time. Commands on other keys
+/// wait for them.
 pub const IN_FLIGHT: usize = 2;
-/// The weight of so many slices may be in one entry: that of a commit, or of a step that stages.
+/// How many slices' weight one entry may have, if it is a commit or a step that stages.
 pub const AT_ONCE: usize = 4;
 
 /// Changes of a shard that one log entry stages, and a later one applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slice {
-    /// The changes and notes.
     pub part: Part,
-    /// Its last change goes on in the next slice. Watchers hear of it only at its end.
+    /// Whether the last change continues in the next slice. Watchers are notified only of its last
+    /// fragment.
     pub is_cut: bool,
 }
 
-/// The least weight of a key, so that one limit stands for keys and bytes.
+/// The weight of a key without its value. The fixed addend lets one limit on weight bound both the
+/// number of keys and their bytes.
 fn key_weight(key: &Bytes) -> usize {
     key.len() + Threshold::SliceBytes.get() / Threshold::SliceKeys.get()
 }
 
-/// What it costs to lock the keys of a claim, or to look at them.
+/// What it costs to lock or to read the keys of a claim.
 pub fn claim_weight(claim: &Claim) -> usize {
     claim.keys.keys().map(key_weight).sum()
 }
 
-/// Whether a claim weighs at most a quarter of a slice. It then shares its requests with those of
-/// other shards.
+/// Whether a claim weighs at most a quarter of a slice. Such a claim shares its requests with the
+/// claims of other shards.
 pub fn is_light(claim: &Claim) -> bool {
     4 * claim.keys.len() <= Threshold::SliceKeys.get()
         && 4 * claim_weight(claim) <= Threshold::SliceBytes.get()
 }
 
-/// Divides what the shards of a group have to do into requests, each of about a slice's weight and
-/// for at most [`MAX_BATCH`] shards.
+/// Divides work for the shards of one group into requests, each of about a slice's weight and with
+/// at most [`MAX_BATCH`] items.
 pub fn packs<T>(items: impl IntoIterator<Item = T>, weigh: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let least = Threshold::SliceBytes.get().div_ceil(MAX_BATCH);
-    let mut all = lists(items, |item| weigh(item).max(least));
-    all.retain(|pack| !pack.is_empty());
-    all
+    let mut packs = lists(items, |item| weigh(item).max(least));
+    packs.retain(|pack| !pack.is_empty());
+    packs
 }
 
-/// Claims that together have the keys of this one, in their order.
+/// Cuts a claim into claims of about a slice's weight each, in the order of the keys.
 pub fn of_claim(claim: &Claim) -> impl Iterator<Item = Claim> {
     let mut keys = claim.keys.iter().peekable();
     std::iter::from_fn(move || {
         keys.peek()?;
-        let (mut own, mut weight) = (Vec::new(), 0);
+        let (mut slice_keys, mut weight) = (Vec::new(), 0);
         while let Some((key, needed)) = keys.next_if(|_| weight < Threshold::SliceBytes.get()) {
             weight += key_weight(key);
-            own.push((key.clone(), *needed));
+            slice_keys.push((key.clone(), *needed));
         }
         Some(Claim {
-            keys: own.into_iter().collect(),
+            keys: slice_keys.into_iter().collect(),
             ..*claim
         })
     })
 }
 
-/// What a change costs a member, in bytes. It reads the `stored` string that it replaces, writes
-/// the zeros by which one grows, and a whole block for each run.
-fn weight(key: &Bytes, change: &Change, stored: usize) -> usize {
+/// What a change costs a member, in bytes. The member reads the string of `stored_len` bytes that
+/// it replaces, writes the zeros by which a string grows, and writes a whole block for each run.
+fn weight(key: &Bytes, change: &Change, stored_len: usize) -> usize {
+    // A string above `MAX_VALUE` is stored in pages, and is neither read nor filled as a whole.
     let unpaged = |len| if len > MAX_VALUE { 0 } else { len };
     key_weight(key)
         + match change {
             Change::Write(Overwrite { fresh, len, runs }, _) => {
-                let (old, new) = (unpaged(stored), unpaged(*len as usize));
+                let (old, new) = (unpaged(stored_len), unpaged(*len as usize));
                 let filled = if *fresh { old + new } else { new.abs_diff(old) };
-                filled + runs.iter().map(run_weight).sum::<usize>()
+                filled + runs.iter().map(|(_, run)| run_weight(run)).sum::<usize>()
             }
             Change::Patch(patch, _) if !patch.fresh => change.bytes(),
-            _ => change.bytes() + unpaged(stored),
+            _ => change.bytes() + unpaged(stored_len),
         }
 }
 
-fn run_weight((_, run): &(u64, Bytes)) -> usize {
+/// What it costs to write a run of bytes into a string: at least one block.
+fn run_weight(run: &Bytes) -> usize {
     run.len().max(Threshold::StringBlock.get())
 }
 
-/// That of all changes of a part. `stored` is the length of a key's stored value.
-pub fn weight_of(part: &Part, stored: impl Fn(&Bytes) -> usize) -> usize {
+/// The weight of all changes and notes of a part. `stored_len` returns the length of a key's stored
+/// value.
+pub fn weight_of(part: &Part, stored_len: impl Fn(&Bytes) -> usize) -> usize {
     let changes = part.changes.iter();
     let notes = part.notes.iter().map(note_weight);
-    (changes.map(|(key, change)| weight(key, change, stored(key))))
+    (changes.map(|(key, change)| weight(key, change, stored_len(key))))
         .chain(notes)
         .sum()
 }
@@ -105,24 +116,24 @@ fn note_weight(note: &Note) -> usize {
 
 /// Divides items into lists of a slice's weight. There is at least one list.
 fn lists<T>(items: impl IntoIterator<Item = T>, weigh: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
-    let (mut all, mut list, mut sum) = (Vec::new(), Vec::new(), 0);
+    let (mut full_lists, mut list, mut sum) = (Vec::new(), Vec::new(), 0);
     for item in items {
         if sum >= Threshold::SliceBytes.get() {
-            all.push(take(&mut list));
+            full_lists.push(take(&mut list));
             sum = 0;
         }
         sum += weigh(&item);
         list.push(item);
     }
-    all.push(list);
-    all
+    full_lists.push(list);
+    full_lists
 }
 
-/// Changes that together do what this one does. Only the last has the deadline: the key must not
-/// expire between two of them.
+/// Cuts a change into fragments of about a slice's weight, which together have the same effect.
+/// Only the last has the TTL, because the key must not expire between two of them.
 fn fragments(change: Change) -> Vec<Change> {
     let (most, expires) = (Threshold::SliceBytes.get(), change.expires());
-    let mut all: Vec<Change> = match change {
+    let mut pieces: Vec<Change> = match change {
         Change::Set(value, _) if value.len() > most => {
             let run = |at| (at as u64, value.slice(at..value.len().min(at + most)));
             let runs = (0..value.len()).step_by(most).map(run).collect();
@@ -138,10 +149,12 @@ fn fragments(change: Change) -> Vec<Change> {
             _,
         ) => {
             let write = |runs| {
+                // Only the first fragment may discard what the key held.
                 let fresh = take(&mut fresh);
                 Change::Write(Overwrite { fresh, len, runs }, None)
             };
-            lists(runs, run_weight).into_iter().map(write).collect()
+            let run_lists = lists(runs, |(_, run)| run_weight(run));
+            run_lists.into_iter().map(write).collect()
         }
         Change::Patch(mut whole, _) => {
             let page = |(_, page): &(u64, Option<Bytes>)| {
@@ -159,18 +172,21 @@ fn fragments(change: Change) -> Vec<Change> {
         }
         Change::Delete | Change::Set(..) => return vec![change],
     };
-    if let Some(Change::Patch(_, last) | Change::Write(_, last)) = all.last_mut() {
+    if let Some(Change::Patch(_, last) | Change::Write(_, last)) = pieces.last_mut() {
         *last = expires;
     }
-    all
+    pieces
 }
 
+/// Collects changes and notes, and ends a slice whenever the next item would make it too heavy.
 #[derive(Default)]
 struct Cutter {
     done: Vec<Slice>,
+    /// The slice that is being filled.
     part: Part,
+    /// The weight of `part`.
     weight: usize,
-    /// That of all messages, until the first has come.
+    /// The total weight of the ordered messages, until the first of them is added. Then 0.
     messages: usize,
 }
 
@@ -181,7 +197,8 @@ impl Cutter {
         self.weight = 0;
     }
 
-    /// The part that takes something of this weight.
+    /// Accounts for an item of this weight, and returns the part to add it to. Begins a new slice
+    /// if the current one has no room for it.
     fn room_for(&mut self, weight: usize) -> &mut Part {
         if self.weight > 0 && self.weight + weight > Threshold::SliceBytes.get() {
             self.end(false);
@@ -192,23 +209,26 @@ impl Cutter {
 
     fn note(&mut self, note: Note) {
         if place(&note) == ORDERED {
-            let all = take(&mut self.messages);
-            self.room_for(all);
-            self.weight -= all;
+            // Before the first ordered message, begin a new slice unless all of them fit into this
+            // one. Each is counted by itself below, so the total is taken off again.
+            let total = take(&mut self.messages);
+            self.room_for(total);
+            self.weight -= total;
         }
         self.room_for(note_weight(&note)).notes.push(note);
     }
 }
 
-/// Whether only a slice can have one of its changes: of parts of a string, or one that cuts pages
-/// off, which only a group that takes slices frees.
+/// Whether a part must be staged even if it is small. That is so if it changes parts of a string,
+/// or cuts pages off a collection, which only a group that takes slices can free.
 pub fn needs_one(part: &Part) -> bool {
     let cuts = |change: &Change| matches!(change, Change::Patch(patch, _) if patch.pages.contains_key(&CUT_PAGE));
     part.each()
         .any(|change| change.is_partial() || cuts(change))
 }
 
-/// Where a note stands among the keys. The messages that have one order stand together.
+/// The key under which a note is sorted among the changes. All messages of ordered channels have
+/// the same one, so a stable sort keeps them together and in their order.
 fn place(note: &Note) -> &[u8] {
     match note {
         Note::Published(message) if is_ordered(&message.channel) => ORDERED,
@@ -231,22 +251,24 @@ fn sorted(mut part: Part) -> Part {
     part
 }
 
-/// Whether [`of_part`] needs feature level 5 for a part. Below that, a shard frees all keys and
-/// channels that sort before a message, and drops what comes for them later.
+/// Whether the slices that [`of_part`] makes of this part need feature level 5. Below that level, a
+/// shard unlocks all keys and channels that sort before a message, and drops what comes for them
+/// later.
 pub fn needs_level_5(part: &Part) -> bool {
     let weight = messages_weight(part);
     weight > Threshold::SliceBytes.get()
         || weight > 0 && part.changes.iter().any(|(key, _)| is_ordered(key))
 }
 
-/// Its slices for a group below that level. Messages then go by the names of their channels.
-pub fn of_part_by_channel(mut part: Part, stored: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
+/// Like [`of_part`], for a group below feature level 5. Messages are sorted by the names of their
+/// channels, so they keep their order only within a channel.
+pub fn of_part_by_channel(mut part: Part, stored_len: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
     part.changes.sort_by(|a, b| a.0.cmp(&b.0));
     part.notes.sort_by(|a, b| a.subject().cmp(b.subject()));
-    cut(part, |note| note.subject(), 0, stored)
+    cut(part, |note| note.subject(), 0, stored_len)
 }
 
-/// All of a part as one slice, unless it is empty.
+/// Makes one slice of a whole part, or none if the part is empty.
 pub fn whole(part: Part) -> Vec<Slice> {
     let slice = Slice {
         part: sorted(part),
@@ -255,36 +277,38 @@ pub fn whole(part: Part) -> Vec<Slice> {
     Vec::from_iter(Some(slice).filter(|slice| slice.part.subjects().next().is_some()))
 }
 
-/// The slices of a part. Each key keeps the order of its changes, and behind them of its notes.
-/// Messages keep theirs, and share a slice if they fit into one.
-pub fn of_part(part: Part, stored: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
+/// Cuts a part into slices. Each key keeps the order of its changes, and its notes follow them.
+/// Messages keep their order, and share a slice if they fit into one. `stored_len` returns the
+/// length of a key's stored value.
+pub fn of_part(part: Part, stored_len: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
     let messages = messages_weight(&part);
-    cut(sorted(part), place, messages, stored)
+    cut(sorted(part), place, messages, stored_len)
 }
 
-/// `messages`: the weight of those that are to begin in a slice with room for all.
+/// Merges the sorted changes and notes of a part into slices. The notes are sorted by `note_key`.
+/// `messages_weight` is the room to find before the first ordered message.
 fn cut(
     part: Part,
-    place: fn(&Note) -> &[u8],
-    messages: usize,
-    stored: impl Fn(&Bytes) -> usize,
+    note_key: fn(&Note) -> &[u8],
+    messages_weight: usize,
+    stored_len: impl Fn(&Bytes) -> usize,
 ) -> Vec<Slice> {
     let (mut cutter, mut notes) = (
         Cutter {
-            messages,
+            messages: messages_weight,
             ..Cutter::default()
         },
         part.notes.into_iter().peekable(),
     );
     for (key, change) in part.changes {
-        while let Some(note) = notes.next_if(|note| place(note) < &key[..]) {
+        while let Some(note) = notes.next_if(|note| note_key(note) < &key[..]) {
             cutter.note(note);
         }
         for (number, fragment) in fragments(change).into_iter().enumerate() {
             if number > 0 {
                 cutter.end(true);
             }
-            let part = cutter.room_for(weight(&key, &fragment, stored(&key)));
+            let part = cutter.room_for(weight(&key, &fragment, stored_len(&key)));
             part.changes.push((key.clone(), fragment));
         }
     }
@@ -295,47 +319,50 @@ fn cut(
     cutter.done
 }
 
-/// A member only keeps a slice, so it weighs what it brings, and not what it changes.
+/// What it costs to stage a slice. A member only stores it, so the values that it will replace do
+/// not count.
 fn staged_weight(Slice { part, .. }: &Slice) -> usize {
     part.bytes().max(part.subjects().map(key_weight).sum())
 }
 
-/// The slices of a group, from those of each of its shards. The entry that brings the outcome
-/// applies every light slice that is alone in its shard. Beyond what one entry may change, an empty
-/// slice goes first, and so leaves that to later entries.
+/// Joins the slices of a group's shards into one list.
+///
+/// The entry that brings the transaction's outcome applies at once every light slice that is the
+/// only one of its shard. When those exceed what one entry may change, each further shard gets an
+/// empty slice in front, which leaves its changes to later entries.
 pub fn of_group(shards: Vec<(ShardId, Vec<Slice>)>) -> Vec<(ShardId, Slice)> {
-    let (mut all, mut at_once) = (Vec::new(), 0);
+    let (mut joined, mut at_once) = (Vec::new(), 0);
     for (shard, slices) in shards {
         if let [only] = &slices[..]
             && 4 * staged_weight(only) <= Threshold::SliceBytes.get()
         {
             at_once += staged_weight(only);
-            all.extend((at_once > MAX_BATCH_BYTES).then(|| (shard, Slice::default())));
+            joined.extend((at_once > MAX_BATCH_BYTES).then(|| (shard, Slice::default())));
         }
-        all.extend(slices.into_iter().map(|slice| (shard, slice)));
+        joined.extend(slices.into_iter().map(|slice| (shard, slice)));
     }
-    all
+    joined
 }
 
 /// Divides the slices for a group into the steps that stage them.
 pub fn steps(slices: Vec<(ShardId, Slice)>) -> Vec<Vec<(ShardId, Slice)>> {
-    let (mut all, mut sum) = (Vec::<Vec<_>>::new(), 0);
+    let (mut steps, mut sum) = (Vec::<Vec<_>>::new(), 0);
     for placed in slices {
         let weight = staged_weight(&placed.1);
         sum += weight;
-        match all.last_mut() {
+        match steps.last_mut() {
             Some(step)
                 if sum <= AT_ONCE * Threshold::SliceBytes.get() && step.len() < MAX_BATCH =>
             {
                 step.push(placed);
             }
             _ => {
-                all.push(vec![placed]);
+                steps.push(vec![placed]);
                 sum = weight;
             }
         }
     }
-    all
+    steps
 }
 
 #[cfg(test)]
@@ -375,7 +402,7 @@ mod tests {
         let subjects = slices.iter().flat_map(|slice| slice.part.subjects());
         assert!(subjects.is_sorted());
         for key in ["list", "string"] {
-            let own = slices.iter().flat_map(|slice| {
+            let flags = slices.iter().flat_map(|slice| {
                 let changes = slice.part.changes.iter().filter(|(name, _)| name == key);
                 changes.map(|(_, change)| match change {
                     Change::Patch(Patch { fresh, .. }, at)
@@ -385,10 +412,10 @@ mod tests {
                     other => panic!("{other:?} is not cut"),
                 })
             });
-            let mut own = Vec::from_iter(own);
-            own.dedup();
+            let mut flags = Vec::from_iter(flags);
+            flags.dedup();
             let [first, middle] = [true, false].map(|fresh| (fresh, true, false));
-            assert_eq!(own, [first, middle, (false, false, true)], "{key}");
+            assert_eq!(flags, [first, middle, (false, false, true)], "{key}");
         }
     }
 
@@ -441,8 +468,8 @@ mod tests {
             changes: [("k".into(), Change::Set(vec![7; 100 << 10].into(), None))].into(),
             ..Part::default()
         };
-        let all = of_group((0..500).map(|shard| (shard, whole(part.clone()))).collect());
-        let alone = all.chunk_by(|a, b| a.0 == b.0).filter(|own| own.len() == 1);
+        let slices = of_group((0..500).map(|shard| (shard, whole(part.clone()))).collect());
+        let alone = slices.chunk_by(|a, b| a.0 == b.0).filter(|in_shard| in_shard.len() == 1);
         assert_eq!(alone.count(), MAX_BATCH_BYTES / part.bytes());
     }
 

@@ -1,8 +1,13 @@
-//! A copy of the keys of a transaction, on which its operations are executed.
+//! The workspace: a private copy of a transaction's keys, on which its commands are executed.
 //!
-//! It has the heads of collections, and notes the pages and keys that a run [lacks](MissingData). Such a
-//! run counts for nothing: its caller adds what was missing to a clean copy, and runs it again. On
-//! a group's leader it has a [`Source`] instead, and takes keys and pages from that as it goes.
+//! A coordinator loads the workspace from its shard reads, executes the commands with the same code
+//! as the state machine, and takes the write set out with [`Workspace::into_parts`].
+//!
+//! At first the workspace has only the heads of collections, and a script may use keys that it has
+//! not declared. So an execution records the pages and keys that are [missing](MissingData). Its
+//! results are then discarded: the caller fetches the missing data into a clean workspace, and
+//! executes again. For optimistic execution on a group's leader, the workspace has a [`Source`]
+//! instead, from which it loads keys and pages on demand.
 
 mod blocks;
 mod keyspace;
@@ -35,85 +40,94 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use undo::Undo;
 
-/// Why a command is refused that is beyond the work, or the memory, of a coordinator.
+/// The error for a command that exceeds the work budget or the memory of a coordinator.
 pub const TOO_MUCH: &str = "the command needs more elements at once than the limit of some millions, \
                             or more memory: use smaller ranges, or HSCAN, SSCAN or ZSCAN";
 
-/// Most bytes of pages that one log entry replaces or deletes: every member reads them.
+/// Most bytes of pages that one log entry replaces or deletes, because every member reads them.
 const MAX_REPLACED: usize = 16 << 20;
-/// The work that a heavy write gets for each of its arguments, and for each of their bytes.
-const INPUT_WORK: (u64, u64) = (32 << 10, 256);
-/// What a key or an element counts besides its bytes.
+/// The extra work budget that a heavy write gets for each of its arguments.
+const WORK_PER_ARGUMENT: u64 = 32 << 10;
+/// The extra work budget that a heavy write gets for each byte of its arguments.
+const WORK_PER_INPUT_BYTE: u64 = 256;
+/// The overhead that each key and each element adds to [`Workspace::growth`].
 const ELEMENT_BYTES: u64 = 128;
 
+/// One key of a workspace: its current state, what was read of it, and its pending change.
 #[derive(Clone, Default)]
 struct Key {
     shard: ShardId,
-    /// The version that a change gives it.
+    /// The version that the key gets if it changes.
     next_version: u64,
+    /// The current state, including the changes made in the workspace.
     found: KeyState,
-    /// The version that it had at its look.
+    /// The version that the key had when it was read.
     seen: u64,
-    /// The length of its value then.
+    /// The length that the value had when it was read.
     stored: u32,
-    /// The deadline that it had at its look, until it gets a new one.
+    /// The TTL that the key had when it was read. It becomes `None` when a command sets a new one.
     kept: Option<RemainingTtl>,
-    /// It has a change that is not in its part yet.
+    /// The key has a change that is not in the write set yet.
     changed: bool,
-    /// It was absent at its look, and no change in its part creates it.
+    /// The key was absent when it was read, and no change in the write set creates it yet.
     is_new: bool,
-    /// The write that may be undone has used it.
+    /// The current write has used the key, so the undo log has its earlier state.
     is_used: bool,
-    /// Elements that were popped from it may still go back.
+    /// Elements that were popped from the key may still be returned to it.
     is_popped: bool,
-    /// The notes about its removed elements. Beyond 255, such elements go back.
+    /// How many removals were noted for pop returns. After 255, further ones are not noted, so they
+    /// cancel no return.
     removals: u8,
+    /// The keyspace notifications that are enabled in the key's shard.
     classes: Classes,
-    /// Of a collection or a long string.
+    /// The fetched pages of a collection, or the fetched blocks of a long string.
     fetched: Option<Arc<FetchedPages>>,
+    /// The pending change of a collection.
     patch: Option<Box<Patch>>,
+    /// The blocks of a long string that is not held as one value.
     blocks: Option<Box<Blocks>>,
 }
 
 impl Key {
-    /// `in_part`: a long string that has not come along is fetched in blocks.
+    /// Makes a key from its state as read. If `may_fetch_blocks` is set, a long string whose value
+    /// is not in the state will be fetched in blocks.
     fn new(
         shard: ShardId,
         next_version: u64,
         classes: Classes,
-        found: KeyState,
-        in_part: bool,
+        key_state: KeyState,
+        may_fetch_blocks: bool,
     ) -> Key {
-        let is_string = found.kind == Kind::String;
-        let blocks = (in_part && is_string && found.value.is_none())
-            .then(|| Blocks::of_stored(found.len as usize))
+        let is_string = key_state.kind == Kind::String;
+        let blocks = (may_fetch_blocks && is_string && key_state.value.is_none())
+            .then(|| Blocks::of_stored(key_state.len as usize))
             .flatten();
         Key {
             fetched: (!is_string || blocks.is_some()).then(|| {
                 Arc::new(FetchedPages {
-                    version: found.version,
+                    version: key_state.version,
                     is_string,
                     ..FetchedPages::default()
                 })
             }),
             patch: None,
             blocks,
-            stored: found.len as u32,
+            stored: key_state.len as u32,
             shard,
             next_version,
-            seen: found.version,
-            kept: found.expires,
-            is_new: !found.exists(),
-            is_popped: found.audience.has_pops(),
+            seen: key_state.version,
+            kept: key_state.expires,
+            is_new: !key_state.exists(),
+            is_popped: key_state.audience.has_pops(),
             removals: 0,
-            found,
+            found: key_state,
             changed: false,
             is_used: false,
             classes,
         }
     }
 
-    /// What it counts for [`Workspace::growth`].
+    /// The key's size for [`Workspace::growth`].
     fn size(&self) -> i64 {
         let KeyState {
             kind, len, value, ..
@@ -125,14 +139,15 @@ impl Key {
         (len + paged + ELEMENT_BYTES * (elements + u64::from(self.found.exists()))) as i64
     }
 
-    /// Bytes of the stored pages that a patch is the first to change.
+    /// The bytes of the stored pages that `next` changes, and that the pending patch has not
+    /// changed already.
     fn replaced_by(&self, next: &Patch) -> usize {
         let is_stored = |number: &&u64| {
             !next.fresh
                 && self
                     .patch
                     .as_ref()
-                    .is_none_or(|own| !own.fresh && !own.pages.contains_key(number))
+                    .is_none_or(|pending| !pending.fresh && !pending.pages.contains_key(number))
         };
         let stored = |number| self.fetched.as_ref()?.pages.get(number)?.as_ref();
         next.pages
@@ -144,52 +159,63 @@ impl Key {
     }
 }
 
-/// Keys of any shards. Its log time is 0: each key counts from the moment of its own look.
+/// A private copy of keys from any shards.
+///
+/// Its log time is 0, because the log times of groups are unrelated: each TTL counts from the
+/// moment at which its key was read.
 #[derive(Clone, Default)]
 pub struct Workspace<'a> {
-    /// The [work](kv_redis::Keyspace::spend) that it may still do.
+    /// The remaining [work](kv_redis::Keyspace::spend) budget.
     pub work: u64,
-    /// It may do heavy work, and its writes get more for their arguments.
+    /// Whether heavy work is allowed. Writes then get extra budget for their arguments.
     pub is_heavy: bool,
-    /// Its transaction is large, so a run may take long.
+    /// Whether the transaction is large, so that an execution may take long.
     pub is_long: bool,
-    /// Its limits.
     pub capacity: Capacity,
-    /// Its changes are for groups of level 3: each has a whole string, and all fit into one entry.
+    /// Whether the changes must suit groups of level 3: strings are written whole, and all changes
+    /// fit into one entry.
     pub is_whole: bool,
-    /// The most bytes that a command may [allocate](kv_redis::Keyspace::allocate). `None`: any.
+    /// The most bytes that a command may [allocate](kv_redis::Keyspace::allocate), or `None` for no
+    /// limit.
     pub heap: Option<usize>,
-    /// The most that one has asked for beyond that. Unless it is 0, the run counts for nothing.
+    /// The largest allocation that was refused for exceeding `heap`. Unless this is 0, the
+    /// execution must be discarded, and repeated with more memory.
     pub lacking_heap: usize,
+    /// The read-ahead of other long strings has been triggered. It happens only once.
     lacks_strings: bool,
-    /// It has used a key whose popped elements may still go back.
+    /// A command has used a key whose popped elements may still be returned.
     has_popped_keys: bool,
-    /// The first key that it was asked for and did not have.
+    /// The first key that a command has used and the workspace did not have.
     pub first_lacking: Option<Bytes>,
     lacking_keys: BTreeSet<Bytes>,
+    /// For each key, the numbers of the pages or blocks that were needed and not fetched.
     lacking_pages: BTreeMap<Bytes, BTreeSet<u64>>,
-    /// What lacking keys are guessed from.
+    /// The key states from which missing keys are guessed. See [`Workspace::guess_keys`].
     models: Option<Arc<BTreeMap<Bytes, KeyState>>>,
     keys: IndexMap<Bytes, Key>,
+    /// The write set so far. Pending changes in `keys` are added to it later.
     parts: Parts,
     now: Now,
     level: u32,
-    /// Bytes of values that were read or made.
+    /// The bytes of values that were read or built, which [`Capacity::read`] limits.
     pub spent: usize,
-    /// Bytes of the replies that a run has made, for the account of its coordinator's memory.
+    /// The bytes of the replies that an execution has made, for the coordinator's memory
+    /// accounting.
     pub replies: usize,
     /// See [`Workspace::growth`].
     grown: i64,
     /// An operation that [adds](Op::adds) data was executed.
     pub adds: bool,
-    /// Its time of day was shown to a script, so no later one may have an earlier time.
+    /// A script has read the workspace's wall-clock time, so no later script may see an earlier
+    /// one.
     pub shows_time: bool,
-    /// They are stored by the entry that commits its changes.
+    /// The receipts to store in the entry that commits the changes.
     pub receipts: Vec<Receipt>,
     /// Bytes of stored pages that were replaced or deleted.
     replaced: usize,
+    /// Where keys and pages are loaded from on demand, during optimistic execution at a leader.
     source: Option<&'a dyn Source>,
-    /// While a write may be undone.
+    /// The undo log of the current write, between its beginning and its end.
     undo: Option<Undo>,
 }
 
@@ -203,7 +229,7 @@ pub struct LimitUsage {
 }
 
 impl Workspace<'_> {
-    /// No keys yet. Commands have the behaviour of this feature level.
+    /// An empty workspace, whose commands behave as at this feature level.
     pub fn new(level: u32) -> Self {
         Workspace {
             work: Threshold::LightWork.get() as u64,
@@ -218,69 +244,70 @@ impl Workspace<'_> {
         self.keys.reserve(keys);
     }
 
-    /// Adds the keys of a shard.
-    pub fn add(&mut self, shard: ShardId, claim: &Claim, look: ShardRead) {
-        self.now.unix_ms = self.now.unix_ms.max(look.unix_ms);
-        let key = |((name, needed), found): ((&Bytes, &bool), KeyState)| {
-            let in_part = *needed && !self.is_whole;
-            let key = Key::new(shard, look.version, look.classes, found, in_part);
+    /// Adds the keys of a claim, with the states that were read for them.
+    pub fn add(&mut self, shard: ShardId, claim: &Claim, shard_read: ShardRead) {
+        self.now.unix_ms = self.now.unix_ms.max(shard_read.unix_ms);
+        let key = |((name, needed), key_state): ((&Bytes, &bool), KeyState)| {
+            let may_fetch_blocks = *needed && !self.is_whole;
+            let key = Key::new(shard, shard_read.version, shard_read.classes, key_state, may_fetch_blocks);
             (name.clone(), key)
         };
         self.parts.insert(shard, Part::none());
-        self.keys.extend(claim.keys.iter().zip(look.found).map(key));
+        self.keys.extend(claim.keys.iter().zip(shard_read.found).map(key));
     }
 
-    /// Adds the keys of another copy. Neither has changes.
+    /// Adds the keys of another workspace. Neither may have changes.
     pub fn extend(&mut self, other: Self) {
         self.now.unix_ms = self.now.unix_ms.max(other.now.unix_ms);
         self.keys.extend(other.keys);
     }
 
-    /// Its keys.
+    /// All keys with their current states.
     pub fn found(&self) -> impl Iterator<Item = (&Bytes, &KeyState)> {
         self.keys.iter().map(|(name, key)| (name, &key.found))
     }
 
-    /// Its keys, as their looks have found them.
+    /// All keys with the versions at which they were read.
     pub fn readings(&self) -> Vec<Reading> {
-        let seen = |key: &Key| (key.seen < ABSENT).then_some(key.seen);
+        let version = |key: &Key| (key.seen < ABSENT).then_some(key.seen);
         Vec::from_iter(
             self.keys
                 .iter()
-                .map(|(name, key)| (name.clone(), seen(key))),
+                .map(|(name, key)| (name.clone(), version(key))),
         )
     }
 
-    /// One of them. That does not count as using it.
+    /// The current state of a key, or `None` if the workspace does not have it. This does not count
+    /// as a use of the key.
     pub fn peek(&self, name: &Bytes) -> Option<&KeyState> {
         self.keys.get(name).map(|key| &key.found)
     }
 
-    /// Those that have changed since their look, and exist.
+    /// The keys that exist, and have changed since they were read.
     pub fn written(&self) -> impl Iterator<Item = (&Bytes, &KeyState)> {
         let keys = self.keys.iter();
         let changed = keys.filter(|(_, key)| key.found.exists() && key.found.version != key.seen);
         changed.map(|(name, key)| (name, &key.found))
     }
 
-    /// By how many keys a database has grown since their looks.
+    /// By how many keys the changes make the database with this number grow. It may be negative.
     pub fn added(&self, number: u8) -> i64 {
-        let own = (self.keys.iter()).filter(|(name, _)| kv_redis::database::of(name) == number);
+        let in_database = (self.keys.iter()).filter(|(name, _)| kv_redis::database::of(name) == number);
         let added = |key: &Key| i64::from(key.found.exists()) - i64::from(key.seen < ABSENT);
-        own.map(|(_, key)| added(key)).sum()
+        in_database.map(|(_, key)| added(key)).sum()
     }
 
-    /// About the memory that a script needs for all its keys and for what was fetched of them.
+    /// Estimates the memory that a script needs for all keys and for what was fetched of them.
     pub fn input_bytes(&self) -> usize {
         let fetched = |key: &Key| match key.fetched.as_deref() {
-            Some(of) if of.is_string => of.pages.len() * Threshold::StringBlock.get() / 2,
-            of => of.map_or(0, |of| of.bytes),
+            Some(held) if held.is_string => held.pages.len() * Threshold::StringBlock.get() / 2,
+            held => held.map_or(0, |held| held.bytes),
         };
         self.keys.values().map(|key| 512 + 8 * fetched(key)).sum()
     }
 
-    /// About the bytes by which its values have grown, with some on top of each key and element. A
-    /// script that is endless but builds nothing has none.
+    /// Estimates the bytes by which the values have grown, with an overhead for each key and
+    /// element. It stays 0 for a script that loops for ever but builds nothing.
     pub fn growth(&self) -> usize {
         self.grown.max(0) as usize
     }
@@ -295,20 +322,22 @@ impl Workspace<'_> {
         Ok(())
     }
 
-    /// Lets a heavy write do the work that its arguments ask for.
+    /// If heavy work is allowed and `op` is a write, raises the work budget in proportion to its
+    /// arguments.
     pub fn allow_for(&mut self, op: &kv_redis::Op) {
         if self.is_heavy && self.work > 0 && matches!(op, kv_redis::Op::Write(_)) {
             let arguments = op.words().map_or(1, kv_redis::Words::arguments) as u64;
-            self.work += INPUT_WORK.0 * arguments + INPUT_WORK.1 * op.bytes() as u64;
+            self.work += WORK_PER_ARGUMENT * arguments + WORK_PER_INPUT_BYTE * op.bytes() as u64;
         }
     }
 
-    /// Undoes all changes since a clone was made. What was lacked and spent stays.
+    /// Undoes all changes since the clone `to` was made. The record of missing data and the usage
+    /// of the limits stay.
     pub fn roll_back(&mut self, to: Self) {
         (self.keys, self.parts, self.undo) = (to.keys, to.parts, to.undo);
     }
 
-    /// What it has used so far.
+    /// How much of its limits the workspace has used so far, for [`Workspace::refund`].
     pub fn spending(&self) -> LimitUsage {
         LimitUsage {
             work: self.work,
@@ -318,18 +347,19 @@ impl Workspace<'_> {
         }
     }
 
-    /// Gives back what was used since then, for a run that is repeated.
+    /// Resets the usage of the limits to an earlier one, for an execution that is repeated.
     pub fn refund(&mut self, to: LimitUsage) {
         (self.work, self.spent, self.replaced) = (to.work, to.spent, to.replaced);
         self.grown = to.grown;
     }
 
-    /// Executes operations. Returns their outcomes, and their changes: none if one has failed.
+    /// Executes one write. Returns its outcomes and its write set, which has no changes if an
+    /// operation has failed.
     pub fn execute(mut self, ops: &[Op]) -> (Vec<Outcome>, Parts) {
         (self.run(ops), self.into_parts())
     }
 
-    /// Executes the only write of this copy.
+    /// Executes the only write of this workspace. If an operation fails, all changes are discarded.
     pub fn run(&mut self, ops: &[Op]) -> Vec<Outcome> {
         self.adds |= ops.iter().any(Op::adds);
         let Ok(outcomes) = execute::all(self, ops);
@@ -341,11 +371,12 @@ impl Workspace<'_> {
     }
 
     /// Executes one operation of a job. If it fails, the caller discards the changes.
-    // This and the next are not generic, so that other crates do not compile all commands again.
+    // `run_one` and `run_read` are neither generic nor inlined, so that other crates do not compile
+    // all commands again.
     #[inline(never)]
     pub fn run_one(&mut self, op: &Op) -> Outcome {
-        let Ok(mut one) = execute::all(self, std::slice::from_ref(op));
-        one.remove(0)
+        let Ok(mut outcomes) = execute::all(self, std::slice::from_ref(op));
+        outcomes.remove(0)
     }
 
     /// Executes a read.
@@ -357,7 +388,8 @@ impl Workspace<'_> {
         read.execute(self)
     }
 
-    /// After a run has lacked a page, finds those that the other operations will lack.
+    /// If an execution has missed a page, executes each operation alone to find the pages that the
+    /// others will miss. One round trip then fetches them all.
     fn scout<'a>(&mut self, ops: impl IntoIterator<Item = &'a Op>) {
         let ops = Vec::from_iter(ops);
         if self.lacks_pages() && ops.len() > 1 {
@@ -367,7 +399,8 @@ impl Workspace<'_> {
         }
     }
 
-    /// Executes writes one after the other. `None`: one has failed, and none has an effect.
+    /// Executes writes one after the other, and returns the outcomes of each. Returns `None` if one
+    /// has failed, in which case none has an effect.
     pub fn run_each(&mut self, writes: &[AtomicWrite]) -> Option<Vec<Vec<Outcome>>> {
         let run = |AtomicWrite(ops): &AtomicWrite| {
             self.adds |= ops.iter().any(Op::adds);
@@ -375,59 +408,62 @@ impl Workspace<'_> {
             self.end_write(ops.iter().flat_map(Op::key_list)).ok()?;
             (!outcomes.iter().any(Outcome::fails)).then_some(outcomes)
         };
-        let all: Option<_> = writes.iter().map(run).collect();
-        if all.is_none() {
+        let all_outcomes: Option<_> = writes.iter().map(run).collect();
+        if all_outcomes.is_none() {
             self.scout(writes.iter().flat_map(|write| &write.0));
             self.discard();
         }
-        all
+        all_outcomes
     }
 
+    /// Returns a key for a command to use. Adds it if it is unknown, and saves it in the undo log.
     fn key(&mut self, key: &Bytes) -> Result<&mut Key, String> {
-        let place = match self.keys.get_index_of(key) {
-            Some(place) => place,
+        let index = match self.keys.get_index_of(key) {
+            Some(index) => index,
             None => self.add_unknown(key)?,
         };
-        self.note_use(place);
-        self.has_popped_keys |= self.keys[place].is_popped;
-        Ok(&mut self.keys[place])
+        self.note_use(index);
+        self.has_popped_keys |= self.keys[index].is_popped;
+        Ok(&mut self.keys[index])
     }
 
-    /// Adds a key from the source, or else a guess. Returns its place.
+    /// Loads a key from the source. Without a source, records it as missing and adds a guess.
+    /// Returns the key's index.
     fn add_unknown(&mut self, key: &Bytes) -> Result<usize, String> {
         check_key(key)?;
         self.count(key.len())?;
-        let (place, most) = (self.keys.len(), self.capacity.keys);
-        if place >= most {
+        let (index, most) = (self.keys.len(), self.capacity.keys);
+        if index >= most {
             return Err(format!("more than {most} keys in one transaction"));
         }
         if !self.take_key(key)? {
             self.first_lacking.get_or_insert_with(|| key.clone());
             self.lacking_keys.insert(key.clone());
-            let found = self.guess(key);
+            let key_state = self.guess(key);
             let guess = Key {
-                found,
+                found: key_state,
                 ..Key::default()
             };
             self.keys.insert(key.clone(), guess);
         }
-        Ok(place)
+        Ok(index)
     }
 
-    /// The value of a key. That of an absent one is empty.
+    /// The value of a key, which is empty for an absent key. If the value was not read, this
+    /// records the key as missing and fails.
     fn value(&mut self, key: &Bytes) -> Result<Bytes, String> {
-        let found = &self.key(key)?.found;
-        let value = found
+        let key_state = &self.key(key)?.found;
+        let value = key_state
             .value
             .clone()
-            .or_else(|| (found.len == 0).then(Bytes::new));
+            .or_else(|| (key_state.len == 0).then(Bytes::new));
         value.ok_or_else(|| {
             self.lacking_keys.insert(key.clone());
             too_many_values(self.spent, self.level)
         })
     }
 
-    /// Counts bytes of values that were read or made.
+    /// Counts bytes of values that were read or built against [`Capacity::read`].
     ///
     /// # Errors
     /// The reason names their limit.
@@ -438,6 +474,7 @@ impl Workspace<'_> {
             .ok_or_else(|| values_above(self.capacity.read, self.spent, self.level))
     }
 
+    /// Replaces a key by a string, or deletes it if `value` is `None`.
     fn replace(
         &mut self,
         key: &Bytes,
@@ -459,13 +496,13 @@ impl Workspace<'_> {
     }
 }
 
-/// The reason for which a command is refused that has come to `bytes`, above [`MAX_FOUND_BYTES`],
-/// in the words of a feature level.
+/// The error for a command whose values have `bytes` in all, more than [`MAX_FOUND_BYTES`]. The
+/// wording depends on the feature level.
 pub fn too_many_values(bytes: usize, level: u32) -> String {
     values_above(MAX_FOUND_BYTES, bytes, level)
 }
 
-/// The same for any limit.
+/// Like [`too_many_values`], for any `limit`.
 pub fn values_above(limit: usize, bytes: usize, level: u32) -> String {
     let size = size_seen(bytes, level);
     format!("the keys of this command have values of more than {limit} bytes together{size}")

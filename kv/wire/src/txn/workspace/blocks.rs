@@ -1,4 +1,6 @@
-//! Long strings on a copy. It fetches the blocks that are used, and hands in the bytes that change.
+//! Long strings in a workspace. Only the blocks that commands use are fetched, and only the bytes
+//! that change are added to the write set. So a `SETRANGE` or an `APPEND` does not move the whole
+//! string.
 
 use super::{Key, Workspace};
 use crate::op::MAX_VALUE;
@@ -9,15 +11,17 @@ use kv_thresholds::Threshold;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A string that is not whole in memory. A block that is shorter than its place ends with zeros.
+/// A string that is held in blocks of a fixed size, and not as one value. A block that is shorter
+/// than that size is implicitly padded with zeros.
 #[derive(Clone, Default)]
 pub(super) struct Blocks {
-    /// Bytes of the stored string, which has the blocks that are not its own.
+    /// The length of the stored string, which supplies the blocks that are not in `local`.
     stored: usize,
-    /// It replaces what the key held, and that is not handed in.
+    /// The string replaces what the key held, and the write set does not say so yet.
     fresh: bool,
+    /// The blocks that the workspace has written, or has cut from a whole value, by their numbers.
     own: BTreeMap<u64, Bytes>,
-    /// The ranges of blocks that have changed, and are not handed in.
+    /// For each changed block, the range of it that is not in the write set yet.
     dirty: BTreeMap<u64, Range<usize>>,
 }
 
@@ -25,7 +29,7 @@ fn block_bytes() -> usize {
     Threshold::StringBlock.get()
 }
 
-/// The blocks that a range touches, each with its part of the range.
+/// The number of each block that a byte range touches, with the touched range within that block.
 fn spans(range: Range<usize>) -> impl Iterator<Item = (u64, Range<usize>)> {
     let (size, Range { start, end }) = (block_bytes(), range);
     let last = if start < end { end.div_ceil(size) } else { 0 };
@@ -37,7 +41,8 @@ fn spans(range: Range<usize>) -> impl Iterator<Item = (u64, Range<usize>)> {
 }
 
 impl Blocks {
-    /// Those of a stored string, if it is too long to be fetched whole.
+    /// The blocks of a stored string of this length, or `None` if it is short enough to be fetched
+    /// whole.
     pub(super) fn of_stored(stored: usize) -> Option<Box<Blocks>> {
         (stored > block_bytes()).then(|| {
             Box::new(Blocks {
@@ -47,11 +52,12 @@ impl Blocks {
         })
     }
 
-    /// Those of a value that is in memory. It is `fresh` unless the key has it already.
+    /// Cuts a value that is in memory into blocks. `fresh` is `false` if it is the key's stored
+    /// value. Otherwise all of it must be written.
     fn of_value(value: &Bytes, fresh: bool) -> Blocks {
-        let block = |(number, own): (u64, Range<usize>)| {
+        let block = |(number, within): (u64, Range<usize>)| {
             let first = number as usize * block_bytes();
-            (number, value.slice(first..first + own.end))
+            (number, value.slice(first..first + within.end))
         };
         Blocks {
             stored: 0,
@@ -61,7 +67,7 @@ impl Blocks {
         }
     }
 
-    /// Its changes since the last call, for a string that now has `len` bytes.
+    /// Takes the changes since the last call, for a string that now has `len` bytes.
     pub(super) fn hand_in(&mut self, len: u64) -> Overwrite {
         let run = |(number, range): (u64, Range<usize>)| {
             let offset = number * block_bytes() as u64 + range.start as u64;
@@ -79,20 +85,21 @@ impl Blocks {
 }
 
 impl Key {
-    /// Whether its value is a stored string of which it has no blocks yet.
+    /// Whether the key is a stored long string of which no block is fetched yet.
     fn is_unfetched(&self) -> bool {
-        let has_none = self.fetched.as_ref().is_some_and(|of| of.pages.is_empty());
-        has_none && self.blocks.as_ref().is_some_and(|of| of.stored > 0)
+        let has_none = self.fetched.as_ref().is_some_and(|held| held.pages.is_empty());
+        has_none && self.blocks.as_ref().is_some_and(|held| held.stored > 0)
     }
 }
 
 impl Workspace<'_> {
-    /// A block of a key that has [`Blocks`]. `None`: the run lacks it.
+    /// Returns a block of a key that has [`Blocks`]. If it is not fetched yet, records it as
+    /// missing and returns `None`.
     fn block(&mut self, name: &Bytes, number: u64) -> Option<Bytes> {
         let key = self.keys.get(name)?;
         let blocks = key.blocks.as_ref()?;
-        if let Some(own) = blocks.own.get(&number) {
-            return Some(own.clone());
+        if let Some(local) = blocks.own.get(&number) {
+            return Some(local.clone());
         } else if number as usize * block_bytes() >= blocks.stored {
             return Some(Bytes::new());
         }
@@ -104,7 +111,8 @@ impl Workspace<'_> {
         block.map(Option::unwrap_or_default)
     }
 
-    /// Several blocks. One run finds all that it lacks of them.
+    /// Returns several blocks. It tries all of them before it fails, so that one execution finds
+    /// all that are missing.
     fn blocks(&mut self, name: &Bytes, numbers: Vec<u64>) -> Result<Vec<Bytes>, String> {
         let all = Vec::from_iter(numbers.into_iter().map(|number| self.block(name, number)));
         let all: Option<_> = all.into_iter().collect();
@@ -124,15 +132,16 @@ impl Workspace<'_> {
             }
         })?;
         let mut joined = BytesMut::with_capacity(range.len());
-        for ((_, own), block) in spans(range).zip(blocks) {
-            let end = joined.len() + own.len();
-            joined.extend_from_slice(&block[own.start.min(block.len())..own.end.min(block.len())]);
+        for ((_, within), block) in spans(range).zip(blocks) {
+            let end = joined.len() + within.len();
+            joined.extend_from_slice(&block[within.start.min(block.len())..within.end.min(block.len())]);
             joined.resize(end, 0);
         }
         Ok(joined.freeze())
     }
 
-    /// Who reads one string whole tends to read the others, and would find one of them in each run.
+    /// Records the other unfetched strings of a similar length as missing too. A job that reads one
+    /// string whole tends to read the others, and would discover only one of them per execution.
     fn lack_strings_like(&mut self, len: usize) {
         let longest = (4 * len).max(Threshold::HeavyBytes.get()) as u64;
         let mut left = self.capacity.read as u64 / 2;
@@ -142,16 +151,17 @@ impl Workspace<'_> {
         for (name, key) in &self.keys {
             if key.is_unfetched() && key.found.len <= longest.min(left) {
                 left -= key.found.len;
-                let all = spans(0..key.stored as usize).map(|(number, _)| number);
+                let numbers = spans(0..key.stored as usize).map(|(number, _)| number);
                 self.lacking_pages
                     .entry(name.clone())
                     .or_default()
-                    .extend(all);
+                    .extend(numbers);
             }
         }
     }
 
-    /// [`KeyspaceMut::write`](kv_redis::KeyspaceMut::write) for a string that is long afterwards.
+    /// Implements [`KeyspaceMut::write`](kv_redis::KeyspaceMut::write) for a string that is longer
+    /// than a block afterwards.
     pub(super) fn write_blocks(
         &mut self,
         name: &Bytes,
@@ -164,13 +174,15 @@ impl Workspace<'_> {
             let fresh = key.changed || !key.found.exists();
             key.blocks = Some(Box::new(Blocks::of_value(&value, fresh)));
         }
-        let is_part = |(_, own): &(u64, Range<usize>)| own.len() < block_bytes();
+        // Only the blocks at the edges, which are overwritten in part, need their old contents. Get
+        // them before anything changes, since they may be missing.
+        let is_part = |(_, within): &(u64, Range<usize>)| within.len() < block_bytes();
         let edges = spans(range.clone())
             .filter(is_part)
             .map(|(number, _)| number);
         let mut edges = self.blocks(name, edges.collect())?.into_iter();
         let len = self.key(name)?.found.len as usize;
-        // Beyond that length the zeros are not stored.
+        // A longer string is stored in pages, where the zeros of a gap take no space.
         if range.end <= MAX_VALUE {
             self.count(range.end.saturating_sub(len))?;
         }
@@ -178,19 +190,19 @@ impl Workspace<'_> {
         (key.changed, key.found.version) = (true, key.next_version);
         (key.found.kind, key.found.value) = (Kind::String, None);
         key.found.len = len.max(range.end) as u64;
-        let Blocks { own, dirty, .. } = &mut **key.blocks.as_mut().expect("it has got them");
+        let blocks = &mut **key.blocks.as_mut().expect("it has got them");
         for span in spans(range) {
             let before = is_part(&span).then(|| edges.next()).flatten();
             let (number, within) = span;
-            // Without a second owner it changes in place.
-            own.remove(&number);
+            // Drop this reference, so that the buffer can be changed in place without a copy.
+            blocks.own.remove(&number);
             let mut block = BytesMut::from(before.unwrap_or_default());
             block.resize(block.len().max(within.end), 0);
             let (first, rest) = bytes.split_at(within.len());
             block[within.clone()].copy_from_slice(first);
-            own.insert(number, block.freeze());
-            let all = dirty.entry(number).or_insert(within.clone());
-            (*all, bytes) = (all.start.min(within.start)..all.end.max(within.end), rest);
+            blocks.own.insert(number, block.freeze());
+            let dirty_range = blocks.dirty.entry(number).or_insert(within.clone());
+            (*dirty_range, bytes) = (dirty_range.start.min(within.start)..dirty_range.end.max(within.end), rest);
         }
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! What commands see of a copy.
+//! Implements the keyspace traits of `kv-redis` for the workspace, so that every Redis command runs
+//! on it unchanged. Reads record the data that are missing, and writes become pending changes.
 
 use super::{Key, MAX_REPLACED, TOO_MUCH, Workspace};
 use crate::capacity::Capacity;
@@ -16,7 +17,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 impl Keyspace for Workspace<'_> {
-    /// The limit that is exceeded.
+    /// The text of an exceeded limit, or of data that are missing.
     type Error = String;
 
     fn now(&self) -> Now {
@@ -32,12 +33,12 @@ impl Keyspace for Workspace<'_> {
     }
 
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, String> {
-        let (now, found) = (self.now, &self.key(key)?.found);
-        Ok(found.exists().then(|| Stat {
-            kind: found.kind,
-            len: found.len as usize,
-            deadline: found.expires.map(|left| left.after(now)),
-            version: found.version,
+        let (now, key_state) = (self.now, &self.key(key)?.found);
+        Ok(key_state.exists().then(|| Stat {
+            kind: key_state.kind,
+            len: key_state.len as usize,
+            deadline: key_state.expires.map(|left| left.after(now)),
+            version: key_state.version,
         }))
     }
 
@@ -58,6 +59,8 @@ impl Keyspace for Workspace<'_> {
 
     fn page(&mut self, name: &Bytes, number: u64) -> Result<Option<Bytes>, String> {
         let Key { patch, fetched, .. } = self.key(name)?;
+        // The pending patch hides the fetched pages. The outer `None` means that it is unknown
+        // whether the page exists.
         let page = match (patch, fetched) {
             (Some(patch), _) if patch.fresh || patch.pages.contains_key(&number) => {
                 return Ok(patch.pages.get(&number).cloned().flatten());
@@ -109,7 +112,7 @@ impl KeyspaceMut for Workspace<'_> {
         }
         let (value, stat) = (self.value(key)?, self.stat(key)?);
         self.count(end.saturating_sub(value.len()))?;
-        // Without a second owner it changes in place.
+        // Drop the key's reference, so that the buffer can be changed in place without a copy.
         self.key(key)?.found.value = None;
         let mut value = BytesMut::from(value);
         value.resize(value.len().max(end), 0);
@@ -126,17 +129,19 @@ impl KeyspaceMut for Workspace<'_> {
             return Ok(());
         };
         let expires = deadline.map(|at| RemainingTtl::of(at, self.now));
-        if let own @ Key {
+        // A long string needs none of its blocks to get a new deadline.
+        if let long_string @ Key {
             blocks: Some(_), ..
         } = self.key(key)?
         {
-            (own.changed, own.found.version, own.found.expires) = (true, own.next_version, expires);
+            (long_string.changed, long_string.found.version, long_string.found.expires) = (true, long_string.next_version, expires);
             return Ok(());
         }
         let value = self.value(key)?;
         if kind == Kind::String {
             return self.replace(key, Some(value), deadline);
         }
+        // For a collection, a patch without pages carries the new deadline.
         self.key(key)?.found.expires = expires;
         self.patch(
             key,
@@ -246,7 +251,8 @@ impl KeyspaceMut for Workspace<'_> {
             ..
         }) = self.key(&message.channel)
         else {
-            // Whoever adds it is told the limit.
+            // This method cannot fail. Record the channel as missing, so that the caller meets the
+            // limit when it adds that key.
             self.lacking_keys.insert(message.channel.clone());
             return 0;
         };
@@ -274,11 +280,12 @@ impl Atomic for Workspace<'_> {
     }
 
     fn is_unchanged(&mut self, key: &Bytes, version: Option<u64>) -> Result<bool, String> {
-        let Key { found, changed, .. } = self.key(key)?;
+        let Key { found: key_state, changed, .. } = self.key(key)?;
         Ok(match version {
-            Some(seen @ ABSENT..) => !*changed && (ABSENT..=seen).contains(&found.version),
-            Some(seen) => found.version == seen,
-            None => !found.exists(),
+            // The key was absent. It must still be, and must not have existed in between.
+            Some(expected @ ABSENT..) => !*changed && (ABSENT..=expected).contains(&key_state.version),
+            Some(expected) => key_state.version == expected,
+            None => !key_state.exists(),
         })
     }
 }

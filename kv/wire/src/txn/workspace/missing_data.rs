@@ -1,4 +1,9 @@
-//! What a run on a copy has not had, and how the next one gets it.
+//! What an execution on a workspace was missing, and how the next execution gets it.
+//!
+//! After each execution the coordinator asks for the [`MissingData`]. It fetches pages and adds
+//! them with [`Workspace::supply`], or locks further keys and builds a new workspace. Each
+//! repetition costs a round trip and the whole execution, so pages are read ahead and missing keys
+//! are guessed.
 
 use super::{Key, Workspace};
 use crate::txn::{ABSENT, Fetch, KeyState};
@@ -8,40 +13,46 @@ use kv_thresholds::Threshold;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The widest block that is read ahead has 2 to this power of pages.
+/// The widest range of pages that is read ahead has 2 to this power of pages.
 const WIDEST: u32 = 11;
-/// Blocks of a string from which as many further ones are read ahead.
+/// Once this many blocks of a string are fetched, each further fetch reads as many ahead as there
+/// are already.
 const FEW_BLOCKS: usize = 64;
 
-/// What a run has not had.
+/// Why the results of an execution must be discarded.
 #[derive(Debug, PartialEq)]
 pub enum MissingData {
-    /// These keys. It went on with [a guess](Workspace::guess_keys), to find more of them.
+    /// These keys were missing. The execution went on with [guesses](Workspace::guess_keys), to
+    /// find further missing keys.
     Keys(BTreeSet<Bytes>),
-    /// These pages, each with its shard.
+    /// Pages were missing. These are the requests for them, each with its shard.
     Pages(Vec<(ShardId, Fetch)>),
-    /// Enough [work](Workspace::work).
+    /// The [work](Workspace::work) budget ran out.
     Work,
 }
 
 /// The pages of a key that were fetched.
 #[derive(Clone, Default)]
 pub(super) struct FetchedPages {
+    /// The version of the key to which the pages belong.
     pub(super) version: u64,
-    /// The numbers that its requests have covered.
+    /// How many page numbers the requests so far have covered, including read-ahead.
     pub(super) covered: u64,
     pub(super) bytes: usize,
+    /// The pages by their numbers. `None` marks a page that is known not to exist.
     pub(super) pages: BTreeMap<u64, Option<Bytes>>,
-    /// It has no others.
+    /// The key has no pages besides these.
     pub(super) is_whole: bool,
-    /// They are the blocks of a string.
+    /// The pages are the blocks of a string.
     pub(super) is_string: bool,
 }
 
 impl FetchedPages {
-    /// The width of the blocks in which to fetch these rising numbers. They cover up to a quarter
-    /// of what was fetched before. So a job that finds its pages bit by bit still takes few runs.
-    /// From `until` bytes on nothing is read ahead: the rest of the limit is for what is needed.
+    /// The [read-ahead](Fetch::width) for fetching these ascending page numbers.
+    ///
+    /// The ranges cover up to a quarter of what was fetched before, so a job that discovers its
+    /// pages bit by bit still needs few executions. Once `until` bytes are fetched nothing is read
+    /// ahead, which leaves the rest of the limit for pages that are needed.
     fn width(&self, numbers: &[u64], until: usize) -> u64 {
         let fits = |width: &u64| {
             let blocks = numbers.chunk_by(|a, b| a / width == b / width).count();
@@ -51,17 +62,18 @@ impl FetchedPages {
         widths.take_while(fits).last().unwrap_or(1)
     }
 
-    /// Blocks of a string of `len` bytes to fetch besides those that are lacked, for that reason.
-    fn ahead<'a>(&'a self, lacked: &'a BTreeSet<u64>, len: u32) -> impl Iterator<Item = u64> {
-        let all = 0..u64::from(len).div_ceil(Threshold::StringBlock.get() as u64);
+    /// The blocks to read ahead in a string of `len` bytes, besides the `missing` ones.
+    fn ahead<'a>(&'a self, missing: &'a BTreeSet<u64>, len: u32) -> impl Iterator<Item = u64> {
+        let numbers = 0..u64::from(len).div_ceil(Threshold::StringBlock.get() as u64);
         let count = Some(self.pages.len()).filter(|count| *count >= FEW_BLOCKS);
-        all.filter(|number| !self.pages.contains_key(number) && !lacked.contains(number))
+        numbers.filter(|number| !self.pages.contains_key(number) && !missing.contains(number))
             .take(count.unwrap_or(0))
     }
 }
 
 impl Workspace<'_> {
-    /// What the last run has lacked.
+    /// What the last execution was missing, or `None` if it had all keys, pages and work that it
+    /// needed.
     pub fn lack(&self) -> Option<MissingData> {
         if !self.lacking_keys.is_empty() {
             return Some(MissingData::Keys(self.lacking_keys.clone()));
@@ -74,7 +86,7 @@ impl Workspace<'_> {
         }
     }
 
-    /// The requests for the pages that the last run has lacked, each with its shard.
+    /// The requests for the pages that the last execution was missing, each with its shard.
     pub fn lacking_pages(&self) -> Vec<(ShardId, Fetch)> {
         let mut requests = Vec::new();
         for (key, numbers) in &self.lacking_pages {
@@ -87,20 +99,23 @@ impl Workspace<'_> {
             else {
                 continue;
             };
-            let (lacked, mut numbers) = (numbers, Vec::from_iter(numbers.iter().copied()));
-            let (width, later) = match fetched.is_string {
+            let (missing, mut numbers) = (numbers, Vec::from_iter(numbers.iter().copied()));
+            // For a string, the width is the size of a block in every request. For a collection,
+            // only the first request in each aligned range reads ahead.
+            let (width, later_width) = match fetched.is_string {
                 true => {
-                    numbers.extend(fetched.ahead(lacked, *stored));
+                    numbers.extend(fetched.ahead(missing, *stored));
                     let block = Threshold::StringBlock.get() as u64;
                     (block, block)
                 }
                 false => (fetched.width(&numbers, self.capacity.fetched() / 2), 1),
             };
-            let blocks = numbers.chunk_by(|a, b| width == later || a / width == b / width);
+            // Without read-ahead ranges, all numbers form one group.
+            let blocks = numbers.chunk_by(|a, b| width == later_width || a / width == b / width);
             for (part, numbers) in
                 blocks.flat_map(|block| block.chunks(Threshold::FetchPages.get()).enumerate())
             {
-                let width = if part == 0 { width } else { later };
+                let width = if part == 0 { width } else { later_width };
                 let (key, version, numbers) = (key.clone(), fetched.version, numbers.to_vec());
                 requests.push((
                     *shard,
@@ -116,12 +131,12 @@ impl Workspace<'_> {
         requests
     }
 
-    /// Number of the pages that the run has lacked so far.
+    /// How many pages the execution has missed so far.
     pub fn count_lacking_pages(&self) -> usize {
         self.lacking_pages.values().map(BTreeSet::len).sum()
     }
 
-    /// About their bytes.
+    /// Estimates the bytes of the missing pages and blocks.
     pub fn lacking_bytes(&self) -> usize {
         let bytes = |(key, numbers): (&Bytes, &BTreeSet<u64>)| match self.has_blocks(key) {
             true => numbers.len() * Threshold::StringBlock.get(),
@@ -130,7 +145,7 @@ impl Workspace<'_> {
         self.lacking_pages.iter().map(bytes).sum()
     }
 
-    /// Whether what is fetched of a key are the blocks of a string.
+    /// Whether the data to fetch for a key are blocks of a string, and not pages of a collection.
     pub fn has_blocks(&self, name: &Bytes) -> bool {
         let fetched = self.keys.get(name).and_then(|key| key.fetched.as_ref());
         fetched.is_some_and(|fetched| fetched.is_string)
@@ -143,64 +158,69 @@ impl Workspace<'_> {
             .insert(number);
     }
 
-    /// Whether the run has lacked a page so far.
+    /// Whether the execution has missed a page so far.
     pub fn lacks_pages(&self) -> bool {
         !self.lacking_pages.is_empty()
     }
 
-    /// Adds the answer to a request for pages. Returns the bytes of the new ones.
-    pub fn supply(&mut self, asked: &Fetch, pages: Vec<(u64, Bytes)>) -> usize {
+    /// Adds the pages that were received for `fetch`. Returns the bytes of the new ones.
+    pub fn supply(&mut self, fetch: &Fetch, pages: Vec<(u64, Bytes)>) -> usize {
         let Some(fetched) = self
             .keys
-            .get_mut(&asked.key)
+            .get_mut(&fetch.key)
             .and_then(|key| key.fetched.as_mut())
         else {
             return 0;
         };
         let (fetched, mut bytes) = (Arc::make_mut(fetched), 0);
-        fetched.covered += asked.width.max(asked.numbers.len() as u64);
+        fetched.covered += fetch.width.max(fetch.numbers.len() as u64);
         for (number, page) in pages {
             let len = page.len();
             bytes += fetched.pages.insert(number, Some(page)).map_or(len, |_| 0);
         }
-        for number in &asked.numbers {
+        // Pages that were requested and not sent do not exist. Record that, so that they are not
+        // requested again.
+        for number in &fetch.numbers {
             fetched.pages.entry(*number).or_default();
         }
         fetched.bytes += bytes;
         bytes
     }
 
-    /// Takes over the time of day of an earlier copy whose locks are still held, if all keys that
-    /// were locked since are absent. A script may have made their names of that time.
+    /// Takes over the wall-clock time of an earlier workspace whose locks are still held, if all
+    /// keys that were locked since are absent. A script may derive key names from the time, and
+    /// would otherwise miss new keys in every execution.
     pub fn keep_time_of(&mut self, earlier: &Self) {
         let is_new = |name| !earlier.keys.contains_key(name);
-        let has_found = self
+        let has_new_existing_key = self
             .found()
-            .any(|(name, found)| found.exists() && is_new(name));
-        if earlier.now.unix_ms > 0 && !has_found {
+            .any(|(name, key_state)| key_state.exists() && is_new(name));
+        if earlier.now.unix_ms > 0 && !has_new_existing_key {
             self.now = earlier.now;
         }
     }
 
-    /// Takes over the work of an earlier copy, and its pages where the keys have not changed since.
+    /// Takes over the work budget of an earlier workspace, and its fetched pages for the keys that
+    /// have not changed since.
     pub fn inherit(&mut self, earlier: Self) {
         (self.work, self.is_heavy) = (earlier.work, earlier.is_heavy);
-        for (name, Key { fetched, found, .. }) in earlier.keys {
+        for (name, Key { fetched, found: key_state, .. }) in earlier.keys {
             if fetched.is_some()
                 && let Some(key) = self.keys.get_mut(&name)
-                && key.found.version == found.version
+                && key.found.version == key_state.version
             {
                 key.fetched = fetched;
             }
         }
     }
 
-    /// Whether a run may lack pages.
+    /// Whether a key is fetched in pages or blocks, so that an execution may miss some.
     pub fn has_pages(&self) -> bool {
         self.keys.values().any(|key| key.fetched.is_some())
     }
 
-    /// Like a clone, but this one is left without keys.
+    /// Like `clone`, but moves the keys instead of copying them. This workspace is left without
+    /// keys.
     pub fn hand_over(&mut self) -> Self {
         let keys = std::mem::take(&mut self.keys);
         Workspace {
@@ -209,43 +229,46 @@ impl Workspace<'_> {
         }
     }
 
-    /// Frees the memory of a copy from which a later one is to inherit only the work.
+    /// Frees the keys of a workspace from which a later one will inherit only the work budget.
     pub fn forget_keys(&mut self) {
         (self.keys, self.models, self.now) = Default::default();
     }
 
-    /// Lets a key that is lacked seem like the one with the nearest name, and not absent. Else a
-    /// script that computes with the values of many keys fails at each, and finds one in a run.
+    /// From now on, a missing key seems to have the state of the known key with the most similar
+    /// name, instead of being absent. Otherwise a script that computes with the values of many keys
+    /// would fail at each, and discover only one key per execution.
     pub fn guess_keys(&mut self) {
         self.models = Some(Arc::new(
             (self
                 .found()
-                .filter(|(_, found)| found.value.is_some() || !found.exists()))
-            .map(|(name, found)| (name.clone(), found.clone()))
+                .filter(|(_, key_state)| key_state.value.is_some() || !key_state.exists()))
+            .map(|(name, key_state)| (name.clone(), key_state.clone()))
             .collect(),
         ));
     }
 
-    /// What a run goes on with. The guesses are few enough for a loop that ends at an absent key.
+    /// The state with which an execution continues for a missing key. Only a limited number of keys
+    /// is guessed, and further ones seem absent, so that a loop which ends at an absent key does
+    /// end.
     pub(super) fn guess(&self, name: &Bytes) -> KeyState {
         let shared = |(other, _): &(&Bytes, &KeyState)| {
             other.iter().zip(name).take_while(|(a, b)| a == b).count()
         };
-        let nearest = |all: &Arc<BTreeMap<Bytes, KeyState>>| {
+        let nearest = |models: &Arc<BTreeMap<Bytes, KeyState>>| {
             let around = [
-                all.range::<Bytes, _>(..name).next_back(),
-                all.range::<Bytes, _>(name..).next(),
+                models.range::<Bytes, _>(..name).next_back(),
+                models.range::<Bytes, _>(name..).next(),
             ];
             around
                 .into_iter()
                 .flatten()
                 .max_by_key(shared)
-                .map(|(_, found)| found.clone())
+                .map(|(_, key_state)| key_state.clone())
         };
         let models = self
             .models
             .as_ref()
-            .filter(|all| self.keys.len() < (4 * all.len()).min(self.capacity.keys - 1024));
+            .filter(|models| self.keys.len() < (4 * models.len()).min(self.capacity.keys - 1024));
         models.and_then(nearest).unwrap_or(KeyState {
             version: ABSENT,
             ..KeyState::default()

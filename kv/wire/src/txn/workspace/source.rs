@@ -1,4 +1,6 @@
-//! A copy that is beside the rows of a group, and so never runs again for a key or a page.
+//! Optimistic execution at a group's leader. The workspace has direct access to the group's rows
+//! through a [`Source`], so it loads keys and pages on demand and never has to execute again for
+//! them.
 
 use super::{Key, Workspace};
 use crate::txn::{ABSENT, KeyState};
@@ -8,55 +10,62 @@ use kv_redis::channels::Classes;
 use kv_redis::collection::ROW_WORK;
 use std::sync::Arc;
 
-/// Stands for the version that changed keys will get. No stored key has it.
+/// Stands in for the version that changed keys will get, which is unknown before the commit. No
+/// stored key has this version.
 const CHANGED: u64 = ABSENT - 1;
 
-/// The keys of one group, in one state and at one time. It keeps the reason for each `None`.
+/// A consistent snapshot of one group's keys. A method returns `None` if it cannot supply the data,
+/// for example because the key is locked. The source itself records the reason.
 pub trait Source: Sync {
-    /// A key, with its shard and the keyspace notifications of that.
+    /// Returns the key's shard, the keyspace notifications that are enabled there, and the key's
+    /// state.
     fn key(&self, key: &Bytes) -> Option<(ShardId, Classes, KeyState)>;
 
-    /// A page of a collection that [`Source::key`] has returned, if it has one with this number.
-    /// Of a string, a block.
+    /// Returns a page of a collection, or a block of a string, that [`Source::key`] has returned.
+    /// `Some(None)` means that no page has this number.
     fn page(&self, shard: ShardId, key: &Bytes, number: u64) -> Option<Option<Bytes>>;
 }
 
 impl<'a> Workspace<'a> {
-    /// No keys yet, at a time of day. It takes them from a source when they are first used.
+    /// An empty workspace at the wall-clock time `unix_ms`, which loads each key from `source` when
+    /// it is first used.
     pub fn of(source: &'a dyn Source, level: u32, unix_ms: u64) -> Workspace<'a> {
-        let mut scratch = Workspace::new(level);
-        (scratch.source, scratch.now.unix_ms) = (Some(source), unix_ms);
-        scratch
+        let mut workspace = Workspace::new(level);
+        (workspace.source, workspace.now.unix_ms) = (Some(source), unix_ms);
+        workspace
     }
 
-    /// Whether it is beside the rows of a group, and so has no locks.
+    /// Whether the workspace reads from a [`Source`], and so holds no locks.
     pub fn has_source(&self) -> bool {
         self.source.is_some()
     }
 
-    /// Whether it has a source that has left a run without something. No other run would get that.
+    /// Whether the workspace has a source and yet ran out of work, or missed a key or a page.
+    /// Executing again would not help then.
     pub fn is_stuck(&self) -> bool {
         self.source.is_some()
             && (self.work == 0 || !self.lacking_keys.is_empty() || self.lacks_pages())
     }
 
-    /// Adds a key from the source, if there is one. The error ends the run.
+    /// Loads a key from the source. Returns `false` if there is no source. An error means that the
+    /// source cannot supply the key, and ends the execution.
     pub(super) fn take_key(&mut self, name: &Bytes) -> Result<bool, String> {
         let Some(source) = self.source else {
             return Ok(false);
         };
-        let Some((shard, classes, found)) = source.key(name) else {
+        let Some((shard, classes, key_state)) = source.key(name) else {
             self.lacking_keys.insert(name.clone());
             return Err("a key is locked, or in another group".to_owned());
         };
-        let read = found.value.as_ref().map_or(0, Bytes::len) as u64;
+        let read = key_state.value.as_ref().map_or(0, Bytes::len) as u64;
         self.work = self.work.saturating_sub(ROW_WORK + read);
-        let key = Key::new(shard, CHANGED, classes, found, !self.is_whole);
+        let key = Key::new(shard, CHANGED, classes, key_state, !self.is_whole);
         self.keys.insert(name.clone(), key);
         Ok(true)
     }
 
-    /// The same for a page of a key that it has.
+    /// Loads a page of a known key from the source. Returns `None` if there is no source or it
+    /// cannot supply the page, and `Some(None)` if the page does not exist.
     pub(super) fn take_page(&mut self, name: &Bytes, number: u64) -> Option<Option<Bytes>> {
         let key = self.keys.get_mut(name)?;
         let page = self.source?.page(key.shard, name, number)?;

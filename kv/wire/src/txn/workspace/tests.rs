@@ -12,7 +12,8 @@ fn op(line: &str) -> kv_redis::Op {
         .unwrap()
 }
 
-/// A list and a sorted set of 30 000. The pages of the set are not numbered in their order.
+/// A list and a sorted set with 30 000 elements each. The set's pages are not numbered in the order
+/// of their elements.
 fn stored() -> Memory {
     let mut db = Memory::default();
     for hundred in 0..300 {
@@ -28,15 +29,16 @@ fn stored() -> Memory {
     db
 }
 
-/// Computes reads of one key as a coordinator does: a run ends at the first that fails. Returns
-/// whether their work was enough, the runs, and the pages that were sent.
+/// Executes reads of one key as a coordinator does: each execution ends at the first read that
+/// fails, and is repeated with the missing pages. Returns whether the work budget was enough, the
+/// number of executions, and the number of pages that were sent.
 fn cost(db: &mut Memory, line: &str, work: u64) -> (bool, usize, usize) {
     let ops = Vec::from_iter(line.split_terminator(';').map(op));
     let key = Bytes::from(line.split(' ').nth(1).unwrap().to_owned());
     let (Ok(Some(stat)), Ok(value)) = (db.stat(&key), db.get(&key)) else {
         panic!("{line}");
     };
-    let found = vec![KeyState {
+    let states = vec![KeyState {
         version: 1,
         len: stat.len as u64,
         kind: stat.kind,
@@ -47,27 +49,27 @@ fn cost(db: &mut Memory, line: &str, work: u64) -> (bool, usize, usize) {
         keys: [(key.clone(), true)].into(),
         ..Claim::default()
     };
-    let (mut clean, mut runs, mut sent) = (Workspace::new(3), 0, 0);
+    let (mut clean, mut executions, mut sent) = (Workspace::new(3), 0, 0);
     clean.work = work;
     clean.add(
         0,
         &claim,
         ShardRead {
-            found,
+            found: states,
             ..ShardRead::default()
         },
     );
     loop {
-        let mut scratch = clean.clone();
-        let replies = Vec::from_iter(ops.iter().map_while(|op| op.execute(&mut scratch).ok()));
-        runs += 1;
-        let requests = match scratch.lack() {
+        let mut workspace = clean.clone();
+        let replies = Vec::from_iter(ops.iter().map_while(|op| op.execute(&mut workspace).ok()));
+        executions += 1;
+        let requests = match workspace.lack() {
             Some(MissingData::Pages(requests)) => requests,
-            Some(_) => return (false, runs, sent),
+            Some(_) => return (false, executions, sent),
             None => {
                 let expected = ops.iter().map(|op| op.execute(db).ok());
                 assert!(expected.eq(replies.into_iter().map(Some)), "{line}");
-                return (true, runs, sent);
+                return (true, executions, sent);
             }
         };
         for (_, fetch) in requests {
@@ -84,17 +86,17 @@ fn cost(db: &mut Memory, line: &str, work: u64) -> (bool, usize, usize) {
 #[test]
 fn a_long_read_takes_few_runs_and_only_its_own_pages() {
     let db = &mut stored();
-    for (line, most_runs, most_pages) in [
+    for (line, most_executions, most_pages) in [
         ("zrange z 0 -1", 4, 1500),
         ("zrevrange z 9000 11999", 4, 150),
         ("lrange l 0 -1", 3, 900),
         ("lpos l absent", 15, 900),
         ("lpos l element0", 3, 2),
     ] {
-        let (is_done, runs, pages) = cost(db, line, u64::MAX);
+        let (is_done, executions, pages) = cost(db, line, u64::MAX);
         assert!(
-            is_done && runs <= most_runs && pages <= most_pages,
-            "{line}: {runs} runs, {pages} pages"
+            is_done && executions <= most_executions && pages <= most_pages,
+            "{line}: {executions} executions, {pages} pages"
         );
     }
     assert_eq!(cost(db, "zrange z 0 -1", 1 << 20), (false, 1, 0));
@@ -105,37 +107,37 @@ fn a_loop_of_reads_takes_far_fewer_runs_than_it_has_turns() {
     let db = &mut stored();
     for read in ["lrange l", "zrange z"] {
         let turns = (0..100).map(|n| format!("{read} {} {};", 300 * n, 300 * n + 299));
-        let (is_done, runs, _) = cost(db, &String::from_iter(turns), u64::MAX);
-        assert!(is_done && runs <= 50, "{read}: {runs} runs");
+        let (is_done, executions, _) = cost(db, &String::from_iter(turns), u64::MAX);
+        assert!(is_done && executions <= 50, "{read}: {executions} executions");
     }
 }
 
 /// A group of level 3 keeps no trace of deleting an absent key, so a `WATCH` would not notice.
 #[test]
 fn a_key_that_one_write_creates_is_stored_although_the_next_deletes_it() {
-    let (key, mut scratch) = (Bytes::from("k"), Workspace::new(3));
+    let (key, mut workspace) = (Bytes::from("k"), Workspace::new(3));
     let claim = Claim {
         keys: [(key.clone(), true)].into(),
         ..Claim::default()
     };
-    let look = ShardRead {
+    let shard_read = ShardRead {
         found: vec![KeyState {
             version: crate::txn::ABSENT,
             ..KeyState::default()
         }],
         ..ShardRead::default()
     };
-    scratch.add(0, &claim, look);
+    workspace.add(0, &claim, shard_read);
     for line in ["set k v", "del k"] {
-        assert!(op(line).execute(&mut scratch).is_ok());
-        scratch.end_write([&key].into_iter()).unwrap();
+        assert!(op(line).execute(&mut workspace).is_ok());
+        workspace.end_write([&key].into_iter()).unwrap();
     }
     let changes = [
         crate::txn::Change::Set("v".into(), None),
         crate::txn::Change::Delete,
     ];
     assert_eq!(
-        scratch.into_parts()[&0].changes[..],
+        workspace.into_parts()[&0].changes[..],
         changes.map(|change| (key.clone(), change))
     );
 }

@@ -1,4 +1,6 @@
-//! Takes back one write of several that share a copy. The cost follows the keys it has used.
+//! The undo log, which rolls back one write when several share a workspace, as the jobs of a
+//! transaction batch do. A key is saved when the write first uses it, so the cost depends on those
+//! keys and not on the size of the workspace.
 
 use super::{Key, Workspace};
 use crate::execute;
@@ -7,13 +9,15 @@ use crate::per_shard::PerShard;
 use bytes::Bytes;
 use std::sync::Arc;
 
+/// What is needed to roll back the current write.
 #[derive(Clone, Default)]
 pub(super) struct Undo {
-    /// The keys that the write has used, by their places, as they were before.
+    /// The index and the earlier state of each key that the write has used.
     keys: Vec<(usize, Key)>,
-    /// The number of the keys before it.
+    /// How many keys the workspace had before the write.
     known: usize,
-    /// The numbers of the changes and notes of each part.
+    /// How many changes and how many notes each part had before the write. Empty parts are left
+    /// out.
     parts: PerShard<(usize, usize)>,
 }
 
@@ -29,12 +33,13 @@ impl Workspace<'_> {
         });
     }
 
-    /// Executes one of several writes. If an outcome fails, it has changed nothing.
+    /// Executes one of several writes. If an operation fails, the write is rolled back.
     pub fn run_write(&mut self, ops: &[Op]) -> Vec<Outcome> {
         self.run_write_within(ops, &|_| true)
     }
 
-    /// The same. No outcomes: the bytes of its replies do not fit, and it has changed nothing.
+    /// Like [`Workspace::run_write`], with a reply budget. If `fits` refuses the bytes of the
+    /// replies, the write is rolled back and the result is empty.
     pub fn run_write_within(&mut self, ops: &[Op], fits: &dyn Fn(usize) -> bool) -> Vec<Outcome> {
         self.begin_write();
         self.adds |= ops.iter().any(Op::adds);
@@ -52,28 +57,30 @@ impl Workspace<'_> {
         self.keep_write().map_or_else(too_large, |_| outcomes)
     }
 
-    pub(super) fn note_use(&mut self, place: usize) {
+    /// Saves the key at `index` in the undo log, if the current write has not used it before.
+    pub(super) fn note_use(&mut self, index: usize) {
         if let Some(undo) = &mut self.undo
-            && let key @ Key { is_used: false, .. } = &mut self.keys[place]
+            && let key @ Key { is_used: false, .. } = &mut self.keys[index]
         {
-            undo.keys.push((place, key.clone()));
+            undo.keys.push((index, key.clone()));
             key.is_used = true;
         }
     }
 
-    /// Lets the write stand, with [`Workspace::end_write`]. Returns the keys that it has used.
+    /// Keeps the current write, and calls [`Workspace::end_write`] for the keys that it has used.
+    /// Returns those keys, sorted.
     ///
     /// # Errors
     /// The reason names a limit. The write is undone.
     pub fn keep_write(&mut self) -> Result<Vec<Bytes>, String> {
-        let places = self.undo.iter().flat_map(|undo| &undo.keys);
-        let mut used = Vec::from_iter(places.filter_map(|(place, _)| {
-            let (name, key) = self.keys.get_index_mut(*place)?;
+        let saved = self.undo.iter().flat_map(|undo| &undo.keys);
+        let mut used = Vec::from_iter(saved.filter_map(|(index, _)| {
+            let (name, key) = self.keys.get_index_mut(*index)?;
             key.is_used = false;
-            Some((name.clone(), *place))
+            Some((name.clone(), *index))
         }));
         used.sort_by(|a, b| a.0.cmp(&b.0));
-        let ended = (used.iter()).try_for_each(|(_, place)| self.end_write_at(*place));
+        let ended = (used.iter()).try_for_each(|(_, index)| self.end_write_at(*index));
         match ended {
             Ok(()) => self.undo = None,
             Err(_) => self.undo_write(),
@@ -81,15 +88,16 @@ impl Workspace<'_> {
         ended.map(|()| used.into_iter().map(|(name, _)| name).collect())
     }
 
-    /// Undoes the changes of the write. What was lacked and spent stays.
+    /// Rolls back the current write. The record of missing data and the usage of the limits stay.
     pub fn undo_write(&mut self) {
         let Some(undo) = self.undo.take() else {
             return;
         };
-        for (place, before) in undo.keys {
-            self.keys[place] = before;
+        for (index, before) in undo.keys {
+            self.keys[index] = before;
         }
-        // Guesses go. What a source has given stays, since the outcome rests on it.
+        // Without a source, the added keys are guesses and are dropped. Keys from a source stay in
+        // the read set, because the write's outcome depends on them.
         if self.source.is_none() {
             self.keys.truncate(undo.known);
         }

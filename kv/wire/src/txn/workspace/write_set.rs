@@ -1,4 +1,8 @@
-//! Makes the parts of a transaction of the changes of its copy.
+//! Turns the pending changes of a workspace into the write set that a transaction commits:
+//! [`Parts`] under locks, or [`Effects`] after optimistic execution.
+//!
+//! A key's changes are normally merged into one, at the end. [`Workspace::end_write`] adds them
+//! earlier where somebody must see each write.
 
 use super::{Key, Workspace};
 use crate::op::MAX_BATCH_BYTES;
@@ -13,6 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Key {
+    /// Moves the key's pending change, if it has one, into `part`.
     fn hand_in(&mut self, name: &Bytes, part: &mut Arc<Part>) {
         if std::mem::take(&mut self.changed) {
             let set = |value| Change::Set(value, self.found.expires);
@@ -27,7 +32,8 @@ impl Key {
         }
     }
 
-    /// Lets later writes find the pages of its patch after that is handed in.
+    /// Copies the pages of the pending patch to the fetched pages, so that later writes still find
+    /// them after the patch has moved to the write set.
     fn keep_pages(&mut self) {
         let Some(patch) = &self.patch else {
             return;
@@ -41,21 +47,22 @@ impl Key {
 }
 
 impl Workspace<'_> {
-    /// Lets the watchers of these keys get an event for what has changed so far. A key that was
-    /// created is stored even if a later write deletes it, so that a `WATCH` notices.
+    /// Ends one of several writes. Adds the pending changes of watched keys among `names` to the
+    /// write set, so that their watchers get an event for each write. A key that was created is
+    /// added too, so that a `WATCH` notices it even if a later write deletes it.
     ///
     /// # Errors
     /// The reason names the limit of their bytes.
     pub fn end_write<'a>(&mut self, names: impl Iterator<Item = &'a Bytes>) -> Result<(), String> {
-        let places = Vec::from_iter(names.filter_map(|name| self.keys.get_index_of(name)));
-        places
+        let indexes = Vec::from_iter(names.filter_map(|name| self.keys.get_index_of(name)));
+        indexes
             .into_iter()
-            .try_for_each(|place| self.end_write_at(place))
+            .try_for_each(|index| self.end_write_at(index))
     }
 
-    /// The same for the key at a place.
-    pub(super) fn end_write_at(&mut self, place: usize) -> Result<(), String> {
-        if let Some((name, key)) = self.keys.get_index_mut(place)
+    /// Does [`Workspace::end_write`] for the key at `index`.
+    pub(super) fn end_write_at(&mut self, index: usize) -> Result<(), String> {
+        if let Some((name, key)) = self.keys.get_index_mut(index)
             && let is_watched = key.found.audience.watched
             && (is_watched || key.is_new && key.found.exists())
             && key.changed
@@ -70,7 +77,7 @@ impl Workspace<'_> {
         Ok(())
     }
 
-    /// The keys that have changed since their look, and the channels that get messages.
+    /// The keys that have changed since they were read, and the channels that get messages.
     pub fn changed(&self) -> BTreeSet<&Bytes> {
         let keys = self.keys.iter();
         let keys = keys.filter_map(|(name, key)| (key.found.version != key.seen).then_some(name));
@@ -78,17 +85,18 @@ impl Workspace<'_> {
             .collect()
     }
 
-    /// Its messages, and the changes that are handed in so far.
+    /// The write set so far: all notes, but not the changes that are still pending.
     pub fn parts(&self) -> &Parts {
         &self.parts
     }
 
-    /// Whether its changes may make the stored data grow.
+    /// Whether the changes may make the stored data grow.
     pub fn stores(&self) -> bool {
         self.clone().into_parts().values().any(|part| part.stores())
     }
 
-    /// Drops its changes. It is not run again.
+    /// Drops all changes from the write set. The key states are not restored, so nothing may be
+    /// executed on the workspace afterwards.
     pub fn discard(&mut self) {
         self.keys.values_mut().for_each(|key| key.changed = false);
         self.parts
@@ -96,29 +104,29 @@ impl Workspace<'_> {
             .for_each(|part| *part = Part::none());
     }
 
-    /// Its changes, with the keys that they rest on.
+    /// The write set, together with the read set that the commit must validate.
     pub fn into_effects(mut self) -> Effects {
         self.keys.sort_unstable_keys();
-        let seen = |(name, key): (&Bytes, &Key)| ReadSetEntry {
+        let entry = |(name, key): (&Bytes, &Key)| ReadSetEntry {
             key: name.clone(),
             version: key.seen,
             kept: key.kept,
             audience: key.found.audience.at_any_level(),
             classes: key.classes,
         };
-        let (seen, adds) = (self.keys.iter().map(seen).collect(), self.adds);
+        let (read_set, adds) = (self.keys.iter().map(entry).collect(), self.adds);
         let mut parts = self.into_parts();
         parts.retain(|_, part| part.subjects().next().is_some());
-        Effects { seen, parts, adds }
+        Effects { seen: read_set, parts, adds }
     }
 
-    /// Its changes, if all keys were looked at just now.
+    /// The write set, for keys that were all read just now.
     pub fn into_parts(mut self) -> Parts {
         self.take_parts_after(|_| 0)
     }
 
-    /// Tells the length that the value of a key had at its look. One that weighs less than the key
-    /// itself is not looked up, and counts as 0.
+    /// Returns a function that gives the length that a key's value had when it was read. If no
+    /// value weighs more than a key does by itself, the function skips the lookup and returns 0.
     pub fn stored_lens(&self) -> impl Fn(&Bytes) -> usize + Copy + '_ {
         let short = Threshold::SliceBytes.get() / Threshold::SliceKeys.get();
         let has_long = self.keys.values().any(|key| key.stored as usize > short);
@@ -128,7 +136,7 @@ impl Workspace<'_> {
         }
     }
 
-    /// The weight of its changes, if one log entry can take them.
+    /// The weight of `parts`, or `None` if one log entry cannot take them.
     pub fn weight_in_one_entry(&self, parts: &Parts) -> Option<usize> {
         let stored = self.stored_lens();
         let weigh = |part: &Arc<Part>| slices::weight_of(part, stored);
@@ -138,8 +146,9 @@ impl Workspace<'_> {
         fits.then_some(weight)
     }
 
-    /// Drops the notes for returns if a key's group is below level 6. Any group of a transaction
-    /// may have to store the parts of the others, and that one would refuse the notes.
+    /// Drops the notes for pop returns if any key's group is below level 6. Any group of a
+    /// transaction may have to store the parts of the others, and such a group would refuse the
+    /// notes.
     fn drop_notes_for_low_levels(&mut self) {
         if (self.keys.values()).all(|key| key.found.audience.takes_pop_events()) {
             return;
@@ -152,8 +161,10 @@ impl Workspace<'_> {
         }
     }
 
-    /// Its changes, if each shard was locked at most `age` milliseconds ago. A shard counts
-    /// deadlines from its lock, so a new one gets that time on top. One that is kept stays exact.
+    /// Takes the write set, given that each shard was locked at most `age(shard)` milliseconds ago.
+    ///
+    /// A shard counts TTLs from the moment of its lock, so a new TTL gets that age added, or the
+    /// key would expire early. A TTL that the key has kept stays exact.
     pub fn take_parts_after(&mut self, age: impl Fn(ShardId) -> u64) -> Parts {
         for (name, key) in &mut self.keys {
             key.hand_in(name, self.parts.entry(key.shard).or_default());
@@ -170,6 +181,7 @@ impl Workspace<'_> {
                     left.ms = left.ms.saturating_add(age(*shard));
                 }
             }
+            // A note for pop returns can carry the key's TTL, which needs the same correction.
             for note in &mut Arc::make_mut(part).notes {
                 if let Note::Returns(name, event) = note
                     && let Some(Expiry { ms, unix_ms }) = event.expiry_mut()
