@@ -1,4 +1,8 @@
-//! Classifies the result of one attempt by what it means for the caller.
+//! Classifies the result of one attempt to send a request to a server.
+//!
+//! The server's [`Response`], or the network's error, becomes an [`Answer`]. The retry loops of
+//! reads and of write sessions decide by that whether the request is finished or must be retried. A
+//! [`RouteError`] also tells the router what to change before the retry, such as the leader.
 
 use crate::failure::Failure;
 use bytes::Bytes;
@@ -9,30 +13,31 @@ use kv_wire::step::StepReply;
 use raft_api::Refusal;
 use world::net::CallError;
 
-/// The result of one attempt.
+/// The result of one attempt to send a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The write was executed, by this attempt or an earlier one. These are its outcomes.
     Written(Vec<Outcome>),
-    /// The same for a step.
+    /// The reply to a step, which this attempt or an earlier one has executed, or to a call about a
+    /// transaction.
     Stepped(StepReply),
-    /// What shards say about their feeds.
+    /// The replies of shards to a request about their feeds.
     Feed(Vec<(ShardId, FeedReply)>),
-    /// The value that was read.
+    /// The value that was read, or `None` if the key does not exist.
     Value(Option<Bytes>),
     /// The id of the session that was opened.
     Session(u64),
     /// The session was closed.
     Closed,
-    /// The replies to commands of Redis that change nothing.
+    /// The replies to Redis commands that change nothing.
     Replies(Vec<kv_redis::Reply>),
-    /// The size of these replies in bytes: it is above the limit.
+    /// The replies to a read have this many bytes, which is above the request's limit.
     Long(u64),
-    /// Keys of a shard, and where the next step of the scan begins.
+    /// One page of a scan of a shard.
     Keys {
-        /// The keys.
+        /// The keys of the page.
         keys: Vec<Bytes>,
-        /// `None`: these were the last.
+        /// The cursor of the next page, or `None` if this was the last.
         next: Option<u64>,
     },
     /// The session refused the write. Its number was not used.
@@ -45,18 +50,18 @@ pub enum Answer {
     RouteError(RouteError),
 }
 
-/// Why an attempt has to be repeated, and what it says about the next one.
+/// Why an attempt has to be retried, with what is known about where the next one should go.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
     /// The group does not serve the shard.
     #[error("the group does not serve the shard (its configuration is {config})")]
     WrongGroup {
-        /// The group's configuration.
+        /// The number of the configuration that the group is in.
         config: ConfigNum,
-        /// The group that may serve it.
+        /// The group that may serve the shard instead, if the server knows of one.
         owner: Option<GroupId>,
     },
-    /// The server is not the leader. The leader's node id and address, if the server knows them.
+    /// The server is not the leader. It gives the leader's node id and address if it knows them.
     #[error("{}", match .0 { Some((node, at)) => format!("the leader is {node} at {at}"), None => "no leader is known".into() })]
     NotLeader(Option<(u64, String)>),
     /// The server or the session cannot accept more requests at the moment.
@@ -83,15 +88,15 @@ pub enum RouteError {
     /// The shard has no owner.
     #[error("shard {shard} belongs to no group in configuration {config}")]
     NoOwner {
-        /// The shard.
+        /// The shard without an owner.
         shard: ShardId,
-        /// The configuration.
+        /// The number of the configuration in which the shard has no owner.
         config: ConfigNum,
     },
 }
 
 impl RouteError {
-    /// True when the attempt certainly has no effect, now or later.
+    /// Whether the attempt certainly has no effect, now or later.
     pub fn harmless(&self) -> bool {
         match self {
             RouteError::WrongGroup { .. }
@@ -112,7 +117,7 @@ impl Answer {
         Answer::response(result).map_or_else(|failed| failed, Answer::from)
     }
 
-    /// The server's response in the result of a call, or why there is none.
+    /// Decodes the server's response from the result of a call, or classifies why there is none.
     pub(crate) fn response(result: Result<Bytes, CallError>) -> Result<Response, Answer> {
         let error = match result {
             Ok(body) => match world::codec::try_decode(&body) {
@@ -124,7 +129,7 @@ impl Answer {
                     "the request has {size} bytes, more than a frame may have ({limit})"
                 ))));
             }
-            // Errors have no address here: the caller reports it with the error.
+            // The address is left out here, because the caller reports it along with the error.
             Err(CallError::NoAnswer { reason, .. }) => {
                 RouteError::Silent(format!("sent, and no answer: {reason}"))
             }
@@ -143,8 +148,8 @@ impl From<Response> for Answer {
     fn from(response: Response) -> Answer {
         Answer::RouteError(match response {
             Response::Written(outcomes) => return Answer::Written(outcomes),
-            Response::StepReply(stepped) => return Answer::Stepped(stepped),
-            Response::Feed(told) => return Answer::Feed(told),
+            Response::StepReply(reply) => return Answer::Stepped(reply),
+            Response::Feed(replies) => return Answer::Feed(replies),
             Response::Value(value) => return Answer::Value(value),
             Response::Replies(replies) => return Answer::Replies(replies),
             Response::Long(bytes) => return Answer::Long(bytes),

@@ -1,6 +1,18 @@
-//! The groups of a cluster, as one process reaches them: a method for each kind of request.
+//! [`Cluster`] is a process's handle on the replica groups of a cluster. It is the lower half of
+//! the engine: once [`Engine`](crate::Engine) has chosen a route for a command, it calls a method
+//! of `Cluster`, which finds the leaders, sends the requests and retries them. The Rust client also
+//! calls some of these methods directly.
 //!
-//! Reads are sent from the caller's own task. Writes and steps go through [`Writers`].
+//! Reads are sent from the caller's own task. Writes and steps go through [`Writers`], which
+//! numbers them in sessions, so that a retry is idempotent.
+//!
+//! This file has the handle and its settings. The methods are in the submodules:
+//!
+//! - `read`, `write` and `shards` send requests to single shards or groups.
+//! - `compute` and `locked` run transactions. Both use `coordinator` for two-phase locking.
+//! - `unlocked` reads keys of several groups optimistically, without locks.
+//! - `lock_queue` and `places` wait for keys that other transactions have locked.
+//! - `reader` and `fanout` follow feeds, for watches, Pub/Sub and client-side caching.
 
 mod admission;
 mod cleanup;
@@ -63,23 +75,26 @@ use world::net::{Hello, Limits};
 pub struct Settings {
     /// The addresses of the controllers.
     pub controllers: Vec<String>,
-    /// The time of one call, with all its attempts.
+    /// The time limit of one call, including all its retries.
     pub timeout: Duration,
-    /// What it tells servers about itself. They keep places for their own kind.
+    /// Makes the greeting with which the process introduces itself to servers. Servers reserve
+    /// connections for other servers.
     pub hello: fn() -> Hello,
-    /// Its certificates and its login.
+    /// The certificates and the login of the process.
     pub credentials: Credentials,
-    /// Those of its connections.
+    /// The limits of the process's connections.
     pub limits: Limits,
-    /// The limits of its transactions.
+    /// The size limits of the transactions that this process coordinates.
     pub capacity: Capacity,
-    /// The server in whose process it runs. That is called directly while it leads.
+    /// The server in the same process, which is called without the network while it leads its
+    /// group. `None` in a client.
     pub server: Option<Weak<dyn LocalServer>>,
-    /// What that server knows of the feature level. `None`: it asks the controllers by itself.
+    /// That server's view of the feature level. With `None`, the [`Cluster`] asks the controllers
+    /// by itself.
     pub level: Option<Arc<ClusterLevel>>,
-    /// The memory of its process, to which transactions charge what they fetch.
+    /// The memory account of the process, to which transactions charge what they fetch.
     pub account: Account,
-    /// The limits on the work that its process has under way.
+    /// The admission control of the process, which limits the work that is under way.
     pub gate: Gate,
 }
 
@@ -87,7 +102,7 @@ impl Settings {
     /// The default of [`Settings::timeout`].
     pub const TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// Those of a program without a login.
+    /// Returns the default settings of a client program without a login.
     pub fn new(controllers: Vec<String>) -> Settings {
         Settings {
             controllers,
@@ -104,45 +119,56 @@ impl Settings {
     }
 }
 
-/// The groups of a cluster, with the time that each call has. Clones share connections, sessions
-/// and what is known of leaders.
+/// A handle on the groups of a cluster, with a timeout for each call.
+///
+/// Clones share connections, sessions and the cache of leaders. Callers make a clone to give a call
+/// its own timeout or priority, as with [`Cluster::until`].
 #[derive(Clone)]
 pub struct Cluster {
     inner: Arc<Inner>,
     timeout: Duration,
-    /// The timeout of an ordinary command, or 0 if it does not work for clients.
+    /// The timeout of an ordinary client command in milliseconds, or 0 unless this handle comes
+    /// from [`Cluster::for_commands`].
     command_ms: u32,
-    /// The priority of the command that it works for, if it works for one.
+    /// The lock queue priority of the command that this handle serves, if it serves one.
     priority: Option<Priority>,
-    /// The pops of the transaction that it coordinates, if that has any.
+    /// The pops in the transaction that this handle coordinates, if there are any.
     pops: Option<pops::Computed>,
-    /// Where it notes the messages that are still unsent when its commit has to be answered.
+    /// The caller's in-doubt writes. Published messages are added to them if they are still unsent
+    /// when their commit has to be acknowledged.
     doubts: Option<Arc<InDoubtWrites>>,
 }
 
+/// The state that all clones of a [`Cluster`] share.
 struct Inner {
     controllers: Vec<String>,
     router: Arc<Router>,
     level: Arc<ClusterLevel>,
+    /// The sessions for plain writes, each to one shard.
     writers: Writers<Vec<Op>>,
-    /// They have sessions of their own, so they never queue behind a write.
+    /// The sessions for steps. They are separate, so that a step never queues after a plain write,
+    /// which may be waiting at a lock.
     steps: Writers<RevocableStep>,
+    /// The sessions in which jobs are forwarded to batch leaders.
     jobs: Writers<JobsPayload>,
     tickets: TicketClock,
+    /// The inbox of the cleanup task, which is started on first use.
     cleanups: OnceLock<cleanup::Inbox>,
     account: Account,
     gate: Gate,
-    /// Computations that may be heavy at a time.
+    /// Has one permit for each heavy computation that may be under way.
     heavy: Arc<Semaphore>,
-    /// Keys that large transactions may have together.
+    /// Has one permit for each key that large transactions may have together, to bound their
+    /// memory.
     keys: Arc<Semaphore>,
     admission: admission::Admission,
     capacity: Capacity,
+    /// Has one permit for each thread on which computations may run.
     threads: Arc<Semaphore>,
 }
 
 impl Cluster {
-    /// It connects when a call first needs a connection.
+    /// Creates a handle. Connections are opened when a call first needs them.
     pub fn new(settings: Settings) -> Cluster {
         let Settings {
             controllers,
@@ -189,7 +215,7 @@ impl Cluster {
         }
     }
 
-    /// A clone with another time for each call.
+    /// Returns a clone with another timeout for each call.
     pub fn with_timeout(&self, timeout: Duration) -> Cluster {
         Cluster {
             timeout,
@@ -197,7 +223,7 @@ impl Cluster {
         }
     }
 
-    /// A clone with which a server carries out clients' commands of this timeout.
+    /// Returns a clone with which a server executes client commands that have this timeout.
     pub fn for_commands(&self, timeout: Duration) -> Cluster {
         Cluster {
             timeout,
@@ -206,12 +232,12 @@ impl Cluster {
         }
     }
 
-    /// A clone with the time that is left.
+    /// Returns a clone whose timeout is the time from now until `deadline`.
     pub fn until(&self, deadline: Instant) -> Cluster {
         self.with_timeout(deadline.saturating_duration_since(now()))
     }
 
-    /// A clone for a transaction. Its commit tells the outcomes of these pops.
+    /// Returns a clone for a transaction whose commit decides the outcomes of these pops.
     pub(crate) fn with_pops(&self, pops: Option<pops::Computed>) -> Cluster {
         Cluster {
             pops,
@@ -219,28 +245,28 @@ impl Cluster {
         }
     }
 
-    /// This handle for a caller whose later writes wait for these doubts.
-    pub(crate) fn with_doubts(mut self, doubts: Arc<InDoubtWrites>) -> Cluster {
-        self.doubts = Some(doubts);
+    /// Returns this handle for a caller whose later writes wait for these in-doubt writes.
+    pub(crate) fn with_doubts(mut self, in_doubt: Arc<InDoubtWrites>) -> Cluster {
+        self.doubts = Some(in_doubt);
         self
     }
 
-    /// The time that each call has.
+    /// The time limit of each call.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// The limits of its transactions.
+    /// The size limits of the transactions that this process coordinates.
     pub fn capacity(&self) -> Capacity {
         self.inner.capacity
     }
 
-    /// The memory of its process.
+    /// The memory account of the process.
     pub fn account(&self) -> &Account {
         &self.inner.account
     }
 
-    /// The limits on the work that its process has under way.
+    /// The admission control of the process.
     pub(crate) fn gate(&self) -> &Gate {
         &self.inner.gate
     }
@@ -252,7 +278,8 @@ impl Cluster {
         overload::margin(self.gate(), self.account(), timeout, needed)
     }
 
-    /// The time that a write should have left when it joins its session, judged by recent ones.
+    /// The time that a write should have left when it joins its session, estimated from the latency
+    /// of recent writes.
     pub fn time_for_a_write(&self) -> Duration {
         self.inner.router.latency.needed()
     }
@@ -262,7 +289,7 @@ impl Cluster {
         self.inner.router.ctrlers()
     }
 
-    /// The newest configuration that it has seen. It waits for the first.
+    /// Returns the newest known configuration. If none is known yet, waits for the first.
     pub async fn config(&self) -> Result<Arc<Config>, Failure> {
         let router = &self.inner.router;
         if let Some(config) = router.config() {
@@ -278,21 +305,21 @@ impl Cluster {
         self.inner.router.refresh();
     }
 
-    /// The number of shards.
+    /// Returns the cluster's number of shards.
     pub async fn shards(&self) -> Result<u32, Failure> {
         Ok(self.config().await?.shards.len() as u32)
     }
 
-    /// Why there is no configuration.
+    /// Explains why no configuration is known, for an error message.
     fn no_config(&self) -> String {
         let error = self.inner.router.error();
         error.unwrap_or_else(|| {
-            let asked = self.inner.controllers.join(", ");
-            format!("{} (asked: {asked})", RouteError::NoConfig)
+            let controllers = self.inner.controllers.join(", ");
+            format!("{} (asked: {controllers})", RouteError::NoConfig)
         })
     }
 
-    /// Closes the sessions that have no write in flight.
+    /// Closes the sessions for writes and steps that have no request in flight.
     pub async fn close(&self) {
         let both = join(self.inner.writers.close(), self.inner.steps.close());
         let _ = world::clock::timeout(self.timeout, both).await;

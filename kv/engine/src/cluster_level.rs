@@ -1,5 +1,8 @@
-//! The feature level of the cluster, as one process knows it. A server's ports make operations of
-//! commands by this one value, and every engine chooses routes by it.
+//! The feature level of the cluster, as one process knows it. The level says which features all
+//! servers support, so that none is used too early during a rolling upgrade.
+//!
+//! A server's Redis ports translate commands into operations by this one value, and every engine
+//! chooses routes by it.
 
 use ctrler_client::level::LOWEST_SERVED;
 use std::convert::Infallible;
@@ -9,14 +12,15 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use world::clock::sleep;
 
-/// The pause between two questions to the controllers.
+/// The pause between two polls of the controllers.
 const POLL: Duration = Duration::from_millis(500);
 
-/// What is known of the level. A server follows it all the time. A client asks only when a request
-/// depends on a level that it has not heard of.
+/// A lower bound of the cluster's feature level. A server polls the controllers for it. A client
+/// asks them only when a request depends on a higher level than it knows of.
 pub struct ClusterLevel {
-    /// The highest answer of the controllers; 0 before the first.
+    /// The highest level that the controllers have reported, or 0 before their first answer.
     told: AtomicU32,
+    /// Wakes [`ClusterLevel::until_known`] when a level is reported.
     heard: Notify,
     own_group: Box<dyn Fn() -> u32 + Send + Sync>,
     ctrlers: ctrler_client::Client,
@@ -29,7 +33,8 @@ impl fmt::Debug for ClusterLevel {
 }
 
 impl ClusterLevel {
-    /// `own_group` returns the level of the group that this process is a member of, or else 0.
+    /// Creates a view that has not asked the controllers yet. `own_group` returns the level of the
+    /// group that this process is a member of, or else 0.
     pub fn new(
         ctrlers: ctrler_client::Client,
         own_group: impl Fn() -> u32 + Send + Sync + 'static,
@@ -42,33 +47,36 @@ impl ClusterLevel {
         }
     }
 
-    /// A level that the cluster has reached. No group is ahead of it, so a server's own group
-    /// counts too: its state is known while the controllers are down.
+    /// Returns a level that the cluster has reached. No group is ahead of the cluster, so the level
+    /// of a server's own group counts too, and that is known even while the controllers are down.
     pub fn get(&self) -> u32 {
         let known = self.told.load(Relaxed).max((self.own_group)());
         known.max(LOWEST_SERVED)
     }
 
-    /// Whether the cluster is known to have a level, or the controllers confirm that in time.
-    pub(crate) async fn has_reached(&self, level: u32, deadline: Duration) -> bool {
-        self.get() >= level || self.ask(deadline).await.is_some_and(|told| told >= level)
+    /// Whether the cluster is known to have a level, or the controllers confirm that within
+    /// `timeout`.
+    pub(crate) async fn has_reached(&self, level: u32, timeout: Duration) -> bool {
+        self.get() >= level || self.ask(timeout).await.is_some_and(|reported| reported >= level)
     }
 
-    /// Waits until the controllers have answered, or no higher level is left to hear of.
+    /// Waits until the controllers have answered, or [`ClusterLevel::follow`] has found that there
+    /// is no higher level to learn of.
     pub async fn until_known(&self) {
-        while let heard = self.heard.notified()
+        while let notified = self.heard.notified()
             && self.told.load(Relaxed) == 0
         {
-            heard.await;
+            notified.await;
         }
     }
 
-    /// Whether the controllers confirm in time that the cluster is still below a level.
-    pub async fn is_still_below(&self, level: u32, deadline: Duration) -> bool {
-        self.get() < level && self.ask(deadline).await.is_some_and(|told| told < level)
+    /// Whether the controllers confirm within `timeout` that the cluster is still below a level.
+    pub async fn is_still_below(&self, level: u32, timeout: Duration) -> bool {
+        self.get() < level && self.ask(timeout).await.is_some_and(|reported| reported < level)
     }
 
-    /// Asks the controllers until the cluster has the `highest` level of this program.
+    /// Polls the controllers until the cluster has the `highest` level that this program supports.
+    /// The future never completes.
     pub async fn follow(&self, highest: u32) -> Infallible {
         while self.get() < highest {
             self.ask(4 * POLL).await;
@@ -78,8 +86,9 @@ impl ClusterLevel {
         std::future::pending().await
     }
 
-    async fn ask(&self, deadline: Duration) -> Option<u32> {
-        let level = self.ctrlers.level(deadline).await.ok()??;
+    /// Asks the controllers once, and records their answer. `None` if they report no level in time.
+    async fn ask(&self, timeout: Duration) -> Option<u32> {
+        let level = self.ctrlers.level(timeout).await.ok()??;
         self.learn(level);
         Some(level)
     }

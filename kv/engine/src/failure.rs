@@ -1,4 +1,5 @@
-//! Why work has no result. The errors of the Rust client and of the Redis ports are made of this.
+//! [`Failure`] is the engine's error type. Every route returns it. The engine retries some failures
+//! on another route, and the Rust client and the Redis ports turn the rest into their own errors.
 
 use crate::route::RetryReason;
 use kv_wire::Outcome;
@@ -6,66 +7,70 @@ use kv_wire::execute::{HEAVY, LONG_VALUE, is_heavy};
 use kv_wire::step::{Obstacle, SessionKey};
 use kv_wire::too_new::{self, TOO_NEW};
 
-/// Why work has no result. All but `Unknown` and `InPart` say that it has had no effect.
+/// Why a command or request has no result. Every variant but [`Failure::Unknown`] and
+/// [`Failure::InPart`] guarantees that it has had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// It exceeds a limit, or cannot be understood.
+    /// The request exceeds a limit, or cannot be understood.
     #[error("{0}")]
     Invalid(String),
-    /// The feature level of a group is too low for it.
+    /// The feature level of a group is too low for the request.
     #[error("{0}")]
     TooNew(String),
-    /// It is too much work for one entry or one read.
+    /// The request is too much work for one log entry or one read.
     #[error("{HEAVY}")]
     TooHeavy,
-    /// The value is longer than one answer.
+    /// The value does not fit into one answer.
     #[error("{0}")]
     ValueTooLong(String),
-    /// The reply has so many bytes, and its caller has room for fewer.
+    /// The reply has this many bytes, which exceeds the caller's budget.
     #[error("the reply has {0} bytes, and there is no room for them")]
     ReplyTooLong(u64),
-    /// Its keys are in several hash slots, and must be in one.
+    /// The command's keys are in several hash slots, and must be in one.
     #[error("its keys are in several hash slots")]
     CrossSlot,
     /// A disk is nearly full.
     #[error("{0}")]
     Full(String),
-    /// Its route has not taken it.
+    /// The route has not executed the work, for this reason. It may be retried on another route.
     #[error("its group has not taken it: {0:?}")]
     Stopped(RetryReason),
-    /// The server has no room for it at the moment.
+    /// The server has no room for the request at the moment.
     #[error("the server is busy")]
     Busy,
-    /// Its slot is on the way to this group.
+    /// The command's hash slot is being moved to this group.
     #[error("its slot is being moved to this server")]
     Arriving,
-    /// Another server has its slot.
+    /// Another server has the command's hash slot.
     #[error("slot {slot} is at {address}")]
     Moved {
-        /// The slot.
+        /// The hash slot to name in the redirection.
         slot: u32,
-        /// The cluster port of that server.
+        /// The address of the other server's cluster port.
         address: String,
     },
-    /// The changes behind a position of a feed are not kept any more.
+    /// A feed no longer keeps the changes after the reader's position.
     #[error("a group has dropped changes that were not fetched yet")]
     Compacted,
-    /// Nobody who can carry it out was reached in time.
+    /// No server that could execute the request was reached in time.
     #[error("not done in time: {0}")]
     Unavailable(String),
-    /// A command before it has used up the time.
+    /// An earlier command of the same pipeline has used up the time.
     #[error("a command before this one has run out of time")]
     Overdue,
-    /// It may or may not have taken effect, and may yet until this session has used up its numbers.
+    /// The write may or may not have taken effect. If a session is named, the write may still take
+    /// effect until that session has settled the requests that it has sent.
     #[error("the outcome is unknown: {0}")]
     Unknown(String, Option<SessionKey>),
-    /// It takes several writes, and one of them has failed so. Others may have taken effect.
+    /// The command takes several writes, and one of them has failed like this. The others may have
+    /// taken effect.
     #[error("some of its keys may have changed: {0}")]
     InPart(Box<Failure>),
 }
 
 impl Failure {
-    /// What a server's reason for an invalid request means. Nothing else reads those words.
+    /// Classifies the text with which a server has refused a request as invalid. Other code uses
+    /// the variant, and does not parse the text.
     pub fn of_invalid(reason: String) -> Failure {
         match reason {
             _ if reason.starts_with(TOO_NEW) => Failure::TooNew(reason),
@@ -75,12 +80,13 @@ impl Failure {
         }
     }
 
-    /// A [`Failure::TooNew`] that names the way to the higher level.
+    /// Makes a [`Failure::TooNew`] whose text explains how to reach the higher level.
     pub fn too_new(reason: &str) -> Failure {
         Failure::TooNew(too_new::refusal(reason))
     }
 
-    /// The outcomes of a write that is no step, unless they say that it was too much work.
+    /// Passes on the outcomes of a plain write, or fails with [`Failure::TooHeavy`] if they say
+    /// that it was too much work.
     pub fn unless_heavy(outcomes: Vec<Outcome>) -> Result<Vec<Outcome>, Failure> {
         match is_heavy(&outcomes) {
             true => Err(Failure::TooHeavy),
@@ -88,38 +94,39 @@ impl Failure {
         }
     }
 
-    /// A [`Failure::Unavailable`].
+    /// Makes a [`Failure::Unavailable`].
     pub fn unavailable(reason: impl ToString) -> Failure {
         Failure::Unavailable(reason.to_string())
     }
 
-    /// A [`Failure::Unknown`] that no session will resolve.
+    /// Makes a [`Failure::Unknown`] that no session will resolve.
     pub fn unknown(reason: impl ToString) -> Failure {
         Failure::Unknown(reason.to_string(), None)
     }
 
-    /// That of a write whose entry nobody awaits any more.
+    /// The failure of a write whose log entry nobody awaits any more, because the server is
+    /// stopping.
     pub(crate) fn server_stops() -> Failure {
         Failure::unknown("the server stops")
     }
 
-    /// A [`Failure::InPart`].
+    /// Wraps this failure in a [`Failure::InPart`].
     pub fn in_part(self) -> Failure {
         Failure::InPart(self.into())
     }
 
-    /// Why its route has not taken the work, if another one may.
+    /// The reason for a retry on another route, or `None` if no other route can help.
     pub fn stop(&self) -> Option<RetryReason> {
         match self {
             Failure::Invalid(_) | Failure::ValueTooLong(_) => Some(RetryReason::Limit),
             Failure::TooNew(_) => Some(RetryReason::TooNew),
             Failure::TooHeavy => Some(RetryReason::Heavy),
-            Failure::Stopped(stop) => Some(*stop),
+            Failure::Stopped(reason) => Some(*reason),
             _ => None,
         }
     }
 
-    /// Whether the same request would fail again, because of what it is.
+    /// Whether the failure lies in the request itself, so that the same request would fail again.
     pub fn is_final(&self) -> bool {
         matches!(
             self,
@@ -127,7 +134,8 @@ impl Failure {
         )
     }
 
-    /// The same for work that changes nothing, and so has no unknown outcome.
+    /// Adapts this failure to work that changes nothing. Such work has no unknown outcome and
+    /// stores nothing, so `Unknown` and `Full` become `Unavailable`.
     pub(crate) fn of_a_read(self) -> Failure {
         match self {
             Failure::Unknown(why, _) | Failure::Full(why) => Failure::Unavailable(why),
@@ -137,8 +145,8 @@ impl Failure {
 }
 
 impl From<RetryReason> for Failure {
-    fn from(stop: RetryReason) -> Failure {
-        Failure::Stopped(stop)
+    fn from(reason: RetryReason) -> Failure {
+        Failure::Stopped(reason)
     }
 }
 

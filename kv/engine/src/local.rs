@@ -1,7 +1,12 @@
-//! The server in whose process an engine runs, which it reaches without the network.
+//! The traits by which an engine reaches the server in its own process, without the network. The
+//! server implements them.
 //!
-//! Only the way is shorter. The requests are the same, with their sessions and numbers, so a write
-//! may be tried here and repeated at another member, and takes effect once.
+//! [`LocalServer`] is a shortcut for requests to a group that this server leads. The requests are
+//! the same as over the network, with their sessions and numbers. So a write may be tried here and
+//! retried at another member, and still takes effect once.
+//!
+//! [`OwnGroup`] serves the cluster port, whose commands have no sessions. They are executed in this
+//! server's group, or their client is redirected.
 
 use crate::failure::Failure;
 use crate::timeouts::StepDeadline;
@@ -17,74 +22,77 @@ use std::time::Duration;
 use world::Boxed;
 use world::net::BoxFuture;
 
-/// The server in whose process a client runs.
+/// The server in whose process a [`Cluster`](crate::Cluster) runs.
 pub trait LocalServer: Send + Sync {
-    /// Its address, if it leads this group of this cluster.
+    /// Returns the server's address if it leads this group of this cluster, and otherwise `None`.
     fn leads(&self, cluster: u128, group: GroupId) -> Option<String>;
 
-    /// What knows where its cluster is. `None`: the client finds that out by itself.
+    /// The server's means of finding its cluster, for the engine to share. With `None`, the engine
+    /// finds the cluster by itself.
     fn finder(&self) -> Option<&Finder> {
         None
     }
 
-    /// Answers a request as its port would. Writes keep the order in which their futures are first
-    /// polled.
+    /// Answers a request as the server's port would. Writes keep the order in which their futures
+    /// are first polled.
     fn call(self: Arc<Self>, request: Request, deadline: Duration) -> BoxFuture<Response>;
 }
 
 /// Where a command of the cluster port goes, and the time that it has there.
 pub struct Target {
-    /// The slot that a redirection names.
+    /// The hash slot that a redirection would name.
     pub slot: u32,
-    /// The shard of that.
+    /// The shard of that hash slot.
     pub shard: ShardId,
-    /// Its time.
+    /// When the command must have its answer.
     pub allowed: StepDeadline,
 }
 
-/// The replica of that server, for callers without sessions. It carries their work out, or says
-/// where they are to go.
+/// The replica in this process, for callers without sessions. It executes their work, or says where
+/// they have to go instead.
 pub trait OwnGroup: Send + Sync {
     /// The id of the replica's group.
     fn group(&self) -> GroupId;
 
-    /// The cluster's number of shards, or 0 if it has never joined.
+    /// The cluster's number of shards, or 0 if the group has never joined a cluster.
     fn shards(&self) -> u32;
 
-    /// Whether this member leads.
+    /// Whether this member leads its group.
     fn leads(&self) -> bool;
 
-    /// Whether this member's state serves a shard. It may do so before the configuration of the
-    /// engine says that, and until the end of a move.
+    /// Whether this member's state serves a shard. It may do so before the engine's configuration
+    /// says that, and until the end of a move.
     fn serves(&self, shard: ShardId) -> Boxed<'_, bool>;
 
-    /// Waits until this member leads and serves the shard, or fails as a write of it would.
-    fn until_served(&self, at: Target) -> Boxed<'_, Result<(), Failure>>;
+    /// Waits until this member leads and serves the target's shard, or fails as a write to it
+    /// would.
+    fn until_served(&self, target: Target) -> Boxed<'_, Result<(), Failure>>;
 
-    /// Proposes a step, once.
+    /// Proposes a step to the group's log. It has no session, so it is never retried.
     fn propose(
         &self,
-        home: ShardId,
+        session_shard: ShardId,
         step: Arc<Step>,
         time: Duration,
     ) -> Boxed<'_, Result<StepReply, Failure>>;
 
-    /// The answers of this member, whether it leads or not.
+    /// Answers questions from this member's state, whether it leads or not.
     fn answer(&self, questions: Questions, time: Duration) -> Boxed<'_, Response>;
 
-    /// Proposes a write. After a refusal that may pass, it waits and proposes it again.
-    fn write(&self, at: Target, ops: Vec<Op>) -> Boxed<'_, Result<Vec<Outcome>, Failure>>;
+    /// Proposes a write. After a temporary refusal, it waits and proposes the write again.
+    fn write(&self, target: Target, ops: Vec<Op>) -> Boxed<'_, Result<Vec<Outcome>, Failure>>;
 
-    /// The answer to a read or a scan. `read_only`: any member may give it, else only the leader.
+    /// Answers a read or a scan. With `read_only` any member may answer, and otherwise only the
+    /// leader.
     fn read(
         &self,
-        at: Target,
+        target: Target,
         request: Request,
         read_only: bool,
     ) -> Boxed<'_, Result<Response, Failure>>;
 }
 
-/// An answer of that replica which has no result, and names no other server.
+/// Converts a response of the local replica that has no result and is not a redirection.
 impl From<Response> for Failure {
     fn from(response: Response) -> Failure {
         match response {

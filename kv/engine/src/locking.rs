@@ -1,8 +1,10 @@
-//! The order in which a coordinator takes its locks. Pure.
+//! The order in which a transaction's coordinator takes its locks, as a pure state machine. The
+//! coordinator asks [`LockingState::next`] what to do, does it, and reports the replies back.
 //!
-//! Usually it asks for all at once. After a refusal it gives up all, and waits in the lines of all
-//! its groups. *In order*, it waits for a shard while it holds only lower ones. Either way no
-//! transactions wait for each other in a circle.
+//! There are two strategies. Usually the coordinator begins in its lowest shard, and then asks for
+//! all others at once. After a refusal it releases everything, and waits in the lock queues of all
+//! its groups. When it locks *in order*, it waits for a shard while it holds only lower ones.
+//! Neither lets transactions wait for each other in a cycle, so there are no deadlocks.
 
 use ctrler_client::config::ShardId;
 use kv_wire::txn::TxnId;
@@ -11,19 +13,19 @@ use std::collections::BTreeSet;
 /// What a coordinator does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Begin in this shard.
+    /// Open the record in this shard, which becomes the primary shard, and lock its keys.
     Begin(ShardId),
-    /// Lock all these at once.
+    /// Lock all these shards at once.
     Lock(TxnId, Vec<ShardId>),
-    /// Wait for its turn in all these, then call [`Locking::waited`].
+    /// Wait for the turn in all these shards, then call [`LockingState::waited`].
     Wait(Vec<ShardId>),
-    /// Give up all locks: call [`Locking::restart`].
+    /// Release all locks, and call [`LockingState::restart`].
     Abort,
-    /// All shards are locked.
+    /// All shards are locked, so the commands can be executed.
     Compute(TxnId),
 }
 
-/// The locks of one transaction, over all its attempts.
+/// Which shards one transaction holds and still needs, over all its attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Locking {
     id: Option<TxnId>,
@@ -31,13 +33,13 @@ pub struct Locking {
     held: BTreeSet<ShardId>,
     /// The lowest shard that has refused since the last wait.
     refused: Option<ShardId>,
-    /// It has had its turn, and no answer since.
+    /// The transaction has been given its turn, and no shard has answered since.
     has_waited: bool,
     is_in_order: bool,
 }
 
 impl Locking {
-    /// For a transaction over these shards: at least one.
+    /// Creates the state of a transaction over these shards, of which there must be at least one.
     pub fn new(shards: impl Iterator<Item = ShardId>) -> Locking {
         Locking {
             missing: shards.collect(),
@@ -45,17 +47,17 @@ impl Locking {
         }
     }
 
-    /// The name of the present attempt, once it has begun.
+    /// The id of the present attempt, once it has begun.
     pub fn id(&self) -> Option<TxnId> {
         self.id
     }
 
-    /// Whether it locks in order.
+    /// Whether the transaction locks its shards in ascending order.
     pub fn is_in_order(&self) -> bool {
         self.is_in_order
     }
 
-    /// What follows when all requests are answered.
+    /// What the coordinator does next, once all its requests are answered.
     pub fn next(&self) -> Next {
         let first = self.missing.first().copied();
         match (self.refused, self.id, self.is_in_order) {
@@ -69,8 +71,8 @@ impl Locking {
         }
     }
 
-    /// The shards that its next steps may lock. In order, they end before one that has refused, and
-    /// a turn is good for only one.
+    /// The shards that the next steps may lock. In order, they end before a shard that has refused.
+    /// After a wait they are only one shard, because the turn was given for that one alone.
     pub fn reach(&self) -> impl Iterator<Item = ShardId> {
         let (end, most) = match (self.is_in_order, self.has_waited) {
             (false, _) => (None, usize::MAX),
@@ -81,37 +83,38 @@ impl Locking {
         below.copied().take(most)
     }
 
-    /// A shard has locked its keys.
+    /// Records that a shard has locked its keys.
     pub fn granted(&mut self, shard: ShardId, id: TxnId) {
         (self.id, self.has_waited) = (Some(id), false);
         self.missing.remove(&shard);
         self.held.insert(shard);
     }
 
-    /// The transaction needs a further shard.
+    /// Adds a shard that the transaction turns out to need.
     pub fn include(&mut self, shard: ShardId) {
         if !self.held.contains(&shard) {
             self.missing.insert(shard);
         }
     }
 
-    /// Another transaction is before this one in a shard.
+    /// Records that a shard has refused, because another transaction holds its keys or is ahead.
     pub fn refused(&mut self, shard: ShardId) {
         self.refused = Some(self.refused.map_or(shard, |other| other.min(shard)));
         self.has_waited = false;
     }
 
-    /// From its next attempt on it locks in order.
+    /// Makes the transaction lock in order from its next attempt on.
     pub fn keep_order(&mut self) {
         (self.is_in_order, self.refused, self.has_waited) = (true, None, false);
     }
 
-    /// The wait is over.
+    /// Records that the wait is over.
     pub fn waited(&mut self) {
         (self.refused, self.has_waited) = (None, true);
     }
 
-    /// Ends the present attempt. Returns its name, and the shards that it holds.
+    /// Ends the present attempt. Returns its id and the shards that it holds, or `None` if it has
+    /// not begun.
     pub fn restart(&mut self) -> Option<(TxnId, BTreeSet<ShardId>)> {
         let held = std::mem::take(&mut self.held);
         self.missing.extend(&held);

@@ -1,8 +1,9 @@
-//! What the engine asks of [admission control](world::admission).
+//! How the engine describes its work to [admission control](world::admission), which delays or
+//! refuses work when a server is overloaded.
 //!
-//! A shared entry or query asks once for all its commands, a write that goes alone for itself, and
-//! a run of jobs before its first attempt. The later steps of a transaction never ask, or two
-//! servers could wait for each other.
+//! A shared entry or query asks for admission once for all its commands. A write that goes alone
+//! asks for itself, and a job sequence asks before its first attempt. The later steps of a
+//! transaction never ask, because two servers could then wait for each other.
 
 use crate::failure::Failure;
 use kv_thresholds::Threshold;
@@ -11,15 +12,16 @@ use world::account::Account;
 use world::admission::{Class, Gate, Refusal, Request, Work};
 use world::clock::{Duration, Instant, now};
 
-/// Admitted work should take the timeout divided by this.
+/// The target latency of admitted work is the command timeout divided by this.
 pub(crate) const TARGET: u32 = 8;
 
-/// The lowest limit of [`Work::Copies`]. Each of them can take all the work of a log entry.
+/// The lowest admission limit for [`Work::Copies`]. A single such write can take all the work that
+/// a log entry may do.
 pub(crate) const LEAST_COPIES: usize = 8;
 
-/// The time before its deadline in which a write is not sent for the first time. Under overload,
-/// answers are slow, and it would end in `UNKNOWN`. `timeout` is that of an ordinary command, and
-/// `needed` the time that recent writes suggest.
+/// The time that a write must have left to be sent for the first time. Under overload answers are
+/// slow, and a write that is sent later would end in `UNKNOWN`. `timeout` is the timeout of an
+/// ordinary command, and `needed` is the time that recent writes suggest.
 pub(crate) fn margin(
     gate: &Gate,
     account: &Account,
@@ -29,15 +31,16 @@ pub(crate) fn margin(
     if gate.is_refusing() {
         needed.clamp(timeout / 4, timeout / 2)
     } else if account.waiting() > 0 || gate.has_waiters() {
-        // Less than the spare time of a pipeline, since they may wait for one group that is down.
+        // This stays below the spare time of a pipeline, since the waiters may only be waiting for
+        // one group that is down.
         timeout / 10
     } else {
         needed.min(timeout / 10)
     }
 }
 
-/// The weight of a script that a leader runs in a query. So the lowest limit admits as many of them
-/// as of scripts that need locks.
+/// The admission weight of a script that a leader executes in a query. It is chosen so that the
+/// lowest limit admits as many of these as of scripts that need locks.
 pub(crate) fn script_weight() -> usize {
     (Threshold::AdmittedCommands.get() / Threshold::AdmittedJobs.get()).max(1)
 }
@@ -47,13 +50,14 @@ pub(crate) fn copies(ops: &[Op]) -> bool {
     (ops.iter()).any(|op| matches!(op, Op::Redis(kv_redis::Op::Write(write)) if write.copies()))
 }
 
-/// The weight of so many writes with so many bytes. Each KiB weighs as much as a command.
+/// The admission weight of so many writes with so many bytes. Each KiB weighs as much as a command.
 pub(crate) fn write_weight(commands: usize, bytes: usize) -> usize {
     commands + (bytes >> 10)
 }
 
-/// The request of so many commands that have time until `deadline`. `timeout` is that of an
-/// ordinary command. Half of their time is for waiting, so that they can finish in the rest.
+/// Builds the admission request for so many commands that must end by `deadline`. `timeout` is the
+/// timeout of an ordinary command. They may wait for half of their remaining time, so that they can
+/// finish in the rest.
 pub(crate) fn request(
     class: Class,
     commands: usize,

@@ -1,26 +1,31 @@
-//! Memory for a reply that a coordinator has computed. One that finds none is thrown away, and its
-//! command waits at the locks a second time.
+//! Reserves memory for a long reply that a coordinator has computed.
+//!
+//! The caller of a command passes a [`ReplyBudget`] to the engine, and takes the charge out of it
+//! along with the reply. A reply that does not fit is discarded, and its command has to wait for
+//! its locks a second time.
 
 use crate::cluster::Fits;
 use std::sync::{Arc, Mutex};
 use world::account::{Account, Charge, Need, Use};
 use world::sync::lock;
 
-/// The memory of one command's reply. It never waits, because the command may hold locks.
+/// The memory for one command's reply. It never waits, because the command may hold locks.
 pub struct ReplyBudget {
-    /// A reply of up to so many bytes needs no charge.
+    /// A reply of up to this many bytes always fits, and is not charged to the account.
     pub own: usize,
     charge: Mutex<Option<Charge>>,
 }
 
 impl ReplyBudget {
-    /// Without an account, a reply may have only `own` bytes.
-    pub fn new(own: usize, account: Option<&Account>) -> Arc<ReplyBudget> {
+    /// Creates a budget with nothing charged. Without an account, a reply may have only
+    /// `uncharged_bytes`.
+    pub fn new(uncharged_bytes: usize, account: Option<&Account>) -> Arc<ReplyBudget> {
         let charge = Mutex::new(account.map(|account| account.charge(Use::Transactions)));
-        Arc::new(ReplyBudget { own, charge })
+        Arc::new(ReplyBudget { own: uncharged_bytes, charge })
     }
 
-    /// Whether a reply may be kept. It takes the place of that of an earlier run.
+    /// Tries to reserve memory for a reply, and returns whether the reply may be kept. This
+    /// replaces the reservation for an earlier execution of the command.
     pub fn fits(&self, bytes: usize) -> bool {
         let mut charge = lock(&self.charge);
         charge.iter_mut().for_each(|charge| charge.set(0));
@@ -28,13 +33,14 @@ impl ReplyBudget {
             || (charge.as_mut()).is_some_and(|charge| charge.try_grow(bytes, Need::Necessary))
     }
 
-    /// The same, as a function.
+    /// Returns [`ReplyBudget::fits`] as a closure that can be shared.
     pub(crate) fn judge(self: &Arc<Self>) -> Fits {
-        let room = self.clone();
-        Arc::new(move |bytes| room.fits(bytes))
+        let budget = self.clone();
+        Arc::new(move |bytes| budget.fits(bytes))
     }
 
-    /// The charge for the last reply, if that has one. From now on it counts among the replies.
+    /// Takes the charge for the last reply, or returns `None` if that needed none. From now on the
+    /// account counts it among the replies that clients have yet to read.
     pub fn take(&self) -> Option<Box<Charge>> {
         let mut charge = lock(&self.charge).take_if(|charge| charge.bytes() > 0)?;
         charge.set_with_replies(charge.bytes(), charge.bytes());
@@ -48,13 +54,13 @@ mod tests {
 
     #[test]
     fn only_the_last_run_of_a_command_counts_and_a_short_reply_always_fits() {
-        let (all, account) = (800, Account::new(800));
-        let [one, other] = [9, 9].map(|own| ReplyBudget::new(own, Some(&account)));
-        assert!(!one.fits(all + 1) && one.fits(all) && one.fits(all));
-        assert!(!other.fits(all / 2) && other.fits(9));
-        assert!(one.fits(1) && other.fits(all / 2));
-        let held = other.take();
-        assert_eq!(account.used(), all / 2);
+        let (total, account) = (800, Account::new(800));
+        let [first, second] = [9, 9].map(|uncharged| ReplyBudget::new(uncharged, Some(&account)));
+        assert!(!first.fits(total + 1) && first.fits(total) && first.fits(total));
+        assert!(!second.fits(total / 2) && second.fits(9));
+        assert!(first.fits(1) && second.fits(total / 2));
+        let held = second.take();
+        assert_eq!(account.used(), total / 2);
         drop(held);
         assert_eq!(account.used(), 0);
     }

@@ -1,14 +1,16 @@
-//! How long commands wait for other servers.
+//! How long commands wait for other servers. Each Redis connection has one [`Timeouts`], and each
+//! command a [`CommandTime`], from which the engine gets a [`StepDeadline`] before every wait.
 //!
-//! A client that gets no reply sends its command again, and that is a new command. So a reply comes
-//! before clients give up, also the last reply of a pipeline:
+//! A client that gets no reply sends its command again, and the server cannot tell that from a new
+//! command. So every reply, also the last of a pipeline, should come before clients give up. The
+//! *spare time* in these rules is a small fraction of the timeout.
 //!
-//! - A command has the timeout, counted from the reply before it. One that takes many steps
+//! - A command has the timeout, counted from the reply before it. A command that takes many steps
 //!   continues beyond that while each step is answered within the spare time.
-//! - A transaction whose first replies are held back has it from the last of those.
+//! - If the first replies to a transaction are held back, its timeout counts from the last of them.
 //! - A client that is known to wait longer has `EXTENDED` timeouts for each command.
-//! - Once a command has run out of time, those that the client has sent behind it do not wait for
-//!   the same place again. For other places they have the spare time.
+//! - Once a command has run out of time, the commands pipelined after it do not wait for the same
+//!   [`WaitTarget`] again. For other targets they have the spare time.
 //! - Once the spare time has run out too, they wait for nothing.
 
 use crate::priority::Priority;
@@ -19,8 +21,9 @@ use std::time::Duration;
 use world::clock::{Instant, now};
 use world::sync::lock;
 
-/// Time for a command unless a flag sets another. It outlasts a change of leader and a shard's
-/// move, and with the spare time it is less than the 5 s after which common clients give up.
+/// The timeout of a command, unless a flag sets another. It outlasts a change of leader and a
+/// shard's move. With the spare time it is still less than the 5 s after which common clients give
+/// up.
 pub const TIMEOUT: Duration = Duration::from_secs(4);
 /// With less time than this left, no write is sent.
 pub(crate) const LEAST_TIME: Duration = Duration::from_millis(50);
@@ -44,7 +47,7 @@ pub enum WaitTarget {
     Memory,
 }
 
-/// The time that the commands of one connection have.
+/// The timeout state that the commands of one connection share.
 pub struct Timeouts {
     timeout: Duration,
     state: Mutex<State>,
@@ -58,26 +61,29 @@ struct State {
     is_extended: bool,
 }
 
-/// Commands have run out of time, and others were sent behind them.
+/// Records that commands of a connection have run out of time, so that those pipelined after them
+/// fail fast.
 struct Overdue {
     since: Instant,
-    /// What they waited for: at most one place for each command that was under way.
+    /// What the commands waited for: at most one target for each command that was under way.
     places: BTreeSet<WaitTarget>,
-    /// One of them had only the spare time.
+    /// A step that had only the spare time has run out of time too.
     spent: bool,
 }
 
-/// The time that one step of a command has.
+/// The deadline of one step of a command.
 pub struct StepDeadline {
     until: Instant,
     place: WaitTarget,
+    /// The step has only the spare time.
     spare: bool,
-    /// Those of its connection.
+    /// The timeouts of the command's connection, which are told if the step runs out of time.
+    /// `None` if it has no connection.
     timeouts: Option<Arc<Timeouts>>,
 }
 
 impl Timeouts {
-    /// For a new connection.
+    /// Creates the state for a new connection.
     pub fn new(timeout: Duration) -> Arc<Timeouts> {
         Arc::new(Timeouts {
             timeout,
@@ -90,63 +96,68 @@ impl Timeouts {
         lock(&self.state).is_extended = true;
     }
 
-    /// A reply is ready: the client does not wait without hearing anything.
+    /// Records that a reply is ready. The client hears something then, so the timeout of the next
+    /// command counts from there.
     pub fn replied(&self, at: Instant) {
         lock(&self.state).replied = Some(at);
     }
 
-    /// All that the client has sent is answered. What it sends next has the whole time.
+    /// Records that all the client's commands are answered. Its next one has the whole timeout
+    /// again.
     pub fn caught_up(&self) {
         lock(&self.state).overdue = None;
     }
 
-    /// The time for a step of a command that was begun at `begun`. `None`: it has none.
-    pub fn allow(self: &Arc<Self>, begun: Instant, place: WaitTarget) -> Option<StepDeadline> {
+    /// Returns the deadline for a step of a command that began at `began`. `None` means that the
+    /// step must fail without waiting, because earlier commands have used up the time.
+    pub fn allow(self: &Arc<Self>, began: Instant, target: WaitTarget) -> Option<StepDeadline> {
         let mut state = lock(&self.state);
-        // A connection that many tasks of a client share may never catch up.
+        // A connection that many tasks of a client share may never catch up, so the record of
+        // overdue commands also expires.
         state
             .overdue
             .take_if(|overdue| overdue.since.elapsed() > self.timeout);
         let (since, spare) = (
-            begun.max(state.replied.unwrap_or(begun)),
+            began.max(state.replied.unwrap_or(began)),
             self.timeout / SPARE,
         );
         let whole = self.timeout * if state.is_extended { EXTENDED } else { 1 };
         let (until, spare) = match &state.overdue {
-            Some(overdue) if overdue.spent || overdue.places.contains(&place) => return None,
+            Some(overdue) if overdue.spent || overdue.places.contains(&target) => return None,
             Some(_) => (since + spare, true),
+            // The command has used nearly all its time, so each further step gets the spare time.
             None if since.elapsed() + spare > whole => (now() + spare, true),
             None => (since + whole, false),
         };
         Some(StepDeadline {
             until,
-            place,
+            place: target,
             spare,
             timeouts: Some(self.clone()),
         })
     }
 }
 
-/// The time that one command has.
+/// Where the deadlines of one command come from.
 #[derive(Clone)]
 pub enum CommandTime {
-    /// That of its connection.
+    /// The command belongs to a connection, and shares that connection's time.
     Begun {
-        /// Those of the connection.
+        /// The timeouts of the connection.
         timeouts: Arc<Timeouts>,
-        /// When the command was begun.
+        /// When the command began.
         at: Instant,
-        /// Its client gets other replies until then, so its timeout counts from there.
+        /// The client gets other replies until this moment, so the timeout counts from there.
         kept_waiting: Option<Instant>,
     },
-    /// It belongs to no connection: each step has this timeout.
+    /// The command belongs to no connection, and each of its steps has this timeout.
     PerStep(Duration),
-    /// It is a call of the Rust client, which ends at this moment and has this priority.
+    /// The command is a call of the Rust client, with this deadline and this priority.
     Until(Instant, Priority),
 }
 
 impl CommandTime {
-    /// How long a command may wait for other servers.
+    /// How long the command may wait for other servers.
     pub fn timeout(&self) -> Duration {
         match self {
             CommandTime::Begun { timeouts, .. } => timeouts.timeout,
@@ -155,20 +166,21 @@ impl CommandTime {
         }
     }
 
-    /// The time that the next step may wait for a place. `None`: it has none.
-    pub fn allow(&self, place: WaitTarget) -> Option<StepDeadline> {
+    /// Returns the deadline for the command's next step, which waits for `target`. `None` means
+    /// that the step must fail without waiting.
+    pub fn allow(&self, target: WaitTarget) -> Option<StepDeadline> {
         let until = match self {
             CommandTime::Begun {
                 timeouts,
                 at,
                 kept_waiting,
-            } => return timeouts.allow(kept_waiting.map_or(*at, |end| end.max(*at)), place),
+            } => return timeouts.allow(kept_waiting.map_or(*at, |end| end.max(*at)), target),
             CommandTime::PerStep(timeout) => now() + *timeout,
             CommandTime::Until(end, _) => *end,
         };
         Some(StepDeadline {
             until,
-            place,
+            place: target,
             spare: false,
             timeouts: None,
         })
@@ -176,17 +188,17 @@ impl CommandTime {
 }
 
 impl StepDeadline {
-    /// The time that is left.
+    /// The time until the deadline.
     pub fn left(&self) -> Duration {
         self.until.saturating_duration_since(now())
     }
 
-    /// When it ends.
+    /// The deadline as an instant.
     pub(crate) fn until(&self) -> Instant {
         self.until
     }
 
-    /// The step has waited without success.
+    /// Records that the step has waited in vain, so that the connection's later commands fail fast.
     pub fn ran_out(&self) {
         let Some(timeouts) = &self.timeouts else {
             return;
@@ -201,7 +213,8 @@ impl StepDeadline {
         overdue.spent |= self.spare;
     }
 
-    /// Notes a step that has ended without a result, if too little time is left for another.
+    /// Records a step that has ended without a result. It counts as having run out of time if too
+    /// little is left for another.
     pub fn failed(&self) {
         if self.left() <= LEAST_TIME {
             self.ran_out();

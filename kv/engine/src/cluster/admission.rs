@@ -1,5 +1,8 @@
-//! Lets only a few transactions with many keys run at a time. Side by side, hundreds of them would
-//! share the groups evenly, and all run out of time together.
+//! Admission control for transactions with many keys: only a few run at a time in each process.
+//! Side by side, hundreds of them would share the groups evenly, and all run out of time together.
+//!
+//! A coordinator asks for admission before it takes its first lock, and keeps the permit through
+//! all its attempts.
 
 use super::txn_deadline::TxnDeadline;
 use kv_wire::capacity::are_many;
@@ -9,24 +12,31 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use world::clock::{Duration, timeout};
 
-/// The keys of those that run, and the most that one counts: a larger one works in slices.
-const KEYS: (usize, usize) = (8 << 10, 2 << 10);
-/// Those of them that work in slices. They may take minutes, and leave a turn to the others.
-const SLICED: usize = KEYS.0 / KEYS.1 - 1;
+/// The keys that all admitted transactions may have together.
+const TOTAL_KEYS: usize = 8 << 10;
+/// The most keys that one transaction counts for. Its further keys are not counted, since a large
+/// one works on them slice by slice.
+const MAX_COUNTED_KEYS: usize = 2 << 10;
+/// The most admitted transactions that lock in slices. They may take minutes, so they leave room
+/// for at least one other.
+const SLICED: usize = TOTAL_KEYS / MAX_COUNTED_KEYS - 1;
 
-/// Lets a transaction run, until this is dropped.
+/// Lets a transaction run until this is dropped. The members are its place among the sliced
+/// transactions, if it is one, and the permits for its keys.
 pub(super) type Turn = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
 
+/// The queue in which the large transactions of one process wait for admission.
 pub(super) struct Admission {
     keys: Arc<Semaphore>,
     sliced: Arc<Semaphore>,
+    /// Counts the commits of admitted transactions, by which waiters see that the queue moves.
     commits: AtomicU64,
 }
 
 impl Default for Admission {
     fn default() -> Admission {
         Admission {
-            keys: Arc::new(Semaphore::new(KEYS.0)),
+            keys: Arc::new(Semaphore::new(TOTAL_KEYS)),
             sliced: Arc::new(Semaphore::new(SLICED)),
             commits: AtomicU64::default(),
         }
@@ -34,33 +44,34 @@ impl Default for Admission {
 }
 
 impl Admission {
-    /// Waits for a turn, in the order of arrival. `None`: none of those ahead has committed for a
-    /// whole `period`, so a group may be down.
+    /// Waits for admission, in the order of arrival. `None` means that no admitted transaction has
+    /// committed for a whole `period`, so a group may be down, or that the waiter's own time is
+    /// over.
     pub(super) async fn turn(
         &self,
         keys: usize,
         period: Duration,
-        patience: &TxnDeadline,
+        txn_deadline: &TxnDeadline,
     ) -> Option<Turn> {
         let mut turn = pin!(async {
             let sliced = match are_many(keys) {
                 true => Some(self.sliced.clone().acquire_owned().await.ok()?),
                 false => None,
             };
-            let own = (self.keys.clone()).acquire_many_owned(keys.min(KEYS.1) as u32);
-            Some((sliced, own.await.ok()?))
+            let key_permits = (self.keys.clone()).acquire_many_owned(keys.min(MAX_COUNTED_KEYS) as u32);
+            Some((sliced, key_permits.await.ok()?))
         });
         loop {
             let commits = self.commits.load(Relaxed);
             match timeout(period, &mut turn).await {
                 Ok(turn) => return turn,
-                Err(_) if self.commits.load(Relaxed) > commits && patience.may_go_on() => {}
+                Err(_) if self.commits.load(Relaxed) > commits && txn_deadline.may_go_on() => {}
                 Err(_) => return None,
             }
         }
     }
 
-    /// One that had its turn has committed.
+    /// Records that an admitted transaction has committed.
     pub(super) fn note_commit(&self) {
         self.commits.fetch_add(1, Relaxed);
     }
@@ -75,8 +86,8 @@ mod tests {
     fn very_large_transactions_leave_a_turn_to_the_others() {
         world::testing::block_on_test(async {
             let (admission, period) = (Admission::default(), Duration::from_secs(1));
-            let patience = TxnDeadline::new(period);
-            let at_once = |keys| admission.turn(keys, period, &patience).now_or_never();
+            let txn_deadline = TxnDeadline::new(period);
+            let at_once = |keys| admission.turn(keys, period, &txn_deadline).now_or_never();
             let large = Vec::from_iter((0..9).filter_map(|_| at_once(1_000_000)));
             assert_eq!(large.len(), 3);
             assert!(at_once(4_000).is_some_and(|turn| turn.is_some()));

@@ -1,4 +1,13 @@
-//! Computes on a copy of any keys, and fetches what that turns out to need.
+//! Runs a computation, such as a script or the commands of a `MULTI`, as a transaction over any
+//! keys.
+//!
+//! [`Cluster::transact`] is the entry. It has a [`Coordinator`] lock the declared keys and load
+//! them into a [`Workspace`], executes the computation on that, and commits the changes.
+//!
+//! A workspace begins with only short strings and the heads of collections. An execution that needs
+//! a missing page, an undeclared key or more memory is discarded. What was missing is fetched, and
+//! the computation is executed again from the start. Reads without locks use the same loop, through
+//! [`Cluster::run_job`].
 
 use super::Cluster;
 use super::coordinator::Coordinator;
@@ -25,28 +34,35 @@ use world::clock::{Duration, Instant, now, timeout};
 use world::random::random_u64;
 use world::sync::{apart, aside};
 
-/// Heavy computations of one client, beside one that overdraws the account. Others wait.
+/// How many heavy computations a process runs at a time, apart from one that overdraws its memory
+/// account. The others wait.
 pub(super) const HEAVY_AT_ONCE: usize = 2;
-/// Threads on which one client computes.
+/// The most threads on which a process runs computations.
 pub(super) const THREADS: usize = 8;
-/// Requests that one computation has under way, and the pages that they name. Other keys of a group
-/// wait while it reads them.
-const FETCHES: (usize, usize) = (64, 4 * MAX_FETCH);
-/// Most time for finding keys without locks, and the most keys of a transaction that this adds to.
+/// The most requests for pages that one computation has under way.
+const FETCH_REQUESTS: usize = 64;
+/// The most pages that those requests name together. A group's other keys wait while it reads them.
+const FETCH_PAGES: usize = 4 * MAX_FETCH;
+/// The longest time that [`Cluster::scout`] spends on finding keys without locks.
 const SCOUTING: Duration = Duration::from_millis(100);
+/// [`Cluster::scout`] adds keys to a transaction only while that has at most this many in all.
 const SCOUTED: usize = 256;
 
-/// A function of keys. It runs any number of times, and only the last counts.
+/// A function that executes commands on a workspace. It may be executed any number of times, and
+/// only the last execution counts.
 pub type Computation<T> = Arc<dyn Fn(&mut Workspace<'static>) -> T + Send + Sync>;
 
-/// The result of one, without its type. So the long futures here are compiled only once.
+/// The result of a [`Computation`] with its type erased, so that the long futures in this file are
+/// compiled only once.
 pub(super) type Erased = Box<dyn Any + Send>;
 
+/// Wraps a computation so that it returns an [`ErasedResult`].
 pub(super) fn erased<T: Send + 'static>(job: &Computation<T>) -> Computation<Erased> {
     let job = job.clone();
     Arc::new(move |keys| Box::new(job(keys)))
 }
 
+/// Recovers the typed result of a computation that [`erased`] has wrapped.
 pub(super) fn restored<T: 'static>(result: Erased) -> T {
     *result.downcast().expect("the type of its computation")
 }
@@ -54,33 +70,38 @@ pub(super) fn restored<T: 'static>(result: Erased) -> T {
 /// How a transaction runs its computation.
 #[derive(Clone, Default)]
 pub struct Options {
-    /// What it asks of a shard that it has not named.
+    /// The template for the claim of a shard that the computation turns out to need, but has not
+    /// declared.
     pub unnamed: Claim,
-    /// Even a light run may take long, so it gets a thread.
+    /// Even a light execution may take long, as a script's may, so each runs on another thread.
     pub blocks: bool,
-    /// It may compute for long, whatever its claims are.
+    /// The transaction counts as large from the start, whatever its claims are, so it may compute
+    /// for long.
     pub is_large: bool,
-    /// The transaction belongs to the [copier](kv_wire::read_only) of a Redis.
+    /// The transaction belongs to the [copier](kv_wire::read_only) that follows a Redis.
     pub is_copier: bool,
-    /// What it does when others have its keys.
+    /// What the transaction does when others have locked its keys.
     pub waits: WaitPolicy,
 }
 
-/// What has come of a job on one look at its keys.
+/// The result of executing a computation on one read of its keys.
 pub(super) enum Computed {
-    /// Its result, the copy with its changes, and its turn if it is heavy.
+    /// The computation has finished. The members are its result, the workspace with its changes,
+    /// and its permit if it is heavy.
     Done(
         Erased,
         Box<Workspace<'static>>,
         Option<OwnedSemaphorePermit>,
     ),
-    /// It needs these keys too.
+    /// The computation also needs these keys, which are not in the workspace.
     Lacks(BTreeSet<Bytes>),
-    /// A key has changed since the look.
+    /// A key has changed since it was read, so its pages cannot be fetched.
     Stale,
 }
 
 impl Cluster {
+    /// Runs a function on another thread, once one is free. At the deadline this fails, but the
+    /// function runs on, and keeps its thread's permit until it ends.
     async fn on_a_thread<T: Send + 'static>(
         &self,
         run: impl FnOnce() -> T + Send + 'static,
@@ -95,12 +116,14 @@ impl Cluster {
             .await
         };
         let ran = timeout(self.until(deadline).timeout, ran).await.ok();
-        // A run that finds its time over gives up, and may be quicker than the timer.
+        // An execution that finds its time over gives up, and may return before the timer fires.
         ran.filter(|_| now() < deadline)
             .ok_or_else(|| Failure::Unavailable("its computation did not end in time".into()))
     }
 
-    /// Runs a job until it has had all its pages. `blocks`: even a light run may take long.
+    /// Executes a computation on copies of the `clean` workspace, and adds the pages that it misses
+    /// to that workspace, until an execution is complete or needs further keys. For `blocks`, see
+    /// [`Options::blocks`].
     #[inline(never)]
     pub(super) fn run_job<'a>(
         &'a self,
@@ -108,9 +131,9 @@ impl Cluster {
         memory: &'a mut TxnMemory,
         job: &'a Computation<Erased>,
         blocks: bool,
-        patience: &'a TxnDeadline,
+        txn_deadline: &'a TxnDeadline,
     ) -> Boxed<'a, Result<Computed, Failure>> {
-        Box::pin(self.run_and_fetch(clean, memory, job, blocks, patience))
+        Box::pin(self.run_and_fetch(clean, memory, job, blocks, txn_deadline))
     }
 
     async fn run_and_fetch(
@@ -119,10 +142,11 @@ impl Cluster {
         memory: &mut TxnMemory,
         job: &Computation<Erased>,
         blocks: bool,
-        patience: &TxnDeadline,
+        txn_deadline: &TxnDeadline,
     ) -> Result<Computed, Failure> {
-        let (mut fetched, mut heavy) = (0, None);
-        // A heavy write of short strings lacks nothing, so it needs no second copy of its keys.
+        let (mut fetched, mut heavy_permit) = (0, None);
+        // A large write of short strings cannot miss any page, so one execution is enough. It takes
+        // the keys out of the clean workspace, which saves a second copy of them.
         let runs_once = !blocks && are_many(clean.found().count()) && !clean.has_pages();
         if runs_once {
             (clean.is_heavy, clean.work) = (true, clean.capacity.work());
@@ -130,70 +154,75 @@ impl Cluster {
         loop {
             let is_heavy = clean.is_heavy;
             if is_heavy {
-                patience.lengthen().await;
+                txn_deadline.lengthen().await;
             }
-            // Those who have the turns may be waiting for the overdraft.
-            if is_heavy && heavy.is_none() && !memory.is_overdrawn() {
-                let turn = self.inner.heavy.clone().acquire_owned();
-                let turn = timeout(self.until(patience.long_deadline()).timeout, turn).await;
-                heavy = Some(turn.ok().and_then(Result::ok).ok_or_else(|| {
+            // The transaction that has overdrawn the account needs no permit, because the holders
+            // of the permits may be waiting for that overdraft.
+            if is_heavy && heavy_permit.is_none() && !memory.is_overdrawn() {
+                let permit = self.inner.heavy.clone().acquire_owned();
+                let permit = timeout(self.until(txn_deadline.long_deadline()).timeout, permit).await;
+                heavy_permit = Some(permit.ok().and_then(Result::ok).ok_or_else(|| {
                     Failure::Unavailable("other long commands took all the time".into())
                 })?);
             }
-            clean.is_long = patience.is_long();
+            clean.is_long = txn_deadline.is_long();
             clean.heap = (!runs_once).then(|| memory.heap());
-            let mut scratch = match runs_once {
+            let mut workspace = match runs_once {
                 true => clean.hand_over(),
                 false => clean.clone(),
             };
             let job = job.clone();
-            let run = move || (job(&mut scratch), scratch);
-            let (result, scratch) = match blocks || is_heavy {
-                true => self.on_a_thread(run, patience.long_deadline()).await?,
+            let run = move || (job(&mut workspace), workspace);
+            let (result, workspace) = match blocks || is_heavy {
+                true => self.on_a_thread(run, txn_deadline.long_deadline()).await?,
                 false => run(),
             };
-            patience.progress();
-            if let lacking @ 1.. = scratch.lacking_heap {
-                drop((result, scratch));
-                memory.allocate(lacking, patience).await?;
+            txn_deadline.progress();
+            // A command needed more memory than it was allowed, so this execution is void.
+            if let missing_heap @ 1.. = workspace.lacking_heap {
+                drop((result, workspace));
+                memory.allocate(missing_heap, txn_deadline).await?;
                 continue;
             }
-            let (keys, pages) = match scratch.lack() {
-                Some(MissingData::Keys(keys)) => (Some(keys), scratch.lacking_pages()),
+            let (keys, pages) = match workspace.lack() {
+                Some(MissingData::Keys(keys)) => (Some(keys), workspace.lacking_pages()),
                 Some(MissingData::Pages(pages)) => (None, pages),
                 Some(MissingData::Work) if !is_heavy => (None, Vec::new()),
                 Some(MissingData::Work) => return Err(Failure::Invalid(TOO_MUCH.into())),
                 None => {
-                    let needed = memory.needed_for(&scratch, fetched);
+                    let needed = memory.needed_for(&workspace, fetched);
                     if !memory.try_keep(needed) {
-                        // Light runs are cheap, and too many to keep their results meanwhile.
+                        // Light executions are cheap to repeat, and too many for all of them to
+                        // keep their results while they wait for memory.
                         if !is_heavy {
-                            drop((result, scratch));
-                            memory.keep(needed, patience).await?;
+                            drop((result, workspace));
+                            memory.keep(needed, txn_deadline).await?;
                             continue;
                         }
-                        memory.keep(needed, patience).await?;
+                        memory.keep(needed, txn_deadline).await?;
                     }
                     memory.trim(needed);
-                    return Ok(Computed::Done(result, scratch.into(), heavy));
+                    return Ok(Computed::Done(result, workspace.into(), heavy_permit));
                 }
             };
-            let expected = fetched + scratch.lacking_bytes();
-            if !is_heavy && (scratch.work == 0 || expected > Threshold::HeavyBytes.get()) {
+            // The execution has missed something. If it has outgrown the limits of a light one, it
+            // first starts over as a heavy one, which needs a permit.
+            let expected = fetched + workspace.lacking_bytes();
+            if !is_heavy && (workspace.work == 0 || expected > Threshold::HeavyBytes.get()) {
                 world::mark!("txn: its computation is heavy");
                 (clean.is_heavy, clean.work) = (true, clean.capacity.work());
                 continue;
             }
             if keys.as_ref().is_some_and(|keys| are_many(keys.len())) {
-                patience.lengthen().await;
+                txn_deadline.lengthen().await;
             }
-            drop((result, scratch));
-            let most = clean.capacity.fetched();
-            memory.fetch(expected.min(most), patience).await?;
+            drop((result, workspace));
+            let max_fetched = clean.capacity.fetched();
+            memory.fetch(expected.min(max_fetched), txn_deadline).await?;
             let longest = pages.iter().map(|(_, fetch)| fetch.numbers.len()).max();
-            for pages in pages.chunks(FETCHES.0.min(FETCHES.1 / longest.unwrap_or(1))) {
+            for pages in pages.chunks(FETCH_REQUESTS.min(FETCH_PAGES / longest.unwrap_or(1))) {
                 world::mark!("txn: a coordinator fetches pages");
-                let cluster = self.until(patience.deadline());
+                let cluster = self.until(txn_deadline.deadline());
                 let call = |(shard, fetch): &(ShardId, Fetch)| match clean.has_blocks(&fetch.key) {
                     true => cluster.call(*shard, Call::Blocks(fetch.clone())),
                     false => cluster.call(*shard, Call::Pages(fetch.clone())),
@@ -206,8 +235,8 @@ impl Cluster {
                         other => return Err(unexpected(&other?)),
                     }
                 }
-                patience.progress();
-                if fetched > most {
+                txn_deadline.progress();
+                if fetched > max_fetched {
                     return Err(Failure::Invalid(TOO_MUCH.into()));
                 }
             }
@@ -217,8 +246,11 @@ impl Cluster {
         }
     }
 
-    /// Adds the keys to `claims` that a job would use now, like `others`. It only reads, so each
-    /// key that it finds saves a log entry. It takes little time.
+    /// Adds to `claims` the undeclared keys that a computation would use now, by executing it
+    /// without locks. `others` is the template for the claim of a further shard.
+    ///
+    /// Each key that is found here saves the log entry that would lock it later. This is only an
+    /// optimisation, so it takes little time, and ignores errors.
     pub(crate) async fn scout<T: Send + 'static>(
         &self,
         claims: &mut Claims,
@@ -230,30 +262,30 @@ impl Cluster {
 
     async fn scout_erased(&self, claims: &mut Claims, others: &Claim, job: &Computation<Erased>) {
         let cluster = self.with_timeout(SCOUTING.min(self.timeout / 4));
-        let (patience, room) = (
+        let (txn_deadline, value_bytes) = (
             TxnDeadline::new(cluster.timeout),
             Threshold::ShortValues.get() as u64,
         );
-        let (mut new, mut scratch) = (claims.clone(), self.scratch());
+        let (mut new, mut workspace) = (claims.clone(), self.scratch());
         let search = async {
             let shards = cluster.shards().await.ok()?;
             for _ in 0..Threshold::FewSearches.get() {
-                let looks = cluster.look_at_all(&new, room).await.ok()?;
+                let shard_reads = cluster.look_at_all(&new, value_bytes).await.ok()?;
                 let (more, mut memory) = cluster
-                    .load(None, &new, looks, Prefetch::Blocks, &patience)
+                    .load(None, &new, shard_reads, Prefetch::Blocks, &txn_deadline)
                     .await
                     .ok()??;
-                scratch.extend(more);
+                workspace.extend(more);
                 let Computed::Lacks(keys) = cluster
-                    .run_job(&mut scratch, &mut memory, job, true, &patience)
+                    .run_job(&mut workspace, &mut memory, job, true, &txn_deadline)
                     .await
                     .ok()?
                 else {
                     break;
                 };
-                let (mut all, mut next) = (claims.clone(), Claims::new());
+                let (mut all_claims, mut next) = (claims.clone(), Claims::new());
                 for key in keys {
-                    for claims in [&mut all, &mut next] {
+                    for claims in [&mut all_claims, &mut next] {
                         let claim = claims.entry(slot::shard(&key, shards));
                         claim
                             .or_insert_with(|| others.clone())
@@ -261,46 +293,50 @@ impl Cluster {
                             .insert(key.clone(), true);
                     }
                 }
-                // Keys of several moments may make a script ask for nonsense.
-                let keys: usize = all.values().map(|claim| claim.keys.len()).sum();
-                (keys <= SCOUTED && all.len() <= MAX_SHARDS).then_some(())?;
+                // The keys were read at different moments, which may make a script ask for
+                // nonsense.
+                let keys: usize = all_claims.values().map(|claim| claim.keys.len()).sum();
+                (keys <= SCOUTED && all_claims.len() <= MAX_SHARDS).then_some(())?;
                 world::mark!("txn: it finds further keys before it takes locks");
-                (*claims, new) = (all, next);
+                (*claims, new) = (all_claims, next);
             }
             Some(())
         };
         let _ = timeout(cluster.timeout, search).await;
     }
 
-    /// Runs a job under the locks of all keys that it uses, and commits its changes. It begins with
-    /// `claims`.
+    /// Executes a computation under the locks of all keys that it uses, and commits its changes. It
+    /// begins with the keys in `claims`, and locks further ones as the computation needs them.
     pub async fn transact<T: Send + 'static>(
         &self,
         claims: Claims,
         job: Computation<T>,
         options: Options,
     ) -> Result<T, Failure> {
-        let patience = TxnDeadline::new(self.timeout);
+        let txn_deadline = TxnDeadline::new(self.timeout);
         if options.is_large {
-            patience.lengthen().await;
+            txn_deadline.lengthen().await;
         }
-        let computing = self.coordination(claims, erased(&job), options, patience.clone());
-        let result = apart(computing, move || patience.is_long()).await;
+        let computing = self.coordination(claims, erased(&job), options, txn_deadline.clone());
+        let result = apart(computing, move || txn_deadline.is_long()).await;
         result.map(restored)
     }
 
+    /// Boxes the future of [`Cluster::coordinate`], outside of the generic [`Cluster::transact`].
     #[inline(never)]
     fn coordination(
         &self,
         claims: Claims,
         job: Computation<Erased>,
         options: Options,
-        patience: Arc<TxnDeadline>,
+        txn_deadline: Arc<TxnDeadline>,
     ) -> Boxed<'static, Result<Erased, Failure>> {
         let cluster = self.clone();
-        Box::pin(async move { cluster.coordinate(claims, job, options, patience).await })
+        Box::pin(async move { cluster.coordinate(claims, job, options, txn_deadline).await })
     }
 
+    /// The main loop of a transaction: locks, executes and commits, until a commit succeeds or the
+    /// transaction fails.
     async fn coordinate(
         &self,
         claims: Claims,
@@ -308,24 +344,26 @@ impl Cluster {
         Options {
             unnamed,
             blocks,
-            waits,
+            waits: wait_policy,
             is_copier,
             ..
         }: Options,
-        patience: Arc<TxnDeadline>,
+        txn_deadline: Arc<TxnDeadline>,
     ) -> Result<Erased, Failure> {
         let secret = match is_copier {
             true => kv_wire::read_only::copier_secret(random_u64()),
             false => random_u64(),
         };
-        let mut coordinator = Coordinator::new(self, claims, patience.clone(), waits, secret);
+        let mut coordinator = Coordinator::new(self, claims, txn_deadline.clone(), wait_policy, secret);
+        // Counts the executions that have found further keys.
         let mut searches = 0;
         let attempts = async {
             let shards = self.shards().await?;
             let (mut widened, mut earlier) = (None, self.scratch());
             loop {
                 let (mut clean, mut memory) = match widened.take() {
-                    // A job that finds new keys at each new time of day would never end.
+                    // A script may derive key names from the wall-clock time. If the time changed
+                    // with each execution, it would find new keys for ever.
                     Some((mut clean, memory)) if searches > 1 => {
                         Workspace::keep_time_of(&mut clean, &earlier);
                         (clean, memory)
@@ -333,21 +371,23 @@ impl Cluster {
                     Some(loaded) => loaded,
                     None => coordinator.acquire().await?,
                 };
+                // Pages of keys that have not changed need not be fetched again.
                 clean.inherit(earlier);
                 if searches >= Threshold::FewSearches.get() {
                     clean.guess_keys();
                 }
                 match coordinator
-                    .alive(self.run_job(&mut clean, &mut memory, &job, blocks, &patience))
+                    .alive(self.run_job(&mut clean, &mut memory, &job, blocks, &txn_deadline))
                     .await
                 {
-                    Ok(Computed::Done(result, scratch, heavy)) => {
-                        // Its pages would stay in memory while the changes are staged.
-                        if patience.is_long() {
+                    Ok(Computed::Done(result, workspace, heavy_permit)) => {
+                        // Free the clean workspace, whose pages would otherwise stay in memory
+                        // while the changes are staged.
+                        if txn_deadline.is_long() {
                             coordinator.keep_alive();
                             clean.forget_keys();
                         }
-                        if coordinator.commit(*scratch, heavy).await? {
+                        if coordinator.commit(*workspace, heavy_permit).await? {
                             return Ok(result);
                         }
                     }

@@ -1,4 +1,17 @@
-//! Drives one transaction: sends what [`Locking`] says, and keeps the record alive.
+//! The coordinator of one transaction, which runs two-phase locking across groups.
+//!
+//! [`Cluster::transact`] and [`Cluster::lock`] create a [`Coordinator`], and use it in three
+//! phases:
+//!
+//! - [`Coordinator::acquire`] locks all keys, as [`LockingState`] directs, and loads them into a
+//!   workspace. The first step opens the transaction's record in its primary shard.
+//! - The caller executes its commands on the workspace, while the coordinator renews the record.
+//!   [`Coordinator::widen`] locks further keys that the commands turn out to need.
+//! - [`Coordinator::commit`] decides the transaction with one log entry in the primary shard, or
+//!   [`Coordinator::abandon`] releases the locks.
+//!
+//! An *attempt* lasts from the first lock to the commit or the release. A transaction may need
+//! several attempts, each with a new [`TxnId`]. `kv/docs/internals.md` has the protocol.
 
 mod ending;
 mod lock_layout;
@@ -42,68 +55,76 @@ use world::clock::{Instant, now, sleep};
 use world::observe::Span;
 use world::sync::lock;
 
-/// Time between two signs of life. The home ends a transaction after four times that.
+/// The interval between heartbeats. The primary shard aborts a transaction after four times this
+/// long without one.
 const RENEW: Duration = Duration::from_millis(500);
 /// An attempt gives up its locks when a shard does not answer for this long.
 const SILENCE: Duration = Duration::from_secs(2);
-/// Pause before the next attempt, when a group is crowded or silent.
+/// The pause before the next attempt, when a group has too many transactions or does not answer.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Attempts that fail so, after which a large transaction gives up if they have taken its timeout.
+/// A large transaction gives up after this many attempts have found a group unavailable, if they
+/// have also taken its timeout.
 const FAILURES: u32 = 3;
 
-/// How a transaction reaches the logs.
+/// How a transaction divides its locks into log entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LockingMode {
-    /// One step locks the keys of a shard. Its changes are staged if they are many.
+    /// One step locks all keys of a shard. The changes are still staged if they are many.
     Usual,
-    /// Its steps have the weight of a slice, so a shard with many keys takes several.
+    /// A step weighs at most one slice, so a shard with many keys takes several steps.
     Sliced,
 }
 
-/// The coordinator of one transaction. If it is dropped, its locks and its places are given up.
+/// The coordinator of one transaction. Dropping it releases its locks and its lock queue places.
 pub(super) struct Coordinator<'a> {
     cluster: &'a Cluster,
+    /// The keys to lock in each shard. They grow when a computation finds further keys.
     claims: Claims,
     began: Instant,
     patience: Arc<TxnDeadline>,
     way: LockingMode,
     waits: WaitPolicy,
-    /// It replaces so many bytes in some shard that only slices can lock them.
+    /// A shard has refused a step as too large, so even shards with few keys are locked in slices.
     is_bulky: bool,
     light: LockLayout,
-    /// It needs whole values from the start.
+    /// The caller needs whole values, so long strings are fetched at once and not block by block.
     pub(super) is_eager: bool,
-    /// It keeps that through all attempts.
+    /// The admission of a transaction with many keys. It is kept through all attempts.
     turn: Option<Turn>,
-    /// The memory for many keys.
+    /// The present attempt's share of the keys that sliced transactions may have together.
     memory: Option<OwnedSemaphorePermit>,
+    /// The task that renews the record in the background, once the attempt has one.
     pulse: OnceLock<Heartbeat>,
-    /// Their name is the secret of its attempts.
+    /// The places in lock queues. Their name is also the secret in each attempt's id.
     places: Arc<QueuePlaces>,
     held: HeldLocks,
     locking: Locking,
     strides: StepPacker,
+    /// The states of the locked keys, as their shards have reported them.
     looks: ShardReads,
     moments: LockTimes,
+    /// When [`Coordinator::while_renewing`] last sent a heartbeat.
     renewed: Mutex<Instant>,
-    /// Its life, for the trace of a simulation.
+    /// Shows the coordinator's life in the trace of a simulation.
     _span: Span,
 }
 
 impl<'a> Coordinator<'a> {
-    /// `secret` is that of its transaction, unless it has the seat of a round.
+    /// Creates a coordinator that holds no locks yet. `secret` becomes part of the transaction's
+    /// id. A transaction batch ignores it, and uses the name of its waiter's places.
     pub(super) fn new(
         cluster: &'a Cluster,
         claims: Claims,
-        patience: Arc<TxnDeadline>,
-        waits: WaitPolicy,
+        txn_deadline: Arc<TxnDeadline>,
+        wait_policy: WaitPolicy,
         secret: u64,
     ) -> Self {
         let mut locking = Locking::new(claims.keys().copied());
-        let places = match (&waits, claims.keys().next()) {
-            (WaitPolicy::AsRound(seat), Some(first)) => {
+        let places = match (&wait_policy, claims.keys().next()) {
+            (WaitPolicy::AsRound(waiter), Some(first)) => {
+                // A batch exists because its keys are contended, so it queues before it locks.
                 locking.refused(*first);
-                seat.places.clone()
+                waiter.places.clone()
             }
             _ => QueuePlaces::new(cluster, cluster.priority(), secret).into(),
         };
@@ -119,9 +140,9 @@ impl<'a> Coordinator<'a> {
             )),
             cluster,
             began: now(),
-            patience,
+            patience: txn_deadline,
             way: LockingMode::Usual,
-            waits,
+            waits: wait_policy,
             is_bulky: false,
             light: LockLayout::default(),
             is_eager: false,
@@ -139,7 +160,8 @@ impl<'a> Coordinator<'a> {
         }
     }
 
-    /// Locks all keys, and returns them. After an error nothing is locked, and nothing has changed.
+    /// Locks all keys, and returns them in a workspace. After an error nothing is locked, and
+    /// nothing has changed.
     pub(super) fn acquire(&mut self) -> Boxed<'_, Result<LoadedKeys, Failure>> {
         Box::pin(async move {
             let loaded = self.attempts().await?;
@@ -148,12 +170,14 @@ impl<'a> Coordinator<'a> {
         })
     }
 
+    /// Makes attempts until one has all locks, or the transaction has to give up.
     async fn attempts(&mut self) -> Result<LoadedKeys, Failure> {
         let Some(first) = self.claims.keys().next() else {
             let memory = TxnMemory::new(self.cluster.account());
             return Ok((self.cluster.scratch(), memory));
         };
-        if matches!(&self.waits, WaitPolicy::AsRound(seat) if seat.home > Some(*first)) {
+        // The lowest shard gets the record, and a batch needs that in the shard of its receipts.
+        if matches!(&self.waits, WaitPolicy::AsRound(waiter) if waiter.home > Some(*first)) {
             return Err(RetryReason::Split.into());
         }
         let (mut failures, mut first_failure) = (0, None);
@@ -180,7 +204,8 @@ impl<'a> Coordinator<'a> {
                 None => {}
                 Some(Failure::Unavailable(reason)) => {
                     sleep(PAUSE).await;
-                    // What the other groups grant is no progress while one is down.
+                    // Locks that healthy groups grant extend a large transaction's deadline. So the
+                    // deadline alone would not end it while one group is down.
                     let failing = first_failure.get_or_insert_with(now).elapsed();
                     failures += 1;
                     let is_down = failures >= FAILURES && failing >= self.patience.step();
@@ -188,7 +213,7 @@ impl<'a> Coordinator<'a> {
                         return Err(Failure::Unavailable(reason));
                     }
                 }
-                // The values in one shard are more than one entry may replace.
+                // The values in one shard are more than one entry may replace. Retry in slices.
                 Some(limit) if limit.stop() == Some(RetryReason::Limit) && !self.is_bulky => {
                     (self.way, self.is_bulky) = (LockingMode::Sliced, true);
                 }
@@ -197,7 +222,8 @@ impl<'a> Coordinator<'a> {
         }
     }
 
-    /// `None`: another attempt must follow.
+    /// Takes the actions that [`LockingState`] asks for, until all keys are locked and loaded.
+    /// `None` means that the caller must release the locks, and make another attempt.
     async fn attempt(&mut self) -> Result<Option<LoadedKeys>, Failure> {
         loop {
             let cluster = self.cluster.until(self.patience.deadline());
@@ -205,9 +231,9 @@ impl<'a> Coordinator<'a> {
                 return Err(out_of_time());
             }
             match self.locking.next() {
-                Next::Begin(home) => {
+                Next::Begin(primary) => {
                     if !self
-                        .lock_shards(&[home], LockOwner::Begin(self.places.name()))
+                        .lock_shards(&[primary], LockOwner::Begin(self.places.name()))
                         .await?
                     {
                         return Ok(None);
@@ -221,8 +247,8 @@ impl<'a> Coordinator<'a> {
                 Next::Wait(shards) => self.wait(shards).await?,
                 Next::Abort => return Ok(None),
                 Next::Compute(id) => {
-                    // It has only the first locks of each shard, and takes the slices of all groups
-                    // side by side.
+                    // Unless it locks in order, a sliced transaction so far has only the first key
+                    // of each large claim. It now locks the slices of all groups in parallel.
                     if self.way == LockingMode::Sliced
                         && !self.locking.is_in_order()
                         && !Box::pin(self.lock_more(FurtherKeys::All)).await?
@@ -237,68 +263,72 @@ impl<'a> Coordinator<'a> {
         }
     }
 
-    /// Looks at the shards that were locked in slices, and fetches the values. `None`: another
-    /// attempt must follow.
+    /// Reads the shards whose key states are missing, such as those locked in slices, and fetches
+    /// the values. `None` means that another attempt must follow.
     async fn load(&mut self, id: TxnId) -> Result<Option<LoadedKeys>, Failure> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (shard, claim) in &self.claims {
-            if (self.looks.get(shard)).is_none_or(|look| look.found.is_empty()) {
+            if (self.looks.get(shard)).is_none_or(|shard_read| shard_read.found.is_empty()) {
                 groups
                     .entry(self.cluster.group_of(*shard))
                     .or_default()
                     .push((*shard, claim));
             }
         }
-        let each = Vec::from_iter(groups.into_values().map(|own| self.look_in_turn(id, own)));
-        for looks in join_all(each).await {
-            let Some(looks) = looks? else {
+        let each = Vec::from_iter(groups.into_values().map(|group_claims| self.look_in_turn(id, group_claims)));
+        for shard_reads in join_all(each).await {
+            let Some(shard_reads) = shard_reads? else {
                 return Ok(None);
             };
-            self.looks.extend(looks);
+            self.looks.extend(shard_reads);
         }
         if self.moments.begins_anew(&self.looks) {
             return Ok(None);
         }
         world::mark!("txn: all its keys are locked");
-        let fetching = match self.is_eager {
+        let prefetch = match self.is_eager {
             true => Prefetch::Values,
             false => Prefetch::Blocks,
         };
-        // A second copy of many keys costs more than another look at them, which few need.
-        let hand_over = |(shard, look): (&ShardId, &mut ShardRead)| {
-            let found = match self.light.is_listed(*shard) {
-                true => std::mem::take(&mut look.found),
-                false => look.found.clone(),
+        // The states of many keys are moved and not cloned. They are needed again only if the
+        // transaction widens, and a second copy costs more than reading them again then.
+        let hand_over = |(shard, shard_read): (&ShardId, &mut ShardRead)| {
+            let key_states = match self.light.is_listed(*shard) {
+                true => std::mem::take(&mut shard_read.found),
+                false => shard_read.found.clone(),
             };
-            (*shard, ShardRead { found, ..*look })
+            (*shard, ShardRead { found: key_states, ..*shard_read })
         };
-        let (claims, looks) = (&self.claims, self.looks.iter_mut().map(hand_over).collect());
+        let (claims, shard_reads) = (&self.claims, self.looks.iter_mut().map(hand_over).collect());
         let loaded = self
             .cluster
-            .load(Some(id), claims, looks, fetching, &self.patience);
+            .load(Some(id), claims, shard_reads, prefetch, &self.patience);
         self.alive(loaded).await
     }
 
-    /// Looks at shards one after the other. `None`: it has lost its locks.
+    /// Reads locked shards one after the other. `None` means that the locks were lost.
     async fn look_in_turn(
         &self,
         id: TxnId,
         claims: Vec<(ShardId, &Claim)>,
     ) -> Result<Option<ShardReads>, Failure> {
-        let (mut looks, room) = (ShardReads::new(), Threshold::ShortValues.get() as u64);
+        let (mut shard_reads, value_bytes) = (ShardReads::new(), Threshold::ShortValues.get() as u64);
         for (shard, claim) in claims {
             let cluster = self.cluster.until(self.patience.deadline());
-            let Some(look) = cluster.look(shard, Some(id), claim, room).await? else {
+            let Some(shard_read) = cluster.look(shard, Some(id), claim, value_bytes).await? else {
                 return Ok(None);
             };
-            looks.insert(shard, look);
+            shard_reads.insert(shard, shard_read);
             self.patience.progress();
         }
-        Ok(Some(looks))
+        Ok(Some(shard_reads))
     }
 
-    /// Locks further keys, if they are free. A further shard is claimed like `others`. `None`:
-    /// nothing is locked, and the next attempt asks for all keys from the start.
+    /// Locks further keys if they are free, and returns all keys in a new workspace. `others` is
+    /// the template for the claim of a shard that has none yet.
+    ///
+    /// With `None`, all locks are released. The keys stay in the claims, so the next attempt asks
+    /// for them from the start.
     pub(super) fn widen<'b>(
         &'b mut self,
         mut keys: Vec<(ShardId, Bytes)>,
@@ -307,10 +337,10 @@ impl<'a> Coordinator<'a> {
         Box::pin(async move {
             let mut more = Claims::new();
             keys.sort_by_key(|(shard, _)| *shard);
-            for own in keys.chunk_by(|a, b| a.0 == b.0) {
-                let shard = own[0].0;
+            for shard_keys in keys.chunk_by(|a, b| a.0 == b.0) {
+                let shard = shard_keys[0].0;
                 let claim = self.claims.entry(shard).or_insert_with(|| others.clone());
-                let keys = ClaimedKeys::from_iter(own.iter().map(|(_, key)| (key.clone(), true)));
+                let keys = ClaimedKeys::from_iter(shard_keys.iter().map(|(_, key)| (key.clone(), true)));
                 claim.keys.extend(keys.clone());
                 more.insert(shard, Claim { keys, ..*claim });
                 self.locking.include(shard);
@@ -330,11 +360,14 @@ impl<'a> Coordinator<'a> {
         })
     }
 
-    /// Returns whether all are locked. It does not wait, so they need no order.
+    /// Locks the keys that [`Coordinator::widen`] has added, and returns whether all are locked. It
+    /// never waits for them, so it cannot deadlock, and they need no order.
     async fn lock_further(&mut self, id: TxnId, mut more: Claims) -> Result<bool, Failure> {
         if !self.reserve(false).await {
             return Ok(false);
         }
+        // A shard that is not listed, and that one step can lock whole, is locked anew with its old
+        // and new keys. The other shards stay in `more`, and get their new keys in slices.
         let mut wanted = Vec::from_iter(more.keys().copied());
         wanted.retain(|shard| self.takes_one_step(*shard) && !self.light.is_listed(*shard));
         more.retain(|shard, _| wanted.binary_search(shard).is_err());
@@ -351,7 +384,7 @@ impl<'a> Coordinator<'a> {
         Ok(more.is_empty() || Box::pin(self.lock_more(FurtherKeys::Unnamed(&more))).await?)
     }
 
-    /// Awaits something, and keeps the record alive meanwhile.
+    /// Awaits `work`, and meanwhile sends heartbeats that keep the transaction's record open.
     pub(super) async fn alive<T>(&self, work: impl Future<Output = T>) -> T {
         let Some(id) = self.locking.id().filter(|_| self.pulse.get().is_none()) else {
             return work.await;
@@ -360,6 +393,8 @@ impl<'a> Coordinator<'a> {
             loop {
                 let due = *lock(&self.renewed) + RENEW;
                 sleep(due.saturating_duration_since(now())).await;
+                // A large transaction may compute for long without polling this future, so a task
+                // takes over the heartbeats.
                 if self.patience.is_long() {
                     self.keep_alive();
                     return std::future::pending().await;
@@ -374,13 +409,14 @@ impl<'a> Coordinator<'a> {
     }
 }
 
-/// Sends a sign of life to the shard with the record. It may be lost, since the next one follows.
+/// Sends a heartbeat to the primary shard. Errors are ignored, since the next heartbeat follows.
 async fn tell(cluster: Cluster, id: TxnId, notice: Notice) {
     let cluster = cluster.with_timeout(SILENCE);
     let _ = cluster.call(id.primary, Call::Tell(id, notice)).await;
 }
 
-/// Without a commit no step has an effect, whatever has become of it.
+/// Turns an unknown outcome of a preparing step into a plain failure. Without a commit no step
+/// changes any key, whatever has become of it.
 fn before_the_commit(error: Failure) -> Failure {
     match error {
         Failure::Unknown(reason, _) => {
@@ -394,9 +430,9 @@ fn out_of_time() -> Failure {
     Failure::Unavailable("other transactions took all the time".into())
 }
 
-/// The error of a step that did nothing.
-fn refusal(answer: StepReply) -> Failure {
-    match answer {
+/// Converts the reply to a step that had no effect into an error.
+fn refusal(reply: StepReply) -> Failure {
+    match reply {
         StepReply::Full(reason) => Failure::Full(reason),
         StepReply::Invalid(reason) => Failure::of_invalid(reason),
         StepReply::Nothing => {

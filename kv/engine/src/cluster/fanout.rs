@@ -1,4 +1,8 @@
-//! Sends an [`FeedRequest`] to the groups of its shards, with one request for each.
+//! Scatter-gather for [feeds](kv_wire::feed): sends a [`FeedRequest`] to the groups of its shards,
+//! with one request for each group.
+//!
+//! [`Fanout`] makes single attempts, and leaves retries to its owner, such as a
+//! [`Reader`](super::Reader). [`Cluster::ask_feeds`] retries until every shard has answered.
 
 use super::Cluster;
 use crate::answer::{Answer, RouteError};
@@ -16,31 +20,35 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 use world::clock::timeout;
 
-/// Attempts that are under way. Each is a task, so an owner that pauses holds up no connection.
+/// A set of feed requests that are under way. Each attempt is a task, so an owner that stops
+/// polling holds up no connection.
 pub struct Fanout {
     pub(super) router: Arc<Router>,
     attempts: FuturesUnordered<JoinHandle<Attempt>>,
+    /// The number of attempts so far, which is also the id of the latest.
     sent: u64,
-    /// Held until the last attempt has ended.
+    /// A permit that each attempt holds until it ends, even if the fanout is dropped before.
     pub(super) permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
-/// An attempt that has ended. After a failure it has paused, so the next one may follow at once.
+/// The result of one attempt at one group. A failed attempt has already waited out its backoff, so
+/// the next one may follow at once.
 pub struct Attempt {
     pub(super) id: u64,
+    /// The server that was asked, or `None` if no server was known for the shards.
     pub(super) route: Option<Destination>,
-    /// The shards that have answered.
+    /// The shards that have answered, with their replies.
     pub told: Vec<(ShardId, FeedReply)>,
-    /// The others.
+    /// The shards that have not answered.
     pub rest: BTreeSet<ShardId>,
-    /// Failures in a row.
+    /// How many attempts in a row have had no reply from any shard. Pass it on to the retry.
     pub failures: u32,
-    /// Why no shard has answered.
+    /// Why the attempt has failed as a whole, if it has.
     pub error: Option<Failure>,
 }
 
 impl Fanout {
-    /// Nothing is under way yet.
+    /// Creates a fanout with no attempt under way.
     pub fn new(cluster: &Cluster) -> Fanout {
         Fanout {
             router: cluster.inner.router.clone(),
@@ -50,7 +58,8 @@ impl Fanout {
         }
     }
 
-    /// Begins an attempt at each group that seems to serve some of the shards.
+    /// Begins an attempt at each group that seems to serve some of the request's shards. `failures`
+    /// counts the failed attempts in a row before this one, for the backoff.
     pub fn send(&mut self, request: FeedRequest, failures: u32) {
         let mut groups = BTreeMap::new();
         for (shard, position) in request.shards {
@@ -82,7 +91,7 @@ impl Fanout {
         self.sent
     }
 
-    /// The next attempt that ends. Waits forever if there is none. Cancellation-safe.
+    /// Returns the next attempt that ends. Waits forever if none is under way. Cancellation-safe.
     pub async fn next(&mut self) -> Attempt {
         match self.attempts.next().await {
             Some(Ok(attempt)) => attempt,
@@ -92,6 +101,7 @@ impl Fanout {
     }
 }
 
+/// Sends a request to one server. After a routing error it updates the router, and backs off.
 async fn attempt(
     router: Arc<Router>,
     id: u64,
@@ -99,7 +109,8 @@ async fn attempt(
     mut request: FeedRequest,
     failures: u32,
 ) -> Attempt {
-    // A refusal is about the first shard, and a long answer prefers it, so they take turns.
+    // A refusal is about the first shard, and a long answer favours that shard. So a random one
+    // goes first.
     let first = world::random::random_u64() % request.shards.len() as u64;
     request.shards.rotate_left(first as usize);
     let first = request.shards[0].0;
@@ -113,8 +124,8 @@ async fn attempt(
         Err(error) => Answer::RouteError(error.clone()),
     };
     let route = route.ok();
-    let (mut told, error) = match answer {
-        Answer::Feed(told) => (told, None),
+    let (mut replies, error) = match answer {
+        Answer::Feed(replies) => (replies, None),
         Answer::Invalid(failure) => (Vec::new(), Some(failure)),
         other => {
             let error = match other {
@@ -131,12 +142,12 @@ async fn attempt(
             )
         }
     };
-    told.retain(|(shard, _)| rest.remove(shard));
-    let failures = if told.is_empty() { failures + 1 } else { 0 };
+    replies.retain(|(shard, _)| rest.remove(shard));
+    let failures = if replies.is_empty() { failures + 1 } else { 0 };
     Attempt {
         id,
         route,
-        told,
+        told: replies,
         rest,
         failures,
         error,
@@ -144,27 +155,28 @@ async fn attempt(
 }
 
 impl Cluster {
-    /// Repeats a request without positions until each shard has answered.
+    /// Retries a request without positions until each shard has answered. The replies are in the
+    /// order of their arrival.
     pub async fn ask_feeds(&self, request: FeedRequest) -> Result<Vec<FeedReply>, Failure> {
-        let (mut fanout, mut all, mut last) = (Fanout::new(self), Vec::new(), None);
+        let (mut fanout, mut replies, mut last_error) = (Fanout::new(self), Vec::new(), None);
         let (call, shards) = (request.call.clone(), request.shards.len());
         fanout.send(request, 0);
         let collect = async {
-            while all.len() < shards {
+            while replies.len() < shards {
                 let attempt = fanout.next().await;
                 match attempt.error {
-                    Some(never) if never.is_final() => return Err(never),
-                    None => all.extend(attempt.told.into_iter().map(|(_, told)| told)),
-                    error => last = error,
+                    Some(failure) if failure.is_final() => return Err(failure),
+                    None => replies.extend(attempt.told.into_iter().map(|(_, reply)| reply)),
+                    error => last_error = error,
                 }
                 fanout.send(
                     FeedRequest::new(call.clone(), attempt.rest),
                     attempt.failures,
                 );
             }
-            Ok(all)
+            Ok(replies)
         };
         let collected = timeout(self.timeout, collect).await;
-        collected.map_err(|_| last.unwrap_or(Failure::Unavailable("a group is silent".into())))?
+        collected.map_err(|_| last_error.unwrap_or(Failure::Unavailable("a group is silent".into())))?
     }
 }

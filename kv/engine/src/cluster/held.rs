@@ -1,11 +1,14 @@
-//! Ties locks to the life of their coordinator. The leaders' timeouts are only for dead ones.
+//! Ties locks to the life of their coordinator, so that a cancelled command does not leave its keys
+//! locked. The leaders' timeouts are only for coordinators that are dead or out of reach.
 //!
-//! When a coordinator ends an attempt, or is dropped:
+//! A coordinator sends every step that locks through [`HeldLocks`]. When it ends an attempt, or is
+//! dropped:
 //!
-//! - The locks that it has heard of are released.
-//! - If a request for locks is unanswered, the session settles its number, and a grant is released.
-//! - If its commit is unanswered, the record is aborted if it is open. If the record is gone then,
-//!   the locks are released.
+//! - The locks whose grants it has received are released.
+//! - If a request for locks is unanswered, the session finds out its outcome, and a late grant is
+//!   released.
+//! - If its commit is unanswered, the record is aborted if it is still open. The locks are released
+//!   only if the record is gone then.
 
 use super::Cluster;
 use super::cleanup::Cleanup;
@@ -21,21 +24,21 @@ use std::sync::{Arc, Mutex};
 use world::clock::{Duration, timeout};
 use world::sync::{lock, spawn};
 
-/// How long a caller waits for the release of its locks. That goes on without it.
+/// How long a caller waits for the release of its locks, which then goes on in the background.
 const RELEASE: Duration = Duration::from_millis(100);
-/// How long a group is asked to release locks. To one that is out of reach for longer, this process
-/// is as good as dead.
+/// How long a release is retried. A group that is out of reach for longer treats this process as
+/// dead anyway.
 const CLEANUP: Duration = Duration::from_secs(60);
 
 /// The locks of one attempt.
 struct Attempt {
     id: TxnId,
     shards: BTreeSet<ShardId>,
-    /// A commit with changes may be on its way.
+    /// A commit with changes may have been sent.
     may_commit: bool,
 }
 
-/// The locks that a coordinator has. They are released when this is dropped.
+/// The locks that a coordinator holds. They are released when this is dropped.
 pub(super) struct HeldLocks {
     cleanup: Cleanup,
     secret: u64,
@@ -51,7 +54,7 @@ impl HeldLocks {
         }
     }
 
-    /// Sends a step in the time of `cluster`, and keeps the locks that it is granted.
+    /// Sends a step within the timeout of `cluster`, and records the locks that it is granted.
     pub(super) async fn step(
         &self,
         cluster: &Cluster,
@@ -68,14 +71,16 @@ impl HeldLocks {
         Ok(answer)
     }
 
-    /// From now until [`HeldLocks::release`], the attempt may turn out to have committed.
+    /// Records that the commit is about to be sent. From now until [`HeldLocks::release`], the
+    /// attempt may turn out to have committed.
     pub(super) fn may_commit(&self) {
         if let Some(attempt) = &mut *lock(&self.attempt) {
             attempt.may_commit = true;
         }
     }
 
-    /// The attempt has committed, so the leader of its primary shard frees the keys.
+    /// Forgets the locks of an attempt that has committed. The leader of its primary shard frees
+    /// them.
     pub(super) fn committed(&self) {
         lock(&self.attempt).take();
     }
@@ -106,7 +111,7 @@ impl Drop for HeldLocks {
 }
 
 impl Attempt {
-    /// The locks that a step in the session of `shard` has got.
+    /// Returns the locks that a step in the session of `shard` was granted, if any.
     fn granted(shard: ShardId, step: &Step, answer: &StepReply) -> Option<Attempt> {
         let (id, shards) = match (step, answer) {
             (Step::LockAll(_, claims), StepReply::GrantedAll(id, _)) => {
@@ -127,12 +132,14 @@ impl Attempt {
     /// Ends an attempt whose coordinator is gone.
     async fn end(self, cluster: Cluster) {
         world::mark!("txn: its coordinator is dropped with locks");
-        // A release beside a commit would leave half of the transaction.
+        // A release that races with a commit could drop the changes of some shards.
         if !self.may_commit || is_over_after_abort(&cluster, self.id).await {
             self.release(cluster).await;
         }
     }
 
+    /// Aborts the record and releases the keys of all shards, with the notices of each group sent
+    /// together.
     async fn release(self, cluster: Cluster) {
         let (id, cluster) = (self.id, cluster.with_timeout(CLEANUP));
         let mut groups = BTreeMap::<_, Vec<AddressedNotice>>::new();
@@ -142,13 +149,14 @@ impl Attempt {
             // The primary shard needs this too, for keys that it has locked after an earlier abort.
             notices.push((shard, id, Notice::Release));
         }
-        let each = groups.values().flat_map(|all| all.chunks(MAX_BATCH));
-        join_all(Vec::from_iter(each.map(|all| cluster.tell_all(all.into())))).await;
+        let each = groups.values().flat_map(|notices| notices.chunks(MAX_BATCH));
+        join_all(Vec::from_iter(each.map(|notices| cluster.tell_all(notices.into())))).await;
     }
 }
 
-/// Whether a transaction has no record once it cannot commit any more. One that has committed keeps
-/// its record until all its shards have their changes.
+/// Aborts a transaction unless it has committed, and returns whether its record is gone then. If
+/// so, a release is safe: a committed transaction keeps its record until all its shards have their
+/// changes.
 async fn is_over_after_abort(cluster: &Cluster, id: TxnId) -> bool {
     let cluster = cluster.with_timeout(CLEANUP);
     cluster
@@ -159,8 +167,8 @@ async fn is_over_after_abort(cluster: &Cluster, id: TxnId) -> bool {
 }
 
 impl Cluster {
-    /// What releases the locks of a step, if they are granted after its caller has given up.
-    /// `None`: it asks for none.
+    /// Returns a callback that releases the locks of a step, in case they are granted after its
+    /// caller has given up. `None` if the step asks for no locks.
     pub(super) fn release_if_late(
         &self,
         shard: ShardId,

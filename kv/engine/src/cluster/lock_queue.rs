@@ -1,4 +1,9 @@
-//! Requests for a place in the [line](kv_wire::line) of a group's leader.
+//! Waiting for keys that other transactions have locked, in the [lock queue](kv_wire::lock_queue)
+//! of a group's leader.
+//!
+//! [`WaitPolicy`] tells a coordinator whether to wait at all. A transaction batch waits through a
+//! [`BatchWaiter`], which brings the batch's rules to the coordinator, and takes back what it has
+//! learned. The methods of [`Cluster`] here are for callers that wait but take no locks themselves.
 
 use super::Cluster;
 use super::places::{PlaceRequest, QueuePlaces};
@@ -18,50 +23,56 @@ use world::Boxed;
 use world::clock::Duration;
 use world::random::random_u64;
 
-/// What a transaction does when others have its keys.
+/// What a transaction does when others have locked its keys.
 #[derive(Clone, Default)]
 pub enum WaitPolicy {
-    /// It waits as long as it has time.
+    /// The transaction waits until its deadline.
     #[default]
     Always,
-    /// It ends with [`Stop::Locked`](crate::route::Stop::Locked).
+    /// The transaction fails with [`RetryReason::Locked`](crate::route::RetryReason::Locked).
     Never,
-    /// It is a batch of jobs, and waits for its turn before it asks for any lock. If some of them
-    /// need not wait as long as others, it ends with
-    /// [`Stop::Blocked`](crate::route::Stop::Blocked).
+    /// The transaction is a batch of jobs, and waits for its turn before it asks for any lock. If
+    /// some jobs would have to wait much longer than others, it fails with
+    /// [`RetryReason::Blocked`](crate::route::RetryReason::Blocked), so that the batch can be
+    /// split.
     AsRound(Arc<BatchWaiter>),
 }
 
-/// Keys at which a batch cannot get its turn, under a shard of each of their groups.
+/// The keys at which a batch cannot get its turn. Those of each group are listed under one of that
+/// group's shards.
 pub(crate) type BlockedKeys = BTreeMap<ShardId, Vec<Bytes>>;
 
-/// Whether a batch that has stalled so long is to go on without the jobs that need blocked keys.
+/// Decides whether a batch that has stalled for so long should go on without the jobs that need the
+/// blocked keys.
 pub(crate) type SplitRule = dyn Fn(&BlockedKeys, Duration) -> bool + Send + Sync;
 
-/// A round in the lines.
+/// How a transaction batch waits in the lock queues, and what it learns there.
 pub struct BatchWaiter {
     pub(crate) places: Arc<QueuePlaces>,
-    /// The shard that must have its record. If it needs a lower one, it ends with
-    /// [`Stop::Split`](crate::route::Stop::Split).
+    /// The shard that must have the transaction's record, because the batch's receipts are stored
+    /// there. If the batch needs a lower shard, it fails with
+    /// [`RetryReason::Split`](crate::route::RetryReason::Split). `None` if it has no receipts.
     pub(crate) home: Option<ShardId>,
     /// How long the batch waits before it asks which of its keys are blocked.
     pub(crate) first_wait: Duration,
     /// How long the batch must have stalled before it asks `should_split`.
     pub(crate) brief_wait: Duration,
     pub(crate) should_split: Box<SplitRule>,
+    /// Filled in by the coordinator, for the batch to read afterwards.
     pub(crate) heard: Mutex<WaitOutcome>,
 }
 
-/// What a round has learned while it waited.
+/// What a transaction batch has learned while it waited.
 #[derive(Debug, Default)]
 pub(crate) struct WaitOutcome {
-    /// See [`Standing::met`](kv_wire::line::Standing::met).
+    /// The lowest primary shard of the transactions that the batch has waited for.
     pub(crate) met: Option<ShardId>,
-    /// The time that it has spent in lock queues.
+    /// The time that the batch has spent in lock queues.
     pub(crate) waited: Duration,
     pub(crate) stall: Option<Stall>,
+    /// The keys because of which the batch has stopped waiting.
     pub(crate) blocked: BlockedKeys,
-    /// The whole group of the blocked keys is silent.
+    /// The group of the blocked keys does not answer at all.
     pub(crate) is_silent: bool,
 }
 
@@ -75,7 +86,8 @@ pub(crate) struct Stall {
 }
 
 impl WaitOutcome {
-    /// Takes in how many keys a poll has found blocked.
+    /// Records how many keys a poll has found blocked. If they are fewer than when the stall began,
+    /// a new stall begins.
     pub(super) fn note_blocked(&mut self, blocked_keys: usize) {
         let goes_on = self.stall.filter(|it| blocked_keys >= it.blocked_keys);
         self.stall = goes_on.or(Some(Stall {
@@ -84,7 +96,7 @@ impl WaitOutcome {
         }));
     }
 
-    /// `None`: no poll has found a key blocked yet.
+    /// How long the present stall has lasted, or `None` if no poll has found a key blocked yet.
     pub(super) fn stalled(&self) -> Option<Duration> {
         self.stall.map(|stall| self.waited - stall.since)
     }
@@ -95,8 +107,9 @@ pub(super) fn still_locked(shard: ShardId) -> Failure {
 }
 
 impl Cluster {
-    /// Sends a write of one group, while nobody may lock its keys. So it takes no locks itself,
-    /// which would make the writes behind it take them too.
+    /// Waits for its turn at keys of one group, and then sends a write while no transaction may
+    /// lock them. The write takes no locks itself, which would force the writes after it to take
+    /// locks too.
     pub(crate) async fn write_in_turn(
         &self,
         shard: ShardId,
@@ -104,9 +117,9 @@ impl Cluster {
         ops: Vec<Op>,
     ) -> Result<Vec<Outcome>, Failure> {
         let places = QueuePlaces::new(self, self.priority(), random_u64());
-        let patience = TxnDeadline::new(self.timeout);
+        let txn_deadline = TxnDeadline::new(self.timeout);
         let _span = world::span!(&Activity::Coordinator(places.ticket(), keys.clone()));
-        let left = || self.until(patience.deadline());
+        let left = || self.until(txn_deadline.deadline());
         loop {
             let request = PlaceRequest {
                 is_patient: true,
@@ -115,6 +128,8 @@ impl Cluster {
             match places.poll(&left(), shard, request).await {
                 Ok(status) if status.standing.is_turn => break,
                 Ok(status) if !status.standing.is_overtaken => {}
+                // Waiters that may hold locks keep going first, so wait only for the keys to be
+                // free.
                 Ok(_) => break left().await_keys(shard, keys).await?,
                 Err(_) => return Err(still_locked(shard)),
             }
@@ -122,17 +137,18 @@ impl Cluster {
         left().write_alone(shard, ops).await
     }
 
-    /// Waits until channels have got the messages of a commit. The caller's next message would
-    /// overtake them, and a subscriber that leaves next would miss them.
+    /// Waits until the messages that a commit has published have reached their channels. Otherwise
+    /// the caller's next message could overtake them, and a subscriber that leaves next could miss
+    /// them. A channel whose wait fails is added to the caller's in-doubt writes.
     pub(crate) async fn until_sent(&self, channels: Vec<(ShardId, Bytes)>) {
-        // If a group stays down, time must be left to tell of the commit.
+        // If a group stays down, time must be left to acknowledge the commit.
         let cluster = self.with_timeout(self.timeout * 3 / 4);
         let free =
             |(shard, channel): &(ShardId, Bytes)| cluster.await_keys(*shard, vec![channel.clone()]);
         let results = join_all(channels.iter().map(free)).await;
         for ((shard, channel), result) in channels.into_iter().zip(results) {
-            if let (Err(_), Some(doubts)) = (result, &self.doubts) {
-                doubts.add(InDoubtWrite::Messages(shard, channel));
+            if let (Err(_), Some(in_doubt)) = (result, &self.doubts) {
+                in_doubt.add(InDoubtWrite::Messages(shard, channel));
             }
         }
     }
@@ -144,17 +160,17 @@ impl Cluster {
         keys: Vec<Bytes>,
     ) -> Boxed<'_, Result<(), Failure>> {
         Box::pin(async move {
-            let patience = TxnDeadline::new(self.timeout);
+            let txn_deadline = TxnDeadline::new(self.timeout);
             let wait = Call::Wait {
                 keys,
                 ticket: random_u64(),
                 locks: false,
             };
             loop {
-                let cluster = self.until(patience.deadline());
+                let cluster = self.until(txn_deadline.deadline());
                 match cluster.call(shard, wait.clone()).await {
                     Ok(answer) => {
-                        patience.stands_in_line();
+                        txn_deadline.stands_in_line();
                         if answer == StepReply::Done {
                             return Ok(());
                         }
@@ -169,11 +185,11 @@ impl Cluster {
 
 #[test]
 fn a_stall_begins_anew_when_a_further_key_is_free() {
-    let mut heard = WaitOutcome::default();
-    assert_eq!(heard.stalled(), None);
+    let mut outcome = WaitOutcome::default();
+    assert_eq!(outcome.stalled(), None);
     for (blocked_keys, stalled_ms) in [(9, 0), (9, 10), (5, 0), (6, 10), (5, 20), (4, 0)] {
-        heard.waited += Duration::from_millis(10);
-        heard.note_blocked(blocked_keys);
-        assert_eq!(heard.stalled(), Some(Duration::from_millis(stalled_ms)));
+        outcome.waited += Duration::from_millis(10);
+        outcome.note_blocked(blocked_keys);
+        assert_eq!(outcome.stalled(), Some(Duration::from_millis(stalled_ms)));
     }
 }

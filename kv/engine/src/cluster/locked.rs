@@ -1,4 +1,7 @@
-//! A transaction whose caller computes by itself, and may wait for anything meanwhile.
+//! Explicit locks, for a caller that computes by itself and may await anything meanwhile.
+//!
+//! The Rust client uses [`Cluster::lock`] for transactions whose body is the application's code.
+//! Unlike [`Cluster::transact`], it executes nothing again and finds no further keys.
 
 use super::Cluster;
 use super::coordinator::Coordinator;
@@ -10,7 +13,7 @@ use bytes::Bytes;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::txn::{Claims, KeyState};
 
-/// Keys that are locked, with their values. They are released if this is dropped.
+/// Locked keys with their values. Dropping this releases the locks.
 pub struct LockedKeys<'a> {
     coordinator: Coordinator<'a>,
     loaded: LoadedKeys,
@@ -36,25 +39,26 @@ impl Cluster {
 }
 
 impl LockedKeys<'_> {
-    /// The keys.
+    /// Returns the locked keys with their states.
     pub fn found(&self) -> impl Iterator<Item = (&Bytes, &KeyState)> {
         self.loaded.0.found()
     }
 
-    /// Awaits something, and keeps the locks meanwhile.
+    /// Awaits `work`, and meanwhile renews the locks, which would otherwise time out.
     pub async fn during<T>(&self, work: impl Future<Output = T>) -> T {
         self.coordinator.alive(work).await
     }
 
-    /// Releases the keys.
+    /// Releases the locks without changing anything.
     pub async fn release(mut self) {
         self.coordinator.abandon().await;
     }
 
-    /// Commits operations on the keys. `None`: the locks were lost, and nothing has changed.
+    /// Executes operations on the keys, commits their changes and returns their outcomes. `None`
+    /// means that the locks were lost, and nothing has changed.
     pub async fn commit(mut self, ops: &[Op]) -> Result<Option<Vec<Outcome>>, Failure> {
-        let (mut keys, _memory) = self.loaded;
-        let outcomes = keys.run(ops);
-        Ok((self.coordinator.commit(keys, None).await?).then_some(outcomes))
+        let (mut workspace, _memory) = self.loaded;
+        let outcomes = workspace.run(ops);
+        Ok((self.coordinator.commit(workspace, None).await?).then_some(outcomes))
     }
 }

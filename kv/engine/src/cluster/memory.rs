@@ -1,4 +1,8 @@
-//! What a transaction charges to the [account](world::account) of its process.
+//! Charges the memory of a transaction to the [account](world::account) of its process.
+//!
+//! A transaction reserves memory before it fetches values or pages, when a command needs more heap,
+//! and before it keeps the result of an execution. If the account is exhausted, it waits. This
+//! backpressure keeps many large commands together from exhausting a server's memory.
 
 use super::txn_deadline::TxnDeadline;
 use crate::failure::Failure;
@@ -8,33 +12,36 @@ use world::account::{Account, Charge, Need, SMALL, Use};
 use world::clock::{Duration, Instant, now, sleep};
 use world::memory::{available, resident};
 
-/// A value that is fetched or made is in memory so many times: in the copy of its key, in the
-/// changes, and in the request that commits them.
+/// A value that is fetched or made is in memory this many times: in the workspace, in the changes,
+/// and in the request that commits them.
 const COPIES: usize = 3;
-/// A run may allocate so many bytes without a charge. Only a few threads compute at a time.
+/// An execution may allocate this many bytes without a charge. Only a few threads compute at a
+/// time.
 const FREE_HEAP: usize = 1 << 20;
-/// Time between two looks at the replies that clients have not taken.
+/// The interval at which a waiting transaction checks whether clients have read their replies.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// The memory of one attempt of a transaction.
 pub(super) struct TxnMemory {
     charge: Charge,
-    /// Bytes of the values that were fetched before the first run.
+    /// The bytes of the values that were fetched before the first execution.
     loaded: usize,
-    /// Bytes that its commands may allocate while they run.
+    /// The bytes that are charged for what commands allocate while they execute.
     heap: usize,
 }
 
+/// Counts a refusal, and returns the error of a transaction that has waited for memory in vain.
 fn late(account: &Account) -> Failure {
     account.note_refusal();
     Failure::unavailable("the server is overloaded: other commands have held the memory it needs")
 }
 
-/// A small transaction keeps half of its time, or its commit might end in `UNKNOWN`.
-fn end_of_wait(patience: &TxnDeadline) -> Instant {
-    match patience.may_go_on() {
-        true => patience.long_deadline(),
-        false => now() + patience.deadline().saturating_duration_since(now()) / 2,
+/// When a wait for memory must end. A small transaction keeps half of its remaining time, or else
+/// its commit might time out, and end in `UNKNOWN`.
+fn end_of_wait(txn_deadline: &TxnDeadline) -> Instant {
+    match txn_deadline.may_go_on() {
+        true => txn_deadline.long_deadline(),
+        false => now() + txn_deadline.deadline().saturating_duration_since(now()) / 2,
     }
 }
 
@@ -48,45 +55,47 @@ impl TxnMemory {
         }
     }
 
-    /// Whether it is the one transaction of its process that may exceed the account.
+    /// Whether this is the one transaction of the process that may exceed the account.
     pub(super) fn is_overdrawn(&self) -> bool {
         self.charge.is_overdrawn()
     }
 
-    /// Waits for the memory of the values that are fetched before the first run.
+    /// Reserves memory for the values that are fetched before the first execution, waiting if it
+    /// must.
     pub(super) async fn load(
         &mut self,
         bytes: usize,
-        patience: &TxnDeadline,
+        txn_deadline: &TxnDeadline,
     ) -> Result<(), Failure> {
         self.loaded = bytes;
-        self.fetch(0, patience).await
+        self.fetch(0, txn_deadline).await
     }
 
-    /// Waits for the memory of so many bytes of pages in all.
+    /// Reserves memory for a total of `page_bytes` of fetched pages, waiting if it must.
     pub(super) async fn fetch(
         &mut self,
-        pages: usize,
-        patience: &TxnDeadline,
+        page_bytes: usize,
+        txn_deadline: &TxnDeadline,
     ) -> Result<(), Failure> {
-        self.grow(COPIES * (self.loaded + pages) + self.heap, patience)
+        self.grow(COPIES * (self.loaded + page_bytes) + self.heap, txn_deadline)
             .await
     }
 
-    /// The bytes that a command may allocate while it runs, as for a parsed document.
+    /// The bytes that a command may allocate while it executes, as for a parsed document.
     pub(super) fn heap(&self) -> usize {
         self.heap.max(FREE_HEAP)
     }
 
-    /// Waits until that is at least `bytes`. Beyond the account, the machine must have them.
+    /// Raises [`TxnMemory::heap`] to at least `bytes`, waiting if it must. If that overdraws the
+    /// account, it fails unless the machine has that much memory free.
     pub(super) async fn allocate(
         &mut self,
         bytes: usize,
-        patience: &TxnDeadline,
+        txn_deadline: &TxnDeadline,
     ) -> Result<(), Failure> {
-        // Some room for growth spares a script a further run for each change of a document.
+        // Some headroom spares a script a further execution each time that a document grows.
         let more = bytes + bytes / 8 - self.heap;
-        self.grow(self.charge.bytes() + more, patience).await?;
+        self.grow(self.charge.bytes() + more, txn_deadline).await?;
         self.heap += more;
         let free = || Some(available()?.saturating_sub(resident()?));
         match self.is_overdrawn().then(free).flatten() {
@@ -100,49 +109,53 @@ impl TxnMemory {
         }
     }
 
-    /// Gives back all but what the result of its last run takes.
+    /// Gives back all memory but what the result of the last execution needs.
     pub(super) fn trim(&mut self, needed: ResultMemory) {
         self.charge.set(needed.bytes);
         self.heap = 0;
     }
 
-    /// The bytes for the result of a run. Its replies are held as values, and then encoded.
-    pub(super) fn needed_for(&self, run: &Workspace<'_>, pages: usize) -> ResultMemory {
+    /// Computes the memory for the result of an execution. Replies count twice, because they are
+    /// held as values and then encoded.
+    pub(super) fn needed_for(&self, workspace: &Workspace<'_>, page_bytes: usize) -> ResultMemory {
         ResultMemory {
-            bytes: COPIES * run.growth().max(self.loaded + pages) + 2 * run.replies,
-            has_long_reply: run.replies > Threshold::LongReply.get(),
+            bytes: COPIES * workspace.growth().max(self.loaded + page_bytes) + 2 * workspace.replies,
+            has_long_reply: workspace.replies > Threshold::LongReply.get(),
         }
     }
 
-    /// Whether the result of a run may be kept without a wait.
+    /// Tries to reserve the memory for a result without waiting, and returns whether the result may
+    /// be kept.
     pub(super) fn try_keep(&mut self, needed: ResultMemory) -> bool {
         self.try_grow(needed.bytes) && !self.waits_for_readers(needed)
     }
 
-    /// Waits until it may be kept.
+    /// Reserves the memory for a result, and waits until the result may be kept.
     pub(super) async fn keep(
         &mut self,
         needed: ResultMemory,
-        patience: &TxnDeadline,
+        txn_deadline: &TxnDeadline,
     ) -> Result<(), Failure> {
-        self.grow(needed.bytes, patience).await?;
-        let deadline = end_of_wait(patience);
+        self.grow(needed.bytes, txn_deadline).await?;
+        let deadline = end_of_wait(txn_deadline);
         while self.waits_for_readers(needed) {
             if now() + LOOK >= deadline {
                 return Err(late(self.charge.account()));
             }
             sleep(LOOK).await;
         }
-        patience.progress();
+        txn_deadline.progress();
         Ok(())
     }
 
-    /// A reply outlives the charge of its transaction, so unread ones would add up.
+    /// Whether a long reply has to wait until clients have read earlier replies. A reply outlives
+    /// the charge of its transaction, so unread replies would add up.
     fn waits_for_readers(&self, needed: ResultMemory) -> bool {
         needed.has_long_reply && self.charge.account().has_many_replies()
     }
 
-    /// A small transaction never waits: admission control bounds their number.
+    /// Tries to raise the charge to `bytes` without waiting. That always succeeds for small
+    /// transactions, since admission control bounds their number.
     fn try_grow(&mut self, bytes: usize) -> bool {
         if bytes <= SMALL {
             self.charge.set(bytes.max(self.charge.bytes()));
@@ -150,19 +163,20 @@ impl TxnMemory {
         self.charge.try_grow(bytes, Need::Necessary)
     }
 
-    async fn grow(&mut self, bytes: usize, patience: &TxnDeadline) -> Result<(), Failure> {
+    /// Raises the charge to `bytes`, and waits for the account if necessary.
+    async fn grow(&mut self, bytes: usize, txn_deadline: &TxnDeadline) -> Result<(), Failure> {
         if self.try_grow(bytes) {
             return Ok(());
         }
-        let has_grown = Box::pin(self.charge.grow(bytes, end_of_wait(patience))).await;
-        patience.progress();
+        let has_grown = Box::pin(self.charge.grow(bytes, end_of_wait(txn_deadline))).await;
+        txn_deadline.progress();
         has_grown
             .then_some(())
             .ok_or_else(|| late(self.charge.account()))
     }
 }
 
-/// What the result of a run takes.
+/// The memory that the result of an execution needs.
 #[derive(Clone, Copy)]
 pub(super) struct ResultMemory {
     bytes: usize,

@@ -1,4 +1,9 @@
-//! Ties places in [lock queues](kv_wire::line) to the life of their owner.
+//! A waiter's places in the [lock queues](kv_wire::lock_queue) of group leaders.
+//!
+//! A transaction or a write that finds its keys locked polls the leader until it has its turn. The
+//! first poll takes a place in that leader's queue, and later ones keep it. [`QueuePlaces`] sends
+//! these polls and remembers which groups have got one. When it is dropped it leaves their queues,
+//! so that other waiters need not wait until the places time out.
 
 use super::Cluster;
 use super::cleanup::Cleanup;
@@ -16,21 +21,21 @@ use std::sync::Mutex;
 use world::clock::Duration;
 use world::sync::lock;
 
-/// What the owner of a place asks of a leader.
+/// What a waiter asks of a group's leader in one poll.
 pub(crate) struct PlaceRequest {
-    /// All keys of the place in that group.
+    /// All the waiter's keys in that group. An empty list gives the place up.
     pub(crate) keys: Vec<Bytes>,
     /// See [`QueueRequest::is_in_order`].
     pub(crate) is_in_order: bool,
     /// See [`QueueRequest::is_patient`].
     pub(crate) is_patient: bool,
-    /// How long the leader may wait for news.
+    /// How long the leader may hold the poll while it has nothing new to report.
     pub(crate) hold: Duration,
     pub(crate) wants: WaitCondition,
 }
 
 impl PlaceRequest {
-    /// The request of a waiter that holds no locks, and waits for its turn at all these keys.
+    /// Makes the request of a waiter that holds no locks, and waits for its turn at all these keys.
     pub(crate) fn new(keys: Vec<Bytes>) -> PlaceRequest {
         PlaceRequest {
             keys,
@@ -46,38 +51,44 @@ impl PlaceRequest {
 pub(crate) struct PlaceStatus {
     pub(crate) standing: QueueStatus,
     /// The keys that are locked, or at which another waiter is ahead, if the request
-    /// [wants](WaitCondition) them. A leader of 0.5.0 names only those with lasting locks.
+    /// [asks for them](WaitCondition). A leader of release 0.5.0 names only the keys whose locks
+    /// have lasted for a second.
     pub(crate) blocked: Vec<Bytes>,
 }
 
 /// The places of one transaction, at most one in each group. Dropping this gives them up.
 pub(crate) struct QueuePlaces {
     cleanup: Cleanup,
+    /// The name in the waiter's ticket, by which leaders recognise its polls and its locks.
     name: u64,
     state: Mutex<State>,
 }
 
 struct State {
     priority: Priority,
-    /// The time of its tickets. It is fixed, since all groups must get the same.
+    /// The time in the waiter's ticket. It is stored, because the ticket clock may jump ahead, and
+    /// all groups must get the same ticket.
     time: u64,
-    /// The number of its last request.
+    /// The number of the last request. A leader ignores a request that is older than one it has
+    /// seen.
     requests: u32,
-    /// Every group to which a request was sent, whoever has its shard now.
+    /// Every group that was polled, even if the shard has moved to another group since.
     groups: BTreeMap<GroupId, Place>,
 }
 
 struct Place {
-    /// The shard that its last request has named.
+    /// The shard that the last request to this group was addressed to.
     shard: ShardId,
-    /// The shards of its keys, if the leader has answered the last request for it, and that was for
-    /// keys of the present transaction. Then no late request takes it again, and locking those keys
-    /// in its group frees it.
+    /// The shards of the place's keys, if the leader has answered the last request, and that
+    /// request was for the keys of the present transaction. Then no late request can take the place
+    /// again, and locking those keys in this group frees it. With `None`, the place has to be given
+    /// up explicitly.
     confirmed: Option<BTreeSet<ShardId>>,
 }
 
 impl QueuePlaces {
-    /// `name` is the secret with which the transaction will lock.
+    /// Creates a waiter that has no place yet. `name` is the secret with which its transaction will
+    /// lock.
     pub(crate) fn new(cluster: &Cluster, priority: Priority, name: u64) -> QueuePlaces {
         let state = State {
             priority,
@@ -101,7 +112,8 @@ impl QueuePlaces {
         Ticket { time, name }
     }
 
-    /// Lets the places stand for other commands. Each stays as it is until its next request.
+    /// Hands the places over to other commands, which have this priority. The leaders learn of that
+    /// only with the next poll.
     pub(crate) fn pass_on(&self, priority: Priority) {
         let mut state = lock(&self.state);
         if state.priority != priority {
@@ -110,21 +122,23 @@ impl QueuePlaces {
         (state.groups.values_mut()).for_each(|place| place.confirmed = None);
     }
 
-    /// Takes or keeps the place in the group of a shard, in the time of `cluster`.
+    /// Takes or keeps the place in the group of `shard`, within the timeout of `cluster`.
     pub(crate) async fn poll(
         &self,
         cluster: &Cluster,
         shard: ShardId,
         request: PlaceRequest,
     ) -> Result<PlaceStatus, Failure> {
-        let (keys, last) = (request.keys.clone(), Mutex::new(None));
-        let attempt = |group| {
+        let (keys, last_group) = (request.keys.clone(), Mutex::new(None));
+        // Retries may go to several groups, and each of them may then have a place. So each is
+        // recorded before its request leaves.
+        let on_attempt = |group| {
             let confirmed = None;
             (lock(&self.state).groups).insert(group, Place { shard, confirmed });
-            *lock(&last) = Some(group);
+            *lock(&last_group) = Some(group);
         };
-        let status = send(cluster, None, shard, self.numbered(request), attempt).await?;
-        if let (Some(group), Some(config)) = (*lock(&last), cluster.inner.router.config())
+        let status = send(cluster, None, shard, self.numbered(request), on_attempt).await?;
+        if let (Some(group), Some(config)) = (*lock(&last_group), cluster.inner.router.config())
             && let Some(place) = lock(&self.state).groups.get_mut(&group)
         {
             let shard_of = |key: &Bytes| slot::shard(key, config.shards.len() as u32);
@@ -133,8 +147,9 @@ impl QueuePlaces {
         Ok(status)
     }
 
-    /// Takes in that the transaction has locked all keys that it has waited for. That has not freed
-    /// a place with a key that was locked in another group, because its shard has moved.
+    /// Records that the transaction has locked all the keys that it waited for, which frees its
+    /// confirmed places. The other places are given up explicitly. So is a place with a key whose
+    /// shard has moved, because that key was locked in another group.
     pub(crate) fn served(&self) {
         let cluster = self.cleanup.cluster();
         lock(&self.state).groups.retain(|group, place| {
@@ -144,7 +159,7 @@ impl QueuePlaces {
         self.leave_except(&[]);
     }
 
-    /// Gives up the places, except those in the groups of these shards.
+    /// Gives up the places in the background, except those in the groups of the `kept` shards.
     pub(crate) fn leave_except(&self, kept: &[ShardId]) {
         let cluster = self.cleanup.cluster();
         let is_left = |group: &GroupId, _: &mut Place| {
@@ -159,6 +174,7 @@ impl QueuePlaces {
         }
     }
 
+    /// Adds the ticket and the next request number to a request.
     fn numbered(&self, request: PlaceRequest) -> NumberedQueue {
         let mut state = lock(&self.state);
         let (time, name) = (state.time, self.name);
@@ -187,26 +203,28 @@ impl Drop for QueuePlaces {
 impl Cluster {
     /// Waits until the leader of a shard's group answers, or the time is over.
     pub(crate) async fn probe(&self, shard: ShardId) {
+        // A request without keys takes no place, so it serves as a ping.
         let nobody = QueuePlaces::new(self, self.priority(), world::random::random_u64());
         let request = nobody.numbered(PlaceRequest::new(Vec::new()));
         let _ = send(self, None, shard, request, drop).await;
     }
 }
 
-/// Sends a request as [`Cluster::call_where`] does.
+/// Sends a poll through [`Cluster::call_where`], and advances the ticket clock past the highest
+/// ticket that the leader reports.
 async fn send(
     cluster: &Cluster,
     group: Option<GroupId>,
     shard: ShardId,
     request: NumberedQueue,
-    attempt: impl Fn(GroupId) + Send + Sync,
+    on_attempt: impl Fn(GroupId) + Send + Sync,
 ) -> Result<PlaceStatus, Failure> {
-    let call = cluster.call_where(group, shard, Call::NumberedQueue(request), attempt);
-    let (standing, blocked) = match call.await? {
-        StepReply::Waiting(standing, blocked) => (*standing, blocked),
-        StepReply::Standing(standing) => ((*standing).clone(), standing.lasting),
+    let call = cluster.call_where(group, shard, Call::NumberedQueue(request), on_attempt);
+    let (queue_status, blocked) = match call.await? {
+        StepReply::Waiting(queue_status, blocked) => (*queue_status, blocked),
+        StepReply::Standing(queue_status) => ((*queue_status).clone(), queue_status.lasting),
         other => return Err(unexpected(&other)),
     };
-    cluster.inner.tickets.hear(standing.highest);
-    Ok(PlaceStatus { standing, blocked })
+    cluster.inner.tickets.hear(queue_status.highest);
+    Ok(PlaceStatus { standing: queue_status, blocked })
 }

@@ -1,4 +1,8 @@
-//! Reads: routed to the group that serves the shard, and repeated until one is answered.
+//! Reads of a single shard, and the retry loop for requests that need no session.
+//!
+//! [`Cluster::ask`] sends a request to the group that serves its shard, and retries it through
+//! leader changes and shard moves until it is answered. That is safe only for idempotent requests:
+//! reads, and the calls about transactions that are not steps.
 
 use super::Cluster;
 use crate::answer::{Answer, RouteError};
@@ -19,7 +23,7 @@ impl Cluster {
         (shards > 0).then(|| self.group_of(slot::shard(key, shards)))?
     }
 
-    /// The string at a key.
+    /// Returns the string at a key, or `None` if the key does not exist.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
         api::check_key(key).map_err(Failure::Invalid)?;
         let request = |shard| Request::Get {
@@ -34,7 +38,7 @@ impl Cluster {
         }
     }
 
-    /// Fetches a value in blocks.
+    /// Fetches a value that is too long for one answer, block by block.
     async fn get_long(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
         let read = Read::Get(Bytes::copy_from_slice(key));
         match self.read_across(read, u64::MAX).await? {
@@ -45,7 +49,7 @@ impl Cluster {
         }
     }
 
-    /// Carries out reads of one shard, at one moment. Their replies may have `limit` bytes.
+    /// Executes reads of one shard atomically. Their replies may have `limit` bytes together.
     pub async fn read(&self, reads: Vec<Read>, limit: u64) -> Result<Vec<Reply>, Failure> {
         api::check_read(&reads).map_err(Failure::Invalid)?;
         let Some(first) = reads.iter().flat_map(Read::key_list).next().cloned() else {
@@ -56,7 +60,7 @@ impl Cluster {
             reads: reads.clone(),
             limit,
         };
-        // The server refuses keys of other shards.
+        // The first key chooses the shard. The server refuses keys of other shards.
         match self
             .ask(|shards| slot::shard(&first, shards), request)
             .await?
@@ -67,8 +71,8 @@ impl Cluster {
         }
     }
 
-    /// About `count` keys of a shard that pass a filter, and the next cursor unless they are the
-    /// last.
+    /// Returns about `count` keys of a shard that pass a filter, starting at the cursor `from`. The
+    /// second member is the next cursor, or `None` after the last keys.
     pub async fn scan(
         &self,
         shard: ShardId,
@@ -97,11 +101,11 @@ impl Cluster {
         }
     }
 
-    /// Asks the group of a shard about an index.
-    pub async fn search(&self, shard: ShardId, ask: Bytes) -> Result<Bytes, Failure> {
+    /// Sends an encoded index request to the group of a shard, and returns the encoded reply.
+    pub async fn search(&self, shard: ShardId, index_request: Bytes) -> Result<Bytes, Failure> {
         let request = |shard| Request::Txn {
             shard,
-            call: Call::Search(ask.clone()).into(),
+            call: Call::Search(index_request.clone()).into(),
         };
         match self.ask(|_| shard, request).await? {
             Answer::Stepped(StepReply::Searched(answer)) => Ok(answer),
@@ -109,8 +113,8 @@ impl Cluster {
         }
     }
 
-    /// Repeats a request until it is answered or the timeout passes. `shard` says where it goes, by
-    /// the cluster's number of shards.
+    /// Retries a request until it is answered or the timeout passes. `shard` computes the target
+    /// shard from the cluster's number of shards.
     pub(super) async fn ask(
         &self,
         shard: impl Fn(u32) -> ShardId,
@@ -120,20 +124,20 @@ impl Cluster {
         Ok(self.ask_where(None, shard, request).await?.0)
     }
 
-    /// Like [`Cluster::ask`], and returns the server that has answered. With a `group`, only that
-    /// is asked. `request` is told the group of each attempt.
+    /// Like [`Cluster::ask`], but also returns the server that has answered. If a `group` is given,
+    /// only that group is asked. `request` is called for each attempt, with the attempt's group.
     pub(super) async fn ask_where(
         &self,
         group: Option<GroupId>,
         shard: impl Fn(u32) -> ShardId,
         request: impl Fn(ShardId, GroupId) -> Request,
     ) -> Result<(Answer, Destination), Failure> {
-        let mut last = None;
-        let attempts = self.repeat(group, shard, request, &mut last);
+        let mut last_error = None;
+        let attempts = self.repeat(group, shard, request, &mut last_error);
         match world::clock::timeout(self.timeout, attempts).await {
             Ok(result) => result,
             Err(_) => {
-                Err(Failure::Unavailable(last.unwrap_or_else(
+                Err(Failure::Unavailable(last_error.unwrap_or_else(
                     || match self.inner.router.config() {
                         Some(_) => "the first attempt has no answer yet".to_owned(),
                         None => self.no_config(),
@@ -143,26 +147,27 @@ impl Cluster {
         }
     }
 
-    /// `last` receives the reason of each failed attempt: the caller reports it when the timeout
+    /// The retry loop of [`Cluster::ask_where`], which has no timeout of its own. `last_error`
+    /// receives the reason of each failed attempt, for the caller to report when the timeout
     /// passes.
     async fn repeat(
         &self,
         group: Option<GroupId>,
         shard: impl Fn(u32) -> ShardId,
         request: impl Fn(ShardId, GroupId) -> Request,
-        last: &mut Option<String>,
+        last_error: &mut Option<String>,
     ) -> Result<(Answer, Destination), Failure> {
-        let routes = &self.inner.router;
-        let config = match routes.config() {
+        let router = &self.inner.router;
+        let config = match router.config() {
             Some(config) => config,
-            None => routes.first_config().await,
+            None => router.first_config().await,
         };
         let shard = shard(config.shards.len() as u32);
         let mut failures = 0;
         loop {
-            let (at, error) = match routes.route_in(group, shard) {
+            let (at, error) = match router.route_in(group, shard) {
                 Err(error) => (None, error),
-                Ok(route) => match routes
+                Ok(route) => match router
                     .ask(&route, request(shard, route.group), failures)
                     .await
                 {
@@ -172,13 +177,13 @@ impl Cluster {
                 },
             };
             failures += 1;
-            *last = Some(router::report(at.as_ref(), &error));
-            routes.recover(shard, at.as_ref(), &error, failures).await;
+            *last_error = Some(router::report(at.as_ref(), &error));
+            router.recover(shard, at.as_ref(), &error, failures).await;
         }
     }
 }
 
-/// An answer to another question: a server of another version, or a defect.
+/// The error for an answer of the wrong kind, from a server of another version or from a defect.
 fn unexpected(answer: &Answer) -> Failure {
     let error = RouteError::Unreadable(format!("unexpected answer to a read: {answer:?}"));
     Failure::Unavailable(error.to_string())

@@ -1,4 +1,8 @@
-//! Follows a topic in several shards.
+//! Follows a topic of the [feeds](kv_wire::feed) in several shards. Watches of the Rust client,
+//! Pub/Sub and client-side caching all receive their events through a [`Reader`].
+//!
+//! Each shard first *joins*: its group confirms or renews the subscription. The shard then takes
+//! part in the *pull* at that group, which is one long poll for all the group's shards.
 //!
 //! ```text
 //!            its group confirms the subscription
@@ -22,39 +26,45 @@ use tokio::sync::OwnedSemaphorePermit;
 use world::clock::{Instant, now};
 use world::codec::decode;
 
-/// After an answer with more entries, a mark would be too old by the time it is used.
+/// The mark of an answer with more entries than this is discarded, because it would be too old by
+/// the time it is used.
 const FEW: usize = 8;
 
-/// An entry, with its shard and the ordinal behind it.
+/// An entry of a topic, as (its shard, the ordinal after the entry, the entry).
 pub type Pulled = (ShardId, u64, Entry);
 
-/// Reads each entry of a topic once, in the order of its shard. It asks only while it is polled.
+/// Reads each entry of a topic once, in the order of its shard. It sends new pulls only while it is
+/// polled, which gives backpressure.
 pub struct Reader {
     topic: Topic,
-    /// `None`: the shard has yet to confirm a new subscription.
+    /// How far each shard is read. `None` until the shard has confirmed a new subscription.
     positions: PerShard<Option<Position>>,
+    /// The shards that have yet to confirm or renew their subscriptions.
     joining: BTreeSet<ShardId>,
     joins: Fanout,
     groups: BTreeMap<GroupId, Pull>,
     pulls: Fanout,
-    /// Since when some shard does not answer, and the last reason.
+    /// Since when some shard has failed to join, and the latest reason.
     trouble: Option<(Instant, String)>,
+    /// How long shards may fail to join before the reader reports an error.
     patience: Duration,
 }
 
-/// The shards that one server is asked for.
+/// The long poll at one group.
 struct Pull {
     route: Destination,
     shards: BTreeSet<ShardId>,
+    /// When the first of these shards joined. After the topic's renewal time, all join again.
     renewed: Instant,
-    /// It stands for the positions of all these shards.
+    /// The server's token for the positions of all these shards, which keeps the next request
+    /// short.
     mark: Option<Mark>,
-    /// The attempt whose answer counts.
+    /// The id of the attempt whose answer counts, or `None` if a new one has to be sent.
     attempt: Option<u64>,
 }
 
 impl Reader {
-    /// One without shards.
+    /// Creates a reader that follows no shard yet.
     pub fn new(cluster: &Cluster, topic: Topic) -> Reader {
         Reader {
             topic,
@@ -68,7 +78,8 @@ impl Reader {
         }
     }
 
-    /// Follows those of these shards too that it does not yet: from a position, or from now on.
+    /// Starts to follow further shards, each from its position, or with `None` from now on. Shards
+    /// that are followed already are ignored.
     pub fn add(&mut self, shards: impl IntoIterator<Item = (ShardId, Option<Position>)>) {
         let is_new = |(shard, _): &(ShardId, _)| !self.positions.contains_key(shard);
         let new = PerShard::from_iter(shards.into_iter().filter(is_new));
@@ -76,17 +87,17 @@ impl Reader {
         self.join(new.into_keys().collect(), 0);
     }
 
-    /// Keeps a permit until its last request has ended.
+    /// Keeps a permit until the reader is dropped and its last pull has ended.
     pub fn hold(&mut self, permit: OwnedSemaphorePermit) {
         self.pulls.permit = Some(permit.into());
     }
 
-    /// How far a shard is read. `None`: it has no subscription yet.
+    /// How far a shard is read, or `None` if it has no subscription yet.
     pub fn position(&self, shard: ShardId) -> Option<Position> {
         *self.positions.get(&shard)?
     }
 
-    /// Why some shard has not confirmed its subscription.
+    /// Returns the reason why some shard has not confirmed its subscription.
     pub fn unavailable(&self) -> Failure {
         let reason = self.trouble.as_ref().map(|(_, reason)| &reason[..]);
         Failure::Unavailable(reason.unwrap_or("a group is silent").to_owned())
@@ -104,7 +115,7 @@ impl Reader {
     /// Waits for one answer, and returns its entries, which may be none. Cancellation-safe.
     ///
     /// # Errors
-    /// After any but [`Failure::Unavailable`] it must not be used again.
+    /// After any error but [`Failure::Unavailable`], the reader must not be used again.
     pub async fn step(&mut self) -> Result<Vec<Pulled>, Failure> {
         for (group, mut pull) in std::mem::take(&mut self.groups) {
             if pull.attempt.is_none() && pull.renewed.elapsed() >= self.topic.renewal() {
@@ -133,6 +144,7 @@ impl Reader {
         FeedRequest { call, shards }
     }
 
+    /// Builds a group's next pull. With a mark, it is enough to name one of the shards.
     fn next_pull(&self, pull: &Pull) -> FeedRequest {
         let (topic, shards) = (self.topic.clone(), pull.shards.iter());
         match pull.mark {
@@ -142,19 +154,22 @@ impl Reader {
         }
     }
 
+    /// Asks these shards to confirm their subscriptions. `failures` counts the failed tries in a
+    /// row.
     fn join(&mut self, shards: BTreeSet<ShardId>, failures: u32) {
         let request = self.request(Call::Join(self.topic.clone()), shards.iter());
         self.joins.send(request, failures);
         self.joining.extend(shards);
     }
 
+    /// Handles the end of a join: confirmed shards enter their group's pull, and the rest retry.
     fn joined(&mut self, attempt: Attempt) -> Result<(), Failure> {
-        if let Some(never) = attempt.error.clone().filter(Failure::is_final) {
-            return Err(never);
+        if let Some(failure) = attempt.error.clone().filter(Failure::is_final) {
+            return Err(failure);
         }
         self.join(attempt.rest, attempt.failures);
-        for (shard, told) in attempt.told {
-            let (FeedReply::At(position), Some(route)) = (told, &attempt.route) else {
+        for (shard, reply) in attempt.told {
+            let (FeedReply::At(position), Some(route)) = (reply, &attempt.route) else {
                 return Err(Failure::Compacted);
             };
             self.positions.insert(shard, Some(position));
@@ -167,6 +182,7 @@ impl Reader {
                 attempt: None,
             });
             pull.shards.insert(shard);
+            // The pull under way and its mark do not cover this shard, so a new pull replaces it.
             (pull.route, pull.attempt, pull.mark) = (route.clone(), None, None);
         }
         self.trouble.take_if(|_| self.joining.is_empty());
@@ -180,23 +196,28 @@ impl Reader {
         Ok(())
     }
 
+    /// Handles the end of a pull: returns its entries, advances the positions, and lets the shards
+    /// that were not answered join again.
     fn pulled(&mut self, mut attempt: Attempt) -> Result<Vec<Pulled>, Failure> {
         let mut pulls = self.groups.values_mut();
-        // Otherwise a later pull has asked for the same entries.
+        // If the attempt was replaced, a later pull asks for the same entries.
         let Some(pull) = pulls.find(|pull| pull.attempt == Some(attempt.id)) else {
             return Ok(Vec::new());
         };
         (pull.attempt, pull.mark) = (None, None);
         match (&mut attempt.told[..], &attempt.error) {
-            ([(_, FeedReply::Followed(mark, found))], _) => {
-                let count: usize = found.iter().map(|(_, entries)| entries.len()).sum();
+            // One reply stands for all shards of the pull. Convert it into a reply for each shard.
+            ([(_, FeedReply::Followed(mark, by_shard))], _) => {
+                let count: usize = by_shard.iter().map(|(_, entries)| entries.len()).sum();
                 pull.mark = mark.filter(|_| count <= FEW);
-                // The others are on their way into this pull, or another one.
-                found.retain(|(shard, _)| pull.shards.contains(shard));
-                let told = |(shard, entries)| (shard, FeedReply::Entries(entries));
-                attempt.told = std::mem::take(found).into_iter().map(told).collect();
+                // Any other shard is joining, and gets its entries from a later pull.
+                by_shard.retain(|(shard, _)| pull.shards.contains(shard));
+                let to_reply = |(shard, entries)| (shard, FeedReply::Entries(entries));
+                attempt.told = std::mem::take(by_shard).into_iter().map(to_reply).collect();
                 attempt.rest.clear();
             }
+            // The pull has failed. With a mark it has named only one shard, but all must join
+            // again.
             ([], _) => attempt.rest.clone_from(&pull.shards),
             _ => {}
         }
@@ -206,19 +227,19 @@ impl Reader {
             .for_each(|gone| _ = pull.shards.remove(gone));
         self.groups.retain(|_, pull| !pull.shards.is_empty());
         self.join(attempt.rest, attempt.failures);
-        let mut all = Vec::new();
-        for (shard, told) in attempt.told {
+        let mut pulled_entries = Vec::new();
+        for (shard, reply) in attempt.told {
             let (FeedReply::Entries(entries), Some(Some(at))) =
-                (told, self.positions.get_mut(&shard))
+                (reply, self.positions.get_mut(&shard))
             else {
                 return Err(Failure::Compacted);
             };
             for (entry, ordinal) in entries {
                 let newer = || Failure::Invalid("an event of a newer version".into());
-                all.push((shard, ordinal, decode(&entry).ok_or_else(newer)?));
+                pulled_entries.push((shard, ordinal, decode(&entry).ok_or_else(newer)?));
                 at.ordinal = ordinal;
             }
         }
-        Ok(all)
+        Ok(pulled_entries)
     }
 }

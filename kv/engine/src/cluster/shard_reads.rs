@@ -1,4 +1,9 @@
-//! Fetches the keys of a transaction from their shards.
+//! Reads the keys of a transaction from their shards, and loads them into a [`Workspace`].
+//!
+//! That has two stages. A *shard read* returns the state of each claimed key, such as its version,
+//! length and TTL, and as many values as fit into the answer. [`Cluster::load`] then fetches the
+//! values that are still needed. A coordinator does both under its locks. Optimistic reads do both
+//! without locks, and compare the versions afterwards.
 
 use super::Cluster;
 use super::memory::TxnMemory;
@@ -21,18 +26,19 @@ use std::collections::BTreeMap;
 use world::Boxed;
 use world::clock::now;
 
-/// Bytes of values that come with the look at each of many keys, and save a second one.
+/// The bytes of values that a read of many keys may return for each key. That saves a second
+/// request for short values.
 const ROOM_PER_KEY: u64 = 128;
 
-/// The keys of a transaction with their values, and the memory for those.
+/// A workspace with the keys of a transaction, and the memory that is charged for their values.
 pub(super) type LoadedKeys = (Workspace<'static>, TxnMemory);
 
-/// Which strings are fetched before a job runs.
+/// Which strings are fetched before a computation is first executed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Prefetch {
-    /// The short ones. Of the others it gets the blocks that it uses.
+    /// Only short strings. Of longer ones, the computation later gets the blocks that it uses.
     Blocks,
-    /// All that fit into an answer, if they are not too many.
+    /// All strings that fit into one answer each, unless they are too many bytes together.
     Values,
 }
 
@@ -41,7 +47,8 @@ fn is_large(claim: &Claim) -> bool {
     are_many(claim.keys.len()) || claim.keys.len() > 1 && check_keys(claim.keys.keys()).is_err()
 }
 
-/// Those claims of a group that share requests, for each request.
+/// Divides the claims of one group into packs, each for one request. If they do not all fit into
+/// one, only the light claims are packed, and the caller reads the others one by one.
 fn packs<'a>(claims: &[(ShardId, &'a Claim)]) -> Vec<Vec<(ShardId, &'a Claim)>> {
     if claims.len() <= MAX_QUESTIONS
         && !are_many(claims.iter().map(|(_, claim)| claim.keys.len()).sum())
@@ -53,92 +60,99 @@ fn packs<'a>(claims: &[(ShardId, &'a Claim)]) -> Vec<Vec<(ShardId, &'a Claim)>> 
     slices::packs(light.copied(), |(_, claim)| slices::claim_weight(claim))
 }
 
-/// Bytes of the values that are needed, of the keys that `counts` chooses.
+/// Sums the lengths of the values that the claims need, over the keys for which `counts` is true.
 pub(super) fn needed(
     claims: &Claims,
-    looks: &ShardReads,
+    shard_reads: &ShardReads,
     counts: impl Fn(&KeyState) -> bool,
 ) -> u64 {
-    let keys = looks
+    let keys = shard_reads
         .iter()
-        .flat_map(|(shard, look)| claims[shard].keys.values().zip(&look.found));
-    keys.filter(|(needed, found)| **needed && counts(found))
-        .map(|(_, found)| found.len)
+        .flat_map(|(shard, shard_read)| claims[shard].keys.values().zip(&shard_read.found));
+    keys.filter(|(needed, state)| **needed && counts(state))
+        .map(|(_, state)| state.len)
         .sum()
 }
 
+/// The error for an answer of the wrong kind to a request about a transaction.
 pub(super) fn unexpected(answer: &impl std::fmt::Debug) -> Failure {
     Failure::Unavailable(format!("unexpected answer in a transaction: {answer:?}"))
 }
 
 impl Cluster {
-    /// Repeats a request about a transaction until it is answered.
+    /// Retries an idempotent request about a transaction until it is answered or the timeout
+    /// passes.
     pub fn call(&self, shard: ShardId, call: Call) -> Boxed<'_, Result<StepReply, Failure>> {
         self.call_where(None, shard, call, |_| ())
     }
 
-    /// Like [`Cluster::call`]. With a `group`, only that is asked. `attempt` is told the group of
-    /// each attempt.
+    /// Like [`Cluster::call`]. If a `group` is given, only that group is asked. `on_attempt` is
+    /// called before each attempt, with the attempt's group.
     pub(super) fn call_where<'a>(
         &'a self,
         group: Option<GroupId>,
         shard: ShardId,
         call: Call,
-        attempt: impl Fn(GroupId) + Send + Sync + 'a,
+        on_attempt: impl Fn(GroupId) + Send + Sync + 'a,
     ) -> Boxed<'a, Result<StepReply, Failure>> {
         Box::pin(async move {
             let request = |shard, group| {
-                attempt(group);
+                on_attempt(group);
                 let call = Box::new(call.clone());
                 Request::Txn { shard, call }
             };
             match self.ask_where(group, |_| shard, request).await?.0 {
                 Answer::Stepped(StepReply::Invalid(reason)) => Err(Failure::of_invalid(reason)),
-                Answer::Stepped(stepped) => Ok(stepped),
+                Answer::Stepped(reply) => Ok(reply),
                 other => Err(unexpected(&other)),
             }
         })
     }
 
-    /// See [`Call::Look`]. `None`: the holder has lost its locks. Many keys take several requests,
-    /// each with the timeout, and are not of one moment then.
+    /// Reads the claimed keys of one shard with [`Call::ReadKeys`]. `holder` is the transaction
+    /// that has locked them. Without one, the read waits until they are unlocked. `value_bytes`
+    /// limits the values in the answer. Returns `None` if the holder has lost its locks.
+    ///
+    /// Many keys take several requests, each with the whole timeout, so they are not read
+    /// atomically.
     pub async fn look(
         &self,
         shard: ShardId,
         holder: Option<TxnId>,
         claim: &Claim,
-        room: u64,
+        value_bytes: u64,
     ) -> Result<Option<ShardRead>, Failure> {
         if !is_large(claim) {
-            return self.look_once(shard, holder, claim.clone(), room).await;
+            return self.look_once(shard, holder, claim.clone(), value_bytes).await;
         }
-        let mut all = ShardRead::default();
+        let mut merged = ShardRead::default();
         let slices = Vec::from_iter(slices::of_claim(claim)).into_iter();
-        let look = |slice: Claim| {
-            let room = room.max(ROOM_PER_KEY.min(room) * slice.keys.len() as u64);
-            self.look_once(shard, holder, slice, room)
+        let read_slice = |slice: Claim| {
+            let value_bytes = value_bytes.max(ROOM_PER_KEY.min(value_bytes) * slice.keys.len() as u64);
+            self.look_once(shard, holder, slice, value_bytes)
         };
-        let each = Vec::from_iter(slices.map(look));
+        let each = Vec::from_iter(slices.map(read_slice));
         let mut each = stream::iter(each).buffered(slices::IN_FLIGHT);
-        while let Some(look) = each.next().await {
-            let Some(mut look) = look? else {
+        while let Some(slice_read) = each.next().await {
+            let Some(mut slice_read) = slice_read? else {
                 return Ok(None);
             };
-            all.found.append(&mut look.found);
-            all = ShardRead {
-                found: all.found,
-                ..look
+            merged.found.append(&mut slice_read.found);
+            merged = ShardRead {
+                found: merged.found,
+                ..slice_read
             };
         }
-        Ok(Some(all))
+        Ok(Some(merged))
     }
 
+    /// Does the work of [`Cluster::read_keys`] for a claim that fits into one request.
     async fn look_once(
         &self,
         shard: ShardId,
         holder: Option<TxnId>,
         claim: Claim,
-        room: u64,
+        value_bytes: u64,
     ) -> Result<Option<ShardRead>, Failure> {
         let keys = claim.keys.len();
         match self
@@ -147,200 +161,210 @@ impl Cluster {
                 Call::ReadKeys {
                     holder,
                     claim,
-                    room,
+                    room: value_bytes,
                 },
             )
             .await?
         {
-            StepReply::KeysRead(look) if look.found.len() == keys => Ok(Some(look)),
+            StepReply::KeysRead(shard_read) if shard_read.found.len() == keys => Ok(Some(shard_read)),
             StepReply::Over if holder.is_some() => Ok(None),
             other => Err(unexpected(&other)),
         }
     }
 
-    /// Looks at all shards without locks. Each may send `room` bytes of values.
+    /// Reads the claimed keys of all shards without locks. Each shard may return `value_bytes`
+    /// bytes of values.
     pub fn look_at_all<'a>(
         &'a self,
         claims: &'a Claims,
-        room: u64,
+        value_bytes: u64,
     ) -> Boxed<'a, Result<ShardReads, Failure>> {
-        Box::pin(async move { Ok(self.look_per_group(claims, room).await?.0) })
+        Box::pin(async move { Ok(self.look_per_group(claims, value_bytes).await?.0) })
     }
 
-    /// The same, and whether one request has seen them all. They are of one moment then.
+    /// Like [`Cluster::read_all_shards`]. The second member is `true` if a single request has read
+    /// all keys, which makes them a consistent snapshot.
     pub(super) async fn look_per_group(
         &self,
         claims: &Claims,
-        room: u64,
+        value_bytes: u64,
     ) -> Result<(ShardReads, bool), Failure> {
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (shard, claim) in claims {
+            // A claim that needs the wall-clock time is read by itself, as if its group were
+            // unknown.
             let group = self.group_of(*shard).filter(|_| !claim.dated);
             groups.entry(group).or_default().push((*shard, claim));
         }
-        let (mut looks, mut requests) = (ShardReads::new(), 0);
+        let (mut shard_reads, mut requests) = (ShardReads::new(), 0);
         let each = groups
             .iter()
-            .map(|(group, own)| self.look_in(*group, own, room));
-        for found in join_all(Vec::from_iter(each)).await {
-            let (own, count) = found?;
-            looks.extend(own);
+            .map(|(group, group_claims)| self.look_in(*group, group_claims, value_bytes));
+        for result in join_all(Vec::from_iter(each)).await {
+            let (group_reads, count) = result?;
+            shard_reads.extend(group_reads);
             requests += count;
         }
-        Ok((looks, requests == 1 && !claims.values().any(is_large)))
+        Ok((shard_reads, requests == 1 && !claims.values().any(is_large)))
     }
 
-    /// Looks at shards that seem to be of one group. Also returns how many answers that took.
+    /// Reads shards that seem to be of one group, with as few requests as possible. Also returns
+    /// how many answers that took.
     async fn look_in(
         &self,
         group: Option<GroupId>,
         claims: &[(ShardId, &Claim)],
-        room: u64,
+        value_bytes: u64,
     ) -> Result<(ShardReads, usize), Failure> {
-        let (mut looks, mut answers) = (ShardReads::new(), 0);
+        let (mut shard_reads, mut answers) = (ShardReads::new(), 0);
         let mut deadline = now() + self.timeout;
         for pack in packs(claims) {
             let mut rest = &pack[..];
             while group.is_some() && rest.len() > 1 {
                 deadline = now() + self.timeout;
-                let answered = self.look_together(rest, room).await?;
+                let answered = self.look_together(rest, value_bytes).await?;
                 let (asked, later) = rest.split_at(answered.len().min(rest.len()));
-                let looked = |((shard, claim), answered): (&(ShardId, &Claim), _)| match answered {
-                    QuestionReply::Looked(look) if look.found.len() == claim.keys.len() => {
-                        Some((*shard, *look))
+                let to_shard_read = |((shard, claim), answered): (&(ShardId, &Claim), _)| match answered {
+                    QuestionReply::Looked(shard_read) if shard_read.found.len() == claim.keys.len() => {
+                        Some((*shard, *shard_read))
                     }
                     _ => None,
                 };
-                let before = looks.len();
-                looks.extend(asked.iter().zip(answered).filter_map(looked));
-                if looks.len() == before {
+                let before = shard_reads.len();
+                shard_reads.extend(asked.iter().zip(answered).filter_map(to_shard_read));
+                if shard_reads.len() == before {
                     break;
                 }
                 (rest, answers) = (later, answers + 1);
             }
         }
-        // Alone, a look waits for locks, the disk and moves.
-        let open = Vec::from_iter(
+        // The shards that are left are read one by one. Such a read waits for locks, the disk and
+        // shard moves.
+        let unread = Vec::from_iter(
             claims
                 .iter()
-                .filter(|(shard, _)| !looks.contains_key(shard)),
+                .filter(|(shard, _)| !shard_reads.contains_key(shard)),
         );
-        let (cluster, answers) = (self.until(deadline), answers + open.len());
+        let (cluster, answers) = (self.until(deadline), answers + unread.len());
         let mut alone = Vec::new();
-        for (shard, claim) in &open {
-            alone.push(cluster.look(*shard, None, claim, room));
+        for (shard, claim) in &unread {
+            alone.push(cluster.look(*shard, None, claim, value_bytes));
         }
         let alone: Vec<_> = stream::iter(alone).buffered(MAX_SHARDS).collect().await;
-        for ((shard, _), look) in open.iter().zip(alone) {
-            looks.insert(*shard, look?.unwrap_or_default());
+        for ((shard, _), shard_read) in unread.iter().zip(alone) {
+            shard_reads.insert(*shard, shard_read?.unwrap_or_default());
         }
-        Ok((looks, answers))
+        Ok((shard_reads, answers))
     }
 
-    /// The answers of a group to the first of these looks, if it has any.
+    /// Reads several shards of one group in one request. The group may answer only the first of
+    /// them. An empty list means that it has refused the request.
     async fn look_together(
         &self,
         claims: &[(ShardId, &Claim)],
-        room: u64,
+        value_bytes: u64,
     ) -> Result<Vec<QuestionReply>, Failure> {
         let ask = |(shard, claim): &(ShardId, &Claim)| {
-            Question::Look(*shard, Box::new(Claim::clone(claim)), room)
+            Question::Look(*shard, Box::new(Claim::clone(claim)), value_bytes)
         };
         let (all, limit) = (claims.iter().map(ask).collect(), 0);
         let call = Call::Questions(Questions { all, limit }.into());
         match self.call(claims[0].0, call).await {
-            Ok(StepReply::Answered(all)) => Ok(all),
+            Ok(StepReply::Answered(replies)) => Ok(replies),
             Err(late @ Failure::Unavailable(_)) => Err(late),
             _ => Ok(Vec::new()),
         }
     }
 
-    /// An empty copy. Its commands behave as they do at the level of the cluster.
+    /// Returns an empty workspace, whose commands behave as they do at the cluster's feature level.
     pub(super) fn scratch(&self) -> Workspace<'static> {
-        let mut scratch = Workspace::new(self.level());
-        scratch.capacity = self.capacity();
-        scratch
+        let mut workspace = Workspace::new(self.level());
+        workspace.capacity = self.capacity();
+        workspace
     }
 
-    /// Fetches the values for which the looks had no room. `None`: a key has changed since, or the
-    /// holder has lost its locks.
+    /// Fetches the needed values that did not fit into the shard reads, and builds the workspace.
+    /// `None` means that a key has changed since it was read, or that the holder has lost its
+    /// locks.
     pub(super) fn load<'a>(
         &'a self,
         holder: Option<TxnId>,
         claims: &'a Claims,
-        mut looks: ShardReads,
-        fetching: Prefetch,
-        patience: &'a TxnDeadline,
+        mut shard_reads: ShardReads,
+        prefetch: Prefetch,
+        txn_deadline: &'a TxnDeadline,
     ) -> Boxed<'a, Result<Option<LoadedKeys>, Failure>> {
         Box::pin(async move {
-            let mut scratch = self.scratch();
-            let bytes = |longest| needed(claims, &looks, |found| lacks_value(found, longest));
-            let longest = match fetching {
+            let mut workspace = self.scratch();
+            let bytes = |longest| needed(claims, &shard_reads, |state| lacks_value(state, longest));
+            let longest = match prefetch {
                 Prefetch::Values if bytes(MAX_VALUE) <= MAX_FOUND_BYTES as u64 => MAX_VALUE,
                 Prefetch::Values | Prefetch::Blocks => Threshold::StringBlock.get(),
             };
-            let lacking = bytes(longest);
-            let (most, mut memory) = (scratch.capacity.read, TxnMemory::new(self.account()));
-            if lacking > most as u64 {
-                let why = values_above(most, lacking as usize, self.level());
+            let missing_bytes = bytes(longest);
+            let (max_bytes, mut memory) = (workspace.capacity.read, TxnMemory::new(self.account()));
+            if missing_bytes > max_bytes as u64 {
+                let why = values_above(max_bytes, missing_bytes as usize, self.level());
                 return Err(Failure::Invalid(why));
             }
-            memory.load(lacking as usize, patience).await?;
+            memory.load(missing_bytes as usize, txn_deadline).await?;
             let mut fills = Vec::new();
-            for (shard, look) in looks.iter_mut().filter(|_| lacking > 0) {
-                fills.push(self.fill(*shard, holder, &claims[shard], look, longest, patience));
+            for (shard, shard_read) in shard_reads.iter_mut().filter(|_| missing_bytes > 0) {
+                fills.push(self.fill(*shard, holder, &claims[shard], shard_read, longest, txn_deadline));
             }
             for filled in join_all(fills).await {
                 if !filled? {
                     return Ok(None);
                 }
             }
-            scratch.reserve(looks.values().map(|look| look.found.len()).sum());
-            for (shard, look) in looks {
-                scratch.add(shard, &claims[&shard], look);
+            workspace.reserve(shard_reads.values().map(|shard_read| shard_read.found.len()).sum());
+            for (shard, shard_read) in shard_reads {
+                workspace.add(shard, &claims[&shard], shard_read);
             }
-            Ok(Some((scratch, memory)))
+            Ok(Some((workspace, memory)))
         })
     }
 
-    /// [`Cluster::load`] for one shard. Returns whether its keys are still the same.
+    /// Fetches the missing values of one shard into `shard_read`. Returns `false` if a key has
+    /// changed, or the holder has lost its locks.
     async fn fill(
         &self,
         shard: ShardId,
         holder: Option<TxnId>,
         claim: &Claim,
-        look: &mut ShardRead,
+        shard_read: &mut ShardRead,
         longest: usize,
-        patience: &TxnDeadline,
+        txn_deadline: &TxnDeadline,
     ) -> Result<bool, Failure> {
         loop {
-            let (mut rest, mut places) = (Claim::default(), Vec::new());
-            for ((key, needed), found) in claim.keys.iter().zip(&mut look.found) {
-                if *needed && lacks_value(found, longest) {
+            let (mut rest, mut states) = (Claim::default(), Vec::new());
+            for ((key, needed), state) in claim.keys.iter().zip(&mut shard_read.found) {
+                if *needed && lacks_value(state, longest) {
                     rest.keys.insert(key.clone(), true);
-                    places.push(found);
+                    states.push(state);
                 }
             }
-            if places.is_empty() {
+            if states.is_empty() {
                 return Ok(true);
             }
-            let cluster = self.until(patience.deadline());
+            let cluster = self.until(txn_deadline.deadline());
             let Some(more) = cluster.look(shard, holder, &rest, MAX_VALUE as u64).await? else {
                 return Ok(false);
             };
-            patience.progress();
-            for (place, found) in places.into_iter().zip(more.found) {
-                if found.version != place.version {
+            txn_deadline.progress();
+            for (missing, state) in states.into_iter().zip(more.found) {
+                if state.version != missing.version {
                     return Ok(false);
                 }
-                place.value = found.value;
+                missing.value = state.value;
             }
         }
     }
 }
 
-/// Whether it lacks the head of a collection, or a string of at most `longest` bytes.
-fn lacks_value(found: &KeyState, longest: usize) -> bool {
-    let is_fetched = found.kind != Kind::String || found.len <= longest as u64;
-    found.len > 0 && found.value.is_none() && is_fetched
+/// Whether a key's value has yet to be fetched: the head of a collection, or a string of at most
+/// `longest` bytes.
+fn lacks_value(state: &KeyState, longest: usize) -> bool {
+    let is_fetched = state.kind != Kind::String || state.len <= longest as u64;
+    state.len > 0 && state.value.is_none() && is_fetched
 }

@@ -1,4 +1,5 @@
-//! Operations on whole shards: their sizes, and deleting all their keys.
+//! Operations on whole shards: reading their sizes, and deleting all their keys. Commands such as
+//! `DBSIZE`, `FLUSHDB` and `FLUSHALL` end up here.
 
 use super::Cluster;
 use crate::answer::{Answer, RouteError};
@@ -13,21 +14,22 @@ use std::collections::BTreeMap;
 use world::clock::now;
 
 impl Cluster {
-    /// For each of these shards, the size of database 0 and of each other one that has keys. It
-    /// takes one request per group.
+    /// Returns, for each of these shards, the size of database 0 and of every other database that
+    /// has keys. This usually takes one request per group.
     pub async fn sizes(&self, shards: &[ShardId]) -> Result<Vec<ShardSize>, Failure> {
         let deadline = now() + self.timeout;
         let mut known: BTreeMap<ShardId, Vec<ShardSize>> = BTreeMap::new();
         loop {
-            // One missing shard of each owner. A shard that is moving may need a round of its own.
+            // A group reports all its shards, so one missing shard of each owner is enough to ask
+            // for. A shard that is moving may need a further iteration.
             let config = self.config().await?;
-            let mut asked = BTreeMap::new();
+            let mut shard_by_owner = BTreeMap::new();
             for shard in shards.iter().filter(|shard| !known.contains_key(shard)) {
                 let owner = config.shards.get(*shard as usize);
-                let none = || Failure::Invalid(format!("there is no shard {shard}"));
-                asked.entry(owner.ok_or_else(none)?).or_insert(*shard);
+                let no_such_shard = || Failure::Invalid(format!("there is no shard {shard}"));
+                shard_by_owner.entry(owner.ok_or_else(no_such_shard)?).or_insert(*shard);
             }
-            let Some(first) = asked.values().next() else {
+            let Some(first) = shard_by_owner.values().next() else {
                 return Ok(shards
                     .iter()
                     .flat_map(|shard| &known[shard])
@@ -40,17 +42,18 @@ impl Cluster {
                 return Err(Failure::Unavailable(reason));
             }
             let cluster = self.with_timeout(left);
-            let answers = try_join_all(asked.values().map(|shard| cluster.sizes_beside(*shard)));
+            let answers = try_join_all(shard_by_owner.values().map(|shard| cluster.sizes_beside(*shard)));
             for size in answers.await?.into_iter().flatten() {
-                let all = known.entry(size.shard).or_default();
-                // Database 0 comes first in each answer, and two groups may have answered.
-                all.retain(|_| size.database > 0);
-                all.push(size);
+                let databases = known.entry(size.shard).or_default();
+                // Two groups may have reported a moving shard. Database 0 comes first in each
+                // report, so it discards the earlier one.
+                databases.retain(|_| size.database > 0);
+                databases.push(size);
             }
         }
     }
 
-    /// The sizes of all shards of the group that serves this one.
+    /// Returns the sizes of all shards of the group that serves `shard`.
     async fn sizes_beside(&self, shard: ShardId) -> Result<Vec<ShardSize>, Failure> {
         let request = |shard, _| Request::Read {
             shard,
@@ -65,8 +68,10 @@ impl Cluster {
         sizes.ok_or_else(|| Failure::Unavailable(unreadable().to_string()))
     }
 
-    /// Deletes the keys of a shard in one database, or in all. Beside keys that stay, it takes
-    /// steps, each with the timeout.
+    /// Deletes the keys of a shard in one database, or with `None` in all.
+    ///
+    /// If the shard has other keys that must stay, the keys are scanned and deleted in several
+    /// writes. That is not atomic, and each request has the whole timeout.
     pub async fn flush_database(
         &self,
         shard: ShardId,
@@ -81,10 +86,11 @@ impl Cluster {
             return Err(Failure::Invalid(reason.clone()));
         }
         if outcomes != [Outcome::Reply(Reply::ok())] {
+            // Some keys may be deleted already, so no error may claim that nothing has changed.
             let partly = |error| {
                 let why = format!("some keys may be left: {error}");
                 match error {
-                    Failure::Unknown(_, lane) => Failure::Unknown(why, lane),
+                    Failure::Unknown(_, session_key) => Failure::Unknown(why, session_key),
                     _ => Failure::unknown(why),
                 }
             };
@@ -95,16 +101,17 @@ impl Cluster {
         Ok(())
     }
 
-    /// [`Step::Flush`] of shards that seem to be of one group, in their order. Returns those that
-    /// are left to [`Cluster::flush_database`].
+    /// Flushes shards that seem to be of one group with a single [`Step::Flush`]. `shards` must be
+    /// sorted. Returns the shards that the step has skipped, which need
+    /// [`Cluster::flush_database`].
     pub(crate) async fn flush_together(
         &self,
         mut shards: Vec<ShardId>,
         database: Option<u8>,
     ) -> Result<Vec<ShardId>, Failure> {
-        if let Some(&home) = shards.first() {
+        if let Some(&session_shard) = shards.first() {
             let step = Step::Flush(shards.iter().copied().collect(), database);
-            if let StepReply::Confirmed(done) = self.step(home, step.into()).await? {
+            if let StepReply::Confirmed(done) = self.step(session_shard, step.into()).await? {
                 let mut done = done.into_iter();
                 shards.retain(|_| done.next() != Some(true));
             }
@@ -112,10 +119,11 @@ impl Cluster {
         Ok(shards)
     }
 
+    /// Scans one database of a shard, and deletes its keys page by page.
     async fn delete_in_steps(&self, shard: ShardId, database: u8) -> Result<(), Failure> {
         let mut cursor = Some(0);
         while let Some(from) = cursor {
-            // A step has at most 1 MiB of keys, but their values may be more than a write can
+            // A page has at most 1 MiB of keys, but their values may be more than one write may
             // delete.
             let (keys, next) = self
                 .scan(
@@ -132,7 +140,7 @@ impl Cluster {
             while let Some(part) = parts.pop() {
                 let deletes = part.iter().map(|key| Op::Delete { key: key.clone() });
                 let outcomes = self.write_in(shard, deletes.collect()).await?;
-                // One value alone is never too long.
+                // Retry in halves. A single value is never too long to delete.
                 if outcomes.iter().any(Outcome::fails) && part.len() > 1 {
                     parts.extend(part.chunks(part.len().div_ceil(2)));
                 }

@@ -1,18 +1,21 @@
-//! How many shards a coordinator locks in one step. Pure.
+//! Decides which shards a coordinator locks together in one step. Pure.
 //!
-//! A step takes all its locks or none, so it never changes who may wait for whom. It has all shards
-//! of a group, unless their order matters, or they are not where they seemed.
+//! A step takes all its locks or none, so packing never changes who may wait for whom. A step
+//! usually has all the transaction's shards in one group. It has fewer if the transaction locks in
+//! order, if they are too much for one log entry, or if shards have turned out to have moved.
 
 use ctrler_client::config::{GroupId, ShardId};
 use kv_thresholds::Threshold;
 use kv_wire::capacity::MAX_SHARDS;
 
-/// Shards that are granted in a row, after which its steps grow again.
+/// After a split, steps grow again once this many shards have been granted one by one.
 const GRANTS: usize = 4;
 
+/// Packs the shards of one transaction into steps.
 #[derive(Default)]
 pub(super) struct StepPacker {
-    /// The shards that were granted since those of a step have parted.
+    /// How many shards were granted since the last [split](StepPacker::split), which is also the
+    /// limit of a step. `None` if there was no split.
     granted: Option<usize>,
 }
 
@@ -21,24 +24,30 @@ struct OpenStep {
     group: Option<GroupId>,
     shards: Vec<ShardId>,
     weight: usize,
+    /// The step may take further shards.
     is_open: bool,
 }
 
 impl StepPacker {
-    /// A step has locked so many shards.
+    /// Records that a step has locked so many shards.
     pub(super) fn granted(&mut self, shards: usize) {
         self.granted = self.granted.map(|before| before + shards);
     }
 
-    /// The shards of a step were not where they seemed. Single steps find each of them.
+    /// Records that the shards of a step were not all in one group. The next steps have one shard
+    /// each, so that each is routed to its own group.
     pub(super) fn split(&mut self) {
         world::mark!("txn: the shards of a step have parted");
         self.granted = Some(0);
     }
 
-    /// The shards of the next steps towards the `wanted` ones: at most one for each group, and of a
-    /// slice's weight unless it has one shard. Both lists rise. `missing` has all that may come
-    /// along, each with its group if that takes long steps. In order, a step skips none of those.
+    /// Returns the shards of each of the next steps towards the `wanted` shards. There is at most
+    /// one step for each known group. A step weighs at most one slice, unless it has only one
+    /// shard.
+    ///
+    /// `missing` has all shards that may come along, each with its group. A shard whose group is
+    /// unknown gets a step of its own. Both lists must be sorted. With `is_in_order`, a step takes
+    /// only shards that are neighbours in `missing`.
     pub(super) fn steps(
         &self,
         wanted: &[ShardId],
@@ -46,19 +55,19 @@ impl StepPacker {
         weigh: impl Fn(ShardId) -> usize,
         is_in_order: bool,
     ) -> Vec<Vec<ShardId>> {
-        let most = match self.granted {
+        let max_shards = match self.granted {
             Some(..GRANTS) => 1,
             granted => granted.unwrap_or(MAX_SHARDS).min(MAX_SHARDS),
         };
         let (mut steps, mut last) = (Vec::<OpenStep>::new(), None);
         for (shard, group) in missing {
             let follows = last.replace(group) == Some(group) || !is_in_order;
-            let own = group.and_then(|_| steps.iter_mut().find(|step| step.group == group));
-            match own {
+            let group_step = group.and_then(|_| steps.iter_mut().find(|step| step.group == group));
+            match group_step {
                 Some(step) if step.is_open => {
                     step.weight = step.weight.saturating_add(weigh(shard));
                     step.is_open = follows
-                        && step.shards.len() < most
+                        && step.shards.len() < max_shards
                         && step.weight <= Threshold::SliceBytes.get();
                     step.shards.extend(step.is_open.then_some(shard));
                 }
@@ -84,24 +93,24 @@ mod tests {
     #[test]
     fn steps_get_shorter_with_each_kind_of_trouble() {
         let groups = [Some(1), Some(1), Some(2), Some(1), None, None];
-        let mut strides = StepPacker::default();
-        let steps = |strides: &StepPacker, wanted: &[ShardId], is_in_order| {
-            strides.steps(wanted, (0..).zip(groups), |_| 0, is_in_order)
+        let mut packer = StepPacker::default();
+        let steps = |packer: &StepPacker, wanted: &[ShardId], is_in_order| {
+            packer.steps(wanted, (0..).zip(groups), |_| 0, is_in_order)
         };
-        assert_eq!(steps(&strides, &[0], false), [[0, 1, 3]]);
-        assert_eq!(steps(&strides, &[2, 4, 5], false), [[2], [4], [5]]);
-        assert_eq!(steps(&strides, &[0], true), [[0, 1]]);
-        strides.split();
-        assert_eq!(steps(&strides, &[0], false), [[0]]);
+        assert_eq!(steps(&packer, &[0], false), [[0, 1, 3]]);
+        assert_eq!(steps(&packer, &[2, 4, 5], false), [[2], [4], [5]]);
+        assert_eq!(steps(&packer, &[0], true), [[0, 1]]);
+        packer.split();
+        assert_eq!(steps(&packer, &[0], false), [[0]]);
     }
 
     /// The lengths of the steps that lock so many shards of one group, if all are granted.
-    fn lengths(mut strides: StepPacker, shards: u32, weigh: fn(ShardId) -> usize) -> Vec<usize> {
+    fn lengths(mut packer: StepPacker, shards: u32, weigh: fn(ShardId) -> usize) -> Vec<usize> {
         let (mut next, mut lengths) = (0, Vec::new());
         while next < shards {
             let missing = (next..shards).map(|shard| (shard, Some(1)));
-            let length = strides.steps(&[next], missing, weigh, false).concat().len();
-            strides.granted(length);
+            let length = packer.steps(&[next], missing, weigh, false).concat().len();
+            packer.granted(length);
             lengths.push(length);
             next += length as u32;
         }
@@ -120,8 +129,8 @@ mod tests {
 
     #[test]
     fn steps_grow_again_while_they_are_granted() {
-        let mut strides = StepPacker::default();
-        strides.split();
-        assert_eq!(lengths(strides, 64, |_| 0), [1, 1, 1, 1, 4, 8, 16, 32]);
+        let mut packer = StepPacker::default();
+        packer.split();
+        assert_eq!(lengths(packer, 64, |_| 0), [1, 1, 1, 1, 4, 8, 16, 32]);
     }
 }

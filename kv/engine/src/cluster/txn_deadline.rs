@@ -1,18 +1,23 @@
-//! The time of one transaction. A small one has its timeout for all its steps, and a large one for
-//! each of them, since no timeout fits every size.
+//! The deadline of one transaction, which its coordinator consults before each request and wait.
+//!
+//! A small transaction has one timeout for all its steps. No timeout fits every size, so a large
+//! one has the timeout for each step: its deadline moves on whenever it makes progress.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use world::clock::{Duration, Instant, now};
 use world::sync::lock;
 
-/// The least time of each step. It outlasts a change of leader.
+/// The least time for each step of a large transaction. It outlasts a change of leader.
 const STEP: Duration = Duration::from_secs(2);
-/// The time of one run of a large computation, and of a wait for other large transactions.
+/// The time limit of one execution of a large computation, and of a wait for other large
+/// transactions.
 pub const LONG_RUN: Duration = Duration::from_secs(60);
-/// No progress counts after this long: the transaction may be starting over and over.
+/// After this long, progress no longer extends the deadline, since the transaction may be starting
+/// over again and again.
 const LONGEST: Duration = Duration::from_secs(600);
 
+/// A deadline that progress extends, once the transaction has turned out to be large.
 pub(super) struct TxnDeadline {
     began: Instant,
     timeout: Duration,
@@ -39,7 +44,7 @@ impl TxnDeadline {
         *lock(&self.deadline)
     }
 
-    /// The same for a computation, or a wait for memory.
+    /// When a computation, or a wait for memory, must have ended.
     pub(super) fn long_deadline(&self) -> Instant {
         match self.may_go_on() {
             true => self.deadline().max(now() + LONG_RUN),
@@ -47,7 +52,7 @@ impl TxnDeadline {
         }
     }
 
-    /// Whether it is large, and its progress still counts.
+    /// Whether the transaction is large, and its progress still extends the deadline.
     pub(super) fn may_go_on(&self) -> bool {
         self.is_long() && self.elapsed() < LONGEST
     }
@@ -56,26 +61,28 @@ impl TxnDeadline {
         self.is_long.load(Relaxed)
     }
 
-    /// The transaction has turned out large. It goes on [apart](world::sync::apart).
+    /// Marks the transaction as large. The first call yields, so that the transaction continues
+    /// [on other threads](world::sync::apart) before it does any long work.
     pub(super) async fn lengthen(&self) {
         if !self.is_long.swap(true, Relaxed) {
             tokio::task::yield_now().await;
         }
     }
 
-    /// The time of each step of a large one.
+    /// The time for each step of a large transaction.
     pub(super) fn step(&self) -> Duration {
         self.timeout.max(STEP)
     }
 
-    /// A shard has answered while it waits for locks. Each one ahead of it may take seconds.
+    /// Records an answer from a lock queue. During the first [`LONG_RUN`] that counts as progress,
+    /// because each waiter ahead may take seconds.
     pub(super) fn stands_in_line(&self) {
         if self.elapsed() < LONG_RUN {
             self.progress();
         }
     }
 
-    /// A step has ended well.
+    /// Records that a step has succeeded, which gives a large transaction time for another.
     pub(super) fn progress(&self) {
         if self.may_go_on() {
             let mut deadline = lock(&self.deadline);

@@ -1,4 +1,9 @@
-//! Reads of keys in any shards. They look twice, and take locks only if a key has changed.
+//! Optimistic reads of keys in any shards, such as an `MGET` across groups.
+//!
+//! The keys are read without locks, and the reply is computed from them. The read is then validated
+//! by reading their versions again. If none has changed, the reply is that of a consistent
+//! snapshot, and has cost no log entry. Otherwise the read is repeated under locks, either here or
+//! on the engine's next route.
 
 use super::Cluster;
 use super::compute::{Computation, Computed, Options, erased, restored};
@@ -14,30 +19,33 @@ use std::sync::Arc;
 use world::Boxed;
 use world::sync::apart;
 
-/// Whether a reply of so many bytes may be kept. It may be asked often, and the last answer counts.
+/// Decides whether a reply of so many bytes may be kept. It may be called several times for one
+/// command, and each call replaces the reservation of the one before.
 pub type Fits = Arc<dyn Fn(usize) -> bool + Send + Sync>;
 
 impl Cluster {
-    /// One read of keys in any shards, whose reply may have `limit` bytes.
+    /// Executes one read of keys in any shards, whose reply may have `limit` bytes. It takes locks
+    /// only if the optimistic read fails its validation.
     pub fn read_across(&self, read: Read, limit: u64) -> Boxed<'_, Result<Reply, Failure>> {
         self.read_fitting(read, Arc::new(move |bytes| bytes as u64 <= limit))
     }
 
-    /// The same with a limit that is found when the length is known.
+    /// Like [`Cluster::read_across`], but `fits` decides about the reply once its length is known.
     pub(crate) fn read_fitting(&self, read: Read, fits: Fits) -> Boxed<'_, Result<Reply, Failure>> {
         Box::pin(async move {
-            let (patience, priority) = (TxnDeadline::new(self.timeout), self.priority());
-            if let Some(reply) = self.read_patiently(&read, fits.clone(), &patience).await? {
+            let (txn_deadline, priority) = (TxnDeadline::new(self.timeout), self.priority());
+            if let Some(reply) = self.read_patiently(&read, fits.clone(), &txn_deadline).await? {
                 return Ok(reply);
             }
-            let (claims, job) = self.until(patience.deadline()).reading(&read, fits).await?;
-            let cluster = self.until(patience.deadline()).with_priority(priority);
+            let (claims, job) = self.until(txn_deadline.deadline()).reading(&read, fits).await?;
+            let cluster = self.until(txn_deadline.deadline()).with_priority(priority);
             let locked = cluster.transact(claims, job, Options::default()).await;
             locked.map_err(Failure::of_a_read)?
         })
     }
 
-    /// The same without locks. `None`: a key has changed meanwhile.
+    /// Executes one read of keys in any shards, and never takes locks. `None` means that a key has
+    /// changed meanwhile.
     pub(crate) fn read_unlocked<'a>(
         &'a self,
         read: &'a Read,
@@ -49,83 +57,90 @@ impl Cluster {
         })
     }
 
+    /// Does the work of [`Cluster::read_unlocked`] within a given deadline. A large read moves to
+    /// other threads.
     async fn read_patiently(
         &self,
         read: &Read,
         fits: Fits,
-        patience: &Arc<TxnDeadline>,
+        txn_deadline: &Arc<TxnDeadline>,
     ) -> Result<Option<Reply>, Failure> {
         if are_many(read.key_list().len()) {
-            patience.lengthen().await;
+            txn_deadline.lengthen().await;
         }
-        let (cluster, read, own) = (self.clone(), read.clone(), patience.clone());
+        let (cluster, read, moved_deadline) = (self.clone(), read.clone(), txn_deadline.clone());
         let reading = async move {
             let (claims, job) = cluster.reading(&read, fits.clone()).await?;
-            own.progress();
-            let too_long = |looks: &ShardReads| {
+            moved_deadline.progress();
+            // The length of an `MGET`'s reply is known from the key states, so one that is too long
+            // is refused before the remaining values are fetched.
+            let too_long = |shard_reads: &ShardReads| {
                 let Read::GetAll(keys) = &read else {
                     return None;
                 };
                 let empty = (Reply::Null.size() * (1 + keys.len())) as u64;
-                let size = empty + needed(&claims, looks, |_| true);
+                let size = empty + needed(&claims, shard_reads, |_| true);
                 (!fits(size as usize)).then_some(Err(Failure::ReplyTooLong(size)))
             };
             let is_eager = matches!(read, Read::GetAll(_));
-            let found = cluster.unlocked(&claims, is_eager, &job, too_long, &own);
-            let found = found.await?;
-            give_back(&fits, found).transpose()
+            let result = cluster.unlocked(&claims, is_eager, &job, too_long, &moved_deadline);
+            let result = result.await?;
+            give_back(&fits, result).transpose()
         };
-        apart(Box::pin(reading), || patience.is_long()).await
+        apart(Box::pin(reading), || txn_deadline.is_long()).await
     }
 
-    /// The same for a valid transaction that changes nothing. No outcomes: the bytes of its replies
-    /// do not fit.
+    /// Executes a valid transaction that changes nothing, without locks. `None` means that a key
+    /// has changed meanwhile. An empty list of outcomes means that the replies do not fit.
     pub(crate) fn read_all_unlocked<'a>(
         &'a self,
         ops: &'a [Op],
         fits: Fits,
     ) -> Boxed<'a, Result<Option<Vec<Outcome>>, Failure>> {
         Box::pin(async move {
-            let patience = TxnDeadline::new(self.timeout);
+            let txn_deadline = TxnDeadline::new(self.timeout);
             let claims = claims(ops, self.shards().await?);
             (self.capacity().check_claims(&claims)).map_err(Failure::Invalid)?;
-            let own = ops.to_vec();
-            let judge = fits.clone();
+            let ops_copy = ops.to_vec();
+            let reply_fits = fits.clone();
             let job: Computation<_> =
-                Arc::new(move |scratch| scratch.run_write_within(&own, &*judge));
-            let found = self.unlocked(&claims, false, &job, |_| None, &patience);
-            Ok(give_back(&fits, found.await?))
+                Arc::new(move |workspace| workspace.run_write_within(&ops_copy, &*reply_fits));
+            let result = self.unlocked(&claims, false, &job, |_| None, &txn_deadline);
+            Ok(give_back(&fits, result.await?))
         })
     }
 
-    /// Runs a job that changes nothing on keys of one moment. `None`: one has changed. `early`
-    /// may tell its result from the first look. `is_eager`: it reads whole values.
+    /// Executes a computation that changes nothing on a consistent snapshot of its keys. `None`
+    /// means that a key has changed, or that the computation needs keys beyond its claims.
+    ///
+    /// `early_result` may return the result from the first shard reads alone, which is then not
+    /// validated. `is_eager` says that the computation needs whole values.
     async fn unlocked<T: Send + 'static>(
         &self,
         claims: &Claims,
         is_eager: bool,
         job: &Computation<T>,
-        early: impl Fn(&ShardReads) -> Option<T>,
-        patience: &TxnDeadline,
+        early_result: impl Fn(&ShardReads) -> Option<T>,
+        txn_deadline: &TxnDeadline,
     ) -> Result<Option<T>, Failure> {
-        let cluster = || self.until(patience.deadline());
-        let fetching = match is_eager {
+        let cluster = || self.until(txn_deadline.deadline());
+        let prefetch = match is_eager {
             true => Prefetch::Values,
             false => Prefetch::Blocks,
         };
-        let room = Threshold::ShortValues.get() as u64;
-        let (first, is_one_moment) = cluster().look_per_group(claims, room).await?;
-        patience.progress();
-        if let Some(result) = early(&first) {
+        let value_bytes = Threshold::ShortValues.get() as u64;
+        let (first_reads, is_one_moment) = cluster().look_per_group(claims, value_bytes).await?;
+        txn_deadline.progress();
+        if let Some(result) = early_result(&first_reads) {
             return Ok(Some(result));
         }
-        let seen = versions(&first);
-        // The memory is free again before the second look, which may wait for locks.
-        let computed = match self.load(None, claims, first, fetching, patience).await? {
-            Some((mut scratch, mut memory)) => {
+        let first_versions = versions(&first_reads);
+        // The workspace and its memory are freed before the validation, which may wait for locks.
+        let computed = match self.load(None, claims, first_reads, prefetch, txn_deadline).await? {
+            Some((mut workspace, mut memory)) => {
                 let job = erased(job);
                 match self
-                    .run_job(&mut scratch, &mut memory, &job, false, patience)
+                    .run_job(&mut workspace, &mut memory, &job, false, txn_deadline)
                     .await?
                 {
                     Computed::Done(result, ..) => Some(restored(result)),
@@ -135,7 +150,7 @@ impl Cluster {
             None => None,
         };
         if computed.is_some()
-            && (is_one_moment || versions(&cluster().look_at_all(claims, 0).await?) == seen)
+            && (is_one_moment || versions(&cluster().look_at_all(claims, 0).await?) == first_versions)
         {
             return Ok(computed);
         }
@@ -143,7 +158,8 @@ impl Cluster {
         Ok(None)
     }
 
-    /// The keys of a read, and what carries it out on a copy of them.
+    /// Checks a read's limits, and returns its claims and the computation that executes it on a
+    /// workspace.
     async fn reading(
         &self,
         read: &Read,
@@ -153,9 +169,9 @@ impl Cluster {
         let shards = self.shards().await?;
         let claims = claims(&[Op::Redis(kv_redis::Op::Read(read.clone()))], shards);
         (self.capacity().check_claims(&claims)).map_err(Failure::Invalid)?;
-        let own = read.clone();
-        let job: Computation<_> = Arc::new(move |scratch| {
-            let reply = scratch.run_read(&own).map_err(Failure::Invalid)?;
+        let read_copy = read.clone();
+        let job: Computation<_> = Arc::new(move |workspace| {
+            let reply = workspace.run_read(&read_copy).map_err(Failure::Invalid)?;
             let size = reply.size();
             fits(size)
                 .then_some(reply)
@@ -165,16 +181,18 @@ impl Cluster {
     }
 }
 
-/// A read without a result needs no room while it waits for its locks.
-fn give_back<T>(fits: &Fits, found: Option<T>) -> Option<T> {
-    if found.is_none() {
+/// Frees the memory reserved for a reply if there is no result, so that the read holds none while
+/// it waits for locks.
+fn give_back<T>(fits: &Fits, result: Option<T>) -> Option<T> {
+    if result.is_none() {
         fits(0);
     }
-    found
+    result
 }
 
-/// If these are equal in two looks, all keys were like this at one moment between them.
-fn versions(looks: &ShardReads) -> Vec<u64> {
-    let found = looks.values().flat_map(|look| &look.found);
-    found.map(|found| found.version).collect()
+/// The versions of all keys. If two reads find the same versions, all keys had them at one moment
+/// between the reads.
+fn versions(shard_reads: &ShardReads) -> Vec<u64> {
+    let states = shard_reads.values().flat_map(|shard_read| &shard_read.found);
+    states.map(|state| state.version).collect()
 }

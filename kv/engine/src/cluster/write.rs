@@ -1,4 +1,8 @@
-//! Requests that change keys. Each has a number in a session, and takes effect once.
+//! Sends the requests that change keys: plain writes, steps, and jobs for a batch leader.
+//!
+//! Each request gets a number in a session, by which its group recognises a retry, so it takes
+//! effect at most once. The engine's routes and the transaction coordinator call these methods, and
+//! [`Writers`](crate::writers::Writers) does the numbering and the retries.
 
 use super::Cluster;
 use super::cleanup::Cleanup;
@@ -20,34 +24,36 @@ use world::Boxed;
 use world::clock::{now, timeout};
 
 impl Cluster {
-    /// Carries out a step whose home is `shard`.
+    /// Executes a step in the session of `shard`, and returns its reply.
     pub async fn step(&self, shard: ShardId, step: Arc<Step>) -> Result<StepReply, Failure> {
         let wanted = Vec::new();
         self.revocable_step(shard, RevocableStep { step, wanted })
             .await
     }
 
-    /// The same for a step whose shares may be withdrawn.
+    /// Like [`Cluster::step`], for a step whose shares may be withdrawn.
     pub(crate) async fn revocable_step(
         &self,
         shard: ShardId,
         step: RevocableStep,
     ) -> Result<StepReply, Failure> {
         let (steps, time) = (&self.inner.steps, self.write_time());
-        let (lane, release) = (
+        let (session_key, release) = (
             SessionKey::Steps(shard),
             self.release_if_late(shard, &step.step),
         );
         let note = pops::concern(&step.step, self.pops.as_ref()).then(|| {
             let (step, computed) = (step.step.clone(), self.pops.clone());
-            move |stepped: &StepReply| pops::note_step(&step, computed.as_ref(), stepped)
+            move |reply: &StepReply| pops::note_step(&step, computed.as_ref(), reply)
         });
+        // If the caller gives up, a late reply must still release its locks or settle its pops.
         let if_late = release.or_else(|| Some(self.note_if_late(note.clone()?)));
-        let stepped = steps.write(lane, step.into(), time, if_late).await?;
-        note.inspect(|note| note(&stepped));
-        Ok(stepped)
+        let reply = steps.write(session_key, step.into(), time, if_late).await?;
+        note.inspect(|note| note(&reply));
+        Ok(reply)
     }
 
+    /// The time limits of a write that begins now.
     fn write_time(&self) -> WriteTime {
         let (began, margin) = (now(), self.margin());
         WriteTime {
@@ -57,8 +63,9 @@ impl Cluster {
         }
     }
 
-    /// What takes in the result of a request with pops, if that comes after its caller has given
-    /// up. The session goes on until the number of that request is settled.
+    /// Returns a callback that passes the result of a request with pops to `note`, in case it
+    /// arrives after the caller has given up. The session goes on until that request's outcome is
+    /// known.
     fn note_if_late<D: Send + 'static>(
         &self,
         note: impl FnOnce(&D) + Send + Sync + 'static,
@@ -74,33 +81,35 @@ impl Cluster {
         })
     }
 
-    /// Waits until all that was sent in a session has its outcome.
-    pub(crate) async fn settle(&self, lane: SessionKey) -> Result<(), Failure> {
-        match lane {
-            SessionKey::Steps(home) => self.step(home, Arc::default()).await.map(drop),
+    /// Waits until everything that was sent in a session has its outcome, by sending an empty
+    /// request after it.
+    pub(crate) async fn settle(&self, session_key: SessionKey) -> Result<(), Failure> {
+        match session_key {
+            SessionKey::Steps(session_shard) => self.step(session_shard, Arc::default()).await.map(drop),
             SessionKey::Writes(shard) => self.write_plain(shard, Arc::default()).await.map(drop),
-            SessionKey::Jobs(..) => self.send_jobs(lane, JobsPayload::default()).await.map(drop),
+            SessionKey::Jobs(..) => self.send_jobs(session_key, JobsPayload::default()).await.map(drop),
         }
     }
 
-    /// Lets their home carry out jobs.
+    /// Forwards jobs to their batch leader, and returns its report of their outcomes.
     pub(crate) async fn send_jobs(
         &self,
-        lane: SessionKey,
+        session_key: SessionKey,
         jobs: JobsPayload,
     ) -> Result<JobsReport, Failure> {
         let (writers, time) = (&self.inner.jobs, self.write_time());
         let note = jobs.pops.iter().any(Option::is_some).then(|| {
-            let all = jobs.pops.clone();
-            move |report: &JobsReport| pops::note_fates(all.iter().map(Option::as_ref), report)
+            let job_pops = jobs.pops.clone();
+            move |report: &JobsReport| pops::note_fates(job_pops.iter().map(Option::as_ref), report)
         });
         let if_late = note.clone().map(|note| self.note_if_late(note));
-        let report = writers.write(lane, jobs.into(), time, if_late).await?;
+        let report = writers.write(session_key, jobs.into(), time, if_late).await?;
         note.inspect(|note| note(&report));
         Ok(report)
     }
 
-    /// A write that is no step. It waits at a lock, and later ones to its shard wait behind it.
+    /// Sends a plain write, which is not a step, to one shard. If a key is locked the write waits,
+    /// and later plain writes to that shard wait for it.
     pub(crate) async fn write_plain(
         &self,
         shard: ShardId,
@@ -114,7 +123,8 @@ impl Cluster {
         )
     }
 
-    /// The same, or under locks if that is too much for one entry.
+    /// Executes a write of one shard: as a plain write, or as a transaction if it is too much for
+    /// one log entry.
     pub async fn write_in(&self, shard: ShardId, ops: Vec<Op>) -> Result<Vec<Outcome>, Failure> {
         if Size::of(&ops) == Size::Large {
             return self.write_locked(ops).await;
@@ -130,14 +140,15 @@ impl Cluster {
         }
     }
 
-    /// A write of keys of one group, as a step of its own.
+    /// Executes a write whose keys are in one group, as a step of its own. At a lock it fails with
+    /// [`Failure::Retry`], and does not wait.
     pub(crate) async fn write_alone(
         &self,
-        home: ShardId,
+        session_shard: ShardId,
         ops: Vec<Op>,
     ) -> Result<Vec<Outcome>, Failure> {
         match self
-            .step(home, Step::Run(vec![AtomicWrite(ops)]).into())
+            .step(session_shard, Step::Run(vec![AtomicWrite(ops)]).into())
             .await?
         {
             StepReply::Ran(mut written, None) if written.len() == 1 => {
@@ -148,17 +159,17 @@ impl Cluster {
         }
     }
 
-    /// A write of any keys, as a transaction of its own.
+    /// Executes a write of any keys, as a transaction of its own.
     pub(crate) fn write_locked(&self, ops: Vec<Op>) -> Boxed<'_, Result<Vec<Outcome>, Failure>> {
         Box::pin(async move {
             let claims = claims(&ops, self.shards().await?);
-            let run = Arc::new(move |keys: &mut Workspace<'static>| keys.run(&ops));
+            let run = Arc::new(move |workspace: &mut Workspace<'static>| workspace.run(&ops));
             self.transact(claims, run, Options::default()).await
         })
     }
 
-    /// Executes valid writes in their order, as one transaction that waits for no lock. `None`: one
-    /// of them fails, and none has had an effect.
+    /// Executes valid writes in their order, as one transaction that waits for no lock, and returns
+    /// the outcomes of each. `None` means that one of them has failed, and none has had an effect.
     pub(crate) fn write_together<'a>(
         &'a self,
         writes: &'a [AtomicWrite],
@@ -171,11 +182,11 @@ impl Cluster {
                 .any(|write| pops::followed(&write.0).is_some());
             let computed = has_pops.then(pops::Computed::default);
             let cluster = self.with_pops(computed.clone());
-            let run = Arc::new(move |keys: &mut Workspace<'static>| {
-                let all = keys.run_each(&writes);
+            let run = Arc::new(move |workspace: &mut Workspace<'static>| {
+                let outcomes = workspace.run_each(&writes);
                 let each = writes.iter().map(|write| pops::followed(&write.0));
-                pops::compute(computed.as_ref(), each.zip(all.iter().flatten()));
-                all
+                pops::compute(computed.as_ref(), each.zip(outcomes.iter().flatten()));
+                outcomes
             });
             let options = Options {
                 waits: WaitPolicy::Never,

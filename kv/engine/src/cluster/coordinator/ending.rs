@@ -1,4 +1,8 @@
-//! How a coordinator ends an attempt: it commits, or gives up its locks.
+//! How a coordinator ends an attempt: it commits the changes of its workspace, or releases its
+//! locks.
+//!
+//! One log entry in the primary shard decides the commit. That shard's leader then hands the other
+//! shards their changes, so the coordinator need not wait for them.
 
 use super::{Coordinator, LockLayout, LockingMode, refusal};
 use crate::cluster::lock_times::MAX_SKEW;
@@ -20,27 +24,30 @@ use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
 use world::clock::{now, sleep};
 
-/// The highest channel that gets a message in each shard but the home. It is locked until all are
-/// sent.
-pub(crate) fn channels(parts: &Parts, home: ShardId) -> Vec<(ShardId, Bytes)> {
+/// Returns, for each shard but the primary, the highest channel to which `parts` publish a message.
+/// That channel stays locked until all the shard's messages are sent, so callers wait for its lock.
+pub(crate) fn channels(parts: &Parts, primary: ShardId) -> Vec<(ShardId, Bytes)> {
     let last = |(shard, part): (&ShardId, &Arc<Part>)| {
         let messages = part
             .notes
             .iter()
             .filter(|note| matches!(note, Note::Published(_)));
         let highest = messages.map(Note::subject).max()?;
-        (*shard != home).then(|| (*shard, highest.clone()))
+        (*shard != primary).then(|| (*shard, highest.clone()))
     };
     parts.iter().filter_map(last).collect()
 }
 
 impl Coordinator<'_> {
-    /// Commits the changes of a copy. False: they have had no effect, and what was read may be
-    /// wrong. `heavy` stands for their memory.
+    /// Commits the changes of a workspace. `false` means that they have had no effect, and that
+    /// what was read may be stale, so the caller has to start over.
+    ///
+    /// `heavy_permit` is the permit of a heavy computation. It stands for the memory of the
+    /// changes, so large ones keep it until they are staged.
     pub(in crate::cluster) fn commit(
         &mut self,
-        mut scratch: Workspace<'static>,
-        mut heavy: Option<OwnedSemaphorePermit>,
+        mut workspace: Workspace<'static>,
+        mut heavy_permit: Option<OwnedSemaphorePermit>,
     ) -> Boxed<'_, Result<bool, Failure>> {
         Box::pin(async move {
             if self.claims.is_empty() {
@@ -48,40 +55,43 @@ impl Coordinator<'_> {
             }
             let (id, adds) = (
                 self.locking.id().expect("the keys are locked"),
-                scratch.adds,
+                workspace.adds,
             );
-            if scratch.shows_time {
-                Box::pin(self.alive(self.await_clocks(scratch.now().unix_ms))).await;
+            // A script has seen the wall-clock time. No later transaction may see an earlier one.
+            if workspace.shows_time {
+                Box::pin(self.alive(self.await_clocks(workspace.now().unix_ms))).await;
             }
-            let parts = scratch.take_parts_after(|shard| self.moments.age_ms(shard));
-            world::show!(&Fact::Computed(id, scratch.readings(), parts.clone()));
-            let changes = parts.values().any(|part| part.subjects().next().is_some());
+            let parts = workspace.take_parts_after(|shard| self.moments.age_ms(shard));
+            world::show!(&Fact::Computed(id, workspace.readings(), parts.clone()));
+            let has_changes = parts.values().any(|part| part.subjects().next().is_some());
             let (messages, receipts) = (
                 channels(&parts, id.primary),
-                std::mem::take(&mut scratch.receipts),
+                std::mem::take(&mut workspace.receipts),
             );
-            // With receipts, the servers of its jobs wait for that.
+            // For a batch with receipts, the servers that forwarded its jobs wait for the messages.
             let awaits_messages = !messages.is_empty() && receipts.is_empty();
-            // Slices spare the other keys a long entry.
+            // Changes that would make a long log entry are cut into slices, so that the other keys
+            // of the group need not wait for that entry.
             let is_long = |weight| weight > slices::AT_ONCE * Threshold::SliceBytes.get();
-            let is_cut = scratch.weight_in_one_entry(&parts).is_none_or(is_long);
+            let is_cut = workspace.weight_in_one_entry(&parts).is_none_or(is_long);
             let is_staged = is_cut || parts.values().any(|part| slices::needs_one(part));
-            heavy.take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
-            let left = match is_staged {
-                true => Box::pin(self.stage(id, scratch, parts, is_cut)).await,
+            heavy_permit.take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
+            let commit_parts = match is_staged {
+                true => Box::pin(self.stage(id, workspace, parts, is_cut)).await,
                 false => (check_recorded(parts.values()))
                     .map(|()| parts)
                     .map_err(Failure::Invalid),
             };
-            drop(heavy);
-            let answer = match left {
+            drop(heavy_permit);
+            let answer = match commit_parts {
                 Ok(parts) => {
-                    if changes {
+                    if has_changes {
                         self.held.may_commit();
                     }
                     self.alive(self.decide(id, parts, adds, receipts)).await
                 }
-                // The next attempt may find its group again.
+                // Staging has failed, so nothing is committed. The next attempt may reach the
+                // group.
                 Err(Failure::Unavailable(_)) if now() < self.patience.deadline() => {
                     Ok(StepReply::Over)
                 }
@@ -104,8 +114,10 @@ impl Coordinator<'_> {
                     }
                     return Ok(true);
                 }
-                // It may be committed. That is found out once the coordinator is dropped.
-                Err(unknown @ Failure::Unknown(..)) if changes => return Err(unknown),
+                // The commit may have been applied, so the locks must not simply be released.
+                // `HeldLocks` finds out when the coordinator is dropped.
+                Err(unknown @ Failure::Unknown(..)) if has_changes => return Err(unknown),
+                // Without changes it makes no difference whether the commit was applied.
                 Err(Failure::Unknown(reason, _)) => Err(Failure::Unavailable(reason)),
                 Ok(StepReply::Over | StepReply::Stopped(_)) => Ok(false),
                 Ok(other) => Err(refusal(other)),
@@ -116,10 +128,11 @@ impl Coordinator<'_> {
         })
     }
 
-    /// Waits until the clocks of all its groups are past a time of day that a script has shown.
+    /// Waits until the clocks of all the transaction's groups are past a wall-clock time that a
+    /// script has seen.
     ///
-    /// The times of the locks do not say when that is. A group's time stands still after it has
-    /// taken a shard, or its leadership, from faster clocks. So the leaders are asked.
+    /// The times of the locks do not tell when that is, because a group's time stands still after
+    /// it has taken over a shard, or its leadership, from faster clocks. So the leaders are asked.
     async fn await_clocks(&self, unix_ms: u64) {
         let (began, estimate) = (now(), self.moments.until_past(unix_ms, &self.looks));
         world::show!(&Fact::AwaitsClocks(estimate));
@@ -128,13 +141,14 @@ impl Coordinator<'_> {
         let groups = BTreeMap::from_iter(self.claims.keys().map(with_group));
         let ask = |shard| cluster.call(shard, Call::AwaitTime(unix_ms));
         let answers = join_all(groups.into_values().map(ask)).await;
-        // A leader of 0.5.0 does not know the request.
+        // A leader of release 0.5.0 does not know the request. Fall back on the estimate.
         if answers.iter().any(Result::is_err) {
             sleep(estimate.saturating_sub(began.elapsed())).await;
         }
     }
 
-    /// Sends the commit. `adds`: it does more than move data or change deadlines.
+    /// Sends the commit to the primary shard, with the receipts of a batch if there are any. `adds`
+    /// says that the transaction does more than move data or change deadlines.
     async fn decide(
         &self,
         id: TxnId,
@@ -151,7 +165,7 @@ impl Coordinator<'_> {
         cluster.step(id.primary, step.into()).await
     }
 
-    /// Gives up the locks of an attempt that will never commit.
+    /// Releases the locks of an attempt that will never commit, and resets the state for the next.
     pub(in crate::cluster) fn abandon(&mut self) -> Boxed<'_, ()> {
         Box::pin(async move {
             self.looks.clear();

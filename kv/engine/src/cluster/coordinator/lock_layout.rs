@@ -1,8 +1,11 @@
-//! The shards in which a large transaction has few keys. One step locks many of them whole, as for
-//! a small transaction, so their number costs no entries.
+//! Tracks how the shards store the locks of a large transaction.
 //!
-//! Such locks are *loose*: each has a row, and a group has little room for them. A shard that
-//! stages a slice, even an empty one, moves them into a list.
+//! A large transaction may have only a few keys in each of many shards. One step locks many such
+//! *light* shards whole, as for a small transaction, so their number costs no further log entries.
+//!
+//! Those locks are *loose*: each has its own row, and a group has little room for such rows. A
+//! shard that stages a slice, even an empty one, moves its locks into a list, and is then *listed*.
+//! The coordinator uses that whenever it has too many loose locks in one group.
 
 use super::{Coordinator, LockingMode};
 use crate::failure::Failure;
@@ -11,17 +14,18 @@ use kv_thresholds::Threshold;
 use kv_wire::txn::slices::{self, AT_ONCE, Slice};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The weight of the loose locks that a transaction may have in a group, in slices.
+/// The weight of the loose locks that a transaction may have in one group, in slices.
 pub(super) const LOOSE: usize = AT_ONCE;
-/// The same while it finds further keys, which would cost an entry for each listed shard.
+/// The higher limit of loose locks while a computation is still finding further keys. Each listed
+/// shard would need a log entry of its own for its new keys.
 pub(super) const LOOSE_IN_A_SEARCH: usize = 8 * LOOSE;
 
-/// How the shards of one attempt keep their locks.
+/// How the shards of one attempt store their locks.
 #[derive(Default)]
 pub(super) struct LockLayout {
-    /// With the weight of their claims.
+    /// The shards with loose locks, each with the weight of its claim.
     loose: BTreeMap<ShardId, usize>,
-    /// They take further keys only in slices.
+    /// The shards whose locks are in a list. They accept further keys only in slices.
     listed: BTreeSet<ShardId>,
 }
 
@@ -30,12 +34,12 @@ impl LockLayout {
         self.listed.contains(&shard)
     }
 
-    /// A shard is about to get other locks.
+    /// Stops counting the loose locks of a shard, because a step is about to replace them.
     pub(super) fn forget(&mut self, shard: ShardId) {
         self.loose.remove(&shard);
     }
 
-    /// A shard has moved its locks into a list.
+    /// Records that a shard has moved its locks into a list.
     pub(super) fn listed(&mut self, shard: ShardId) {
         self.loose.remove(&shard);
         self.listed.insert(shard);
@@ -51,7 +55,8 @@ impl Coordinator<'_> {
             || !self.is_bulky && slices::is_light(claim)
     }
 
-    /// Takes in that a step has locked keys of a shard.
+    /// Counts the locks that a step has just taken in a shard, if it has locked a sliced
+    /// transaction's whole claim there.
     pub(super) fn note_loose(&mut self, shard: ShardId) {
         if self.way == LockingMode::Sliced && self.takes_one_step(shard) {
             let weight = slices::claim_weight(&self.claims[&shard]);
@@ -59,26 +64,27 @@ impl Coordinator<'_> {
         }
     }
 
-    /// Lets each group list its loose locks, if they weigh `most` slices.
-    pub(super) async fn list_locks(&mut self, most: usize) -> Result<(), Failure> {
+    /// Moves the loose locks into lists, in each group where they weigh at least `max_slices`
+    /// slices.
+    pub(super) async fn list_locks(&mut self, max_slices: usize) -> Result<(), Failure> {
         let Some(id) = self.locking.id() else {
             return Ok(());
         };
         let mut groups = BTreeMap::<_, (Vec<_>, usize)>::new();
         for (shard, weight) in &self.light.loose {
-            let (own, sum) = groups.entry(self.cluster.group_of(*shard)).or_default();
-            own.push((*shard, Slice::default()));
+            let (empty_slices, sum) = groups.entry(self.cluster.group_of(*shard)).or_default();
+            empty_slices.push((*shard, Slice::default()));
             *sum += weight;
         }
-        groups.retain(|_, (_, sum)| *sum >= most * Threshold::SliceBytes.get());
-        let groups = Vec::from_iter(groups.into_values().map(|(own, _)| own));
+        groups.retain(|_, (_, sum)| *sum >= max_slices * Threshold::SliceBytes.get());
+        let groups = Vec::from_iter(groups.into_values().map(|(empty_slices, _)| empty_slices));
         for (shard, _) in groups.iter().flatten() {
             world::mark!("staged: the locks of a shard with few keys are listed");
             self.light.listed(*shard);
         }
         match groups.is_empty() {
             true => Ok(()),
-            false => Box::pin(self.stage_all((id, false), groups)).await,
+            false => Box::pin(self.stage_all(id, false, groups)).await,
         }
     }
 }

@@ -1,4 +1,8 @@
-//! The steps in which a coordinator asks for locks.
+//! How a coordinator builds and sends the steps that take locks, and records their replies.
+//!
+//! [`LockingState`](crate::locking::LockingState) says which shards to lock next. Here they are
+//! packed into at most one step for each group, and those steps are sent in parallel. A step that
+//! is granted also returns the states of its keys.
 
 use super::lock_layout::LOOSE;
 use super::many_keys::FurtherKeys;
@@ -14,7 +18,8 @@ use kv_wire::txn::{Claim, slices};
 use world::clock::now;
 
 impl Coordinator<'_> {
-    /// Asks for shards. False: the attempt must end.
+    /// Asks for the locks of these shards. `false` means that the attempt must end. `true` does not
+    /// mean that all were granted: the locking state records refusals, and decides what follows.
     pub(super) async fn lock_shards(
         &mut self,
         shards: &[ShardId],
@@ -26,10 +31,12 @@ impl Coordinator<'_> {
         if !is_granted || !self.locking.is_in_order() || self.takes_one_step(first) {
             return Ok(true);
         }
+        // To keep the lock order, the shard's other keys are locked before any higher shard.
         Box::pin(self.lock_more(FurtherKeys::Of(first))).await
     }
 
-    /// What the first step in a shard asks for.
+    /// What the first step in a shard asks for: the whole claim, or only its first key if the claim
+    /// is locked in slices.
     pub(super) fn first_claim(&self, shard: ShardId) -> Claim {
         let claim = &self.claims[&shard];
         let first = claim.keys.iter().take(1);
@@ -42,7 +49,8 @@ impl Coordinator<'_> {
         }
     }
 
-    /// The shards of the next steps that lock these, and `missing` ones along with them.
+    /// Returns the shards of each of the next steps. The steps work towards the `wanted` shards,
+    /// and take other `missing` shards of the same groups along.
     pub(super) fn steps(
         &self,
         wanted: &[ShardId],
@@ -50,7 +58,7 @@ impl Coordinator<'_> {
     ) -> Vec<Vec<ShardId>> {
         let weigh = |shard| match self.way {
             LockingMode::Usual => 0,
-            // Its slices come before any higher shard.
+            // The shard's slices must come before any higher shard, so it gets a step of its own.
             LockingMode::Sliced if self.locking.is_in_order() && !self.takes_one_step(shard) => {
                 usize::MAX
             }
@@ -61,7 +69,7 @@ impl Coordinator<'_> {
             .steps(wanted, missing, weigh, self.locking.is_in_order())
     }
 
-    /// Sends steps that lock shards, all at once. Returns whether all are granted.
+    /// Sends steps that lock shards, all at once, and returns whether all were granted.
     pub(super) async fn lock_all(
         &mut self,
         steps: Vec<Vec<ShardId>>,
@@ -69,21 +77,22 @@ impl Coordinator<'_> {
     ) -> Result<bool, Failure> {
         let sent = now();
         let locks = join_all(steps.iter().map(|shards| self.lock_step(shards, by)));
-        let (answers, mut result, mut all) = (self.alive(locks).await, Ok(()), true);
+        let (answers, mut result, mut all_granted) = (self.alive(locks).await, Ok(()), true);
         let round_trip = sent.elapsed();
+        // An error does not end the loop, so that the grants of the other steps are recorded.
         for (answer, shards) in answers.into_iter().zip(&steps) {
-            all &= matches!(answer, Ok(StepReply::GrantedAll(..)));
+            all_granted &= matches!(answer, Ok(StepReply::GrantedAll(..)));
             match answer {
-                Ok(StepReply::GrantedAll(id, looks)) => {
+                Ok(StepReply::GrantedAll(id, shard_reads)) => {
                     world::mark!("txn: it hears that a shard is locked");
-                    for &shard in looks.keys() {
+                    for &shard in shard_reads.keys() {
                         self.locking.granted(shard, id);
                         self.moments.locked(shard, sent..sent + round_trip);
                         self.note_loose(shard);
                     }
-                    self.strides.granted(looks.len());
+                    self.strides.granted(shard_reads.len());
                     self.patience.progress();
-                    self.looks.extend(looks);
+                    self.looks.extend(shard_reads);
                 }
                 Ok(StepReply::Stopped(Obstacle::Locked(shard)))
                     if self.claims.contains_key(&shard) =>
@@ -92,7 +101,8 @@ impl Coordinator<'_> {
                 }
                 Ok(StepReply::Stopped(Obstacle::Split)) => self.strides.split(),
                 Ok(other) => result = Err(refusal(other)),
-                // The shard of its session does not answer.
+                // The step's session shard does not answer. A batch leaves out the jobs that need
+                // it.
                 Err(error @ (Failure::Unavailable(_) | Failure::Unknown(..)))
                     if now() < self.patience.deadline() =>
                 {
@@ -104,13 +114,14 @@ impl Coordinator<'_> {
                 Err(error) => result = Err(error),
             }
         }
-        result.map(|()| all)
+        result.map(|()| all_granted)
     }
 
-    /// Locks shards of one group. A grant has the looks at all of them.
+    /// Locks shards of one group with one step. Every grant is returned as
+    /// [`StepReply::GrantedAll`], with the key states of all these shards.
     async fn lock_step(&self, shards: &[ShardId], by: LockOwner) -> Result<StepReply, Failure> {
         let deadline = match (by, &self.waits) {
-            // Nobody waits for it yet.
+            // The transaction holds no locks and is not a batch, so nobody waits for it yet.
             (LockOwner::Begin(_), WaitPolicy::Always | WaitPolicy::Never) => {
                 self.patience.deadline()
             }
@@ -125,6 +136,7 @@ impl Coordinator<'_> {
                 let step = Step::LockAll(by, claims).into();
                 self.held.step(&cluster, first, step).await?
             }
+            // The group is no longer known, so the shards have to be locked one by one.
             (None, [_, _, ..]) => StepReply::Stopped(Obstacle::Split),
             _ => {
                 let step = match by {
@@ -135,24 +147,24 @@ impl Coordinator<'_> {
                 self.held.step(&cluster, first, step.into()).await?
             }
         };
-        let (id, mut looks) = match answer {
-            StepReply::Granted(id, look) => (id, ShardReads::from([(first, look)])),
-            StepReply::GrantedAll(id, looks) => (id, looks),
+        let (id, mut shard_reads) = match answer {
+            StepReply::Granted(id, shard_read) => (id, ShardReads::from([(first, shard_read)])),
+            StepReply::GrantedAll(id, shard_reads) => (id, shard_reads),
             other => return Ok(other),
         };
-        // The answer to a repeated step may lack them.
+        // A session may not have kept the key states, so the reply to a retry may lack them.
         for shard in shards {
-            if looks.get(shard).is_none_or(|look| look.found.is_empty()) {
-                let (cluster, room) = (self.cluster.until(deadline), Threshold::ShortValues.get());
+            if shard_reads.get(shard).is_none_or(|shard_read| shard_read.found.is_empty()) {
+                let (cluster, value_bytes) = (self.cluster.until(deadline), Threshold::ShortValues.get());
                 match cluster
-                    .look(*shard, Some(id), &claim(shard), room as u64)
+                    .look(*shard, Some(id), &claim(shard), value_bytes as u64)
                     .await?
                 {
-                    Some(look) => looks.insert(*shard, look),
+                    Some(shard_read) => shard_reads.insert(*shard, shard_read),
                     None => return Ok(StepReply::Over),
                 };
             }
         }
-        Ok(StepReply::GrantedAll(id, looks))
+        Ok(StepReply::GrantedAll(id, shard_reads))
     }
 }

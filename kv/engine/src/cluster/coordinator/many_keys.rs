@@ -1,4 +1,8 @@
-//! How a coordinator locks more keys than one step takes: in slices.
+//! How a coordinator locks more keys of a shard than one step may have: in slices.
+//!
+//! The keys are cut into slices in their order, and each slice is one [`Step::LockMore`]. The
+//! groups proceed in parallel, and within a group the slices follow each other. A coordinator gets
+//! here when it locks the keys of a large write, or adds keys to one.
 
 use super::{Coordinator, out_of_time, refusal};
 use crate::failure::Failure;
@@ -11,73 +15,80 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use world::clock::{Duration, Instant, now, timeout};
 
-/// The longest wait in a shard's line. Somebody ahead may wait for keys that are held already.
+/// How long a slice waits in a lock queue before it tries again. The wait is bounded, because a
+/// waiter ahead of it may need keys that this transaction holds already.
 const BEHIND_OTHERS: Duration = Duration::from_millis(50);
 
-/// Which keys are locked besides those of the first step in each shard.
+/// Which keys [`Coordinator::lock_more`] locks, in addition to those of each shard's first step.
 #[derive(Clone, Copy)]
 pub(super) enum FurtherKeys<'a> {
-    /// Those of the highest shard that it holds. So it may wait for them.
+    /// The keys of this shard, which is the highest that the transaction holds. Waiting for them
+    /// keeps the lock order, so a slice may wait any number of times.
     Of(ShardId),
-    /// All. Such a wait may be part of a deadlock, so a slice waits only once.
+    /// The keys of all shards. A wait may be part of a deadlock here, so a slice waits only once.
     All,
-    /// These, without waiting.
+    /// These keys, which a computation has used without declaring them. A slice never waits.
     Unnamed(&'a Claims),
 }
 
-/// Why not all are locked.
+/// Why not all slices of a group are locked.
 enum LockingFailure {
+    /// A slice may not wait any more, or another group has failed. Another attempt may succeed.
     Refused,
     Failed(Failure),
 }
 
-/// When the last slice of each shard of one group was sent.
+/// For each shard of one group, when the last slice that it granted was sent.
 type GrantTimes = BTreeMap<ShardId, Instant>;
 
-/// What the groups share.
+/// The state that the groups share while they lock their slices in parallel.
 struct Slicing {
     id: TxnId,
-    /// How often a slice may wait.
+    /// How often each slice may wait for a lock.
     waits: u32,
+    /// Set by the first group that fails, so that the others stop too.
     has_failed: AtomicBool,
 }
 
 impl Coordinator<'_> {
-    /// Locks keys beside those that it holds, in all groups at once. False: the attempt must end.
+    /// Locks further keys in slices, in all groups at once. `false` means that a slice was refused,
+    /// and the attempt must end.
     pub(super) async fn lock_more(&mut self, further: FurtherKeys<'_>) -> Result<bool, Failure> {
         let has_more = |(shard, _): &(&ShardId, &Claim)| !self.takes_one_step(**shard);
-        let (claims, waits): (Vec<_>, _) = match further {
+        let (claims, max_waits): (Vec<_>, _) = match further {
             FurtherKeys::Of(shard) => {
-                let own = self.claims.iter().filter(|(own, _)| **own == shard);
-                (own.filter(has_more).collect(), u32::MAX)
+                let shard_claim = self.claims.iter().filter(|(claimed, _)| **claimed == shard);
+                (shard_claim.filter(has_more).collect(), u32::MAX)
             }
             FurtherKeys::All => (self.claims.iter().filter(has_more).collect(), 1),
             FurtherKeys::Unnamed(claims) => (claims.iter().collect(), 0),
         };
         let mut groups = BTreeMap::<_, (Vec<_>, GrantTimes)>::new();
         for (shard, claim) in claims {
-            let (own, _) = groups.entry(self.cluster.group_of(*shard)).or_default();
-            own.push((*shard, claim));
+            let (group_claims, _) = groups.entry(self.cluster.group_of(*shard)).or_default();
+            group_claims.push((*shard, claim));
+            // Slices may take long. Only the first call starts the heartbeat task.
             self.keep_alive();
         }
         let slicing = Slicing {
             id: self.locking.id().expect("it has begun"),
-            waits,
+            waits: max_waits,
             has_failed: AtomicBool::new(false),
         };
         let each = groups.values_mut();
-        let each = each.map(|(own, granted)| self.lock_in_turn(&slicing, own, granted));
-        let halts = join_all(Vec::from_iter(each)).await;
+        let each = each.map(|(group_claims, granted)| self.lock_in_turn(&slicing, group_claims, granted));
+        let results = join_all(Vec::from_iter(each)).await;
         let granted = Vec::from_iter(groups.into_values().map(|(_, granted)| granted));
         for (shard, sent) in granted.into_iter().flatten() {
+            // Each slice gives all keys of its shard a new lock time, so earlier reads are void.
             self.looks.remove(&shard);
             self.light.listed(shard);
             self.locking.granted(shard, slicing.id);
             self.moments.locked(shard, sent..now());
         }
         let mut has_all = true;
-        for halt in halts.into_iter().filter_map(Result::err) {
-            match halt {
+        for failure in results.into_iter().filter_map(Result::err) {
+            match failure {
                 LockingFailure::Refused => {}
                 LockingFailure::Failed(error) => return Err(error),
             }
@@ -86,7 +97,7 @@ impl Coordinator<'_> {
         Ok(has_all)
     }
 
-    /// Locks the keys of one group in their order, until it or another group fails.
+    /// Locks the slices of one group in their order, until it or another group fails.
     async fn lock_in_turn(
         &self,
         slicing: &Slicing,
@@ -105,6 +116,8 @@ impl Coordinator<'_> {
         Ok(())
     }
 
+    /// Locks one slice. After a refusal it waits in the lock queue and tries again, as often as
+    /// [`SliceLocking::max_waits`] allows.
     async fn lock_slice(
         &self,
         slicing: &Slicing,
@@ -112,7 +125,7 @@ impl Coordinator<'_> {
         slice: Claim,
         granted: &mut GrantTimes,
     ) -> Result<(), LockingFailure> {
-        let (step, mut waits) = (Arc::new(Step::LockMore(slicing.id, slice)), slicing.waits);
+        let (step, mut waits_left) = (Arc::new(Step::LockMore(slicing.id, slice)), slicing.waits);
         loop {
             let (sent, answer) = (now(), self.send_slice(shard, step.clone()).await);
             match answer.map_err(LockingFailure::Failed)? {
@@ -124,7 +137,7 @@ impl Coordinator<'_> {
                 }
                 StepReply::Stopped(Obstacle::Locked(_)) => {
                     self.patience.stands_in_line();
-                    waits = waits.checked_sub(1).ok_or(LockingFailure::Refused)?;
+                    waits_left = waits_left.checked_sub(1).ok_or(LockingFailure::Refused)?;
                 }
                 other => return Err(LockingFailure::Failed(refusal(other))),
             }

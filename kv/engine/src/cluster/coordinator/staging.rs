@@ -1,5 +1,9 @@
-//! What a coordinator does for a large transaction: it waits for room, and stages its changes.
-//! `kv/docs/internals.md` has the rules.
+//! What a coordinator does only for a large transaction.
+//!
+//! Before it locks, such a transaction waits for admission and for memory. While it runs, a
+//! background task renews its record. And if its changes are too large for the commit's log entry,
+//! it first *stages* them: the shards store them in slices, invisibly, and apply them after the
+//! commit. `kv/docs/internals.md` has the rules.
 
 use super::{Coordinator, LockingMode, RENEW, before_the_commit, refusal, tell};
 use crate::cluster::lock_queue::WaitPolicy;
@@ -18,10 +22,11 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 use world::clock::{now, sleep, timeout};
 
-/// Signs of life between two that prolong the transaction.
+/// Every so many heartbeats, one also extends the time that the transaction may last in all.
 const PROLONG: u32 = 20;
 
-/// Keeps a record alive, however long its coordinator computes, until this is dropped.
+/// A task that renews a transaction's record until this is dropped, however long the coordinator
+/// computes.
 pub(super) struct Heartbeat(JoinHandle<()>);
 
 impl Drop for Heartbeat {
@@ -35,7 +40,8 @@ impl Coordinator<'_> {
         self.claims.values().map(|claim| claim.keys.len()).sum()
     }
 
-    /// Chooses how the present claims are locked, and judges their limits.
+    /// Switches to sliced locking if the present claims are too large for one log entry, and then
+    /// checks them against the coordinator's limits.
     pub(super) async fn choose_way(&mut self) -> Result<(), Failure> {
         if are_many(self.count_keys()) || check_claims(&self.claims).is_err() {
             self.way = LockingMode::Sliced;
@@ -48,7 +54,8 @@ impl Coordinator<'_> {
         Ok(())
     }
 
-    /// Waits for its turn, if it has many keys and none yet. It holds no locks.
+    /// Waits for admission, if the transaction has many keys and is not admitted yet. It must hold
+    /// no locks. `false` means that it has waited in vain.
     pub(super) async fn be_admitted(&mut self) -> bool {
         let keys = self.count_keys();
         if keys <= UNADMITTED_KEYS || self.turn.is_some() {
@@ -69,43 +76,45 @@ impl Coordinator<'_> {
         self.turn.is_some()
     }
 
-    /// Whether it had to be admitted, and is no round.
+    /// Whether the transaction needed admission, and is not a transaction batch.
     pub(super) fn is_large_and_alone(&self) -> bool {
         self.turn.is_some() && !matches!(self.waits, WaitPolicy::AsRound(_))
     }
 
-    /// Takes the memory for its keys. Only one that `waits` for it may hold no locks.
-    pub(super) async fn reserve(&mut self, waits: bool) -> bool {
+    /// Reserves memory for the keys of a sliced transaction, and returns whether it has it.
+    /// `may_wait` must be `false` while the transaction holds locks.
+    pub(super) async fn reserve(&mut self, may_wait: bool) -> bool {
         if self.way != LockingMode::Sliced {
             return true;
         }
+        // The old reservation is given back first, because the new one covers all keys.
         self.memory = None;
-        let (all, keys) = (self.cluster.inner.keys.clone(), self.count_keys() as u32);
+        let (semaphore, keys) = (self.cluster.inner.keys.clone(), self.count_keys() as u32);
         let left = self
             .patience
             .long_deadline()
             .saturating_duration_since(now());
-        self.memory = match waits {
-            true => timeout(left, all.acquire_many_owned(keys))
+        self.memory = match may_wait {
+            true => timeout(left, semaphore.acquire_many_owned(keys))
                 .await
                 .ok()
                 .and_then(Result::ok),
-            false => all.try_acquire_many_owned(keys).ok(),
+            false => semaphore.try_acquire_many_owned(keys).ok(),
         };
         self.memory.is_some()
     }
 
-    /// From now on the record of the present attempt lives by itself.
+    /// Starts the [`Heartbeat`] of the present attempt, unless it runs already.
     pub(in crate::cluster) fn keep_alive(&self) {
         let Some(id) = self.locking.id() else {
             return;
         };
-        let (cluster, patience) = (self.cluster.clone(), self.patience.clone());
+        let (cluster, txn_deadline) = (self.cluster.clone(), self.patience.clone());
         let beats = async move {
             let send = |notice| world::sync::spawn(tell(cluster.clone(), id, notice));
             for beat in (1..=PROLONG).cycle() {
                 send(Notice::Renew);
-                if beat == PROLONG && patience.may_go_on() {
+                if beat == PROLONG && txn_deadline.may_go_on() {
                     send(Notice::Prolong);
                 }
                 sleep(RENEW).await;
@@ -125,12 +134,12 @@ impl Coordinator<'_> {
         (self.held.step(&cluster, shard, step).await).map_err(before_the_commit)
     }
 
-    /// Stages all changes. Returns what is left for the commit. Unless `is_cut`, each
-    /// shard gets one slice.
+    /// Stages all changes, and returns what is left for the commit: an empty part for each shard.
+    /// With `is_cut` the changes are cut into slices, and otherwise each shard gets one slice.
     pub(super) async fn stage(
         &mut self,
         id: TxnId,
-        scratch: Workspace<'static>,
+        workspace: Workspace<'static>,
         parts: Parts,
         is_cut: bool,
     ) -> Result<Parts, Failure> {
@@ -138,6 +147,7 @@ impl Coordinator<'_> {
         let bytes = parts.values().map(|part| part.bytes()).sum();
         let notes = parts.values().flat_map(|part| &part.notes);
         let longest = notes.map(Note::bytes).max().unwrap_or(0);
+        // A message cannot be cut, so each must fit into one log entry.
         (capacity.check_bytes(bytes))
             .and(kv_wire::capacity::Capacity::ENTRY.check_bytes(longest))
             .map_err(Failure::Invalid)?;
@@ -145,14 +155,16 @@ impl Coordinator<'_> {
             self.patience.lengthen().await;
             self.keep_alive();
         }
+        // Only newer groups can stage messages in the order in which they were published. For older
+        // ones they are sorted by channel.
         let lacks_level = is_cut && parts.values().any(|part| slices::needs_level_5(part)) && {
             let level = &self.cluster.inner.level;
             let has_it = level.has_reached(ORDERED_STAGED_MESSAGES, self.cluster.timeout() / 4);
             !self.alive(has_it).await
         };
-        let (adds, empty) = (scratch.adds, Arc::<Part>::default());
-        let left = parts.keys().map(|shard| (*shard, empty.clone())).collect();
-        let (stored, mut groups) = (scratch.stored_lens(), BTreeMap::<_, Vec<_>>::new());
+        let (adds, empty) = (workspace.adds, Arc::<Part>::default());
+        let empty_parts = parts.keys().map(|shard| (*shard, empty.clone())).collect();
+        let (stored, mut groups) = (workspace.stored_lens(), BTreeMap::<_, Vec<_>>::new());
         for (shard, part) in parts {
             let slices = match (Arc::unwrap_or_clone(part), is_cut) {
                 (part, true) if lacks_level => slices::of_part_by_channel(part, stored),
@@ -162,40 +174,44 @@ impl Coordinator<'_> {
             let group = groups.entry(self.cluster.group_of(shard)).or_default();
             group.push((shard, slices));
         }
-        drop(scratch);
+        // Free the workspace's memory before the round trips.
+        drop(workspace);
         let groups = groups.into_values().map(slices::of_group).collect();
-        self.stage_all((id, adds), groups).await?;
-        Ok(left)
+        self.stage_all(id, adds, groups).await?;
+        Ok(empty_parts)
     }
 
-    /// Sends the slices of all groups side by side.
+    /// Stages the slices of all groups in parallel. For `adds`, see [`Step::Stage`].
     pub(super) async fn stage_all(
         &mut self,
-        of: (TxnId, bool),
+        id: TxnId,
+        adds: bool,
         groups: Vec<Vec<(ShardId, slices::Slice)>>,
     ) -> Result<(), Failure> {
-        let each = Vec::from_iter(groups.into_iter().map(|own| self.stage_in(of, own)));
+        let each = Vec::from_iter(groups.into_iter().map(|slices| self.stage_in(id, adds, slices)));
         self.alive(try_join_all(each)).await.map(drop)
     }
 
-    /// Sends the slices of a group in their order.
+    /// Stages the slices of one group in their order.
     async fn stage_in(
         &self,
-        (id, adds): (TxnId, bool),
+        id: TxnId,
+        adds: bool,
         slices: Vec<(ShardId, slices::Slice)>,
     ) -> Result<(), Failure> {
         let mut steps = VecDeque::from(slices::steps(slices));
         while let Some(slices) = steps.pop_front() {
-            let home = slices[0].0;
+            let session_shard = slices[0].0;
             let step = Arc::new(Step::Stage { id, slices, adds });
-            match (self.send_slice(home, step.clone()).await?, &*step) {
+            match (self.send_slice(session_shard, step.clone()).await?, &*step) {
                 (StepReply::Done, _) => self.patience.progress(),
-                // A session follows its own shard wherever that moves.
+                // The step's shards are no longer in one group, and it has staged nothing. Send it
+                // again shard by shard, since a session follows its own shard wherever that moves.
                 (StepReply::Stopped(Obstacle::Split), Step::Stage { slices, .. })
-                    if slices.iter().any(|(shard, _)| *shard != home) =>
+                    if slices.iter().any(|(shard, _)| *shard != session_shard) =>
                 {
                     let each = slices.chunk_by(|a, b| a.0 == b.0).rev();
-                    each.for_each(|own| steps.push_front(own.to_vec()));
+                    each.for_each(|shard_slices| steps.push_front(shard_slices.to_vec()));
                     continue;
                 }
                 (other, _) => return Err(refusal(other)),
@@ -205,21 +221,22 @@ impl Coordinator<'_> {
         Ok(())
     }
 
-    /// Waits, for a while, until the shards have applied a large transaction that is committed. Its
-    /// caller's next command would run out of time at the locks.
+    /// Waits, for a limited time, until the shards have applied a large committed transaction.
+    /// Otherwise the caller's next command would run out of time at the remaining locks.
     pub(super) async fn until_applied(&self) {
         let cluster = self
             .cluster
             .with_timeout(RENEW + 2 * self.patience.elapsed());
         // A group finishes its light shards in their order, so the last stands for them all.
         let (mut awaited, mut light) = (Vec::new(), BTreeMap::new());
-        for own @ (shard, claim) in &self.claims {
+        for entry @ (shard, claim) in &self.claims {
             match slices::is_light(claim) {
-                true => drop(light.insert(self.cluster.group_of(*shard), own)),
-                false => awaited.push(own),
+                true => drop(light.insert(self.cluster.group_of(*shard), entry)),
+                false => awaited.push(entry),
             }
         }
-        // Unlike a wait, a look keeps no place in the line, which would stop that command too.
+        // Keys are freed in their order, and a read waits until its key is free. Unlike a poll, it
+        // takes no place in the lock queue, which would hold up the caller's next command too.
         let last = |(shard, claim): (&ShardId, &Claim)| {
             let last = claim.keys.keys().next_back();
             let last = Claim {

@@ -1,4 +1,11 @@
-//! How a coordinator waits for its turn: in the lines of all its groups at once, or in order.
+//! How a coordinator waits when other transactions have its keys.
+//!
+//! Usually it holds no locks while it waits. It polls the lock queues of all its groups at once,
+//! and locks when each has given it the turn. If it is too large for that, or is being overtaken,
+//! it locks *in order* instead: it waits for one shard at a time, and holds only lower ones.
+//!
+//! A transaction batch may also stop waiting, so that it can go on without the jobs whose keys are
+//! blocked.
 
 use super::{Coordinator, LockingMode};
 use crate::cluster::lock_queue::{BatchWaiter, BlockedKeys, WaitPolicy, still_locked};
@@ -15,20 +22,23 @@ use std::collections::BTreeMap;
 use world::clock::{now, timeout};
 use world::sync::lock;
 
-/// One place has at most so many slices of keys.
+/// A sliced transaction waits in all its lock queues at once only if its keys fill at most this
+/// many slices.
 const SLICES: usize = 8;
 
-/// Why a poll of all lines ends early.
+/// Why a poll of all lock queues ends without waiting for the other groups.
 enum PollInterruption {
-    /// The group of a shard has lasting locks on these keys. None: it is silent.
+    /// The group of this shard has long-lasting locks on these keys. An empty list means that the
+    /// group does not answer.
     Blocked(ShardId, Vec<Bytes>),
-    /// It can get its turn only in order.
+    /// Later waiters that may hold locks go first, so the transaction has to lock in order too.
     Overtaken,
     Failed(Failure),
 }
 
 impl Coordinator<'_> {
-    /// Waits for its turn in these shards, or finds that it has to lock in order.
+    /// Waits for the transaction's turn in these shards, or else switches to locking in order. With
+    /// [`WaitPolicy::Never`] it fails instead.
     pub(super) async fn wait(&mut self, shards: Vec<ShardId>) -> Result<(), Failure> {
         if let WaitPolicy::Never = self.waits {
             return Err(RetryReason::Locked(shards[0]).into());
@@ -36,11 +46,13 @@ impl Coordinator<'_> {
         world::mark!("txn: it waits for a lock");
         let is_in_order = self.locking.is_in_order();
         let keys = || self.claims.values().flat_map(|claim| claim.keys.keys());
+        // Whether one poll for each group can name all the keys there.
         let has_place = self.way != LockingMode::Sliced
             || !is_in_order
                 && self.count_keys() <= SLICES * Threshold::SliceKeys.get()
                 && check_keys(keys()).is_ok();
-        // Each poll names all keys, which is too dear for a long line of large ones.
+        // Each poll names all keys, which is too expensive when many large transactions are queued.
+        // So a large one first waits for its lowest shard alone.
         if has_place && shards.len() > 1 && self.is_large_and_alone() {
             self.wait_in_lines(&shards[..1]).await?;
         }
@@ -57,14 +69,14 @@ impl Coordinator<'_> {
         Ok(())
     }
 
-    /// From its next attempt on it locks in order.
+    /// Leaves all lock queues, and makes the transaction lock in order from its next attempt on.
     pub(super) fn keep_order(&mut self) {
         world::mark!("txn: it locks in order");
         self.places.leave_except(&[]);
         self.locking.keep_order();
     }
 
-    /// Waits for its turn at keys of one shard, while it may hold other locks.
+    /// Waits for the turn at keys of one shard, while the transaction may hold other locks.
     pub(super) async fn await_turn_in_order(
         &self,
         shard: ShardId,
@@ -82,39 +94,42 @@ impl Coordinator<'_> {
         }
     }
 
+    /// The waiter of a transaction batch, or `None` for any other transaction.
     fn seat(&self) -> Option<&BatchWaiter> {
         match &self.waits {
-            WaitPolicy::AsRound(seat) => Some(seat),
+            WaitPolicy::AsRound(waiter) => Some(waiter),
             WaitPolicy::Always | WaitPolicy::Never => None,
         }
     }
 
-    /// Ends a round, because its jobs on these keys have to wait. `None`: it is no round.
+    /// Records that a transaction batch's jobs on these keys have to wait, and returns the failure
+    /// that ends the batch. `None` if the transaction is not a batch, or `keys` is empty.
     pub(super) fn blocked(&self, keys: BlockedKeys, is_silent: bool) -> Option<Failure> {
-        let (mut heard, first) = (lock(&self.seat()?.heard), *keys.keys().next()?);
-        (heard.blocked, heard.is_silent) = (keys, is_silent);
+        let (mut outcome, first) = (lock(&self.seat()?.heard), *keys.keys().next()?);
+        (outcome.blocked, outcome.is_silent) = (keys, is_silent);
         Some(RetryReason::Blocked(first).into())
     }
 
-    /// False: it has to wait in order.
+    /// Polls the lock queues of these shards' groups until all give the transaction its turn.
+    /// `false` means that it is being overtaken, and has to lock in order.
     async fn wait_in_lines(&self, shards: &[ShardId]) -> Result<bool, Failure> {
         loop {
             let mut groups = BTreeMap::<_, (ShardId, Vec<Bytes>)>::new();
             for shard in shards {
-                let own = groups.entry(self.cluster.group_of(*shard));
-                let (_, keys) = own.or_insert((*shard, Vec::new()));
+                let entry = groups.entry(self.cluster.group_of(*shard));
+                let (_, keys) = entry.or_insert((*shard, Vec::new()));
                 keys.extend(self.claims[shard].keys.keys().cloned());
             }
-            let (mut lines, began) = (BTreeMap::from_iter(groups.into_values()), now());
-            let each = lines.iter().map(|(shard, keys)| self.news_of(*shard, keys));
+            let (mut queues, began) = (BTreeMap::from_iter(groups.into_values()), now());
+            let each = queues.iter().map(|(shard, keys)| self.news_of(*shard, keys));
             let news = self.alive(try_join_all(Vec::from_iter(each))).await;
-            if let Some(seat) = self.seat() {
-                lock(&seat.heard).waited += began.elapsed();
+            if let Some(waiter) = self.seat() {
+                lock(&waiter.heard).waited += began.elapsed();
             }
             let (shard, lasting) = match news {
-                Ok(all) if all.iter().all(|status| status.standing.is_turn) => return Ok(true),
-                Ok(all) => {
-                    let blocked = lines.into_keys().zip(all.into_iter().map(|it| it.blocked));
+                Ok(statuses) if statuses.iter().all(|status| status.standing.is_turn) => return Ok(true),
+                Ok(statuses) => {
+                    let blocked = queues.into_keys().zip(statuses.into_iter().map(|status| status.blocked));
                     self.split_at(blocked.filter(|(_, keys)| !keys.is_empty()).collect())?;
                     continue;
                 }
@@ -122,7 +137,9 @@ impl Coordinator<'_> {
                 Err(PollInterruption::Failed(failure)) => return Err(failure),
                 Err(PollInterruption::Blocked(shard, lasting)) => (shard, lasting),
             };
-            let (keys, is_silent) = (lines.remove(&shard).unwrap_or_default(), lasting.is_empty());
+            // One group will not give the turn soon. A batch ends here. Any other transaction
+            // leaves the other queues, so that it holds up nobody there, and waits for that group.
+            let (keys, is_silent) = (queues.remove(&shard).unwrap_or_default(), lasting.is_empty());
             let blocked = if is_silent { keys.clone() } else { lasting };
             if let Some(failure) = self.blocked([(shard, blocked)].into(), is_silent) {
                 return Err(failure);
@@ -139,15 +156,16 @@ impl Coordinator<'_> {
         }
     }
 
-    /// Ends a round if it is to go on without the jobs that need these keys.
+    /// Fails if the transaction is a batch that has stalled for so long that it should go on
+    /// without the jobs that need the `blocked` keys.
     fn split_at(&self, blocked: BlockedKeys) -> Result<(), Failure> {
-        let should_split = |seat: &BatchWaiter| {
+        let should_split = |waiter: &BatchWaiter| {
             let stalled = {
-                let mut heard = lock(&seat.heard);
-                heard.note_blocked(blocked.values().map(Vec::len).sum());
-                heard.stalled().unwrap_or_default()
+                let mut outcome = lock(&waiter.heard);
+                outcome.note_blocked(blocked.values().map(Vec::len).sum());
+                outcome.stalled().unwrap_or_default()
             };
-            stalled >= seat.brief_wait && (seat.should_split)(&blocked, stalled)
+            stalled >= waiter.brief_wait && (waiter.should_split)(&blocked, stalled)
         };
         match self.seat().is_some_and(should_split) {
             true => self.blocked(blocked, false).map_or(Ok(()), Err),
@@ -155,7 +173,8 @@ impl Coordinator<'_> {
         }
     }
 
-    /// Polls its place in one group.
+    /// Polls the lock queue of one group once. What should end the polls of the other groups too is
+    /// returned as an error.
     async fn news_of(
         &self,
         shard: ShardId,
@@ -165,10 +184,11 @@ impl Coordinator<'_> {
             is_in_order: self.locking.is_in_order(),
             ..PlaceRequest::new(keys.to_vec())
         };
-        if let Some(seat) = self.seat() {
-            // Each poll doubles the time of a stall, so a long one costs few of them.
-            let stalled = lock(&seat.heard).stalled();
-            request.hold = stalled.map_or(seat.first_wait, |time| time.max(seat.brief_wait));
+        if let Some(waiter) = self.seat() {
+            // Each poll is held for as long as the stall has lasted, so a long stall costs few
+            // polls.
+            let stalled = lock(&waiter.heard).stalled();
+            request.hold = stalled.map_or(waiter.first_wait, |time| time.max(waiter.brief_wait));
             request.wants = WaitCondition::TurnOrBlockedKeys;
         }
         match timeout(2 * HOLD, self.poll(shard, request)).await {
@@ -182,16 +202,17 @@ impl Coordinator<'_> {
         }
     }
 
+    /// Sends one poll within the transaction's deadline, and records its answer as progress.
     async fn poll(&self, shard: ShardId, request: PlaceRequest) -> Result<PlaceStatus, Failure> {
         let cluster = self.cluster.until(self.patience.deadline());
         let status = match self.places.poll(&cluster, shard, request).await {
-            // A group that answers holds a poll only this long, so the time was nearly over.
+            // A healthy leader may hold a poll for this long, so blame the lock and not the group.
             Err(Failure::Unavailable(_)) if cluster.timeout <= HOLD => Err(still_locked(shard)),
             other => other,
         }?;
         self.patience.stands_in_line();
-        if let Some(seat) = self.seat() {
-            let met = &mut lock(&seat.heard).met;
+        if let Some(waiter) = self.seat() {
+            let met = &mut lock(&waiter.heard).met;
             *met = met.iter().copied().chain(status.standing.met).min();
         }
         Ok(status)
