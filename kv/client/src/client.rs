@@ -191,7 +191,7 @@ impl Client {
     }
 
     /// Returns a client of the same cluster with its own connections, sessions and routing cache.
-    /// Its writes do not queue behind those of this client.
+    /// The new client's writes do not wait for those of this client.
     pub fn separate(&self) -> Client {
         Client::new(Settings {
             timeout: self.timeout(),
@@ -354,7 +354,7 @@ impl Client {
     }
 
     /// For Holdfast's own programs: like [`Client::batch`] for operations within its limits, but no
-    /// other write of this client waits behind it at a lock.
+    /// other write of this client has to wait while it waits at a lock.
     #[doc(hidden)]
     pub fn write_across(&self, ops: Vec<Op>) -> Boxed<'_, Result<Vec<Outcome>, WriteError>> {
         let caller = Caller {

@@ -87,7 +87,7 @@ impl From<ReadError> for WriteError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WatchError {
-    /// Changes behind the cursor are not kept any more. Begin a new watch, and read the keys again.
+    /// Changes after the cursor are not kept any more. Begin a new watch, and read the keys again.
     #[error("compacted: the changes behind this cursor are not kept any more")]
     Compacted,
     /// It exceeds a limit, its cursor is of another watch, the user lacks the right, or the feature

@@ -78,11 +78,11 @@
 //!
 //! A [`Client`] is cheap to clone, and clones may be used from any number of tasks. They share
 //! connections, sessions and the routing cache. A client's writes to one shard form one ordered
-//! stream with up to 256 writes in flight, so concurrent calls are pipelined, and a write may wait
+//! session with up to 256 writes in flight, so concurrent calls are pipelined, and a write may wait
 //! for those before it. If those leave it too little time, it is not sent, and is
 //! [`WriteError::Unavailable`]. Likewise up to 2048 reads of one group are in flight, and further
 //! ones wait in their order. [`Client::separate`] makes a client with its own connections and
-//! sessions, for work that must not queue behind other work. Servers drop an idle session after an
+//! sessions, for work that must not wait for other work. Servers drop an idle session after an
 //! hour; [`Client::close`] releases it at once.
 //!
 //! # Limits

@@ -1,8 +1,9 @@
-//! Gathers what many tasks have for one destination, and sends it in one request.
+//! Adaptive batching: collects what many tasks have for one destination, and sends it in one
+//! request. Shared entries, shared queries and forwarded jobs are all built on [`Batcher`].
 //!
-//! One request is under way at a time, and all that comes meanwhile goes into the next. So a lone
-//! item waits for nothing, and the more there are, the fewer requests each one costs. A crowd
-//! sends the next request early, so that the server has work while the last one is synced.
+//! Normally one request is in flight, and all that arrives meanwhile goes into the next. So a lone
+//! item waits for nothing, and the more items there are, the fewer requests each one costs. A crowd
+//! of items sends the next request early, so that the server has work while it syncs the last one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -10,23 +11,23 @@ use tokio::sync::oneshot;
 use world::clock::{Duration, sleep};
 use world::sync::{lock, spawn};
 
-/// After this long the next request leaves although the last is not answered.
+/// After this long, the next request leaves although the last one is not answered.
 const OVERLAP: Duration = Duration::from_millis(20);
 
-/// So it does once it has this many items, and as many as the last.
+/// The next request also leaves early once it has this many items, and as many as the last one.
 const CROWD: usize = 16;
 
-/// Sends items, and tells their owners what has come of them.
+/// Sends the batches of a [`Batcher`], and hands each item's result to its owner.
 pub trait BatchSender: Send + Sync + 'static {
-    /// Where a request goes.
+    /// Where a request goes. Only items with equal destinations share one.
     type Destination: Copy + Ord + Send + Sync;
-    /// What one task has for it.
+    /// What one task adds to a request.
     type Item: Send;
 
-    /// How many of the first items fit into one request.
+    /// How many of the first items fit into one request. The batcher takes at least one.
     fn fit(&self, to: Self::Destination, items: &VecDeque<Self::Item>) -> usize;
 
-    /// Sends one request.
+    /// Sends one request. The future ends when it is answered.
     fn send(
         &self,
         to: Self::Destination,
@@ -34,30 +35,31 @@ pub trait BatchSender: Send + Sync + 'static {
     ) -> impl Future<Output = ()> + Send;
 }
 
-/// Its callers bound the items: each waits for its own.
+/// Queues items by destination, and sends them in batches. The queues have no limit of their own:
+/// each caller waits for the result of its item, which bounds them.
 pub struct Batcher<C: BatchSender> {
     carrier: C,
     /// A destination has a queue while its task runs.
     queues: Mutex<BTreeMap<C::Destination, Queue<C::Item>>>,
 }
 
-/// Ends when the next request is to leave early.
+/// Completes when so many items wait that the next request should leave early.
 type Crowded = oneshot::Receiver<()>;
 
 struct Queue<T> {
     items: VecDeque<T>,
-    /// How many items make the next request leave early, and what tells the task so.
+    /// How many items make the next request leave early, and the signal that tells the task so.
     early: Option<(usize, oneshot::Sender<()>)>,
 }
 
 impl<C: BatchSender> Batcher<C> {
-    /// Nothing waits yet.
-    pub fn new(carrier: C) -> Arc<Batcher<C>> {
+    pub fn new(sender: C) -> Arc<Batcher<C>> {
         let queues = Mutex::default();
-        Arc::new(Batcher { carrier, queues })
+        Arc::new(Batcher { carrier: sender, queues })
     }
 
-    /// Lets an item go with the next request.
+    /// Queues an item for the next request to a destination, and starts that destination's task if
+    /// it has none.
     pub fn add(self: &Arc<Self>, to: C::Destination, item: C::Item) {
         let begin = || {
             spawn(self.clone().work_off(to));
@@ -72,12 +74,15 @@ impl<C: BatchSender> Batcher<C> {
         }
     }
 
+    /// The task of one destination: sends requests until its queue is empty.
     async fn work_off(self: Arc<Self>, to: C::Destination) {
-        // What has woken the first owner may have woken many.
+        // Whatever woke the first owner may have woken many, so they get a chance to add their
+        // items.
         tokio::task::yield_now().await;
         while let Some((items, crowded)) = self.take(to) {
-            let own = self.clone();
-            let sent = spawn(async move { own.carrier.send(to, items).await });
+            let batcher = self.clone();
+            let sent = spawn(async move { batcher.carrier.send(to, items).await });
+            // If items were left over, the next request leaves at once.
             if let Some(crowded) = crowded {
                 tokio::select! {
                     biased;
@@ -89,8 +94,8 @@ impl<C: BatchSender> Batcher<C> {
         }
     }
 
-    /// The items of the next request. If no others are left, also what tells of a crowd. Without
-    /// any items, the task ends.
+    /// Takes the items of the next request. If that empties the queue, it also returns the signal
+    /// for a crowd. `None`: the queue was empty and is removed, so the task must end.
     fn take(&self, to: C::Destination) -> Option<(Vec<C::Item>, Option<Crowded>)> {
         let mut queues = lock(&self.queues);
         let Queue { items, early } = queues.get_mut(&to)?;

@@ -1,7 +1,10 @@
-//! The entry for all commands on keys, and what their callers share.
+//! The entry point for all commands on keys: [`Engine`], and the [`Caller`] for whom it works.
 //!
-//! Most commands need only a [`Burst`]. Each kind of [`Work`] describes itself to
-//! [`route`](crate::route), and makes the attempts that [`drive`](crate::drive) asks for.
+//! A Redis connection first offers a command to a [`Burst`], which is all that most commands need.
+//! Any other command, and any that a burst has not executed, goes to [`Engine::execute`] as
+//! [`Work`]. Each kind of work describes itself to [`route`](crate::route), and makes the attempts
+//! that the [retry loop](crate::retry_loop) asks for. The modules below add the methods of
+//! [`Context`].
 
 mod admission;
 mod burst;
@@ -37,51 +40,54 @@ use crate::timeouts::CommandTime;
 use kv_wire::Outcome;
 use std::sync::{Arc, OnceLock};
 
-/// What all callers in one process share on their way to the groups.
+/// Executes commands on keys. All connections of a server share one engine, which lets their
+/// commands share log entries, queries and transaction batches.
 pub struct Engine {
     cluster: Cluster,
+    /// The replica of the server in which the engine runs. `None` in the Rust client.
     own: Option<Arc<dyn OwnGroup>>,
     entries: Entries,
     queries: Queries,
     jobs: Jobs,
-    /// Each pipeline that goes to several groups holds a clone.
+    /// A counter of the pipelines that alternate between groups: each holds a clone.
     spread: Arc<()>,
-    /// The number of shards, once the controllers have told it. It never changes.
+    /// The number of shards, once the controllers have reported it. It never changes.
     shards: OnceLock<u32>,
 }
 
-/// Who sends a command.
+/// The sender of a command: a Redis connection, or a call of the Rust client.
 pub struct Caller {
-    /// Where it has come in.
+    /// The port on which the command has arrived.
     pub port: Port,
     /// The time that the command has.
     pub time: CommandTime,
-    /// Those of its connection.
+    /// Earlier writes of this connection whose outcome is unknown. Later writes wait for them.
     pub doubts: Arc<InDoubtWrites>,
-    /// A number for its client's address. Under overload, clients take turns.
+    /// Identifies the client's address. Under overload, admission control lets clients take turns.
     pub client: u64,
-    /// What has stopped the command in its [`Burst`].
+    /// Why a [`Burst`] has not executed the command, if one has tried. The retry then skips the
+    /// route that has failed.
     pub stopped: Option<RetryReason>,
 }
 
-/// An engine at work for one command of a caller.
+/// An engine together with the caller of the command that it is executing.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     engine: &'a Engine,
     caller: &'a Caller,
 }
 
-/// What an engine executes.
+/// A read, write or script that [`Engine::execute`] can execute.
 pub trait Work {
-    /// What comes of it.
+    /// The result of the work.
     type Done;
 
-    /// See [`Engine::execute`].
+    /// Executes the work. Callers use [`Engine::execute`].
     fn execute(self, context: Context<'_>) -> impl Future<Output = Self::Done> + Send;
 }
 
-/// Consecutive jobs whose keys are not all known before, such as scripts. The first ones are
-/// carried out, at least one.
+/// Consecutive jobs whose keys are not all known in advance, such as scripts. The result covers the
+/// first jobs, and at least one. The caller submits the others again.
 pub struct Programs<I>(pub I);
 
 impl<I: Iterator<Item = Arc<dyn Job>> + Send> Work for Programs<I> {
@@ -96,14 +102,15 @@ impl<I: Iterator<Item = Arc<dyn Job>> + Send> Work for Programs<I> {
 }
 
 impl Engine {
-    /// The timeout of `cluster` is that of a command. `own` is the group of its server, if any.
-    pub fn new(cluster: Cluster, own: Option<Arc<dyn OwnGroup>>) -> Arc<Engine> {
-        let entries = Entries::new(own.clone(), cluster.clone());
-        let queries = Queries::new(own.clone(), &cluster);
+    /// Creates an engine. The timeout of `cluster` is the timeout of a command. `own_group` is the
+    /// replica of the server in which the engine runs, if there is one.
+    pub fn new(cluster: Cluster, own_group: Option<Arc<dyn OwnGroup>>) -> Arc<Engine> {
+        let entries = Entries::new(own_group.clone(), cluster.clone());
+        let queries = Queries::new(own_group.clone(), &cluster);
         Arc::new(Engine {
             jobs: Jobs::new(cluster.clone(), entries.clone(), queries.clone()),
             cluster,
-            own,
+            own: own_group,
             entries,
             queries,
             spread: Arc::default(),
@@ -111,13 +118,13 @@ impl Engine {
         })
     }
 
-    /// Its groups, with the timeout of a command.
+    /// The handle to the cluster's groups, with the timeout of a command.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// Carries work out, in the time that its caller has. A write follows that caller's earlier
-    /// ones.
+    /// Executes work within the caller's time. A write takes effect after that caller's earlier
+    /// writes.
     pub fn execute<'a, W: Work + 'a>(
         &'a self,
         work: W,
@@ -126,7 +133,8 @@ impl Engine {
         work.execute(self.context(caller))
     }
 
-    /// For requests about whole shards, which have no route.
+    /// The context for what does not go through [`Engine::execute`]: bursts, and requests about
+    /// whole shards.
     pub fn context<'a>(&'a self, caller: &'a Caller) -> Context<'a> {
         Context {
             engine: self,

@@ -1,4 +1,8 @@
-//! What a round needs to know of a script, a transaction or a write.
+//! The [`Job`] trait: what a coordinator needs to know of a script, a transaction or a write in
+//! order to lock its keys, execute it, or forward it to another server.
+//!
+//! The server implements the trait for scripts and `MULTI` programs, and [`PlainJob`] does for a
+//! list of operations. The module `jobs` executes them.
 
 use crate::reply_budget::ReplyBudget;
 use crate::route::Kind;
@@ -15,44 +19,47 @@ use std::sync::Arc;
 use world::clock::Instant;
 use world::codec::encode;
 
-/// The outcomes of a job, and the keys that it has used if it may use any.
+/// The outcomes of one execution of a job, and the keys that it has used. The keys are listed only
+/// by a job that may use keys which it has not named.
 pub type Done = (Vec<Outcome>, Vec<Bytes>);
 
-/// What one run of a job is given.
+/// The clock and the limits of one execution of a job.
 #[derive(Clone, Copy)]
 pub struct Allowance {
-    /// Its time of day, in microseconds.
+    /// The wall-clock time that the job sees, in microseconds since the Unix epoch.
     pub unix_us: i64,
-    /// When nobody waits for it any more.
+    /// When nobody waits for the job any more.
     pub deadline: Instant,
-    /// Strangers wait for it, so it has only a few milliseconds.
+    /// Unrelated jobs wait for this one, so it has only a few milliseconds.
     pub is_light: bool,
-    /// With longer replies than this it has no outcomes, and no effect.
+    /// A job whose replies have more bytes than this has no outcomes, and no effect.
     pub room: usize,
 }
 
-/// A function of keys that is atomic. It may run several times, and only the last run counts.
+/// An atomic function of keys. It may be executed several times, and only the last execution
+/// counts.
 pub trait Job: Send + Sync {
-    /// What it is.
+    /// The kind of work that the job is, for routing.
     fn kind(&self) -> Kind;
 
-    /// The keys that it names, in a cluster with this number of shards. Where it cannot tell what
-    /// it does with them, it asks for `unknown`.
+    /// The keys that the job names, by shard, in a cluster with this number of shards. Where it
+    /// cannot tell what it does with them, it uses `unknown` as the claim.
     fn claims(&self, shards: u32, unknown: &Claim) -> Claims;
 
-    /// Whether it may store data that its claims do not show.
+    /// Whether the job may store data that its claims do not show.
     fn may_store(&self) -> bool;
 
-    /// About the bytes of its arguments.
+    /// The approximate size of the job's arguments.
     fn bytes(&self) -> usize;
 
-    /// Whether it takes [`Route::Staged`](crate::route::Route::Staged).
+    /// Whether the job takes [`Route::Staged`](crate::route::Route::Staged).
     fn is_large(&self) -> bool;
 
-    /// Runs it. If an outcome fails, it has changed nothing.
-    fn run_on(&self, keys: &mut Workspace<'_>, allowed: &Allowance) -> Done;
+    /// Executes the job on a workspace. If an outcome fails, the job has changed nothing.
+    fn run_on(&self, workspace: &mut Workspace<'_>, allowance: &Allowance) -> Done;
 
-    /// The same for the jobs that tend to need the same keys besides those that they name.
+    /// An id that is equal for jobs which tend to need the same keys besides those that they name.
+    /// `None`: nothing is to be learned from this job.
     fn habit(&self) -> Option<u64> {
         None
     }
@@ -62,30 +69,31 @@ pub trait Job: Send + Sync {
         None
     }
 
-    /// Whether another server can run it.
+    /// Whether another server can execute the job.
     fn can_ship(&self) -> bool;
 
-    /// What that needs: an encoded [`EncodedProgram`].
+    /// The job as an encoded [`EncodedProgram`], for another server. `with_source` includes the
+    /// source of its script, for a server that does not have it.
     fn ship(&self, with_source: bool) -> Bytes;
 }
 
-/// The operations of one write.
+/// A job that consists of the operations of one write or read.
 pub struct Plain {
     ops: Vec<Op>,
-    /// If its replies do not fit there, it has no outcomes, and no effect.
+    /// If the replies do not fit into this budget, the job has no outcomes, and no effect.
     room: Option<Arc<ReplyBudget>>,
 }
 
 impl Plain {
-    /// Its replies have the limits of a transaction.
+    /// A job whose replies have only the limits of a transaction.
     pub fn new(ops: Vec<Op>) -> Arc<Plain> {
         Arc::new(Plain { ops, room: None })
     }
 
-    /// Its replies must fit into `room`.
-    pub(crate) fn within(ops: Vec<Op>, room: Arc<ReplyBudget>) -> Arc<Plain> {
-        let room = Some(room);
-        Arc::new(Plain { ops, room })
+    /// A job whose replies must fit into `budget`.
+    pub(crate) fn within(ops: Vec<Op>, budget: Arc<ReplyBudget>) -> Arc<Plain> {
+        let budget = Some(budget);
+        Arc::new(Plain { ops, room: budget })
     }
 }
 
@@ -110,13 +118,13 @@ impl Job for Plain {
         Size::of(&self.ops) > Size::Small
     }
 
-    fn run_on(&self, keys: &mut Workspace<'_>, allowed: &Allowance) -> Done {
+    fn run_on(&self, workspace: &mut Workspace<'_>, allowance: &Allowance) -> Done {
         let fits =
-            |bytes| bytes <= allowed.room && self.room.as_ref().is_none_or(|room| room.fits(bytes));
-        // A large one has the copy to itself, so its keys need no second one to be undone.
+            |bytes| bytes <= allowance.room && self.room.as_ref().is_none_or(|budget| budget.fits(bytes));
+        // A large job has the workspace to itself, so its keys need no second copy for an undo.
         let outcomes = match self.room.is_none() && self.is_large() {
-            true => keys.run(&self.ops),
-            false => keys.run_write_within(&self.ops, &fits),
+            true => workspace.run(&self.ops),
+            false => workspace.run_write_within(&self.ops, &fits),
         };
         (outcomes, Vec::new())
     }

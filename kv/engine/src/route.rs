@@ -1,43 +1,51 @@
-//! Chooses how work reaches its keys, and what follows when that way does not take it. Pure.
+//! The routing policy: which way a command takes to its keys, and which way it tries next.
 //!
-//! Nothing here is about safety: after each [`RetryReason`] the work has had no effect. An unknown outcome
-//! is no stop, and is never tried again under another number.
+//! [`route`] chooses the cheapest route for some work, and [`next`] chooses the fallback when a
+//! lock, a shard move or a limit gets in the way. Both are pure functions. The loop in
+//! `retry_loop.rs` calls them and makes the attempts.
+//!
+//! Nothing here is about safety: after every [`RetryReason`] the work has had no effect. An unknown
+//! outcome is not a retry reason, and such a write is never sent again under a new sequence number.
 
 use ctrler_client::config::ShardId;
 use kv_wire::step::Obstacle;
 
-/// A way to the keys.
+/// A way in which work is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// In the entry that all writes of a turn share, for one group.
+    /// In the log entry that the writes of all connections to one group share (group commit).
     Shared,
     /// In a request of its own.
     Alone,
-    /// In a request of its own, while it is first in the line for its keys.
+    /// In a request of its own, which is sent once it is first in the lock queue of its keys.
     InTurn,
-    /// It only reads, and looks twice: it counts if its keys have not changed in between.
+    /// Optimistically, for work that only reads: the keys are read without locks, and the result
+    /// counts if a second read finds them unchanged.
     Unlocked,
-    /// As a [job](crate::Job), which takes the next six.
+    /// As a [job](crate::Job). The job is then routed by itself, on the six routes below.
     Job,
-    /// The group's leader runs it on its rows. Its effects then go into a shared entry.
+    /// Optimistically at the group's leader, which executes the job on its rows. The effects are
+    /// then validated and committed in a shared entry.
     Leader,
-    /// Under locks of its own, if nobody else has or wants its keys.
+    /// As a transaction of its own, which gives up if anybody else holds or wants its keys.
     Attempt,
-    /// In a round at the leader of its home.
+    /// Forwarded to the batch leader of its keys, which executes it in a transaction batch.
     BatchLeader,
-    /// In a round of its own server.
+    /// In a transaction batch that its own server coordinates.
     LocalBatch,
-    /// The same, with the jobs that wait for the group of this shard.
+    /// In a local batch, with the jobs that are blocked by the group of this shard.
     Blocked(ShardId),
-    /// The same, with those that have its first key. It has all its time and memory there.
+    /// In a local batch, with the heavy jobs that have the same first key. There the job may use
+    /// all its time and memory.
     Heavy,
-    /// Under locks of its own, in as many entries as it needs, and beside the server's other work.
+    /// As a transaction of its own, in as many log entries as it needs, and beside the server's
+    /// other work.
     Staged,
     /// As one request for each shard. A read is validated afterwards, and a `DEL` is not atomic.
     Parts,
 }
 
-/// Where the keys of some work seem to be.
+/// Where the keys of some work are, according to the sender's routing cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Span {
     /// In one shard.
@@ -48,44 +56,44 @@ pub enum Span {
     Groups,
 }
 
-/// What some work is.
+/// The kinds of work that routing tells apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// One command that changes nothing.
     Read,
-    /// An `MGET` or `EXISTS` of several keys, which may be done in parts.
+    /// An `MGET` or `EXISTS` of several keys, which may be split by shard.
     DivisibleRead,
-    /// The versions of keys for `WATCH`. They need not be of one moment.
+    /// A read of the versions of keys, for `WATCH`. The versions need not be of one moment.
     Versions,
     /// A write with a short reply.
     Write,
-    /// One that may return a long value. In a shared entry, the session could not keep all replies.
+    /// A write that may return a long value. It shares no entry, because the session could not
+    /// store all the replies of such an entry.
     WriteWithValue,
-    /// A `DEL`, which may be done in parts.
+    /// A `DEL` of keys in several hash slots, which may be split by shard.
     Delete,
-    /// Scripts, and the commands of their transaction.
+    /// Scripts and the other commands of their transaction, if a group's leader can execute them.
     Script,
-    /// Something else that only a coordinator can do.
+    /// Other work that only a transaction coordinator can execute.
     Program,
-    /// Any of those, as a job that no leader runs at first.
+    /// Work of another kind that has become a job. Unlike a script, it does not begin on
+    /// [`Route::Leader`].
     Job,
 }
 
-/// What the choice depends on, of one read, one write, or one run of jobs.
+/// The properties of a read, a write or a job sequence that its route depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WorkShape {
-    /// What it is.
     pub kind: Kind,
-    /// Where its keys are.
     pub span: Span,
-    /// It is too large for one entry, or others would wait too long for that.
+    /// The work is too large for one log entry, or such an entry would delay others too long.
     pub is_large: bool,
-    /// It is a transaction that changes nothing.
+    /// The work is a transaction that changes nothing.
     pub only_reads: bool,
 }
 
 impl WorkShape {
-    /// Work that is small, and alone.
+    /// The shape of work that is neither large nor a read-only transaction.
     pub fn new(kind: Kind, span: Span) -> WorkShape {
         WorkShape {
             kind,
@@ -100,46 +108,49 @@ impl WorkShape {
     }
 }
 
-/// What its sender knows.
+/// What the sender of some work can do and knows. Unlike [`WorkShape`], it may change between
+/// attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SenderView {
-    /// It sends through sessions, and so to any group. The cluster port has none.
+    /// The sender writes through sessions, and so can reach any group. False on the cluster port.
     pub has_sessions: bool,
-    /// It can share an entry or a home with others, and has the time to fall back from that.
+    /// The work may join a shared entry or be forwarded to a batch leader, and has enough time to
+    /// fall back from that.
     pub shares: bool,
-    /// Its work may wait in a round. That of the Rust client may not: a call that is dropped must
-    /// give up its transaction.
+    /// The work may wait in a transaction batch. False for the Rust client, where a call that is
+    /// dropped must give up its transaction.
     pub has_rounds: bool,
-    /// It has met other work on its keys, or those are noted for a home.
+    /// The work has conflicted with other work on its keys, or one of those has a leader hint.
     pub has_met: bool,
 }
 
-/// Why a route has not taken some work.
+/// Why work has to be retried on another route, or on the same one. It has had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryReason {
-    /// Its entry or its round had no room left for it.
+    /// The shared entry or transaction batch ended before it came to this work.
     Unreached,
-    /// Its shared entry was refused as a whole, perhaps for another one's sake.
+    /// The shared request was refused as a whole, perhaps because of other work in it, or the work
+    /// could not join one.
     Unshared,
-    /// A transaction has locked one of its keys in this shard.
+    /// A transaction has locked one of the work's keys in this shard.
     Locked(ShardId),
-    /// That lock lasts, or the group of this shard is silent.
+    /// A lock in the group of this shard has lasted long, or that group does not answer.
     Blocked(ShardId),
-    /// Another job of its server is trying its keys.
+    /// Another job of the same server is making an attempt on the same keys.
     Met,
-    /// One of its shards is served by another group.
+    /// One of the work's shards is served by another group.
     Split,
-    /// It is too much work for the group's own turn.
+    /// The work is too expensive to execute while other work waits for it.
     Heavy,
-    /// Its reply is too long for a receipt.
+    /// The reply is too long for a receipt.
     Long,
     /// A key has changed since it was read.
     Changed,
-    /// It has waited for a lock, and that is gone.
+    /// A write had become a job because of a lock, and can return to the shared entries.
     Free,
     /// The group's feature level is too low.
     TooNew,
-    /// It exceeds a limit.
+    /// The work exceeds a limit of the route.
     Limit,
 }
 
@@ -154,11 +165,12 @@ impl From<Obstacle> for RetryReason {
     }
 }
 
-/// The first route.
+/// Chooses the first route of some work.
 pub fn route(work: WorkShape, view: SenderView) -> Route {
     let is_staged_read = work.is_large && view.has_sessions;
-    let may_look = view.has_sessions && !view.has_met;
+    let may_read_unlocked = view.has_sessions && !view.has_met;
     match (work.kind, work.span) {
+        // The first arm that matches wins. Jobs come first, then reads, then writes.
         (Kind::Script | Kind::Job, _) if work.is_large => Route::Staged,
         (Kind::Script | Kind::Job, _) if view.has_met => round(view),
         (Kind::Script, Span::Shard | Span::Group) => Route::Leader,
@@ -166,7 +178,7 @@ pub fn route(work: WorkShape, view: SenderView) -> Route {
         (Kind::Versions, _) if view.has_sessions => Route::Parts,
         (_, Span::Shard) if work.is_read() && !is_staged_read => Route::Alone,
         _ if work.is_read() => coordinated_read(work, view),
-        (_, Span::Groups) if work.only_reads && may_look => Route::Unlocked,
+        (_, Span::Groups) if work.only_reads && may_read_unlocked => Route::Unlocked,
         _ if work.is_large => Route::Staged,
         (Kind::Program, _) | (_, Span::Groups) => Route::Job,
         _ if view.has_met => Route::Job,
@@ -175,7 +187,7 @@ pub fn route(work: WorkShape, view: SenderView) -> Route {
     }
 }
 
-/// The route of a read that no member carries out by itself.
+/// The route of a read that no single member can execute, and that so needs a coordinator.
 fn coordinated_read(work: WorkShape, view: SenderView) -> Route {
     match (work.is_large, view.has_met) {
         (true, _) => Route::Staged,
@@ -184,7 +196,8 @@ fn coordinated_read(work: WorkShape, view: SenderView) -> Route {
     }
 }
 
-/// That of a job which has met others.
+/// The route of a contended job: a batch at its batch leader if it can be forwarded, or else a
+/// local one.
 fn round(view: SenderView) -> Route {
     if view.shares {
         Route::BatchLeader
@@ -193,15 +206,16 @@ fn round(view: SenderView) -> Route {
     }
 }
 
-/// What follows the stop of a route. `None`: its sender gets an error.
-pub fn next(tried: Route, stop: RetryReason, work: WorkShape, view: SenderView) -> Option<Route> {
+/// Chooses the route to take after `tried` has ended with a retry reason. `None`: no route is left,
+/// and the sender gets an error.
+pub fn next(tried: Route, reason: RetryReason, work: WorkShape, view: SenderView) -> Option<Route> {
     use Route::{
         Alone, Attempt, BatchLeader, Blocked, Heavy, InTurn, Job, Leader, LocalBatch, Parts,
         Shared, Staged, Unlocked,
     };
     let is_divisible = matches!(work.kind, Kind::Delete | Kind::DivisibleRead) && view.has_sessions;
-    Some(match (tried, stop) {
-        // A coordinator has higher limits than a member.
+    Some(match (tried, reason) {
+        // Reads. A coordinator has higher limits than a member.
         (Alone, RetryReason::Heavy | RetryReason::Limit) if work.is_read() => {
             coordinated_read(work, view)
         }
@@ -210,10 +224,11 @@ pub fn next(tried: Route, stop: RetryReason, work: WorkShape, view: SenderView) 
         (Job, _) if work.is_read() => Staged,
         (Alone | Unlocked | Staged, _) if work.is_read() && is_divisible => Parts,
         _ if work.is_read() => return None,
+        // Writes and jobs.
         (Unlocked, _) if work.is_large => Staged,
         (Unlocked, _) => Job,
         (Shared | Leader, RetryReason::Unreached) => tried,
-        // Without a session it waits in the leader's line by itself.
+        // Without a session, the write goes alone, and waits in the leader's lock queue.
         (Shared, RetryReason::Locked(_)) if view.has_sessions => Job,
         (Shared, _) => Alone,
         (Alone, RetryReason::Locked(_)) if !view.has_rounds => InTurn,
@@ -228,6 +243,7 @@ pub fn next(tried: Route, stop: RetryReason, work: WorkShape, view: SenderView) 
         (Heavy, RetryReason::Unreached) => Heavy,
         (Job, RetryReason::Free) => route(work, view),
         (_, RetryReason::Free) => return None,
+        // Whatever else a batch cannot take goes to a route with higher limits.
         (BatchLeader, _) => LocalBatch,
         (LocalBatch | Blocked(_) | Heavy, _) => Staged,
         (Alone | Job | Staged, RetryReason::Limit) if is_divisible => Parts,

@@ -1,5 +1,8 @@
-//! The task of one shard: sends what the shard's [`WriteSession`] wants sent, and brings back the
-//! answers.
+//! The task that does the I/O of one write session.
+//!
+//! [`WriteSession`] is a state machine that decides what to send. This task takes writes from
+//! `writers.rs`, sends the session's requests where the [`Router`] says, feeds the answers back,
+//! and pauses after a failure.
 
 use crate::answer::{Answer, RouteError};
 use crate::router::{self, Destination, Router};
@@ -34,15 +37,15 @@ pub enum Message<P: Payload> {
     Close(oneshot::Sender<()>),
 }
 
-/// The errors of a shard's stream, read by callers whose timeout has passed.
+/// The recent errors of a session, which callers read when their timeout has passed.
 pub type SharedErrors = Arc<Mutex<RecentErrors>>;
 
 /// Failed attempts since the last success.
 #[derive(Clone, Default)]
 pub struct RecentErrors {
-    /// The newest.
+    /// The newest error.
     last: Option<String>,
-    /// The newest of those that may have had an effect.
+    /// The newest error of an attempt that may have had an effect.
     in_doubt: Option<String>,
 }
 
@@ -73,21 +76,26 @@ enum Call {
     Close(oneshot::Sender<()>),
 }
 
-type Answered = (Call, Destination, Answer);
+/// A call that has ended: where it went, and its answer.
+struct FinishedCall {
+    call: Call,
+    destination: Destination,
+    answer: Answer,
+}
 
 struct Task<P: Payload> {
     shard: ShardId,
     router: Arc<Router>,
     stream: WriteSession<Pending<P::Done>, P>,
-    calls: FuturesUnordered<BoxFuture<Answered>>,
-    /// While the stream is halted: completes when it may continue.
+    calls: FuturesUnordered<BoxFuture<FinishedCall>>,
+    /// While the session is halted: completes when it may continue.
     pause: Option<BoxFuture<()>>,
     errors: SharedErrors,
-    /// Time of the last write.
+    /// When the last write was submitted.
     used: Instant,
 }
 
-/// Runs the stream of a shard until every sender of `inbox` is dropped.
+/// Runs a write session of a shard until every sender of `inbox` is dropped.
 pub async fn run<P: Payload>(
     shard: ShardId,
     router: Arc<Router>,
@@ -108,19 +116,20 @@ pub async fn run<P: Payload>(
         let paused = task.pause.is_some();
         tokio::select! {
             biased;
-            answered = task.calls.next(), if !task.calls.is_empty() => {
-                if let Some(answered) = answered {
-                    task.answered(answered);
+            finished = task.calls.next(), if !task.calls.is_empty() => {
+                if let Some(finished) = finished {
+                    task.answered(finished);
                 }
                 // Takes everything that is ready before it sends again: one wake-up, one batch.
-                while let Some(Some(answered)) = ready(task.calls.next()).await {
-                    task.answered(answered);
+                while let Some(Some(finished)) = ready(task.calls.next()).await {
+                    task.answered(finished);
                 }
             }
             _ = async { if let Some(pause) = &mut task.pause { pause.await } }, if paused => {
                 task.pause = None;
                 task.stream.resume();
             }
+            // Backpressure: while the session is full, writes stay in the inbox.
             message = inbox.recv(), if task.stream.accepts() => {
                 let Some(message) = message else { return };
                 task.message(message);
@@ -157,7 +166,8 @@ impl<P: Payload> Task<P> {
                 {
                     self.stream.expire("the session was idle for too long");
                 }
-                // Or one silent member could take all the time of the first write after an outage.
+                // Old failures lengthen attempts, so one silent member could take all the time of
+                // the first write after an outage.
                 if self.stream.is_idle() && self.used.elapsed() > router::MEMORY {
                     self.stream.forget_failures();
                 }
@@ -168,7 +178,7 @@ impl<P: Payload> Task<P> {
         }
     }
 
-    /// Carries out the stream's steps until it is idle.
+    /// Sends what the session asks for, until it has nothing more to send.
     fn send(&mut self) {
         loop {
             match self.stream.step() {
@@ -176,8 +186,8 @@ impl<P: Payload> Task<P> {
                 Step::Open => {
                     let request = Request::Open { shard: self.shard };
                     let epoch = self.stream.epoch();
-                    if let Some(route) = self.route() {
-                        self.call(Call::Open(epoch), route, request);
+                    if let Some(destination) = self.route() {
+                        self.call(Call::Open(epoch), destination, request);
                     }
                 }
                 Step::Send(writes) => self.send_writes(writes),
@@ -186,7 +196,7 @@ impl<P: Payload> Task<P> {
     }
 
     fn send_writes(&mut self, writes: Vec<Sending<P>>) {
-        let Some(route) = self.route() else {
+        let Some(destination) = self.route() else {
             // Nothing was sent, so every attempt certainly had no effect.
             for Sending { attempt, .. } in writes {
                 let answer = Answer::RouteError(RouteError::NoConfig);
@@ -206,14 +216,14 @@ impl<P: Payload> Task<P> {
                 acked,
             };
             let request = ops.request(self.shard, seq);
-            self.call(Call::Write(attempt, now()), route.clone(), request);
+            self.call(Call::Write(attempt, now()), destination.clone(), request);
         }
     }
 
-    /// Where to send the next request. Halts the stream when that is not known.
+    /// Where to send the next request. `None`: that is not known, and the session is halted.
     fn route(&mut self) -> Option<Destination> {
         match self.router.route(self.shard) {
-            Ok(route) => Some(route),
+            Ok(destination) => Some(destination),
             Err(error) => {
                 self.stream.halt();
                 self.pause(None, error);
@@ -224,21 +234,22 @@ impl<P: Payload> Task<P> {
 
     /// Queues a call. New calls are polled in the order in which they were queued, so they enter
     /// the connection, or the local server, in that order.
-    fn call(&mut self, call: Call, route: Destination, request: Request) {
+    fn call(&mut self, call: Call, destination: Destination, request: Request) {
         let router = self.router.clone();
-        // Failures lengthen an attempt, and the next caller would find one that only settles a
-        // withdrawn write still under way.
+        // Failures lengthen an attempt. One for which no caller waits only settles a withdrawn
+        // write, and must not still be in flight when the next caller comes.
         let failures = match call {
             Call::Write(..) if self.stream.is_idle() => 0,
             _ => self.stream.failures(),
         };
         self.calls.push(Box::pin(async move {
-            let answer = router.ask(&route, request, failures).await;
-            (call, route, answer)
+            let answer = router.ask(&destination, request, failures).await;
+            FinishedCall { call, destination, answer }
         }));
     }
 
-    fn answered(&mut self, (call, route, answer): Answered) {
+    fn answered(&mut self, finished: FinishedCall) {
+        let FinishedCall { call, destination, answer } = finished;
         let error = match call {
             Call::Write(attempt, sent) => {
                 if !matches!(answer, Answer::RouteError(_)) {
@@ -253,7 +264,7 @@ impl<P: Payload> Task<P> {
             }
         };
         match error {
-            Some(error) => self.pause(Some(route), error),
+            Some(error) => self.pause(Some(destination), error),
             None if self.stream.failures() == 0 => {
                 *lock(&self.errors) = RecentErrors::default();
             }
@@ -261,7 +272,7 @@ impl<P: Payload> Task<P> {
         }
     }
 
-    /// Records why the stream is halted, and pauses it until the next attempt should start.
+    /// Records why the session is halted, and pauses it until the next attempt should start.
     fn pause(&mut self, at: Option<Destination>, error: RouteError) {
         let report = router::report(at.as_ref(), &error);
         let mut errors = lock(&self.errors);
@@ -285,12 +296,12 @@ impl<P: Payload> Task<P> {
             return;
         };
         self.stream.expire("the client is closing");
-        if let Ok(route) = self.router.route(self.shard) {
+        if let Ok(destination) = self.router.route(self.shard) {
             let request = Request::Close {
                 shard: self.shard,
                 session,
             };
-            self.call(Call::Close(done), route, request);
+            self.call(Call::Close(done), destination, request);
         }
     }
 }

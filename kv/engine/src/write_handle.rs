@@ -1,11 +1,13 @@
-//! Connects a caller that waits for a write with the stream that sends it.
+//! Connects a caller that waits for a write with the write session that sends it. `writers.rs`
+//! makes a [`pair`] for each write, keeps the [`Waiter`], and hands the [`PendingWrite`] to the
+//! session's task.
 //!
 //! Either the write is sent first, and its outcome is then unknown until it is answered. Or the
 //! caller gives up first, and the write is then never sent. One atomic state decides, so a caller
 //! whose timeout has passed knows which it was.
 //!
-//! A request for locks that is given up after it was sent is *withdrawn*. The stream then goes on
-//! until its number is settled, and the result goes to whoever releases the locks.
+//! A request for locks that is given up after it was sent is *withdrawn*. The session then goes on
+//! until its sequence number is settled, and the result goes to whoever releases the locks.
 
 use crate::failure::Failure;
 use kv_wire::api::Outcome;
@@ -14,7 +16,7 @@ use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 use tokio::sync::oneshot;
 use world::clock::{Duration, Instant, now};
 
-/// The stream's view of a caller.
+/// The write session's view of a caller that waits for a result of type `D`.
 pub trait WriteHandle<D = Vec<Outcome>> {
     /// Marks the write as sent. False when the caller has given up or is out of time: the write
     /// must not be sent.
@@ -23,7 +25,7 @@ pub trait WriteHandle<D = Vec<Outcome>> {
     fn take_back(&self);
     /// True while the caller waits.
     fn wanted(&self) -> bool;
-    /// True while the write must not be sent again, and its result is awaited all the same.
+    /// True while the write must not be sent again, but somebody still awaits its result.
     fn is_withdrawn(&self) -> bool;
     /// Hands the result to the caller.
     fn finish(self, result: WriteResult<D>);
@@ -32,7 +34,7 @@ pub trait WriteHandle<D = Vec<Outcome>> {
 /// One outcome per operation, or why the write failed.
 pub type WriteResult<D = Vec<Outcome>> = Result<D, Failure>;
 
-/// Not sent, or sent certainly without effect.
+/// The write has not been sent, or all its attempts certainly had no effect.
 const WAITING: u8 = 0;
 /// An attempt may have had an effect.
 const SENT: u8 = 1;
@@ -41,28 +43,29 @@ const GONE: u8 = 2;
 /// The caller has given up after an attempt that may have had an effect, and passed the result on.
 const WITHDRAWN: u8 = 3;
 
-/// Takes over the result of a write that is withdrawn.
+/// Takes over the receiver of a withdrawn write's result.
 pub type OnWithdrawal<D> = Box<dyn FnOnce(oneshot::Receiver<WriteResult<D>>) + Send + Sync>;
 
 /// The time that a write has.
 #[derive(Clone, Copy)]
 pub struct WriteTime {
-    /// When its caller has begun to wait.
+    /// When the caller began to wait.
     pub began: Instant,
-    /// Later it is sent only if an earlier attempt may have had an effect.
+    /// After this moment, the write is sent only if an earlier attempt may have had an effect.
     pub latest_start: Instant,
-    /// When its caller gives up. After a stall of the process, the stream may run before it.
+    /// When the caller gives up. The session checks this too, because after a stall of the process
+    /// its task may run before the caller does.
     pub deadline: Instant,
 }
 
-/// The stream's half.
+/// The write session's half of a [`pair`].
 pub struct Pending<D = Vec<Outcome>> {
     state: Arc<AtomicU8>,
     reply: oneshot::Sender<WriteResult<D>>,
     time: WriteTime,
 }
 
-/// The caller's half. Dropping it gives up.
+/// The caller's half of a [`pair`]. Dropping it gives up the write.
 pub struct Waiter<D = Vec<Outcome>> {
     state: Arc<AtomicU8>,
     /// `None` once the caller has the result, or has given up.
@@ -89,8 +92,9 @@ pub fn pair<D>(time: WriteTime, on_withdrawal: Option<OnWithdrawal<D>>) -> (Pend
 }
 
 impl<D> Pending<D> {
-    /// Whether it has waited for half of its time, and has less left than it is expected to take.
-    /// It would then end with an unknown outcome, and keep others waiting that could still succeed.
+    /// Whether the write has waited for half of its time, and has less left than it is `expected`
+    /// to take. It would then end with an unknown outcome, and delay others that could still
+    /// succeed.
     pub(crate) fn is_late(&self, expected: Duration) -> bool {
         let left = self.time.deadline.saturating_duration_since(now());
         left < expected.min(self.time.began.elapsed())
@@ -127,15 +131,15 @@ impl<D> WriteHandle<D> for Pending<D> {
 }
 
 impl<D> Waiter<D> {
-    /// Waits for the result. `None` when the stream ended without one.
+    /// Waits for the result. `None` when the session's task has ended without one.
     pub async fn result(&mut self) -> Option<WriteResult<D>> {
         let result = self.reply.as_mut()?.await.ok()?;
         self.reply = None;
         Some(result)
     }
 
-    /// Gives up. Returns the result if it has arrived by now. Otherwise the error is true when an
-    /// attempt may have had an effect.
+    /// Gives up the write. Returns its result if that has arrived by now. Otherwise the error is
+    /// true when an attempt may have had an effect.
     pub fn give_up(mut self) -> Result<WriteResult<D>, bool> {
         let was_sent = self.stop_waiting();
         let result = self.reply.as_mut().and_then(|it| it.try_recv().ok());
@@ -143,7 +147,7 @@ impl<D> Waiter<D> {
         result.ok_or(was_sent)
     }
 
-    /// Returns whether an attempt may have had an effect.
+    /// Marks the write as given up or withdrawn. Returns whether an attempt may have had an effect.
     fn stop_waiting(&self) -> bool {
         let next = |state| match state {
             SENT if self.on_withdrawal.is_some() => Some(WITHDRAWN),

@@ -150,7 +150,7 @@ impl World {
             .await
     }
 
-    /// The same for any call.
+    /// Awaits any call, which must make exactly these requests.
     pub async fn run<T>(
         &self,
         call: impl Future<Output = T>,

@@ -21,8 +21,8 @@ fn put(key: &'static str) -> Vec<Op> {
     vec![Op::Put { key, value }]
 }
 
-fn stepped(stepped: StepReply) -> Option<Response> {
-    Some(Response::StepReply(stepped))
+fn stepped(reply: StepReply) -> Option<Response> {
+    Some(Response::StepReply(reply))
 }
 
 /// So many writes of the only share are done.
@@ -39,17 +39,17 @@ fn filler() -> (&'static str, Option<Response>) {
     ("filler", Some(Response::Written(Vec::new())))
 }
 
-/// A look at a key that is absent, and may have had this version.
+/// The reply to a shard read of a key that is absent, and may have had this version.
 fn look(version: u64) -> (&'static str, Option<Response>) {
-    let found = vec![KeyState {
+    let key_states = vec![KeyState {
         version: ABSENT | version,
         ..KeyState::default()
     }];
-    let look = ShardRead {
-        found,
+    let shard_read = ShardRead {
+        found: key_states,
         ..ShardRead::default()
     };
-    ("look", stepped(StepReply::KeysRead(look)))
+    ("look", stepped(StepReply::KeysRead(shard_read)))
 }
 
 async fn read(
@@ -57,13 +57,13 @@ async fn read(
     read: kv_redis::Read,
     script: Vec<(&'static str, Option<Response>)>,
 ) -> Result<Reply, Failure> {
-    let (read_only, room) = (false, &ReplyBudget::new(1000, None));
+    let (read_only, budget) = (false, &ReplyBudget::new(1000, None));
     world
         .execute(
             Read {
                 read,
                 read_only,
-                room,
+                room: budget,
             },
             script,
         )
@@ -89,7 +89,7 @@ fn the_rest_of_a_run_that_has_met_a_lock_shares_one_round() {
     });
 }
 
-/// What comes of a burst of writes to the first key.
+/// The results of a burst of writes to the first key.
 async fn burst_of(world: &World, writes: usize) -> Vec<BurstResult> {
     let (context, mut burst) = (world.engine.context(&world.caller), Burst::default());
     context.shards().await.expect("a configuration");
@@ -110,11 +110,11 @@ fn a_write_that_its_burst_has_left_at_a_lock_does_not_try_the_shared_entry_again
     block_on_test(async {
         let mut world = World::start().await;
         let script = [shared(1, Some(Obstacle::Locked(0)))];
-        let came = world.run(burst_of(&world, 3), script).await;
-        let [BurstResult::Written(_), BurstResult::Stopped(stop)] = came[..] else {
+        let results = world.run(burst_of(&world, 3), script).await;
+        let [BurstResult::Written(_), BurstResult::Stopped(reason)] = results[..] else {
             panic!("one is written, and the next is stopped");
         };
-        world.caller.stopped = Some(stop);
+        world.caller.stopped = Some(reason);
         let ran = QuestionReply::Computed(vec![vec![DONE]], None);
         let script = [("questions", stepped(StepReply::Answered(vec![ran])))];
         assert_eq!(
@@ -176,7 +176,7 @@ fn a_write_of_the_rust_client_that_has_met_a_lock_takes_none_itself() {
                 .engine
                 .execute(Write(put(KEYS[0])), &world.caller)
                 .await;
-            // It leaves the line meanwhile.
+            // The write leaves the lock queue meanwhile.
             world::clock::sleep(HOLD).await;
             done
         };
@@ -240,8 +240,8 @@ fn a_lock_that_was_given_up_is_not_asked_for_again() {
 #[test]
 fn a_read_across_groups_counts_when_two_looks_agree() {
     block_on_test(async {
-        let looks = [1, 2, 1, 2].map(look).into();
-        let reply = read(&World::start().await, exists_both(), looks).await;
+        let shard_reads = [1, 2, 1, 2].map(look).into();
+        let reply = read(&World::start().await, exists_both(), shard_reads).await;
         assert_eq!(reply, Ok(Reply::Integer(0)));
     });
 }

@@ -18,7 +18,7 @@ use world::sync::lock;
 /// Most reads under way for one group. An attempt is repeated if it has no answer within a second,
 /// so a client with many more would do nothing but repeat them.
 const MAX_READS: usize = 2048;
-/// Most writes under way for one shard: those in flight in its session, and as many behind them.
+/// Most writes under way for one shard: those in flight in its session, and as many after them.
 const MAX_WRITES: usize = 2 * kv_engine::write_session::WINDOW as usize;
 /// A read that has waited needs its timeout divided by this.
 const READ_PART: u32 = 10;

@@ -1,5 +1,5 @@
-//! The calls that travel as Redis commands: each command with the type of its result. Nothing else
-//! in the client knows what their replies look like.
+//! The calls that are sent as Redis commands: each command with the type of its result. Nothing
+//! else in the client knows what their replies look like.
 
 use crate::error::{ReadError, WriteError};
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! Lists keys in bounded rounds over all shards. A round asks one full shard for many keys, or many
-//! nearly empty ones for a few each.
+//! Lists keys page by page, over all shards. For one page it asks one full shard for many keys, or
+//! many nearly empty shards for a few each.
 
 use crate::client::Client;
 use crate::error::ReadError;
@@ -9,9 +9,9 @@ use futures_util::future::try_join_all;
 use kv_wire::api::ScanFilter;
 use kv_wire::slot;
 
-/// Keys that the servers look at in one round, together.
+/// How many keys the servers examine for one page, together.
 const ROUND: usize = 1000;
-/// Most shards that are asked in one round. The others wait for a later one.
+/// Most shards that are asked for one page. The others wait for a later one.
 const MAX_WIDTH: usize = 250;
 
 /// The keys that begin with a prefix, page by page. [`Client::keys`] returns it.
@@ -24,7 +24,7 @@ pub struct Keys {
     begun: Vec<(ShardId, u64)>,
     /// The first slot of which no shard is begun.
     untouched: u32,
-    /// Shards that the next round asks.
+    /// How many shards are asked for the next page.
     width: usize,
     /// The last slot that can have such keys.
     last: u32,
@@ -38,8 +38,8 @@ impl Client {
     /// move or leaders change meanwhile. A key that is created, deleted or expires meanwhile may be
     /// missing. The order of the keys has no meaning.
     ///
-    /// A prefix with a whole `{tag}` is looked up in one hash slot. Any other prefix costs a look
-    /// at every key of the cluster.
+    /// A prefix with a whole `{tag}` is looked up in one hash slot. Any other prefix costs a scan
+    /// of every key of the cluster.
     ///
     /// ```no_run
     /// # async fn example(client: kv_client::Client) -> Result<(), kv_client::ReadError> {
@@ -72,7 +72,7 @@ impl Client {
 }
 
 impl Keys {
-    /// For Holdfast's own programs: those of another database.
+    /// For Holdfast's own programs: lists the keys of another database.
     #[doc(hidden)]
     pub fn in_database(mut self, database: u8) -> Keys {
         (self.filter.database, self.prefix) =
@@ -81,7 +81,7 @@ impl Keys {
     }
 
     /// Returns the next page, or `None` after the last one. A page has about 1000 keys at most. It
-    /// may be empty: one call looks at a bounded number of keys, and none of them may have the
+    /// may be empty: one call examines a bounded number of keys, and none of them may have the
     /// prefix.
     ///
     /// The client's timeout applies to each call. After an error, the next call repeats the failed
@@ -108,7 +108,7 @@ impl Keys {
         let steps: Vec<_> = self.begun[..asked].iter().map(step).collect();
         let answers = try_join_all(steps).await?;
 
-        // No shard advances until all have answered, so a round that fails can be repeated.
+        // No shard advances until all have answered, so a page that fails can be repeated.
         let (mut keys, mut unfinished) = (Vec::new(), Vec::new());
         for ((shard, _), (found, next)) in self.begun.iter().zip(answers) {
             keys.extend(found);

@@ -27,7 +27,7 @@ impl Client {
         Ok(value?)
     }
 
-    /// Carries out Redis commands that change nothing. All see the same state, so their keys must
+    /// Executes Redis commands that change nothing. All see the same state, so their keys must
     /// be on one shard. Returns one reply per command.
     ///
     /// # Errors

@@ -17,26 +17,27 @@ use world::Boxed;
 use world::clock::{Duration, Instant, now};
 use world::sync::lock;
 
-/// After a run that has failed and taken this long, the next one takes locks. Those keep their
-/// place in the line of a hot key, while a read loses its own with each attempt.
+/// After an execution that has failed and taken this long, the next one takes locks. A request for
+/// locks keeps its place in the lock queue of a hot key, while a read loses its place with each
+/// attempt.
 const LONG_RUN: Duration = Duration::from_secs(1);
 
-/// The keys as one run of the closure of [`Client::transaction`] sees them. Cheap to clone.
+/// The keys as one execution of the closure of [`Client::transaction`] sees them. Cheap to clone.
 #[derive(Clone)]
 pub struct Transaction {
     client: Client,
     shards: u32,
     deadline: Instant,
-    /// It runs under locks, and has all keys that it may use.
+    /// The closure runs under locks, and may use only the keys that are locked.
     locked: bool,
     run: Arc<Mutex<Run>>,
 }
 
-/// What a run of the closure has done.
+/// The read set and the write set of one execution of the closure.
 #[derive(Default)]
 struct Run {
     found: BTreeMap<Bytes, KeyState>,
-    /// The keys that it has asked for.
+    /// The keys that the closure has asked for.
     asked: BTreeSet<Bytes>,
     written: BTreeMap<Bytes, Option<Bytes>>,
 }
@@ -51,10 +52,10 @@ impl Transaction {
         if let Some(value) = lock(&self.run).written.get(key) {
             return Ok(value.clone());
         }
-        let found = self.find(key).await?;
-        found.kind.expect_string().map_err(ReadError::Invalid)?;
-        match found.value {
-            None if found.exists() => Err(ReadError::Invalid(long_value(found.len))),
+        let state = self.find(key).await?;
+        state.kind.expect_string().map_err(ReadError::Invalid)?;
+        match state.value {
+            None if state.exists() => Err(ReadError::Invalid(long_value(state.len))),
             value => Ok(value),
         }
     }
@@ -66,8 +67,8 @@ impl Transaction {
     ///
     /// See [`Transaction::get`].
     pub async fn version(&self, key: &[u8]) -> Result<Option<u64>, ReadError> {
-        let found = self.find(key).await?;
-        Ok(found.exists().then_some(found.version))
+        let state = self.find(key).await?;
+        Ok(state.exists().then_some(state.version))
     }
 
     fn find<'a>(&'a self, key: &'a [u8]) -> Boxed<'a, Result<KeyState, ReadError>> {
@@ -75,16 +76,16 @@ impl Transaction {
             check_key(key).map_err(ReadError::Invalid)?;
             let key = copy(key);
             {
-                let mut run = lock(&self.run);
+                let mut execution = lock(&self.run);
                 let most = self.client.cluster.capacity().keys;
-                if run.asked.len() >= most && !run.asked.contains(&key) {
+                if execution.asked.len() >= most && !execution.asked.contains(&key) {
                     return Err(ReadError::Invalid(format!(
                         "a transaction may read {most} keys"
                     )));
                 }
-                run.asked.insert(key.clone());
-                if let Some(found) = run.found.get(&key) {
-                    return Ok(found.clone());
+                execution.asked.insert(key.clone());
+                if let Some(state) = execution.found.get(&key) {
+                    return Ok(state.clone());
                 }
             }
             if self.locked {
@@ -95,14 +96,14 @@ impl Transaction {
             let (shard, mut claim) = (slot::shard(&key, self.shards), Claim::default());
             claim.keys.insert(key.clone(), true);
             let client = self.client.until(self.deadline);
-            let look = client
+            let shard_read = client
                 .cluster
                 .look(shard, None, &claim, MAX_VALUE as u64)
                 .await?;
-            let found = look
-                .and_then(|mut look| look.found.pop())
+            let state = shard_read
+                .and_then(|mut shard_read| shard_read.found.pop())
                 .expect("a look has its keys");
-            Ok(lock(&self.run).found.entry(key).or_insert(found).clone())
+            Ok(lock(&self.run).found.entry(key).or_insert(state).clone())
         })
     }
 
@@ -116,47 +117,47 @@ impl Transaction {
         lock(&self.run).written.insert(copy(key), None);
     }
 
-    /// Ends a run. One that has failed writes nothing.
+    /// Ends an execution. If it has failed, its writes are dropped.
     fn end(&self, succeeded: bool) -> Run {
-        let mut run = std::mem::take(&mut *lock(&self.run));
-        run.written.retain(|_, _| succeeded);
-        run
+        let mut execution = std::mem::take(&mut *lock(&self.run));
+        execution.written.retain(|_, _| succeeded);
+        execution
     }
 
-    /// Commits a run without locks. False: a key that it has read has changed.
-    fn commit<'a>(&'a self, run: &'a Run) -> Boxed<'a, Result<bool, WriteError>> {
+    /// Commits an optimistic execution. False: a key that it has read has changed.
+    fn commit<'a>(&'a self, execution: &'a Run) -> Boxed<'a, Result<bool, WriteError>> {
         Box::pin(async move {
             let (client, ops) = (
                 self.client.until(self.deadline),
-                run.ops(self.client.cluster.capacity())?,
+                execution.ops(self.client.cluster.capacity())?,
             );
-            if !run.written.is_empty() {
+            if !execution.written.is_empty() {
                 return stands(client.write_across(ops).await?);
             }
             let claims = claims(&ops, self.shards);
             let hasty = client.with_timeout(LONG_RUN.min(client.timeout()));
-            let looks = match hasty.cluster.look_at_all(&claims, 0).await {
+            let shard_reads = match hasty.cluster.look_at_all(&claims, 0).await {
                 Err(Failure::Unavailable(_)) if now() < self.deadline => return Ok(false),
-                looks => looks?,
+                shard_reads => shard_reads?,
             };
-            let mut keys = looks
+            let mut keys = shard_reads
                 .iter()
-                .flat_map(|(shard, look)| claims[shard].keys.keys().zip(&look.found));
-            Ok(keys.all(|(key, found)| run.found[key].version == found.version))
+                .flat_map(|(shard, shard_read)| claims[shard].keys.keys().zip(&shard_read.found));
+            Ok(keys.all(|(key, state)| execution.found[key].version == state.version))
         })
     }
 }
 
 impl Run {
-    /// Its writes, if its reads still hold.
+    /// The operations that validate the read set and apply the write set.
     fn ops(&self, capacity: Capacity) -> Result<Vec<Op>, WriteError> {
         let read = self
             .found
             .iter()
             .filter(|(key, _)| self.asked.contains(*key));
-        let expected = read.map(|(key, found)| Op::Expect {
+        let expected = read.map(|(key, state)| Op::Expect {
             key: key.clone(),
-            version: Some(found.version),
+            version: Some(state.version),
         });
         let written = self
             .written
@@ -171,18 +172,18 @@ impl Run {
         Ok(ops)
     }
 
-    /// Adds what it has used to claims. Returns whether they lacked any of it.
+    /// Adds the keys of this execution to `claims`. Returns whether any claim was missing.
     fn extend(&self, claims: &mut Claims, shards: u32) -> bool {
-        let mut lacked = false;
+        let mut was_missing = false;
         for key in self.asked.iter().chain(self.written.keys()) {
             let claim = claims.entry(slot::shard(key, shards)).or_default();
-            lacked |= claim.keys.insert(key.clone(), true);
+            was_missing |= claim.keys.insert(key.clone(), true);
             if let Some(Some(value)) = self.written.get(key) {
-                lacked |= claim.stores.is_none();
+                was_missing |= claim.stores.is_none();
                 claim.stores = claim.stores.max(Some(value.len() as u64));
             }
         }
-        lacked
+        was_missing
     }
 }
 
@@ -229,7 +230,8 @@ impl Client {
     {
         let _span = world::span!(&Activity::Method("transaction", Vec::new()));
         let deadline = now() + self.timeout();
-        // All runs have one priority, so each failed one brings it further ahead of newer commands.
+        // All executions have one priority, so each failed one brings the transaction further ahead
+        // of newer commands.
         let client = Client {
             cluster: self.cluster.for_command(),
             ..self.clone()
@@ -246,11 +248,11 @@ impl Client {
         for _ in 0..Threshold::WriteTries.get() {
             let (tx, begun) = (begin(false), now());
             let result = body(tx.clone()).await;
-            let run = tx.end(result.is_ok());
-            if tx.commit(&run).await? {
+            let execution = tx.end(result.is_ok());
+            if tx.commit(&execution).await? {
                 return result;
             }
-            run.extend(&mut claims, shards);
+            execution.extend(&mut claims, shards);
             if begun.elapsed() >= LONG_RUN {
                 break;
             }
@@ -262,14 +264,14 @@ impl Client {
                 .lock(claims.clone())
                 .await
                 .map_err(WriteError::from)?;
-            let found = keys
+            let key_states = keys
                 .found()
-                .map(|(key, found)| (key.clone(), found.clone()));
-            lock(&tx.run).found = found.collect();
+                .map(|(key, state)| (key.clone(), state.clone()));
+            lock(&tx.run).found = key_states.collect();
             let result = keys.during(body(tx.clone())).await;
-            let run = tx.end(result.is_ok());
-            let ops = run.ops(cluster.capacity());
-            if run.extend(&mut claims, shards) || ops.is_err() {
+            let execution = tx.end(result.is_ok());
+            let ops = execution.ops(cluster.capacity());
+            if execution.extend(&mut claims, shards) || ops.is_err() {
                 keys.release().await;
                 ops?;
                 continue;

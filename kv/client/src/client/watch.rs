@@ -173,7 +173,7 @@ impl Watch {
         }
     }
 
-    /// The place behind the last event that [`Watch::next`] has returned; see [`Watched::after`].
+    /// The position after the last event that [`Watch::next`] has returned; see [`Watched::after`].
     pub fn cursor(&self) -> &Cursor {
         &self.cursor
     }

@@ -80,7 +80,7 @@ fn many_shards_with_few_keys_are_asked_together() {
             config.shards = (0..shards).map(|n| Some(u64::from(1 + n % 2))).collect();
             config.holders = config.shards.clone();
         }
-        // Those with the tag are in one shard, which takes several rounds.
+        // Those with the tag are in one shard, which takes several pages.
         let wanted = &names("k", 20) | &names("{tag}", 20);
         for key in &wanted {
             let group = 1 + slot::shard(key.as_bytes(), shards) % 2;

@@ -258,7 +258,7 @@ fn after_the_timeout_the_error_says_whether_the_write_may_have_had_an_effect() {
         let lost = world.client.append(b"a", b"3").await;
         assert!(matches!(lost, Err(WriteError::Unknown(_))), "{lost:?}");
 
-        // The stream continues, and neither write is executed again.
+        // The session continues, and neither write is executed again.
         let mut last = world.client.append(b"a", b"4").await;
         for _ in 0..20 {
             if last.is_ok() {

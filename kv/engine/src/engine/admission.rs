@@ -1,4 +1,5 @@
-//! [Admission control](crate::overload) for a write that goes in a request of its own.
+//! [Admission control](crate::overload) for a write that goes in a request of its own. Shared
+//! entries, shared queries and job sequences ask for their permits elsewhere.
 
 use super::{Context, Port};
 use crate::failure::Failure;
@@ -12,26 +13,30 @@ use world::admission::{Permit, Refusal, Request, Work};
 use world::clock::now;
 
 impl Context<'_> {
-    /// [`Context::write_alone`] under a permit. `has_met`: it has found its keys locked.
+    /// Gets a permit, and then calls [`Context::write_alone`]. `is_contended`: the write has found
+    /// its keys locked.
     pub(super) async fn write_admitted(
         self,
         named: &[ShardId],
         ops: Vec<Op>,
-        has_met: bool,
+        is_contended: bool,
     ) -> Result<Vec<Outcome>, Failure> {
         // The leader admits the writes of the native port.
         if self.caller.port == Port::Library {
             return self.write_alone(named, ops).await;
         }
-        // The earlier write may be for a group that is down, and must keep no place of this one.
+        // An in-doubt write may be for a group that is down. Waiting for it must not hold a permit
+        // of this write's group.
         self.settle().await?;
-        // A few that wait for a lock would take all places of the copies.
-        let (work, weight) = match overload::copies(&ops) && !has_met {
+        // Few copies are admitted at once, so some that wait for a lock would take all their
+        // permits.
+        let (work, weight) = match overload::copies(&ops) && !is_contended {
             true => (Work::Copies, 1),
             false => (Work::Writes, overload::write_weight(1, limits::size(&ops))),
         };
         let permit = self.admit_write(named[0], work, weight).await?;
         let result = self.write_alone(named, ops).await;
+        // The permit counts as finished work only if the group has answered.
         if matches!(
             &result,
             Ok(_) | Err(Failure::TooHeavy | Failure::Stopped(_))
@@ -41,35 +46,36 @@ impl Context<'_> {
         result
     }
 
-    /// Waits until one write to a shard may be sent.
+    /// Waits for the permit of one write to a shard. Fails if admission control refuses, or if so
+    /// little time is left afterwards that the write would end with an unknown outcome.
     async fn admit_write(
         self,
-        home: ShardId,
+        shard: ShardId,
         work: Work,
         weight: usize,
     ) -> Result<Permit, Failure> {
-        let (cluster, to) = (&self.engine.cluster, self.destination(home));
-        let allowed = self.allow(match to {
-            Some(Recipient::Here) => WaitTarget::Shard(home),
+        let (cluster, to) = (&self.engine.cluster, self.destination(shard));
+        let step_deadline = self.allow(match to {
+            Some(Recipient::Here) => WaitTarget::Shard(shard),
             Some(Recipient::Group(group)) => WaitTarget::Group(Some(group)),
             None => WaitTarget::Group(None),
         })?;
         let class = to.unwrap_or(Recipient::Here).class(work);
         let request = Request {
             weight,
-            ..overload::request(class, 1, cluster.timeout(), allowed.until())
+            ..overload::request(class, 1, cluster.timeout(), step_deadline.until())
         };
         let failure = match cluster.gate().enter(request).await {
-            Ok(permit) if now() + cluster.margin() <= allowed.until() => return Ok(permit),
+            Ok(permit) if now() + cluster.margin() <= step_deadline.until() => return Ok(permit),
             Ok(_) if cluster.gate().is_refusing() => {
                 cluster.gate().note_refusal(work, 1);
                 Refusal::Overloaded.into()
             }
-            // A lock or a failover may have taken its time, and that is no overload.
+            // A lock or a failover may have taken the write's time, and that is not overload.
             Ok(_) => Failure::unavailable("too little time is left to send it"),
             Err(refusal) => refusal.into(),
         };
-        allowed.ran_out();
+        step_deadline.ran_out();
         Err(failure)
     }
 }

@@ -1,8 +1,11 @@
-//! The usual way of a command: into the open entry or query of its group, without its own future.
+//! The fast path of a command: into the next shared entry or query of its group, without a future
+//! of its own.
 //!
-//! A *burst* is the consecutive reads, writes or scripts of a caller that are of one group. They
-//! make their first attempt together. One that this leaves without a result has had no effect, and
-//! goes on as [`Work`](super::Work), with the [stop](super::Caller::stopped) that it has met.
+//! A *burst* is the consecutive reads, writes or scripts of a connection that go to one group. The
+//! connection adds commands with the `join_` methods, calls [`Context::send`], and polls for the
+//! results (`sent.rs`). A command that the burst leaves without a result has had no effect. The
+//! connection retries it as [`Work`](super::Work), with the
+//! [retry reason](super::Caller::retry_reason) that the burst has reported.
 
 use super::Context;
 use super::port::one_slot;
@@ -20,15 +23,15 @@ use kv_wire::question::Question;
 use kv_wire::slot;
 use kv_wire::step::{AtomicWrite, Share, Writes};
 
-/// A burst that takes further commands.
+/// A burst that has not been sent, and so can take further commands.
 #[derive(Default)]
 pub struct Burst {
-    /// Its first command decides that.
+    /// Where the burst goes. Its first command decides that.
     target: Option<Target>,
-    /// Only one of the three has any.
+    /// A burst has commands of one kind, so two of `reads`, `writes` and `scripts` are empty.
     reads: Vec<Question>,
     writes: Writes,
-    /// [Shipped](Job::ship).
+    /// The scripts, [encoded](Job::encode) for the leader.
     scripts: Vec<Bytes>,
     run: RunSize,
 }
@@ -36,15 +39,15 @@ pub struct Burst {
 /// Whether a burst has taken a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Joined {
-    /// It has.
+    /// The burst has taken the command.
     Yes,
-    /// The command may begin the next burst. It would wait for this one on any route.
+    /// The command may begin the next burst. It would have to wait for this one on any route.
     Next,
-    /// The command takes another route, perhaps together with those before it.
+    /// The command takes another route, perhaps together with the commands before it.
     No,
 }
 
-/// What the writes of one run have together.
+/// The total size of a run: consecutive writes that go to one group in one request.
 #[derive(Default)]
 pub struct RunSize {
     writes: usize,
@@ -54,7 +57,7 @@ pub struct RunSize {
 }
 
 impl RunSize {
-    /// Adds a write. Returns whether all fit into one run. The first always does.
+    /// Adds a write. Returns whether all writes so far fit into one run. The first always does.
     pub fn add(&mut self, ops: &[Op]) -> bool {
         let mut words = ops.iter().filter_map(Op::words);
         self.writes += 1;
@@ -70,25 +73,23 @@ impl RunSize {
 }
 
 impl Burst {
-    /// The number of its commands.
     fn len(&self) -> usize {
         self.writes.len() + self.reads.len() + self.scripts()
     }
 
-    /// Whether it has none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The number of its scripts.
     pub fn scripts(&self) -> usize {
         self.scripts.len()
     }
 }
 
 impl Context<'_> {
-    /// Adds a read. `read_only`: see [`Read::read_only`](super::Read::read_only).
+    /// Offers a read to a burst. For `read_only`, see [`Read::read_only`](super::Read::read_only).
     pub fn join_read(self, burst: &mut Burst, read: Read, read_only: bool) -> Joined {
+        // The burst has commands of another kind.
         if burst.reads.len() < burst.len() {
             return Joined::Next;
         }
@@ -109,7 +110,7 @@ impl Context<'_> {
         Joined::Yes
     }
 
-    /// Adds a write.
+    /// Offers a write to a burst.
     pub fn join_write(self, burst: &mut Burst, ops: Vec<Op>) -> Joined {
         if burst.writes.len() < burst.len() {
             return Joined::Next;
@@ -124,6 +125,7 @@ impl Context<'_> {
             has_rounds: true,
             has_met: self.is_noted(ops.iter().flat_map(Op::key_list)),
         };
+        // A burst cannot wait for in-doubt writes, so it does not begin while there are any.
         let first = || self.shared_with(shard, false).filter(|_| self.is_settled());
         if shape.kind != Kind::Write
             || route(shape, view) != Route::Shared
@@ -137,7 +139,7 @@ impl Context<'_> {
         Joined::Yes
     }
 
-    /// Adds a script that names these keys, for [`Route::Leader`].
+    /// Offers a script that names `keys` to a burst, which sends it on [`Route::Leader`].
     pub fn join_script(self, burst: &mut Burst, script: &dyn Job, keys: &[Bytes]) -> Joined {
         if burst.scripts.len() < burst.len() {
             return Joined::Next;
@@ -168,12 +170,13 @@ impl Context<'_> {
         Joined::Yes
     }
 
-    /// Whether no earlier write of the caller can take effect any more.
+    /// Whether the caller has no in-doubt write.
     fn is_settled(self) -> bool {
         self.caller.doubts.first().is_none()
     }
 
-    /// Whether a command on a shard goes where the burst does. `first` says where one goes alone.
+    /// Whether a command on `shard` goes where the burst does. If the burst has no target yet,
+    /// `first` supplies it, or returns `None` if the command cannot share a request.
     fn aim(
         self,
         burst: &mut Burst,
@@ -185,26 +188,26 @@ impl Context<'_> {
             return *target.is_only.get_or_insert_with(is_only)
                 || self.destination(shard) == Some(target.to);
         }
-        burst.target = first().map(|(to, allowed)| Target {
+        burst.target = first().map(|(to, step_deadline)| Target {
             to,
             shard,
             is_only: None,
-            allowed,
+            allowed: step_deadline,
         });
         burst.target.is_some()
     }
 
-    /// Sends a burst. `None`: it has no command.
+    /// Queues a burst for its group's next shared entry or query. `None`: the burst is empty.
     pub fn send(self, burst: Burst) -> Option<SentBurst> {
         let (count, target) = (burst.len(), burst.target?);
-        let (queries, to) = (&self.engine.queries, (target.to, target.shard));
+        let (queries, address) = (&self.engine.queries, target.address());
         let awaited = if !burst.writes.is_empty() {
             let (run, deadline) = (Share::Run(burst.writes), target.allowed.until());
-            Awaited::Writes(self.engine.entries.add(to, run, deadline))
+            Awaited::Writes(self.engine.entries.add(address, run, deadline))
         } else if !burst.scripts.is_empty() {
-            Awaited::Scripts(queries.add(to, vec![Question::Programs(burst.scripts)]))
+            Awaited::Scripts(queries.add(address, vec![Question::Programs(burst.scripts)]))
         } else {
-            Awaited::Reads(queries.add(to, burst.reads))
+            Awaited::Reads(queries.add(address, burst.reads))
         };
         (count > 0).then_some(SentBurst {
             target,

@@ -1,5 +1,8 @@
-//! Calls to the cluster in the time that a command has. Each notes what its caller must know later:
-//! that a place has not answered in time, or that a write may still take effect.
+//! Calls to the [`Cluster`] within the time that a command has.
+//!
+//! Reads and writes that are not in a shared request reach the groups through these methods. A call
+//! that fails records what the connection's later commands must know: that a group has not answered
+//! in time, so they fail fast, or that a write is in doubt, so they wait for its outcome.
 
 use super::{Context, InDoubtWrite, Port};
 use crate::cluster::Cluster;
@@ -16,12 +19,14 @@ use std::sync::Arc;
 use world::admission::{Permit, Request, Work};
 
 impl Context<'_> {
-    /// The time that the next step may wait for a place.
-    pub fn allow(self, place: WaitTarget) -> Result<StepDeadline, Failure> {
-        self.caller.time.allow(place).ok_or(Failure::Overdue)
+    /// The deadline of the command's next step, which waits for `target`. Fails if earlier commands
+    /// of the pipeline have used up the time for that target.
+    pub fn allow(self, target: WaitTarget) -> Result<StepDeadline, Failure> {
+        self.caller.time.allow(target).ok_or(Failure::Overdue)
     }
 
-    /// A call about any shards. It is refused at once if the time of one of their groups is over.
+    /// Makes a call that concerns these shards. It fails at once if the caller has no time left for
+    /// one of their groups.
     pub(super) async fn call<T, F: Future<Output = Result<T, Failure>>>(
         self,
         shards: &[ShardId],
@@ -33,15 +38,15 @@ impl Context<'_> {
         };
         let mut groups: SmallVec<WaitTarget, 2> = shards.iter().map(group).collect();
         groups.dedup();
-        let place = match groups[..] {
+        let target = match groups[..] {
             [group] => group,
             _ if groups.iter().all(|group| self.allow(*group).is_ok()) => WaitTarget::AllGroups,
             _ => return Err(Failure::Overdue),
         };
-        self.call_at(place, call).await
+        self.call_at(target, call).await
     }
 
-    /// A read that may need any groups.
+    /// Makes a call that reads from any groups.
     pub async fn call_everywhere<T, F: Future<Output = Result<T, Failure>>>(
         self,
         call: impl FnOnce(Cluster) -> F,
@@ -49,28 +54,33 @@ impl Context<'_> {
         self.call_at(WaitTarget::AllGroups, call).await
     }
 
+    /// Gives `call` a cluster handle with the step deadline, priority and in-doubt writes of the
+    /// caller, and records its failure.
     async fn call_at<T, F: Future<Output = Result<T, Failure>>>(
         self,
-        place: WaitTarget,
+        target: WaitTarget,
         call: impl FnOnce(Cluster) -> F,
     ) -> Result<T, Failure> {
-        let (allowed, cluster) = (self.allow(place)?, &self.engine.cluster);
+        let (step_deadline, cluster) = (self.allow(target)?, &self.engine.cluster);
         let priority = cluster.priority_of(&self.caller.time);
-        let cluster = cluster.with_timeout(allowed.left()).with_priority(priority);
+        let cluster = cluster.with_timeout(step_deadline.left()).with_priority(priority);
         let result = call(cluster.with_doubts(self.caller.doubts.clone())).await;
         result.inspect_err(|failure| {
-            allowed.failed();
+            step_deadline.failed();
             self.note_doubt(failure);
         })
     }
 
+    /// Makes the connection's later writes wait, if `failure` is an unknown outcome that a session
+    /// will resolve.
     pub(super) fn note_doubt(self, failure: &Failure) {
-        if let Failure::Unknown(_, Some(lane)) = failure {
-            self.caller.doubts.add(InDoubtWrite::Write(*lane));
+        if let Failure::Unknown(_, Some(session_key)) = failure {
+            self.caller.doubts.add(InDoubtWrite::Write(*session_key));
         }
     }
 
-    /// Waits until a search may begin. `index` is a number other than 0 for what it reads.
+    /// Waits until admission control lets a search begin. `index` identifies the index that it
+    /// reads, and is not 0.
     pub async fn admit_search(self, index: u64) -> Result<Permit, Failure> {
         let (cluster, deadline) = (
             &self.engine.cluster,
@@ -84,29 +94,30 @@ impl Context<'_> {
         permit.map_err(|refusal| self.refused(refusal.into()))
     }
 
-    /// Takes in a refusal of admission control. The rest of the pipeline fails fast, or each of its
-    /// commands would wait as long.
+    /// Records a refusal by admission control, and returns it. The rest of the pipeline then fails
+    /// fast, or each of its commands would wait as long.
     pub(super) fn refused(self, refusal: Failure) -> Failure {
-        if let Ok(allowed) = self.allow(WaitTarget::AllGroups) {
-            allowed.ran_out();
+        if let Ok(step_deadline) = self.allow(WaitTarget::AllGroups) {
+            step_deadline.ran_out();
         }
         refusal
     }
 
-    /// Takes in the failure of a shared entry, which had the time of its most hurried write.
-    pub(super) fn note_failed_entry(self, allowed: &StepDeadline, failure: &Failure) {
+    /// Records the failure of a shared entry. The entry had the earliest deadline among its writes,
+    /// so it can time out while this caller still has some time.
+    pub(super) fn note_failed_entry(self, step_deadline: &StepDeadline, failure: &Failure) {
         match failure {
-            Failure::Unavailable(_) => allowed.ran_out(),
-            _ => allowed.failed(),
+            Failure::Unavailable(_) => step_deadline.ran_out(),
+            _ => step_deadline.failed(),
         }
         self.note_doubt(failure);
     }
 
-    /// Waits until no earlier write of the caller can take effect any more.
+    /// Waits until the caller has no in-doubt write, so that its next write overtakes none.
     pub async fn settle(self) -> Result<(), Failure> {
-        while let Some(doubt) = self.caller.doubts.first() {
+        while let Some(in_doubt) = self.caller.doubts.first() {
             // Boxed, or the future of every write would be larger.
-            let result = Box::pin(self.settle_one(doubt)).await;
+            let result = Box::pin(self.settle_one(in_doubt)).await;
             result.map_err(|failure| match failure {
                 Failure::Overdue => failure,
                 _ => Failure::unavailable("an earlier write of this connection has no outcome yet"),
@@ -115,12 +126,12 @@ impl Context<'_> {
         Ok(())
     }
 
-    async fn settle_one(self, doubt: InDoubtWrite) -> Result<(), Failure> {
-        match doubt.clone() {
-            InDoubtWrite::Write(lane) => {
+    async fn settle_one(self, in_doubt: InDoubtWrite) -> Result<(), Failure> {
+        match in_doubt.clone() {
+            InDoubtWrite::Write(session_key) => {
                 world::mark!("proxy: a write waits for one whose outcome is unknown");
-                let settle = |cluster: Cluster| async move { cluster.settle(lane).await };
-                self.call(&[lane.shard()], settle).await?;
+                let settle = |cluster: Cluster| async move { cluster.settle(session_key).await };
+                self.call(&[session_key.shard()], settle).await?;
             }
             InDoubtWrite::Messages(shard, channel) => {
                 let sent = |cluster: Cluster| async move {
@@ -129,61 +140,67 @@ impl Context<'_> {
                 self.call(&[shard], sent).await?;
             }
         }
-        self.caller.doubts.remove(&doubt);
+        self.caller.doubts.remove(&in_doubt);
         Ok(())
     }
 
-    /// The results of the first of consecutive jobs, at least of one. That names keys of the
-    /// `named` shards. `has_met`: it has found them locked or changing.
+    /// Executes the first of consecutive jobs, and those that can go with it. Returns the results
+    /// of the first jobs, and at least one.
+    ///
+    /// The first job names keys of the `named` shards. `is_contended`: it has found those keys
+    /// locked or changing.
     pub(super) async fn as_jobs(
         self,
         jobs: impl Iterator<Item = Arc<dyn Job>>,
         named: &[ShardId],
-        has_met: bool,
+        is_contended: bool,
     ) -> Vec<Result<Vec<Outcome>, Failure>> {
-        let mut run = match self.shards().await {
+        let mut sequence = match self.shards().await {
             Ok(shards) => {
                 self.engine
                     .jobs
-                    .run_of(jobs, shards, has_met, self.caller.doubts.clone())
+                    .run_of(jobs, shards, is_contended, self.caller.doubts.clone())
             }
             Err(failure) => return vec![Err(failure)],
         };
-        run.stopped = self.caller.stopped;
+        sequence.stopped = self.caller.stopped;
         let client = self.caller.client;
         match self
-            .call(named, |cluster| run.carry_out(cluster, client))
+            .call(named, |cluster| sequence.carry_out(cluster, client))
             .await
         {
             Ok(done) => done.into_iter().map(Ok).collect(),
-            Err(refusal) if run.is_refused => vec![Err(self.refused(refusal)); run.len()],
-            Err(unknown @ Failure::Unknown(..)) => vec![Err(unknown); run.len()],
+            // These two failures concern every job of the sequence. After any other one, the jobs
+            // after the first have had no effect, and the caller submits them again.
+            Err(refusal) if sequence.is_refused => vec![Err(self.refused(refusal)); sequence.len()],
+            Err(unknown @ Failure::Unknown(..)) => vec![Err(unknown); sequence.len()],
             Err(failure) => vec![Err(failure)],
         }
     }
 
-    /// Whether work on one of these keys goes to a home at once.
+    /// Whether one of these keys has a leader hint, so that work on it goes straight to a
+    /// transaction batch. Always false except on the proxy port.
     pub fn is_noted<'k>(self, keys: impl IntoIterator<Item = &'k Bytes>) -> bool {
         self.caller.port == Port::Proxy && self.engine.jobs.is_noted(keys)
     }
 
-    /// The answers of all shards of a request.
+    /// Sends a request about change feeds, and returns the reply of each of its shards.
     pub async fn ask_feeds(self, request: FeedRequest) -> Result<Vec<FeedReply>, Failure> {
         let changes = request.changes();
         let send = |cluster: Cluster| async move { cluster.ask_feeds(request).await };
         match self.call_at(WaitTarget::AllGroups, send).await {
             Err(Failure::Unavailable(reason)) if changes => Err(Failure::unknown(reason)),
-            told => told,
+            replies => replies,
         }
     }
 
-    /// The sizes of shards anywhere, read linearizably.
+    /// The sizes of shards in any groups, read linearizably.
     pub async fn sizes(self, shards: &[ShardId]) -> Result<Vec<ShardSize>, Failure> {
         let ask = |cluster: Cluster| async move { cluster.sizes(shards).await };
         self.call_at(WaitTarget::AllGroups, ask).await
     }
 
-    /// The newest configuration that has been seen.
+    /// The newest configuration that this process has seen. Waits for the first one.
     pub(super) async fn config(self) -> Result<Arc<Config>, Failure> {
         let ask = |cluster: Cluster| async move { cluster.config().await };
         match self.call_at(WaitTarget::Controllers, ask).await? {

@@ -1,7 +1,9 @@
-//! What a connection has begun, and its later writes must not overtake.
+//! The writes of a connection that may still take effect, and that its later writes must not
+//! overtake. Every write waits for them first, in [`Context::settle`](super::Context::settle).
 //!
-//! A write whose outcome is unknown keeps its number, and a copy of it may arrive until its session
-//! has used that up. The messages of a commit are sent only when their group hears of it.
+//! A write whose outcome is unknown keeps its sequence number, and a copy of it may arrive until
+//! its session has used that number up. The Pub/Sub messages of a transaction are published only
+//! when the channel's group hears of the commit.
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -10,36 +12,36 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use world::sync::lock;
 
-/// Something that may still take effect.
+/// A write or a publication that may still take effect.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum InDoubtWrite {
-    /// A write of this session has no outcome.
+    /// A write in this session has an unknown outcome.
     Write(SessionKey),
     /// A transaction has committed, and this channel is locked until its messages are sent.
     Messages(ShardId, Bytes),
 }
 
-/// All such things of one connection. Nothing is written while there are any, so they are few.
+/// The in-doubt writes of one connection. It writes nothing while it has any, so they are few.
 #[derive(Default)]
 pub struct InDoubtWrites(Mutex<BTreeSet<InDoubtWrite>>);
 
 impl InDoubtWrites {
-    pub(crate) fn add(&self, doubt: InDoubtWrite) {
-        lock(&self.0).insert(doubt);
+    pub(crate) fn add(&self, write: InDoubtWrite) {
+        lock(&self.0).insert(write);
     }
 
-    /// A doubt for which a write must wait.
+    /// One of the in-doubt writes. `None`: the next write need not wait.
     pub(super) fn first(&self) -> Option<InDoubtWrite> {
         lock(&self.0).first().cloned()
     }
 
-    pub(super) fn remove(&self, doubt: &InDoubtWrite) {
-        lock(&self.0).remove(doubt);
+    pub(super) fn remove(&self, write: &InDoubtWrite) {
+        lock(&self.0).remove(write);
     }
 
     /// The channels whose messages are not known to be sent.
     pub(crate) fn channels(&self) -> Vec<(ShardId, Bytes)> {
-        let channel = |doubt: &InDoubtWrite| match doubt {
+        let channel = |write: &InDoubtWrite| match write {
             InDoubtWrite::Messages(shard, channel) => Some((*shard, channel.clone())),
             InDoubtWrite::Write(_) => None,
         };

@@ -1,4 +1,8 @@
-//! [`Route::Parts`](crate::route::Route::Parts): a command on many keys, shard by shard.
+//! [`Route::Parts`](crate::route::Route::Parts): scatter-gather for a command on many keys, with
+//! one request for each shard.
+//!
+//! It is the route of `WATCH`, and the last resort of an `MGET`, `EXISTS` or `DEL` that exceeds the
+//! limits of a transaction. The reads are validated afterwards. The `DEL` is not atomic.
 
 use super::Context;
 use super::read::no_reply;
@@ -12,9 +16,10 @@ use kv_wire::api::{MAX_VALUE, Op, Outcome};
 use kv_wire::slot;
 use std::collections::BTreeMap;
 
-/// Parts of one command that are under way at once.
+/// Most parts of one command that are in flight at once.
 const PARTS: usize = 256;
-/// The same for an `MGET`, whose parts may be long.
+/// Most parts of an `MGET` that are in flight at once. They are fewer, as their replies may be
+/// long.
 const GETS: usize = 16;
 
 /// How often a read in parts is tried while its keys keep changing.
@@ -24,14 +29,14 @@ const READ_TRIES: usize = 3;
 struct Part {
     shard: ShardId,
     keys: Vec<Bytes>,
-    /// Where each of them stands in the command.
+    /// The position of each of these keys in the command.
     places: Vec<usize>,
 }
 
-/// Divides keys among this number of shards.
+/// Groups keys by their shard, in a cluster with this number of shards.
 fn divide(keys: &[Bytes], shards: u32) -> Vec<Part> {
     let mut parts: BTreeMap<ShardId, Part> = BTreeMap::new();
-    for (place, key) in keys.iter().enumerate() {
+    for (position, key) in keys.iter().enumerate() {
         let shard = slot::shard(key, shards);
         let part = parts.entry(shard).or_insert_with(|| Part {
             shard,
@@ -39,18 +44,18 @@ fn divide(keys: &[Bytes], shards: u32) -> Vec<Part> {
             places: Vec::new(),
         });
         part.keys.push(key.clone());
-        part.places.push(place);
+        part.places.push(position);
     }
     parts.into_values().collect()
 }
 
-/// Adds the reply of a part to that of the whole: a count, or an element for each key. The error is
-/// any other reply.
+/// Adds the reply of a part to the reply of the whole command: a count, or an element for each key.
+/// Any other reply, such as an error, is returned as `Err`.
 fn merge(whole: &mut Reply, part: Part, reply: Reply) -> Result<(), Reply> {
     match (whole, reply) {
         (Reply::Integer(sum), Reply::Integer(count)) => *sum += count,
-        (Reply::Array(all), Reply::Array(own)) => {
-            (part.places.into_iter().zip(own)).for_each(|(place, one)| all[place] = one)
+        (Reply::Array(elements), Reply::Array(part_elements)) => {
+            (part.places.into_iter().zip(part_elements)).for_each(|(position, element)| elements[position] = element)
         }
         (_, other) => return Err(other),
     }
@@ -58,10 +63,11 @@ fn merge(whole: &mut Reply, part: Part, reply: Reply) -> Result<(), Reply> {
 }
 
 impl Context<'_> {
-    /// An `MGET`, an `EXISTS`, or the versions of keys. The reply may have `limit` bytes.
+    /// Executes an `MGET` or an `EXISTS`, or reads the versions of keys. The reply may have `limit`
+    /// bytes.
     ///
-    /// The parts are read at different moments. If no key has changed from before the first until
-    /// after the last, they show one moment all the same.
+    /// The parts are read at different moments. They form a consistent snapshot all the same if no
+    /// key's version has changed from before the first part until after the last.
     pub(super) async fn read_in_parts(self, read: &Read, limit: usize) -> Result<Reply, Failure> {
         let (Read::GetAll(keys) | Read::Exists(keys)) = read else {
             return self.read_each_part(read, limit).await;
@@ -83,6 +89,7 @@ impl Context<'_> {
         ))
     }
 
+    /// Reads all parts once, without validation, and merges their replies.
     async fn read_each_part(self, read: &Read, limit: usize) -> Result<Reply, Failure> {
         let each = |keys: &[Bytes]| Reply::Array(vec![Reply::Null; keys.len()]);
         let (keys, of_keys, mut whole): (_, fn(Vec<Bytes>) -> Read, _) = match read {
@@ -105,13 +112,14 @@ impl Context<'_> {
         Ok(whole)
     }
 
+    /// Reads the parts of an `MGET` into `whole`, which has an element for each key.
     async fn get_all(
         self,
         keys: &[Bytes],
         mut whole: Reply,
         limit: usize,
     ) -> Result<Reply, Failure> {
-        // Each of those that are read at once may have its share of the limit.
+        // The parts that are in flight together divide the limit among them.
         let parts = divide(keys, self.shards().await?);
         let (each, mut reads) = ((limit / parts.len().min(GETS)).min(MAX_VALUE), Vec::new());
         for part in parts {
@@ -119,7 +127,7 @@ impl Context<'_> {
             reads.push(async move { (reply.await, part) });
         }
         let mut reads = stream::iter(reads).buffer_unordered(GETS);
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let (mut replies, mut bytes) = (Vec::new(), 0);
         while let Some((read, part)) = reads.next().await {
             let (size, reply) = match read {
                 Ok(reply) => (reply.size(), Some(reply)),
@@ -127,15 +135,16 @@ impl Context<'_> {
                 Err(failure) => return Err(failure),
             };
             bytes += size;
-            // The rest is only counted.
+            // Beyond the limit, replies are only counted, so that the failure can name their size.
             if bytes <= limit {
-                found.push((part, reply, size));
+                replies.push((part, reply, size));
             }
         }
         if bytes > limit {
             return Err(Failure::ReplyTooLong(bytes as u64));
         }
-        for (part, reply, size) in found {
+        // The whole reply fits, so a part that exceeded its share of the limit is read again.
+        for (part, reply, size) in replies {
             let reply = match reply {
                 Some(reply) => reply,
                 None if size <= MAX_VALUE => {
@@ -143,7 +152,7 @@ impl Context<'_> {
                     self.read_part(part.shard, read, limit.min(MAX_VALUE))
                         .await?
                 }
-                // More than one answer of a server can have.
+                // The part is too long for one answer of a server, so it is read key by key.
                 None => {
                     let mut values = Vec::new();
                     for key in &part.keys {
@@ -162,6 +171,7 @@ impl Context<'_> {
         Ok(whole)
     }
 
+    /// Reads keys of one shard, through a coordinator if that is too heavy for a member.
     async fn read_part(self, shard: ShardId, read: Read, limit: usize) -> Result<Reply, Failure> {
         let ask = |cluster: Cluster| async move {
             match cluster.read(vec![read.clone()], limit as u64).await {
@@ -172,7 +182,8 @@ impl Context<'_> {
         self.call(&[shard], ask).await
     }
 
-    /// After a failure, some keys may be deleted.
+    /// Deletes keys shard by shard, and returns their count. After a failure, some keys may be
+    /// deleted.
     pub(super) async fn delete_in_parts(self, keys: &[Bytes]) -> Result<Reply, Failure> {
         self.settle().await?;
         let parts = divide(keys, self.shards().await?).into_iter();

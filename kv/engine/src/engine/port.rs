@@ -1,4 +1,8 @@
-//! What depends on where a command has come in.
+//! The differences between the cluster port, the proxy port and the Rust client.
+//!
+//! A command of the cluster port is executed by the server's own replica, or is redirected. Other
+//! commands go to whichever group has their keys. The methods here hide that difference from the
+//! rest of the engine, and send the reads, writes and scans that need a request of their own.
 
 use super::Context;
 use crate::cluster::Cluster;
@@ -14,20 +18,21 @@ use kv_redis::{Read, Reply};
 use kv_wire::api::{Op, Outcome, Request, Response, ScanFilter};
 use kv_wire::slot;
 
-/// Where a command has come in.
+/// The interface through which a command has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// The cluster port. Its server's own replica carries it out, or its client is told where to
-    /// go. Only pops and transactions use a session.
+    /// The cluster port. The server's own replica executes the command, or the client is
+    /// redirected. Only pops and transactions use a session.
     Cluster,
-    /// The proxy port. It goes to any group, in a session.
+    /// The proxy port. The command may go to any group, and a write goes in a session.
     Proxy,
-    /// A call of the Rust client. It goes likewise, but shares no request, and is always atomic.
+    /// A call of the Rust client. It may go to any group, in a session, but it shares no request
+    /// with other calls, and is always atomic.
     Library,
 }
 
 impl<'a> Context<'a> {
-    /// The replica that carries out all of this caller's commands.
+    /// The replica that executes all of this caller's commands. `None` except on the cluster port.
     pub(super) fn own(self) -> Option<&'a dyn OwnGroup> {
         (self.engine.own.as_deref()).filter(|_| !self.has_sessions())
     }
@@ -37,13 +42,14 @@ impl<'a> Context<'a> {
         self.caller.port != Port::Cluster
     }
 
-    /// The number of shards. The cluster port serves without controllers.
+    /// The number of shards, if it is known without waiting. The cluster port takes it from its
+    /// replica, so that it can serve while the controllers are down.
     pub(super) fn known_shards(self) -> Option<u32> {
-        let own = self.own().map(OwnGroup::shards).filter(|own| *own > 0);
-        own.or(self.engine.shards.get().copied())
+        let own_shards = self.own().map(OwnGroup::shards).filter(|own_shards| *own_shards > 0);
+        own_shards.or(self.engine.shards.get().copied())
     }
 
-    /// The same, with a wait for the first configuration.
+    /// The number of shards. Waits for the first configuration if the number is not known yet.
     pub async fn shards(self) -> Result<u32, Failure> {
         if let Some(shards) = self.known_shards() {
             return Ok(shards);
@@ -52,7 +58,7 @@ impl<'a> Context<'a> {
         Ok(*(self.engine.shards).get_or_init(|| config.shards.len() as u32))
     }
 
-    /// Where the commands on a shard go, as far as is known.
+    /// Where this caller's commands on a shard go. `None`: no group is known to have the shard.
     pub(super) fn destination(self, shard: ShardId) -> Option<Recipient> {
         match self.caller.port {
             Port::Cluster => Some(Recipient::Here),
@@ -62,57 +68,61 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Where a command on a shard may share a request, and its time. `None`: it has too little left
-    /// to go alone afterwards, or this member does not serve it. `read_only`: a follower may.
+    /// The recipient of the shared request that a command on `shard` may join, and the command's
+    /// step deadline. With `read_only`, a follower may serve the cluster port.
+    ///
+    /// `None`: the command must go alone. It is a call of the Rust client, or no recipient is
+    /// known, or this member does not lead, or too little time would be left to retry it alone.
     pub(super) fn shared_with(
         self,
         shard: ShardId,
         read_only: bool,
     ) -> Option<(Recipient, StepDeadline)> {
         let to = self.destination(shard)?;
-        let place = match to {
+        let wait_target = match to {
             _ if self.caller.port == Port::Library => return None,
             Recipient::Here if read_only || self.own()?.leads() => WaitTarget::Shard(shard),
             Recipient::Here => return None,
             Recipient::Group(group) => WaitTarget::Group(Some(group)),
         };
-        let allowed = self.allow(place).ok()?;
+        let step_deadline = self.allow(wait_target).ok()?;
         let least = LEAST_TIME.max(self.caller.time.timeout() / 2);
-        (allowed.left() >= least).then_some((to, allowed))
+        (step_deadline.left() >= least).then_some((to, step_deadline))
     }
 
     fn target(self, slot: u32, shard: ShardId) -> Result<Target, Failure> {
-        let allowed = self.allow(WaitTarget::Shard(shard))?;
+        let step_deadline = self.allow(WaitTarget::Shard(shard))?;
         Ok(Target {
             slot,
             shard,
-            allowed,
+            allowed: step_deadline,
         })
     }
 
-    /// [`Route::Alone`](crate::route::Route::Alone) for a write of these shards, the lowest first.
+    /// Sends a write on [`Route::Alone`](crate::route::Route::Alone). `named` lists the shards of
+    /// its keys, the lowest first.
     pub(super) async fn write_alone(
         self,
         named: &[ShardId],
         ops: Vec<Op>,
     ) -> Result<Vec<Outcome>, Failure> {
-        let home = named[0];
-        if let Some(own) = self.own() {
+        let session_shard = named[0];
+        if let Some(own_group) = self.own() {
             let slot = one_slot(ops.iter().flat_map(Op::key_list))?;
-            let at = self.target(slot, home)?;
+            let at = self.target(slot, session_shard)?;
             if pops::followed(&ops).is_none() {
-                return own.write(at, ops).await;
+                return own_group.write(at, ops).await;
             }
             // After a change of leader only a session has the outcome of a pop.
-            own.until_served(at).await?;
+            own_group.until_served(at).await?;
         }
         self.settle().await?;
-        let write = |cluster: Cluster| async move { cluster.write_alone(home, ops).await };
+        let write = |cluster: Cluster| async move { cluster.write_alone(session_shard, ops).await };
         self.call(named, write).await
     }
 
-    /// Carries out reads of the shard that has a slot, at one moment. Their replies may have
-    /// `limit` bytes.
+    /// Executes reads atomically in the shard that has `slot`. Their replies may have `limit`
+    /// bytes.
     pub(super) async fn read_in(
         self,
         slot: u32,
@@ -121,7 +131,7 @@ impl<'a> Context<'a> {
         limit: usize,
     ) -> Result<Vec<Reply>, Failure> {
         let (shard, limit) = (slot::shard_of(slot, self.shards().await?), limit as u64);
-        let Some(own) = self.own() else {
+        let Some(own_group) = self.own() else {
             let read = |cluster: Cluster| async move { cluster.read(reads, limit).await };
             return self.call(&[shard], read).await;
         };
@@ -133,13 +143,14 @@ impl<'a> Context<'a> {
                 limit,
             },
         );
-        match own.read(at, request, read_only).await? {
+        match own_group.read(at, request, read_only).await? {
             Response::Replies(replies) => Ok(replies),
             other => Err(other.into()),
         }
     }
 
-    /// One step through a shard: keys, and the next cursor unless they are the last.
+    /// Scans a part of a shard. Returns keys and the next cursor, which is `None` at the shard's
+    /// end.
     pub async fn scan(
         self,
         shard: ShardId,
@@ -147,13 +158,13 @@ impl<'a> Context<'a> {
         count: u32,
         filter: ScanFilter,
     ) -> Result<(Vec<Bytes>, Option<u64>), Failure> {
-        let Some(own) = self.own() else {
+        let Some(own_group) = self.own() else {
             let scan =
                 |cluster: Cluster| async move { cluster.scan(shard, from, count, filter).await };
             return self.call(&[shard], scan).await;
         };
         let at = self.target(slot::slots(shard, self.shards().await?).0, shard)?;
-        match own
+        match own_group
             .read(
                 at,
                 Request::ScanFiltered {
@@ -179,14 +190,14 @@ pub fn are_spread<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> bool {
         .is_some_and(|first| keys.any(|key| slot::slot(key) != slot::slot(first)))
 }
 
-/// The hash slot of all keys; an error when they are in several.
+/// The hash slot of all keys, or 0 if there are none. Fails if they are in several slots.
 pub fn one_slot<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> Result<u32, Failure> {
-    let mut found = None;
+    let mut first_slot = None;
     for key in keys {
         let slot = slot::slot(key);
-        if *found.get_or_insert(slot) != slot {
+        if *first_slot.get_or_insert(slot) != slot {
             return Err(Failure::CrossSlot);
         }
     }
-    Ok(found.unwrap_or(0))
+    Ok(first_slot.unwrap_or(0))
 }

@@ -1,4 +1,8 @@
-//! One command that changes nothing, on keys of any shards.
+//! Executes one read, on keys of any shards, through the retry loop.
+//!
+//! A read comes here if no shared query has answered it. A read of one hash slot goes to a member
+//! of its group. Any other is coordinated here: first optimistically, and under locks if its keys
+//! change.
 
 use super::port::{are_spread, one_slot};
 use super::{Context, Work};
@@ -16,19 +20,19 @@ use kv_wire::slot;
 use std::sync::Arc;
 
 /// Most bytes of a reply that fit into one frame from another server. A coordinator fetches a
-/// longer one in pieces.
+/// longer reply in pieces.
 const MAX_ANSWER: usize = MAX_VALUE + (1 << 20);
 
 /// One command that changes nothing.
 pub struct Read<'a> {
-    /// The command.
     pub read: kv_redis::Read,
-    /// On the cluster port: any member may answer, and not only the leader.
+    /// On the cluster port, any member may answer, and not only the leader.
     pub read_only: bool,
-    /// The memory for its reply.
+    /// The memory that the reply may use.
     pub room: &'a Arc<ReplyBudget>,
 }
 
+/// A read while it goes through the retry loop.
 struct Reading<'a> {
     context: Context<'a>,
     work: Read<'a>,
@@ -83,64 +87,71 @@ impl Task for Reading<'_> {
             Read {
                 read,
                 read_only,
-                room,
+                room: budget,
             },
         ) = (self.context, &self.work);
         // Boxed, or the future of every read would be as large as these.
         match route {
             Route::Alone => {
                 let slot = one_slot(read.key_list())?;
+                // Only a reply from another server has to fit into a frame.
                 let limit = match context.own() {
-                    Some(_) => room.own,
-                    None => room.own.min(MAX_ANSWER),
+                    Some(_) => budget.own,
+                    None => budget.own.min(MAX_ANSWER),
                 };
                 let replies = context.read_in(slot, vec![read.clone()], *read_only, limit);
                 match replies.await {
+                    // The reply fits the budget but not a frame, so a coordinator must fetch it.
                     Err(Failure::ReplyTooLong(bytes))
-                        if bytes <= room.own as u64 && limit < room.own =>
+                        if bytes <= budget.own as u64 && limit < budget.own =>
                     {
                         Err(RetryReason::Heavy.into())
                     }
                     replies => replies?.pop().ok_or_else(no_reply),
                 }
             }
-            Route::Parts => Box::pin(context.read_in_parts(read, room.own)).await,
+            Route::Parts => Box::pin(context.read_in_parts(read, budget.own)).await,
             _ => Box::pin(self.coordinate(route)).await,
         }
     }
 }
 
 impl Reading<'_> {
+    /// Executes the read with this process as its coordinator: without locks, as a job in a
+    /// transaction batch, or on any other route as a transaction of its own.
     async fn coordinate(&self, route: Route) -> Result<Reply, Failure> {
         let (context, read, fits) = (self.context, &self.work.read, self.work.room.judge());
         let (keys, shards) = (read.key_list(), context.shards().await?);
+        // The shards of very many keys are not listed.
         let few = keys.iter().filter(|_| !are_many(keys.len()));
         let named: Vec<ShardId> = few.map(|key| slot::shard(key, shards)).collect();
         match route {
             Route::Unlocked => {
-                let look =
+                let read_unlocked =
                     |cluster: Cluster| async move { cluster.read_unlocked(read, fits).await };
                 context
-                    .call(&named, look)
+                    .call(&named, read_unlocked)
                     .await?
                     .ok_or(RetryReason::Changed.into())
             }
             Route::Job => {
+                // A read becomes a job only when it is contended. It need not wait for in-doubt
+                // writes, so it gets an empty set of them.
                 let job: Arc<dyn Job> =
                     Plain::new(vec![Op::Redis(kv_redis::Op::Read(read.clone()))]);
-                let mut run =
+                let mut sequence =
                     context
                         .engine
                         .jobs
                         .run_of(std::iter::once(job), shards, true, Arc::default());
-                let carry_out = |cluster: Cluster| async move {
-                    match run.carry_out(cluster, context.caller.client).await {
+                let execute = |cluster: Cluster| async move {
+                    match sequence.carry_out(cluster, context.caller.client).await {
                         Err(Failure::Full(_)) => Err(RetryReason::Limit.into()),
                         done => done.map_err(Failure::of_a_read),
                     }
                 };
                 match context
-                    .call(&named, carry_out)
+                    .call(&named, execute)
                     .await?
                     .into_iter()
                     .flatten()

@@ -1,14 +1,16 @@
-//! Consecutive reads of a connection. None overtakes another.
+//! Executes the pipelined reads of a connection outside a burst, so that none overtakes another.
 //!
-//! Those of one group join the query that all connections share, which answers them in their order.
-//! One that the query leaves open is asked again alone: it may wait for a lock, the disk or a move.
+//! Reads of one group join the query that all connections share, which answers them in their order.
+//! A read that the query leaves *open*, without an answer, is retried alone, where it can wait for
+//! a lock, the disk or a shard move. A pipeline that keeps changing its group is read as one
+//! snapshot (`together.rs`).
 
 use super::port::one_slot;
 use super::read::Read;
 use super::{Context, Work};
 use crate::failure::Failure;
 use crate::reply_budget::ReplyBudget;
-use crate::shared::Recipient;
+use crate::shared::{Recipient, ShardAddress};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
@@ -19,19 +21,19 @@ use kv_wire::slot;
 use smallvec::SmallVec;
 use world::clock::timeout;
 
-/// Most reads of one connection in a query, after one has stayed open.
+/// Most reads of one connection in a query, after a query has left one of its reads open.
 const AFTER_OPEN: usize = 32;
-/// A pipeline that changes its group more than this many times `FewRuns` is read at one moment.
+/// A pipeline that changes its group more than `MANY_RUNS * FewRuns` times is read as one snapshot.
 const MANY_RUNS: usize = 4;
 
-/// Consecutive reads. The first ones are carried out, with replies that are not long. If none is,
-/// the first has to be a [`Read`] of its own.
+/// Consecutive reads. The result has the replies to the first ones, and a long reply is a failure.
+/// If the result is empty, the caller has to execute the first read as a [`Read`].
 pub struct Reads<'a> {
-    /// The commands.
     pub reads: &'a [kv_redis::Read],
     /// See [`Read::read_only`].
     pub read_only: bool,
-    /// Set when an attempt at all of them has come to little, and so would the next.
+    /// Set when an attempt at all the reads has answered few of them. The caller passes it to the
+    /// next call, which then attempts less.
     pub has_failed: &'a mut bool,
 }
 
@@ -49,15 +51,17 @@ impl Work for Reads<'_> {
                 .filter(|_| !keys.is_empty());
             Some(slot::shard_of(slot?, shards?))
         };
-        let homes: SmallVec<ShardId, 16> = self.reads.iter().map_while(shard).collect();
-        let is_one = homes.len() < 2 || context.engine.cluster.has_one_group();
-        let mut runs = homes.chunk_by(|a, b| {
+        // The shards of the first reads, up to one that is not of a single hash slot.
+        let read_shards: SmallVec<ShardId, 16> = self.reads.iter().map_while(shard).collect();
+        let is_one = read_shards.len() < 2 || context.engine.cluster.has_one_group();
+        // A run is the consecutive reads of one group.
+        let mut runs = read_shards.chunk_by(|a, b| {
             is_one || a == b || context.destination(*a) == context.destination(*b)
         });
         let run = runs.next().unwrap_or_default();
         let is_spread =
             !*self.has_failed && runs.nth(MANY_RUNS * Threshold::FewRuns.get()).is_some();
-        match (run.first()).and_then(|home| context.shared_with(*home, self.read_only)) {
+        match (run.first()).and_then(|shard| context.shared_with(*shard, self.read_only)) {
             Some((to, _)) if !is_spread => self.share(context, to, run).await,
             _ if *self.has_failed || self.reads.len() == 1 => Vec::new(),
             _ => Box::pin(self.at_one_moment(context)).await,
@@ -66,22 +70,25 @@ impl Work for Reads<'_> {
 }
 
 impl Reads<'_> {
-    /// The first reads, which have these shards, up to one that the query leaves open.
-    async fn share(self, context: Context<'_>, to: Recipient, homes: &[ShardId]) -> Replies {
+    /// Sends the first reads, whose shards are `read_shards`, in a shared query. Returns the
+    /// replies up to and including the first read that the query leaves open, which is retried
+    /// alone.
+    async fn share(self, context: Context<'_>, to: Recipient, read_shards: &[ShardId]) -> Replies {
         let Reads {
             reads,
             read_only,
             has_failed,
         } = self;
-        let most = if *has_failed { AFTER_OPEN } else { homes.len() };
+        let most = if *has_failed { AFTER_OPEN } else { read_shards.len() };
         let question =
             |(shard, read): (&ShardId, &kv_redis::Read)| Question::Read(*shard, read.clone());
-        let questions = homes.iter().zip(reads).take(most).map(question).collect();
-        let answers = match context.engine.queries.ask((to, homes[0]), questions).await {
+        let questions = read_shards.iter().zip(reads).take(most).map(question).collect();
+        let address = ShardAddress { to, shard: read_shards[0] };
+        let answers = match context.engine.queries.ask(address, questions).await {
             Ok(answers) => answers,
-            Err(refusal) => return vec![Err(context.refused(refusal)); homes.len()],
+            Err(refusal) => return vec![Err(context.refused(refusal)); read_shards.len()],
         };
-        let reply = |answered| match answered {
+        let reply = |answer| match answer {
             QuestionReply::Reply(reply) => Some(Ok(reply)),
             QuestionReply::Long(bytes) => Some(Err(Failure::ReplyTooLong(bytes))),
             _ => None,
@@ -93,19 +100,20 @@ impl Reads<'_> {
                 .iter()
                 .zip(reads)
                 .filter(|(reply, _)| reply.is_none());
-            // Only the first counts. The others have their blocks loaded for the next query.
+            // Only the first retry counts, or replies would be out of order. The others load their
+            // blocks from disk, so that the next query can answer them.
             let wanted = if std::mem::replace(has_failed, true) {
                 1
             } else {
                 AFTER_OPEN
             };
-            let room = &ReplyBudget::new(Threshold::LongReply.get(), None);
+            let budget = &ReplyBudget::new(Threshold::LongReply.get(), None);
             let again = |(_, read): (_, &kv_redis::Read)| {
                 let read = read.clone();
                 Read {
                     read,
                     read_only,
-                    room,
+                    room: budget,
                 }
                 .execute(context)
             };
@@ -116,8 +124,9 @@ impl Reads<'_> {
         replies.into_iter().flatten().collect()
     }
 
+    /// Reads as many of the reads as possible as one snapshot, and returns the first replies.
     async fn at_one_moment(self, context: Context<'_>) -> Replies {
-        // Most of the time stays for reading them alone: one shard may be down, and others not.
+        // Most of the time is kept for reading them alone: one shard may be down, and others not.
         let limit = Threshold::LongReply.get();
         let together = context.read_together(self.reads, self.read_only, limit);
         let together = timeout(context.caller.time.timeout() / 4, together).await;
@@ -141,12 +150,12 @@ impl Context<'_> {
         if let Some((to, _)) = self.shared_with(shard, read_only) {
             let question = Question::Probe(shard, key.clone());
             if let QuestionReply::Reply(reply) =
-                self.engine.queries.ask_one((to, shard), question).await?
+                self.engine.queries.ask_one(ShardAddress { to, shard }, question).await?
             {
                 return Ok(reply);
             }
         }
-        let (read, room) = (
+        let (read, budget) = (
             kv_redis::Read::Exists(vec![key.clone()]),
             &ReplyBudget::new(usize::MAX, None),
         );
@@ -154,7 +163,7 @@ impl Context<'_> {
             Read {
                 read,
                 read_only,
-                room,
+                room: budget,
             }
             .execute(self),
         )

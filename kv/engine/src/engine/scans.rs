@@ -1,8 +1,10 @@
-//! Commands on whole shards. Those of one group share a request.
+//! Scans and flushes, which address whole shards and so have no route. The Redis ports call these
+//! for commands such as `SCAN` and `FLUSHALL`. Shards of one group share a request.
 
 use super::Context;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::shared::ShardAddress;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
@@ -13,12 +15,14 @@ use kv_wire::txn::MAX_SHARDS;
 use std::collections::BTreeMap;
 
 impl Context<'_> {
-    /// Whether a scan can go on from one shard to this other one.
+    /// Whether one scan request can continue from `shard` into `other`: that is the next shard, and
+    /// in the same group.
     pub fn are_neighbours(self, shard: ShardId, other: ShardId) -> bool {
         shard + 1 == other && self.destination(shard) == self.destination(other)
     }
 
-    /// Like [`Context::scan`] through neighbours. `None`: they have to be asked one by one.
+    /// Like [`Context::scan`], but through neighbouring shards in one shared query. `None`: the
+    /// shards have to be scanned one by one.
     pub async fn scan_on(
         self,
         shards: &[ShardId],
@@ -27,17 +31,19 @@ impl Context<'_> {
         filter: ScanFilter,
     ) -> Option<(Vec<Bytes>, Option<u64>)> {
         let (first, last) = (*shards.first()?, *shards.last()?);
-        let to = (self.shared_with(first, false)?.0, first);
+        let (to, _) = self.shared_with(first, false)?;
+        let address = ShardAddress { to, shard: first };
         let question = Question::Scan(first..=last, from, count, filter);
-        match self.engine.queries.ask_one(to, question).await.ok()? {
+        match self.engine.queries.ask_one(address, question).await.ok()? {
             QuestionReply::Keys(keys, next) => Some((keys, next)),
             _ => None,
         }
     }
 
-    /// Empties shards, of one database or of all: those of a group in one write, and any that this
-    /// has left out in one each, `width` at a time. An empty shard is flushed too, since that
-    /// cancels the [returns](kv_redis::returns) of pops.
+    /// Empties shards, of one database or, with `None`, of all. The shards of a group are flushed
+    /// in one write. Any that this write has left out get a write each, `width` at a time.
+    ///
+    /// An empty shard is flushed too, since that cancels the [returns](kv_redis::returns) of pops.
     pub async fn flush(
         self,
         shards: Vec<ShardId>,
@@ -51,11 +57,11 @@ impl Context<'_> {
             groups.entry(group).or_default().push(shard);
         }
         let (mut together, mut alone) = (Vec::new(), Vec::new());
-        for own in groups.values().flat_map(|own| own.chunks(MAX_SHARDS)) {
+        for group_shards in groups.values().flat_map(|group_shards| group_shards.chunks(MAX_SHARDS)) {
             let flush = move |cluster: Cluster| async move {
-                cluster.flush_together(own.to_vec(), database).await
+                cluster.flush_together(group_shards.to_vec(), database).await
             };
-            together.push(self.call(own, flush));
+            together.push(self.call(group_shards, flush));
         }
         for left in join_all(together).await {
             alone.extend(

@@ -1,10 +1,14 @@
-//! A [burst](super::Burst) that is under way, and what comes of it.
+//! A [burst](super::Burst) that has been sent, and its results.
+//!
+//! The connection calls [`Context::poll_burst`] from its own `poll`. Reads wait for one shared
+//! query, and writes for one shared entry. Scripts have two phases: the leader executes them in a
+//! query, and their effects are then committed in an entry.
 
 use super::Context;
 use crate::failure::Failure;
 use crate::jobs::{Attempt, computed};
 use crate::route::RetryReason;
-use crate::shared::{Answers, Recipient, ShareOutcome};
+use crate::shared::{Answers, Recipient, ShardAddress, ShareOutcome};
 use crate::timeouts::{LEAST_TIME, StepDeadline};
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
@@ -17,61 +21,77 @@ use std::task::{Poll, ready};
 use std::vec::IntoIter;
 use tokio::sync::oneshot::Receiver;
 
-/// Where a burst goes, and its time.
+/// Where a burst goes, and its deadline.
 pub(super) struct Target {
     pub(super) to: Recipient,
     /// The shard of the first command.
     pub(super) shard: ShardId,
-    /// Whether all shards have this destination, once a second key has asked.
+    /// Whether the cluster has only one group, so that no further key needs a lookup. `None` until
+    /// a second key is offered.
     pub(super) is_only: Option<bool>,
     pub(super) allowed: StepDeadline,
 }
 
-/// A burst that is under way.
+impl Target {
+    pub(super) fn address(&self) -> ShardAddress {
+        ShardAddress {
+            to: self.to,
+            shard: self.shard,
+        }
+    }
+}
+
+/// A burst whose results are awaited.
 pub struct SentBurst {
     pub(super) target: Target,
     pub(super) awaited: Awaited,
-    /// The number of its commands.
+    /// The number of commands in the burst.
     pub(super) count: usize,
 }
 
 type Entry = Receiver<Result<ShareOutcome, Failure>>;
 
+/// The reply for which a burst is waiting.
 pub(super) enum Awaited {
     Reads(Receiver<Answers>),
     Writes(Entry),
-    /// Their run at the leader.
+    /// The first phase of scripts: their execution at the leader.
     Scripts(Receiver<Answers>),
-    /// The entry without which the outcomes of that run do not count.
+    /// The second phase of scripts: the entry that commits their effects. The outcomes count only
+    /// if it succeeds.
     Effects {
         entry: Entry,
         outcomes: Vec<Vec<Outcome>>,
+        /// Until the entry is answered, other jobs of this server make no attempt on the keys that
+        /// it changes.
         _attempt: Attempt,
     },
 }
 
-/// What has come of one command of a burst.
+/// The result of one command of a burst.
 pub enum BurstResult {
     /// The reply to a read.
     Reply(Reply),
-    /// The outcomes of a write or a script. A plain `SET` that is done has none.
+    /// The outcomes of a write or a script. A plain `SET` that has succeeded has none.
     Written(Vec<Outcome>),
-    /// It has failed, and is not tried again.
+    /// The command has failed, and is not retried.
     Failed(Failure),
-    /// It has had no effect, and nor have those behind it.
+    /// The command has to be retried. Neither it nor the commands after it have had an effect.
     Stopped(RetryReason),
-    /// The same for a read whose reply has so many bytes, which is long.
+    /// A read has to be retried with a larger reply budget: its reply has this many bytes.
     Long(usize),
 }
 
-/// What has come of the first commands of a burst. Any others have had no effect.
+/// The results of the first commands of a burst, in their order. Any further commands have had no
+/// effect.
 pub struct BurstResults(Each);
 
 enum Each {
     Reads(IntoIter<QuestionReply>),
+    /// The results of the first writes, and then the retry reason of the next one.
     Writes(IntoIter<WriteResult>, Option<RetryReason>),
     Scripts(IntoIter<Vec<Outcome>>),
-    /// So many times.
+    /// One failure, and the number of commands that are still to get it.
     Failed(Failure, usize),
 }
 
@@ -80,17 +100,17 @@ impl Iterator for BurstResults {
 
     fn next(&mut self) -> Option<BurstResult> {
         Some(match &mut self.0 {
-            Each::Reads(all) => match all.next()? {
+            Each::Reads(results) => match results.next()? {
                 QuestionReply::Reply(reply) => BurstResult::Reply(reply),
                 QuestionReply::Long(bytes) => BurstResult::Long(bytes as usize),
                 _ => BurstResult::Stopped(RetryReason::Unshared),
             },
-            Each::Writes(all, stop) => match all.next() {
+            Each::Writes(results, retry_reason) => match results.next() {
                 Some(Ok(outcomes)) => BurstResult::Written(outcomes),
                 Some(Err(reason)) => BurstResult::Failed(Failure::Full(reason)),
-                None => BurstResult::Stopped(stop.take()?),
+                None => BurstResult::Stopped(retry_reason.take()?),
             },
-            Each::Scripts(all) => BurstResult::Written(all.next()?),
+            Each::Scripts(results) => BurstResult::Written(results.next()?),
             Each::Failed(failure, left) => {
                 *left = left.checked_sub(1)?;
                 BurstResult::Failed(failure.clone())
@@ -100,13 +120,14 @@ impl Iterator for BurstResults {
 }
 
 impl Each {
-    fn stopped(stop: RetryReason) -> Each {
-        Each::Writes(Vec::new().into_iter(), Some(stop))
+    /// No results: the first command has to be retried.
+    fn stopped(reason: RetryReason) -> Each {
+        Each::Writes(Vec::new().into_iter(), Some(reason))
     }
 }
 
 impl Context<'_> {
-    /// What has come of a burst. It is not polled again once that is ready.
+    /// Polls for the results of a burst. It must not be called again once they are ready.
     pub fn poll_burst(
         self,
         sent: &mut SentBurst,
@@ -118,27 +139,28 @@ impl Context<'_> {
             count,
         } = sent;
         let mut poll_entry = |entry: &mut Entry| {
-            let carried = ready!(Pin::new(entry).poll(cx));
-            let carried = carried.unwrap_or_else(|_| Err(Failure::server_stops()));
+            let outcome = ready!(Pin::new(entry).poll(cx));
+            let outcome = outcome.unwrap_or_else(|_| Err(Failure::server_stops()));
             Poll::Ready(
-                carried.inspect_err(|failure| self.note_failed_entry(&target.allowed, failure)),
+                outcome.inspect_err(|failure| self.note_failed_entry(&target.allowed, failure)),
             )
         };
         Poll::Ready(BurstResults(match awaited {
-            Awaited::Reads(answered) => match ready!(Pin::new(answered).poll(cx)) {
+            Awaited::Reads(receiver) => match ready!(Pin::new(receiver).poll(cx)) {
                 Ok(Ok(answers)) => Each::Reads(answers.into_iter()),
                 Ok(Err(refusal)) => Each::Failed(self.refused(refusal), *count),
+                // The query has failed, so the reads are retried.
                 Err(_) => Each::Reads(vec![QuestionReply::Open].into_iter()),
             },
             Awaited::Writes(entry) => match ready!(poll_entry(entry)) {
-                Ok((written, stopped)) => {
-                    Each::Writes(written.into_iter(), stopped.map(|(stop, _)| stop))
+                Ok((written, retry)) => {
+                    Each::Writes(written.into_iter(), retry.map(|(reason, _)| reason))
                 }
                 Err(failure) => Each::Failed(failure, *count),
             },
-            Awaited::Scripts(answered) => {
-                let ran = match ready!(Pin::new(answered).poll(cx)) {
-                    Ok(Ok(mut one)) => one.pop().and_then(|one| computed(one, *count)),
+            Awaited::Scripts(receiver) => {
+                let execution = match ready!(Pin::new(receiver).poll(cx)) {
+                    Ok(Ok(mut answers)) => answers.pop().and_then(|answer| computed(answer, *count)),
                     Ok(Err(refusal)) => {
                         return Poll::Ready(BurstResults(Each::Failed(
                             self.refused(refusal),
@@ -147,18 +169,21 @@ impl Context<'_> {
                     }
                     Err(_) => None,
                 };
-                // Alone it may bring its source, or wait for the disk.
-                match ran.unwrap_or(Err(RetryReason::Unreached)) {
-                    Err(stop) => Each::stopped(stop),
+                // If the leader has not tried the scripts, they are retried outside the burst.
+                // There a script can bring its source, or wait for the disk.
+                match execution.unwrap_or(Err(RetryReason::Unreached)) {
+                    Err(reason) => Each::stopped(reason),
+                    // The scripts have no effects to commit.
                     Ok((outcomes, None)) => Each::Scripts(outcomes.into_iter()),
                     Ok((outcomes, Some(effects))) => match self.commit(target, effects) {
-                        Err(stop) => Each::stopped(stop),
+                        Err(reason) => Each::stopped(reason),
                         Ok((entry, _attempt)) => {
                             *awaited = Awaited::Effects {
                                 entry,
                                 outcomes,
                                 _attempt,
                             };
+                            // Polls the entry at once, so that it has the waker.
                             return self.poll_burst(sent, cx);
                         }
                     },
@@ -168,13 +193,14 @@ impl Context<'_> {
                 entry, outcomes, ..
             } => match ready!(poll_entry(entry)) {
                 Ok((_, None)) => Each::Scripts(std::mem::take(outcomes).into_iter()),
-                Ok((_, Some((stop, _)))) => Each::stopped(stop),
+                Ok((_, Some((reason, _)))) => Each::stopped(reason),
                 Err(failure) => Each::Failed(failure, outcomes.len()),
             },
         }))
     }
 
-    /// Lets the effects of scripts go with the next entry.
+    /// Queues the effects of scripts for the group's next shared entry. Returns the receiver of its
+    /// result, and the guard that keeps this server's other attempts off the changed keys.
     fn commit(
         self,
         target: &Target,
@@ -188,9 +214,9 @@ impl Context<'_> {
         if target.allowed.left() < LEAST_TIME {
             return Err(RetryReason::Unshared);
         }
-        let (to, share) = ((target.to, target.shard), Share::Effects(effects));
+        let (address, share) = (target.address(), Share::Effects(effects));
         Ok((
-            self.engine.entries.add(to, share, target.allowed.until()),
+            self.engine.entries.add(address, share, target.allowed.until()),
             attempt,
         ))
     }

@@ -1,4 +1,5 @@
-//! Describes a write to [`route`](crate::route).
+//! Validates a write, and classifies it as the [`WorkShape`] by which [`route`](crate::route)
+//! chooses its route. Bursts and `writes.rs` do that before they send anything.
 
 use super::Context;
 use super::port::{Port, are_spread, one_slot};
@@ -10,26 +11,26 @@ use kv_wire::capacity::Size;
 use kv_wire::{limits, slot};
 
 impl Context<'_> {
-    /// Whether the keys of a write seem to be of several groups.
+    /// Whether a write seems to have keys in several groups. A large write always counts as such.
     pub async fn spans_groups(self, ops: &[Op]) -> Result<bool, Failure> {
         let span = self.span(ops, self.shards().await?);
         Ok(self.is_large(ops) || span.is_ok_and(|(_, span)| span == Span::Groups))
     }
 
-    /// The lowest shard of a write, and where its keys seem to be.
+    /// The lowest shard of a write, and how far its keys are spread.
     fn span(self, ops: &[Op], shards: u32) -> Result<(ShardId, Span), Failure> {
-        let (home, is_alone) = limits::home(ops, shards).map_err(Failure::Invalid)?;
+        let (lowest, is_alone) = limits::home(ops, shards).map_err(Failure::Invalid)?;
         if is_alone {
-            return Ok((home, Span::Shard));
+            return Ok((lowest, Span::Shard));
         }
-        let (own, mut keys) = (self.destination(home), ops.iter().flat_map(Op::key_list));
-        match keys.all(|key| self.destination(slot::shard(key, shards)) == own) {
-            true => Ok((home, Span::Group)),
-            false => Ok((home, Span::Groups)),
+        let (recipient, mut keys) = (self.destination(lowest), ops.iter().flat_map(Op::key_list));
+        match keys.all(|key| self.destination(slot::shard(key, shards)) == recipient) {
+            true => Ok((lowest, Span::Group)),
+            false => Ok((lowest, Span::Groups)),
         }
     }
 
-    /// Whether a write takes [`Route::Staged`].
+    /// Whether a write takes [`Route::Staged`](crate::route::Route::Staged).
     fn is_large(self, ops: &[Op]) -> bool {
         match Size::of(ops) {
             Size::Small => false,
@@ -39,8 +40,9 @@ impl Context<'_> {
         }
     }
 
-    /// The lowest shard of a write and what it is, or why its port does not take it.
-    /// `is_tentative`: see [`Tentative`](super::Tentative).
+    /// The session shard and the shape of a write, or why the caller's port refuses it. The session
+    /// shard is the lowest one, or for a large write the shard of the first key. `is_tentative` is
+    /// set for a [`TentativeWrite`](super::TentativeWrite).
     pub(super) fn shape_of(
         self,
         ops: &[Op],
@@ -62,11 +64,11 @@ impl Context<'_> {
             _ => Kind::Write,
         };
         let is_large = self.is_large(ops);
-        // A DEL beyond the limits is done in parts.
+        // A large write has other limits, and a DEL beyond the limits is split by shard.
         if !is_large && kind != Kind::Delete {
             check_write(ops).map_err(Failure::Invalid)?;
         }
-        let (home, span) = match is_large {
+        let (session_shard, span) = match is_large {
             true => (
                 keys().next().map_or(0, |key| slot::shard(key, shards)),
                 Span::Groups,
@@ -80,7 +82,7 @@ impl Context<'_> {
             is_large,
             only_reads: span == Span::Groups && ops.iter().all(reads),
         };
-        Ok((home, shape))
+        Ok((session_shard, shape))
     }
 }
 

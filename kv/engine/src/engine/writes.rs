@@ -1,5 +1,8 @@
-//! Takes the consecutive writes of a caller along their routes, in their order. A *run* of writes
-//! to one group goes together. A single write is a run of one.
+//! Executes the consecutive writes of a caller, in their order.
+//!
+//! These are the writes that a burst has not taken or not finished, and writes of the Rust client.
+//! The first remaining write goes through the retry loop. Where its route allows, it takes the
+//! following ones along: consecutive writes to one group are a *run*, and share a request.
 
 use super::port::Port;
 use super::{Context, Work};
@@ -9,6 +12,7 @@ use crate::failure::Failure;
 use crate::job::{Job, Plain};
 use crate::reply_budget::ReplyBudget;
 use crate::route::{Kind, RetryReason, Route, SenderView, Span, WorkShape};
+use crate::shared::ShardAddress;
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
@@ -18,35 +22,40 @@ use kv_wire::step::{AtomicWrite, Share, WriteResult};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+/// The result of one write: an outcome for each operation, or its failure.
 type Outcomes = Result<Vec<Outcome>, Failure>;
 
-/// Consecutive writes, which together are within the limits of a step. Each is atomic.
+/// Consecutive writes, which together are within the limits of a step. Each is atomic, and gets a
+/// result of its own.
 pub struct Writes(pub Vec<AtomicWrite>);
 
-/// One write.
+/// The operations of one atomic write.
 pub struct Write(pub Vec<Op>);
 
-/// A write that counts only if its reply finds room, and meets no limit. It runs under locks,
-/// where the reply is known before the commit. `None`: it has had no effect.
+/// A write that takes effect only if its reply fits into the budget and it exceeds no limit. It is
+/// executed under locks, where the reply is known before the commit. A result of `None` means that
+/// it has had no effect.
 pub struct Tentative(pub Vec<Op>, pub Arc<ReplyBudget>);
 
-/// Consecutive writes on their way.
+/// The state of consecutive writes while they are being executed.
 struct Writing<'a> {
     context: Context<'a>,
-    /// Those without a result.
+    /// The writes that have no result yet. Routes are chosen for the first of them.
     rest: VecDeque<AtomicWrite>,
+    /// The results so far, in the order of the writes.
     done: Vec<Outcomes>,
     /// The cluster's number of shards.
     shards: u32,
-    /// The lowest shard of the first, and what it is.
+    /// The session shard and the shape of the first remaining write.
     first: (ShardId, WorkShape),
-    /// What has stopped it in its burst, or in the run of the write before it.
+    /// Why a shared entry has not executed the first remaining write, if a burst or the previous
+    /// run has already tried it.
     stopped: Option<RetryReason>,
-    /// That of a [`Tentative`].
+    /// The reply budget, if this is a [`TentativeWrite`].
     room: Option<Arc<ReplyBudget>>,
-    /// Counts them among the pipelines that go back and forth between groups.
+    /// While this is held, the writes count among the pipelines that alternate between groups.
     spread: Option<Arc<()>>,
-    /// It has found its keys locked or changing.
+    /// The first remaining write has found its keys locked or changing.
     has_met: bool,
 }
 
@@ -62,8 +71,8 @@ impl Work for Write {
     type Done = Outcomes;
 
     async fn execute(self, context: Context<'_>) -> Outcomes {
-        let mut one = write_each(context, vec![AtomicWrite(self.0)], None).await;
-        one.pop().expect("one for each write")
+        let mut results = write_each(context, vec![AtomicWrite(self.0)], None).await;
+        results.pop().expect("one for each write")
     }
 }
 
@@ -72,68 +81,73 @@ impl Work for Tentative {
 
     async fn execute(self, context: Context<'_>) -> Self::Done {
         let is_limit = |outcome: &Outcome| matches!(outcome, Outcome::TooLarge(_));
-        let mut one = write_each(context, vec![AtomicWrite(self.0)], Some(self.1)).await;
-        match one.pop().expect("one for each write") {
-            Ok(all) if all.is_empty() || all.iter().any(is_limit) => Ok(None),
+        let mut results = write_each(context, vec![AtomicWrite(self.0)], Some(self.1)).await;
+        match results.pop().expect("one for each write") {
+            Ok(outcomes) if outcomes.is_empty() || outcomes.iter().any(is_limit) => Ok(None),
             Err(failure) if failure.stop().is_some() => Ok(None),
             outcomes => outcomes.map(Some),
         }
     }
 }
 
+/// Executes writes in their order, and returns a result for each. A failure does not keep the later
+/// writes from being tried.
 async fn write_each(
     context: Context<'_>,
-    all: Vec<AtomicWrite>,
-    room: Option<Arc<ReplyBudget>>,
+    writes: Vec<AtomicWrite>,
+    budget: Option<Arc<ReplyBudget>>,
 ) -> Vec<Outcomes> {
     let shards = match context.shards().await {
         Ok(shards) => shards,
-        Err(failure) => return vec![Err(failure); all.len()],
+        Err(failure) => return vec![Err(failure); writes.len()],
     };
-    let mut writing = Writing {
+    let mut task = Writing {
         context,
-        done: Vec::with_capacity(all.len()),
-        rest: all.into(),
+        done: Vec::with_capacity(writes.len()),
+        rest: writes.into(),
         shards,
         first: (0, WorkShape::new(Kind::Write, Span::Shard)),
         stopped: context.caller.stopped,
-        room,
+        room: budget,
         spread: None,
         has_met: false,
     };
-    if writing.rest.len() > Threshold::FewRuns.get()
+    // Runs go one after the other, so a pipeline that keeps changing its group would take a round
+    // trip for nearly every write.
+    if task.rest.len() > Threshold::FewRuns.get()
         && context.has_sessions()
         && !context.engine.cluster.has_one_group()
     {
-        Box::pin(writing.as_transaction()).await;
+        Box::pin(task.as_transaction()).await;
     }
-    while let Some(AtomicWrite(ops)) = writing.rest.front() {
-        let result = match writing.shape_of(ops) {
+    // Each iteration gives at least one write its result.
+    while let Some(AtomicWrite(ops)) = task.rest.front() {
+        let result = match task.shape_of(ops) {
             Ok(first) => {
-                (writing.first, writing.has_met) = (first, false);
-                drive(first.1, &mut writing).await
+                (task.first, task.has_met) = (first, false);
+                drive(first.1, &mut task).await
             }
             Err(failure) => Err(failure),
         };
         if let Err(failure) = result {
-            writing.end_first(Err(failure));
+            task.end_first(Err(failure));
         }
     }
-    writing.done
+    task.done
 }
 
-/// An attempt that succeeds has given the first writes their results.
+/// An attempt that succeeds has moved at least one write from `remaining` to `results`.
 impl Task for Writing<'_> {
     type Done = ();
 
     fn view(&self) -> SenderView {
-        let (context, (home, _)) = (self.context, self.first);
+        let (context, (session_shard, _)) = (self.context, self.first);
         let keys = self.rest[0].0.iter().flat_map(Op::key_list);
         // Without a session each refusal costs an entry, and the next write may get the same.
         let has_failed = !context.has_sessions() && self.done.last().is_some_and(Result::is_err);
         SenderView {
             has_sessions: context.has_sessions(),
-            shares: !has_failed && context.shared_with(home, false).is_some(),
+            shares: !has_failed && context.shared_with(session_shard, false).is_some(),
             has_rounds: context.caller.port != Port::Library,
             has_met: context.is_noted(keys),
         }
@@ -141,38 +155,40 @@ impl Task for Writing<'_> {
 
     async fn attempt(&mut self, route: Route) -> Result<(), Failure> {
         let result = match (route, self.stopped.take()) {
-            (Route::Shared, Some(stop)) => Err(stop.into()),
+            // A shared entry has already refused this write. Trying again would cost another one.
+            (Route::Shared, Some(reason)) => Err(reason.into()),
             (Route::Shared, None) => self.write_shared().await,
             // Boxed, or the future of every write would be as large as these.
             _ => Box::pin(self.write_first(route)).await,
         };
         if let Err(Failure::Stopped(
-            stop @ (RetryReason::Locked(_) | RetryReason::Changed | RetryReason::Free),
+            reason @ (RetryReason::Locked(_) | RetryReason::Changed | RetryReason::Free),
         )) = result
         {
-            self.has_met = stop != RetryReason::Free;
+            self.has_met = reason != RetryReason::Free;
         }
         result
     }
 }
 
 impl Writing<'_> {
-    /// See [`Context::shape_of`].
+    /// The session shard and the shape of a write; see [`Context::shape_of`].
     fn shape_of(&self, ops: &[Op]) -> Result<(ShardId, WorkShape), Failure> {
         self.context.shape_of(ops, self.shards, self.room.is_some())
     }
 
+    /// Gives the first remaining write its result.
     fn end_first(&mut self, result: Outcomes) {
         self.rest.pop_front();
         self.done.push(result);
     }
 
-    /// [`Route::Shared`], for the first writes that are of one group.
+    /// Sends the first remaining writes that are of one group on [`Route::Shared`], as one run.
     async fn write_shared(&mut self) -> Result<(), Failure> {
-        let (context, (home, first)) = (self.context, self.first);
+        let (context, (session_shard, first)) = (self.context, self.first);
         context.settle().await?;
-        let (to, allowed) = context
-            .shared_with(home, false)
+        let (to, step_deadline) = context
+            .shared_with(session_shard, false)
             .ok_or(RetryReason::Unshared)?;
         let is_plain = |work: WorkShape| work.kind == Kind::Write && work.span != Span::Groups;
         let goes_along = |AtomicWrite(ops): &&AtomicWrite| {
@@ -180,7 +196,7 @@ impl Writing<'_> {
             judged
                 .is_ok_and(|(shard, work)| is_plain(work) && context.destination(shard) == Some(to))
         };
-        // A DEL that exceeds a limit goes on in parts, so nothing may follow it yet.
+        // A DEL that exceeds a limit is retried shard by shard, so no write may follow it yet.
         let delete = self.rest.front().filter(|_| !is_plain(first)).cloned();
         if delete
             .as_ref()
@@ -188,19 +204,22 @@ impl Writing<'_> {
         {
             return Err(RetryReason::Limit.into());
         }
-        let behind = self.rest.iter().skip(1).filter(|_| delete.is_none());
-        let count = 1 + behind.take_while(goes_along).count();
+        let following = self.rest.iter().skip(1).filter(|_| delete.is_none());
+        let count = 1 + following.take_while(goes_along).count();
         let run = Share::Run(self.rest.drain(..count).collect());
         world::mark!("write: a run is sent");
-        let carried = (context.engine.entries).carry((to, home), run, allowed.until());
-        let (written, stopped) = match carried.await {
-            Ok(carried) => carried,
+        let address = ShardAddress { to, shard: session_shard };
+        let outcome = (context.engine.entries).carry(address, run, step_deadline.until());
+        let (written, retry) = match outcome.await {
+            Ok(outcome) => outcome,
             Err(failure) => {
-                context.note_failed_entry(&allowed, &failure);
+                context.note_failed_entry(&step_deadline, &failure);
+                // The run has failed as a whole, and perhaps with an unknown outcome. No retry.
                 self.done.resize(self.done.len() + count, Err(failure));
                 return Ok(());
             }
         };
+        // Some limits of a DEL show only when it is executed.
         if let Some(delete) =
             delete.filter(|_| written.iter().flatten().flatten().any(Outcome::fails))
         {
@@ -208,27 +227,32 @@ impl Writing<'_> {
             return Err(RetryReason::Limit.into());
         }
         let has_advanced = !written.is_empty();
+        // A plain SET that succeeds has no outcomes in the entry's result.
         let outcomes = |written: WriteResult| match written {
             Ok(none) if none.is_empty() => Ok(vec![Outcome::Reply(Reply::ok())]),
             written => written.map_err(Failure::Full),
         };
         self.done.extend(written.into_iter().map(outcomes));
-        let Some((stop, left)) = stopped else {
+        let Some((reason, left)) = retry else {
             return Ok(());
         };
         world::mark!("write: a part of a run is sent again");
         (left.into_iter().rev()).for_each(|write| self.rest.push_front(write));
+        // The retry reason is about the first write that was left over. If that is a later write
+        // than the one being routed, it begins its own retry loop with that reason.
         if !has_advanced {
-            return Err(stop.into());
+            return Err(reason.into());
         }
-        self.stopped = Some(stop);
+        self.stopped = Some(reason);
         Ok(())
     }
 
-    /// Any other route, for the first write.
+    /// Executes the first remaining write on any route but [`Route::Shared`]. As a job, it may take
+    /// the following writes along.
     async fn write_first(&mut self, route: Route) -> Result<(), Failure> {
         let (context, ops) = (self.context, self.rest[0].0.clone());
         let keys = || ops.iter().flat_map(Op::key_list);
+        // A staged write may have very many keys, so their shards are not listed.
         let few = keys().filter(|_| route != Route::Staged);
         let named = Vec::from_iter(BTreeSet::from_iter(
             few.map(|key| slot::shard(key, self.shards)),
@@ -236,7 +260,7 @@ impl Writing<'_> {
         if matches!(route, Route::Alone | Route::Job) {
             check_write(&ops).map_err(Failure::Invalid)?;
         }
-        let all = match route {
+        let results = match route {
             Route::Parts => {
                 let keys = Vec::from_iter(keys().cloned());
                 vec![Ok(vec![Outcome::Reply(
@@ -245,11 +269,12 @@ impl Writing<'_> {
             }
             Route::Unlocked => vec![self.read_unlocked(&named, &ops).await],
             Route::InTurn => {
-                let (home, keys) = (named[0], keys().cloned().collect());
+                let (session_shard, keys) = (named[0], keys().cloned().collect());
                 let write =
-                    |cluster: Cluster| async move { cluster.write_in_turn(home, keys, ops).await };
+                    |cluster: Cluster| async move { cluster.write_in_turn(session_shard, keys, ops).await };
                 vec![context.call(&named, write).await]
             }
+            // The Rust client's writes join no transaction batch.
             Route::Job | Route::Staged if context.caller.port == Port::Library => {
                 let write = |cluster: Cluster| async move { cluster.write_locked(ops).await };
                 vec![context.call(&named, write).await]
@@ -260,21 +285,21 @@ impl Writing<'_> {
             }
             _ => vec![context.write_admitted(&named, ops, self.has_met).await],
         };
-        match &all[..] {
+        match &results[..] {
             [Err(failure)] => return Err(failure.clone()),
-            // A limit that shows only when it runs.
-            [Ok(all)] if self.first.1.kind == Kind::Delete && all.iter().any(Outcome::fails) => {
+            // The DEL has exceeded a limit that shows only when it is executed.
+            [Ok(outcomes)] if self.first.1.kind == Kind::Delete && outcomes.iter().any(Outcome::fails) => {
                 return Err(RetryReason::Limit.into());
             }
-            _ => all.into_iter().for_each(|result| self.end_first(result)),
+            _ => results.into_iter().for_each(|result| self.end_first(result)),
         }
         Ok(())
     }
 
-    /// The first write as a job, and those that may share its round.
+    /// The first write as a job, followed by the writes that may share its transaction batch.
     fn jobs(&self, ops: Vec<Op>) -> impl Iterator<Item = Arc<dyn Job>> + Send {
         let first: Arc<dyn Job> = match &self.room {
-            Some(room) => Plain::within(ops, room.clone()),
+            Some(budget) => Plain::within(ops, budget.clone()),
             None => Plain::new(ops),
         };
         let follows = |AtomicWrite(ops): &AtomicWrite| -> Option<Arc<dyn Job>> {
@@ -285,37 +310,40 @@ impl Writing<'_> {
         std::iter::once(first).chain(self.rest.iter().skip(1).map_while(follows))
     }
 
-    /// [`Route::Unlocked`]. No outcomes: its replies have no room.
+    /// Executes a read-only transaction on [`Route::Unlocked`]. An empty list of outcomes means
+    /// that its replies do not fit into the budget.
     async fn read_unlocked(&self, named: &[ShardId], ops: &[Op]) -> Outcomes {
         world::mark!("read: a transaction over groups takes no locks");
         let fits: Fits = (self.room.as_ref()).map_or(Arc::new(|_| true), ReplyBudget::judge);
-        let look = |cluster: Cluster| async move { cluster.read_all_unlocked(ops, fits).await };
-        let all = self
+        let read = |cluster: Cluster| async move { cluster.read_all_unlocked(ops, fits).await };
+        let outcomes = self
             .context
-            .call(named, look)
+            .call(named, read)
             .await?
             .ok_or(RetryReason::Changed)?;
-        match all.iter().any(|one| matches!(one, Outcome::TooLarge(_))) {
+        match outcomes.iter().any(|outcome| matches!(outcome, Outcome::TooLarge(_))) {
             true => Err(RetryReason::Limit.into()),
-            false => Ok(all),
+            false => Ok(outcomes),
         }
     }
 
-    /// Carries out a pipeline that goes back and forth between groups as one transaction, if that
-    /// is quicker. It leaves all writes as they are if one of them fails.
+    /// Executes a pipeline that alternates between groups as one transaction, if that is quicker
+    /// than run after run. If one of the writes fails, or the transaction is refused, all of them
+    /// remain, and take their usual routes.
     async fn as_transaction(&mut self) {
         let context = self.context;
-        let home = |AtomicWrite(ops): &AtomicWrite| {
-            let (home, work) = self.shape_of(ops).ok()?;
+        // Only uncontended writes of a single shard qualify: the transaction waits for no lock.
+        let shard_of = |AtomicWrite(ops): &AtomicWrite| {
+            let (session_shard, work) = self.shape_of(ops).ok()?;
             let is_noted = context.is_noted(ops.iter().flat_map(Op::key_list));
-            (work.span == Span::Shard && !is_noted).then_some(home)
+            (work.span == Span::Shard && !is_noted).then_some(session_shard)
         };
-        let Some(homes) = self.rest.iter().map(home).collect::<Option<Vec<ShardId>>>() else {
+        let Some(session_shards) = self.rest.iter().map(shard_of).collect::<Option<Vec<ShardId>>>() else {
             return;
         };
-        let mut runs = Vec::from_iter(homes.iter().map(|home| context.destination(*home)));
+        let mut runs = Vec::from_iter(session_shards.iter().map(|shard| context.destination(*shard)));
         runs.dedup();
-        // A transaction takes two entries for each group.
+        // A transaction takes two entries for each group, and the runs take one each.
         let parts = BTreeSet::from_iter(&runs).len();
         if runs.len() <= Threshold::FewRuns.get().max(2 * parts) {
             return;
@@ -328,12 +356,12 @@ impl Writing<'_> {
             return;
         }
         world::mark!("write: a pipeline becomes a transaction");
-        let all = &*self.rest.make_contiguous();
-        let together = |cluster: Cluster| async move { cluster.write_together(all).await };
-        self.done = match context.call(&homes, together).await {
+        let writes = &*self.rest.make_contiguous();
+        let together = |cluster: Cluster| async move { cluster.write_together(writes).await };
+        self.done = match context.call(&session_shards, together).await {
             Ok(Some(each)) => each.into_iter().map(Ok).collect(),
-            Err(unknown @ Failure::Unknown(..)) => vec![Err(unknown); homes.len()],
-            // Nothing has happened, and the reason may concern only some of them.
+            Err(unknown @ Failure::Unknown(..)) => vec![Err(unknown); session_shards.len()],
+            // Nothing has taken effect, and the reason may concern only some of the writes.
             Ok(None) | Err(_) => return,
         };
         self.rest.clear();

@@ -1,4 +1,6 @@
-//! Under which limit of [admission control](crate::overload) a run of jobs counts.
+//! [Admission control](crate::overload) for a job sequence: under which limit it counts, and when
+//! it gives up its permit. A sequence is admitted before its first attempt, and checked again
+//! before each route.
 
 use super::queue::QueueKind;
 use super::{Done, JobSequence};
@@ -12,7 +14,7 @@ use world::admission::{Refusal, Request, Work};
 use world::clock::{Duration, now, timeout};
 
 impl JobSequence<'_> {
-    /// Waits until it may begin. Runs of different flows take turns.
+    /// Waits for a permit for this kind of work. Sequences of different flows take turns.
     pub(super) async fn be_admitted(&mut self, work: Work, flow: u64) -> Result<(), Failure> {
         let cluster = &self.jobs.rounds.transactor.cluster;
         let (class, jobs) = ((work, self.groups()), self.plans.len());
@@ -20,8 +22,8 @@ impl JobSequence<'_> {
             flow,
             ..overload::request(class, jobs, cluster.timeout(), self.deadline)
         };
-        // Reports renew notes, and are rare under overload. Without notes, the jobs on a hot key
-        // would go to several homes, whose rounds wait for each other.
+        // Reports renew leader hints, and are rare under overload. Without hints, the jobs on a hot
+        // key would go to several batch leaders, whose batches wait for each other.
         if self.has_met && cluster.gate().has_waiters() {
             self.jobs.notes.renew(&self.plans[0].keys);
         }
@@ -33,8 +35,9 @@ impl JobSequence<'_> {
         Ok(())
     }
 
-    /// Decides whether it may take a route. A heavy computation would keep quick jobs waiting, so
-    /// it needs another place. Under overload, an attempt with little time would end in `UNKNOWN`.
+    /// Decides whether the sequence may take a route. A heavy job would keep quick ones waiting, so
+    /// it needs a permit of another class. Under overload, an attempt with little time is refused,
+    /// since it would end in `UNKNOWN`.
     pub(super) async fn check_admission(&mut self, route: Route) -> Result<(), Failure> {
         if route == Route::Heavy && !matches!(self.permit, Some((_, Work::Computations))) {
             self.permit = None;
@@ -43,7 +46,7 @@ impl JobSequence<'_> {
         }
         let cluster = &self.jobs.rounds.transactor.cluster;
         let least = match route {
-            // A home that leaves a job out needs a further entry to say so.
+            // A batch leader that leaves a job out needs a further entry to say so.
             Route::BatchLeader => Some(self.timeout() / 4 + cluster.margin() / 2),
             _ => self.was_queued.then(|| self.timeout() / 4),
         };
@@ -57,11 +60,12 @@ impl JobSequence<'_> {
         Ok(())
     }
 
-    /// Waits in a lane for a lock or a group. A long wait costs no work, so it needs no place.
-    pub(super) async fn while_blocked(&mut self, lane: QueueKind) -> Result<Done, Failure> {
+    /// Waits in a queue of blocked jobs, for a lock or a silent group. A long wait costs no work,
+    /// so the sequence gives up its permit after a short time.
+    pub(super) async fn while_blocked(&mut self, queue_kind: QueueKind) -> Result<Done, Failure> {
         let (permit, brief) = (self.permit.take(), self.timeout() / overload::TARGET);
         let (done, permit) = {
-            let mut done = pin!(self.in_a_round(lane, false));
+            let mut done = pin!(self.in_a_round(queue_kind, false));
             match timeout(brief, &mut done).await {
                 Ok(done) => (done, permit),
                 Err(_) => {
@@ -74,7 +78,8 @@ impl JobSequence<'_> {
         done
     }
 
-    /// Its flow among the jobs on contended keys, so that the keys take turns.
+    /// The hash slot of the first key. It is the flow of a contended sequence, so that hot keys
+    /// take turns.
     pub(super) fn first_slot(&self) -> u64 {
         let first = self.plans[0].keys.first();
         first.map_or(0, |key| slot::slot(key).into())
@@ -84,15 +89,16 @@ impl JobSequence<'_> {
         self.jobs.rounds.transactor.cluster.timeout()
     }
 
-    /// A number for the set of its groups, and for whether its keys are contended. So neither a
-    /// group that is down nor a crowd on hot keys takes the places of other jobs.
+    /// The admission class of the sequence: a hash of its groups, and of whether its keys are
+    /// contended. So neither a group that is down nor a crowd on hot keys takes the permits of
+    /// other jobs.
     fn groups(&self) -> u64 {
         let cluster = &self.jobs.rounds.transactor.cluster;
         let mut groups = SmallVec::<u64, 4>::new();
         for key in self.plans.iter().flat_map(|plan| &plan.keys) {
             let group = cluster.group_of(slot::shard(key, self.shards)).unwrap_or(0);
-            if let Err(place) = groups.binary_search(&group) {
-                groups.insert(place, group);
+            if let Err(position) = groups.binary_search(&group) {
+                groups.insert(position, group);
             }
         }
         let mix = |sum: u64, group: &u64| sum.rotate_left(11) ^ group;

@@ -1,4 +1,9 @@
-//! A leader's part: it runs the jobs that servers send to one of its shards.
+//! The batch leader's side of forwarding: it executes the jobs that servers send to one of its
+//! shards.
+//!
+//! The server that leads a group passes each such request to [`BatchLeaderQueue::execute`]. That
+//! decodes the jobs, queues them as a bundle for the next transaction batch, and returns its
+//! report.
 
 use super::bundle::{Bundle, Slot};
 use super::plan::Plan;
@@ -21,41 +26,43 @@ use tokio::sync::oneshot;
 use world::clock::{Duration, now, timeout};
 use world::sync::{lock, spawn};
 
-/// The microseconds that are added to the age of a job for its way to the home: enough for another
-/// zone. Without them it would seem newer than the commands that began with it, and its round would
-/// wait for each of those that still waits for the job's own place in the sender's admission limit.
+/// The microseconds that are added to the age of a job for its way to the batch leader: enough for
+/// another zone. Without them the job would seem newer than the commands that began with it. Its
+/// batch would then wait for each of those that still waits for the job's own permit at the sender.
 const TRANSIT_US: u64 = 5000;
 
-/// The sessions whose last request is remembered.
+/// The number of sessions whose last request is remembered.
 const SESSIONS: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
 
-/// Makes a job of a [`EncodedJob`]. `None`: it lacks the source of a script.
+/// Decodes the program of an [`EncodedJob`]. `None`: this server lacks the source of a script.
 type Decode = dyn Fn(&Bytes) -> Option<Arc<dyn Job>> + Send + Sync;
 
-/// The number of a session's last request, and its report while that is under way.
+/// The sequence number of a session's last request, and the future of its report. That is `None`
+/// once the request has been answered.
 type Last = (u64, Option<Shared<oneshot::Receiver<JobsReport>>>);
 
-/// What the sender of a request has told about time.
+/// What the sender of a request has reported about time.
 #[derive(Default)]
 pub struct SenderTimes {
-    /// The microseconds since the commands of the first jobs have begun. The others count as new.
+    /// The ages of the first jobs' commands, in microseconds. Any further jobs count as new.
     pub ages: Vec<u64>,
-    /// How long it still waits.
+    /// How long the sender still waits. `None`: it has not said.
     pub left: Option<Duration>,
 }
 
-/// The rounds of a leader.
+/// Executes the jobs that are forwarded to a leader, in transaction batches.
 pub struct BatchLeaderQueue(Arc<Inner>);
 
 struct Inner {
     rounds: Arc<BatchQueues>,
     decode: Box<Decode>,
-    /// Only receipts make a request run once. This spares a round the failure for a second copy.
+    /// The last request of each session, by shard and session id. Only receipts make a request take
+    /// effect once. This cache keeps a duplicate out of a batch, which it would make fail.
     last: Mutex<LruCache<(ShardId, u64), Last>>,
 }
 
 impl BatchLeaderQueue {
-    /// It reaches all groups, its own too, through `cluster`.
+    /// Creates the queues, which reach all groups through `cluster`, the leader's own too.
     pub fn new(
         cluster: &Cluster,
         decode: impl Fn(&Bytes) -> Option<Arc<dyn Job>> + Send + Sync + 'static,
@@ -73,24 +80,28 @@ impl BatchLeaderQueue {
         }))
     }
 
-    /// Whether a transaction seems to be the round of some leader. A few others do too.
+    /// Whether a transaction seems to be the batch of some batch leader. About one in 4096 other
+    /// transactions matches too.
     pub fn is_round(id: TxnId) -> bool {
         id.secret & super::txn_batch::OF_A_HOME == 0
     }
 
-    /// Lets a request wait for a round, which goes on if this is dropped. A report in which a job
-    /// is done has its receipt. Any other has none yet, and says nothing of what has happened.
-    /// `None`: an earlier copy has had its round.
+    /// Queues a request for a batch, and waits for its report. The batch goes on if this future is
+    /// dropped. `None`: an earlier copy of the request has already had its batch.
+    ///
+    /// A report in which a job is done has its receipt. Any other report has none yet, and says
+    /// nothing of what has happened.
     pub async fn carry_out(
         &self,
-        home: ShardId,
+        leader_shard: ShardId,
         jobs: Arc<JobsRequest>,
         times: SenderTimes,
     ) -> Option<JobsReport> {
-        let (session, number) = ((home, jobs.seq.session), jobs.seq.seq);
+        let (session, number) = ((leader_shard, jobs.seq.session), jobs.seq.seq);
         let report = {
             let mut last = lock(&self.0.last);
             match last.get(&session) {
+                // A duplicate waits for the report of the first copy.
                 Some((known, report)) if *known >= number => {
                     world::mark!("jobs: their request comes again");
                     report.clone().filter(|_| *known == number)?
@@ -98,11 +109,11 @@ impl BatchLeaderQueue {
                 _ => {
                     let (inner, (done, report)) = (self.0.clone(), oneshot::channel());
                     spawn(async move {
-                        let report = inner.in_a_round(home, &jobs, times).await;
+                        let report = inner.in_a_round(leader_shard, &jobs, times).await;
                         let _ = done.send(report.unwrap_or_default());
                         let mut last = lock(&inner.last);
-                        if let Some(own) = last.peek_mut(&session).filter(|own| own.0 == number) {
-                            own.1 = None;
+                        if let Some(request) = last.peek_mut(&session).filter(|request| request.0 == number) {
+                            request.1 = None;
                         }
                     });
                     let report = report.shared();
@@ -116,6 +127,8 @@ impl BatchLeaderQueue {
 }
 
 impl Inner {
+    /// Decodes the jobs of a request, and lets them wait for a batch. `None`: there is no report,
+    /// because of a failure or because the sender's time is over.
     async fn in_a_round(
         &self,
         shard: ShardId,
@@ -136,6 +149,7 @@ impl Inner {
                     Ok(job)
                 }
             });
+            // A job that is refused here keeps its position, with an empty plan.
             let none = || Arc::new(Plan::bare(Plain::new(Vec::new())));
             Slot {
                 fate: job.as_ref().err().cloned(),
@@ -150,17 +164,18 @@ impl Inner {
             slots: jobs.all.iter().map(slot).collect(),
             wanted: Arc::downgrade(&alive),
         };
+        // Leaves out the jobs that follow a refused one.
         bundle.leave_out(|_| None);
-        // A job that needs locks would take those of other requests along.
+        // In a batch without locks, a job that needs them would take the other requests along.
         let keys = || bundle.open().flat_map(|plan| &plan.keys);
         let locks = jobs.locks
             || cluster.first_of(keys(), shards).1
             || self.rounds.hot.of(keys()).is_some();
-        let (lane, deadline) = (
+        let (queue_kind, deadline) = (
             QueueKind::BatchLeader(BatchLeader { shard, locks }),
             now() + cluster.timeout(),
         );
-        let mut report = pin!(self.rounds.submit(lane, bundle, deadline));
+        let mut report = pin!(self.rounds.submit(queue_kind, bundle, deadline));
         // Jobs that began later might commit after their sender has answered UNKNOWN.
         let left = times.left.unwrap_or(2 * TIMEOUT);
         let reserve = (left / 2).min(cluster.time_for_a_write().max(TIMEOUT / 4));
@@ -169,7 +184,8 @@ impl Inner {
         }
         world::mark!("jobs: their home leaves out those whose time is nearly over");
         drop(alive);
-        // A round that has run them commits soon. One that waits for locks would answer too late.
+        // A batch that has executed them commits soon. One that waits for locks would answer too
+        // late.
         timeout(reserve / 2, report).await.ok()?.ok()
     }
 }

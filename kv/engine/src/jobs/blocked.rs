@@ -1,8 +1,10 @@
-//! The jobs that a round has left out, because one group has blocked their keys or is silent.
+//! The queue of jobs that a transaction batch has left out, because one group has blocked their
+//! keys or is silent. They wait here, at their own server, so that the other jobs of the batch can
+//! go on.
 //!
 //! All of them share one place in that group's lock queue, with the priority of the oldest. The
 //! place stands only for the keys that are blocked, so it holds up nobody at their other keys. Jobs
-//! whose keys become free go on as a round, which takes the place over.
+//! whose keys become free go on as a batch, which takes the place over.
 
 use super::plan::BatchLoad;
 use super::queue::{BatchQueues, QueueKey, QueuedBundle};
@@ -20,7 +22,7 @@ use world::clock::Duration;
 use world::random::random_u64;
 use world::sync::{lock, spawn};
 
-/// What the next poll stands for.
+/// The keys for which the next poll of the lock queue waits.
 struct Awaited {
     keys: BTreeSet<Bytes>,
     priority: Priority,
@@ -29,8 +31,9 @@ struct Awaited {
 }
 
 impl BatchQueues {
-    /// Works off the track of the jobs that wait for the group of a shard.
-    pub(super) async fn wait_aside(self: Arc<Self>, track: QueueKey, shard: ShardId) {
+    /// The task of a queue of blocked jobs. It polls the lock queue of the shard's group, and
+    /// starts a batch whenever some jobs' keys are free, until the queue is empty.
+    pub(super) async fn wait_aside(self: Arc<Self>, queue_key: QueueKey, shard: ShardId) {
         let cluster = &self.transactor.cluster;
         let shards = cluster.shards().await.unwrap_or(0);
         let is_here =
@@ -38,12 +41,14 @@ impl BatchQueues {
         let mut places = None;
         loop {
             let newcomer = self.set_aside.notified();
-            let Some(awaited) = self.with_waiting(&track, |all| awaited_by(all, is_here)) else {
+            let Some(awaited) = self.with_waiting(&queue_key, |bundles| awaited_by(bundles, is_here)) else {
                 return;
             };
             let new = || QueuePlaces::new(cluster, awaited.priority, random_u64());
             let place = places.get_or_insert_with(new);
             place.pass_on(awaited.priority);
+            // With new keys the leader answers at once, to say which of them are blocked. Otherwise
+            // it holds the poll until a key is free.
             let request = PlaceRequest {
                 is_patient: true,
                 hold: if awaited.has_new {
@@ -57,41 +62,44 @@ impl BatchQueues {
             let status = tokio::select! {
                 biased;
                 status = place.poll(cluster, shard, request) => status,
+                // A new bundle ends a long poll, so that its keys are included.
                 () = newcomer, if !awaited.has_new => continue,
             };
             let blocked = match status {
-                // Only a round can lock in order, and so get ahead of those who overtake.
+                // Only a batch can lock in order, and so get ahead of those who overtake. So only
+                // the keys with a lasting lock still count as blocked.
                 Ok(status) if status.standing.is_overtaken => status.standing.lasting,
                 Ok(status) => status.blocked,
                 Err(Failure::Unavailable(_)) => continue,
-                // A round finds out what else is wrong.
+                // A batch will find out what else is wrong.
                 Err(_) => Vec::new(),
             };
             lock(&self.silent).remove(&cluster.group_of(shard));
-            let free = self.peek(&track, |all| take_free(all, &BTreeSet::from_iter(blocked)));
+            let free = self.peek(&queue_key, |bundles| take_free(bundles, &BTreeSet::from_iter(blocked)));
             if !free.is_empty() {
-                spawn(self.clone().run(track.clone(), free, places.take()));
+                spawn(self.clone().run(queue_key.clone(), free, places.take()));
             }
         }
     }
 }
 
-/// The keys of the oldest bundles, as many as one place may have. At least one bundle waits.
-fn awaited_by(all: &mut [QueuedBundle], is_here: impl Fn(&Bytes) -> bool) -> Awaited {
+/// Collects the awaited keys of the oldest bundles, as many as one place may have. `is_here`
+/// selects the keys of the blocking group. `bundles` must not be empty.
+fn awaited_by(bundles: &mut [QueuedBundle], is_here: impl Fn(&Bytes) -> bool) -> Awaited {
     let mut awaited = Awaited {
         keys: BTreeSet::new(),
-        priority: all[0].priority,
+        priority: bundles[0].priority,
         has_new: false,
     };
-    for one in all {
+    for queued in bundles {
         if awaited.keys.len() >= MAX_KEYS / 2 {
-            one.awaited = None;
+            queued.awaited = None;
             continue;
         }
-        let keys = one.awaited.get_or_insert_with(|| {
+        let keys = queued.awaited.get_or_insert_with(|| {
             awaited.has_new = true;
-            let all = one.bundle.open().flat_map(|plan| plan.known_keys());
-            all.filter(&is_here).collect()
+            let known_keys = queued.bundle.open().flat_map(|plan| plan.known_keys());
+            known_keys.filter(&is_here).collect()
         });
         awaited.keys.extend(keys.iter().cloned());
     }
@@ -99,17 +107,17 @@ fn awaited_by(all: &mut [QueuedBundle], is_here: impl Fn(&Bytes) -> bool) -> Awa
 }
 
 /// Takes out the bundles of the last poll that await none of the blocked keys, as many as fit into
-/// a round. The others await only those from now on.
-fn take_free(all: &mut Vec<QueuedBundle>, blocked: &BTreeSet<Bytes>) -> Vec<QueuedBundle> {
+/// a batch. From now on the other bundles await only their blocked keys.
+fn take_free(bundles: &mut Vec<QueuedBundle>, blocked: &BTreeSet<Bytes>) -> Vec<QueuedBundle> {
     let mut load = BatchLoad::default();
-    let is_free = |one: &mut QueuedBundle| {
-        let Some(keys) = &mut one.awaited else {
+    let is_free = |queued: &mut QueuedBundle| {
+        let Some(keys) = &mut queued.awaited else {
             return false;
         };
         keys.retain(|key| blocked.contains(key));
-        let is_free = keys.is_empty() && load.add(one.bundle.open());
-        one.awaited.take_if(|keys| keys.is_empty());
+        let is_free = keys.is_empty() && load.add(queued.bundle.open());
+        queued.awaited.take_if(|keys| keys.is_empty());
         is_free
     };
-    all.extract_if(.., is_free).collect()
+    bundles.extract_if(.., is_free).collect()
 }

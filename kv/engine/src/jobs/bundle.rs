@@ -1,4 +1,8 @@
-//! The jobs of one request, and how a round runs those of many on one copy.
+//! Bundles, and the execution of a transaction batch's jobs on its workspace.
+//!
+//! A *bundle* is the jobs that get one report: those of a forwarded request, or a job sequence of
+//! this server. Once a batch holds its locks, its coordinator calls [`run`], which executes the
+//! jobs of all bundles one after the other, until the batch's time or memory is used up.
 
 use super::plan::Plan;
 use crate::cluster::channels;
@@ -14,37 +18,39 @@ use std::sync::{Arc, Weak};
 use world::clock::{Duration, now};
 use world::sync::lock;
 
-/// Bytes of the replies in one receipt. The rest is for all else.
+/// Most bytes of the replies in one receipt. The other half is for the rest of the report.
 const RECEIPT_ROOM: usize = MAX_REPORT / 2;
 
-/// The jobs of a round may read as much as so many heavy ones.
+/// The jobs of a batch may together read as much as this many heavy jobs.
 const HEAVY_RUNS: usize = 16;
 
-/// A round asks at once for as many pages as so many heavy jobs need, and makes as many bytes of
-/// replies. Both take memory, and it may never use the pages of its last jobs.
+/// A batch asks at once for as many pages as this many heavy jobs need, and makes as many bytes of
+/// replies. Both take memory, and the batch may never use the pages of its last jobs.
 const HEAVY_BUFFERS: usize = 6;
 
-/// No further job of a round begins after this long. So the round commits long before the deadlines
-/// of its jobs, and the next one leaves out those whose clients have gone meanwhile.
+/// No further job of a batch begins after this long. So the batch commits long before the deadlines
+/// of its jobs, and the next batch leaves out those whose clients have gone meanwhile.
 const TIME_SLICE: Duration = Duration::from_millis(100);
 
-/// Jobs that are settled together: those of a request, or consecutive ones of a connection.
+/// Jobs that get one report: those of a forwarded request, or consecutive ones of a connection.
 #[derive(Clone)]
 pub(super) struct Bundle {
-    /// That of the request.
+    /// The session and sequence number of a forwarded request. `None` for jobs of this server,
+    /// which need no receipt.
     pub(super) seq: Option<Seq>,
     pub(super) slots: Vec<Slot>,
-    /// Somebody waits for them as long as this lives.
+    /// Somebody waits for the jobs as long as this token lives.
     pub(super) wanted: Weak<()>,
 }
 
+/// One job of a bundle.
 #[derive(Clone)]
 pub(super) struct Slot {
     pub(super) plan: Arc<Plan>,
     pub(super) priority: Priority,
-    /// It is carried out only if the one before it is.
+    /// The job is executed only if the job before it is.
     pub(super) follows: bool,
-    /// It has one before its round if it is left out.
+    /// The outcome of a job that is left out of its batch. `None` while it takes part.
     pub(super) fate: Option<JobOutcome>,
 }
 
@@ -55,41 +61,43 @@ impl Bundle {
         open.map(|slot| &slot.plan)
     }
 
-    /// The priority of its oldest job that is not left out.
+    /// The priority of the oldest job that is not left out. `None`: all are.
     pub(super) fn priority(&self) -> Option<Priority> {
         let open = self.slots.iter().filter(|slot| slot.fate.is_none());
         open.map(|slot| slot.priority).min()
     }
 
-    /// Leaves out the jobs that get a fate, and those that follow them. Returns whether any did.
-    pub(super) fn leave_out(&mut self, fate: impl Fn(&Plan) -> Option<JobOutcome>) -> bool {
+    /// Leaves out the jobs for which `outcome_of` has an outcome, and the jobs that follow them.
+    /// Returns whether it has left out any.
+    pub(super) fn leave_out(&mut self, outcome_of: impl Fn(&Plan) -> Option<JobOutcome>) -> bool {
         let (mut is_cut, before) = (false, self.open().count());
         for slot in &mut self.slots {
             if slot.fate.is_none() {
                 slot.fate = (is_cut && slot.follows)
                     .then_some(JobOutcome::Again)
-                    .or_else(|| fate(&slot.plan));
+                    .or_else(|| outcome_of(&slot.plan));
             }
             is_cut = slot.fate.is_some();
         }
         self.open().count() < before
     }
 
-    /// The report in which each job that is not left out has the fate that `open` gives it. That is
-    /// told whether the job follows one that is not done.
+    /// Builds the bundle's report. `open` supplies the outcome of each job that is not left out.
+    /// Its second argument says whether that job follows one that is not done.
     pub(super) fn report(&self, mut open: impl FnMut(&Slot, bool) -> JobOutcome) -> JobsReport {
-        let mut fates: Vec<JobOutcome> = Vec::with_capacity(self.slots.len());
+        let mut outcomes: Vec<JobOutcome> = Vec::with_capacity(self.slots.len());
         for slot in &self.slots {
-            let is_cut = slot.follows && !matches!(fates.last(), None | Some(JobOutcome::Done(_)));
-            fates.push(slot.fate.clone().unwrap_or_else(|| open(slot, is_cut)));
+            let is_cut = slot.follows && !matches!(outcomes.last(), None | Some(JobOutcome::Done(_)));
+            outcomes.push(slot.fate.clone().unwrap_or_else(|| open(slot, is_cut)));
         }
         JobsReport {
-            fates,
+            fates: outcomes,
             ..JobsReport::default()
         }
     }
 
-    /// Without any job that is done, an empty step will do.
+    /// The receipt that is committed with a report. `None` for jobs of this server, and if no job
+    /// is done: an empty step can then use up the sequence number.
     pub(super) fn receipt(&self, report: &JobsReport) -> Option<Receipt> {
         let seq = self.seq.filter(|_| report.has_done())?;
         let report = report.clone();
@@ -97,91 +105,101 @@ impl Bundle {
     }
 }
 
-/// Runs the first bundles, at least one, and returns their reports. `home` has their sessions.
+/// Executes the first bundles on a workspace, at least one, and returns their reports. It adds
+/// their receipts to the workspace. `leader_shard` has the sessions of the forwarded ones.
 pub(super) fn run(
     bundles: &[Bundle],
-    home: u32,
-    keys: &mut Workspace<'static>,
-    mut allowed: Allowance,
+    leader_shard: u32,
+    workspace: &mut Workspace<'static>,
+    mut allowance: Allowance,
 ) -> Vec<JobsReport> {
     let (mut reports, mut is_first) = (Vec::with_capacity(bundles.len()), true);
     let (most, mut spent) = (Threshold::HeavyBytes.get(), 0);
     let end = now() + TIME_SLICE;
-    let is_full = |keys: &Workspace<'_>, spent| {
-        let holds_much = keys.lacking_bytes().max(keys.replies) > HEAVY_BUFFERS * most;
-        spent > HEAVY_RUNS * most || keys.growth() > most || holds_much || now() > end
+    let is_full = |workspace: &Workspace<'_>, spent| {
+        let holds_much = workspace.lacking_bytes().max(workspace.replies) > HEAVY_BUFFERS * most;
+        spent > HEAVY_RUNS * most || workspace.growth() > most || holds_much || now() > end
     };
-    let mut heavy_habits = Vec::new();
+    let mut heavy_patterns = Vec::new();
     for bundle in bundles {
-        if !is_first && is_full(keys, spent) {
+        if !is_first && is_full(workspace, spent) {
             break;
         }
         let (short, mut left) = (Threshold::LongReply.get(), RECEIPT_ROOM);
         reports.push(bundle.report(|slot, is_cut| {
-            // A run that lacks pages counts for nothing. It goes on to find more of them.
-            let is_left_out = is_cut && !keys.lacks_pages() || !is_first && is_full(keys, spent);
+            // An execution that lacks pages is discarded and repeated. So it goes on even after a
+            // job that is not done, to find more of the missing pages.
+            let is_left_out = is_cut && !workspace.lacks_pages() || !is_first && is_full(workspace, spent);
             if is_left_out || bundle.wanted.strong_count() == 0 {
                 return JobOutcome::Again;
             }
-            // Each light run that fails has taken its whole allowance, under the locks of all.
-            if (heavy_habits.iter()).any(|heavy| Some(*heavy) == slot.plan.job.habit()) {
+            // A light execution that fails has used its whole allowance, under the locks of all
+            // jobs. So further jobs with the same access pattern are not tried.
+            if (heavy_patterns.iter()).any(|heavy| Some(*heavy) == slot.plan.job.habit()) {
                 world::mark!("jobs: a script counts as heavy because an earlier call was");
                 return JobOutcome::Heavy;
             }
-            // A connection has memory for one long reply.
+            // A receipt holds only short replies, and a connection has memory for one long reply.
             let is_short = bundle.seq.is_some() || slot.follows;
-            allowed.room = if is_short {
+            allowance.room = if is_short {
                 short.min(left)
             } else {
                 usize::MAX
             };
-            let is_alone = std::mem::take(&mut is_first) && !allowed.is_light;
-            // What the others have read does not count against its memory.
+            let is_alone = std::mem::take(&mut is_first) && !allowance.is_light;
+            // What the other jobs have read does not count against this job's memory.
             if !is_alone {
-                keys.spent = 0;
+                workspace.spent = 0;
             }
-            let outcomes = run_one(&slot.plan, keys, &allowed);
-            spent += keys.spent;
+            let outcomes = run_one(&slot.plan, workspace, &allowance);
+            spent += workspace.spent;
             let is_too_large = outcomes
                 .iter()
-                .any(|one| matches!(one, Outcome::TooLarge(_)));
-            allowed.unix_us += 1;
+                .any(|outcome| matches!(outcome, Outcome::TooLarge(_)));
+            // Each job sees a later time than the one before it.
+            allowance.unix_us += 1;
             match outcomes.is_empty() && is_short {
+                // The reply did not fit. It may fit when the job is first in its bundle, or in a
+                // receipt with more space. Otherwise it is too long for any receipt.
                 true if slot.follows || left < short => JobOutcome::Again,
                 true => JobOutcome::Long,
-                // They share the limits, so only the first can have met one by itself.
+                // The jobs share the limits. Only the first job of a heavy batch has had them to
+                // itself, so only for that one is the error final.
                 false if is_too_large && !is_alone => {
-                    heavy_habits.extend(slot.plan.job.habit().filter(|_| allowed.is_light));
+                    heavy_patterns.extend(slot.plan.job.habit().filter(|_| allowance.is_light));
                     JobOutcome::Heavy
                 }
                 false => {
                     let bytes = reply_bytes(&outcomes);
-                    (left, keys.replies) = (left.saturating_sub(bytes), keys.replies + bytes);
+                    (left, workspace.replies) = (left.saturating_sub(bytes), workspace.replies + bytes);
                     JobOutcome::Done(outcomes)
                 }
             }
         }));
     }
-    let changed = keys.changed();
+    // The leader hints depend on whether the batch has changed a job's keys.
+    let changed = workspace.changed();
     for plan in bundles.iter().flat_map(Bundle::open) {
         let has_changed = plan.known_keys().iter().any(|key| changed.contains(key));
         lock(&plan.last).has_changed = has_changed;
     }
     for (report, bundle) in reports.iter_mut().zip(bundles) {
         if bundle.seq.is_some() && report.has_done() {
-            report.channels = channels(keys.parts(), home);
-            keys.receipts.extend(bundle.receipt(report));
+            report.channels = channels(workspace.parts(), leader_shard);
+            workspace.receipts.extend(bundle.receipt(report));
         }
     }
     reports
 }
 
-fn run_one(plan: &Plan, keys: &mut Workspace<'static>, allowed: &Allowance) -> Vec<Outcome> {
-    let showed_time = std::mem::take(&mut keys.shows_time);
-    let (outcomes, used) = plan.job.run_on(keys, allowed);
+/// Executes one job, and records in its plan which keys it has used, and whether it has read the
+/// clock.
+fn run_one(plan: &Plan, workspace: &mut Workspace<'static>, allowance: &Allowance) -> Vec<Outcome> {
+    let showed_time = std::mem::take(&mut workspace.shows_time);
+    let (outcomes, used) = plan.job.run_on(workspace, allowance);
     let last = &mut *lock(&plan.last);
-    (last.used, last.shows_time) = (used, keys.shows_time);
-    keys.shows_time |= showed_time;
+    (last.used, last.shows_time) = (used, workspace.shows_time);
+    workspace.shows_time |= showed_time;
     outcomes
 }
 

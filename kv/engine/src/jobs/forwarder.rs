@@ -1,7 +1,9 @@
-//! Sends jobs to their home. Those of all connections share a request.
+//! Forwards contended jobs to their batch leader, where `batch_leader.rs` receives them. The jobs
+//! of all connections for one leader share a request.
 //!
-//! A request has a number in a session that has no other under way. It is repeated under that
-//! number until its receipt comes, and only then may a job that was not carried out get another.
+//! A request has a sequence number in a session that has no other request in flight. It is retried
+//! under that number until its receipt comes. Only then may a job that was not executed get another
+//! number, so no job takes effect twice.
 
 use super::plan::{BatchLoad, Plan};
 use crate::batcher::{BatchSender, Batcher};
@@ -21,9 +23,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use world::clock::{Duration, Instant, now, timeout};
 use world::sync::lock;
 
-/// The most sessions that a server has in one home.
+/// The most sessions that a server has with one batch leader.
 const SESSIONS: u8 = 32;
 
+/// A job sequence that waits for a request.
 struct Item {
     plans: Vec<Arc<Plan>>,
     priority: Priority,
@@ -33,14 +36,15 @@ struct Item {
     done: oneshot::Sender<Result<JobsReport, Failure>>,
 }
 
-/// The sessions of one home.
+/// The pool of sessions with one batch leader.
 struct Sessions {
     permits: Arc<Semaphore>,
-    /// Those without a request, each with whether the outcome of its last one is unknown.
+    /// The numbers of the sessions without a request, each with whether the outcome of its last
+    /// request is unknown.
     free: Mutex<BTreeSet<(u8, bool)>>,
 }
 
-/// One of them, until this is dropped.
+/// A session that is taken from its pool. Dropping it puts it back.
 struct Session {
     of: Arc<Sessions>,
     number: u8,
@@ -54,11 +58,20 @@ impl Drop for Session {
     }
 }
 
+/// What the jobs of one request have in common.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Destination {
+    batch_leader: BatchLeader,
+    time: TimeClass,
+}
+
 struct Sender {
     cluster: Cluster,
+    /// The pools of sessions, by the shard of their batch leader.
     homes: Mutex<BTreeMap<ShardId, Arc<Sessions>>>,
 }
 
+/// Sends the jobs of a server to their batch leaders.
 pub(super) struct JobForwarder {
     gatherer: Arc<Batcher<Sender>>,
     /// The timeout of an ordinary command, which bounds [`TimeClass::Usual`].
@@ -67,15 +80,16 @@ pub(super) struct JobForwarder {
 
 impl JobForwarder {
     pub(super) fn new(cluster: Cluster) -> JobForwarder {
-        let (homes, timeout) = (Mutex::default(), cluster.timeout());
-        let gatherer = Batcher::new(Sender { cluster, homes });
-        JobForwarder { gatherer, timeout }
+        let (sessions, timeout) = (Mutex::default(), cluster.timeout());
+        let batcher = Batcher::new(Sender { cluster, homes: sessions });
+        JobForwarder { gatherer: batcher, timeout }
     }
 
-    /// The report on consecutive jobs. It may have no fates: then none was carried out.
+    /// Forwards consecutive jobs, and returns their report. A report without outcomes means that no
+    /// job was executed.
     pub(super) async fn send(
         &self,
-        home: BatchLeader,
+        batch_leader: BatchLeader,
         plans: Vec<Arc<Plan>>,
         priority: Priority,
         with_source: bool,
@@ -91,22 +105,23 @@ impl JobForwarder {
             wanted,
             done,
         };
-        let class = TimeClass::of(deadline, self.timeout);
-        self.gatherer.add((home, class), item);
+        let time = TimeClass::of(deadline, self.timeout);
+        self.gatherer.add(Destination { batch_leader, time }, item);
         let stops = |_| Err(Failure::unknown("the server stops"));
         report.await.unwrap_or_else(stops)
     }
 }
 
 impl Sender {
-    async fn session(&self, home: ShardId) -> Option<Session> {
+    /// Waits for a free session with the batch leader of a shard.
+    async fn session(&self, leader_shard: ShardId) -> Option<Session> {
         let new = || {
             Arc::new(Sessions {
                 permits: Semaphore::new(SESSIONS.into()).into(),
                 free: BTreeSet::from_iter((0..SESSIONS).map(|number| (number, false))).into(),
             })
         };
-        let of = lock(&self.homes).entry(home).or_insert_with(new).clone();
+        let of = lock(&self.homes).entry(leader_shard).or_insert_with(new).clone();
         let _permit = of.permits.clone().acquire_owned().await.ok()?;
         let (number, is_in_doubt) = lock(&of.free).pop_first()?;
         Some(Session {
@@ -117,36 +132,38 @@ impl Sender {
         })
     }
 
+    /// Sends one request in a free session, and waits for its report.
     async fn request(
         &self,
-        home: ShardId,
-        parcels: JobsPayload,
+        leader_shard: ShardId,
+        payload: JobsPayload,
         deadline: Instant,
     ) -> Result<JobsReport, Failure> {
         let late =
             || Failure::unavailable("earlier requests to the leader of its keys took all the time");
-        let session = timeout(self.cluster.until(deadline).timeout(), self.session(home)).await;
+        let session = timeout(self.cluster.until(deadline).timeout(), self.session(leader_shard)).await;
         let mut session = session.ok().flatten().ok_or_else(late)?;
-        let lane = SessionKey::Jobs(home, session.number);
-        // A number behind one that is open would make the home's whole round fail.
+        let session_key = SessionKey::Jobs(leader_shard, session.number);
+        // A request after an unsettled one would make the leader's whole batch fail. The flag is
+        // set first, so that it stays set if this future is dropped.
         if std::mem::replace(&mut session.is_in_doubt, true) {
             self.cluster
                 .until(deadline)
-                .settle(lane)
+                .settle(session_key)
                 .await
                 .map_err(|_| late())?;
         }
-        let report = self.cluster.until(deadline).send_jobs(lane, parcels).await;
+        let report = self.cluster.until(deadline).send_jobs(session_key, payload).await;
         session.is_in_doubt = matches!(report, Err(Failure::Unknown(..)));
         report
     }
 }
 
 impl BatchSender for Sender {
-    type Destination = (BatchLeader, TimeClass);
+    type Destination = Destination;
     type Item = Item;
 
-    fn fit(&self, _: (BatchLeader, TimeClass), items: &VecDeque<Item>) -> usize {
+    fn fit(&self, _: Destination, items: &VecDeque<Item>) -> usize {
         let mut load = BatchLoad::default();
         items
             .iter()
@@ -154,39 +171,42 @@ impl BatchSender for Sender {
             .count()
     }
 
-    async fn send(&self, (home, _): (BatchLeader, TimeClass), mut items: Vec<Item>) {
+    async fn send(&self, destination: Destination, mut items: Vec<Item>) {
+        let batch_leader = destination.batch_leader;
         let Some(deadline) = items.iter().map(|item| item.deadline).min() else {
             return;
         };
-        let (mut all, mut ages) = (Vec::new(), Vec::new());
+        let (mut encoded, mut ages) = (Vec::new(), Vec::new());
         for item in &items {
             let age = (now(), self.cluster.age_of(item.priority));
             ages.extend(item.plans.iter().map(|_| age));
-            all.extend(item.plans.iter().enumerate().map(|(place, plan)| {
-                let (program, follows) = (plan.job.ship(item.with_source && place == 0), place > 0);
+            encoded.extend(item.plans.iter().enumerate().map(|(position, plan)| {
+                let (program, follows) = (plan.job.ship(item.with_source && position == 0), position > 0);
                 (EncodedJob { program, follows }, item.wanted.clone())
             }));
         }
         world::mark!("jobs: they are sent to their home");
         let plans = items.iter().flat_map(|item| &item.plans);
-        let parcels = JobsPayload {
+        let payload = JobsPayload {
             pops: plans.map(|plan| plan.job.pop().cloned()).collect(),
-            all,
+            all: encoded,
             ages,
             deadline: Some(deadline),
-            locks: home.locks,
+            locks: batch_leader.locks,
         };
         let answer = tokio::select! {
             biased;
-            // An empty request takes its number.
+            // All callers are gone. An empty request will use up the sequence number.
             _ = join_all(items.iter_mut().map(|item| item.done.closed())) => return,
-            answer = self.request(home.shard, parcels, deadline) => answer,
+            answer = self.request(batch_leader.shard, payload, deadline) => answer,
         };
         let (mut report, failure) = match answer {
             Ok(report) => (report, None),
             Err(failure) => (JobsReport::default(), Some(failure)),
         };
-        let (mut fates, mut homes) = (report.fates.into_iter(), report.homes.into_iter());
+        // The report is cut into one for each item. The hot keys go to the first, since all items
+        // update the same hints.
+        let (mut outcomes, mut leaders) = (report.fates.into_iter(), report.homes.into_iter());
         for Item {
             plans,
             deadline,
@@ -195,13 +215,14 @@ impl BatchSender for Sender {
         } in items
         {
             let _ = done.send(match &failure {
+                // The request had the earliest deadline, so an item with more time tries again.
                 Some(Failure::Unavailable(_)) if deadline > now() + LEAST_TIME => {
                     Ok(JobsReport::default())
                 }
                 Some(failure) => Err(failure.clone()),
                 None => Ok(JobsReport {
-                    fates: fates.by_ref().take(plans.len()).collect(),
-                    homes: homes.by_ref().take(plans.len()).collect(),
+                    fates: outcomes.by_ref().take(plans.len()).collect(),
+                    homes: leaders.by_ref().take(plans.len()).collect(),
                     channels: report.channels.clone(),
                     hot: std::mem::take(&mut report.hot),
                 }),

@@ -1,5 +1,9 @@
-//! What a server remembers of keys on which jobs meet. No result depends on it, so a hash stands
-//! for each key.
+//! What a server remembers about contended keys, so that its jobs avoid attempts that would
+//! conflict.
+//!
+//! A *leader hint* names the batch leader to which jobs on a key should go. [`Attempts`] has the
+//! keys on which the server's own jobs are making an attempt right now. Both only steer jobs. No
+//! result depends on them, so a hash stands for each key.
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -13,7 +17,7 @@ use std::sync::{Arc, Mutex};
 use world::clock::{Duration, Instant, now};
 use world::sync::lock;
 
-/// How long a note holds.
+/// How long a leader hint holds.
 const NOTED: Duration = Duration::from_secs(1);
 const KEYS: NonZeroUsize = NonZeroUsize::new(16 << 10).expect("not zero");
 
@@ -21,7 +25,8 @@ pub(super) fn hash(key: &Bytes) -> u64 {
     xxhash_rust::xxh3::xxh3_64(key)
 }
 
-/// The home of jobs that have both.
+/// The batch leader of jobs that have keys of both `a` and `b`: the one with the lower shard. If
+/// they are of different groups, the batch needs locks.
 pub(super) fn joined(a: BatchLeader, b: BatchLeader) -> BatchLeader {
     BatchLeader {
         shard: a.shard.min(b.shard),
@@ -29,11 +34,12 @@ pub(super) fn joined(a: BatchLeader, b: BatchLeader) -> BatchLeader {
     }
 }
 
-/// The homes of keys.
+/// A cache of the batch leaders of keys, whose entries expire. It also serves as a plain set of
+/// recent keys.
 pub(super) struct LeaderHints {
-    /// False if there are none. Every write looks.
+    /// False if there are no hints. Every write checks for hints, and this spares it the mutex.
     has_any: AtomicBool,
-    /// In the order in which they end.
+    /// The hint for each key's hash, and when it expires. The LRU order is the order of expiry.
     all: Mutex<LruCache<u64, (BatchLeader, Instant)>>,
 }
 
@@ -47,83 +53,85 @@ impl Default for LeaderHints {
 }
 
 impl LeaderHints {
-    /// The home of all that are noted among these keys.
+    /// The batch leader for all of these keys that have a hint. `None`: no key has one.
     pub(super) fn of<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> Option<BatchLeader> {
         if !self.has_any.load(Relaxed) {
             return None;
         }
-        let (mut all, now) = (lock(&self.all), now());
-        while all.peek_lru().is_some_and(|(_, (_, end))| *end <= now) {
-            all.pop_lru();
+        let (mut hints, now) = (lock(&self.all), now());
+        while hints.peek_lru().is_some_and(|(_, (_, end))| *end <= now) {
+            hints.pop_lru();
         }
-        self.has_any.store(!all.is_empty(), Relaxed);
-        let each = keys.into_iter().filter_map(|key| all.peek(&hash(key)));
-        each.map(|(home, _)| *home).reduce(joined)
+        self.has_any.store(!hints.is_empty(), Relaxed);
+        let each = keys.into_iter().filter_map(|key| hints.peek(&hash(key)));
+        each.map(|(leader, _)| *leader).reduce(joined)
     }
 
-    /// Lets the notes that these keys have hold anew.
+    /// Restarts the TTL of the hints that these keys have.
     pub(super) fn renew(&self, keys: &[Bytes]) {
-        let (mut all, now) = (lock(&self.all), now());
+        let (mut hints, now) = (lock(&self.all), now());
         for key in keys {
-            if let Some((_, end)) = all.get_mut(&hash(key)) {
+            if let Some((_, end)) = hints.get_mut(&hash(key)) {
                 *end = now + NOTED;
             }
         }
     }
 
-    /// Takes in what the home in a shard says of keys. It knows nothing of a lower one.
-    pub(super) fn set(&self, keys: &[Bytes], said_by: ShardId, home: Option<BatchLeader>) {
-        self.set_hashed(keys.iter().map(hash), said_by, home);
+    /// Records what the batch leader of the shard `said_by` reports about keys. `None` removes
+    /// their hints. A hint for a still lower shard stays, because that leader knows nothing of it.
+    pub(super) fn set(&self, keys: &[Bytes], said_by: ShardId, leader: Option<BatchLeader>) {
+        self.set_hashed(keys.iter().map(hash), said_by, leader);
     }
 
-    /// The same by the [`hash`] of each.
+    /// Like [`LeaderHints::set`], for keys that are given by their [`hash`].
     pub(super) fn set_hashed(
         &self,
         keys: impl Iterator<Item = u64>,
         said_by: ShardId,
-        home: Option<BatchLeader>,
+        leader: Option<BatchLeader>,
     ) {
-        let (mut all, now) = (lock(&self.all), now());
-        let lowest = home.map_or(said_by, |home| home.shard.min(said_by));
+        let (mut hints, now) = (lock(&self.all), now());
+        let lowest = leader.map_or(said_by, |leader| leader.shard.min(said_by));
         for key in keys {
-            match (all.peek(&key), home) {
-                (Some((noted, end)), _) if noted.shard < lowest && *end > now => {}
-                (_, Some(home)) => drop(all.put(key, (home, now + NOTED))),
-                (_, None) => drop(all.pop(&key)),
+            match (hints.peek(&key), leader) {
+                (Some((hinted, end)), _) if hinted.shard < lowest && *end > now => {}
+                (_, Some(leader)) => drop(hints.put(key, (leader, now + NOTED))),
+                (_, None) => drop(hints.pop(&key)),
             }
         }
-        self.has_any.store(!all.is_empty(), Relaxed);
+        self.has_any.store(!hints.is_empty(), Relaxed);
     }
 }
 
-/// The keys of the first attempts that are under way.
+/// The keys that this server's optimistic attempts are locking or changing right now.
 #[derive(Clone, Default)]
 pub(super) struct Attempts(Arc<Mutex<BTreeSet<u64>>>);
 
-/// One of them, until this is dropped.
+/// Keeps the keys of one attempt in [`Attempts`] until it is dropped.
 pub(crate) struct Attempt(Attempts, SmallVec<u64, 2>);
 
 impl Attempts {
-    /// Begins one that will lock or change the `taken` keys. `None`: another has a `wanted` one.
+    /// Begins an attempt that will lock or change the `taken` keys. `None`: another attempt has
+    /// taken one of the `wanted` keys.
     pub(super) fn begin<'a>(
         &self,
         mut wanted: impl Iterator<Item = &'a Bytes>,
         taken: impl Iterator<Item = &'a Bytes>,
     ) -> Option<Attempt> {
-        let mut all = lock(&self.0);
-        if !all.is_empty() && wanted.any(|key| all.contains(&hash(key))) {
+        let mut in_use = lock(&self.0);
+        if !in_use.is_empty() && wanted.any(|key| in_use.contains(&hash(key))) {
             return None;
         }
         Some(Attempt(
             self.clone(),
-            taken.map(hash).filter(|key| all.insert(*key)).collect(),
+            taken.map(hash).filter(|key| in_use.insert(*key)).collect(),
         ))
     }
 }
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        let mut all = lock(&self.0.0);
-        self.1.iter().for_each(|key| _ = all.remove(key));
+        let mut in_use = lock(&self.0.0);
+        self.1.iter().for_each(|key| _ = in_use.remove(key));
     }
 }

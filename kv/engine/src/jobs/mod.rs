@@ -1,9 +1,20 @@
-//! Scripts, and reads and writes that need locks.
+//! Executes jobs: scripts, transactions, and the reads and writes that need locks.
 //!
-//! A job first tries by itself, and waits for nobody. If it meets another, it goes to its *home*:
-//! the leader of the first group among its keys. That runs all jobs that wait as one transaction, a
-//! *round*, and says where their keys belong. The server *notes* that for a second, and jobs on
-//! noted keys go there at once. A job that cannot travel joins a round of its own server.
+//! A job first makes an optimistic attempt, which waits for nobody. If that conflicts, the job is
+//! forwarded to its *batch leader*: the leader of the first group among its keys, where groups are
+//! ordered by their lowest shard. The batch leader executes all jobs that wait as one transaction,
+//! a *transaction batch*, and reports where jobs on their keys belong. The server keeps that for a
+//! second as a *leader hint*, and jobs on such keys skip the attempt. A job that cannot be
+//! forwarded joins a batch of its own server.
+//!
+//! The engine makes a [`JobSequence`] of a connection's consecutive jobs, and executes it. A
+//! contended job then passes these files:
+//!
+//! - `forwarder.rs` sends it, and `batch_leader.rs` receives it.
+//! - `queue.rs` holds it until the next batch, which `txn_batch.rs` coordinates.
+//! - `transact.rs` locks the keys and commits, and `bundle.rs` executes the jobs in between.
+//! - `splitting.rs` leaves it out if its keys stay locked, and it then waits in `blocked.rs`.
+//!
 //! `kv/docs/internals.md` has the rules.
 
 mod admission;
@@ -48,47 +59,52 @@ use world::admission::{Permit, Work};
 use world::clock::{Instant, now};
 use world::sync::apart;
 
-/// What the jobs of one server share.
+/// The state that all jobs of one server share.
 pub(crate) struct Jobs {
+    /// The queues of the batches that this server coordinates for its own connections.
     rounds: Arc<BatchQueues>,
     travel: JobForwarder,
     notes: LeaderHints,
-    /// The keys of jobs whose replies were too long for a receipt. The next would travel in vain.
+    /// The keys of jobs whose replies were too long for a receipt. The next job on them would be
+    /// forwarded in vain.
     long: LeaderHints,
     attempts: Attempts,
 }
 
-/// Consecutive jobs of a connection on their way. If one is left out, so are those behind it.
+/// Consecutive jobs of a connection that take their routes together. If one job is left out, so are
+/// the jobs after it, which keeps the connection's order.
 pub(crate) struct JobSequence<'a> {
     jobs: &'a Jobs,
     plans: Vec<Arc<Plan>>,
     /// The cluster's number of shards.
     shards: u32,
     shape: WorkShape,
-    /// By its keys and their notes.
+    /// The batch leader of the jobs, according to their keys and leader hints.
     home: BatchLeader,
+    /// The jobs are known or expected to conflict, so they make no optimistic attempt.
     has_met: bool,
-    /// What has stopped it at its leader, in its burst.
+    /// Why the attempt at the group's leader has failed, if a burst has already made it.
     pub(crate) stopped: Option<RetryReason>,
-    /// How often a round has left it out without a reason.
+    /// How often a batch has left the first job out, and only told it to come again.
     misses: usize,
+    /// The batch leader lacks the source of the first script, so further requests include it.
     with_source: bool,
-    /// It has waited for a round before.
+    /// The sequence has already waited for a batch.
     has_waited: bool,
-    /// The priority of its command, on all routes.
+    /// The priority of the jobs' command, which stays the same on all routes.
     priority: Priority,
     deadline: Instant,
-    /// The doubts of its connection.
+    /// The in-doubt writes of the jobs' connection.
     doubts: Arc<InDoubtWrites>,
-    /// Its place among the work under way, and the kind of that.
+    /// The permit of admission control, and the kind of work for which it was given.
     permit: Option<(Permit, Work)>,
-    /// It has waited long for that place, so its server is overloaded.
+    /// The sequence has waited long for its permit, so the server is overloaded.
     was_queued: bool,
-    /// Admission control has refused it.
+    /// Admission control has refused the sequence.
     pub(crate) is_refused: bool,
 }
 
-/// The outcomes of the first jobs of a run, at least of one.
+/// The outcomes of the first jobs of a sequence, and of at least one.
 type Done = Vec<Vec<Outcome>>;
 
 impl Jobs {
@@ -107,56 +123,66 @@ impl Jobs {
         }
     }
 
+    /// Whether one of these keys has a leader hint.
     pub(crate) fn is_noted<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> bool {
         self.notes.of(keys).is_some()
     }
 
-    /// Whether a job is a script that seems to need only these keys, and to have them to itself.
+    /// Whether a job is a small script that seems to need only these keys, and none of them is
+    /// contended. Such a script may join a burst.
     pub(crate) fn has_only(&self, job: &dyn Job, keys: &[Bytes]) -> bool {
         (job.kind() == Kind::Script && keys.len() <= UNADMITTED_KEYS && !job.is_large())
             && (!self.is_noted(keys) && !self.rounds.transactor.learned.knows(job))
     }
 
-    /// Begins to commit effects. `None`: another job of this server is changing what they read.
+    /// Registers an attempt to commit effects. `None`: another job of this server is changing a key
+    /// of their read set.
     pub(crate) fn attempt_of(&self, effects: &Effects) -> Option<Attempt> {
         let changed = effects.parts.values().flat_map(|part| part.subjects());
         self.attempts.begin(effects.keys(), changed)
     }
 
-    /// The first jobs that go together, at least one. `has_met`: the first has met a lock.
+    /// Makes a sequence of the first job and of the following ones that can take the same routes.
+    /// The caller submits the others again later. `is_contended`: the first job has already run
+    /// into a lock.
     pub(crate) fn run_of(
         &self,
-        mut all: impl Iterator<Item = Arc<dyn Job>>,
+        mut jobs: impl Iterator<Item = Arc<dyn Job>>,
         shards: u32,
-        has_met: bool,
-        doubts: Arc<InDoubtWrites>,
+        is_contended: bool,
+        in_doubt: Arc<InDoubtWrites>,
     ) -> JobSequence<'_> {
         let Transactor {
             cluster, learned, ..
         } = &self.rounds.transactor;
-        let first = all.next().expect("a run has a job");
-        // What is done for each key of a large one must delay nobody.
+        let first = jobs.next().expect("a run has a job");
+        // Listing the keys of a large job would delay the server's other work. Such a job is staged
+        // by itself, and needs neither learned keys nor a batch leader.
         let first = match first.is_large() {
             true => Arc::new(Plan::bare(first)),
             false => learned.plan(first, shards),
         };
         let is_large = |plan: &Plan| plan.keys.len() > UNADMITTED_KEYS || plan.job.is_large();
-        // Its home, whether that is by a note, and whether it needs several groups.
-        let place = |plan: &Plan| {
+        // Returns a job's batch leader, whether its keys have a leader hint, and whether they span
+        // several groups. A job without known keys counts as spanning groups.
+        let locate = |plan: &Plan| {
             let (shard, locks) = cluster.first_of(plan.keys.iter(), shards);
-            let own = BatchLeader {
+            let own_leader = BatchLeader {
                 shard: shard.unwrap_or(0),
                 locks: locks || shard.is_none(),
             };
-            let noted = self.notes.of(&plan.keys);
+            // A hint can name a lower shard than the job's own keys do, because other jobs use
+            // these keys together with keys of that shard. All of them must meet at one leader.
+            let hinted = self.notes.of(&plan.keys);
             (
-                noted.map_or(own, |noted| joined(own, noted)),
-                noted.is_some(),
-                own.locks,
+                hinted.map_or(own_leader, |hinted| joined(own_leader, hinted)),
+                hinted.is_some(),
+                own_leader.locks,
             )
         };
-        let (mut home, is_noted, is_across) = place(&first);
-        let (mut meets, is_script) = (has_met || is_noted, first.job.kind() == Kind::Script);
+        // The first job alone decides the shape of the sequence.
+        let (mut batch_leader, has_hint, is_across) = locate(&first);
+        let (mut any_contended, is_script) = (is_contended || has_hint, first.job.kind() == Kind::Script);
         let shape = WorkShape {
             is_large: is_large(&first),
             ..WorkShape::new(
@@ -166,39 +192,47 @@ impl Jobs {
         };
         let (mut load, mut plans) = (BatchLoad::default(), vec![first.clone()]);
         load.add(&plans);
+        // A large job goes alone. The jobs of a sequence are forwarded together or not at all, so
+        // they must agree on whether they can be.
         while !shape.is_large
-            && let Some(job) = all
+            && let Some(job) = jobs
                 .next()
                 .filter(|job| !job.is_large() && job.can_ship() == first.job.can_ship())
         {
             let plan = learned.plan(job, shards);
-            let (own, is_noted, is_across) = place(&plan);
-            // Those that need locks meet each other. Those of one group share a leader's run.
-            let (needs_round, is_along) = (
-                meets || is_noted || is_across || home.locks,
-                is_script && own == home,
+            let (own_leader, has_hint, is_across) = locate(&plan);
+            // A further job joins for one of two reasons. If it or the sequence needs a batch,
+            // sharing that saves a transaction: pipelined jobs that lock would only wait for each
+            // other. And scripts of one group can share one execution at its leader.
+            let (needs_batch, shares_execution) = (
+                any_contended || has_hint || is_across || batch_leader.locks,
+                is_script && own_leader == batch_leader,
             );
-            if !(needs_round || is_along) || is_large(&plan) || !load.add([&plan]) {
+            if !(needs_batch || shares_execution) || is_large(&plan) || !load.add([&plan]) {
                 break;
             }
-            (meets, home) = (needs_round, joined(home, own));
+            // A job that joins for a batch makes the whole sequence contended. Otherwise it could
+            // begin on `Route::Attempt`, which executes only the first job.
+            (any_contended, batch_leader) = (needs_batch, joined(batch_leader, own_leader));
             plans.push(plan);
         }
-        home.locks |= has_met;
+        // A batch without locks would run into the same lock that has stopped the first job.
+        batch_leader.locks |= is_contended;
         JobSequence {
             jobs: self,
             plans,
             shards,
             shape,
-            home,
-            has_met: meets,
+            home: batch_leader,
+            has_met: any_contended,
             stopped: None,
             misses: 0,
             with_source: false,
             has_waited: false,
             priority: cluster.priority(),
+            // `execute` sets the real deadline and priority.
             deadline: now(),
-            doubts,
+            doubts: in_doubt,
             permit: None,
             was_queued: false,
             is_refused: false,
@@ -213,7 +247,8 @@ impl Task for JobSequence<'_> {
         let cluster = &self.jobs.rounds.transactor.cluster;
         SenderView {
             has_sessions: true,
-            // Without its receipt the outcome is unknown, so it needs the time to get that.
+            // Without its receipt, a forwarded job's outcome is unknown. So it is forwarded only
+            // with enough time to get that, and not if batches keep leaving it out.
             shares: now() + cluster.timeout() / 4 <= self.deadline
                 && self.misses <= 2 * Threshold::WriteTries.get()
                 && self.plans[0].job.can_ship()
@@ -226,10 +261,10 @@ impl Task for JobSequence<'_> {
     }
 
     async fn attempt(&mut self, route: Route) -> Result<Done, Failure> {
-        let stopped = self.stopped.take();
+        let retry_reason = self.stopped.take();
         self.check_admission(route).await?;
-        let lane = match route {
-            Route::Leader => return self.at_leader(stopped).await,
+        let queue_kind = match route {
+            Route::Leader => return self.at_leader(retry_reason).await,
             Route::Attempt | Route::Staged => return Box::pin(self.alone(route)).await,
             Route::Blocked(shard) => {
                 QueueKind::Blocked(self.jobs.rounds.transactor.cluster.first_beside(shard))
@@ -241,27 +276,30 @@ impl Task for JobSequence<'_> {
             return Err(late());
         }
         match route {
-            Route::Blocked(_) => Box::pin(self.while_blocked(lane)).await,
-            _ => Box::pin(self.in_a_round(lane, route == Route::BatchLeader)).await,
+            Route::Blocked(_) => Box::pin(self.while_blocked(queue_kind)).await,
+            _ => Box::pin(self.in_a_round(queue_kind, route == Route::BatchLeader)).await,
         }
     }
 }
 
 impl JobSequence<'_> {
-    /// How many jobs its last attempt had.
+    /// How many jobs the last attempt had. Some routes cut the sequence down to its first job.
     pub(crate) fn len(&self) -> usize {
         self.plans.len()
     }
 
-    /// After a failure none has had an effect, unless that is an unknown outcome.
-    /// `cluster` has the time and the priority of their command.
+    /// Gets a permit, and takes the sequence through the retry loop. After a failure no job has had
+    /// an effect, unless the failure is an unknown outcome.
+    ///
+    /// `cluster` has the time and the priority of the jobs' command. `client` identifies the client
+    /// for fair queueing.
     pub(crate) async fn carry_out(
         &mut self,
         cluster: Cluster,
         client: u64,
     ) -> Result<Done, Failure> {
         (self.deadline, self.priority) = (now() + cluster.timeout(), cluster.priority());
-        // Large ones wait for each other by the number of their keys.
+        // Large jobs need no permit here: they wait for each other by the number of their keys.
         if !self.shape.is_large {
             let flow = if self.has_met {
                 self.first_slot()
@@ -277,11 +315,14 @@ impl JobSequence<'_> {
         done
     }
 
-    /// No outcome leaves before the entry, or the quorum round of the query, confirms what was
-    /// read.
-    async fn at_leader(&mut self, stopped: Option<RetryReason>) -> Result<Done, Failure> {
+    /// [`Route::Leader`]: the group's leader executes the jobs, and this server commits their
+    /// effects. No outcome is returned before the log entry, or the quorum round of the query,
+    /// confirms what was read.
+    ///
+    /// With a `retry_reason`, a burst has already made this attempt, and it is not repeated.
+    async fn at_leader(&mut self, retry_reason: Option<RetryReason>) -> Result<Done, Failure> {
         let (transactor, shard) = (&self.jobs.rounds.transactor, self.home.shard);
-        let ran = async {
+        let result = async {
             let (outcomes, effects) = transactor
                 .at_leader(shard, &self.plans, self.deadline)
                 .await?;
@@ -291,23 +332,25 @@ impl JobSequence<'_> {
             }
             Ok(outcomes)
         };
-        let ran = match stopped {
-            Some(stop) => Err(stop.into()),
-            None => ran.await,
+        let result = match retry_reason {
+            Some(reason) => Err(reason.into()),
+            None => result.await,
         };
+        // A batch without locks would fail for the same reason.
         self.home.locks |= matches!(
-            ran,
+            result,
             Err(Failure::Stopped(
                 RetryReason::Locked(_) | RetryReason::Split | RetryReason::Heavy
             ))
         );
-        ran
+        result
     }
 
-    /// Carries out the first job under locks of its own.
+    /// Executes the first job as a transaction of its own. On [`Route::Staged`] that waits for
+    /// locks, and on [`Route::Attempt`] it does not.
     async fn alone(&mut self, route: Route) -> Result<Done, Failure> {
         self.plans.truncate(1);
-        let (rounds, plan) = (self.jobs.rounds.clone(), self.plans[0].clone());
+        let (queues, plan) = (self.jobs.rounds.clone(), self.plans[0].clone());
         let (_attempt, waits) = match route {
             Route::Staged => (None, WaitPolicy::Always),
             _ => {
@@ -316,7 +359,7 @@ impl JobSequence<'_> {
                 (Some(attempt.ok_or(RetryReason::Met)?), WaitPolicy::Never)
             }
         };
-        let terms = TxnParameters {
+        let parameters = TxnParameters {
             shards: self.shards,
             deadline: self.deadline,
             priority: self.priority,
@@ -328,8 +371,8 @@ impl JobSequence<'_> {
             world::mark!("staged: a large job goes alone");
         }
         let run = async move {
-            let Transactor { learned, .. } = &rounds.transactor;
-            let outcomes = rounds.transactor.alone(&plan, &terms).await;
+            let Transactor { learned, .. } = &queues.transactor;
+            let outcomes = queues.transactor.alone(&plan, &parameters).await;
             match &outcomes {
                 Ok(_) if !is_large => learned.learn(&plan),
                 Err(Failure::Unavailable(_) | Failure::Unknown(..)) => learned.forget(&plan),
@@ -340,31 +383,34 @@ impl JobSequence<'_> {
         apart(Box::pin(run), move || is_large).await
     }
 
-    async fn in_a_round(&mut self, lane: QueueKind, travels: bool) -> Result<Done, Failure> {
-        let (Jobs { rounds, notes, .. }, home) = (self.jobs, self.home);
-        match lane {
-            // Its neighbours need not find that out by themselves.
+    /// Lets the jobs wait for a transaction batch: at their batch leader if `is_forwarded`, or else
+    /// in a queue of this server.
+    async fn in_a_round(&mut self, queue_kind: QueueKind, is_forwarded: bool) -> Result<Done, Failure> {
+        let (Jobs { rounds: queues, notes: hints, .. }, batch_leader) = (self.jobs, self.home);
+        match queue_kind {
+            // The hint is set now, so that other jobs on these keys need not conflict first.
             QueueKind::BatchLeader(_)
                 if !self.has_waited && !self.jobs.is_noted(&self.plans[0].keys) =>
             {
-                notes.set(&self.plans[0].keys, home.shard, Some(home))
+                hints.set(&self.plans[0].keys, batch_leader.shard, Some(batch_leader))
             }
             QueueKind::BatchLeader(_) => {}
             QueueKind::Blocked(_) | QueueKind::Heavy(_) => self.plans.truncate(1),
         }
         self.has_waited = true;
-        let is_home = matches!(lane, QueueKind::BatchLeader(_));
-        let report = if travels {
-            let (plans, travel) = (self.plans.clone(), &self.jobs.travel);
-            travel
-                .send(home, plans, self.priority, self.with_source, self.deadline)
+        let has_batch_leader = matches!(queue_kind, QueueKind::BatchLeader(_));
+        let report = if is_forwarded {
+            let (plans, forwarder) = (self.plans.clone(), &self.jobs.travel);
+            forwarder
+                .send(batch_leader, plans, self.priority, self.with_source, self.deadline)
                 .await?
         } else {
+            // If this future is dropped, so is the token, and the batch leaves the jobs out.
             let alive = Arc::new(());
-            let slot = |(place, plan): (usize, &Arc<Plan>)| Slot {
+            let slot = |(position, plan): (usize, &Arc<Plan>)| Slot {
                 plan: plan.clone(),
                 priority: self.priority,
-                follows: place > 0,
+                follows: position > 0,
                 fate: None,
             };
             let bundle = Bundle {
@@ -372,44 +418,52 @@ impl JobSequence<'_> {
                 slots: self.plans.iter().enumerate().map(slot).collect(),
                 wanted: Arc::downgrade(&alive),
             };
-            rounds.submit(lane, bundle, self.deadline).await?
+            queues.submit(queue_kind, bundle, self.deadline).await?
         };
-        self.take_in(report, is_home.then_some(home.shard)).await
+        self.take_in(report, has_batch_leader.then_some(batch_leader.shard)).await
     }
 
-    /// `said_by`: the home that has made the report, if one has.
+    /// Updates the leader hints from a batch's report. Returns the outcomes of the jobs that are
+    /// done, or the retry reason of the first job if none is.
+    ///
+    /// `said_by` is the shard of the batch leader that has made the report. It is `None` for a
+    /// batch of blocked or heavy jobs, whose report sets no hints.
     async fn take_in(
         &mut self,
         report: JobsReport,
         said_by: Option<ShardId>,
     ) -> Result<Done, Failure> {
         let JobsReport {
-            fates,
+            fates: job_outcomes,
             channels,
-            homes,
+            homes: leaders,
             hot,
         } = report;
         if let Some(said_by) = said_by {
-            let home = BatchLeader {
+            let batch_leader = BatchLeader {
                 shard: said_by,
                 locks: true,
             };
             self.jobs
                 .notes
-                .set_hashed(hot.into_iter(), said_by, Some(home));
-            for (plan, home) in self.plans.iter().zip(&homes) {
-                self.jobs.notes.set(&plan.keys, said_by, *home);
+                .set_hashed(hot.into_iter(), said_by, Some(batch_leader));
+            for (plan, batch_leader) in self.plans.iter().zip(&leaders) {
+                self.jobs.notes.set(&plan.keys, said_by, *batch_leader);
             }
         }
-        let (mut done, mut fate) = (Vec::new(), JobOutcome::Again);
-        for one in fates {
-            let JobOutcome::Done(outcomes) = one else {
-                fate = one;
+        // Only the jobs before the first one that is not done count. An empty report means that all
+        // have to be sent again.
+        let (mut done, mut first_outcome) = (Vec::new(), JobOutcome::Again);
+        for outcome in job_outcomes {
+            let JobOutcome::Done(outcomes) = outcome else {
+                first_outcome = outcome;
                 break;
             };
             done.push(outcomes);
         }
         if !done.is_empty() {
+            // The connection's next command must not overtake the messages that these jobs have
+            // published.
             if !channels.is_empty() {
                 let cluster = self.jobs.rounds.transactor.cluster.until(self.deadline);
                 let cluster = cluster.with_doubts(self.doubts.clone());
@@ -417,18 +471,20 @@ impl JobSequence<'_> {
             }
             return Ok(done);
         }
-        let named = homes.first().copied().flatten();
+        // No job is done, so the report decides how the next attempt differs.
+        let named = leaders.first().copied().flatten();
         self.home = named.map_or(self.home, |named| joined(self.home, named));
         self.misses += usize::from(matches!(
-            fate,
+            first_outcome,
             JobOutcome::Again | JobOutcome::NoSource | JobOutcome::Free
         ));
+        // Jobs that keep missing their batch ask for one with locks.
         self.home.locks |= self.misses > Threshold::WriteTries.get();
-        self.with_source |= fate == JobOutcome::NoSource;
-        if fate == JobOutcome::Long {
+        self.with_source |= first_outcome == JobOutcome::NoSource;
+        if first_outcome == JobOutcome::Long {
             self.jobs.long.set(&self.plans[0].keys, 0, Some(self.home));
         }
-        Err(Failure::Stopped(match fate {
+        Err(Failure::Stopped(match first_outcome {
             JobOutcome::Blocked(shard) => RetryReason::Blocked(shard),
             JobOutcome::Heavy => RetryReason::Heavy,
             JobOutcome::Long => RetryReason::Long,

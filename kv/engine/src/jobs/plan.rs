@@ -1,5 +1,8 @@
-//! The keys of a job: those that it names, and those that jobs like it have needed. The latter are
-//! guesses, so that the next run locks them at once. No result depends on them.
+//! Predicts the keys of a job, so that a transaction can lock them all at once.
+//!
+//! A script may use keys that it does not name, and each one that is found late costs another step.
+//! So the server learns the *access pattern* of similar jobs, and adds its keys to the [`Plan`] of
+//! the next one. Learned keys are guesses, and no result depends on them.
 
 use crate::job::Job;
 use bytes::Bytes;
@@ -12,37 +15,42 @@ use std::sync::{Arc, Mutex};
 use world::sync::lock;
 
 const HABITS: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
-/// Most keys of one habit, and their most bytes.
-const MOST: (usize, usize) = (64, 2048);
-/// A job that names more keys is given no learned ones: it may be at a limit.
+/// Most keys of one access pattern.
+const MAX_PATTERN_KEYS: usize = 64;
+/// Most bytes of the keys of one access pattern.
+const MAX_PATTERN_BYTES: usize = 2048;
+/// A job that names more keys than this is given no learned ones: it may be at a limit.
 const FEW_KEYS: usize = 1024;
-/// Most keys of a round, each as often as its jobs have it.
+/// Most keys of a transaction batch. A key counts once for each job that has it.
 const ROUND_KEYS: usize = 4096;
 
-/// A job with its keys.
+/// A job with the keys that it is expected to need.
 pub(super) struct Plan {
     pub(super) job: Arc<dyn Job>,
-    /// The named ones, and then the learned ones.
+    /// The keys that the job names, followed by the learned ones.
     pub(super) keys: Vec<Bytes>,
+    /// How many of `keys` the job names.
     named: usize,
-    /// It tends to need other keys in each run.
+    /// Jobs like this one tend to need different keys in each execution.
     pub(super) roams: bool,
     pub(super) bytes: usize,
     pub(super) last: Mutex<LastExecution>,
 }
 
-/// What the last run of a job under locks has shown.
+/// What the last execution of a job has shown.
 #[derive(Default)]
 pub(super) struct LastExecution {
-    /// The keys that it has used, if it may use any.
+    /// The keys that the job has used under locks, if it may use keys that it does not name.
     pub(super) used: Vec<Bytes>,
+    /// The job has read the wall clock.
     pub(super) shows_time: bool,
-    /// Its round has changed one of its keys.
+    /// The job's batch has changed one of its keys. A batch without locks sets this if it has
+    /// changed any key.
     pub(super) has_changed: bool,
 }
 
 impl Plan {
-    /// Without any keys.
+    /// A plan that lists no keys.
     pub(super) fn bare(job: Arc<dyn Job>) -> Plan {
         Plan {
             job,
@@ -54,25 +62,27 @@ impl Plan {
         }
     }
 
-    /// All keys that it is known to need, perhaps with repetitions.
+    /// All keys that the job is known to need, perhaps with repetitions.
     pub(super) fn known_keys(&self) -> Vec<Bytes> {
         [&self.keys[..], &lock(&self.last).used].concat()
     }
 
-    /// Those of them that it may not name.
+    /// The learned keys and the keys of the last execution, which the job may not have named.
     pub(super) fn further_keys(&self) -> Vec<Bytes> {
         [&self.keys[self.named..], &lock(&self.last).used].concat()
     }
 }
 
+/// The keys that similar jobs have used without naming them.
 struct AccessPattern {
-    /// The keys of the last run. There is at least one.
+    /// The unnamed keys of the last execution. There is at least one.
     last: Vec<Bytes>,
-    /// Those of them that the run before needed too. Others may be made of an id or a time.
+    /// The keys of `last` that the execution before it needed too. Only these are predicted: the
+    /// others may be made of an id or a time.
     steady: Vec<Bytes>,
 }
 
-/// By [`Job::habit`].
+/// The access patterns that a server has learned, by [`Job::pattern_id`].
 pub(super) struct LearnedPatterns(Mutex<LruCache<u64, AccessPattern>>);
 
 impl Default for LearnedPatterns {
@@ -82,22 +92,22 @@ impl Default for LearnedPatterns {
 }
 
 impl LearnedPatterns {
-    /// That of a job in a cluster with this number of shards.
+    /// Makes the plan of a job, in a cluster with this number of shards.
     pub(super) fn plan(&self, job: Arc<dyn Job>, shards: u32) -> Arc<Plan> {
         let claims = job.claims(shards, &Claim::default()).into_values();
         let mut keys = Vec::from_iter(claims.flat_map(|claim| claim.keys.into_keys()));
-        let (named, mut roams) = (keys.len(), false);
-        if let Some(habit) = job.habit().filter(|_| named <= FEW_KEYS)
-            && let Some(AccessPattern { last, steady }) = lock(&self.0).get(&habit)
+        let (named, mut has_varying_keys) = (keys.len(), false);
+        if let Some(pattern_id) = job.habit().filter(|_| named <= FEW_KEYS)
+            && let Some(AccessPattern { last, steady }) = lock(&self.0).get(&pattern_id)
         {
             let learned = Vec::from_iter(steady.iter().filter(|key| !keys.contains(key)).cloned());
             keys.extend(learned);
-            roams = last.len() > steady.len();
+            has_varying_keys = last.len() > steady.len();
         }
         Arc::new(Plan {
             keys,
             named,
-            roams,
+            roams: has_varying_keys,
             bytes: job.bytes(),
             ..Plan::bare(job)
         })
@@ -105,43 +115,45 @@ impl LearnedPatterns {
 
     /// Whether jobs like this one have needed keys that they do not name.
     pub(super) fn knows(&self, job: &dyn Job) -> bool {
-        let all = lock(&self.0);
-        !all.is_empty() && job.habit().is_some_and(|habit| all.contains(&habit))
+        let patterns = lock(&self.0);
+        !patterns.is_empty() && job.habit().is_some_and(|pattern_id| patterns.contains(&pattern_id))
     }
 
-    /// Takes in the keys of a run. One at a leader has none: there an unnamed key costs nothing.
+    /// Learns from the keys of a job's last execution. An execution at a leader reports none: there
+    /// an unnamed key costs nothing.
     pub(super) fn learn(&self, plan: &Plan) {
         let used = &lock(&plan.last).used;
-        let Some(habit) = (!used.is_empty()).then(|| plan.job.habit()).flatten() else {
+        let Some(pattern_id) = (!used.is_empty()).then(|| plan.job.habit()).flatten() else {
             return;
         };
         let (named, mut bytes) = (BTreeSet::from_iter(&plan.keys[..plan.named]), 0);
         let fits = |key: &&Bytes| {
             bytes += key.len();
-            bytes <= MOST.1
+            bytes <= MAX_PATTERN_BYTES
         };
-        // Copies: the buffer of a request is not kept.
+        // The keys are copied, so that they do not keep the buffer of a request alive.
         let last = used.iter().filter(|key| !named.contains(key));
-        let last = last.take(MOST.0).take_while(fits);
+        let last = last.take(MAX_PATTERN_KEYS).take_while(fits);
         let last: Vec<Bytes> = last.map(|key| Bytes::copy_from_slice(key)).collect();
-        let (mut steady, mut all) = (last.clone(), lock(&self.0));
-        if let Some(before) = all.pop(&habit) {
+        let (mut steady, mut patterns) = (last.clone(), lock(&self.0));
+        if let Some(before) = patterns.pop(&pattern_id) {
             steady.retain(|key| before.last.binary_search(key).is_ok());
         }
         if !last.is_empty() {
-            all.put(habit, AccessPattern { last, steady });
+            patterns.put(pattern_id, AccessPattern { last, steady });
         }
     }
 
-    /// The guess may be the reason for a failure: its group is down.
+    /// Forgets a job's access pattern after a failure. A guessed key may have been the reason, if
+    /// its group is down.
     pub(super) fn forget(&self, plan: &Plan) {
         plan.job
             .habit()
-            .inspect(|habit| drop(lock(&self.0).pop(habit)));
+            .inspect(|pattern_id| drop(lock(&self.0).pop(pattern_id)));
     }
 }
 
-/// What the jobs of one round have together.
+/// The total size of the jobs in one transaction batch.
 #[derive(Clone, Copy, Default)]
 pub(super) struct BatchLoad {
     jobs: usize,
@@ -150,7 +162,8 @@ pub(super) struct BatchLoad {
 }
 
 impl BatchLoad {
-    /// Adds jobs. Returns whether all fit into one round. The first always do.
+    /// Adds jobs. Returns whether all jobs so far fit into one batch. The first call always
+    /// succeeds.
     pub(super) fn add<'a>(&mut self, plans: impl IntoIterator<Item = &'a Arc<Plan>>) -> bool {
         let is_first = self.jobs == 0;
         for plan in plans {

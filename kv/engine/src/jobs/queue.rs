@@ -1,7 +1,9 @@
-//! The jobs that wait for a round, and which of them go together.
+//! The queues in which jobs wait for a transaction batch. A server has one set for its own jobs,
+//! and a batch leader has one for forwarded jobs.
 //!
-//! Each [`QueueKind`] runs one round at a time, with all that waits. So a crowd makes rounds larger, and
-//! no line. Only a round that is full begins beside the last, and waits for it by its priority.
+//! Each queue has a task that executes one batch at a time, with everything that waits. So more
+//! clients make the batches larger, and not the lock queues longer. Only a batch that is full
+//! begins beside the current one, and waits for it in the lock queues, by its priority.
 
 use super::bundle::Bundle;
 use super::leader_hints::LeaderHints;
@@ -21,53 +23,58 @@ use world::Boxed;
 use world::clock::{Instant, now, timeout};
 use world::sync::{lock, spawn};
 
-/// Jobs that wait for each other's rounds.
+/// Says which jobs wait in one queue, and so share batches.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum QueueKind {
-    /// Those of a home.
+    /// The jobs of one batch leader.
     BatchLeader(BatchLeader),
-    /// Those that the group of this shard has blocked.
+    /// The jobs that the group of this shard has blocked.
     Blocked(ShardId),
-    /// Those with this first key that need more than a light run.
+    /// The jobs with this first key that need more time or memory than a light execution has.
     Heavy(Option<Bytes>),
 }
 
-/// A lane, and whether its jobs are blocking pops. A round has the time of its most hurried job,
-/// which is too little for those.
+/// Identifies a queue: its kind, and whether its jobs are blocking pops. A batch has the earliest
+/// deadline of its jobs, which would be too early for blocking pops.
 pub(super) type QueueKey = (QueueKind, bool);
 
+/// A bundle that waits for a batch, with the channel for its report.
 pub(super) struct QueuedBundle {
     pub(super) bundle: Bundle,
     pub(super) priority: Priority,
-    /// In a [`QueueKind::Blocked`]: its keys that the lane's place stands for, once that has any.
+    /// In a [`QueueKind::Blocked`], the bundle's keys for which the queue's place in the lock queue
+    /// waits. `None`: the next poll has yet to include the bundle.
     pub(super) awaited: Option<Vec<Bytes>>,
     pub(super) deadline: Instant,
     pub(super) done: oneshot::Sender<Result<JobsReport, Failure>>,
 }
 
-/// The lanes of one server. Each connection, and each request to a home, has one bundle here.
+/// The queues of a server or a batch leader. Each connection, and each forwarded request, has at
+/// most one bundle here.
 pub(super) struct BatchQueues {
     pub(super) transactor: Transactor,
-    /// A track is here while its task runs.
+    /// The bundles of each queue, the oldest first. A queue is in the map while its task runs.
     tracks: Mutex<BTreeMap<QueueKey, Vec<QueuedBundle>>>,
-    /// Notified when a bundle comes to any [`QueueKind::Blocked`].
+    /// Notified when a bundle joins any [`QueueKind::Blocked`].
     pub(super) set_aside: Notify,
     pub(super) batch_time: BatchTime,
-    /// The keys that jobs which need locks have changed lately.
+    /// The keys that were changed lately by jobs which need locks. Batches on them take locks at
+    /// once.
     pub(super) hot: LeaderHints,
-    /// The groups that have been silent to a round, and have not answered since.
+    /// The groups that have not answered a batch, and have been silent since.
     pub(super) silent: Mutex<BTreeSet<Option<GroupId>>>,
 }
 
+/// The failure of a job whose time has run out while it waited for others.
 pub(super) fn late() -> Failure {
     Failure::unavailable("other transactions on its keys took all the time")
 }
 
-/// How many of the first fit into one round.
-fn fit(all: &[QueuedBundle]) -> usize {
+/// How many of the first bundles fit into one batch.
+fn fit(bundles: &[QueuedBundle]) -> usize {
     let mut load = BatchLoad::default();
-    all.iter()
-        .take_while(|one| load.add(one.bundle.open()))
+    bundles.iter()
+        .take_while(|queued| load.add(queued.bundle.open()))
         .count()
 }
 
@@ -83,10 +90,11 @@ impl BatchQueues {
         })
     }
 
-    /// Lets jobs wait for a round. After an error other than an unknown outcome, none is done.
+    /// Queues a bundle, and waits for its report. After a failure other than an unknown outcome,
+    /// none of its jobs is done.
     pub(super) async fn submit(
         self: &Arc<Self>,
-        lane: QueueKind,
+        queue_kind: QueueKind,
         bundle: Bundle,
         deadline: Instant,
     ) -> Result<JobsReport, Failure> {
@@ -102,90 +110,96 @@ impl BatchQueues {
             deadline,
             done,
         };
-        self.add((lane, left > PATIENT), vec![waiting]);
+        self.add((queue_kind, left > PATIENT), vec![waiting]);
         let stops = |_| Err(Failure::unknown("the server stops"));
         if let Ok(report) = timeout(left, &mut report).await {
             return report.unwrap_or_else(stops);
         }
-        for all in lock(&self.tracks).values_mut() {
-            for one in all.extract_if(.., |one| one.deadline <= now()) {
-                let _ = one.done.send(Err(late()));
+        // The time is over. A bundle that is still queued fails now, without effect. One that a
+        // batch has taken may yet commit, so its report has to be awaited.
+        for bundles in lock(&self.tracks).values_mut() {
+            for queued in bundles.extract_if(.., |queued| queued.deadline <= now()) {
+                let _ = queued.done.send(Err(late()));
             }
         }
         report.await.unwrap_or_else(stops)
     }
 
-    /// Lets bundles wait, in the order of their priorities.
-    pub(super) fn add(self: &Arc<Self>, track: QueueKey, more: Vec<QueuedBundle>) {
-        let mut tracks = lock(&self.tracks);
-        let begin = |track: &QueueKey| {
-            spawn(self.clone().work_off(track.clone()));
+    /// Adds bundles to a queue in the order of their priorities, and starts the queue's task if it
+    /// has none.
+    pub(super) fn add(self: &Arc<Self>, queue_key: QueueKey, more: Vec<QueuedBundle>) {
+        let mut waiting_by_key = lock(&self.tracks);
+        let begin = |queue_key: &QueueKey| {
+            spawn(self.clone().work_off(queue_key.clone()));
             Vec::new()
         };
-        let all = tracks.entry(track.clone()).or_insert_with_key(begin);
-        for one in more {
-            all.insert(
-                all.partition_point(|other| other.priority <= one.priority),
-                one,
+        let bundles = waiting_by_key.entry(queue_key.clone()).or_insert_with_key(begin);
+        for queued in more {
+            bundles.insert(
+                bundles.partition_point(|other| other.priority <= queued.priority),
+                queued,
             );
         }
-        if let QueueKind::Blocked(_) = track.0 {
+        if let QueueKind::Blocked(_) = queue_key.0 {
             self.set_aside.notify_waiters();
         }
-        // Rounds without locks would only find each other's changes.
+        // Full batches without locks do not overlap: they would only invalidate each other's reads.
         let goes_beside = matches!(
-            track.0,
+            queue_key.0,
             QueueKind::BatchLeader(BatchLeader { locks: true, .. }) | QueueKind::Heavy(_)
         );
         while let Some(count) = goes_beside
-            .then(|| fit(all))
-            .filter(|count| *count < all.len())
+            .then(|| fit(bundles))
+            .filter(|count| *count < bundles.len())
         {
             world::mark!("jobs: a full round begins beside the last");
             spawn(
                 self.clone()
-                    .run(track.clone(), all.drain(..count).collect(), None),
+                    .run(queue_key.clone(), bundles.drain(..count).collect(), None),
             );
         }
     }
 
-    fn work_off(self: Arc<Self>, track: QueueKey) -> Boxed<'static, ()> {
+    /// The task of one queue: executes batch after batch until the queue is empty.
+    fn work_off(self: Arc<Self>, queue_key: QueueKey) -> Boxed<'static, ()> {
         Box::pin(async move {
-            if let (QueueKind::Blocked(shard), _) = track {
-                return self.wait_aside(track, shard).await;
+            if let (QueueKind::Blocked(shard), _) = queue_key {
+                return self.wait_aside(queue_key, shard).await;
             }
-            while let Some(round) = self.with_waiting(&track, |all| all.drain(..fit(all)).collect())
+            while let Some(batch) = self.with_waiting(&queue_key, |bundles| bundles.drain(..fit(bundles)).collect())
             {
-                self.clone().run(track.clone(), round, None).await;
+                self.clone().run(queue_key.clone(), batch, None).await;
             }
         })
     }
 
-    /// Looks at the bundles that wait on a track.
+    /// Calls `inspect` with the bundles of a queue, or with an empty list if there is no such
+    /// queue.
     pub(super) fn peek<T>(
         &self,
-        track: &QueueKey,
-        look: impl FnOnce(&mut Vec<QueuedBundle>) -> T,
+        queue_key: &QueueKey,
+        inspect: impl FnOnce(&mut Vec<QueuedBundle>) -> T,
     ) -> T {
-        match lock(&self.tracks).get_mut(track) {
-            Some(all) => look(all),
-            None => look(&mut Vec::new()),
+        match lock(&self.tracks).get_mut(queue_key) {
+            Some(bundles) => inspect(bundles),
+            None => inspect(&mut Vec::new()),
         }
     }
 
-    /// `None`: nobody waits on the track, and its task must end.
+    /// Drops the bundles of a queue for which nobody waits, and calls `take` with the rest. `None`:
+    /// none is left and the queue is removed, so its task must end.
     pub(super) fn with_waiting<T>(
         &self,
-        track: &QueueKey,
+        queue_key: &QueueKey,
         take: impl FnOnce(&mut Vec<QueuedBundle>) -> T,
     ) -> Option<T> {
-        let mut tracks = lock(&self.tracks);
-        let all = tracks.get_mut(track)?;
-        all.retain(|one| !one.done.is_closed());
-        if all.is_empty() {
-            tracks.remove(track);
+        let mut waiting_by_key = lock(&self.tracks);
+        let bundles = waiting_by_key.get_mut(queue_key)?;
+        bundles.retain(|queued| !queued.done.is_closed());
+        if bundles.is_empty() {
+            waiting_by_key.remove(queue_key);
             return None;
         }
-        Some(take(all))
+        Some(take(bundles))
     }
 }

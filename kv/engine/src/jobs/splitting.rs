@@ -1,4 +1,5 @@
-//! When a batch goes on without the jobs whose keys are blocked, and how those keep their places.
+//! Decides when a transaction batch goes on without the jobs whose keys are blocked, and keeps
+//! those jobs' places in the lock queues. This limits head-of-line blocking in `txn_batch.rs`.
 //!
 //! Waiting costs the time of all jobs that could go on. Splitting costs log entries, and under
 //! overload batches would multiply. So only a stall counts, in which no further key becomes free.
@@ -20,8 +21,8 @@ use world::sync::{lock, spawn};
 
 /// A batch counts as taking at least this long: timers are too coarse for less.
 const SHORTEST_BATCH: Duration = Duration::from_millis(5);
-/// A batch may stall for as long as so many batches take. Those of other servers are ahead of it
-/// all the time.
+/// A batch may stall for as long as this many batches take, since batches of other servers are
+/// ahead of it all the time.
 const BATCHES_AHEAD: u32 = 3;
 
 /// How long the last batches of a server have taken, without their time in lock queues.
@@ -33,11 +34,11 @@ impl BatchTime {
         SHORTEST_BATCH.max(*lock(&self.0))
     }
 
-    /// Takes in the time of a batch. The estimate falls slowly, since small batches come between
+    /// Records the time of a batch. The estimate falls slowly, since small batches come between
     /// large ones.
     pub(super) fn note(&self, time: Duration) {
-        let mut own = lock(&self.0);
-        *own = time.max(*own * 7 / 8);
+        let mut estimate = lock(&self.0);
+        *estimate = time.max(*estimate * 7 / 8);
     }
 
     /// How long a batch waits for keys that few of its jobs need.
@@ -46,7 +47,8 @@ impl BatchTime {
     }
 }
 
-/// Gives a job that needs a blocked key the fate of waiting for that key's group.
+/// Returns a function that gives a job the outcome `Blocked` if it needs one of the blocked keys,
+/// and `None` otherwise.
 pub(super) fn fate_at(blocked: &BlockedKeys) -> impl Fn(&Plan) -> Option<JobOutcome> {
     let each = blocked.iter();
     let each = each.flat_map(|(shard, keys)| keys.iter().map(move |key| (key, *shard)));
@@ -58,7 +60,7 @@ pub(super) fn fate_at(blocked: &BlockedKeys) -> impl Fn(&Plan) -> Option<JobOutc
     }
 }
 
-/// How the jobs of a batch, and those that wait for the next one, divide at blocked keys.
+/// Counts the blocked and the free jobs of a batch, and of the bundles that wait for the next one.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Division {
     /// The jobs that need a blocked key, or follow one that does.
@@ -67,11 +69,11 @@ pub(super) struct Division {
 }
 
 impl Division {
-    pub(super) fn add(&mut self, bundle: &Bundle, fate: impl Fn(&Plan) -> Option<JobOutcome>) {
+    pub(super) fn add(&mut self, bundle: &Bundle, outcome_of: impl Fn(&Plan) -> Option<JobOutcome>) {
         let mut rest = bundle.clone();
-        rest.leave_out(fate);
-        let (all, free) = (bundle.open().count(), rest.open().count());
-        self.blocked += (all - free) as u32;
+        rest.leave_out(outcome_of);
+        let (total, free) = (bundle.open().count(), rest.open().count());
+        self.blocked += (total - free) as u32;
         self.free += free as u32;
     }
 
@@ -85,9 +87,9 @@ impl Division {
     }
 }
 
-/// Keeps the places of a batch at the blocked keys, for the jobs that it has left out. Those learn
-/// of that when it ends, which is when the result is dropped. They then have `handover` to take
-/// places of their own.
+/// Keeps the places of a batch at the blocked keys, for the jobs that it has left out. The batch
+/// drops the returned sender when it ends, which is when those jobs get their reports. They then
+/// have `handover` to take places of their own.
 pub(super) fn keep_places(
     cluster: Cluster,
     places: Arc<QueuePlaces>,

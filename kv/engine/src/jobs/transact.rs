@@ -1,4 +1,9 @@
-//! The two ways in which jobs take effect: at their leader and in one entry, or under locks.
+//! The two ways in which jobs take effect, which single attempts and transaction batches both use.
+//!
+//! - Optimistic execution: the group's leader executes the jobs as a read, and one log entry then
+//!   validates their read set and applies their write set.
+//! - Two-phase locking: the coordinator in [`Cluster`] locks the keys, executes the jobs on a
+//!   workspace, and commits.
 
 use super::plan::{LearnedPatterns, Plan};
 use crate::cluster::{Cluster, Computation, LONG_RUN, Options, WaitPolicy};
@@ -8,7 +13,7 @@ use crate::job::Allowance;
 use crate::pops;
 use crate::priority::Priority;
 use crate::route::{Kind, RetryReason};
-use crate::shared::{Entries, Queries, Recipient, request};
+use crate::shared::{Entries, Queries, Recipient, ShardAddress, request};
 use crate::timeouts::LEAST_TIME;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -25,6 +30,7 @@ use std::sync::Arc;
 use world::clock::{Duration, Instant, now, timeout, unix_ms};
 use world::sync::lock;
 
+/// Executes jobs as transactions.
 pub(super) struct Transactor {
     pub(super) cluster: Cluster,
     pub(super) entries: Entries,
@@ -32,40 +38,43 @@ pub(super) struct Transactor {
     pub(super) learned: LearnedPatterns,
 }
 
-/// What a transaction is given.
+/// The deadline, priority and wait policy of a transaction under locks.
 pub(super) struct TxnParameters {
     /// The cluster's number of shards.
     pub(super) shards: u32,
     pub(super) deadline: Instant,
     pub(super) priority: Priority,
     pub(super) waits: WaitPolicy,
-    /// Takes the messages that are still unsent when the commit is answered.
+    /// Receives the Pub/Sub messages that are still unsent when the commit is answered.
     pub(super) doubts: Arc<InDoubtWrites>,
 }
 
-/// The outcomes of the first jobs, and the effects without which those do not count.
+/// The result of an execution at a leader: the outcomes of the first jobs, and the effects that
+/// must be committed before those count. `None`: there is nothing to commit.
 pub(super) type Computed = (Vec<Vec<Outcome>>, Option<Box<Effects>>);
 
-/// What a leader has made of so many jobs. `None`: it has not tried them.
+/// Interprets a leader's reply to a question with this number of jobs. `None`: the leader has not
+/// tried them.
 pub(crate) fn computed(
-    answered: QuestionReply,
+    answer: QuestionReply,
     jobs: usize,
 ) -> Option<Result<Computed, RetryReason>> {
-    match answered {
-        QuestionReply::Computed(all, effects) if (1..=jobs).contains(&all.len()) => {
+    match answer {
+        QuestionReply::Computed(outcomes, effects) if (1..=jobs).contains(&outcomes.len()) => {
             world::mark!("script: its group's leader has run it");
-            Some(Ok((all, effects)))
+            Some(Ok((outcomes, effects)))
         }
         QuestionReply::Stopped(obstacle) => Some(Err(obstacle.into())),
         _ => None,
     }
 }
 
-/// Whether there are to be no outcomes and no effects, because of what a job has stored.
+/// Decides from what a job has stored in its workspace whether to discard its outcomes and effects.
 type Refuses = fn(&Workspace<'static>) -> bool;
 
 impl Transactor {
-    /// Lets the leader of a shard's group run jobs on its rows. That is a read.
+    /// Lets the leader of a shard's group execute jobs on its rows. That is a read: it changes
+    /// nothing until [`Transactor::commit`].
     pub(super) async fn at_leader(
         &self,
         shard: ShardId,
@@ -74,36 +83,38 @@ impl Transactor {
     ) -> Result<Computed, Failure> {
         let to = Recipient::Group(self.cluster.group_of(shard).ok_or(RetryReason::Unshared)?);
         let left = deadline.saturating_duration_since(now());
-        let answered = timeout(left / 2, self.ask_leader((to, shard), plans)).await;
-        let ran = (answered.ok().transpose()?).and_then(|one| computed(one, plans.len()));
-        Ok(ran.unwrap_or(Err(RetryReason::Unshared))?)
+        // Half of the time is kept for the commit or another route.
+        let answer = timeout(left / 2, self.ask_leader(ShardAddress { to, shard }, plans)).await;
+        let execution = (answer.ok().transpose()?).and_then(|answer| computed(answer, plans.len()));
+        Ok(execution.unwrap_or(Err(RetryReason::Unshared))?)
     }
 
+    /// Sends jobs in a shared query, and again in a request of their own if that cannot answer.
     async fn ask_leader(
         &self,
-        to: (Recipient, ShardId),
+        address: ShardAddress,
         plans: &[Arc<Plan>],
     ) -> Result<QuestionReply, Failure> {
         let question = |with_source: bool| {
-            let ship =
-                |(place, plan): (usize, &Arc<Plan>)| plan.job.ship(with_source && place == 0);
-            Question::Programs(plans.iter().enumerate().map(ship).collect())
+            let encode =
+                |(position, plan): (usize, &Arc<Plan>)| plan.job.ship(with_source && position == 0);
+            Question::Programs(plans.iter().enumerate().map(encode).collect())
         };
-        Ok(match self.queries.ask_one(to, question(false)).await? {
-            // Alone it may wait for the disk.
+        Ok(match self.queries.ask_one(address, question(false)).await? {
+            // In a request of its own, the script may wait for the disk.
             QuestionReply::NoSource | QuestionReply::Open => {
                 world::mark!("script: it is sent to the leader again, with its source");
                 let alone = Call::Questions(request(vec![question(true)]).into());
-                match self.cluster.call(to.1, alone).await {
-                    Ok(StepReply::Answered(mut one)) => one.pop().unwrap_or(QuestionReply::Open),
+                match self.cluster.call(address.shard, alone).await {
+                    Ok(StepReply::Answered(mut answers)) => answers.pop().unwrap_or(QuestionReply::Open),
                     _ => QuestionReply::Open,
                 }
             }
-            answered => answered,
+            answer => answer,
         })
     }
 
-    /// Commits the effects of such a run in a shared entry.
+    /// Validates and commits the effects of [`Transactor::at_leader`] in a shared entry.
     pub(super) async fn commit(
         &self,
         shard: ShardId,
@@ -111,64 +122,69 @@ impl Transactor {
         deadline: Instant,
     ) -> Result<(), Failure> {
         let group = (self.cluster.group_of(shard)).filter(|_| now() + LEAST_TIME <= deadline);
-        let to = (Recipient::Group(group.ok_or(RetryReason::Unshared)?), shard);
+        let to = Recipient::Group(group.ok_or(RetryReason::Unshared)?);
         match self
             .entries
-            .carry(to, Share::Effects(effects), deadline)
+            .carry(ShardAddress { to, shard }, Share::Effects(effects), deadline)
             .await?
         {
             (_, None) => Ok(()),
-            (_, Some((stop, _))) => Err(stop.into()),
+            (_, Some((reason, _))) => Err(reason.into()),
         }
     }
 
-    /// Carries out one job under locks of its own.
+    /// Executes one job as a transaction of its own, under locks.
     pub(super) async fn alone(
         &self,
         plan: &Arc<Plan>,
-        terms: &TxnParameters,
+        parameters: &TxnParameters,
     ) -> Result<Vec<Outcome>, Failure> {
+        // One transaction. It results in `None` if `refuses` has discarded the job's effects.
         let try_with = async |stores, refuses: Refuses| {
-            let (own, computed) = (plan.clone(), plan.job.pop().map(|_| Default::default()));
+            let (job_plan, computed) = (plan.clone(), plan.job.pop().map(|_| Default::default()));
             let pops = computed.clone();
-            let run = move |keys: &mut Workspace<'static>, allowed: Allowance| {
-                let (outcomes, used) = own.job.run_on(keys, &allowed);
-                lock(&own.last).used = used;
-                keys.replies = reply_bytes(&outcomes);
-                let stands = !refuses(keys);
+            let run = move |workspace: &mut Workspace<'static>, allowance: Allowance| {
+                let (outcomes, used) = job_plan.job.run_on(workspace, &allowance);
+                lock(&job_plan.last).used = used;
+                workspace.replies = reply_bytes(&outcomes);
+                let stands = !refuses(workspace);
                 if !stands {
-                    keys.discard();
+                    workspace.discard();
                 }
-                let write = stands.then_some((own.job.pop(), &outcomes));
+                let write = stands.then_some((job_plan.job.pop(), &outcomes));
                 pops::compute(computed.as_ref(), write.into_iter());
                 stands.then_some(outcomes)
             };
-            Box::pin(self.under_locks(std::slice::from_ref(plan), terms, stores, pops, run)).await
+            Box::pin(self.under_locks(std::slice::from_ref(plan), parameters, stores, pops, run)).await
         };
         let may_store = plan.job.may_store();
         let full = match try_with(may_store.then_some(1), |_| false).await {
             Err(full @ Failure::Full(_)) if may_store => full,
-            ran => return ran.map(Option::unwrap_or_default),
+            result => return result.map(Option::unwrap_or_default),
         };
-        // At the quota a script may still move data and change deadlines. Far beyond it, it may
-        // read and delete, as one that releases a lock does.
-        let moves: Refuses = |keys| keys.adds && keys.stores();
+        // The claim to store data was refused, so the job is retried with smaller claims. At the
+        // quota a script may still move data and change deadlines. Far beyond it, it may read and
+        // delete, as one that releases a lock does.
+        let moves: Refuses = |workspace| workspace.adds && workspace.stores();
         for (stores, refuses) in [(Some(0), moves), (None, Workspace::stores)] {
             match try_with(stores, refuses).await {
                 Ok(None) => break,
                 Err(Failure::Full(_)) => {}
-                ran => return ran.map(Option::unwrap_or_default),
+                result => return result.map(Option::unwrap_or_default),
             }
         }
         Err(full)
     }
 
-    /// Locks the keys of jobs, and commits what `run` makes of them. `stores`: what the shards of
-    /// scripts are [claimed](Claim::stores) for. `pops`: those that `run` computes.
+    /// Locks the keys of jobs, calls `run` on a workspace with their values, and commits its
+    /// changes.
+    ///
+    /// `stores` is what the shards of scripts are [claimed](Claim::stores) for. `pops` collects the
+    /// pops that `run` computes.
     pub(super) async fn under_locks<T: Send + 'static>(
         &self,
         plans: &[Arc<Plan>],
-        terms: &TxnParameters,
+        parameters: &TxnParameters,
         stores: Option<u64>,
         pops: Option<pops::Computed>,
         run: impl Fn(&mut Workspace<'static>, Allowance) -> T + Send + Sync + 'static,
@@ -178,20 +194,22 @@ impl Transactor {
             dated: true,
             ..Claim::default()
         };
-        let (began, mut claims) = (now(), claims_of(plans, terms, &unnamed));
-        // Sorting a million keys is no waiting.
+        let (began, mut claims) = (now(), claims_of(plans, parameters, &unnamed));
+        // The time for sorting the keys of a large job, perhaps a million, is added to its
+        // deadline.
         let is_large = matches!(plans, [only] if only.job.is_large());
-        let deadline = terms.deadline
+        let deadline = parameters.deadline
             + if is_large {
                 began.elapsed()
             } else {
                 Duration::ZERO
             };
-        let own_ms = unix_ms();
+        let local_ms = unix_ms();
         let run: Computation<T> = Arc::new(move |keys: &mut Workspace<'static>| {
+            // Jobs see the wall clock of their groups, or this server's if those report none.
             let unix_ms = Some(keys.now().unix_ms as i64).filter(|ms| *ms > 0);
-            let allowed = Allowance {
-                unix_us: 1000 * unix_ms.unwrap_or(own_ms),
+            let allowance = Allowance {
+                unix_us: 1000 * unix_ms.unwrap_or(local_ms),
                 deadline: if keys.is_long {
                     deadline.max(now() + LONG_RUN)
                 } else {
@@ -200,17 +218,19 @@ impl Transactor {
                 is_light: false,
                 room: usize::MAX,
             };
-            run(keys, allowed)
+            run(keys, allowance)
         });
-        // A crowd shares the entries of further keys, and would change them meanwhile.
+        // A lone job whose keys vary first finds them without locks, which saves a log entry for
+        // each. A batch of many shares those entries, and its jobs would change the keys meanwhile.
         if matches!(plans, [only] if only.roams) {
             let first = claims.keys().next().copied().unwrap_or(0);
             self.cluster
                 .until(deadline)
                 .scout(&mut claims, &unnamed, &run)
                 .await;
-            // The record must be where the receipts are.
-            if matches!(&terms.waits, WaitPolicy::AsRound(seat) if seat.home.is_some()) {
+            // The transaction record must be in the shard that has the receipts, so no lower shard
+            // may be claimed.
+            if matches!(&parameters.waits, WaitPolicy::AsRound(waiter) if waiter.home.is_some()) {
                 claims = claims
                     .into_iter()
                     .filter(|(shard, _)| *shard >= first)
@@ -219,27 +239,29 @@ impl Transactor {
         }
         let options = Options {
             blocks: plans.iter().any(|plan| plan.job.kind() != Kind::Write),
-            waits: terms.waits.clone(),
+            waits: parameters.waits.clone(),
             unnamed,
             is_large,
             is_copier: false,
         };
         self.cluster
             .until(deadline)
-            .with_priority(terms.priority)
+            .with_priority(parameters.priority)
             .with_pops(pops)
-            .with_doubts(terms.doubts.clone())
+            .with_doubts(parameters.doubts.clone())
             .transact(claims, run, options)
             .await
     }
 }
 
-fn claims_of(plans: &[Arc<Plan>], terms: &TxnParameters, unnamed: &Claim) -> Claims {
-    let mut each = (plans.iter()).map(|plan| plan.job.claims(terms.shards, unnamed));
-    let mut all = each.next().unwrap_or_default();
+/// The claims of a transaction: the keys that its jobs name, and the keys that they are expected to
+/// need. `unnamed` is the claim for a shard where it is not known what a job does.
+fn claims_of(plans: &[Arc<Plan>], parameters: &TxnParameters, unnamed: &Claim) -> Claims {
+    let mut each = (plans.iter()).map(|plan| plan.job.claims(parameters.shards, unnamed));
+    let mut claims = each.next().unwrap_or_default();
     for (shard, claim) in each.flatten() {
-        let Some(sum) = all.get_mut(&shard) else {
-            all.insert(shard, claim);
+        let Some(sum) = claims.get_mut(&shard) else {
+            claims.insert(shard, claim);
             continue;
         };
         sum.dated |= claim.dated;
@@ -249,14 +271,17 @@ fn claims_of(plans: &[Arc<Plan>], terms: &TxnParameters, unnamed: &Claim) -> Cla
             .reduce(|a, b| a + b);
         sum.keys.extend(claim.keys);
     }
-    let home = match &terms.waits {
-        WaitPolicy::AsRound(seat) => seat.home.map(|shard| (shard, seat.places.name())),
+    // The record of a forwarded batch must be in the batch leader's shard, with the receipts. The
+    // lowest claimed shard gets the record, so guessed keys below that shard are skipped, and a
+    // hidden key is claimed if no job has a key in it.
+    let record = match &parameters.waits {
+        WaitPolicy::AsRound(waiter) => waiter.home.map(|shard| (shard, waiter.places.name())),
         WaitPolicy::Always | WaitPolicy::Never => None,
     };
     for key in plans.iter().flat_map(|plan| plan.further_keys()) {
-        let shard = slot::shard(&key, terms.shards);
-        if home.is_none_or(|(home, _)| home <= shard)
-            && all
+        let shard = slot::shard(&key, parameters.shards);
+        if record.is_none_or(|(leader_shard, _)| leader_shard <= shard)
+            && claims
                 .entry(shard)
                 .or_insert_with(|| unnamed.clone())
                 .keys
@@ -265,29 +290,30 @@ fn claims_of(plans: &[Arc<Plan>], terms: &TxnParameters, unnamed: &Claim) -> Cla
             world::mark!("script: it locks a key that it has needed before");
         }
     }
-    if let Some((home, name)) = home.filter(|(home, _)| !all.contains_key(home)) {
+    if let Some((leader_shard, name)) = record.filter(|(shard, _)| !claims.contains_key(shard)) {
         world::mark!("jobs: a round has no key in its home");
-        let keys = [(hidden_key(home, terms.shards, name), false)].into();
-        all.insert(
-            home,
+        let keys = [(hidden_key(leader_shard, parameters.shards, name), false)].into();
+        claims.insert(
+            leader_shard,
             Claim {
                 keys,
                 ..Claim::default()
             },
         );
     }
-    all
+    claims
 }
 
 /// A key of a shard that no client can name, and no other transaction wants.
 fn hidden_key(shard: ShardId, shards: u32, name: u64) -> Bytes {
-    // The checksum takes each value for some two bytes, and so for some three without a brace.
+    // The checksum takes each value for some two bytes, and so for some three without a brace. So a
+    // hash tag for the shard is found.
     let tags = (0..1u32 << 24)
         .map(|number| number.to_le_bytes())
         .filter(|tag| !tag.contains(&b'}'));
-    let mut own = tags
+    let mut shard_tags = tags
         .filter(|tag| slot::shard_of(u32::from(slot::crc16(tag)) % slot::SLOTS, shards) == shard);
-    let tag = own.next().unwrap_or_default();
+    let tag = shard_tags.next().unwrap_or_default();
     let name = [&b"{"[..], &tag, b"}", &name.to_le_bytes()].concat();
     database::key(database::CODE, &name.into())
 }

@@ -1,4 +1,9 @@
-//! One round: the jobs that have waited in a lane take effect together.
+//! A transaction batch: the jobs that have waited in one queue are executed as one transaction.
+//!
+//! The task of a queue calls [`BatchQueues::run`]. A batch whose keys are all in one group first
+//! tries optimistic execution at that group's leader. Otherwise it uses two-phase locking, and
+//! leaves out the jobs whose keys stay blocked. At the end each bundle gets its report, or returns
+//! to the queue.
 
 mod routing;
 
@@ -30,97 +35,105 @@ use world::clock::{Instant, now};
 use world::random::random_u64;
 use world::sync::{lock, spawn};
 
-/// These bits of its secret are 0 if a leader coordinates a round.
+/// These bits of a transaction's secret are 0 if the transaction is a batch of forwarded jobs. A
+/// new leader recognizes the open batches of its predecessors by that, and aborts them.
 pub(super) const OF_A_HOME: u64 = 0xfff;
 
 struct TxnBatch<'a> {
     rounds: &'a Arc<BatchQueues>,
     track: QueueKey,
-    /// The oldest is first.
+    /// The bundles of the batch, the oldest first.
     all: Vec<QueuedBundle>,
     /// The cluster's number of shards.
     shards: u32,
-    /// The lowest home of the others that it has waited for.
+    /// The lowest primary shard among the transactions that this batch has waited for.
     met: Option<ShardId>,
-    /// Each [keeps places](keep_places) for jobs that it has left out.
+    /// Guards that [keep places](keep_places) in lock queues for the jobs that were left out.
     kept_places: Vec<oneshot::Sender<()>>,
 }
 
 impl BatchQueues {
-    /// Settles these bundles, or lets them wait again. It takes over any `places` of theirs.
+    /// Executes bundles as one batch. Each gets its report or failure, or returns to its queue. The
+    /// batch takes over the `places` that they already have in lock queues.
     pub(super) fn run(
         self: Arc<Self>,
-        track: QueueKey,
-        all: Vec<QueuedBundle>,
+        queue_key: QueueKey,
+        queued_bundles: Vec<QueuedBundle>,
         places: Option<QueuePlaces>,
     ) -> Boxed<'static, ()> {
         Box::pin(async move {
             let shards = self.transactor.cluster.shards().await;
-            let mut round = TxnBatch {
+            let mut batch = TxnBatch {
                 rounds: &self,
-                track,
-                all,
+                track: queue_key,
+                all: queued_bundles,
                 shards: *shards.as_ref().unwrap_or(&0),
                 met: None,
                 kept_places: Vec::new(),
             };
             let reports = match shards {
-                Ok(_) => round.carry_out(places).await,
+                Ok(_) => batch.carry_out(places).await,
                 Err(failure) => Err(failure),
             };
-            round.end(reports);
+            batch.end(reports);
         })
     }
 
-    /// Lets no round wait for the group of a shard until that answers.
+    /// Marks the group of a shard as silent until a probe of it ends. Meanwhile batches leave out
+    /// the jobs that need this group.
     fn avoid(self: &Arc<Self>, shard: ShardId) {
         let cluster = self.transactor.cluster.with_timeout(Settings::TIMEOUT);
-        let (rounds, group) = (self.clone(), cluster.group_of(shard));
+        let (queues, group) = (self.clone(), cluster.group_of(shard));
         if lock(&self.silent).insert(group) {
             spawn(async move {
                 cluster.probe(shard).await;
-                lock(&rounds.silent).remove(&group);
+                lock(&queues.silent).remove(&group);
             });
         }
     }
 }
 
 impl TxnBatch<'_> {
+    /// The jobs that are not left out.
     fn plans(&self) -> Vec<Arc<Plan>> {
         self.all
             .iter()
-            .flat_map(|one| one.bundle.open())
+            .flat_map(|queued| queued.bundle.open())
             .cloned()
             .collect()
     }
 
+    /// The earliest deadline of the bundles.
     fn deadline(&self) -> Instant {
         self.all
             .iter()
-            .map(|one| one.deadline)
+            .map(|queued| queued.deadline)
             .min()
             .unwrap_or_else(now)
     }
 
-    /// The priority of its oldest job.
+    /// The priority of the oldest job.
     fn priority(&self) -> Priority {
-        let each = self.all.iter().filter_map(|one| one.bundle.priority());
+        let each = self.all.iter().filter_map(|queued| queued.bundle.priority());
         (each.min()).unwrap_or_else(|| self.rounds.transactor.cluster.priority())
     }
 
+    /// `None` for a batch of blocked or heavy jobs.
     fn home(&self) -> Option<BatchLeader> {
         match self.track.0 {
-            QueueKind::BatchLeader(home) => Some(home),
+            QueueKind::BatchLeader(batch_leader) => Some(batch_leader),
             QueueKind::Blocked(_) | QueueKind::Heavy(_) => None,
         }
     }
 
-    /// The reports of the first bundles. The others have had no effect.
+    /// Executes the batch, and returns the reports of the first bundles. The other bundles have had
+    /// no effect.
     async fn carry_out(
         &mut self,
         mut inherited: Option<QueuePlaces>,
     ) -> Result<Vec<JobsReport>, Failure> {
         let mut may_be_light = true;
+        // Each iteration ends the batch, or leaves out some jobs and tries again with the rest.
         loop {
             self.leave_out_silent();
             self.dismiss();
@@ -130,28 +143,32 @@ impl TxnBatch<'_> {
             } else if plans.len() > 1 {
                 world::mark!("script: several share a transaction");
             }
-            if let Some(home) = self.home().filter(|_| std::mem::take(&mut may_be_light)) {
-                match self.without_locks(home, &plans).await {
+            // Only the first iteration tries without locks.
+            if let Some(batch_leader) = self.home().filter(|_| std::mem::take(&mut may_be_light)) {
+                match self.without_locks(batch_leader, &plans).await {
                     Err(Failure::Stopped(RetryReason::Free)) => {
                         world::mark!("jobs: writes go back to the shared entries");
-                        let free = |one: &QueuedBundle| one.bundle.report(|_, _| JobOutcome::Free);
+                        let free = |queued: &QueuedBundle| queued.bundle.report(|_, _| JobOutcome::Free);
                         return Ok(self.all.iter().map(free).collect());
                     }
-                    Err(Failure::Stopped(_)) if home.locks => {}
+                    // This queue's batches may take locks, so the batch goes on below.
+                    Err(Failure::Stopped(_)) if batch_leader.locks => {}
+                    // Waiting for locks would hold up this queue, whose batches take none. Without
+                    // reports, `end` moves all bundles to the queue whose batches do.
                     Err(Failure::Stopped(_)) => {
                         world::mark!("jobs: a round turns out to need locks");
                         self.track.0 = QueueKind::BatchLeader(BatchLeader {
                             locks: true,
-                            ..home
+                            ..batch_leader
                         });
                         return Ok(Vec::new());
                     }
                     reports => return reports,
                 }
             }
-            let (seat, began) = (Arc::new(self.seat(inherited.take())), now());
-            let result = self.under_locks(&plans, &seat).await;
-            let heard = std::mem::take(&mut *lock(&seat.heard));
+            let (waiter, began) = (Arc::new(self.seat(inherited.take())), now());
+            let result = self.under_locks(&plans, &waiter).await;
+            let heard = std::mem::take(&mut *lock(&waiter.heard));
             self.met = self.met.into_iter().chain(heard.met).min();
             match result {
                 Err(Failure::Stopped(RetryReason::Blocked(shard))) => {
@@ -159,17 +176,19 @@ impl TxnBatch<'_> {
                     self.split(fate_at(&heard.blocked), JobOutcome::Blocked(shard));
                     match heard.is_silent {
                         true => self.rounds.avoid(shard),
-                        false => self.keep_places(&seat, heard.blocked),
+                        false => self.keep_places(&waiter, heard.blocked),
                     }
                 }
+                // The transaction record must be in the batch leader's shard, and that must be the
+                // lowest. Jobs that turn out to need a lower shard go back to their senders.
                 Err(Failure::Stopped(RetryReason::Split)) => {
                     world::mark!("jobs: some belong to a lower home");
                     let shards = self.shards;
-                    let is_lower = |key: Bytes| Some(slot::shard(&key, shards)) < seat.home;
-                    let fate = |plan: &Plan| {
+                    let is_lower = |key: Bytes| Some(slot::shard(&key, shards)) < waiter.home;
+                    let outcome_of = |plan: &Plan| {
                         (plan.known_keys().into_iter().any(is_lower)).then_some(JobOutcome::Again)
                     };
-                    self.split(fate, JobOutcome::Again);
+                    self.split(outcome_of, JobOutcome::Again);
                 }
                 reports => {
                     if reports.is_ok() && self.is_light() {
@@ -182,14 +201,16 @@ impl TxnBatch<'_> {
         }
     }
 
+    /// Whether the jobs get only a light execution, as in all batches but those of heavy jobs.
     fn is_light(&self) -> bool {
         !matches!(self.track.0, QueueKind::Heavy(_))
     }
 
-    /// How its present jobs wait in the lock queues.
+    /// Describes how the remaining jobs wait in the lock queues, and when the batch should split.
     fn seat(&self, inherited: Option<QueuePlaces>) -> BatchWaiter {
-        let home = self.all[0].bundle.seq.and(self.home());
-        let (priority, mask) = (self.priority(), home.map_or(0, |_| OF_A_HOME));
+        // Only forwarded jobs have receipts, which tie the transaction to the leader's shard.
+        let batch_leader = self.all[0].bundle.seq.and(self.home());
+        let (priority, mask) = (self.priority(), batch_leader.map_or(0, |_| OF_A_HOME));
         let cluster = &self.rounds.transactor.cluster;
         let places = match inherited {
             Some(places) => {
@@ -198,23 +219,24 @@ impl TxnBatch<'_> {
             }
             None => QueuePlaces::new(cluster, priority, random_u64() & !mask),
         };
-        let (rounds, track) = (self.rounds.clone(), self.track.clone());
-        let (bundles, brief_wait) = (self.bundles(), rounds.batch_time.brief_wait());
+        let (queues, queue_key) = (self.rounds.clone(), self.track.clone());
+        let (bundles, brief_wait) = (self.bundles(), queues.batch_time.brief_wait());
         let should_split = move |blocked: &BlockedKeys, stalled| {
-            let (fate, mut jobs) = (fate_at(blocked), Division::default());
-            bundles.iter().for_each(|bundle| jobs.add(bundle, &fate));
+            let (outcome_of, mut jobs) = (fate_at(blocked), Division::default());
+            bundles.iter().for_each(|bundle| jobs.add(bundle, &outcome_of));
             let has_blocked = jobs.has_blocked();
-            // Those that were set aside wait for their keys, and not for this round.
-            if let QueueKind::BatchLeader(_) = track.0 {
-                rounds.peek(&track, |next| {
-                    next.iter().for_each(|one| jobs.add(&one.bundle, &fate));
+            // The jobs that wait for the next batch lose time too, so they count. In a queue of
+            // blocked jobs they wait for their keys, and not for this batch.
+            if let QueueKind::BatchLeader(_) = queue_key.0 {
+                queues.peek(&queue_key, |next| {
+                    next.iter().for_each(|queued| jobs.add(&queued.bundle, &outcome_of));
                 });
             }
             has_blocked && jobs.should_split(stalled, brief_wait)
         };
         BatchWaiter {
             places: places.into(),
-            home: home.map(|home| home.shard),
+            home: batch_leader.map(|batch_leader| batch_leader.shard),
             first_wait: self.rounds.batch_time.get(),
             brief_wait,
             should_split: Box::new(should_split),
@@ -223,30 +245,32 @@ impl TxnBatch<'_> {
     }
 
     fn bundles(&self) -> Vec<Bundle> {
-        self.all.iter().map(|one| one.bundle.clone()).collect()
+        self.all.iter().map(|queued| queued.bundle.clone()).collect()
     }
 
-    /// Leaves out the jobs that get a fate. If none does, all get the `shared` one.
-    fn split(&mut self, fate: impl Fn(&Plan) -> Option<JobOutcome>, shared: JobOutcome) {
-        let is_shared = self.plans().iter().all(|plan| fate(plan).is_none());
-        for one in &mut self.all {
-            one.bundle
-                .leave_out(|plan| fate(plan).or(is_shared.then(|| shared.clone())));
+    /// Leaves out the jobs for which `outcome_of` has an outcome. If there is no such job, all get
+    /// the `shared` outcome, so that the batch always shrinks.
+    fn split(&mut self, outcome_of: impl Fn(&Plan) -> Option<JobOutcome>, shared: JobOutcome) {
+        let is_shared = self.plans().iter().all(|plan| outcome_of(plan).is_none());
+        for queued in &mut self.all {
+            queued.bundle
+                .leave_out(|plan| outcome_of(plan).or(is_shared.then(|| shared.clone())));
         }
     }
 
-    /// Lets the jobs that it has left out at these keys keep their places.
-    fn keep_places(&mut self, seat: &BatchWaiter, blocked: BlockedKeys) {
-        let slots = self.all.iter().flat_map(|one| &one.bundle.slots);
+    /// Keeps the batch's places at the blocked keys for the jobs that it has left out.
+    fn keep_places(&mut self, waiter: &BatchWaiter, blocked: BlockedKeys) {
+        let slots = self.all.iter().flat_map(|queued| &queued.bundle.slots);
         let left_out = slots.filter(|slot| matches!(slot.fate, Some(JobOutcome::Blocked(_))));
         if let Some(priority) = left_out.map(|slot| slot.priority).min() {
-            let (cluster, places) = (self.rounds.transactor.cluster.clone(), seat.places.clone());
+            let (cluster, places) = (self.rounds.transactor.cluster.clone(), waiter.places.clone());
             let handover = self.rounds.batch_time.get();
             let kept = keep_places(cluster, places, blocked, priority, handover);
             self.kept_places.push(kept);
         }
     }
 
+    /// Leaves out the jobs that need a silent group, unless this is a batch of heavy jobs.
     fn leave_out_silent(&mut self) {
         let (cluster, silent) = (
             &self.rounds.transactor.cluster,
@@ -261,30 +285,33 @@ impl TxnBatch<'_> {
         if !silent.is_empty() && self.is_light() {
             self.all
                 .iter_mut()
-                .for_each(|one| _ = one.bundle.leave_out(blocked));
+                .for_each(|queued| _ = queued.bundle.leave_out(blocked));
         }
     }
 
-    /// Answers the bundles that have no job or no time left, or that nobody wants any more.
+    /// Removes and answers the bundles that have no job or no time left, or that nobody wants any
+    /// more.
     fn dismiss(&mut self) {
-        let is_unwanted = |one: &&mut QueuedBundle| one.bundle.wanted.strong_count() == 0;
-        for one in self.all.iter_mut().filter(is_unwanted) {
-            one.bundle.leave_out(|_| Some(JobOutcome::Again));
+        let is_unwanted = |queued: &&mut QueuedBundle| queued.bundle.wanted.strong_count() == 0;
+        for queued in self.all.iter_mut().filter(is_unwanted) {
+            queued.bundle.leave_out(|_| Some(JobOutcome::Again));
         }
         let is_over =
-            |one: &mut QueuedBundle| one.deadline <= now() || one.bundle.open().next().is_none();
-        for one in Vec::from_iter(self.all.extract_if(.., is_over)) {
-            match one.bundle.open().count() {
-                1.. => drop(one.done.send(Err(late()))),
-                0 => self.tell_all(one, JobOutcome::Again),
+            |queued: &mut QueuedBundle| queued.deadline <= now() || queued.bundle.open().next().is_none();
+        for queued in Vec::from_iter(self.all.extract_if(.., is_over)) {
+            match queued.bundle.open().count() {
+                1.. => drop(queued.done.send(Err(late()))),
+                0 => self.tell_all(queued, JobOutcome::Again),
             }
         }
     }
 
-    /// Lets the leader of its home run it, if it needs no other group.
+    /// Executes the batch optimistically: the group's leader executes the jobs, and one log entry
+    /// validates and commits their effects. A retry reason means that the batch needs locks, except
+    /// for `Free`, which sends plain writes back to the shared entries.
     async fn without_locks(
         &self,
-        home: BatchLeader,
+        batch_leader: BatchLeader,
         plans: &[Arc<Plan>],
     ) -> Result<Vec<JobsReport>, Failure> {
         let (
@@ -294,36 +321,43 @@ impl TxnBatch<'_> {
             deadline,
         ) = (&**self.rounds, self.deadline());
         let keys = || plans.iter().flat_map(|plan| &plan.keys);
+        // The leader can execute only jobs that can be sent to it, and only on its own keys. On hot
+        // keys the validation would probably fail.
         if !plans.iter().all(|plan| plan.job.can_ship())
-            || transactor.cluster.first_of(keys(), self.shards) != (Some(home.shard), false)
+            || transactor.cluster.first_of(keys(), self.shards) != (Some(batch_leader.shard), false)
             || hot.of(keys()).is_some()
         {
             return Err(RetryReason::Split.into());
         }
         for _ in 0..Threshold::WriteTries.get() {
-            let (outcomes, effects) = transactor.at_leader(home.shard, plans, deadline).await?;
-            let has_changed = effects.as_ref().is_some_and(|own| !own.parts.is_empty());
+            let (outcomes, effects) = transactor.at_leader(batch_leader.shard, plans, deadline).await?;
+            let has_changed = effects.as_ref().is_some_and(|effects| !effects.parts.is_empty());
             plans
                 .iter()
                 .for_each(|plan| lock(&plan.last).has_changed = has_changed);
-            // Under locks no job is left out for another one's obstacle.
-            if home.locks && outcomes.len() < plans.len()
+            // A batch that may take locks does so if the leader has stopped early: under locks no
+            // job is left out for another one's obstacle. A long reply needs locks too.
+            if batch_leader.locks && outcomes.len() < plans.len()
                 || outcomes
                     .iter()
-                    .any(|own| reply_bytes(own) > Threshold::LongReply.get())
+                    .any(|job| reply_bytes(job) > Threshold::LongReply.get())
             {
                 break;
             }
+            // The outcomes are dealt out in order. A bundle that gets none has no report, and so
+            // waits for the next batch.
             let (mut outcomes, mut reports) = (outcomes.into_iter(), Vec::new());
-            for one in &self.all {
+            for queued in &self.all {
                 if outcomes.len() > 0 {
-                    reports.push(one.bundle.report(|_, _| {
+                    reports.push(queued.bundle.report(|_, _| {
                         outcomes.next().map_or(JobOutcome::Again, JobOutcome::Done)
                     }));
                 }
             }
             let each = self.all.iter().zip(&reports);
-            let receipts = Vec::from_iter(each.filter_map(|(one, own)| one.bundle.receipt(own)));
+            let receipts = Vec::from_iter(each.filter_map(|(queued, report)| queued.bundle.receipt(report)));
+            // Receipts must be in the same entry as the effects, even if there are no effects. Jobs
+            // of this server have no receipts, and can use a shared entry.
             let committed = match effects {
                 _ if !receipts.iter().all(Receipt::fits) => break,
                 effects if !receipts.is_empty() => {
@@ -334,7 +368,7 @@ impl TxnBatch<'_> {
                     match transactor
                         .cluster
                         .until(deadline)
-                        .step(home.shard, step.into())
+                        .step(batch_leader.shard, step.into())
                         .await
                     {
                         Ok(StepReply::Done) => Ok(()),
@@ -345,54 +379,57 @@ impl TxnBatch<'_> {
                         Err(failure) => Err(failure),
                     }
                 }
-                Some(effects) => transactor.commit(home.shard, effects, deadline).await,
+                Some(effects) => transactor.commit(batch_leader.shard, effects, deadline).await,
                 None => Ok(()),
             };
             match committed {
-                // Their locks would send the next writes here, and so on for ever.
+                // If plain writes took locks, those would send the next writes here, and so on for
+                // ever.
                 Err(Failure::Stopped(RetryReason::Changed))
                     if plans.iter().all(|plan| plan.job.kind() == Kind::Write) =>
                 {
                     return Err(RetryReason::Free.into());
                 }
                 Err(Failure::Stopped(RetryReason::Changed | RetryReason::Unreached))
-                    if !home.locks => {}
+                    if !batch_leader.locks => {}
                 committed => return committed.map(|()| reports),
             }
         }
         Err(RetryReason::Heavy.into())
     }
 
+    /// Executes the batch with two-phase locking, and returns the reports of the first bundles.
     async fn under_locks(
         &self,
         plans: &[Arc<Plan>],
-        seat: &Arc<BatchWaiter>,
+        waiter: &Arc<BatchWaiter>,
     ) -> Result<Vec<JobsReport>, Failure> {
         let is_light = self.is_light();
-        let terms = TxnParameters {
+        let parameters = TxnParameters {
             shards: self.shards,
             deadline: self.deadline(),
             priority: self.priority(),
             waits: if is_light {
-                WaitPolicy::AsRound(seat.clone())
+                WaitPolicy::AsRound(waiter.clone())
             } else {
                 WaitPolicy::Always
             },
             doubts: Arc::default(),
         };
-        let (bundles, home) = (self.bundles(), seat.home.unwrap_or_default());
+        let (bundles, leader_shard) = (self.bundles(), waiter.home.unwrap_or_default());
         let has_pops = plans.iter().any(|plan| plan.job.pop().is_some());
         let pops = has_pops.then(pops::Computed::default);
         let computed = pops.clone();
-        let run = move |keys: &mut Workspace<'static>, allowed| {
-            let allowed = Allowance {
+        // The coordinator may call this several times, and only the last call counts.
+        let run = move |workspace: &mut Workspace<'static>, allowance| {
+            let allowance = Allowance {
                 is_light,
-                ..allowed
+                ..allowance
             };
-            let reports = bundle::run(&bundles, home, keys, allowed);
+            let reports = bundle::run(&bundles, leader_shard, workspace, allowance);
             let slots = bundles.iter().zip(&reports);
-            let fates = slots.flat_map(|(bundle, report)| bundle.slots.iter().zip(&report.fates));
-            let done = fates.filter_map(|(slot, fate)| match fate {
+            let slot_outcomes = slots.flat_map(|(bundle, report)| bundle.slots.iter().zip(&report.fates));
+            let done = slot_outcomes.filter_map(|(slot, outcome)| match outcome {
                 JobOutcome::Done(outcomes) => Some((slot.plan.job.pop(), outcomes)),
                 _ => None,
             });
@@ -401,61 +438,66 @@ impl TxnBatch<'_> {
         };
         let stores = plans.iter().any(|plan| plan.job.may_store()).then_some(1);
         let transactor = &self.rounds.transactor;
-        let mut reports = (transactor.under_locks(plans, &terms, stores, pops, run)).await?;
-        // The connections of its jobs go on waiting for the messages that it has given up on.
+        let mut reports = (transactor.under_locks(plans, &parameters, stores, pops, run)).await?;
+        // The batch has stopped waiting for these messages, so its jobs' connections have to.
         for report in reports.iter_mut().filter(|report| report.has_done()) {
-            report.channels.extend(terms.doubts.channels());
+            report.channels.extend(parameters.doubts.channels());
         }
         Ok(reports)
     }
 
+    /// Hands each bundle its report, with leader hints, or its share of the batch's failure.
+    /// Bundles that a successful batch has not reached return to the queue.
     fn end(mut self, reports: Result<Vec<JobsReport>, Failure>) {
-        let mut all = std::mem::take(&mut self.all).into_iter();
+        let mut queued_bundles = std::mem::take(&mut self.all).into_iter();
         let failure = match reports {
             Err(failure) => failure,
             Ok(reports) => {
-                let mut done = Vec::from_iter(reports.into_iter().zip(all.by_ref()));
+                let mut done = Vec::from_iter(reports.into_iter().zip(queued_bundles.by_ref()));
+                // Hints depend on which keys are hot, so all reports are learned from first.
                 done.iter()
-                    .for_each(|(report, one)| self.take_in(&one.bundle, report));
+                    .for_each(|(report, queued)| self.take_in(&queued.bundle, report));
                 let mut hot = BTreeSet::new();
-                for (report, one) in &mut done {
-                    self.name_homes(&one.bundle, report, &mut hot);
+                for (report, queued) in &mut done {
+                    self.name_homes(&queued.bundle, report, &mut hot);
                 }
-                for (mut report, one) in done {
-                    let jobs = one.bundle.slots.iter().map(|slot| slot.plan.job.pop());
+                for (mut report, queued) in done {
+                    let jobs = queued.bundle.slots.iter().map(|slot| slot.plan.job.pop());
                     pops::note_fates(jobs, &report);
                     report
                         .hot
-                        .extend(hot.iter().filter(|_| one.bundle.seq.is_some()));
-                    let _ = one.done.send(Ok(report));
+                        .extend(hot.iter().filter(|_| queued.bundle.seq.is_some()));
+                    let _ = queued.done.send(Ok(report));
                 }
-                if all.len() > 0 {
-                    self.rounds.add(self.track.clone(), all.collect());
+                if queued_bundles.len() > 0 {
+                    self.rounds.add(self.track.clone(), queued_bundles.collect());
                 }
                 return;
             }
         };
-        for one in all {
-            let is_late = one.deadline <= now() + LEAST_TIME;
+        for queued in queued_bundles {
+            let is_late = queued.deadline <= now() + LEAST_TIME;
             match &failure {
+                // The batch had the earliest deadline, so a bundle with more time tries again.
                 Failure::Unavailable(_) | Failure::Stopped(_) if !is_late => {
-                    self.tell_all(one, JobOutcome::Again)
+                    self.tell_all(queued, JobOutcome::Again)
                 }
-                Failure::Stopped(_) => drop(one.done.send(Err(late()))),
+                Failure::Stopped(_) => drop(queued.done.send(Err(late()))),
                 Failure::Unknown(..) | Failure::Unavailable(_) => {
-                    (one.bundle.open())
+                    (queued.bundle.open())
                         .for_each(|plan| self.rounds.transactor.learned.forget(plan));
-                    let _ = one.done.send(Err(failure.clone()));
+                    let _ = queued.done.send(Err(failure.clone()));
                 }
-                // It may be the fault of only one of them.
-                _ => self.tell_all(one, JobOutcome::Heavy),
+                // The failure may be the fault of only one job, so each is retried as a heavy one.
+                _ => self.tell_all(queued, JobOutcome::Heavy),
             }
         }
     }
 
-    fn tell_all(&self, one: QueuedBundle, fate: JobOutcome) {
-        let mut report = one.bundle.report(|_, _| fate.clone());
-        self.name_homes(&one.bundle, &mut report, &mut BTreeSet::new());
-        let _ = one.done.send(Ok(report));
+    /// Answers a bundle with one outcome for all its jobs that have none yet.
+    fn tell_all(&self, queued: QueuedBundle, outcome: JobOutcome) {
+        let mut report = queued.bundle.report(|_, _| outcome.clone());
+        self.name_homes(&queued.bundle, &mut report, &mut BTreeSet::new());
+        let _ = queued.done.send(Ok(report));
     }
 }

@@ -1,3 +1,5 @@
+//! Tests of the routing policy, which is pure.
+
 use super::*;
 
 const READS: [Kind; 3] = [Kind::Read, Kind::DivisibleRead, Kind::Versions];
@@ -9,7 +11,7 @@ const KINDS: [Kind; 6] = [
     Kind::Program,
     Kind::Job,
 ];
-/// Those after which work does not wait and try again.
+/// The retry reasons after which work does not wait and return to an earlier route.
 const STOPS: [RetryReason; 9] = [
     RetryReason::Unshared,
     RetryReason::Locked(3),
@@ -64,12 +66,12 @@ fn large_work_is_staged() {
     }
 }
 
-/// The most routes that some work can still take, whatever stops it.
+/// The most routes that some work can still take, whatever its retry reasons are.
 fn longest(tried: Route, work: WorkShape, view: SenderView, depth: usize) -> usize {
     assert!(depth < 20, "{work:?} goes in a circle through {tried:?}");
     let routes = STOPS
         .into_iter()
-        .filter_map(|stop| next(tried, stop, work, view));
+        .filter_map(|reason| next(tried, reason, work, view));
     let rest = routes.map(|route| longest(route, work, view, depth + 1));
     1 + rest.max().unwrap_or(0)
 }
@@ -105,17 +107,17 @@ fn only_del_mget_and_exists_give_up_being_atomic() {
 
 #[test]
 fn work_that_has_met_others_makes_no_attempt_of_its_own() {
-    let met = |shares| SenderView {
+    let contended = |shares| SenderView {
         has_met: true,
         shares,
         ..view(true)
     };
     for (kind, span, view, expected) in [
-        (Kind::Write, Span::Shard, met(true), Route::Job),
-        (Kind::DivisibleRead, Span::Groups, met(true), Route::Job),
-        (Kind::Read, Span::Shard, met(true), Route::Alone),
-        (Kind::Script, Span::Group, met(true), Route::BatchLeader),
-        (Kind::Job, Span::Groups, met(false), Route::LocalBatch),
+        (Kind::Write, Span::Shard, contended(true), Route::Job),
+        (Kind::DivisibleRead, Span::Groups, contended(true), Route::Job),
+        (Kind::Read, Span::Shard, contended(true), Route::Alone),
+        (Kind::Script, Span::Group, contended(true), Route::BatchLeader),
+        (Kind::Job, Span::Groups, contended(false), Route::LocalBatch),
     ] {
         assert_eq!(
             route(WorkShape::new(kind, span), view),

@@ -1,5 +1,6 @@
-//! Keeps the addresses of the groups current. Configurations do not suffice: they have the
-//! addresses with which a group joined, and none of a group that left.
+//! Keeps the router's addresses of the groups current, from the directory and the controllers'
+//! records. Configurations do not suffice: they have the addresses with which a group joined, and
+//! none of a group that left.
 
 use super::configuration::REFRESH_DEADLINE;
 use super::former_owner::LOOK_UP_SPACING;

@@ -1,4 +1,5 @@
-//! Keeps the newest configuration: which group owns which shard.
+//! Keeps the router's copy of the newest configuration, which says which group owns which shard. It
+//! is fetched from the controllers on demand: for the first request, and after failed attempts.
 
 use super::Router;
 use super::timing::backoff;
@@ -97,6 +98,7 @@ impl Router {
             }
         }
         state.followed = None;
+        // What was learned about a shard's whereabouts holds only while its owner stays the same.
         let state = &mut *state;
         let before = state.config.take();
         let stays = |shard: ShardId| {

@@ -1,5 +1,6 @@
-//! Finds a shard that the newest configuration does not lead to. It may be with the group that a
-//! refusal named, or still with its former owner.
+//! Finds a shard that the newest configuration does not lead to, as during a shard move. The shard
+//! may be with the group that a refusal named, or still with its former owner. `recover.rs` calls
+//! this after failed attempts.
 
 use super::Router;
 use super::configuration::REFRESH_DEADLINE;

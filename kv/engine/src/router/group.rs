@@ -1,4 +1,5 @@
-//! The members of one group, and which of them to ask.
+//! What the router knows of one group's members, and which of them it asks next. `recover.rs`
+//! updates that after each failed attempt.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,7 @@ const FORWARD: Duration = Duration::from_secs(10);
 pub struct Group {
     /// The addresses with which the group joined, by the newest configuration.
     pub joined: Vec<String>,
-    /// Where the directory had the group when it last changed. Empty if it has not.
+    /// The group's addresses in the directory, when that last changed. Empty if it has none.
     pub located: Vec<String>,
     /// The current addresses: those of `joined`, or newer ones from the directory or the
     /// controllers' record.

@@ -1,4 +1,6 @@
-//! How long writes have lately taken.
+//! Estimates how long a write will take, from the slowest recent round trip. Session tasks feed the
+//! estimate. A write with less time left is refused before it is sent, rather than ending with an
+//! unknown outcome.
 
 use std::sync::Mutex;
 use world::clock::{Duration, Instant, now};
@@ -6,14 +8,15 @@ use world::sync::lock;
 
 /// A slow write counts less and less, and after so long not at all.
 const MEMORY: Duration = Duration::from_secs(2);
-/// A write needs up to so many round trips: for the writes in flight, for those that wait in its
-/// stream, for itself, and one to spare.
+/// A write needs up to this many round trips: for the writes in flight, for those that wait in its
+/// session, for itself, and one to spare.
 const ROUND_TRIPS: u32 = 4;
 
-/// The peak of the round trips, and when that was.
+/// The slowest recent round trip, and when it was recorded.
 #[derive(Default)]
 pub(crate) struct WriteLatency(Mutex<Option<(Duration, Instant)>>);
 
+/// The peak, reduced linearly with its age.
 fn decayed(peak: Option<(Duration, Instant)>) -> Duration {
     peak.map_or(Duration::ZERO, |(peak, at)| {
         peak.mul_f64(MEMORY.saturating_sub(at.elapsed()).div_duration_f64(MEMORY))
@@ -21,7 +24,7 @@ fn decayed(peak: Option<(Duration, Instant)>) -> Duration {
 }
 
 impl WriteLatency {
-    /// Takes in the time of an attempt that has not failed.
+    /// Records the round trip of an attempt that has not failed.
     pub(crate) fn note(&self, round_trip: Duration) {
         let mut peak = lock(&self.0);
         if round_trip > decayed(*peak) {
@@ -29,7 +32,7 @@ impl WriteLatency {
         }
     }
 
-    /// The time that a write should have left when it joins a stream.
+    /// The time that a write should have left when it joins a session.
     pub(crate) fn needed(&self) -> Duration {
         ROUND_TRIPS * decayed(*lock(&self.0))
     }

@@ -1,4 +1,5 @@
-//! Finds the server to ask for a shard.
+//! Finds the server to ask for a shard, and sends one attempt there. The engine's requests to
+//! groups pass through here, from [`Cluster`](crate::Cluster) or from a session's task.
 //!
 //! [`Router`] caches the newest configuration, the presumed leader of each group, and one [`Link`]
 //! per server. [`configuration`] keeps the configuration current and [`addresses`] the groups'
@@ -39,9 +40,8 @@ const MAX_LINKS: usize = 1024;
 /// Where one attempt goes.
 #[derive(Clone)]
 pub struct Destination {
-    /// The group.
     pub group: GroupId,
-    /// The server.
+    /// The connection to the server.
     pub link: Link,
     /// The server is asked to forward writes to the leader, which this client cannot reach.
     pub forwarded: bool,
@@ -83,7 +83,7 @@ struct State {
     /// Old configurations that were read.
     past: BTreeMap<ConfigNum, Arc<Config>>,
     links: BTreeMap<(GroupId, String), Link>,
-    /// How many changes of the directory the groups' addresses follow. `None`: look again.
+    /// How many changes of the directory the groups' addresses reflect. `None`: check it again.
     followed: Option<u64>,
     /// The latest configuration is being requested.
     refreshing: bool,
@@ -103,18 +103,19 @@ impl State {
 }
 
 impl Router {
-    /// A router that asks the controllers at these addresses, or those that its server has found.
+    /// A router that asks the controllers at these addresses, or the controllers that its server
+    /// has found.
     pub fn new(
         ctrlers: Vec<String>,
         limits: Limits,
-        own: impl Fn() -> Hello + Send + Sync + 'static,
+        base_hello: impl Fn() -> Hello + Send + Sync + 'static,
         local: Option<Weak<dyn LocalServer>>,
     ) -> Arc<Router> {
         let cluster = Arc::<OnceLock<u128>>::default();
         let known = cluster.clone();
         let hello: Arc<dyn Fn() -> Hello + Send + Sync> = Arc::new(move || Hello {
             cluster: known.get().copied(),
-            ..own()
+            ..base_hello()
         });
         let server = local.as_ref().and_then(Weak::upgrade);
         let ctrlers = match server.as_deref().and_then(LocalServer::finder) {
@@ -147,7 +148,8 @@ impl Router {
         self.state().group_of(shard)
     }
 
-    /// The lowest shard of any of the groups of these shards, and whether those are several.
+    /// Finds the groups that have these shards. Returns the lowest shard that any of those groups
+    /// has, or `None` for no shards, and whether there are several groups.
     pub(crate) fn first_of(
         &self,
         shards: impl Iterator<Item = ShardId>,
@@ -168,6 +170,7 @@ impl Router {
         (lowest.map(first), groups.len() > 1)
     }
 
+    /// Whether this router has seen exactly one group.
     pub fn has_one_group(&self) -> bool {
         self.state().groups.len() == 1
     }
@@ -233,12 +236,13 @@ impl Router {
         state.links.entry(key).or_insert_with(made).clone()
     }
 
-    /// Sends a request, and its form of the previous release if the server does not take it.
-    pub(crate) async fn ask(&self, route: &Destination, request: Request, failures: u32) -> Answer {
+    /// Sends a request. If the server cannot decode it, sends the form that the request had in the
+    /// previous release.
+    pub(crate) async fn ask(&self, destination: &Destination, request: Request, failures: u32) -> Answer {
         let older = previous_release::form_of(&request);
-        let mut result = route.call(request, failures).await;
+        let mut result = destination.call(request, failures).await;
         if let (Some(older), Ok(Response::Malformed(_))) = (older, &result) {
-            result = route.call(older, failures).await;
+            result = destination.call(older, failures).await;
         }
         result.map_or_else(|failed| failed, Answer::from)
     }
@@ -250,16 +254,17 @@ impl Destination {
     pub async fn call(&self, request: Request, failures: u32) -> Result<Response, Answer> {
         let silent = || Answer::RouteError(RouteError::Silent("sent, and no answer".into()));
         let span = world::span!(&Activity::Call(self.link.target().into(), request.clone()));
+        // Fault sites for the simulation: a call is lost, arrives late, or is answered slowly.
         if world::perhaps!("call: it is lost") {
             span.end(&"a fault site loses it");
             return Err(silent());
         } else if world::perhaps!("call: it is given up, and arrives later") {
-            let (route, late) = (self.clone(), up_to(Duration::from_secs(3)));
+            let (destination, late) = (self.clone(), up_to(Duration::from_secs(3)));
             world::sync::spawn(async move {
                 sleep(late).await;
-                let server = route.link.target();
+                let server = destination.link.target();
                 let span = world::span!(&Activity::LateCall(server.into(), request.clone()));
-                span.end(&route.send(request, failures).await);
+                span.end(&destination.send(request, failures).await);
             });
             span.end(&"a fault site delays it, and its caller gives it up");
             return Err(silent());
@@ -272,7 +277,9 @@ impl Destination {
         response
     }
 
+    /// Sends a request to the local server or over the link, and waits for one attempt's time.
     async fn send(&self, request: Request, failures: u32) -> Result<Response, Answer> {
+        // The server may hold a long poll for this time on purpose.
         let held = request.hold().unwrap_or_default();
         if let Some(local) = &self.local {
             let bytes = match &request {

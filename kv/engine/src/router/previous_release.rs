@@ -1,10 +1,11 @@
 //! The requests that a leader of release 0.5.0 takes in the place of newer ones, during a rolling
-//! upgrade. Such a leader answers a newer request with `Malformed`, and does nothing.
+//! upgrade. Such a leader answers a newer request with `Malformed`, and does nothing. The router
+//! then sends the older form.
 
 use kv_wire::api::Request;
 use kv_wire::txn::Call;
 
-/// The form that a request has in the previous release, if that is another one.
+/// The form that a request has in the previous release. `None`: it has no other form.
 pub(super) fn form_of(request: &Request) -> Option<Request> {
     let Request::Txn { shard, ref call } = *request else {
         return None;

@@ -1,4 +1,7 @@
-//! What the client learns from a failed attempt, and when it tries again.
+//! What the router learns from a failed attempt, and when the next one starts.
+//!
+//! Whoever retries a request calls [`Router::recover`] in between. That follows hints about leaders
+//! and moved shards, passes over servers that do not answer, and backs off.
 
 use super::group::Group;
 use super::timing::backoff;
@@ -27,13 +30,14 @@ const BUSY_FAILURES: u32 = 8;
 /// Number of failures in a row after which the client looks for the shard's former owner, if no
 /// connection could be made.
 const UNREACHED: u32 = 4;
-/// The same, if a request was sent and not answered in time.
+/// Number of failures in a row after which the client looks for the shard's former owner, if the
+/// request was sent and not answered in time.
 const UNANSWERED: u32 = 2;
 
 /// When to try again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
-    /// At once, because the next attempt takes another route.
+    /// At once, because the next attempt goes to another server.
     Now,
     /// After a pause.
     Later,
@@ -121,7 +125,8 @@ impl Router {
         }
     }
 
-    /// A member named the leader.
+    /// A member has named the leader. The next attempt goes there, or through that member if the
+    /// leader cannot be reached.
     fn follow_leader(&self, at: &Destination, leader: &str, failures: u32) -> Next {
         let target = at.link.target();
         let at_once = self.with_group(at.group, |group| {

@@ -1,14 +1,17 @@
-//! The writes of all connections for one group share a log entry, a session number and a timer.
+//! Group commit: the writes of all connections for one group share a log entry, a sequence number
+//! and a timer.
 //!
-//! The step is repeated under its number like any other, and an unknown outcome reaches everybody
-//! in it. It is not taken back before its time is over, since a late copy of it could still arrive.
-//! Only a share with more than the usual time is left out of further copies when its client is
-//! gone. On the cluster port a step has no number, unless it has a pop.
+//! Each connection adds one *share*: a run of writes, or the effects of scripts. The shares that
+//! wait become one step, which is retried under its sequence number like any other, and an unknown
+//! outcome reaches everybody in it. The step is not taken back before its time is over, since a
+//! late copy of it could still arrive. Only a share with more than the usual time is left out of
+//! further copies when its client is gone. On the cluster port a step has no sequence number,
+//! unless it has a pop.
 //!
 //! Shares that [copy](Work::Copies) stored values have entries of their own, so that other writes
 //! neither wait for their admission nor raise their limit.
 
-use super::{Recipient, TimeClass};
+use super::{Recipient, ShardAddress, TimeClass};
 use crate::batcher::{BatchSender, Batcher};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -38,23 +41,26 @@ use world::sync::lock;
 /// stuck.
 const SLOW: Duration = Duration::from_millis(100);
 
-/// The results of the first writes of a share. With a stop, the others: they have had no effect.
+/// The results of the first writes of a share. If the entry has not executed the whole share, the
+/// second member has the retry reason and the remaining writes, which have had no effect.
 pub(crate) type ShareOutcome = (Vec<WriteResult>, Option<(RetryReason, Vec<AtomicWrite>)>);
 
+/// The caller that waits for the result of a share.
 struct Owner {
     deadline: Instant,
     done: oneshot::Sender<Result<ShareOutcome, Failure>>,
 }
 
 impl Owner {
-    fn tell(self, carried: Result<ShareOutcome, Failure>) {
-        let _ = self.done.send(carried);
+    fn tell(self, outcome: Result<ShareOutcome, Failure>) {
+        let _ = self.done.send(outcome);
     }
 }
 
+/// A share that waits for an entry.
 struct Item {
     share: Share,
-    /// One of its shards.
+    /// One of the share's shards. It is a candidate for the entry's session shard.
     shard: ShardId,
     owner: Owner,
 }
@@ -62,11 +68,11 @@ struct Item {
 struct Sender {
     own: Option<Arc<dyn OwnGroup>>,
     cluster: Cluster,
-    /// The homes whose last step was slow, and has had no answer.
+    /// The session shards whose last step was slow, and has had no answer.
     slow: Mutex<BTreeSet<ShardId>>,
-    /// Most shares in an entry of copies, once one has ended early. Each share that an entry does
-    /// not reach costs its owner a round trip, so thousands of them would cost more than the
-    /// copies.
+    /// Most shares in an entry of copies, once such an entry has ended early. Each share that an
+    /// entry does not reach costs its owner a round trip, so thousands of them would cost more than
+    /// the copies.
     most_copies: Mutex<BTreeMap<Recipient, usize>>,
 }
 
@@ -79,12 +85,13 @@ struct Destination {
     work: Work,
 }
 
-/// The number of the writes that are [`Work::Copies`].
+/// How many of the writes are [`Work::Copies`].
 fn count_copies(writes: &[AtomicWrite]) -> usize {
     let copies = |AtomicWrite(ops): &&AtomicWrite| overload::copies(ops);
     writes.iter().filter(copies).count()
 }
 
+/// The queues of shares that wait for a log entry. Clones use the same queues.
 #[derive(Clone)]
 pub(crate) struct Entries {
     gatherer: Arc<Batcher<Sender>>,
@@ -93,36 +100,38 @@ pub(crate) struct Entries {
 }
 
 impl Entries {
-    pub(crate) fn new(own: Option<Arc<dyn OwnGroup>>, cluster: Cluster) -> Entries {
+    pub(crate) fn new(own_group: Option<Arc<dyn OwnGroup>>, cluster: Cluster) -> Entries {
         let timeout = cluster.timeout();
-        let gatherer = Batcher::new(Sender {
-            own,
+        let batcher = Batcher::new(Sender {
+            own: own_group,
             cluster,
             slow: Mutex::default(),
             most_copies: Mutex::default(),
         });
-        Entries { gatherer, timeout }
+        Entries { gatherer: batcher, timeout }
     }
 
-    /// Carries out a share, of which `shard` is one shard. A connection has one at a time.
+    /// Executes a share in the next entry, and waits for its result. A connection has one share at
+    /// a time.
     pub(crate) async fn carry(
         &self,
-        to: (Recipient, ShardId),
+        address: ShardAddress,
         share: Share,
         deadline: Instant,
     ) -> Result<ShareOutcome, Failure> {
-        let carried = self.add(to, share, deadline).await;
-        carried.unwrap_or_else(|_| Err(Failure::server_stops()))
+        let outcome = self.add(address, share, deadline).await;
+        outcome.unwrap_or_else(|_| Err(Failure::server_stops()))
     }
 
-    /// Queues a share as [`Entries::carry`] does, and returns the receiver of its result.
+    /// Queues a share for its group's next log entry, and returns the receiver of its result.
     pub(crate) fn add(
         &self,
-        (to, shard): (Recipient, ShardId),
+        address: ShardAddress,
         share: Share,
         deadline: Instant,
     ) -> oneshot::Receiver<Result<ShareOutcome, Failure>> {
-        let (done, carried) = oneshot::channel();
+        let ShardAddress { to, shard } = address;
+        let (done, receiver) = oneshot::channel();
         let time = TimeClass::of(deadline, self.timeout);
         let work = match count_copies(share.writes()) {
             0 => Work::Writes,
@@ -135,7 +144,7 @@ impl Entries {
             owner,
         };
         self.gatherer.add(Destination { to, time, work }, item);
-        carried
+        receiver
     }
 }
 
@@ -146,11 +155,11 @@ impl BatchSender for Sender {
     fn fit(&self, Destination { to, work, .. }: Destination, items: &VecDeque<Item>) -> usize {
         let (mut writes, mut ops, mut pops, mut bytes) = (0, 0, 0, 0);
         let fits = |Item { share, .. }: &&Item| {
-            let all = || share.writes().iter().flat_map(|write| &write.0);
+            let share_ops = || share.writes().iter().flat_map(|write| &write.0);
             writes += share.writes().len().max(1);
-            ops += all().count() + share.effects().map_or(0, |effects| effects.seen.len());
-            // The session keeps their replies, and has room for few long ones.
-            pops += all()
+            ops += share_ops().count() + share.effects().map_or(0, |effects| effects.seen.len());
+            // The session stores the replies of pops, and can hold only a few long ones.
+            pops += share_ops()
                 .filter_map(Op::words)
                 .filter(|w| Words::returns_elements(w))
                 .count();
@@ -170,6 +179,7 @@ impl BatchSender for Sender {
 
     async fn send(&self, destination: Destination, mut items: Vec<Item>) {
         let Destination { to, time, work } = destination;
+        // Admission control is asked once for the whole entry.
         let request = self.request(destination, &items);
         let permit = match self.cluster.gate().enter(request).await {
             Ok(permit) => permit,
@@ -180,7 +190,8 @@ impl BatchSender for Sender {
         };
         let is_revocable = time != TimeClass::Usual;
         items.retain(|item| !item.owner.done.is_closed());
-        // The entry has the time of its most hurried owner.
+        // The entry has the earliest deadline of its owners. So a share with too little time is
+        // refused now, or it could leave all of them with an unknown outcome.
         let margin = self.cluster.margin();
         let is_late = |item: &mut Item| item.owner.deadline < now() + margin;
         for item in items.extract_if(.., is_late) {
@@ -191,17 +202,19 @@ impl BatchSender for Sender {
         if items.is_empty() {
             return;
         }
-        let home = {
+        // The step goes in the session of one of its shards, and if possible not a stuck one.
+        let session_shard = {
             let (slow, mut shards) = (lock(&self.slow), items.iter().map(|item| item.shard));
             shards
                 .find(|shard| !slow.contains(shard))
                 .unwrap_or(items[0].shard)
         };
-        // After a change of leader only a session has the outcome of a pop.
+        // After a change of leader only a session has the outcome of a pop. So on the cluster port,
+        // an entry with a pop goes in a session too, if this group has the pop's shard.
         let is_pop = |AtomicWrite(ops): &AtomicWrite| pops::followed(ops).is_some();
         let has_pop =
             |item: &&Item| to == Recipient::Here && item.share.writes().iter().any(is_pop);
-        let (to, home) = match items.iter().find(has_pop).map(|item| item.shard) {
+        let (to, session_shard) = match items.iter().find(has_pop).map(|item| item.shard) {
             Some(shard) if self.is_own(shard).await => {
                 (Recipient::Group(self.own().group()), shard)
             }
@@ -212,7 +225,7 @@ impl BatchSender for Sender {
                 };
                 return items.into_iter().for_each(tell);
             }
-            None => (to, home),
+            None => (to, session_shard),
         };
         let split = |item: Item| (item.share, item.owner);
         let (shares, mut owners): (Vec<_>, Vec<_>) = items.into_iter().map(split).unzip();
@@ -223,6 +236,8 @@ impl BatchSender for Sender {
         let step = Arc::new(Step::Shared(shares));
         let first = owners.iter().map(|owner| owner.deadline).min();
         let left = first.map_or(Duration::ZERO, |at| at.saturating_duration_since(now()));
+        // A revocable share is wanted while its token in `alive` lives, and the token is dropped
+        // when the share's owner goes away.
         let revocable = owners.iter().filter(|_| is_revocable);
         let alive = Vec::from_iter(revocable.map(|_| Arc::new(())));
         let wanted = alive.iter().map(Arc::downgrade).collect();
@@ -231,30 +246,32 @@ impl BatchSender for Sender {
             drop(alive);
         });
         let answer = match to {
-            Recipient::Here => self.own().propose(home, step.clone(), left).await,
+            Recipient::Here => self.own().propose(session_shard, step.clone(), left).await,
             Recipient::Group(_) => tokio::select! {
                 biased;
-                // An empty step takes its number.
+                // All owners are gone. An empty step will use up the sequence number.
                 _ = join_all(departures), if is_revocable => return,
-                answer = self.send_numbered(home, RevocableStep { step: step.clone(), wanted }, left) => answer,
+                answer = self.send_numbered(session_shard, RevocableStep { step: step.clone(), wanted }, left) => answer,
             },
         };
-        // An entry ends early after writes that have had much to do. The rest is offered again.
+        // An entry ends early after writes that had much to do, and the rest is offered again. So
+        // only the part that was executed counts as finished work.
         permit.finish(match &answer {
-            Ok(StepReply::Shared(all)) => {
+            Ok(StepReply::Shared(share_results)) => {
                 if work == Work::Copies {
-                    self.resize_copies(destination.to, all, &lengths);
+                    self.resize_copies(destination.to, share_results, &lengths);
                 }
                 let done = |(written, obstacle): &ShareResult| {
                     written.len() + usize::from(*obstacle == Some(Obstacle::Heavy))
                 };
-                request.weight * all.iter().map(done).sum::<usize>() / request.commands
+                request.weight * share_results.iter().map(done).sum::<usize>() / request.commands
             }
             Ok(_) => request.weight,
             Err(_) => 0,
         });
+        // Any failure but an unknown outcome means that no share has had an effect.
         let (results, late) = match answer {
-            Ok(StepReply::Shared(all)) => (all, None),
+            Ok(StepReply::Shared(share_results)) => (share_results, None),
             Err(unknown @ Failure::Unknown(..)) => {
                 let tell = |owner: Owner| owner.tell(Err(unknown.clone()));
                 return owners.into_iter().for_each(tell);
@@ -262,9 +279,10 @@ impl BatchSender for Sender {
             Err(Failure::Unavailable(why)) => (Vec::new(), Some(why)),
             _ => (Vec::new(), None),
         };
+        // Each owner gets its results, and gets back the writes that it has to retry.
         let (mut results, mut writes) = (results.into_iter(), step.writes());
         for (owner, length) in owners.into_iter().zip(lengths) {
-            let (written, stop) = match results.next() {
+            let (written, reason) = match results.next() {
                 Some((written, Some(obstacle))) => (written, Some(obstacle.into())),
                 Some((written, None)) if written.len() < length.max(1) => {
                     (written, Some(RetryReason::Unreached))
@@ -274,17 +292,18 @@ impl BatchSender for Sender {
             };
             let left = writes.by_ref().take(length).skip(written.len());
             let left: Vec<AtomicWrite> = left.cloned().collect();
+            // After a timeout, only the owners that still have time retry.
             let is_late = |_: &&String| owner.deadline <= now() + LEAST_TIME;
             match late.as_ref().filter(is_late) {
                 Some(why) => owner.tell(Err(Failure::unavailable(why))),
-                None => owner.tell(Ok((written, stop.map(|stop| (stop, left))))),
+                None => owner.tell(Ok((written, reason.map(|reason| (reason, left))))),
             }
         }
     }
 }
 
 impl Sender {
-    /// What an entry asks of the gate.
+    /// The request that an entry of these shares makes to admission control.
     fn request(&self, Destination { to, work, .. }: Destination, items: &[Item]) -> Request {
         let shares = || items.iter().map(|item| &item.share);
         let commands = shares().map(|share| share.writes().len().max(1)).sum();
@@ -300,22 +319,22 @@ impl Sender {
         }
     }
 
-    /// Lets the next entries of copies have twice as many shares as one has got through. `lengths`
-    /// are the numbers of the writes in its shares.
-    fn resize_copies(&self, to: Recipient, all: &[ShareResult], lengths: &[usize]) {
+    /// Adapts the size of the next entries of copies: they may have twice as many shares as this
+    /// one has got through. `lengths` has the number of writes in each of its shares.
+    fn resize_copies(&self, to: Recipient, share_results: &[ShareResult], lengths: &[usize]) {
         let is_cut = |((written, obstacle), length): (&ShareResult, &usize)| {
             obstacle.is_none() && written.len() < *length
         };
         let mut most = lock(&self.most_copies);
-        if let Some(reached) = all.iter().zip(lengths).position(is_cut) {
+        if let Some(reached) = share_results.iter().zip(lengths).position(is_cut) {
             most.insert(to, (2 * reached).max(2));
         } else if let Some(most) = most.get_mut(&to) {
-            *most = (2 * all.len()).max(*most);
+            *most = (2 * share_results.len()).max(*most);
         }
     }
 
-    /// Whether this server's group seems to have a shard. Nothing else on the cluster port keeps
-    /// the configuration of the engine fresh.
+    /// Whether this server's group seems to have a shard. If the cached configuration disagrees,
+    /// this refreshes it: nothing else on the cluster port does.
     async fn is_own(&self, shard: ShardId) -> bool {
         if self.cluster.group_of(shard) == Some(self.own().group()) {
             return true;
@@ -330,23 +349,25 @@ impl Sender {
             .expect("only a server has a cluster port")
     }
 
+    /// Sends a step in the session of a shard, and marks that shard as slow if the answer takes
+    /// long.
     async fn send_numbered(
         &self,
-        home: ShardId,
+        session_shard: ShardId,
         step: RevocableStep,
         left: Duration,
     ) -> Result<StepReply, Failure> {
         let cluster = self.cluster.with_timeout(left);
-        let mut stepping = pin!(cluster.revocable_step(home, step));
+        let mut stepping = pin!(cluster.revocable_step(session_shard, step));
         let answer = match timeout(SLOW, &mut stepping).await {
             Ok(answer) => answer,
             Err(_) => {
-                lock(&self.slow).insert(home);
+                lock(&self.slow).insert(session_shard);
                 stepping.await
             }
         };
         if answer.is_ok() {
-            lock(&self.slow).remove(&home);
+            lock(&self.slow).remove(&session_shard);
         }
         answer
     }

@@ -1,8 +1,11 @@
-//! The reads and scripts of all connections for one group share a query.
+//! Batches the reads and scripts of all connections for one group into one query.
 //!
-//! A question joins only a request that has not left yet, so its quorum round begins after it came.
+//! A *question* is one read, probe or scan, or the scripts of one caller. It joins only a request
+//! that has not left yet. So the quorum round that confirms the answer begins after the question
+//! has arrived, which keeps reads linearizable. A question that gets no answer is retried by its
+//! owner.
 
-use super::Recipient;
+use super::{Recipient, ShardAddress};
 use crate::batcher::{BatchSender, Batcher};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -22,79 +25,85 @@ use tokio::sync::oneshot;
 use world::admission::{Refusal, Request, Work};
 use world::clock::now;
 
-/// A shared query has the time of a command divided by this. The rest is for asking alone.
+/// A shared query has the timeout of a command divided by this. The rest is for retrying alone.
 const PART: u32 = 4;
 
-/// The answers to the first questions, or the refusal of all.
+/// The answers to the first of a caller's questions, or admission control's refusal of all.
 pub(crate) type Answers = Result<Vec<QuestionReply>, Failure>;
 
+/// The questions of one caller, while they wait for a query.
 struct Item {
     questions: Vec<Question>,
-    /// One of its shards.
+    /// The shard of one of the questions.
     shard: ShardId,
     done: oneshot::Sender<Answers>,
 }
 
 struct Sender {
     own: Option<Arc<dyn OwnGroup>>,
-    /// With its [`PART`] of a command's time.
+    /// The cluster, with the timeout of a command divided by [`TIME_DIVISOR`].
     cluster: Cluster,
 }
 
+/// The queues of questions, one for each recipient. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Queries(Arc<Batcher<Sender>>);
 
 impl Queries {
-    /// The timeout of `cluster` is that of a command.
-    pub(crate) fn new(own: Option<Arc<dyn OwnGroup>>, cluster: &Cluster) -> Queries {
+    /// The timeout of `cluster` must be the timeout of a command.
+    pub(crate) fn new(own_group: Option<Arc<dyn OwnGroup>>, cluster: &Cluster) -> Queries {
         let cluster = cluster.with_timeout(cluster.timeout() / PART);
-        Queries(Batcher::new(Sender { own, cluster }))
+        Queries(Batcher::new(Sender { own: own_group, cluster }))
     }
 
-    /// The answers to the first questions, in their order. None: there was no room for them.
-    pub(crate) async fn ask(&self, to: (Recipient, ShardId), questions: Vec<Question>) -> Answers {
-        let answered = self.add(to, questions).await;
-        answered.unwrap_or_else(|_| Ok(vec![QuestionReply::Open]))
+    /// Returns the answers to the first questions, in their order. The list is empty if the query
+    /// ended before it came to them. If the query fails, the only answer is
+    /// [`QuestionReply::Open`].
+    pub(crate) async fn ask(&self, address: ShardAddress, questions: Vec<Question>) -> Answers {
+        let answers = self.add(address, questions).await;
+        answers.unwrap_or_else(|_| Ok(vec![QuestionReply::Open]))
     }
 
-    /// The same without a future. If the query fails, no answers come.
+    /// Queues questions for the next query, and returns the receiver of their answers. If the query
+    /// fails, the channel is closed without a message.
     pub(crate) fn add(
         &self,
-        (to, shard): (Recipient, ShardId),
+        address: ShardAddress,
         questions: Vec<Question>,
     ) -> oneshot::Receiver<Answers> {
-        let (done, answered) = oneshot::channel();
+        let (done, receiver) = oneshot::channel();
         let item = Item {
             questions,
-            shard,
+            shard: address.shard,
             done,
         };
-        self.0.add(to, item);
-        answered
+        self.0.add(address.to, item);
+        receiver
     }
 
-    /// The answer to one question.
+    /// Asks one question, and repeats it while queries end before they come to it.
     pub(crate) async fn ask_one(
         &self,
-        to: (Recipient, ShardId),
+        address: ShardAddress,
         question: Question,
     ) -> Result<QuestionReply, Failure> {
-        // The first of a request is always answered, so this ends.
+        // The first question of a request is always answered, so this ends.
         for _ in 0..MAX_QUESTIONS {
-            if let Some(answered) = self.ask(to, vec![question.clone()]).await?.pop() {
-                return Ok(answered);
+            if let Some(answer) = self.ask(address, vec![question.clone()]).await?.pop() {
+                return Ok(answer);
             }
         }
         Ok(QuestionReply::Open)
     }
 }
 
-/// The request that has these questions.
-pub(crate) fn request(all: Vec<Question>) -> Questions {
+/// Makes a request of questions, with the usual limit on the length of a reply.
+pub(crate) fn request(questions: Vec<Question>) -> Questions {
     let limit = Threshold::LongReply.get() as u64;
-    Questions { all, limit }
+    Questions { all: questions, limit }
 }
 
+/// The approximate size of a question.
 fn bytes(question: &Question) -> usize {
     match question {
         Question::Read(_, Read::Get(key)) => key.len(),
@@ -102,7 +111,7 @@ fn bytes(question: &Question) -> usize {
         Question::Probe(_, key) => key.len(),
         Question::Scan(..) => 0,
         Question::Look(_, claim, _) => claim.keys.keys().map(Bytes::len).sum(),
-        Question::Programs(all) => all.iter().map(Bytes::len).sum(),
+        Question::Programs(programs) => programs.iter().map(Bytes::len).sum(),
     }
 }
 
@@ -130,41 +139,43 @@ impl BatchSender for Sender {
             Question::Programs(scripts) => scripts.len() * overload::script_weight(),
             _ => 1,
         };
-        let asked = Request {
+        let admission = Request {
             weight: (items.iter().flat_map(|item| &item.questions).map(weight)).sum(),
             ..overload::request(class, count, timeout, now() + timeout / 2)
         };
-        let permit = match self.cluster.gate().enter(asked).await {
+        let permit = match self.cluster.gate().enter(admission).await {
             Ok(permit) => permit,
+            // Dropping the items makes their owners retry alone.
             Err(Refusal::Stalled) => return,
             Err(refusal) => {
                 let tell = |item: Item| drop(item.done.send(Err(refusal.into())));
                 return items.into_iter().for_each(tell);
             }
         };
-        let (shard, mut all) = (items[0].shard, Vec::with_capacity(count));
+        // The questions are concatenated. Each owner keeps its count, to find its answers.
+        let (shard, mut questions) = (items[0].shard, Vec::with_capacity(count));
         let take = |mut item: Item| {
             let count = item.questions.len();
-            all.append(&mut item.questions);
+            questions.append(&mut item.questions);
             (count, item.done)
         };
         let owners: Vec<_> = items.into_iter().map(take).collect();
         let answer = match to {
             Recipient::Here => {
-                let own = self.own.as_ref().expect("only a server has a cluster port");
-                match own.answer(request(all), self.cluster.timeout()).await {
-                    Response::StepReply(stepped) => Some(stepped),
+                let own_group = self.own.as_ref().expect("only a server has a cluster port");
+                match own_group.answer(request(questions), self.cluster.timeout()).await {
+                    Response::StepReply(reply) => Some(reply),
                     _ => None,
                 }
             }
             Recipient::Group(_) => {
-                let call = Call::Questions(request(all).into());
+                let call = Call::Questions(request(questions).into());
                 self.cluster.call(shard, call).await.ok()
             }
         };
-        // Those who are not told ask alone.
+        // After any other answer the owners are dropped, and retry alone.
         if let Some(StepReply::Answered(answers)) = answer {
-            permit.finish(asked.weight * answers.len() / count.max(1));
+            permit.finish(admission.weight * answers.len() / count.max(1));
             let mut answers = answers.into_iter();
             for (count, done) in owners {
                 let _ = done.send(Ok(answers.by_ref().take(count).collect()));

@@ -1,4 +1,5 @@
-//! What each answer means for the stream.
+//! How a [`WriteSession`] handles each answer of a server: it settles the write, sends it again,
+//! replaces it by a filler, or ends the session. The session's task calls these methods.
 
 use super::{Attempt, Payload, WINDOW, WriteSession};
 use crate::answer::{Answer, RouteError};
@@ -6,14 +7,14 @@ use crate::failure::Failure;
 use crate::write_handle::WriteHandle;
 use raft_api::Refusal;
 
-/// Number of gaps in a row after which the stream pauses before it sends again.
+/// Number of gaps in a row after which the session pauses before it sends again.
 const QUICK_REPAIRS: u32 = 3;
-/// Writes in flight after a gap.
+/// Most writes in flight right after a gap.
 const AFTER_A_GAP: usize = 8;
 
 impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
     /// Takes the answer to a request for a session that was sent in `epoch`. An error halts the
-    /// stream and is returned.
+    /// session and is returned.
     pub fn opened(&mut self, epoch: u64, answer: Answer) -> Option<RouteError> {
         if self.session.is_some() {
             return None;
@@ -36,9 +37,10 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
         }
     }
 
-    /// Takes the answer to an attempt. An error that concerns the current epoch halts the stream
+    /// Takes the answer to an attempt. An error that concerns the current epoch halts the session
     /// and is returned.
     pub fn answer(&mut self, attempt: Attempt, answer: Answer) -> Option<RouteError> {
+        // The attempt belongs to an earlier session, or its number is settled already.
         if self.session != Some(attempt.session) || attempt.seq <= self.acked {
             return None;
         }
@@ -86,6 +88,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
         }
     }
 
+    /// The server has executed the number of `writes[at]`. `current`: the attempt is of this epoch.
     fn written(&mut self, at: usize, outcomes: P::Done, current: bool) {
         if !current {
             world::mark!("client: a late answer to an earlier attempt settles a number");
@@ -108,7 +111,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
         self.window = (self.window + 1).min(WINDOW as usize);
     }
 
-    /// The session refused the write.
+    /// The server's session table has refused `writes[at]`.
     fn refused(&mut self, at: usize, refusal: Refusal, current: bool) -> Option<RouteError> {
         let write = &mut self.writes[at];
         match refusal {
@@ -145,7 +148,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
         }
     }
 
-    /// An earlier number has not arrived at the server: all are sent again in order.
+    /// An earlier number has not arrived at the server, so all writes are sent again in order.
     fn gap(&mut self, current: bool) -> Option<RouteError> {
         if !current {
             return None;
@@ -161,7 +164,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
         self.failed(true, RouteError::Busy(reason))
     }
 
-    /// Halts the stream, unless the failed attempt belongs to an earlier epoch.
+    /// Halts the session, unless the failed attempt belongs to an earlier epoch.
     fn failed(&mut self, current: bool, error: RouteError) -> Option<RouteError> {
         if !current {
             return None;

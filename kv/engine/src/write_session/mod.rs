@@ -1,14 +1,18 @@
-//! One session: the ordered stream of a client's writes to one shard. No I/O and no clock:
+//! The client's side of a session: exactly-once, ordered writes to one shard, by sequence numbers
+//! and idempotent retries.
+//!
+//! This is a state machine without I/O or a clock, which `session_task.rs` runs:
 //! [`WriteSession::step`] says what to send, and [`WriteSession::answer`] takes the results.
 //!
 //! A write gets its number when it is first sent. Numbers have no holes, because the server
-//! executes number n only after n - 1. Several writes are in flight at once. Each failed attempt
-//! starts a new *epoch*: everything unanswered is sent again in order, under the same numbers, with
-//! the newest `acked`. An answer to an attempt of an earlier epoch counts if it settles a number,
-//! and is ignored otherwise.
+//! executes number n only after n - 1. So a number whose write is given up is used by a *filler*, a
+//! write that does nothing. Several writes are in flight at once. Each failed attempt starts a new
+//! *epoch*: everything unanswered is sent again in order, under the same numbers, with the newest
+//! `acked`. An answer to an attempt of an earlier epoch counts if it settles a number, and is
+//! ignored otherwise.
 //!
-//! All that follows a gap is refused, and costs log entries. So after one, few writes are in
-//! flight, and one more with each success, as in TCP's slow start.
+//! The server refuses all that follows a gap in the numbers, and that costs log entries. So after a
+//! gap, few writes are in flight, and one more with each success, as in TCP's slow start.
 
 mod answers;
 mod numbered;
@@ -29,7 +33,7 @@ pub const WINDOW: u64 = WINDOW_REPLIES;
 /// Most bytes of unanswered writes of one session. A larger write is sent alone.
 pub const WINDOW_BYTES: usize = 16 << 20;
 
-/// What to do next.
+/// What the session's task has to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<P = Vec<Op>> {
     /// Nothing until an answer, a new write or [`WriteSession::resume`].
@@ -40,8 +44,9 @@ pub enum Step<P = Vec<Op>> {
     Send(Vec<Sending<P>>),
 }
 
-/// The stream of one shard.
+/// The state of one session. `T` is the handle of a write's caller, and `P` the payload of a write.
 pub struct WriteSession<T, P = Vec<Op>> {
+    /// The id that the server has given the session. `None` until one is opened.
     session: Option<u64>,
     /// A session is being opened.
     opening: bool,
@@ -59,7 +64,7 @@ pub struct WriteSession<T, P = Vec<Op>> {
     failures: u32,
     /// Gaps in a row; see [`answers`].
     gaps: u32,
-    /// So many numbers after `acked` may be sent now. At most [`WINDOW`].
+    /// How many numbers after `acked` may be sent now. At most [`WINDOW`].
     window: usize,
 }
 
@@ -83,22 +88,22 @@ impl<T, P> Default for WriteSession<T, P> {
 }
 
 impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
-    /// Adds a write.
+    /// Queues a write. It gets its number when [`WriteSession::step`] first sends it.
     pub fn submit(&mut self, ops: impl Into<Arc<P>>, handle: T) {
         self.waiting.push_back((ops.into(), handle));
     }
 
-    /// True while the stream takes more writes. Otherwise they wait with their callers.
+    /// True while the session takes more writes. Otherwise they wait with their callers.
     pub fn accepts(&self) -> bool {
         (self.waiting.len() as u64) < WINDOW
     }
 
-    /// Failures in a row.
+    /// The number of failures in a row.
     pub fn failures(&self) -> u32 {
         self.failures
     }
 
-    /// The open session, if any.
+    /// The id of the open session, if there is one.
     pub fn session(&self) -> Option<u64> {
         self.session
     }
@@ -136,7 +141,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
         self.resend = true;
     }
 
-    /// What to do next.
+    /// Decides what to do next. The writes that it returns count as sent.
     pub fn step(&mut self) -> Step<P> {
         if self.halted || (self.waiting.is_empty() && !self.resend) {
             return Step::Idle;
@@ -156,6 +161,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
         let mut out = Vec::new();
         if self.resend {
             self.send_again(session, &mut out);
+            // Writes beyond the window are sent again by a later call.
             self.resend = self.writes.len() > self.window;
         }
         self.send_new(session, &mut out);
@@ -170,7 +176,8 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
         }
     }
 
-    /// Everything unanswered that was not sent in this epoch, as far as the window allows.
+    /// Adds to `out` every unanswered write that was not sent in this epoch, as far as the window
+    /// allows.
     fn send_again(&mut self, session: u64, out: &mut Vec<Sending<P>>) {
         for (seq, write) in (self.acked + 1..).zip(&mut self.writes).take(self.window) {
             if write.answered || write.epoch == self.epoch {
@@ -183,14 +190,15 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
         }
     }
 
-    /// Attempts whose callers have all given up may be lost, and take long to fail. They do not
-    /// keep the next write out: its gap has them sent again.
+    /// Whether the window allows another write. Attempts whose callers have all given up may be
+    /// lost, and take long to fail. They do not keep the next write out: it meets a gap, and that
+    /// has them sent again.
     fn has_room(&self) -> bool {
         let unanswered = self.writes.len();
         unanswered < self.window || (unanswered < WINDOW as usize && self.is_idle())
     }
 
-    /// Waiting writes, as many as the window allows.
+    /// Numbers the waiting writes and adds them to `out`, as far as the window allows.
     fn send_new(&mut self, session: u64, out: &mut Vec<Sending<P>>) {
         while !self.waiting.is_empty()
             && self.has_room()

@@ -1,4 +1,5 @@
-//! A write that has a number in the session, and the attempts to send it.
+//! A write that has its sequence number in a [`WriteSession`](super::WriteSession). It tracks
+//! whether any of its attempts may have had an effect, which decides what its caller is told.
 
 use super::Payload;
 use crate::failure::Failure;
@@ -9,18 +10,17 @@ use std::sync::Arc;
 /// Identifies one attempt to send a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempt {
-    /// The session.
+    /// The id of the session.
     pub session: u64,
     /// The write's number in the session.
     pub seq: u64,
-    /// The stream's epoch when the attempt was sent.
+    /// The session's epoch when the attempt was sent.
     pub epoch: u64,
 }
 
-/// A write to send.
+/// A write that the session's task has to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sending<P = Vec<Op>> {
-    /// The attempt.
     pub attempt: Attempt,
     /// Every number up to this one is answered, so the server may forget the replies.
     pub acked: u64,
@@ -32,19 +32,19 @@ pub struct Sending<P = Vec<Op>> {
 pub struct NumberedWrite<T, P> {
     /// The operations. Empty: a filler, which does nothing.
     pub ops: Arc<P>,
-    /// Bytes of the keys and values with which it was submitted.
+    /// Bytes of the keys and values with which the write was submitted.
     pub bytes: usize,
     /// `None` when the caller has its result, or for a filler.
     pub handle: Option<T>,
-    /// The epoch of the newest attempt; 0 when it must be sent again.
+    /// The epoch of the newest attempt; 0 when the write must be sent again.
     pub epoch: u64,
     /// Number of unanswered attempts.
     pub in_flight: u32,
     /// An attempt may have had an effect.
     pub in_doubt: bool,
-    /// The refusal for which it was given up while another attempt could have an effect.
+    /// The refusal for which the write was given up while another attempt could have an effect.
     pub given_up: Option<Failure>,
-    /// It has its final answer, and waits for those before it.
+    /// The write has its final answer, and waits for the writes before it.
     pub answered: bool,
 }
 
@@ -85,7 +85,8 @@ impl<T: WriteHandle<P::Done>, P: Payload> NumberedWrite<T, P> {
         }
     }
 
-    /// Records that an attempt certainly had no effect.
+    /// Records that an attempt certainly had no effect. If that holds for all attempts, the write
+    /// counts as not sent.
     pub fn had_no_effect(&mut self) {
         if self.in_flight == 0
             && !self.in_doubt
@@ -105,7 +106,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> NumberedWrite<T, P> {
         self.handle.as_ref().is_some_and(WriteHandle::is_withdrawn)
     }
 
-    /// True when it may make the stored data grow.
+    /// True when the write may make the stored data grow.
     pub fn stores(&self) -> bool {
         self.ops.stores()
     }

@@ -1,4 +1,6 @@
-//! What a stream carries: the operations of writes, steps, or jobs.
+//! What the numbered requests of a [`WriteSession`](super::WriteSession) contain: the operations of
+//! a write, a step, or forwarded jobs. [`Payload`] lets one implementation of sessions serve all
+//! three.
 
 use crate::answer::Answer;
 use ctrler_client::config::ShardId;
@@ -14,18 +16,18 @@ use world::clock::Instant;
 
 /// The content of a numbered request. The default one is a filler, which does nothing.
 pub trait Payload: Default + Send + Sync + 'static {
-    /// What it results in.
+    /// The result of executing the payload.
     type Done: Send;
 
-    /// Whether it is a filler.
+    /// Whether the payload is a filler.
     fn is_empty(&self) -> bool;
-    /// Bytes of its keys and values.
+    /// Bytes of the payload's keys and values.
     fn bytes(&self) -> usize;
-    /// Whether it may make the stored data grow.
+    /// Whether the payload may make the stored data grow.
     fn stores(&self) -> bool;
-    /// The request that carries it.
+    /// Builds the request for one attempt.
     fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request;
-    /// The result in an answer. The error is any other answer.
+    /// Extracts the result from an answer. Any other answer is returned as the error.
     fn done(answer: Answer) -> Result<Self::Done, Answer>;
     /// Whether a result is that of a filler.
     fn did_nothing(done: &Self::Done) -> bool;
@@ -63,15 +65,15 @@ impl Payload for Vec<Op> {
     }
 }
 
-/// A step, whose shares may be withdrawn while it is under way.
+/// A step whose shares may be withdrawn while it is in flight.
 ///
-/// Its copies then differ. Whichever comes first uses the number, and has a result for each share
+/// Its copies then differ. Whichever arrives first uses the number, and has a result for each share
 /// that is still wanted.
 #[derive(Default)]
 pub struct RevocableStep {
     /// The step with all its shares.
     pub step: Arc<Step>,
-    /// For the first shares: each is wanted as long as this lives.
+    /// A token for each of the first shares. The share is wanted as long as its token lives.
     pub wanted: Vec<Weak<()>>,
 }
 
@@ -122,25 +124,26 @@ impl Payload for RevocableStep {
 
     fn done(answer: Answer) -> Result<StepReply, Answer> {
         match answer {
-            Answer::Stepped(stepped) => Ok(stepped),
+            Answer::Stepped(reply) => Ok(reply),
             Answer::Written(outcomes) if outcomes.is_empty() => Ok(StepReply::Nothing),
             other => Err(other),
         }
     }
 
-    fn did_nothing(stepped: &StepReply) -> bool {
-        *stepped == StepReply::Nothing
+    fn did_nothing(reply: &StepReply) -> bool {
+        *reply == StepReply::Nothing
     }
 }
 
-/// Jobs for their home. One whose caller is gone is left out of further copies.
+/// Jobs that are forwarded to their batch leader. A job whose caller is gone is left out of further
+/// copies of the request.
 #[derive(Default)]
 pub struct JobsPayload {
-    /// Each is wanted as long as its second part lives.
+    /// Each job with a token. The job is wanted as long as its token lives.
     pub all: Vec<(EncodedJob, Weak<()>)>,
-    /// For each job, when it was packed, and the microseconds for which its command had run then.
+    /// For each job, when it was encoded, and the age of its command then, in microseconds.
     pub ages: Vec<(Instant, u64)>,
-    /// When the first of their commands runs out of time.
+    /// The earliest deadline of the jobs' commands.
     pub deadline: Option<Instant>,
     /// For each job, its words if it is a [pop](crate::pops).
     pub pops: Vec<Option<Words>>,
@@ -156,10 +159,10 @@ impl Payload for JobsPayload {
     }
 
     fn bytes(&self) -> usize {
-        self.all.iter().map(|(own, _)| own.program.len()).sum()
+        self.all.iter().map(|(job, _)| job.program.len()).sum()
     }
 
-    /// A full disk shows in their fates.
+    /// A full disk shows in the outcomes of the jobs, and not as a refusal of the request.
     fn stores(&self) -> bool {
         false
     }
@@ -169,21 +172,23 @@ impl Payload for JobsPayload {
             let ops = Vec::new();
             return Request::Write { shard, seq, ops };
         }
-        let wanted = |(parcel, wanted): &(EncodedJob, Weak<()>)| EncodedJob {
+        // A job that is not wanted keeps its position, with an empty program.
+        let wanted = |(job, wanted): &(EncodedJob, Weak<()>)| EncodedJob {
             program: wanted
                 .upgrade()
-                .map(|_| parcel.program.clone())
+                .map(|_| job.program.clone())
                 .unwrap_or_default(),
-            ..*parcel
+            ..*job
         };
-        let (all, locks) = (self.all.iter().map(wanted).collect(), self.locks);
+        let (encoded, locks) = (self.all.iter().map(wanted).collect(), self.locks);
+        // Ages and the time left are computed anew for each attempt.
         let age = |(packed, age): &(Instant, u64)| age + packed.elapsed().as_micros() as u64;
         let ages = self.ages.iter().map(age).collect();
         let left = self
             .deadline
             .map(|at| at.saturating_duration_since(world::clock::now()));
         let left_ms = left.and_then(|left| u32::try_from(left.as_millis()).ok());
-        let jobs = JobsRequest { seq, all, locks }.into();
+        let jobs = JobsRequest { seq, all: encoded, locks }.into();
         let call = Call::AgedJobs(jobs, ages, left_ms.unwrap_or(u32::MAX)).into();
         Request::Txn { shard, call }
     }

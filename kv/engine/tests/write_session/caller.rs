@@ -1,4 +1,4 @@
-//! A caller whose state the tests can see, and a stream with writes in flight.
+//! A caller whose state the tests can see, and a session with writes in flight.
 
 use bytes::Bytes;
 use kv_engine::Failure;
@@ -53,7 +53,7 @@ impl Caller {
         self.state.set(State::Withdrawn);
     }
 
-    /// The result, if the stream has reported one.
+    /// The result, if the session has reported one.
     pub fn result(&self) -> Option<WriteResult> {
         self.result.borrow().clone()
     }
@@ -102,27 +102,27 @@ pub fn written() -> Answer {
     Answer::Written(vec![Outcome::Written { len: 1 }])
 }
 
-/// A stream with session 7 open and `n` writes submitted and sent.
+/// A session with the id 7 open and `n` writes submitted and sent.
 pub fn sent(n: u64) -> (WriteSession<Caller>, Vec<Caller>, Vec<Sending>) {
-    let mut stream = WriteSession::default();
+    let mut write_session = WriteSession::default();
     let callers: Vec<Caller> = (1..=n)
         .map(|i| {
             let caller = Caller::new();
-            stream.submit(put(i), caller.clone());
+            write_session.submit(put(i), caller.clone());
             caller
         })
         .collect();
-    assert_eq!(stream.step(), Step::Open);
-    assert_eq!(stream.step(), Step::Idle, "one Open at a time");
-    assert_eq!(stream.opened(stream.epoch(), Answer::Session(7)), None);
-    let out = sends(&mut stream);
+    assert_eq!(write_session.step(), Step::Open);
+    assert_eq!(write_session.step(), Step::Idle, "one Open at a time");
+    assert_eq!(write_session.opened(write_session.epoch(), Answer::Session(7)), None);
+    let out = sends(&mut write_session);
     assert_eq!(numbers(&out), (1..=n.min(WINDOW)).collect::<Vec<_>>());
-    (stream, callers, out)
+    (write_session, callers, out)
 }
 
-/// What the stream sends next. It must send something.
-pub fn sends(stream: &mut WriteSession<Caller>) -> Vec<Sending> {
-    match stream.step() {
+/// What the session sends next. It must send something.
+pub fn sends(write_session: &mut WriteSession<Caller>) -> Vec<Sending> {
+    match write_session.step() {
         Step::Send(out) => out,
         other => panic!("expected something to send, got {other:?}"),
     }

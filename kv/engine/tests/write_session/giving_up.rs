@@ -15,43 +15,43 @@ fn silent() -> Answer {
 
 #[test]
 fn a_caller_that_gave_up_before_its_write_had_a_number() {
-    let (mut stream, _callers, _out) = sent(1);
+    let (mut write_session, _callers, _out) = sent(1);
     let (gone, stays) = (Caller::new(), Caller::new());
-    stream.submit(put(2), gone.clone());
-    stream.submit(put(3), stays.clone());
+    write_session.submit(put(2), gone.clone());
+    write_session.submit(put(3), stays.clone());
     gone.gives_up();
-    let out = sends(&mut stream);
+    let out = sends(&mut write_session);
     assert_eq!((numbers(&out), &*out[0].ops), (vec![2], &put(3)));
 }
 
-/// A write that does nothing uses the number, so that later writes are not stuck behind a hole.
+/// A write that does nothing uses the number, so that later writes are not stuck after a hole.
 #[test]
 fn a_caller_that_gave_up_before_its_numbered_write_was_sent() {
-    let (mut stream, callers, out) = sent(2);
+    let (mut write_session, callers, out) = sent(2);
     for sending in &out {
-        stream.answer(sending.attempt, unreachable());
+        write_session.answer(sending.attempt, unreachable());
     }
     callers[0].gives_up();
-    stream.resume();
+    write_session.resume();
 
-    let again = sends(&mut stream);
+    let again = sends(&mut write_session);
     assert_eq!(numbers(&again), [1, 2]);
     assert!(again[0].ops.is_empty(), "a filler");
     assert_eq!(*again[1].ops, put(2));
 
-    stream.answer(again[0].attempt, Answer::Written(vec![]));
-    stream.answer(again[1].attempt, written());
+    write_session.answer(again[0].attempt, Answer::Written(vec![]));
+    write_session.answer(again[1].attempt, written());
     assert_eq!(callers[0].result(), None);
     assert!(callers[1].succeeded());
 }
 
 #[test]
 fn a_caller_that_gave_up_after_its_write_was_sent_stalls_nobody() {
-    let (mut stream, callers, out) = sent(2);
+    let (mut write_session, callers, out) = sent(2);
     callers[0].gives_up();
-    stream.answer(out[0].attempt, silent());
-    stream.resume();
-    let again = sends(&mut stream);
+    write_session.answer(out[0].attempt, silent());
+    write_session.resume();
+    let again = sends(&mut write_session);
     assert_eq!(numbers(&again), [1, 2]);
     assert!(
         again[0].ops.is_empty(),
@@ -62,13 +62,13 @@ fn a_caller_that_gave_up_after_its_write_was_sent_stalls_nobody() {
 #[test]
 fn a_write_that_is_out_of_time_is_not_sent_again_and_its_filler_tells_the_outcome() {
     for (answer, took_effect) in [(written(), true), (Answer::Written(vec![]), false)] {
-        let (mut stream, callers, out) = sent(1);
-        stream.answer(out[0].attempt, silent());
+        let (mut write_session, callers, out) = sent(1);
+        write_session.answer(out[0].attempt, silent());
         callers[0].runs_out_of_time();
-        stream.resume();
-        let again = sends(&mut stream);
+        write_session.resume();
+        let again = sends(&mut write_session);
         assert!(again[0].ops.is_empty(), "a filler");
-        stream.answer(again[0].attempt, answer);
+        write_session.answer(again[0].attempt, answer);
         assert_eq!(callers[0].succeeded(), took_effect);
         assert!(callers[0].result().is_some() && !callers[0].got_unknown());
     }
@@ -76,27 +76,27 @@ fn a_write_that_is_out_of_time_is_not_sent_again_and_its_filler_tells_the_outcom
 
 #[test]
 fn without_a_waiting_caller_nothing_is_sent_until_the_next_write() {
-    let (mut stream, callers, out) = sent(1);
-    stream.answer(out[0].attempt, silent());
+    let (mut write_session, callers, out) = sent(1);
+    write_session.answer(out[0].attempt, silent());
     callers[0].gives_up();
-    stream.resume();
-    assert_eq!(stream.step(), Step::Idle);
-    assert!(stream.is_idle());
-    stream.submit(put(2), Caller::new());
-    assert_eq!(numbers(&sends(&mut stream)), [1, 2]);
+    write_session.resume();
+    assert_eq!(write_session.step(), Step::Idle);
+    assert!(write_session.is_idle());
+    write_session.submit(put(2), Caller::new());
+    assert_eq!(numbers(&sends(&mut write_session)), [1, 2]);
 }
 
 #[test]
 fn the_number_of_a_withdrawn_write_is_settled_without_a_next_write() {
-    let (mut stream, callers, out) = sent(1);
-    stream.answer(out[0].attempt, silent());
+    let (mut write_session, callers, out) = sent(1);
+    write_session.answer(out[0].attempt, silent());
     callers[0].withdraws();
-    stream.resume();
-    let again = sends(&mut stream);
+    write_session.resume();
+    let again = sends(&mut write_session);
     assert_eq!(numbers(&again), [1]);
-    stream.answer(again[0].attempt, written());
+    write_session.answer(again[0].attempt, written());
     assert!(callers[0].succeeded());
-    assert_eq!(stream.step(), Step::Idle);
+    assert_eq!(write_session.step(), Step::Idle);
 }
 
 /// An answer to an attempt, and whether the attempt then certainly had no effect.
@@ -110,10 +110,10 @@ const ANSWERS: [(fn() -> Answer, bool); 3] = [
 #[derive(Clone, Copy, Debug)]
 enum Event {
     /// An attempt is answered: its index among those in flight, and the index of the answer. Each
-    /// of these answers makes the stream send the other write again, while its earlier attempt is
+    /// of these answers makes the session send the other write again, while its earlier attempt is
     /// in flight.
     Answered(usize, usize),
-    /// The stream continues after a halt.
+    /// The session continues after a halt.
     Resumed,
 }
 
@@ -132,19 +132,19 @@ struct Counts {
 /// Replays the events. Afterwards each write counts as sent exactly when an attempt of it is in
 /// flight or may have had an effect. Returns the number of attempts in flight.
 fn check(history: &[Event], counts: &mut Counts) -> usize {
-    let (mut stream, callers, mut in_flight) = sent(2);
+    let (mut write_session, callers, mut in_flight) = sent(2);
     let mut in_doubt = [false; 2];
     for event in history {
         match *event {
             Event::Answered(which, answer) => {
                 let attempt = in_flight.remove(which).attempt;
                 let (answer, harmless) = ANSWERS[answer];
-                stream.answer(attempt, answer());
+                write_session.answer(attempt, answer());
                 in_doubt[attempt.seq as usize - 1] |= !harmless;
             }
             Event::Resumed => {
-                stream.resume();
-                if let Step::Send(out) = stream.step() {
+                write_session.resume();
+                if let Step::Send(out) = write_session.step() {
                     in_flight.extend(out);
                 }
             }

@@ -1,4 +1,4 @@
-//! The client's stream of writes: what it sends next, and what each answer means.
+//! The client's write session: what it sends next, and what each answer means.
 
 mod caller;
 mod full_disk;
@@ -14,14 +14,14 @@ use raft_api::{Refusal, WINDOW_REPLIES};
 
 #[test]
 fn a_session_is_opened_only_when_there_is_something_to_write() {
-    let mut stream: WriteSession<Caller> = WriteSession::default();
-    assert_eq!(stream.step(), Step::Idle);
-    stream.submit(put(1), Caller::new());
-    assert_eq!(stream.step(), Step::Open);
+    let mut write_session: WriteSession<Caller> = WriteSession::default();
+    assert_eq!(write_session.step(), Step::Idle);
+    write_session.submit(put(1), Caller::new());
+    assert_eq!(write_session.step(), Step::Open);
 }
 
 /// For each answer to a single write: the caller's result or "in doubt" if the write may have been
-/// executed; whether the stream halts; and whether the next write opens a new session or is sent
+/// executed; whether the session halts; and whether the next write opens a new session or is sent
 /// with number 1 again.
 #[test]
 fn what_follows_each_answer() {
@@ -54,8 +54,8 @@ fn what_follows_each_answer() {
         (Answer::Value(None), "in doubt, halts, again"),
     ];
     for (answer, expected) in rows {
-        let (mut stream, callers, out) = sent(1);
-        let error = stream.answer(out[0].attempt, answer.clone());
+        let (mut write_session, callers, out) = sent(1);
+        let error = write_session.answer(out[0].attempt, answer.clone());
 
         let mut effects = Vec::new();
         match callers[0].result() {
@@ -68,12 +68,12 @@ fn what_follows_each_answer() {
         }
         if error.is_some() {
             effects.push("halts");
-            assert_eq!(stream.step(), Step::Idle, "{answer:?}");
-            stream.resume();
+            assert_eq!(write_session.step(), Step::Idle, "{answer:?}");
+            write_session.resume();
         }
-        // Another write, so that the stream has a reason to continue.
-        stream.submit(put(2), Caller::new());
-        match stream.step() {
+        // Another write, so that the session has a reason to continue.
+        write_session.submit(put(2), Caller::new());
+        match write_session.step() {
             Step::Open => effects.push("new session"),
             Step::Send(out) if numbers(&out) == [1, 2] => effects.push("again"),
             Step::Send(out) => assert_eq!(numbers(&out), [2], "{answer:?}"),
@@ -85,38 +85,38 @@ fn what_follows_each_answer() {
 
 #[test]
 fn acked_is_the_highest_number_below_which_all_are_answered() {
-    let (mut stream, _callers, out) = sent(3);
+    let (mut write_session, _callers, out) = sent(3);
     for (answered, acked) in [(2, 0), (1, 2), (3, 3)] {
-        stream.answer(out[answered - 1].attempt, written());
-        stream.submit(put(9), Caller::new());
-        let next = sends(&mut stream);
+        write_session.answer(out[answered - 1].attempt, written());
+        write_session.submit(put(9), Caller::new());
+        let next = sends(&mut write_session);
         assert_eq!(next[0].acked, acked, "after the answer to {answered}");
     }
 }
 
 #[test]
 fn at_most_a_window_is_unanswered() {
-    let (mut stream, _callers, out) = sent(WINDOW + 10);
-    assert_eq!(stream.step(), Step::Idle);
+    let (mut write_session, _callers, out) = sent(WINDOW + 10);
+    assert_eq!(write_session.step(), Step::Idle);
     // The server refuses more, because it could not store their replies.
     assert!(out.len() as u64 <= WINDOW_REPLIES);
 
     // An answer in the middle frees no place: its number is still above acked.
-    stream.answer(out[5].attempt, written());
-    assert_eq!(stream.step(), Step::Idle);
+    write_session.answer(out[5].attempt, written());
+    assert_eq!(write_session.step(), Step::Idle);
 
-    stream.answer(out[0].attempt, written());
-    let next = sends(&mut stream);
+    write_session.answer(out[0].attempt, written());
+    let next = sends(&mut write_session);
     assert_eq!(numbers(&next), [WINDOW + 1]);
     assert_eq!(next[0].acked, 1);
 }
 
 #[test]
 fn large_writes_are_bounded_by_bytes() {
-    let mut stream = WriteSession::default();
+    let mut write_session = WriteSession::default();
     for _ in 0..4 {
         let value = Bytes::from(vec![0; 7 << 20]);
-        stream.submit(
+        write_session.submit(
             vec![Op::Put {
                 key: Bytes::from_static(b"k"),
                 value,
@@ -124,26 +124,26 @@ fn large_writes_are_bounded_by_bytes() {
             Caller::new(),
         );
     }
-    assert_eq!(stream.step(), Step::Open);
-    stream.opened(1, Answer::Session(7));
-    let out = sends(&mut stream);
+    assert_eq!(write_session.step(), Step::Open);
+    write_session.opened(1, Answer::Session(7));
+    let out = sends(&mut write_session);
     assert_eq!(numbers(&out), [1, 2], "16 MiB hold two of 7 MiB");
-    stream.answer(out[0].attempt, written());
-    assert_eq!(numbers(&sends(&mut stream)), [3]);
+    write_session.answer(out[0].attempt, written());
+    assert_eq!(numbers(&sends(&mut write_session)), [3]);
 }
 
 #[test]
 fn after_an_error_everything_unanswered_is_sent_again_in_order_with_the_newest_acked() {
-    let (mut stream, callers, out) = sent(4);
-    stream.answer(out[0].attempt, written());
-    stream.answer(out[2].attempt, written());
+    let (mut write_session, callers, out) = sent(4);
+    write_session.answer(out[0].attempt, written());
+    write_session.answer(out[2].attempt, written());
     assert!(
-        stream
+        write_session
             .answer(out[1].attempt, Answer::RouteError(RouteError::Unknown))
             .is_some()
     );
-    stream.resume();
-    let again = sends(&mut stream);
+    write_session.resume();
+    let again = sends(&mut write_session);
     assert_eq!(numbers(&again), [2, 4]);
     assert!(again.iter().all(|s| s.acked == 1));
     assert_eq!(
@@ -153,50 +153,50 @@ fn after_an_error_everything_unanswered_is_sent_again_in_order_with_the_newest_a
 
     // The refusal of an earlier attempt means nothing. Its success settles the number.
     assert_eq!(
-        stream.answer(out[3].attempt, Answer::Refused(Refusal::Gap(1))),
+        write_session.answer(out[3].attempt, Answer::Refused(Refusal::Gap(1))),
         None
     );
-    assert_eq!(stream.step(), Step::Idle);
-    assert_eq!(stream.answer(out[1].attempt, written()), None);
+    assert_eq!(write_session.step(), Step::Idle);
+    assert_eq!(write_session.answer(out[1].attempt, written()), None);
     assert!(callers[1].succeeded());
 
     // A second answer to the same number is ignored.
-    assert_eq!(stream.answer(again[0].attempt, written()), None);
-    stream.answer(again[1].attempt, written());
+    assert_eq!(write_session.answer(again[0].attempt, written()), None);
+    write_session.answer(again[1].attempt, written());
     assert!(callers.iter().all(Caller::succeeded));
 }
 
 #[test]
 fn after_a_gap_few_writes_are_in_flight_and_each_success_allows_one_more() {
-    let (mut stream, _callers, out) = sent(12);
-    stream.submit(put(13), Caller::new());
-    stream.answer(out[1].attempt, Answer::Refused(Refusal::Gap(0)));
-    let again = sends(&mut stream);
+    let (mut write_session, _callers, out) = sent(12);
+    write_session.submit(put(13), Caller::new());
+    write_session.answer(out[1].attempt, Answer::Refused(Refusal::Gap(0)));
+    let again = sends(&mut write_session);
     assert_eq!(numbers(&again), Vec::from_iter(1..=8));
-    assert_eq!(stream.step(), Step::Idle);
+    assert_eq!(write_session.step(), Step::Idle);
 
     for (answered, next) in [(0, &[9, 10][..]), (1, &[11, 12]), (2, &[13])] {
-        stream.answer(again[answered].attempt, written());
-        assert_eq!(numbers(&sends(&mut stream)), next);
+        write_session.answer(again[answered].attempt, written());
+        assert_eq!(numbers(&sends(&mut write_session)), next);
     }
 }
 
 #[test]
 fn a_small_window_of_writes_that_nobody_waits_for_lets_one_more_pass() {
-    let (mut stream, callers, out) = sent(8);
-    stream.answer(out[1].attempt, Answer::Refused(Refusal::Gap(0)));
-    assert_eq!(sends(&mut stream).len(), 8);
-    stream.submit(put(9), Caller::new());
-    stream.submit(put(10), Caller::new());
-    assert_eq!(stream.step(), Step::Idle);
+    let (mut write_session, callers, out) = sent(8);
+    write_session.answer(out[1].attempt, Answer::Refused(Refusal::Gap(0)));
+    assert_eq!(sends(&mut write_session).len(), 8);
+    write_session.submit(put(9), Caller::new());
+    write_session.submit(put(10), Caller::new());
+    assert_eq!(write_session.step(), Step::Idle);
 
     callers.iter().for_each(Caller::gives_up);
-    assert_eq!(numbers(&sends(&mut stream)), [9]);
+    assert_eq!(numbers(&sends(&mut write_session)), [9]);
 }
 
 #[test]
 fn the_first_gaps_are_repaired_at_once_and_later_ones_after_a_pause() {
-    let (mut stream, _callers, mut out) = sent(2);
+    let (mut write_session, _callers, mut out) = sent(2);
     for _ in 0..3 {
         let second = out
             .iter()
@@ -204,66 +204,66 @@ fn the_first_gaps_are_repaired_at_once_and_later_ones_after_a_pause() {
             .expect("2 is in flight")
             .attempt;
         assert_eq!(
-            stream.answer(second, Answer::Refused(Refusal::Gap(0))),
+            write_session.answer(second, Answer::Refused(Refusal::Gap(0))),
             None
         );
-        out = sends(&mut stream);
+        out = sends(&mut write_session);
         assert_eq!(numbers(&out), [1, 2]);
     }
 
     assert!(
-        stream
+        write_session
             .answer(out[1].attempt, Answer::Refused(Refusal::Gap(0)))
             .is_some()
     );
-    assert_eq!(stream.step(), Step::Idle, "pauses");
-    stream.resume();
-    let out = sends(&mut stream);
+    assert_eq!(write_session.step(), Step::Idle, "pauses");
+    write_session.resume();
+    let out = sends(&mut write_session);
     assert_eq!(numbers(&out), [1, 2]);
 
     // A success resets the count.
-    stream.answer(out[0].attempt, written());
+    write_session.answer(out[0].attempt, written());
     assert_eq!(
-        stream.answer(out[1].attempt, Answer::Refused(Refusal::Gap(1))),
+        write_session.answer(out[1].attempt, Answer::Refused(Refusal::Gap(1))),
         None
     );
-    assert_eq!(numbers(&sends(&mut stream)), [2]);
+    assert_eq!(numbers(&sends(&mut write_session)), [2]);
 }
 
 #[test]
 fn expiry_reports_what_was_sent_as_unknown_and_keeps_the_rest_for_the_next_session() {
-    let (mut stream, callers, out) = sent(3);
+    let (mut write_session, callers, out) = sent(3);
     // 3 was never sent, because the link was down. 1 and 2 were.
-    stream.answer(
+    write_session.answer(
         out[2].attempt,
         Answer::RouteError(RouteError::Unreachable("down".into())),
     );
-    stream.resume();
+    write_session.resume();
 
     assert_eq!(
-        stream.answer(out[0].attempt, Answer::Refused(Refusal::SessionExpired)),
+        write_session.answer(out[0].attempt, Answer::Refused(Refusal::SessionExpired)),
         None
     );
     assert!(callers[0].got_unknown() && callers[1].got_unknown());
     assert_eq!(callers[2].result(), None);
 
-    assert_eq!(stream.step(), Step::Open);
-    stream.opened(stream.epoch(), Answer::Session(8));
-    let next = sends(&mut stream);
+    assert_eq!(write_session.step(), Step::Open);
+    write_session.opened(write_session.epoch(), Answer::Session(8));
+    let next = sends(&mut write_session);
     assert_eq!(next.len(), 1);
     assert_eq!(next[0].ops, out[2].ops);
     let Attempt { session, seq, .. } = next[0].attempt;
     assert_eq!((session, seq, next[0].acked), (8, 1, 0));
 
     // An answer from the old session does not count in the new one.
-    assert_eq!(stream.answer(out[0].attempt, written()), None);
+    assert_eq!(write_session.answer(out[0].attempt, written()), None);
     assert_eq!(callers[2].result(), None);
 }
 
 #[test]
 fn an_invalid_write_does_not_stop_those_behind_it() {
-    let (mut stream, callers, out) = sent(2);
-    stream.answer(
+    let (mut write_session, callers, out) = sent(2);
+    write_session.answer(
         out[0].attempt,
         Answer::Invalid(Failure::Invalid("too large".into())),
     );
@@ -271,12 +271,12 @@ fn an_invalid_write_does_not_stop_those_behind_it() {
         callers[0].result(),
         Some(Err(Failure::Invalid("too large".into())))
     );
-    let again = sends(&mut stream);
+    let again = sends(&mut write_session);
     assert_eq!(numbers(&again), [1, 2]);
     assert!(again[0].ops.is_empty());
 
     // If the server refuses even the filler, the session ends, and nothing is sent twice.
-    stream.answer(
+    write_session.answer(
         again[0].attempt,
         Answer::Invalid(Failure::Invalid("empty".into())),
     );
@@ -286,17 +286,17 @@ fn an_invalid_write_does_not_stop_those_behind_it() {
 /// The level may rise between two attempts, and the earlier one may arrive later.
 #[test]
 fn a_refusal_does_not_settle_a_write_that_has_another_attempt_in_flight() {
-    let (mut stream, callers, out) = sent(1);
-    stream.halt();
-    stream.resume();
-    let second = sends(&mut stream);
-    stream.answer(
+    let (mut write_session, callers, out) = sent(1);
+    write_session.halt();
+    write_session.resume();
+    let second = sends(&mut write_session);
+    write_session.answer(
         second[0].attempt,
         Answer::Invalid(Failure::Invalid("level".into())),
     );
     assert_eq!(callers[0].result(), None);
     let outcomes = vec![Outcome::Written { len: 1 }];
-    stream.answer(out[0].attempt, Answer::Written(outcomes.clone()));
+    write_session.answer(out[0].attempt, Answer::Written(outcomes.clone()));
     assert_eq!(callers[0].result(), Some(Ok(outcomes)));
 }
 
@@ -308,34 +308,34 @@ fn a_write_that_is_too_new_is_refused_only_when_its_filler_has_its_number() {
         (Vec::new(), Err(too_new.clone())),
         (executed.clone(), Ok(executed)),
     ] {
-        let (mut stream, callers, out) = sent(1);
-        stream.answer(out[0].attempt, Answer::Invalid(too_new.clone()));
+        let (mut write_session, callers, out) = sent(1);
+        write_session.answer(out[0].attempt, Answer::Invalid(too_new.clone()));
         assert_eq!(callers[0].result(), None);
-        let filler = sends(&mut stream);
-        stream.answer(filler[0].attempt, Answer::Written(stored));
+        let filler = sends(&mut write_session);
+        write_session.answer(filler[0].attempt, Answer::Written(stored));
         assert_eq!(callers[0].result(), Some(result));
     }
 }
 
 #[test]
 fn a_lost_open_is_asked_again_and_a_late_answer_is_used() {
-    let mut stream = WriteSession::default();
-    stream.submit(put(1), Caller::new());
-    assert_eq!(stream.step(), Step::Open);
-    let first = stream.epoch();
+    let mut write_session = WriteSession::default();
+    write_session.submit(put(1), Caller::new());
+    assert_eq!(write_session.step(), Step::Open);
+    let first = write_session.epoch();
     let error = Answer::RouteError(RouteError::Silent("lost".into()));
-    assert!(stream.opened(first, error.clone()).is_some());
-    assert_eq!(stream.step(), Step::Idle);
+    assert!(write_session.opened(first, error.clone()).is_some());
+    assert_eq!(write_session.step(), Step::Idle);
 
-    stream.resume();
-    assert_eq!(stream.step(), Step::Open);
+    write_session.resume();
+    assert_eq!(write_session.step(), Step::Open);
     assert_eq!(
-        stream.opened(first, error),
+        write_session.opened(first, error),
         None,
         "the error of an earlier epoch"
     );
-    assert_eq!(stream.opened(first, Answer::Session(3)), None);
-    assert_eq!(sends(&mut stream)[0].attempt.session, 3);
-    assert_eq!(stream.opened(first + 1, Answer::Session(4)), None);
-    assert_eq!(stream.session(), Some(3));
+    assert_eq!(write_session.opened(first, Answer::Session(3)), None);
+    assert_eq!(sends(&mut write_session)[0].attempt.session, 3);
+    assert_eq!(write_session.opened(first + 1, Answer::Session(4)), None);
+    assert_eq!(write_session.session(), Some(3));
 }

@@ -1,3 +1,5 @@
+//! Tests the time slice of a transaction batch, on the simulated clock.
+
 use super::*;
 use crate::job::{Done, Job};
 use crate::priority::TicketClock;
@@ -43,7 +45,7 @@ impl Job for Slow {
     }
 }
 
-/// How many of ten jobs, each of this duration, run in one round.
+/// How many of ten jobs, each of this duration, are executed in one batch.
 fn jobs_in_a_round(each: Duration) -> usize {
     let client = Arc::new(());
     let bundle = Bundle {
@@ -56,14 +58,14 @@ fn jobs_in_a_round(each: Duration) -> usize {
         }],
         wanted: Arc::downgrade(&client),
     };
-    let allowed = Allowance {
+    let allowance = Allowance {
         unix_us: 0,
         deadline: now() + Duration::from_secs(5),
         is_light: false,
         room: usize::MAX,
     };
-    let keys = &mut Workspace::new(kv_redis::level::NEWEST);
-    let reports = run(&vec![bundle; 10], 0, keys, allowed);
+    let workspace = &mut Workspace::new(kv_redis::level::NEWEST);
+    let reports = run(&vec![bundle; 10], 0, workspace, allowance);
     reports.iter().filter(|report| report.has_done()).count()
 }
 

@@ -1,4 +1,5 @@
-//! Where the next jobs on the keys of a round should go, as its reports tell their servers.
+//! Computes the leader hints in the reports of a transaction batch. They tell each job's server
+//! where to send the next jobs on the same keys. The batch calls this when it ends.
 
 use super::TxnBatch;
 use crate::jobs::bundle::{Bundle, Slot};
@@ -14,17 +15,19 @@ use world::sync::lock;
 const HOT_KEYS: usize = 256;
 
 impl TxnBatch<'_> {
-    /// Learns the keys of the jobs that are done, and which of those are hot.
+    /// Learns the access patterns of the jobs that are done, and which of their keys are hot.
     pub(super) fn take_in(&self, bundle: &Bundle, report: &JobsReport) {
         let BatchQueues {
             transactor, hot, ..
         } = &**self.rounds;
-        for (slot, fate) in bundle.slots.iter().zip(&report.fates) {
-            let JobOutcome::Done(_) = fate else {
+        for (slot, outcome) in bundle.slots.iter().zip(&report.fates) {
+            let JobOutcome::Done(_) = outcome else {
                 continue;
             };
             transactor.learned.learn(&slot.plan);
             let (keys, last) = (slot.plan.known_keys(), lock(&slot.plan.last));
+            // A job needs locks if it has read the clock or spans groups. Keys that it changes are
+            // hot.
             if last.has_changed
                 && (last.shows_time || transactor.cluster.first_of(keys.iter(), self.shards).1)
             {
@@ -40,19 +43,20 @@ impl TxnBatch<'_> {
         }
     }
 
-    /// Adds the keys that stay at this home to `hot`. A server that learned only those of its own
-    /// jobs would keep trying the others by itself.
+    /// Adds a leader hint for each job to a report, and adds the hashes of the keys that stay with
+    /// this batch leader to `hot`. All forwarded requests of the batch get those: a server that
+    /// learned only its own jobs' keys would keep making attempts on the others.
     pub(super) fn name_homes(
         &self,
         bundle: &Bundle,
         report: &mut JobsReport,
         hot: &mut BTreeSet<u64>,
     ) {
-        for (Slot { plan, .. }, fate) in bundle.slots.iter().zip(&report.fates) {
-            let home = self.home_of(plan, fate);
-            if matches!(fate, JobOutcome::Done(_))
-                && home == self.home().filter(|own| own.locks)
-                && home.is_some()
+        for (Slot { plan, .. }, outcome) in bundle.slots.iter().zip(&report.fates) {
+            let hint = self.home_of(plan, outcome);
+            if matches!(outcome, JobOutcome::Done(_))
+                && hint == self.home().filter(|leader| leader.locks)
+                && hint.is_some()
             {
                 hot.extend(
                     plan.keys
@@ -61,29 +65,33 @@ impl TxnBatch<'_> {
                         .map(hash),
                 );
             }
-            report.homes.push(home);
+            report.homes.push(hint);
         }
     }
 
-    /// Where the next jobs on the keys of one should go. A write of one group goes nowhere unless
-    /// others keep locking its keys, or it would keep those behind it at the locks for ever.
-    fn home_of(&self, plan: &Plan, fate: &JobOutcome) -> Option<BatchLeader> {
+    /// The batch leader for the next jobs on this job's keys. `None`: they should make an
+    /// optimistic attempt.
+    ///
+    /// A plain write that is done gets no hint unless others keep locking its keys. Otherwise it
+    /// would keep the writes after it at the batch leader for ever.
+    fn home_of(&self, plan: &Plan, outcome: &JobOutcome) -> Option<BatchLeader> {
         let (cluster, keys) = (&self.rounds.transactor.cluster, plan.known_keys());
         let (first, is_across) = cluster.first_of(keys.iter(), self.shards);
-        let (first, own) = (
+        let (first, this_leader) = (
             first?,
             self.home()
                 .or(first.map(|shard| BatchLeader { shard, locks: true }))?,
         );
-        let met = self
+        // Batches that wait for each other are merged, by sending their jobs to the lower leader.
+        let lower_shard = self
             .met
-            .filter(|met| *met < own.shard)
-            .map(|met| cluster.first_beside(met));
-        let shard = met.unwrap_or(own.shard).min(first);
-        if shard < own.shard || self.rounds.hot.of(&keys).is_some() {
+            .filter(|lower_shard| *lower_shard < this_leader.shard)
+            .map(|lower_shard| cluster.first_beside(lower_shard));
+        let shard = lower_shard.unwrap_or(this_leader.shard).min(first);
+        if shard < this_leader.shard || self.rounds.hot.of(&keys).is_some() {
             return Some(BatchLeader { shard, locks: true });
         }
-        match fate {
+        match outcome {
             JobOutcome::Done(_) => {
                 let is_busy = plan.job.kind() != Kind::Write && lock(&plan.last).has_changed;
                 is_busy.then_some(BatchLeader {
@@ -92,7 +100,7 @@ impl TxnBatch<'_> {
                 })
             }
             JobOutcome::Free => None,
-            _ => Some(own),
+            _ => Some(this_leader),
         }
     }
 }
