@@ -73,7 +73,8 @@ pub(crate) fn edits(
         pages: Pages(wanted.shard, generation),
         moment,
         found: Edits::default(),
-        left: (Threshold::BackupRecords.get(), BATCH_BYTES),
+        edits_left: Threshold::BackupRecords.get(),
+ bytes_left: BATCH_BYTES,
     };
     reader.keys(wanted)?;
     Ok(reader.found)
@@ -87,21 +88,22 @@ struct Reader<'a> {
     pages: Pages,
     moment: Moment,
     found: Edits,
-    /// Places and bytes.
-    left: (usize, usize),
+    /// The edits, and the bytes, for which the answer still has room.
+    edits_left: usize,
+    bytes_left: usize,
 }
 
 impl Reader<'_> {
     fn add(&mut self, edit: Edit) {
-        self.left.1 = self.left.1.saturating_sub(edit.bytes());
+        self.bytes_left = self.bytes_left.saturating_sub(edit.bytes());
         self.found.edits.push(edit);
     }
 
     /// Notes that all is found up to a place.
     fn pass(&mut self, key: &Bytes, within: Within) -> bool {
         self.found.next = Some(Spot(key.clone(), within));
-        self.left.0 = self.left.0.saturating_sub(1);
-        self.left.0 > 0 && self.left.1 > 0
+        self.edits_left = self.edits_left.saturating_sub(1);
+        self.edits_left > 0 && self.bytes_left > 0
     }
 
     fn keys(&mut self, wanted: &Wanted) -> Result<bool, StoreError> {
@@ -122,7 +124,7 @@ impl Reader<'_> {
             from = [&row[..], &[0]].concat();
         }
         let end = keys::data_end(shard, generation);
-        let changed = self.rows.since(self.older, &from, &end, self.left)?;
+        let changed = self.rows.since(self.older, &from, &end, self.edits_left, self.bytes_left)?;
         let is_due =
             |row: &&Bytes| **row >= from && changed.last.as_ref().is_none_or(|l| *row <= l);
         let mut rows = Vec::from_iter(again.keys().filter(is_due).map(|row| (row.clone(), None)));
@@ -202,7 +204,7 @@ impl Reader<'_> {
             };
             let (old, new) = (read(self.older, lens[0])?, read(self.rows, lens[1])?);
             match old == new {
-                true => self.left.1 = self.left.1.saturating_sub(PIECE_BYTES / IDLE),
+                true => self.bytes_left = self.bytes_left.saturating_sub(PIECE_BYTES / IDLE),
                 false => self.add(Edit::page(key.clone(), number, new)),
             }
             if !self.pass(key, Within::Page(number)) {
@@ -223,7 +225,7 @@ impl Reader<'_> {
     ) -> Result<bool, StoreError> {
         let older = had.map_or(self.empty, |_| self.older);
         let [from, to] = [first, WHOLE].map(|number| self.pages.row(collection, number));
-        let changed = self.rows.since(older, &from, &to, self.left)?;
+        let changed = self.rows.since(older, &from, &to, self.edits_left, self.bytes_left)?;
         let last = changed.last.as_deref().map(keys::last_number);
         // A string that grows gets zeros, which no row has.
         let (old, new) = (had.map_or(0, Body::len), len.unwrap_or(0));
@@ -233,7 +235,7 @@ impl Reader<'_> {
             Some(Again::Pages(numbers)) => &numbers[numbers.partition_point(|n| *n < first)..],
             _ => &[],
         };
-        let further = (grown.take(self.left.0)).chain(named.iter().copied().take(self.left.0));
+        let further = (grown.take(self.edits_left)).chain(named.iter().copied().take(self.edits_left));
         let further = further.filter(|number| last.is_none_or(|last| *number <= last));
         let mut all = BTreeMap::from_iter(further.map(|number| (number, None)));
         all.extend(

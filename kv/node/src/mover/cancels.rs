@@ -58,8 +58,8 @@ impl Mover {
         let Some(page) = page.filter(|page| page.config == config) else {
             return false;
         };
-        let (group_and_config, is_behind) = ((self.group, config), self.replica.is_catching_up());
-        let commands = plan::cancelling(group_and_config, &page.shards, &outcomes, is_behind);
+        let is_behind = self.replica.is_catching_up();
+        let commands = plan::cancelling(self.group, config, &page.shards, &outcomes, is_behind);
         let acks = join_all(commands.into_iter().map(|command| self.propose(command))).await;
         is_reported && acks.is_empty()
     }

@@ -113,7 +113,7 @@ impl Service for KvService {
             return self.replica.call(peer, deadline, body);
         }
         if channel == directory::CHANNEL {
-            return finding::answer((&self.finder, &self.replica), &self.guard, peer, &body);
+            return finding::answer(&self.finder, &self.replica, &self.guard, peer, &body);
         }
         let service = self.clone();
         let deadline = deadline.min(MAX_DEADLINE);

@@ -87,7 +87,7 @@ impl Model {
         let owner = |shard, num| Ok(self.script.configs[num as usize].shards[shard as usize]);
         let num = facts.pending_work.config;
         let fates = fates::<String>(&cancels, num, owner)?;
-        let commands = plan::cancelling((id(group), num), &facts.statuses, &fates, false);
+        let commands = plan::cancelling(id(group), num, &facts.statuses, &fates, false);
         commands.iter().map(|c| self.send_order(group, c)).collect()
     }
 

@@ -65,9 +65,9 @@ fn check_index(
     keys.extend(entries.map(|(row, _)| row.slice(PREFIX_LEN..)));
     for key in keys {
         let label = own.label(rows, &key).map_err(|error| error.to_string())?;
-        let stored = label.map(|own_label| {
-            let version = own_label.0.version;
-            own.entry(rows, &key, own_label)
+        let stored = label.map(|(label, first)| {
+            let version = label.version;
+            own.entry(rows, &key, label, first)
                 .map(|entry| (version, entry))
         });
         let stored = stored.transpose().map_err(|error| error.to_string())?;

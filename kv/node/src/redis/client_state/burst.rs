@@ -283,12 +283,12 @@ impl ClientState {
             .burst
             .seeds
             .get_or_insert_with(|| Rng::new(random_u64()));
-        let (port, drawn) = (&self.port, (self.burst.began, seeds.next_u64()));
+        let (port, began, seed) = (&self.port, self.burst.began, seeds.next_u64());
         (!port.store.has_binding_limits()).then_some(())?;
         let (script, keys) =
             port.shared
                 .scripts
-                .at_once(request, port.kind, &self.rights, open.moment.level, drawn)?;
+                .at_once(request, port.kind, &self.rights, open.moment.level, began, seed)?;
         // Any server takes a script, on either port.
         if port.kind == Kind::Cluster && open.burst.is_empty() {
             let relay = port

@@ -53,7 +53,7 @@ impl PossibleMessages {
 
     /// Whether a `SUBSCRIBE` that is not in the registry yet matches one of the named messages.
     fn is_wanted(&self, registry: &Registry) -> bool {
-        let want = |message| registry.announced.want((self.announced, WAITING), message);
+        let want = |message| registry.announced.want(self.announced, WAITING, message);
         self.messages.iter().any(want)
     }
 
@@ -61,7 +61,7 @@ impl PossibleMessages {
     fn may_be_wanted(&self, registry: &Registry) -> bool {
         registry
             .announced
-            .want_some((self.announced, JOINING), self.any)
+            .want_some(self.announced, JOINING, self.any)
     }
 
     /// Waits until the messages overtake no change of the subscribers, or the limits above have
