@@ -295,7 +295,10 @@ impl Client {
         deadline: Duration,
     ) -> Result<T, ClientError> {
         let body = world::codec::encode_versioned(request);
-        let answer = self.conn.call_leader(channel, body, changes, deadline).await?;
+        let answer = self
+            .conn
+            .call_leader(channel, body, changes, deadline)
+            .await?;
         self.conn.learn();
         Ok(answer)
     }

@@ -121,7 +121,11 @@ impl Controller {
         let (mut owner, mut moves) = (owners(rows), Vec::new());
         for (cancelled, cancel) in &self.cancels {
             moves.extend(cancel::settled_past(
-                *cancelled, *cancel, &self.records, self.latest(), &mut owner,
+                *cancelled,
+                *cancel,
+                &self.records,
+                self.latest(),
+                &mut owner,
             )?);
         }
         // The oldest first: servers that lag hold up only later ones.

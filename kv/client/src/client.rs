@@ -3,16 +3,16 @@
 mod admission;
 mod commands;
 mod keys;
-mod lifetime;
 mod read;
 mod shards;
 mod transaction;
+mod ttl;
 mod watch;
 
 pub use commands::TimeToLive;
 pub use keys::Keys;
-pub use lifetime::PutOptions;
 pub use transaction::Transaction;
+pub use ttl::PutOptions;
 pub use watch::{Cursor, Watch, Watched};
 
 use crate::error::{BuildError, ReadError, WriteError};
@@ -344,7 +344,7 @@ impl Client {
     async fn write(&self, ops: Vec<Op>) -> Result<Vec<Outcome>, WriteError> {
         let deadline = now() + self.timeout();
         let shards = self.cluster.shards().await?;
-        match limits::home(&ops, shards).map_err(WriteError::Invalid)? {
+        match limits::lowest_shard(&ops, shards).map_err(WriteError::Invalid)? {
             (shard, true) if Size::of(&ops) < Size::Large => {
                 let (_place, cluster) = self.admit(Queue::Writes(shard), deadline).await?;
                 Ok(cluster.write_in(shard, ops).await?)
@@ -361,8 +361,8 @@ impl Client {
             client: 0,
             port: Port::Library,
             time: CommandTime::Until(now() + self.timeout(), self.cluster.priority()),
-            doubts: Arc::default(),
-            stopped: None,
+            in_doubt: Arc::default(),
+            retry_reason: None,
         };
         Box::pin(async move { Ok(self.inner.engine.execute(Write(ops), &caller).await?) })
     }

@@ -130,7 +130,10 @@ impl Store for Bucket {
     fn get<'a>(&'a self, name: &'a str) -> Boxed<'a, Result<Option<Bytes>, BackupError>> {
         Box::pin(async move {
             let (client, path) = (self.client(), self.path(name));
-            let found = match self.within(name, SILENCE, client.objects.get(&path)).await? {
+            let found = match self
+                .within(name, SILENCE, client.objects.get(&path))
+                .await?
+            {
                 Ok(found) if found.meta.size > MAX_OBJECT as u64 => {
                     return Err(BackupError::Damaged {
                         path: format!("{}/{name}", self.url).into(),

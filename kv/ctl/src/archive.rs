@@ -106,14 +106,8 @@ async fn dispatch(
             let cut = find(&archive, args.at.ms(), io).await?;
             let destination = Destination::open(&args.dir).map_err(BackupError::from)?;
             let unfinished = Unfinished(&destination);
-            let manifest = extract(
-                &archive,
-                &cut,
-                &Selection::default(),
-                &destination.disk,
-                io,
-            )
-            .await;
+            let manifest =
+                extract(&archive, &cut, &Selection::default(), &destination.disk, io).await;
             std::mem::forget(unfinished);
             let manifest = manifest.inspect_err(|_| destination.remove_if_unused())?;
             match args.json.json {
@@ -301,7 +295,15 @@ async fn extract(
 ) -> Result<Manifest, BackupError> {
     let (aside, screen) = (scratch()?, Screen::new(io));
     let show = |step| screen.show(step);
-    archive::extract(archive, &Directory::new(&aside.0), cut, selection, disk, &show).await
+    archive::extract(
+        archive,
+        &Directory::new(&aside.0),
+        cut,
+        selection,
+        disk,
+        &show,
+    )
+    .await
 }
 
 async fn extract_and_restore(

@@ -20,7 +20,7 @@ pub enum Answer {
     Written(Vec<Outcome>),
     /// The reply to a step, which this attempt or an earlier one has executed, or to a call about a
     /// transaction.
-    Stepped(StepReply),
+    StepReply(StepReply),
     /// The replies of shards to a request about their feeds.
     Feed(Vec<(ShardId, FeedReply)>),
     /// The value that was read, or `None` if the key does not exist.
@@ -148,7 +148,7 @@ impl From<Response> for Answer {
     fn from(response: Response) -> Answer {
         Answer::RouteError(match response {
             Response::Written(outcomes) => return Answer::Written(outcomes),
-            Response::StepReply(reply) => return Answer::Stepped(reply),
+            Response::StepReply(reply) => return Answer::StepReply(reply),
             Response::Feed(replies) => return Answer::Feed(replies),
             Response::Value(value) => return Answer::Value(value),
             Response::Replies(replies) => return Answer::Replies(replies),
@@ -170,7 +170,7 @@ impl From<Response> for Answer {
             Response::Malformed(reason) => return Answer::Invalid(Failure::too_new(&reason)),
             other @ (Response::Identity { .. }
             | Response::Status(_)
-            | Response::Doors { .. }
+            | Response::RedisPorts { .. }
             | Response::Leader(_)
             | Response::Members(_)
             | Response::Member(_)) => {

@@ -38,13 +38,13 @@ pub trait BatchSender: Send + Sync + 'static {
 /// Queues items by destination, and sends them in batches. The queues have no limit of their own:
 /// each caller waits for the result of its item, which bounds them.
 pub struct Batcher<C: BatchSender> {
-    carrier: C,
+    sender: C,
     /// A destination has a queue while its task runs.
     queues: Mutex<BTreeMap<C::Destination, Queue<C::Item>>>,
 }
 
 /// Completes when so many items wait that the next request should leave early.
-type Crowded = oneshot::Receiver<()>;
+type CrowdSignal = oneshot::Receiver<()>;
 
 struct Queue<T> {
     items: VecDeque<T>,
@@ -55,14 +55,14 @@ struct Queue<T> {
 impl<C: BatchSender> Batcher<C> {
     pub fn new(sender: C) -> Arc<Batcher<C>> {
         let queues = Mutex::default();
-        Arc::new(Batcher { carrier: sender, queues })
+        Arc::new(Batcher { sender, queues })
     }
 
     /// Queues an item for the next request to a destination, and starts that destination's task if
     /// it has none.
     pub fn add(self: &Arc<Self>, to: C::Destination, item: C::Item) {
         let begin = || {
-            spawn(self.clone().work_off(to));
+            spawn(self.clone().drain_queue(to));
             let (items, early) = (VecDeque::new(), None);
             Queue { items, early }
         };
@@ -75,13 +75,13 @@ impl<C: BatchSender> Batcher<C> {
     }
 
     /// The task of one destination: sends requests until its queue is empty.
-    async fn work_off(self: Arc<Self>, to: C::Destination) {
+    async fn drain_queue(self: Arc<Self>, to: C::Destination) {
         // Whatever woke the first owner may have woken many, so they get a chance to add their
         // items.
         tokio::task::yield_now().await;
         while let Some((items, crowded)) = self.take(to) {
             let batcher = self.clone();
-            let sent = spawn(async move { batcher.carrier.send(to, items).await });
+            let sent = spawn(async move { batcher.sender.send(to, items).await });
             // If items were left over, the next request leaves at once.
             if let Some(crowded) = crowded {
                 tokio::select! {
@@ -96,14 +96,14 @@ impl<C: BatchSender> Batcher<C> {
 
     /// Takes the items of the next request. If that empties the queue, it also returns the signal
     /// for a crowd. `None`: the queue was empty and is removed, so the task must end.
-    fn take(&self, to: C::Destination) -> Option<(Vec<C::Item>, Option<Crowded>)> {
+    fn take(&self, to: C::Destination) -> Option<(Vec<C::Item>, Option<CrowdSignal>)> {
         let mut queues = lock(&self.queues);
         let Queue { items, early } = queues.get_mut(&to)?;
         if items.is_empty() {
             queues.remove(&to);
             return None;
         }
-        let count = self.carrier.fit(to, items).max(1);
+        let count = self.sender.fit(to, items).max(1);
         let (task, crowded) = oneshot::channel();
         *early = Some((count.max(CROWD), task));
         let taken = items.drain(..count).collect();

@@ -43,9 +43,9 @@ pub(crate) use lock_queue::BlockedKeys;
 pub use lock_queue::{BatchWaiter, WaitPolicy};
 pub use locked::LockedKeys;
 pub(crate) use places::{PlaceRequest, QueuePlaces};
-pub use reader::{Pulled, Reader};
+pub use reader::{PulledEntry, Reader};
 pub use txn_deadline::LONG_RUN;
-pub use unlocked::Fits;
+pub use unlocked::ReplyFits;
 
 use crate::answer::RouteError;
 use crate::cluster_level::ClusterLevel;
@@ -133,10 +133,10 @@ pub struct Cluster {
     /// The lock queue priority of the command that this handle serves, if it serves one.
     priority: Option<Priority>,
     /// The pops in the transaction that this handle coordinates, if there are any.
-    pops: Option<pops::Computed>,
+    pops: Option<pops::ComputedPops>,
     /// The caller's in-doubt writes. Published messages are added to them if they are still unsent
     /// when their commit has to be acknowledged.
-    doubts: Option<Arc<InDoubtWrites>>,
+    in_doubt: Option<Arc<InDoubtWrites>>,
 }
 
 /// The state that all clones of a [`Cluster`] share.
@@ -157,14 +157,14 @@ struct Inner {
     account: Account,
     gate: Gate,
     /// Has one permit for each heavy computation that may be under way.
-    heavy: Arc<Semaphore>,
+    heavy_permits: Arc<Semaphore>,
     /// Has one permit for each key that large transactions may have together, to bound their
     /// memory.
-    keys: Arc<Semaphore>,
+    key_permits: Arc<Semaphore>,
     admission: admission::Admission,
     capacity: Capacity,
     /// Has one permit for each thread on which computations may run.
-    threads: Arc<Semaphore>,
+    thread_permits: Arc<Semaphore>,
 }
 
 impl Cluster {
@@ -197,9 +197,9 @@ impl Cluster {
             cleanups: OnceLock::new(),
             account,
             gate,
-            threads: Semaphore::new(compute::THREADS).into(),
-            heavy: Semaphore::new(compute::HEAVY_AT_ONCE).into(),
-            keys: Semaphore::new(capacity.keys).into(),
+            thread_permits: Semaphore::new(compute::THREADS).into(),
+            heavy_permits: Semaphore::new(compute::HEAVY_AT_ONCE).into(),
+            key_permits: Semaphore::new(capacity.keys).into(),
             admission: Default::default(),
             capacity,
             router,
@@ -211,7 +211,7 @@ impl Cluster {
             command_ms: 0,
             priority: None,
             pops: None,
-            doubts: None,
+            in_doubt: None,
         }
     }
 
@@ -238,7 +238,7 @@ impl Cluster {
     }
 
     /// Returns a clone for a transaction whose commit decides the outcomes of these pops.
-    pub(crate) fn with_pops(&self, pops: Option<pops::Computed>) -> Cluster {
+    pub(crate) fn with_pops(&self, pops: Option<pops::ComputedPops>) -> Cluster {
         Cluster {
             pops,
             ..self.clone()
@@ -246,8 +246,8 @@ impl Cluster {
     }
 
     /// Returns this handle for a caller whose later writes wait for these in-doubt writes.
-    pub(crate) fn with_doubts(mut self, in_doubt: Arc<InDoubtWrites>) -> Cluster {
-        self.doubts = Some(in_doubt);
+    pub(crate) fn with_in_doubt(mut self, in_doubt: Arc<InDoubtWrites>) -> Cluster {
+        self.in_doubt = Some(in_doubt);
         self
     }
 

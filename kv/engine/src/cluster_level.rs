@@ -19,9 +19,9 @@ const POLL: Duration = Duration::from_millis(500);
 /// asks them only when a request depends on a higher level than it knows of.
 pub struct ClusterLevel {
     /// The highest level that the controllers have reported, or 0 before their first answer.
-    told: AtomicU32,
+    reported: AtomicU32,
     /// Wakes [`ClusterLevel::until_known`] when a level is reported.
-    heard: Notify,
+    on_report: Notify,
     own_group: Box<dyn Fn() -> u32 + Send + Sync>,
     ctrlers: ctrler_client::Client,
 }
@@ -40,8 +40,8 @@ impl ClusterLevel {
         own_group: impl Fn() -> u32 + Send + Sync + 'static,
     ) -> ClusterLevel {
         ClusterLevel {
-            told: AtomicU32::new(0),
-            heard: Notify::new(),
+            reported: AtomicU32::new(0),
+            on_report: Notify::new(),
             own_group: Box::new(own_group),
             ctrlers,
         }
@@ -50,21 +50,25 @@ impl ClusterLevel {
     /// Returns a level that the cluster has reached. No group is ahead of the cluster, so the level
     /// of a server's own group counts too, and that is known even while the controllers are down.
     pub fn get(&self) -> u32 {
-        let known = self.told.load(Relaxed).max((self.own_group)());
+        let known = self.reported.load(Relaxed).max((self.own_group)());
         known.max(LOWEST_SERVED)
     }
 
     /// Whether the cluster is known to have a level, or the controllers confirm that within
     /// `timeout`.
     pub(crate) async fn has_reached(&self, level: u32, timeout: Duration) -> bool {
-        self.get() >= level || self.ask(timeout).await.is_some_and(|reported| reported >= level)
+        self.get() >= level
+            || self
+                .ask(timeout)
+                .await
+                .is_some_and(|reported| reported >= level)
     }
 
     /// Waits until the controllers have answered, or [`ClusterLevel::follow`] has found that there
     /// is no higher level to learn of.
     pub async fn until_known(&self) {
-        while let notified = self.heard.notified()
-            && self.told.load(Relaxed) == 0
+        while let notified = self.on_report.notified()
+            && self.reported.load(Relaxed) == 0
         {
             notified.await;
         }
@@ -72,7 +76,11 @@ impl ClusterLevel {
 
     /// Whether the controllers confirm within `timeout` that the cluster is still below a level.
     pub async fn is_still_below(&self, level: u32, timeout: Duration) -> bool {
-        self.get() < level && self.ask(timeout).await.is_some_and(|reported| reported < level)
+        self.get() < level
+            && self
+                .ask(timeout)
+                .await
+                .is_some_and(|reported| reported < level)
     }
 
     /// Polls the controllers until the cluster has the `highest` level that this program supports.
@@ -94,7 +102,7 @@ impl ClusterLevel {
     }
 
     fn learn(&self, level: u32) {
-        self.told.fetch_max(level, Relaxed);
-        self.heard.notify_waiters();
+        self.reported.fetch_max(level, Relaxed);
+        self.on_report.notify_waiters();
     }
 }

@@ -20,14 +20,14 @@ mod shape;
 mod together;
 mod writes;
 
-pub use burst::{Burst, Joined, RunSize};
+pub use burst::{Burst, JoinResult, RunSize};
 pub(crate) use in_doubt::InDoubtWrite;
 pub use in_doubt::InDoubtWrites;
 pub use port::{Port, are_spread, one_slot};
 pub use read::Read;
 pub use reads::Reads;
 pub use sent::{BurstResult, BurstResults, SentBurst};
-pub use writes::{Tentative, Write, Writes};
+pub use writes::{TentativeWrite, Write, Writes};
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -45,12 +45,12 @@ use std::sync::{Arc, OnceLock};
 pub struct Engine {
     cluster: Cluster,
     /// The replica of the server in which the engine runs. `None` in the Rust client.
-    own: Option<Arc<dyn OwnGroup>>,
+    own_group: Option<Arc<dyn OwnGroup>>,
     entries: Entries,
     queries: Queries,
     jobs: Jobs,
     /// A counter of the pipelines that alternate between groups: each holds a clone.
-    spread: Arc<()>,
+    spread_pipelines: Arc<()>,
     /// The number of shards, once the controllers have reported it. It never changes.
     shards: OnceLock<u32>,
 }
@@ -62,12 +62,12 @@ pub struct Caller {
     /// The time that the command has.
     pub time: CommandTime,
     /// Earlier writes of this connection whose outcome is unknown. Later writes wait for them.
-    pub doubts: Arc<InDoubtWrites>,
+    pub in_doubt: Arc<InDoubtWrites>,
     /// Identifies the client's address. Under overload, admission control lets clients take turns.
     pub client: u64,
     /// Why a [`Burst`] has not executed the command, if one has tried. The retry then skips the
     /// route that has failed.
-    pub stopped: Option<RetryReason>,
+    pub retry_reason: Option<RetryReason>,
 }
 
 /// An engine together with the caller of the command that it is executing.
@@ -95,7 +95,7 @@ impl<I: Iterator<Item = Arc<dyn Job>> + Send> Work for Programs<I> {
 
     async fn execute(self, context: Context<'_>) -> Self::Done {
         match context.settle().await {
-            Ok(()) => context.as_jobs(self.0, &[], false).await,
+            Ok(()) => context.execute_jobs(self.0, &[], false).await,
             Err(failure) => vec![Err(failure)],
         }
     }
@@ -110,10 +110,10 @@ impl Engine {
         Arc::new(Engine {
             jobs: Jobs::new(cluster.clone(), entries.clone(), queries.clone()),
             cluster,
-            own: own_group,
+            own_group,
             entries,
             queries,
-            spread: Arc::default(),
+            spread_pipelines: Arc::default(),
             shards: OnceLock::new(),
         })
     }

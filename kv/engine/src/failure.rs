@@ -34,7 +34,7 @@ pub enum Failure {
     Full(String),
     /// The route has not executed the work, for this reason. It may be retried on another route.
     #[error("its group has not taken it: {0:?}")]
-    Stopped(RetryReason),
+    Retry(RetryReason),
     /// The server has no room for the request at the moment.
     #[error("the server is busy")]
     Busy,
@@ -116,12 +116,12 @@ impl Failure {
     }
 
     /// The reason for a retry on another route, or `None` if no other route can help.
-    pub fn stop(&self) -> Option<RetryReason> {
+    pub fn retry_reason(&self) -> Option<RetryReason> {
         match self {
             Failure::Invalid(_) | Failure::ValueTooLong(_) => Some(RetryReason::Limit),
             Failure::TooNew(_) => Some(RetryReason::TooNew),
             Failure::TooHeavy => Some(RetryReason::Heavy),
-            Failure::Stopped(reason) => Some(*reason),
+            Failure::Retry(reason) => Some(*reason),
             _ => None,
         }
     }
@@ -146,12 +146,12 @@ impl Failure {
 
 impl From<RetryReason> for Failure {
     fn from(reason: RetryReason) -> Failure {
-        Failure::Stopped(reason)
+        Failure::Retry(reason)
     }
 }
 
 impl From<Obstacle> for Failure {
     fn from(obstacle: Obstacle) -> Failure {
-        Failure::Stopped(obstacle.into())
+        Failure::Retry(obstacle.into())
     }
 }

@@ -11,7 +11,7 @@ use kv_redis::Words;
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::capacity::Size;
-use kv_wire::program::{EncodedProgram, ShippedStep};
+use kv_wire::program::{EncodedProgram, EncodedStep};
 use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Claim, Claims, claims};
 use std::borrow::Cow;
@@ -21,7 +21,7 @@ use world::codec::encode;
 
 /// The outcomes of one execution of a job, and the keys that it has used. The keys are listed only
 /// by a job that may use keys which it has not named.
-pub type Done = (Vec<Outcome>, Vec<Bytes>);
+pub type JobResult = (Vec<Outcome>, Vec<Bytes>);
 
 /// The clock and the limits of one execution of a job.
 #[derive(Clone, Copy)]
@@ -33,7 +33,7 @@ pub struct Allowance {
     /// Unrelated jobs wait for this one, so it has only a few milliseconds.
     pub is_light: bool,
     /// A job whose replies have more bytes than this has no outcomes, and no effect.
-    pub room: usize,
+    pub max_reply_bytes: usize,
 }
 
 /// An atomic function of keys. It may be executed several times, and only the last execution
@@ -56,11 +56,11 @@ pub trait Job: Send + Sync {
     fn is_large(&self) -> bool;
 
     /// Executes the job on a workspace. If an outcome fails, the job has changed nothing.
-    fn run_on(&self, workspace: &mut Workspace<'_>, allowance: &Allowance) -> Done;
+    fn run_on(&self, workspace: &mut Workspace<'_>, allowance: &Allowance) -> JobResult;
 
     /// An id that is equal for jobs which tend to need the same keys besides those that they name.
     /// `None`: nothing is to be learned from this job.
-    fn habit(&self) -> Option<u64> {
+    fn pattern_id(&self) -> Option<u64> {
         None
     }
 
@@ -70,34 +70,34 @@ pub trait Job: Send + Sync {
     }
 
     /// Whether another server can execute the job.
-    fn can_ship(&self) -> bool;
+    fn can_forward(&self) -> bool;
 
     /// The job as an encoded [`EncodedProgram`], for another server. `with_source` includes the
     /// source of its script, for a server that does not have it.
-    fn ship(&self, with_source: bool) -> Bytes;
+    fn encode(&self, with_source: bool) -> Bytes;
 }
 
 /// A job that consists of the operations of one write or read.
-pub struct Plain {
+pub struct PlainJob {
     ops: Vec<Op>,
     /// If the replies do not fit into this budget, the job has no outcomes, and no effect.
-    room: Option<Arc<ReplyBudget>>,
+    budget: Option<Arc<ReplyBudget>>,
 }
 
-impl Plain {
+impl PlainJob {
     /// A job whose replies have only the limits of a transaction.
-    pub fn new(ops: Vec<Op>) -> Arc<Plain> {
-        Arc::new(Plain { ops, room: None })
+    pub fn new(ops: Vec<Op>) -> Arc<PlainJob> {
+        Arc::new(PlainJob { ops, budget: None })
     }
 
     /// A job whose replies must fit into `budget`.
-    pub(crate) fn within(ops: Vec<Op>, budget: Arc<ReplyBudget>) -> Arc<Plain> {
+    pub(crate) fn with_budget(ops: Vec<Op>, budget: Arc<ReplyBudget>) -> Arc<PlainJob> {
         let budget = Some(budget);
-        Arc::new(Plain { ops, room: budget })
+        Arc::new(PlainJob { ops, budget })
     }
 }
 
-impl Job for Plain {
+impl Job for PlainJob {
     fn kind(&self) -> Kind {
         Kind::Write
     }
@@ -118,11 +118,13 @@ impl Job for Plain {
         Size::of(&self.ops) > Size::Small
     }
 
-    fn run_on(&self, workspace: &mut Workspace<'_>, allowance: &Allowance) -> Done {
-        let fits =
-            |bytes| bytes <= allowance.room && self.room.as_ref().is_none_or(|budget| budget.fits(bytes));
+    fn run_on(&self, workspace: &mut Workspace<'_>, allowance: &Allowance) -> JobResult {
+        let fits = |bytes| {
+            bytes <= allowance.max_reply_bytes
+                && self.budget.as_ref().is_none_or(|budget| budget.fits(bytes))
+        };
         // A large job has the workspace to itself, so its keys need no second copy for an undo.
-        let outcomes = match self.room.is_none() && self.is_large() {
+        let outcomes = match self.budget.is_none() && self.is_large() {
             true => workspace.run(&self.ops),
             false => workspace.run_write_within(&self.ops, &fits),
         };
@@ -133,12 +135,12 @@ impl Job for Plain {
         crate::pops::followed(&self.ops)
     }
 
-    fn can_ship(&self) -> bool {
+    fn can_forward(&self) -> bool {
         self.bytes() <= Threshold::HeavyBytes.get()
     }
 
-    fn ship(&self, _: bool) -> Bytes {
-        let steps = self.ops.iter().map(|op| ShippedStep::Op(Cow::Borrowed(op)));
+    fn encode(&self, _: bool) -> Bytes {
+        let steps = self.ops.iter().map(|op| EncodedStep::Op(Cow::Borrowed(op)));
         encode(&EncodedProgram {
             grants: None,
             level: kv_redis::level::NEWEST,

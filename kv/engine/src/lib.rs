@@ -43,7 +43,6 @@ pub mod answer;
 pub mod batcher;
 mod cluster;
 mod cluster_level;
-mod drive;
 mod engine;
 mod failure;
 mod job;
@@ -54,6 +53,7 @@ mod overload;
 pub mod pops;
 mod priority;
 mod reply_budget;
+mod retry_loop;
 pub mod route;
 mod router;
 mod session_task;
@@ -64,17 +64,17 @@ pub mod write_session;
 mod writers;
 
 pub use cluster::{
-    Attempt, BatchWaiter, Cluster, Computation, Fanout, Fits, LONG_RUN, LockedKeys, Options,
-    Pulled, Reader, Settings, WaitPolicy,
+    Attempt, BatchWaiter, Cluster, Computation, Fanout, LONG_RUN, LockedKeys, Options, PulledEntry,
+    Reader, ReplyFits, Settings, WaitPolicy,
 };
 pub use cluster_level::ClusterLevel;
 pub use engine::{
-    Burst, BurstResult, BurstResults, Caller, Context, Engine, InDoubtWrites, Joined, Port,
-    Programs, Read, Reads, RunSize, SentBurst, Tentative, Work, Write, Writes, are_spread,
+    Burst, BurstResult, BurstResults, Caller, Context, Engine, InDoubtWrites, JoinResult, Port,
+    Programs, Read, Reads, RunSize, SentBurst, TentativeWrite, Work, Write, Writes, are_spread,
     one_slot,
 };
 pub use failure::Failure;
-pub use job::{Allowance, Done, Job, Plain};
+pub use job::{Allowance, Job, JobResult, PlainJob};
 pub use jobs::{BatchLeaderQueue, SenderTimes};
 pub use priority::Priority;
 pub use reply_budget::ReplyBudget;

@@ -45,7 +45,7 @@ pub struct Target {
     /// The shard of that hash slot.
     pub shard: ShardId,
     /// When the command must have its answer.
-    pub allowed: StepDeadline,
+    pub step_deadline: StepDeadline,
 }
 
 /// The replica in this process, for callers without sessions. It executes their work, or says where

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 /// What a coordinator does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum LockingAction {
     /// Open the record in this shard, which becomes the primary shard, and lock its keys.
     Begin(ShardId),
     /// Lock all these shards at once.
@@ -27,7 +27,7 @@ pub enum Next {
 
 /// Which shards one transaction holds and still needs, over all its attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Locking {
+pub struct LockingState {
     id: Option<TxnId>,
     missing: BTreeSet<ShardId>,
     held: BTreeSet<ShardId>,
@@ -38,12 +38,12 @@ pub struct Locking {
     is_in_order: bool,
 }
 
-impl Locking {
+impl LockingState {
     /// Creates the state of a transaction over these shards, of which there must be at least one.
-    pub fn new(shards: impl Iterator<Item = ShardId>) -> Locking {
-        Locking {
+    pub fn new(shards: impl Iterator<Item = ShardId>) -> LockingState {
+        LockingState {
             missing: shards.collect(),
-            ..Locking::default()
+            ..LockingState::default()
         }
     }
 
@@ -58,16 +58,16 @@ impl Locking {
     }
 
     /// What the coordinator does next, once all its requests are answered.
-    pub fn next(&self) -> Next {
+    pub fn next(&self) -> LockingAction {
         let first = self.missing.first().copied();
         match (self.refused, self.id, self.is_in_order) {
-            (Some(_), Some(_), false) => Next::Abort,
-            (Some(_), None, false) => Next::Wait(self.reach().collect()),
-            (Some(shard), _, true) if first == Some(shard) => Next::Wait(vec![shard]),
-            (_, None, _) => Next::Begin(first.expect("a transaction has a shard")),
-            (_, Some(id), _) if first.is_none() => Next::Compute(id),
-            (_, Some(id), true) => Next::Lock(id, first.into_iter().collect()),
-            (_, Some(id), false) => Next::Lock(id, self.reach().collect()),
+            (Some(_), Some(_), false) => LockingAction::Abort,
+            (Some(_), None, false) => LockingAction::Wait(self.reach().collect()),
+            (Some(shard), _, true) if first == Some(shard) => LockingAction::Wait(vec![shard]),
+            (_, None, _) => LockingAction::Begin(first.expect("a transaction has a shard")),
+            (_, Some(id), _) if first.is_none() => LockingAction::Compute(id),
+            (_, Some(id), true) => LockingAction::Lock(id, first.into_iter().collect()),
+            (_, Some(id), false) => LockingAction::Lock(id, self.reach().collect()),
         }
     }
 

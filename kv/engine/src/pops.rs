@@ -144,12 +144,12 @@ fn note(pop: Option<&Words>, outcomes: &[Outcome]) {
 }
 
 /// The pops of a transaction, with the outcomes that they have if it commits.
-pub(crate) type Computed = Arc<Mutex<Vec<(Words, Vec<Outcome>)>>>;
+pub(crate) type ComputedPops = Arc<Mutex<Vec<(Words, Vec<Outcome>)>>>;
 
 /// Replaces the [`ComputedPops`] by the pops among the writes of the transaction's latest
 /// execution.
 pub(crate) fn compute<'a>(
-    computed: Option<&Computed>,
+    computed: Option<&ComputedPops>,
     writes: impl Iterator<Item = (Option<&'a Words>, &'a Vec<Outcome>)>,
 ) {
     if let Some(computed) = computed {
@@ -160,8 +160,11 @@ pub(crate) fn compute<'a>(
 
 /// Records the outcomes of the pops in a batch leader's report. `jobs` has an item for each job of
 /// the report, which is `None` unless the job is a pop.
-pub(crate) fn note_fates<'a>(jobs: impl Iterator<Item = Option<&'a Words>>, report: &JobsReport) {
-    for (pop, outcome) in jobs.zip(&report.fates) {
+pub(crate) fn note_job_outcomes<'a>(
+    jobs: impl Iterator<Item = Option<&'a Words>>,
+    report: &JobsReport,
+) {
+    for (pop, outcome) in jobs.zip(&report.outcomes) {
         if let JobOutcome::Done(outcomes) = outcome {
             note(pop, outcomes);
         }
@@ -170,14 +173,14 @@ pub(crate) fn note_fates<'a>(jobs: impl Iterator<Item = Option<&'a Words>>, repo
 
 /// Whether the reply to a step may decide the outcome of a pop. `computed` has the pops of the
 /// transaction that sends the step, if any.
-pub(crate) fn concern(step: &Step, computed: Option<&Computed>) -> bool {
+pub(crate) fn concern(step: &Step, computed: Option<&ComputedPops>) -> bool {
     step.writes()
         .any(|AtomicWrite(ops)| followed(ops).is_some())
         || computed.is_some() && step.commits().next().is_some()
 }
 
 /// Records the outcomes of the pops that the reply to a step decides.
-pub(crate) fn note_step(step: &Step, computed: Option<&Computed>, reply: &StepReply) {
+pub(crate) fn note_step(step: &Step, computed: Option<&ComputedPops>, reply: &StepReply) {
     let note_run = |writes: &[AtomicWrite], written: &[WriteResult]| {
         for (AtomicWrite(ops), outcomes) in writes.iter().zip(written) {
             note(followed(ops), outcomes.as_deref().unwrap_or_default());
@@ -192,7 +195,8 @@ pub(crate) fn note_step(step: &Step, computed: Option<&Computed>, reply: &StepRe
         // The step is a commit, so the computed outcomes have taken effect.
         (_, StepReply::Done, Some(computed)) => {
             let pops = lock(computed);
-            pops.iter().for_each(|(pop, outcomes)| note(Some(pop), outcomes));
+            pops.iter()
+                .for_each(|(pop, outcomes)| note(Some(pop), outcomes));
         }
         _ => {}
     }

@@ -4,7 +4,7 @@
 //! along with the reply. A reply that does not fit is discarded, and its command has to wait for
 //! its locks a second time.
 
-use crate::cluster::Fits;
+use crate::cluster::ReplyFits;
 use std::sync::{Arc, Mutex};
 use world::account::{Account, Charge, Need, Use};
 use world::sync::lock;
@@ -12,7 +12,7 @@ use world::sync::lock;
 /// The memory for one command's reply. It never waits, because the command may hold locks.
 pub struct ReplyBudget {
     /// A reply of up to this many bytes always fits, and is not charged to the account.
-    pub own: usize,
+    pub uncharged_bytes: usize,
     charge: Mutex<Option<Charge>>,
 }
 
@@ -21,7 +21,10 @@ impl ReplyBudget {
     /// `uncharged_bytes`.
     pub fn new(uncharged_bytes: usize, account: Option<&Account>) -> Arc<ReplyBudget> {
         let charge = Mutex::new(account.map(|account| account.charge(Use::Transactions)));
-        Arc::new(ReplyBudget { own: uncharged_bytes, charge })
+        Arc::new(ReplyBudget {
+            uncharged_bytes,
+            charge,
+        })
     }
 
     /// Tries to reserve memory for a reply, and returns whether the reply may be kept. This
@@ -29,12 +32,12 @@ impl ReplyBudget {
     pub fn fits(&self, bytes: usize) -> bool {
         let mut charge = lock(&self.charge);
         charge.iter_mut().for_each(|charge| charge.set(0));
-        bytes <= self.own
+        bytes <= self.uncharged_bytes
             || (charge.as_mut()).is_some_and(|charge| charge.try_grow(bytes, Need::Necessary))
     }
 
     /// Returns [`ReplyBudget::fits`] as a closure that can be shared.
-    pub(crate) fn judge(self: &Arc<Self>) -> Fits {
+    pub(crate) fn as_closure(self: &Arc<Self>) -> ReplyFits {
         let budget = self.clone();
         Arc::new(move |bytes| budget.fits(bytes))
     }
@@ -53,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_last_run_of_a_command_counts_and_a_short_reply_always_fits() {
+    fn only_the_last_execution_of_a_command_counts_and_a_short_reply_always_fits() {
         let (total, account) = (800, Account::new(800));
         let [first, second] = [9, 9].map(|uncharged| ReplyBudget::new(uncharged, Some(&account)));
         assert!(!first.fits(total + 1) && first.fits(total) && first.fits(total));

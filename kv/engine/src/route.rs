@@ -116,12 +116,12 @@ pub struct SenderView {
     pub has_sessions: bool,
     /// The work may join a shared entry or be forwarded to a batch leader, and has enough time to
     /// fall back from that.
-    pub shares: bool,
+    pub may_share: bool,
     /// The work may wait in a transaction batch. False for the Rust client, where a call that is
     /// dropped must give up its transaction.
-    pub has_rounds: bool,
+    pub may_join_batch: bool,
     /// The work has conflicted with other work on its keys, or one of those has a leader hint.
-    pub has_met: bool,
+    pub is_contended: bool,
 }
 
 /// Why work has to be retried on another route, or on the same one. It has had no effect.
@@ -168,11 +168,11 @@ impl From<Obstacle> for RetryReason {
 /// Chooses the first route of some work.
 pub fn route(work: WorkShape, view: SenderView) -> Route {
     let is_staged_read = work.is_large && view.has_sessions;
-    let may_read_unlocked = view.has_sessions && !view.has_met;
+    let may_read_unlocked = view.has_sessions && !view.is_contended;
     match (work.kind, work.span) {
         // The first arm that matches wins. Jobs come first, then reads, then writes.
         (Kind::Script | Kind::Job, _) if work.is_large => Route::Staged,
-        (Kind::Script | Kind::Job, _) if view.has_met => round(view),
+        (Kind::Script | Kind::Job, _) if view.is_contended => batch_route(view),
         (Kind::Script, Span::Shard | Span::Group) => Route::Leader,
         (Kind::Script | Kind::Job, _) => Route::Attempt,
         (Kind::Versions, _) if view.has_sessions => Route::Parts,
@@ -181,15 +181,15 @@ pub fn route(work: WorkShape, view: SenderView) -> Route {
         (_, Span::Groups) if work.only_reads && may_read_unlocked => Route::Unlocked,
         _ if work.is_large => Route::Staged,
         (Kind::Program, _) | (_, Span::Groups) => Route::Job,
-        _ if view.has_met => Route::Job,
-        (Kind::Write | Kind::Delete, _) if view.shares => Route::Shared,
+        _ if view.is_contended => Route::Job,
+        (Kind::Write | Kind::Delete, _) if view.may_share => Route::Shared,
         _ => Route::Alone,
     }
 }
 
 /// The route of a read that no single member can execute, and that so needs a coordinator.
 fn coordinated_read(work: WorkShape, view: SenderView) -> Route {
-    match (work.is_large, view.has_met) {
+    match (work.is_large, view.is_contended) {
         (true, _) => Route::Staged,
         (false, true) => Route::Job,
         (false, false) => Route::Unlocked,
@@ -198,8 +198,8 @@ fn coordinated_read(work: WorkShape, view: SenderView) -> Route {
 
 /// The route of a contended job: a batch at its batch leader if it can be forwarded, or else a
 /// local one.
-fn round(view: SenderView) -> Route {
-    if view.shares {
+fn batch_route(view: SenderView) -> Route {
+    if view.may_share {
         Route::BatchLeader
     } else {
         Route::LocalBatch
@@ -231,15 +231,15 @@ pub fn next(tried: Route, reason: RetryReason, work: WorkShape, view: SenderView
         // Without a session, the write goes alone, and waits in the leader's lock queue.
         (Shared, RetryReason::Locked(_)) if view.has_sessions => Job,
         (Shared, _) => Alone,
-        (Alone, RetryReason::Locked(_)) if !view.has_rounds => InTurn,
+        (Alone, RetryReason::Locked(_)) if !view.may_join_batch => InTurn,
         (Alone | InTurn, RetryReason::Locked(_) | RetryReason::Split | RetryReason::Heavy) => Job,
         (Leader | Attempt, RetryReason::Locked(_) | RetryReason::Met | RetryReason::Changed) => {
-            round(view)
+            batch_route(view)
         }
         (Leader, _) => Attempt,
         (BatchLeader | LocalBatch | Blocked(_), RetryReason::Blocked(shard)) => Blocked(shard),
         (BatchLeader | LocalBatch | Blocked(_), RetryReason::Heavy) => Heavy,
-        (BatchLeader | LocalBatch | Blocked(_), RetryReason::Unreached) => round(view),
+        (BatchLeader | LocalBatch | Blocked(_), RetryReason::Unreached) => batch_route(view),
         (Heavy, RetryReason::Unreached) => Heavy,
         (Job, RetryReason::Free) => route(work, view),
         (_, RetryReason::Free) => return None,

@@ -6,8 +6,8 @@
 
 use crate::answer::{Answer, RouteError};
 use crate::router::{self, Destination, Router};
-use crate::write_handle::{Pending, WriteHandle};
-use crate::write_session::{Attempt, Payload, Sending, Step, WriteSession};
+use crate::write_handle::{PendingWrite, WriteHandle};
+use crate::write_session::{Attempt, OutgoingWrite, Payload, Step, WriteSession};
 use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -32,7 +32,7 @@ const SESSION_IDLE: Duration = Duration::from_secs(50);
 /// A request to the task.
 pub enum Message<P: Payload> {
     /// Execute a write.
-    Write(Arc<P>, Pending<P::Done>),
+    Write(Arc<P>, PendingWrite<P::Done>),
     /// Close the session, unless a caller waits for a write. Sends or drops the sender when done.
     Close(oneshot::Sender<()>),
 }
@@ -83,10 +83,10 @@ struct FinishedCall {
     answer: Answer,
 }
 
-struct Task<P: Payload> {
+struct SessionTask<P: Payload> {
     shard: ShardId,
     router: Arc<Router>,
-    stream: WriteSession<Pending<P::Done>, P>,
+    session: WriteSession<PendingWrite<P::Done>, P>,
     calls: FuturesUnordered<BoxFuture<FinishedCall>>,
     /// While the session is halted: completes when it may continue.
     pause: Option<BoxFuture<()>>,
@@ -102,10 +102,10 @@ pub async fn run<P: Payload>(
     mut inbox: mpsc::Receiver<Message<P>>,
     errors: SharedErrors,
 ) {
-    let mut task = Task {
+    let mut task = SessionTask {
         shard,
         router,
-        stream: WriteSession::default(),
+        session: WriteSession::default(),
         calls: FuturesUnordered::new(),
         pause: None,
         errors,
@@ -118,22 +118,22 @@ pub async fn run<P: Payload>(
             biased;
             finished = task.calls.next(), if !task.calls.is_empty() => {
                 if let Some(finished) = finished {
-                    task.answered(finished);
+                    task.handle_answer(finished);
                 }
                 // Takes everything that is ready before it sends again: one wake-up, one batch.
                 while let Some(Some(finished)) = ready(task.calls.next()).await {
-                    task.answered(finished);
+                    task.handle_answer(finished);
                 }
             }
             _ = async { if let Some(pause) = &mut task.pause { pause.await } }, if paused => {
                 task.pause = None;
-                task.stream.resume();
+                task.session.resume();
             }
             // Backpressure: while the session is full, writes stay in the inbox.
-            message = inbox.recv(), if task.stream.accepts() => {
+            message = inbox.recv(), if task.session.accepts() => {
                 let Some(message) = message else { return };
                 task.message(message);
-                while task.stream.accepts() && let Ok(message) = inbox.try_recv() {
+                while task.session.accepts() && let Ok(message) = inbox.try_recv() {
                     task.message(message);
                 }
             }
@@ -152,7 +152,7 @@ async fn ready<F: Future + Unpin>(mut future: F) -> Option<F::Output> {
     .await
 }
 
-impl<P: Payload> Task<P> {
+impl<P: Payload> SessionTask<P> {
     fn message(&mut self, message: Message<P>) {
         match message {
             Message::Write(_, handle) if handle.is_late(self.router.latency.needed()) => {
@@ -160,19 +160,19 @@ impl<P: Payload> Task<P> {
                 handle.finish(Err(Refusal::Overloaded.into()));
             }
             Message::Write(ops, handle) => {
-                if self.stream.is_idle()
-                    && self.stream.session().is_some()
+                if self.session.is_idle()
+                    && self.session.session().is_some()
                     && self.used.elapsed() > SESSION_IDLE
                 {
-                    self.stream.expire("the session was idle for too long");
+                    self.session.expire("the session was idle for too long");
                 }
                 // Old failures lengthen attempts, so one silent member could take all the time of
                 // the first write after an outage.
-                if self.stream.is_idle() && self.used.elapsed() > router::MEMORY {
-                    self.stream.forget_failures();
+                if self.session.is_idle() && self.used.elapsed() > router::MEMORY {
+                    self.session.forget_failures();
                 }
                 self.used = now();
-                self.stream.submit(ops, handle);
+                self.session.submit(ops, handle);
             }
             Message::Close(done) => self.close(done),
         }
@@ -181,11 +181,11 @@ impl<P: Payload> Task<P> {
     /// Sends what the session asks for, until it has nothing more to send.
     fn send(&mut self) {
         loop {
-            match self.stream.step() {
+            match self.session.step() {
                 Step::Idle => return,
                 Step::Open => {
                     let request = Request::Open { shard: self.shard };
-                    let epoch = self.stream.epoch();
+                    let epoch = self.session.epoch();
                     if let Some(destination) = self.route() {
                         self.call(Call::Open(epoch), destination, request);
                     }
@@ -195,16 +195,16 @@ impl<P: Payload> Task<P> {
         }
     }
 
-    fn send_writes(&mut self, writes: Vec<Sending<P>>) {
+    fn send_writes(&mut self, writes: Vec<OutgoingWrite<P>>) {
         let Some(destination) = self.route() else {
             // Nothing was sent, so every attempt certainly had no effect.
-            for Sending { attempt, .. } in writes {
+            for OutgoingWrite { attempt, .. } in writes {
                 let answer = Answer::RouteError(RouteError::NoConfig);
-                self.stream.answer(attempt, answer);
+                self.session.answer(attempt, answer);
             }
             return;
         };
-        for Sending {
+        for OutgoingWrite {
             attempt,
             acked,
             ops,
@@ -225,7 +225,7 @@ impl<P: Payload> Task<P> {
         match self.router.route(self.shard) {
             Ok(destination) => Some(destination),
             Err(error) => {
-                self.stream.halt();
+                self.session.halt();
                 self.pause(None, error);
                 None
             }
@@ -239,25 +239,33 @@ impl<P: Payload> Task<P> {
         // Failures lengthen an attempt. One for which no caller waits only settles a withdrawn
         // write, and must not still be in flight when the next caller comes.
         let failures = match call {
-            Call::Write(..) if self.stream.is_idle() => 0,
-            _ => self.stream.failures(),
+            Call::Write(..) if self.session.is_idle() => 0,
+            _ => self.session.failures(),
         };
         self.calls.push(Box::pin(async move {
             let answer = router.ask(&destination, request, failures).await;
-            FinishedCall { call, destination, answer }
+            FinishedCall {
+                call,
+                destination,
+                answer,
+            }
         }));
     }
 
-    fn answered(&mut self, finished: FinishedCall) {
-        let FinishedCall { call, destination, answer } = finished;
+    fn handle_answer(&mut self, finished: FinishedCall) {
+        let FinishedCall {
+            call,
+            destination,
+            answer,
+        } = finished;
         let error = match call {
             Call::Write(attempt, sent) => {
                 if !matches!(answer, Answer::RouteError(_)) {
                     self.router.latency.note(sent.elapsed());
                 }
-                self.stream.answer(attempt, answer)
+                self.session.answer(attempt, answer)
             }
-            Call::Open(epoch) => self.stream.opened(epoch, answer),
+            Call::Open(epoch) => self.session.opened(epoch, answer),
             Call::Close(done) => {
                 let _ = done.send(());
                 return;
@@ -265,7 +273,7 @@ impl<P: Payload> Task<P> {
         };
         match error {
             Some(error) => self.pause(Some(destination), error),
-            None if self.stream.failures() == 0 => {
+            None if self.session.failures() == 0 => {
                 *lock(&self.errors) = RecentErrors::default();
             }
             None => {}
@@ -281,7 +289,7 @@ impl<P: Payload> Task<P> {
         }
         errors.last = Some(report);
         drop(errors);
-        let (shard, router, failures) = (self.shard, self.router.clone(), self.stream.failures());
+        let (shard, router, failures) = (self.shard, self.router.clone(), self.session.failures());
         self.pause = Some(Box::pin(async move {
             router.recover(shard, at.as_ref(), &error, failures).await;
         }));
@@ -289,13 +297,13 @@ impl<P: Payload> Task<P> {
 
     fn close(&mut self, done: oneshot::Sender<()>) {
         // Each early return drops `done`, which also ends the caller's wait.
-        if !self.stream.is_idle() {
+        if !self.session.is_idle() {
             return;
         }
-        let Some(session) = self.stream.session() else {
+        let Some(session) = self.session.session() else {
             return;
         };
-        self.stream.expire("the client is closing");
+        self.session.expire("the client is closing");
         if let Ok(destination) = self.router.route(self.shard) {
             let request = Request::Close {
                 shard: self.shard,

@@ -57,16 +57,16 @@ pub struct Timeouts {
 struct State {
     /// When the last reply was ready.
     replied: Option<Instant>,
-    overdue: Option<Overdue>,
+    overdue: Option<OverdueCommands>,
     is_extended: bool,
 }
 
 /// Records that commands of a connection have run out of time, so that those pipelined after them
 /// fail fast.
-struct Overdue {
+struct OverdueCommands {
     since: Instant,
     /// What the commands waited for: at most one target for each command that was under way.
-    places: BTreeSet<WaitTarget>,
+    targets: BTreeSet<WaitTarget>,
     /// A step that had only the spare time has run out of time too.
     spent: bool,
 }
@@ -74,7 +74,7 @@ struct Overdue {
 /// The deadline of one step of a command.
 pub struct StepDeadline {
     until: Instant,
-    place: WaitTarget,
+    target: WaitTarget,
     /// The step has only the spare time.
     spare: bool,
     /// The timeouts of the command's connection, which are told if the step runs out of time.
@@ -123,7 +123,7 @@ impl Timeouts {
         );
         let whole = self.timeout * if state.is_extended { EXTENDED } else { 1 };
         let (until, spare) = match &state.overdue {
-            Some(overdue) if overdue.spent || overdue.places.contains(&target) => return None,
+            Some(overdue) if overdue.spent || overdue.targets.contains(&target) => return None,
             Some(_) => (since + spare, true),
             // The command has used nearly all its time, so each further step gets the spare time.
             None if since.elapsed() + spare > whole => (now() + spare, true),
@@ -131,7 +131,7 @@ impl Timeouts {
         };
         Some(StepDeadline {
             until,
-            place: target,
+            target,
             spare,
             timeouts: Some(self.clone()),
         })
@@ -142,7 +142,7 @@ impl Timeouts {
 #[derive(Clone)]
 pub enum CommandTime {
     /// The command belongs to a connection, and shares that connection's time.
-    Begun {
+    OfConnection {
         /// The timeouts of the connection.
         timeouts: Arc<Timeouts>,
         /// When the command began.
@@ -160,7 +160,7 @@ impl CommandTime {
     /// How long the command may wait for other servers.
     pub fn timeout(&self) -> Duration {
         match self {
-            CommandTime::Begun { timeouts, .. } => timeouts.timeout,
+            CommandTime::OfConnection { timeouts, .. } => timeouts.timeout,
             CommandTime::PerStep(timeout) => *timeout,
             CommandTime::Until(end, _) => end.saturating_duration_since(now()),
         }
@@ -170,7 +170,7 @@ impl CommandTime {
     /// that the step must fail without waiting.
     pub fn allow(&self, target: WaitTarget) -> Option<StepDeadline> {
         let until = match self {
-            CommandTime::Begun {
+            CommandTime::OfConnection {
                 timeouts,
                 at,
                 kept_waiting,
@@ -180,7 +180,7 @@ impl CommandTime {
         };
         Some(StepDeadline {
             until,
-            place: target,
+            target,
             spare: false,
             timeouts: None,
         })
@@ -204,12 +204,12 @@ impl StepDeadline {
             return;
         };
         let mut state = lock(&timeouts.state);
-        let overdue = state.overdue.get_or_insert_with(|| Overdue {
+        let overdue = state.overdue.get_or_insert_with(|| OverdueCommands {
             since: now(),
-            places: BTreeSet::new(),
+            targets: BTreeSet::new(),
             spent: false,
         });
-        overdue.places.insert(self.place);
+        overdue.targets.insert(self.target);
         overdue.spent |= self.spare;
     }
 

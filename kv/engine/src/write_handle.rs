@@ -59,7 +59,7 @@ pub struct WriteTime {
 }
 
 /// The write session's half of a [`pair`].
-pub struct Pending<D = Vec<Outcome>> {
+pub struct PendingWrite<D = Vec<Outcome>> {
     state: Arc<AtomicU8>,
     reply: oneshot::Sender<WriteResult<D>>,
     time: WriteTime,
@@ -74,11 +74,14 @@ pub struct Waiter<D = Vec<Outcome>> {
 }
 
 /// Creates both halves for one write.
-pub fn pair<D>(time: WriteTime, on_withdrawal: Option<OnWithdrawal<D>>) -> (Pending<D>, Waiter<D>) {
+pub fn pair<D>(
+    time: WriteTime,
+    on_withdrawal: Option<OnWithdrawal<D>>,
+) -> (PendingWrite<D>, Waiter<D>) {
     let state = Arc::new(AtomicU8::new(WAITING));
     let (sender, receiver) = oneshot::channel();
     (
-        Pending {
+        PendingWrite {
             state: state.clone(),
             reply: sender,
             time,
@@ -91,7 +94,7 @@ pub fn pair<D>(time: WriteTime, on_withdrawal: Option<OnWithdrawal<D>>) -> (Pend
     )
 }
 
-impl<D> Pending<D> {
+impl<D> PendingWrite<D> {
     /// Whether the write has waited for half of its time, and has less left than it is `expected`
     /// to take. It would then end with an unknown outcome, and delay others that could still
     /// succeed.
@@ -101,7 +104,7 @@ impl<D> Pending<D> {
     }
 }
 
-impl<D> WriteHandle<D> for Pending<D> {
+impl<D> WriteHandle<D> for PendingWrite<D> {
     fn start(&self) -> bool {
         if now() > self.time.latest_start {
             return now() <= self.time.deadline && self.state.load(SeqCst) == SENT;

@@ -130,8 +130,8 @@ impl World {
             client: 0,
             port: Port::Proxy,
             time: CommandTime::PerStep(TIMEOUT),
-            doubts: Arc::default(),
-            stopped: None,
+            in_doubt: Arc::default(),
+            retry_reason: None,
         };
         World {
             groups,

@@ -2,7 +2,7 @@
 
 use crate::fake::{KEYS, World};
 use bytes::Bytes;
-use kv_engine::{Burst, BurstResult, Failure, Joined, Port, Read, ReplyBudget, Write, Writes};
+use kv_engine::{Burst, BurstResult, Failure, JoinResult, Port, Read, ReplyBudget, Write, Writes};
 use kv_redis::Reply;
 use kv_wire::api::{Op, Outcome, Response};
 use kv_wire::execute::HEAVY;
@@ -21,14 +21,14 @@ fn put(key: &'static str) -> Vec<Op> {
     vec![Op::Put { key, value }]
 }
 
-fn stepped(reply: StepReply) -> Option<Response> {
+fn step_reply(reply: StepReply) -> Option<Response> {
     Some(Response::StepReply(reply))
 }
 
 /// So many writes of the only share are done.
 fn shared(done: usize, obstacle: Option<Obstacle>) -> (&'static str, Option<Response>) {
     let ran = (vec![Ok(vec![DONE]); done], obstacle);
-    ("shared", stepped(StepReply::Shared(vec![ran])))
+    ("shared", step_reply(StepReply::Shared(vec![ran])))
 }
 
 fn too_new(request: &'static str) -> (&'static str, Option<Response>) {
@@ -40,16 +40,16 @@ fn filler() -> (&'static str, Option<Response>) {
 }
 
 /// The reply to a shard read of a key that is absent, and may have had this version.
-fn look(version: u64) -> (&'static str, Option<Response>) {
+fn shard_read(version: u64) -> (&'static str, Option<Response>) {
     let key_states = vec![KeyState {
         version: ABSENT | version,
         ..KeyState::default()
     }];
     let shard_read = ShardRead {
-        found: key_states,
+        key_states,
         ..ShardRead::default()
     };
-    ("look", stepped(StepReply::KeysRead(shard_read)))
+    ("look", step_reply(StepReply::KeysRead(shard_read)))
 }
 
 async fn read(
@@ -63,7 +63,7 @@ async fn read(
             Read {
                 read,
                 read_only,
-                room: budget,
+                budget,
             },
             script,
         )
@@ -75,13 +75,13 @@ fn exists_both() -> kv_redis::Read {
 }
 
 #[test]
-fn the_rest_of_a_run_that_has_met_a_lock_shares_one_round() {
+fn the_rest_of_a_run_that_conflicts_with_a_lock_shares_one_batch() {
     block_on_test(async {
         let (world, writes) = (World::start().await, vec![AtomicWrite(put(KEYS[0])); 3]);
         let ran = QuestionReply::Computed(vec![vec![DONE]; 2], Some(Box::default()));
         let script = [
             shared(1, Some(Obstacle::Locked(0))),
-            ("questions", stepped(StepReply::Answered(vec![ran]))),
+            ("questions", step_reply(StepReply::Answered(vec![ran]))),
             shared(1, None),
         ];
         let done = world.execute(Writes(writes), script).await;
@@ -94,11 +94,14 @@ async fn burst_of(world: &World, writes: usize) -> Vec<BurstResult> {
     let (context, mut burst) = (world.engine.context(&world.caller), Burst::default());
     context.shards().await.expect("a configuration");
     for _ in 0..writes {
-        assert_eq!(context.join_write(&mut burst, put(KEYS[0])), Joined::Yes);
+        assert_eq!(
+            context.join_write(&mut burst, put(KEYS[0])),
+            JoinResult::Yes
+        );
     }
-    assert_eq!(context.join_write(&mut burst, put(KEYS[1])), Joined::No);
+    assert_eq!(context.join_write(&mut burst, put(KEYS[1])), JoinResult::No);
     let read = kv_redis::Read::Get(KEYS[0].into());
-    assert_eq!(context.join_read(&mut burst, read, false), Joined::Next);
+    assert_eq!(context.join_read(&mut burst, read, false), JoinResult::Next);
     let mut sent = context.send(burst).expect("it has writes");
     poll_fn(|cx| context.poll_burst(&mut sent, cx))
         .await
@@ -111,12 +114,12 @@ fn a_write_that_its_burst_has_left_at_a_lock_does_not_try_the_shared_entry_again
         let mut world = World::start().await;
         let script = [shared(1, Some(Obstacle::Locked(0)))];
         let results = world.run(burst_of(&world, 3), script).await;
-        let [BurstResult::Written(_), BurstResult::Stopped(reason)] = results[..] else {
+        let [BurstResult::Written(_), BurstResult::Retry(reason)] = results[..] else {
             panic!("one is written, and the next is stopped");
         };
-        world.caller.stopped = Some(reason);
+        world.caller.retry_reason = Some(reason);
         let ran = QuestionReply::Computed(vec![vec![DONE]], None);
-        let script = [("questions", stepped(StepReply::Answered(vec![ran])))];
+        let script = [("questions", step_reply(StepReply::Answered(vec![ran])))];
         assert_eq!(
             world.execute(Write(put(KEYS[0])), script).await,
             Ok(vec![DONE])
@@ -137,7 +140,7 @@ fn an_unknown_outcome_reaches_all_writes_of_a_burst_and_keeps_the_next_out() {
         let context = world.engine.context(&world.caller);
         assert_eq!(
             context.join_write(&mut Burst::default(), put(KEYS[1])),
-            Joined::No
+            JoinResult::No
         );
     });
 }
@@ -163,14 +166,14 @@ fn a_write_of_the_rust_client_that_has_met_a_lock_takes_none_itself() {
         let ran = |done, obstacle| {
             (
                 "run",
-                stepped(StepReply::Ran(vec![Ok(vec![DONE]); done], obstacle)),
+                step_reply(StepReply::Ran(vec![Ok(vec![DONE]); done], obstacle)),
             )
         };
         let turn = QueueStatus {
             is_turn: true,
             ..QueueStatus::default()
         };
-        let turn = ("queue", stepped(StepReply::Standing(turn.into())));
+        let turn = ("queue", step_reply(StepReply::QueueStatus(turn.into())));
         let write = async {
             let done = world
                 .engine
@@ -238,9 +241,9 @@ fn a_lock_that_was_given_up_is_not_asked_for_again() {
 }
 
 #[test]
-fn a_read_across_groups_counts_when_two_looks_agree() {
+fn a_read_across_groups_counts_when_two_passes_agree() {
     block_on_test(async {
-        let shard_reads = [1, 2, 1, 2].map(look).into();
+        let shard_reads = [1, 2, 1, 2].map(shard_read).into();
         let reply = read(&World::start().await, exists_both(), shard_reads).await;
         assert_eq!(reply, Ok(Reply::Integer(0)));
     });
@@ -249,7 +252,10 @@ fn a_read_across_groups_counts_when_two_looks_agree() {
 #[test]
 fn a_coordinator_takes_over_a_read_that_is_too_heavy_for_a_member() {
     block_on_test(async {
-        let script = vec![("read", Some(Response::Invalid(HEAVY.into()))), look(1)];
+        let script = vec![
+            ("read", Some(Response::Invalid(HEAVY.into()))),
+            shard_read(1),
+        ];
         let get = kv_redis::Read::Get(KEYS[0].into());
         assert_eq!(
             read(&World::start().await, get, script).await,

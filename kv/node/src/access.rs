@@ -9,7 +9,7 @@ use kv_redis::database::name;
 use kv_redis::{KeyList, Read, Words};
 use kv_wire::api::Op;
 use kv_wire::feed::{self, Topic};
-use kv_wire::lock_queue::NumberedQueue;
+use kv_wire::lock_queue::NumberedQueueRequest;
 use kv_wire::question::Question;
 use kv_wire::step::Step;
 use kv_wire::txn::effects::Effects;
@@ -58,7 +58,7 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
         Call::ReadKeys { claim, .. } => {
             check_keys(rights, Right::Read, claim.keys.keys().collect())
         }
-        Call::Queue(queue) | Call::NumberedQueue(NumberedQueue { queue, .. }) => {
+        Call::Queue(queue) | Call::NumberedQueue(NumberedQueueRequest { queue, .. }) => {
             match queue.keys.is_empty() {
                 true => Ok(()),
                 false => check_keys(rights, Right::Read, queue.keys.iter().collect()),
@@ -73,8 +73,8 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
         Call::TellAll(all) => all
             .iter()
             .try_for_each(|(.., one)| check_notice(rights, one)),
-        Call::Questions(questions) => questions.all.iter().try_for_each(|one| match one {
-            Question::Look(_, claim, _) => {
+        Call::Questions(questions) => questions.questions.iter().try_for_each(|one| match one {
+            Question::ReadKeys(_, claim, _) => {
                 check_keys(rights, Right::Read, claim.keys.keys().collect())
             }
             // Servers send the others, and the next calls, for their connections.

@@ -28,7 +28,10 @@ pub(crate) fn library(lua: &Lua) -> Result<Table> {
         ("arshift", shift(|a, by| a >> by)?),
         ("rol", shift(i32::rotate_left)?),
         ("ror", shift(i32::rotate_right)?),
-        ("tohex", lua.create_function(|_, (number, digits)| hex(number, digits))?),
+        (
+            "tohex",
+            lua.create_function(|_, (number, digits)| hex(number, digits))?,
+        ),
     ])
 }
 

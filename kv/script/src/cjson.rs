@@ -10,8 +10,16 @@ const ESCAPES: [&[u8; 8]; 2] = [b"\"\\/bfnrt", b"\"\\/\x08\x0c\n\r\t"];
 
 pub(crate) fn library(lua: &Lua) -> Result<Table> {
     lua.create_table_from([
-        ("encode", lua.create_function(|lua, (value, depth, digits, any_number)| encode(lua, value, depth, digits, any_number))?),
-        ("decode", lua.create_function(|lua, (text, depth)| decode(lua, text, depth))?),
+        (
+            "encode",
+            lua.create_function(|lua, (value, depth, digits, any_number)| {
+                encode(lua, value, depth, digits, any_number)
+            })?,
+        ),
+        (
+            "decode",
+            lua.create_function(|lua, (text, depth)| decode(lua, text, depth))?,
+        ),
     ])
 }
 

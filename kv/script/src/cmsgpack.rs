@@ -19,7 +19,10 @@ pub(crate) fn library(lua: &Lua) -> Result<Table> {
             "unpack_one",
             lua.create_function(|lua, (bytes, offset)| some(lua, bytes, 1, offset))?,
         ),
-        ("unpack_limit", lua.create_function(|lua, (bytes, count, offset)| some(lua, bytes, count, offset))?),
+        (
+            "unpack_limit",
+            lua.create_function(|lua, (bytes, count, offset)| some(lua, bytes, count, offset))?,
+        ),
     ])
 }
 

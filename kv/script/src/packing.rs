@@ -6,8 +6,16 @@ use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
 pub(crate) fn library(lua: &Lua) -> Result<Table> {
     lua.create_table_from([
-        ("pack", lua.create_function(|lua, (format, values)| pack(lua, format, values))?),
-        ("unpack", lua.create_function(|lua, (format, bytes, position)| unpack(lua, format, bytes, position))?),
+        (
+            "pack",
+            lua.create_function(|lua, (format, values)| pack(lua, format, values))?,
+        ),
+        (
+            "unpack",
+            lua.create_function(|lua, (format, bytes, position)| {
+                unpack(lua, format, bytes, position)
+            })?,
+        ),
         ("size", lua.create_function(size)?),
     ])
 }

@@ -8,7 +8,7 @@
 //! In this file, a *group* is a set of rows that `GROUPBY` combines, and not a Raft group.
 
 use crate::arguments::Arguments;
-use crate::columns::{Column, MAX_COLUMNS, Names, PAGE, Source, bare, limit, paths};
+use crate::columns::{Column, DEFAULT_PAGE_SIZE, MAX_COLUMNS, Names, Source, bare, limit, paths};
 use crate::document::{Rank, Row, Value};
 use crate::filter::Filter;
 use crate::messages::Hit;
@@ -47,7 +47,7 @@ struct Arrange {
 struct Reducer {
     function: Function,
     /// The property that is reduced. It is empty for `COUNT`.
-    of: Bytes,
+    input: Bytes,
     /// The name of the result.
     name: Bytes,
 }
@@ -122,7 +122,7 @@ impl Pipeline {
             .rposition(|step| !matches!(step, Step::Filter(_)));
         let last = last.filter(|last| matches!(self.steps[*last], Step::Arrange(_)));
         let at = last.unwrap_or_else(|| {
-            let (by, offset, count) = (Vec::new(), 0, PAGE);
+            let (by, offset, count) = (Vec::new(), 0, DEFAULT_PAGE_SIZE);
             self.steps
                 .push(Step::Arrange(Arrange { by, offset, count }));
             self.steps.len() - 1
@@ -147,7 +147,7 @@ impl Pipeline {
                 Step::Filter(filter) => filter.names(),
                 Step::Arrange(arrange) => arrange.by.iter().map(|(name, _)| name).collect(),
                 Step::Group(by, reducers) => {
-                    let inputs = reducers.iter().map(|reducer| &reducer.of);
+                    let inputs = reducers.iter().map(|reducer| &reducer.input);
                     by.iter()
                         .chain(inputs.filter(|of| !of.is_empty()))
                         .collect()
@@ -229,11 +229,14 @@ impl Pipeline {
                 Step::Group(by, reducers) => {
                     // If this is the first step, the leaders have already aggregated their rows.
                     let sums = rows.iter().map(|row| match number {
-                        0 => told_summand(row, by.len()),
+                        0 => decode_summand(row, by.len()),
                         _ => summand(row, by, reducers),
                     });
                     let each = merge(sums, reducers).map(|(group, sums)| {
-                        let results = reducers.iter().zip(sums).map(|(reducer, sum)| reducer.result(sum));
+                        let results = reducers
+                            .iter()
+                            .zip(sums)
+                            .map(|(reducer, sum)| reducer.result(sum));
                         Row(by.iter().cloned().zip(group).chain(results).collect())
                     });
                     rows = each.collect();
@@ -270,7 +273,7 @@ fn summand(row: &Row, by: &[Bytes], reducers: &[Reducer]) -> Summand {
     let sums = reducers.iter().map(|reducer| {
         match (
             reducer.function,
-            row.get(&reducer.of).and_then(Value::number),
+            row.get(&reducer.input).and_then(Value::number),
         ) {
             (Function::Count, _) => [1.0, 0.0],
             (_, Some(number)) => [1.0, number],
@@ -283,7 +286,7 @@ fn summand(row: &Row, by: &[Bytes], reducers: &[Reducer]) -> Summand {
 
 /// Decodes a partial aggregate from a row that [`Pipeline::begin`] has made. The first `values` of
 /// the row identify the group.
-fn told_summand(row: &Row, values: usize) -> Summand {
+fn decode_summand(row: &Row, values: usize) -> Summand {
     let cells = row.0.iter().map(|(_, value)| value);
     let sums = Vec::from_iter(cells.clone().skip(values).filter_map(Value::number));
     (
@@ -293,10 +296,15 @@ fn told_summand(row: &Row, values: usize) -> Summand {
 }
 
 /// Combines the partial aggregates of each group, and returns them in the order of the groups.
-fn merge(partials: impl Iterator<Item = Summand>, reducers: &[Reducer]) -> impl Iterator<Item = Summand> {
+fn merge(
+    partials: impl Iterator<Item = Summand>,
+    reducers: &[Reducer],
+) -> impl Iterator<Item = Summand> {
     let mut groups = BTreeMap::new();
     for (group, summands) in partials {
-        let sums = groups.entry(group).or_insert(vec![[0.0; 2]; reducers.len()]);
+        let sums = groups
+            .entry(group)
+            .or_insert(vec![[0.0; 2]; reducers.len()]);
         for ((reducer, [count, sum]), [more, other]) in reducers.iter().zip(sums).zip(summands) {
             *sum = match reducer.function {
                 _ if more == 0.0 => *sum,
@@ -334,7 +342,11 @@ impl Reducer {
                 made.to_ascii_lowercase().into()
             }
         };
-        Ok(Reducer { function, of, name })
+        Ok(Reducer {
+            function,
+            input: of,
+            name,
+        })
     }
 
     fn result(&self, [count, sum]: [f64; 2]) -> (Bytes, Value) {

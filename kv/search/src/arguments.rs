@@ -33,7 +33,10 @@ impl<'a> Arguments<'a> {
         let text = self.value(option)?;
         match double::parse(text) {
             Some(number) if number.is_finite() => Ok(number),
-            _ => fail(format_args!("{option} needs a number, not `{}`", shown(text))),
+            _ => fail(format_args!(
+                "{option} needs a number, not `{}`",
+                shown(text)
+            )),
         }
     }
 

@@ -7,7 +7,7 @@ use crate::{CommandResult, MAX_RESULTS, fail, shown};
 use bytes::Bytes;
 
 /// The number of results on a page whose length is not given.
-pub(crate) const PAGE: usize = 10;
+pub(crate) const DEFAULT_PAGE_SIZE: usize = 10;
 /// The most values that a request may name for each result.
 pub(crate) const MAX_COLUMNS: usize = 1024;
 
@@ -81,7 +81,7 @@ impl Names<'_> {
         let mut distances = self.1.iter().filter(is_distance);
         if let Some(distance) = distances.find(|other| other.name == path) {
             column.source = distance.source.clone();
-        } else if let Some(number) = self.0.named(path) {
+        } else if let Some(number) = self.0.field_number(path) {
             column.source = Source::Path(self.0.fields[number].path.clone());
         } else if path == "__key" {
             column.source = Source::Key;
@@ -91,9 +91,9 @@ impl Names<'_> {
     /// Makes sure that each match gets a value of this name, by adding a column if necessary.
     pub(crate) fn need(&mut self, name: &Bytes) -> CommandResult<()> {
         let has = |is: &dyn Fn(&Column) -> bool| self.1.iter().any(is);
-        let source = match self.0.named(name) {
+        let source = match self.0.field_number(name) {
             _ if has(&|column| column.name == name) => return Ok(()),
-            Some(number) if !matches!(self.0.fields[number].holds, Type::Vector(_)) => {
+            Some(number) if !matches!(self.0.fields[number].field_type, Type::Vector(_)) => {
                 Source::Field(number)
             }
             _ if name == "__key" => Source::Key,

@@ -45,7 +45,7 @@ pub(crate) struct Field {
     pub(crate) path: Bytes,
     /// The name by which queries refer to the field.
     pub(crate) name: Bytes,
-    pub(crate) holds: Type,
+    pub(crate) field_type: Type,
     /// A bit for each [`Flag`].
     flags: u8,
 }
@@ -193,13 +193,15 @@ impl Definition {
     }
 
     /// Returns the number of the field with this name, which is its position in the schema.
-    pub(crate) fn named(&self, name: &[u8]) -> Option<usize> {
+    pub(crate) fn field_number(&self, name: &[u8]) -> Option<usize> {
         self.fields.iter().position(|field| field.name == name)
     }
 
     pub(crate) fn is_stopword(&self, word: &[u8]) -> bool {
         match &self.stopwords {
-            Some(stopwords) => stopwords.binary_search_by(|stopword| stopword[..].cmp(word)).is_ok(),
+            Some(stopwords) => stopwords
+                .binary_search_by(|stopword| stopword[..].cmp(word))
+                .is_ok(),
             None => text::is_stopword(word),
         }
     }
@@ -232,12 +234,13 @@ impl Field {
         let mut field = Field {
             path,
             name,
-            holds,
+            field_type: holds,
             flags,
         };
         while field.takes_option(args)? {}
-        let is_as_written =
-            kind == Kind::Json || field.has(Flag::CaseSensitive) || field.holds == Type::Numeric;
+        let is_as_written = kind == Kind::Json
+            || field.has(Flag::CaseSensitive)
+            || field.field_type == Type::Numeric;
         if field.has(Flag::Sortable) && is_as_written {
             field.flags |= 1 << Flag::Unnormalized as u8;
         }
@@ -247,7 +250,7 @@ impl Field {
     /// Parses the next argument if it is an option for this type of field. Returns `false` if it is
     /// not, which ends the field.
     fn takes_option(&mut self, args: &mut Arguments<'_>) -> CommandResult<bool> {
-        match &mut self.holds {
+        match &mut self.field_type {
             Type::Tag(separator) if args.takes("SEPARATOR") => match args.value("SEPARATOR")?[..] {
                 [byte] => *separator = Some(byte),
                 _ => return fail("Tag separator must be a single character"),

@@ -100,7 +100,9 @@ impl<'a> Entry<'a> {
 
     /// The number of terms in the entry, which is an upper bound for the number of its postings.
     pub fn terms(self) -> usize {
-        self.fields().map(|(_, section)| section.terms().count()).sum()
+        self.fields()
+            .map(|(_, section)| section.terms().count())
+            .sum()
     }
 
     /// Whether any text field contains this word or stem.
@@ -116,7 +118,8 @@ impl<'a> Entry<'a> {
         // The smallest fields get their postings first. A field whose postings no longer fit gets a
         // single wide posting instead, which bounds the rows that one log entry writes.
         sections.sort_by_key(|section| section.terms.len());
-        let (mut postings, mut budget) = (Vec::new(), POSTING_BYTES / (key.len() + POSTING_OVERHEAD));
+        let (mut postings, mut budget) =
+            (Vec::new(), POSTING_BYTES / (key.len() + POSTING_OVERHEAD));
         for section in sections {
             let posting = |term| posting::posting(section.slot, term, key);
             match budget.checked_sub(section.terms().count()) {
@@ -164,7 +167,9 @@ impl<'a> Section<'a> {
         };
         let mut rest = self.rest;
         let sequence = Vec::from_iter(std::iter::from_fn(|| take_number(&mut rest)));
-        sequence.windows(places.len()).any(|window| window == places)
+        sequence
+            .windows(places.len())
+            .any(|window| window == places)
     }
 
     /// Returns the field's first value, and `false` if the entry has only the start of it.
@@ -223,7 +228,7 @@ impl Definition {
     /// Collects the terms, the first value and the vectors from what a document has for one field.
     fn draft(&self, field: &Field, path_value: PathValue<'_, '_>) -> Result<Draft, String> {
         let mut draft = Draft::default();
-        let values = match (path_value, &field.holds) {
+        let values = match (path_value, &field.field_type) {
             (PathValue::Field(vector), Type::Vector(space)) => {
                 draft.rest = space.prepare(vector)?;
                 return Ok(draft);
@@ -240,15 +245,17 @@ impl Definition {
             (PathValue::Json(values), _) => values,
         };
         // A single JSON array is a list of values, unless it is itself a vector.
-        let values = match (&values[..], &field.holds) {
-            ([Json::Array(items)], Type::Vector(_)) if matches!(items[..], [Json::Number(_), ..]) => {
+        let values = match (&values[..], &field.field_type) {
+            ([Json::Array(items)], Type::Vector(_))
+                if matches!(items[..], [Json::Number(_), ..]) =>
+            {
                 values
             }
             ([Json::Array(items)], _) => items.iter().collect(),
             _ => values,
         };
         for value in values {
-            match (value, &field.holds) {
+            match (value, &field.field_type) {
                 (Json::Null, _) => {}
                 (Json::String(text), Type::Tag(_) | Type::Text(_)) => {
                     draft.add_text(self, field, text.as_bytes());
@@ -302,7 +309,7 @@ impl Draft {
             self.value = [&[2 + u8::from(start.len() < text.len())], start].concat();
         }
         let with_empty = field.has(Flag::IndexEmpty);
-        if let Type::Tag(separator) = field.holds {
+        if let Type::Tag(separator) = field.field_type {
             for tag in text::tags(text, separator).filter(|tag| with_empty || !tag.is_empty()) {
                 self.add(field.tag(tag), 1);
             }
@@ -332,7 +339,7 @@ impl Draft {
     fn finish(mut self, mut slot: u16, field: &Field) -> Vec<u8> {
         if field.has(Flag::NoIndex) {
             (self.terms, self.sequence) = Default::default();
-        } else if let Type::Text(_) = field.holds {
+        } else if let Type::Text(_) = field.field_type {
             slot = TEXT;
             if !field.has(Flag::NoStem) {
                 self.add_stems();

@@ -56,7 +56,9 @@ impl Filter {
             Filter::Constant(_) => Vec::new(),
             Filter::Name(name) | Filter::Exists(name) => vec![name],
             Filter::Not(inner) => inner.names(),
-            Filter::All(operands) | Filter::Any(operands) => operands.iter().flat_map(Filter::names).collect(),
+            Filter::All(operands) | Filter::Any(operands) => {
+                operands.iter().flat_map(Filter::names).collect()
+            }
             Filter::Compare(both, _) => both.iter().flat_map(Filter::names).collect(),
         }
     }
@@ -73,7 +75,8 @@ impl Filter {
             Filter::Not(inner) => !inner.passes(row),
             Filter::All(operands) => operands.iter().all(|operand| operand.passes(row)),
             Filter::Any(operands) => operands.iter().any(|operand| operand.passes(row)),
-            Filter::Compare(both, holds) => match both.each_ref().map(|operand| operand.value(row)) {
+            Filter::Compare(both, holds) => match both.each_ref().map(|operand| operand.value(row))
+            {
                 [Some(Value::Text(left)), Some(Value::Text(right))] => holds(left.cmp(&right)),
                 [Some(left), Some(right)] => match left.number().zip(right.number()) {
                     Some((left, right)) => left.partial_cmp(&right).is_some_and(holds),

@@ -54,7 +54,7 @@ impl Definition {
             ),
             ("hash_indexing_failures", count(status.failures)),
             ("indexing", count((!status.is_complete()).into())),
-            ("percent_indexed", fraction(status.share())),
+            ("percent_indexed", fraction(status.backfill_fraction())),
             ("Index Errors", map(errors)),
         ];
         let stopwords = self
@@ -71,9 +71,9 @@ impl Field {
         let mut properties = vec![
             ("identifier", Reply::Bulk(self.path.clone())),
             ("attribute", Reply::Bulk(self.name.clone())),
-            ("type", word(self.holds.name())),
+            ("type", word(self.field_type.name())),
         ];
-        match &self.holds {
+        match &self.field_type {
             Type::Numeric => {}
             Type::Text(weight) => properties.push(("WEIGHT", fraction(*weight))),
             Type::Tag(byte) => properties.push(("SEPARATOR", Reply::bulk(byte.as_slice()))),

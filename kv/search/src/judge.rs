@@ -70,7 +70,7 @@ impl Request {
         };
         let (document, mut row) = (document.map(Document::open), Row::default());
         // A search that only counts its matches needs no values.
-        for column in self.columns.iter().filter(|_| self.told() > 0) {
+        for column in self.columns.iter().filter(|_| self.hits_per_group() > 0) {
             let value = match (&column.source, &document) {
                 (Source::Key, _) => Some(Value::Text(Bytes::copy_from_slice(key))),
                 (Source::Distance(probe), _) => {
@@ -96,7 +96,7 @@ impl Request {
         };
         Ok(Verdict::Hit(Hit {
             key: Bytes::copy_from_slice(key),
-            version: if self.loads() { version } else { 0 },
+            version: if self.loads_documents() { version } else { 0 },
             score: score * self.definition.score,
             distance: rank,
             row,
@@ -111,12 +111,12 @@ impl Request {
         row: &mut Row,
     ) -> CommandResult<()> {
         match &column.source {
-            Source::Document => document.add_all(row, self.lists)?,
+            Source::Document => document.add_all(row, self.returns_arrays)?,
             Source::Path(path) => {
                 let is_numeric = |field: &crate::definition::Field| {
-                    field.holds == Type::Numeric && field.path == path
+                    field.field_type == Type::Numeric && field.path == path
                 };
-                let mut value = document.value(path, self.lists)?;
+                let mut value = document.value(path, self.returns_arrays)?;
                 // A pipeline compares and sorts it as a number.
                 if let (Some(Value::Text(text)), Output::Rows(_)) = (&value, &self.output)
                     && self.definition.fields.iter().any(is_numeric)
@@ -144,9 +144,10 @@ impl Request {
         let (document, mut row) = (document.open(), Row::default());
         match &self.output {
             Output::Page(Page {
-                shown: Some(columns), ..
+                shown: Some(columns),
+                ..
             }) => (columns.iter()).try_for_each(|column| self.read(column, &document, &mut row))?,
-            _ => document.add_all(&mut row, self.lists)?,
+            _ => document.add_all(&mut row, self.returns_arrays)?,
         }
         Ok(row)
     }
@@ -158,7 +159,7 @@ impl<'a> Judge<'a> {
     fn texts(&self, numbers: &[usize]) -> impl Iterator<Item = (Section<'a>, f64, bool)> {
         self.entry.fields().filter_map(|(number, section)| {
             let field = self.request.definition.fields.get(number)?;
-            let Type::Text(weight) = field.holds else {
+            let Type::Text(weight) = field.field_type else {
                 return None;
             };
             let is_named = numbers.binary_search(&number).is_ok();
@@ -202,14 +203,16 @@ impl<'a> Judge<'a> {
                 (term.try_into()).is_ok_and(|number| range.contains(&u64::from_be_bytes(number)))
             }),
             Node::Missing(field) => self.entry.field(*field).is_none(),
-            Node::Within(probe, radius) => self.distance(*probe).is_some_and(|distance| distance <= *radius),
+            Node::Within(probe, radius) => self
+                .distance(*probe)
+                .is_some_and(|distance| distance <= *radius),
         }
     }
 
     /// The least distance between a probe and the document's vectors, or `None` if it has none.
     fn distance(&self, probe: usize) -> Option<f64> {
         let probe = &self.request.query.probes[probe];
-        let Type::Vector(space) = &self.request.definition.fields[probe.field].holds else {
+        let Type::Vector(space) = &self.request.definition.fields[probe.field].field_type else {
             return None;
         };
         let vectors = self.entry.field(probe.field)?.rest;
@@ -234,7 +237,9 @@ impl<'a> Judge<'a> {
             (_, None) => return Ok(None),
         };
         Ok(Some(value.map(|value| match value {
-            Value::Text(written) if field.is_normalized() => Value::Text(text::folded(&written).into()),
+            Value::Text(written) if field.is_normalized() => {
+                Value::Text(text::folded(&written).into())
+            }
             value => value,
         })))
     }

@@ -50,13 +50,13 @@ pub struct Matches {
     ranks: HashMap<Bytes, Rank>,
     /// The position of the hit that was last evicted from `best`. All matches before it are in
     /// `best`, and none from it on. `None` means that none was evicted.
-    floor: Option<(Rank, Bytes)>,
+    cutoff: Option<(Rank, Bytes)>,
     /// A 96-bit hash of each match's key, for the total. It stays empty in a search for the nearest
     /// neighbours, which counts only the best.
-    all: HashSet<[u32; 3]>,
+    key_hashes: HashSet<[u32; 3]>,
     seed: u64,
     /// The matches that expire before `horizon`, with their deadlines.
-    mortal: BTreeMap<Bytes, Deadline>,
+    expiring: BTreeMap<Bytes, Deadline>,
     horizon: Now,
     /// The bytes of the hits in `best`.
     bytes: usize,
@@ -70,10 +70,10 @@ impl Matches {
             request,
             best: BTreeMap::new(),
             ranks: HashMap::new(),
-            floor: None,
-            all: HashSet::new(),
+            cutoff: None,
+            key_hashes: HashSet::new(),
             seed,
-            mortal: BTreeMap::new(),
+            expiring: BTreeMap::new(),
             horizon: Now {
                 log_ms: now.log_ms + HORIZON_MS,
                 unix_ms: now.unix_ms + HORIZON_MS,
@@ -86,32 +86,32 @@ impl Matches {
     /// match. Returns whether the summary may have changed.
     pub fn put(&mut self, key: &[u8], hit: Option<(Hit, Option<Deadline>)>) -> bool {
         let (counts_all, is_hit) = (self.request.query.nearest.is_none(), hit.is_some());
-        let is_recounted = counts_all && (is_hit || !self.all.is_empty()) && {
+        let is_recounted = counts_all && (is_hit || !self.key_hashes.is_empty()) && {
             let hash = xxh3_128_with_seed(key, self.seed);
             let hash = [0, 32, 64].map(|shift| (hash >> shift) as u32);
             match is_hit {
-                true => self.all.insert(hash),
-                false => self.all.remove(&hash),
+                true => self.key_hashes.insert(hash),
+                false => self.key_hashes.remove(&hash),
             }
         };
-        self.mortal.remove(key);
-        let before = self.take(key);
+        self.expiring.remove(key);
+        let before = self.remove_from_best(key);
         let Some((hit, deadline)) = hit else {
             return is_recounted || before.is_some();
         };
         let (is_same, key) = (before.as_ref() == Some(&hit), hit.key.clone());
-        let is_kept = self.keep(hit);
+        let is_kept = self.add_to_best(hit);
         if let Some(at) = deadline.filter(|at| at.remaining(self.horizon) == 0)
             && (counts_all || is_kept)
         {
-            self.mortal.insert(key, at);
+            self.expiring.insert(key, at);
         }
         // A change to a match outside the best hits shows only if it changes the total.
         is_recounted || !is_same && (is_kept || before.is_some())
     }
 
     /// Removes a key from the best hits, and returns its hit if it was among them.
-    fn take(&mut self, key: &[u8]) -> Option<Hit> {
+    fn remove_from_best(&mut self, key: &[u8]) -> Option<Hit> {
         let (key, rank) = self.ranks.remove_entry(key)?;
         let hit = self.best.remove(&(rank, key))?;
         self.bytes -= hit.size();
@@ -120,12 +120,12 @@ impl Matches {
 
     /// Adds a hit to the best ones, and evicts the worst if they are too many. Returns `false` if
     /// the hit ranks too low to be added.
-    fn keep(&mut self, hit: Hit) -> bool {
+    fn add_to_best(&mut self, hit: Hit) -> bool {
         let (reported, place) = (
-            self.request.told(),
+            self.request.hits_per_group(),
             (self.request.rank(&hit), hit.key.clone()),
         );
-        if reported == 0 || self.floor.as_ref().is_some_and(|floor| place >= *floor) {
+        if reported == 0 || self.cutoff.as_ref().is_some_and(|floor| place >= *floor) {
             return false;
         }
         self.bytes += hit.size();
@@ -134,31 +134,34 @@ impl Matches {
         if self.best.len() > reported.saturating_add(reported / 4 + SPARE)
             && let Some(last) = self.best.keys().next_back().cloned()
         {
-            self.take(&last.1);
+            self.remove_from_best(&last.1);
             if self.request.query.nearest.is_some() {
-                self.mortal.remove(&last.1);
+                self.expiring.remove(&last.1);
             }
-            self.floor = Some(last);
+            self.cutoff = Some(last);
         }
         true
     }
 
     /// Removes the matches that have expired. Returns whether the summary may have changed.
-    pub fn age(&mut self, now: Now) -> bool {
-        let expired = self.mortal.iter().filter(|(_, at)| at.remaining(now) == 0);
+    pub fn remove_expired(&mut self, now: Now) -> bool {
+        let expired = self
+            .expiring
+            .iter()
+            .filter(|(_, at)| at.remaining(now) == 0);
         let expired = Vec::from_iter(expired.map(|(key, _)| key.clone()));
         (expired.iter()).fold(false, |matters, key| self.put(key, None) | matters)
     }
 
     /// The deadlines of the matches that may expire while the search lasts.
     pub fn deadlines(&self) -> impl Iterator<Item = Deadline> {
-        self.mortal.values().copied()
+        self.expiring.values().copied()
     }
 
     /// Whether the group has to scan again. That is so if evicted hits are needed because too many
     /// of the best are gone, or if a clock has jumped past the deadlines that are tracked.
-    pub fn is_spent(&self, now: Now) -> bool {
-        self.floor.is_some() && self.best.len() < self.request.told()
+    pub fn needs_rescan(&self, now: Now) -> bool {
+        self.cutoff.is_some() && self.best.len() < self.request.hits_per_group()
             || now.log_ms > self.horizon.log_ms
             || now.unix_ms > self.horizon.unix_ms
     }
@@ -167,27 +170,30 @@ impl Matches {
     /// The leader sends these documents unasked, which can save a search pass.
     pub fn first_page(&self) -> Vec<Bytes> {
         let count = match &self.request.output {
-            Output::Page(page) if page.offset == 0 && self.request.loads() => page.count,
+            Output::Page(page) if page.offset == 0 && self.request.loads_documents() => page.count,
             _ => 0,
         };
-        let best = self.best.values().take(count.min(self.request.told()));
+        let best = self
+            .best
+            .values()
+            .take(count.min(self.request.hits_per_group()));
         best.map(|hit| hit.key.clone()).collect()
     }
 
     /// Returns what the group reports to the coordinator.
     pub fn summary(&self) -> Summary {
-        let best = self.best.values().take(self.request.told());
+        let best = self.best.values().take(self.request.hits_per_group());
         let hits: Vec<Hit> = match &self.request.output {
             Output::Rows(pipeline) if self.request.query.nearest.is_none() => pipeline.begin(best),
             _ => best.cloned().collect(),
         };
-        let total = self.all.len() as u64;
+        let total = self.key_hashes.len() as u64;
         Summary { total, hits }
     }
 
     /// The approximate bytes of the matches in memory.
     pub fn size(&self) -> usize {
         let places = self.best.len() * 3 * size_of::<(Rank, Bytes)>();
-        self.bytes + places + self.all.capacity() * 16 + self.mortal.len() * 128
+        self.bytes + places + self.key_hashes.capacity() * 16 + self.expiring.len() * 128
     }
 }

@@ -56,16 +56,16 @@ pub struct SearchPass {
     pub counts: Counts,
     /// The versions whose summaries the coordinator already has. A leader does not send those
     /// again.
-    pub known: Vec<ResultVersion>,
+    pub known_versions: Vec<ResultVersion>,
     /// Whether the leader drops expired matches even if nothing was written. It is false in a pass
     /// that only has to confirm the one before.
-    pub ages: bool,
+    pub applies_expiry: bool,
     /// Whether the leader briefly delays new writes to the index, so that its result can become
     /// stable.
-    pub holds: bool,
+    pub holds_writers: bool,
     /// The keys of the hits whose documents the coordinator still needs. If there are none, a
     /// leader that sends a summary adds the documents of its first hits.
-    pub load: Vec<Bytes>,
+    pub keys_to_load: Vec<Bytes>,
 }
 
 /// A group's answer to an [`IndexRequest`].
@@ -73,7 +73,7 @@ pub struct SearchPass {
 pub struct Answer {
     /// The shards that the answer covers, which are all that the group serves.
     pub shards: Vec<u32>,
-    pub told: IndexReply,
+    pub reply: IndexReply,
 }
 
 /// The content of an [`Answer`].
@@ -139,7 +139,7 @@ impl Status {
     }
 
     /// The fraction of the backfill that is done, from 0 to 1. Only a complete index reports 1.
-    pub fn share(&self) -> f64 {
+    pub fn backfill_fraction(&self) -> f64 {
         match self.is_complete() {
             true => 1.0,
             false => (self.progress / self.shards as f64).min(0.99),
@@ -178,13 +178,13 @@ pub struct ResultVersion {
     /// versions of different leaders differ.
     pub written: u64,
     /// Changes when matches expire.
-    pub aged: u64,
+    pub expired: u64,
 }
 
 /// What a leader has found in one search pass.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PassResult {
-    pub edition: ResultVersion,
+    pub version: ResultVersion,
     /// The group's matches. It is `None` if the coordinator already has this version.
     pub summary: Option<Summary>,
     /// Whether the result reflects a single state of the group, in which no transaction had locked

@@ -5,7 +5,7 @@
 
 use crate::aggregate::Pipeline;
 use crate::arguments::Arguments;
-use crate::columns::{Column, Names, PAGE, Source, bare, limit, paths};
+use crate::columns::{Column, DEFAULT_PAGE_SIZE, Names, Source, bare, limit, paths};
 use crate::definition::Definition;
 use crate::document::WantedFields;
 use crate::messages::Command;
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// Options that Redis has and Holdfast does not. Their error says so, instead of calling them
 /// unknown.
-const ABSENT: &str = "ADDSCORES APPLY EXPANDER EXPLAINSCORE FILTER GEOFILTER HIGHLIGHT INFIELDS \
+const UNSUPPORTED_OPTIONS: &str = "ADDSCORES APPLY EXPANDER EXPLAINSCORE FILTER GEOFILTER HIGHLIGHT INFIELDS \
     INKEYS INORDER NOSTOPWORDS PAYLOAD SLOP SUMMARIZE WITHCURSOR WITHPAYLOADS WITHSCHEMA WITHSORTKEYS";
 
 /// A parsed `FT.SEARCH` or `FT.AGGREGATE`.
@@ -34,7 +34,7 @@ pub struct Request {
     pub(crate) columns: Vec<Column>,
     pub(crate) output: Output,
     /// Whether a JSON path yields an array of all that it matches, as from `DIALECT 3` on.
-    pub(crate) lists: bool,
+    pub(crate) returns_arrays: bool,
 }
 
 /// What is made of the matches: a page for `FT.SEARCH`, or rows for `FT.AGGREGATE`.
@@ -58,7 +58,7 @@ pub(crate) struct Page {
 
 /// The options that both commands have.
 #[derive(Default)]
-struct Common {
+struct CommonOptions {
     parameters: BTreeMap<Bytes, Bytes>,
     dialect: Option<usize>,
     is_verbatim: bool,
@@ -66,7 +66,7 @@ struct Common {
     scorer: Option<Bytes>,
 }
 
-impl Common {
+impl CommonOptions {
     fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> CommandResult<()> {
         match option {
             "VERBATIM" => self.is_verbatim = true,
@@ -91,7 +91,12 @@ impl Common {
             "LANGUAGE" => text::check_language(args.value(option)?)?,
             "SCORER" => self.scorer = Some(args.value(option)?.clone()),
             "WITHCOUNT" | "WITHOUTCOUNT" => {}
-            _ if ABSENT.split(' ').any(|absent| absent == option) => return unsupported(option),
+            _ if UNSUPPORTED_OPTIONS
+                .split(' ')
+                .any(|absent| absent == option) =>
+            {
+                return unsupported(option);
+            }
             _ => return fail(format_args!("Unknown argument `{option}`")),
         }
         Ok(())
@@ -137,13 +142,13 @@ impl Request {
         if args.iter().map(|arg| arg.len() + 4).sum::<usize>() > MAX_REQUEST {
             return fail(format_args!("a search has at most {MAX_REQUEST} bytes"));
         }
-        let (mut args, mut common) = (Arguments(args), Common::default());
+        let (mut args, mut common) = (Arguments(args), CommonOptions::default());
         let text = args.value("a search")?;
         let mut output = match command {
             Command::Aggregate => Output::Rows(Pipeline::default()),
             Command::Search => Output::Page(Page {
                 offset: 0,
-                count: PAGE,
+                count: DEFAULT_PAGE_SIZE,
                 order: None,
                 has_scores: false,
                 shown: None,
@@ -179,7 +184,7 @@ impl Request {
             Output::Rows(pipeline) => pipeline.resolve(&mut names)?,
         }
         let request = Request {
-            lists: dialect >= 3 && definition.kind == Kind::Json,
+            returns_arrays: dialect >= 3 && definition.kind == Kind::Json,
             timeout: common.timeout,
             definition,
             query,
@@ -219,7 +224,7 @@ impl Request {
 
     /// How many of its best matches each group reports. A single group may have all hits up to the
     /// end of the page.
-    pub(crate) fn told(&self) -> usize {
+    pub(crate) fn hits_per_group(&self) -> usize {
         self.query.nearest.unwrap_or(match &self.output {
             Output::Page(Page { count: 0, .. }) => 0,
             Output::Page(page) => page.offset + page.count,
@@ -228,7 +233,7 @@ impl Request {
     }
 
     /// Whether the reply shows values that have to be read from the documents on the page.
-    pub(crate) fn loads(&self) -> bool {
+    pub(crate) fn loads_documents(&self) -> bool {
         let is_read = |column: &Column| matches!(column.source, Source::Path(_));
         matches!(&self.output, Output::Page(page)
             if page.count > 0 && page.shown.as_ref().is_none_or(|shown| shown.iter().any(is_read)))

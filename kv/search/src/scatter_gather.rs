@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// After this many passes that writes have disturbed, the leaders begin to delay new writers.
-const FREE_ROUNDS: u32 = 3;
+const FREE_PASSES: u32 = 3;
 /// Writers are delayed for this many disturbed passes. Then the cycle begins again.
-const HELD_ROUNDS: u32 = 5;
+const HELD_PASSES: u32 = 5;
 /// The approximate limit on the bytes of the keys whose documents one pass asks for.
 const LOAD_BYTES: usize = 1 << 20;
 
@@ -36,7 +36,7 @@ pub struct ScatterGather {
     pub(crate) loaded: BTreeMap<Bytes, (u64, Row)>,
     /// The number of passes in which a write may have changed some group's result. The first pass
     /// counts too, because all its versions are new.
-    noisy: u32,
+    disturbed_passes: u32,
 }
 
 impl ScatterGather {
@@ -56,52 +56,59 @@ impl ScatterGather {
                 command,
                 args: args.to_vec(),
                 counts,
-                known: Vec::new(),
-                ages: true,
-                holds: false,
-                load: Vec::new(),
+                known_versions: Vec::new(),
+                applies_expiry: true,
+                holds_writers: false,
+                keys_to_load: Vec::new(),
             },
             summaries: Vec::new(),
             total: 0,
             hits: Vec::new(),
             loaded: BTreeMap::new(),
-            noisy: 0,
+            disturbed_passes: 0,
         }
     }
 
     /// The request that all groups get in the next pass.
-    pub fn look(&self) -> &SearchPass {
+    pub fn next_pass(&self) -> &SearchPass {
         &self.next
     }
 
     /// Merges the results of a pass, and prepares the next one. `is_whole` says whether the results
     /// cover each shard exactly once. Returns whether the search is over.
-    pub fn take(&mut self, results: Vec<PassResult>, mut is_whole: bool) -> bool {
+    pub fn add_pass(&mut self, results: Vec<PassResult>, mut is_whole: bool) -> bool {
         let mut before = std::mem::take(&mut self.summaries);
-        let is_known = |result: &PassResult| before.iter().any(|(version, _)| *version == result.edition);
-        let is_written =
-            |result: &PassResult| before.iter().all(|(version, _)| version.written != result.edition.written);
+        let is_known =
+            |result: &PassResult| before.iter().any(|(version, _)| *version == result.version);
+        let is_written = |result: &PassResult| {
+            before
+                .iter()
+                .all(|(version, _)| version.written != result.version.written)
+        };
         let (is_quiet, is_written) = (results.iter().all(is_known), results.iter().any(is_written));
         // The results are a snapshot if no version has changed. A single group whose result is
         // settled is a snapshot by itself, and needs no second pass.
         let is_snapshot = is_quiet || matches!(&results[..], [only] if only.is_settled);
         for result in results {
-            let known = before.iter().position(|(version, _)| *version == result.edition);
+            let known = before
+                .iter()
+                .position(|(version, _)| *version == result.version);
             match known.map(|at| before.swap_remove(at).1).or(result.summary) {
-                Some(summary) => self.summaries.push((result.edition, summary)),
+                Some(summary) => self.summaries.push((result.version, summary)),
                 None => is_whole = false,
             }
             let loaded = result.loaded.into_iter();
             (self.loaded).extend(loaded.map(|(key, version, row)| (key, (version, row))));
         }
-        self.next.known = self.summaries.iter().map(|(version, _)| *version).collect();
+        self.next.known_versions = self.summaries.iter().map(|(version, _)| *version).collect();
         // Keys may expire all the time, so a search that waited for a pass without expiry might
         // never end. If only expiry has changed the results, the next pass does not apply it. That
         // pass only confirms that no write came between the moments at which the groups checked
         // deadlines.
-        self.next.ages = !is_whole || is_quiet || is_written;
-        self.noisy += u32::from(is_whole && is_written);
-        self.next.holds = self.noisy % (FREE_ROUNDS + HELD_ROUNDS) >= FREE_ROUNDS;
+        self.next.applies_expiry = !is_whole || is_quiet || is_written;
+        self.disturbed_passes += u32::from(is_whole && is_written);
+        self.next.holds_writers =
+            self.disturbed_passes % (FREE_PASSES + HELD_PASSES) >= FREE_PASSES;
         if !is_whole {
             return false;
         }
@@ -110,8 +117,11 @@ impl ScatterGather {
         // pass asks for the rest of the page.
         let (mut missing, mut bytes) = (Vec::new(), 0);
         let mut loaded = std::mem::take(&mut self.loaded);
-        for hit in self.hits.iter().filter(|_| self.request.loads()) {
-            match loaded.remove(&hit.key).filter(|(version, _)| *version == hit.version) {
+        for hit in self.hits.iter().filter(|_| self.request.loads_documents()) {
+            match loaded
+                .remove(&hit.key)
+                .filter(|(version, _)| *version == hit.version)
+            {
                 Some(document) => _ = self.loaded.insert(hit.key.clone(), document),
                 None if bytes < LOAD_BYTES => {
                     bytes += hit.key.len() + 4;
@@ -120,13 +130,16 @@ impl ScatterGather {
                 None => {}
             }
         }
-        self.next.load = missing;
-        is_snapshot && self.next.load.is_empty()
+        self.next.keys_to_load = missing;
+        is_snapshot && self.next.keys_to_load.is_empty()
     }
 
     /// Merges the summaries of all groups into the total and the requested page.
     fn merge(&mut self) {
-        let (request, summaries) = (&self.request, self.summaries.iter().map(|(_, summary)| summary));
+        let (request, summaries) = (
+            &self.request,
+            self.summaries.iter().map(|(_, summary)| summary),
+        );
         let mut hits = Vec::from_iter(summaries.clone().flat_map(|summary| &summary.hits));
         hits.sort_by_cached_key(|hit| (request.rank(hit), &hit.key));
         self.total = summaries.map(|summary| summary.total).sum();
@@ -146,7 +159,11 @@ impl ScatterGather {
     pub fn size(&self) -> usize {
         let reported = self.summaries.iter().flat_map(|(_, summary)| &summary.hits);
         let hits: usize = reported.chain(&self.hits).map(Hit::size).sum();
-        hits + self.loaded.values().map(|(_, row)| row.size()).sum::<usize>()
+        hits + self
+            .loaded
+            .values()
+            .map(|(_, row)| row.size())
+            .sum::<usize>()
     }
 
     /// Returns the keys on the page of a finished search, and the number of all matches.

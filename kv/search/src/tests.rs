@@ -20,12 +20,21 @@ fn index(line: &str) -> Arc<Definition> {
 }
 
 /// Prints a reply on one line, with brackets around arrays and maps.
-fn said(reply: &Reply) -> String {
-    let list =
-        |items: Vec<&Reply>| format!("({})", Vec::from_iter(items.into_iter().map(said)).join(" "));
+fn printed(reply: &Reply) -> String {
+    let list = |items: Vec<&Reply>| {
+        format!(
+            "({})",
+            Vec::from_iter(items.into_iter().map(printed)).join(" ")
+        )
+    };
     match reply {
         Reply::Array(items) => list(items.iter().collect()),
-        Reply::Map(items) => list(items.iter().flat_map(|(name, value)| [name, value]).collect()),
+        Reply::Map(items) => list(
+            items
+                .iter()
+                .flat_map(|(name, value)| [name, value])
+                .collect(),
+        ),
         Reply::Bulk(text) => String::from_utf8_lossy(text).into(),
         Reply::Simple(text) | Reply::Error(text) | Reply::Double(text) => text.clone(),
         Reply::Integer(number) => number.to_string(),
@@ -55,7 +64,7 @@ fn search(command: Command, line: &str) -> String {
     let (definition, args) = (index(SCHEMA), args(line));
     let request = match Request::parse(definition.clone(), command, &args) {
         Ok(request) => Arc::new(request),
-        Err(error) => return said(&error),
+        Err(error) => return printed(&error),
     };
     let documents = DOCUMENTS.map(|(key, text)| (key.as_bytes(), Document::Json(text.into())));
     let entry = |document| definition.entry(document).unwrap_or_default();
@@ -88,9 +97,15 @@ fn search(command: Command, line: &str) -> String {
                 matches.put(key, Some((hit, None)));
             }
         }
-        let (version, summary) = (ResultVersion { written, aged: 0 }, Some(matches.summary()));
+        let (version, summary) = (
+            ResultVersion {
+                written,
+                expired: 0,
+            },
+            Some(matches.summary()),
+        );
         PassResult {
-            edition: version,
+            version,
             summary,
             is_settled: true,
             loaded,
@@ -98,8 +113,8 @@ fn search(command: Command, line: &str) -> String {
     };
     let mut search = ScatterGather::new(request.clone(), command, &args, counts.clone(), 0);
     let answers = Vec::from_iter((0..).zip(documents.chunks(3)).map(pass_result));
-    assert!(!search.take(answers.clone(), true) && search.take(answers, true));
-    said(&search.reply(Protocol::V2))
+    assert!(!search.add_pass(answers.clone(), true) && search.add_pass(answers, true));
+    printed(&search.reply(Protocol::V2))
 }
 
 /// Whether the plan of a request leads to one of these postings.
@@ -156,7 +171,7 @@ fn queries_match_as_in_redis() {
 }
 
 #[test]
-fn the_first_dialect_binds_otherwise() {
+fn dialect_1_has_different_precedence() {
     for (query, first, second) in [
         ("@n:[7·7]·@w:cat|@t:{red}", "(1 c)", "(2 c a)"),
         ("-cat·dog", "(2 a d)", "(1 a)"),
@@ -200,7 +215,7 @@ fn pages_are_sorted_and_show_what_is_asked() {
 }
 
 #[test]
-fn pipelines_join_what_the_groups_have_begun() {
+fn pipelines_merge_the_partial_results_of_the_groups() {
     for (line, reply) in [
         (
             "* GROUPBY 0 REDUCE COUNT 0 REDUCE AVG 1 @n AS a REDUCE MAX 1 n AS m",
@@ -221,7 +236,7 @@ fn pipelines_join_what_the_groups_have_begun() {
 }
 
 #[test]
-fn what_is_lacking_is_refused_by_name_and_so_are_excesses() {
+fn errors_name_the_unsupported_feature_or_the_exceeded_limit() {
     let (deep, long) = ("(".repeat(MAX_DEPTH + 1), "a|".repeat(MAX_TERMS + 1));
     for (line, words) in [
         ("%dog%", "fuzzy"),
@@ -256,7 +271,7 @@ fn what_is_lacking_is_refused_by_name_and_so_are_excesses() {
         ("TEMPORARY 1 SCHEMA t TAG", "TEMPORARY"),
         ("SCHEMA t TAG t TEXT", "Duplicate"),
     ] {
-        assert!(Definition::parse(&args(line)).is_err_and(|error| said(&error).contains(words)));
+        assert!(Definition::parse(&args(line)).is_err_and(|error| printed(&error).contains(words)));
     }
 }
 

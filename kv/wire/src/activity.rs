@@ -38,7 +38,7 @@ pub enum QueueEvent {
     /// The place with this ticket name is polled without a sequence number, as release 0.5.0 does.
     Unnumbered(u64),
     /// A place no longer waits for this key, because its transaction has locked it.
-    Struck(u64, Bytes),
+    KeyLocked(u64, Bytes),
     /// A place begins (`true`) or ceases (`false`) to wait at a lasting lock. Meanwhile it holds up
     /// no other waiter.
     Stuck(u64, bool),

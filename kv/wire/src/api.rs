@@ -87,7 +87,7 @@ pub enum Request {
         count: u32,
     },
     /// Asks for the addresses of this server's Redis ports.
-    Doors,
+    RedisPorts,
     /// Asks the leader to hand over to this member of the group, or to any.
     Transfer {
         /// The number of the member, or `None` for any.
@@ -209,7 +209,7 @@ pub enum Response {
         next: Option<u64>,
     },
     /// To RedisPorts.
-    Doors {
+    RedisPorts {
         /// The server's number in its group.
         node: u64,
         /// The leader of the group, as far as the server knows.

@@ -58,7 +58,7 @@ impl Topic {
 
     /// How long the topic's entries are kept, and how long its subscription outlives the last
     /// renewal.
-    pub fn lifetime(&self) -> Duration {
+    pub fn ttl(&self) -> Duration {
         match self {
             Topic::Messages(_) | Topic::Names => Duration::from_secs(30),
             _ => Duration::from_secs(3600),
@@ -302,9 +302,9 @@ impl FeedRequest {
                 check_key(topic.name())
             }
             Call::SetLimit(database::COUNT.., _) => Err("no such database".to_owned()),
-            Call::Listen { counts, .. } => {
-                counts.iter().try_for_each(|(filter, _)| check_key(&filter.name))
-            }
+            Call::Listen { counts, .. } => counts
+                .iter()
+                .try_for_each(|(filter, _)| check_key(&filter.name)),
             Call::Count(..)
             | Call::Setting
             | Call::Set(_)

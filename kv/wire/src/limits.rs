@@ -42,7 +42,12 @@ pub fn large_write(ops: &[Op], capacity: Capacity) -> Result<(), String> {
         // `check_write` is called only for its errors: these operations fit no large write.
         match op {
             Op::Redis(kv_redis::Op::Read(kv_redis::Read::Sizes)) => check_write(ops)?,
-            Op::Put { value: new_value, .. } | Op::Append { value: new_value, .. } => value(new_value)?,
+            Op::Put {
+                value: new_value, ..
+            }
+            | Op::Append {
+                value: new_value, ..
+            } => value(new_value)?,
             _ if op.is_flush() => check_write(ops)?,
             _ => {}
         }
@@ -55,7 +60,7 @@ pub fn large_write(ops: &[Op], capacity: Capacity) -> Result<(), String> {
 
 /// Returns the lowest shard among the keys of `ops`, and whether all keys are in that shard. Fails
 /// if there is no key, or if the cluster has no shards.
-pub fn home(ops: &[Op], shards: u32) -> Result<(ShardId, bool), String> {
+pub fn lowest_shard(ops: &[Op], shards: u32) -> Result<(ShardId, bool), String> {
     if shards == 0 {
         return Err("the cluster has no shards".into());
     }
@@ -75,8 +80,8 @@ pub fn home(ops: &[Op], shards: u32) -> Result<(ShardId, bool), String> {
 pub fn bounded<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
-    struct Bounded<T>(PhantomData<T>);
-    impl<'de, T: Deserialize<'de>> Visitor<'de> for Bounded<T> {
+    struct BoundedVisitor<T>(PhantomData<T>);
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for BoundedVisitor<T> {
         type Value = Vec<T>;
         fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
             write!(f, "at most {MAX_BATCH} operations")
@@ -92,5 +97,5 @@ pub fn bounded<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
             Ok(ops)
         }
     }
-    deserializer.deserialize_seq(Bounded(PhantomData))
+    deserializer.deserialize_seq(BoundedVisitor(PhantomData))
 }

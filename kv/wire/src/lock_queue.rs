@@ -42,7 +42,7 @@ pub struct QueueRequest {
 /// A [`QueueRequest`] with a sequence number, so that a late or duplicate copy leaves no stale
 /// place in the queue. Leaders of 0.5.0 answer `Malformed`, and are then sent `queue` alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NumberedQueue {
+pub struct NumberedQueueRequest {
     pub queue: QueueRequest,
     /// Rises with each request under the same ticket name. A leader ignores a request that is older
     /// than the last one.
@@ -50,7 +50,7 @@ pub struct NumberedQueue {
     /// How long the leader may hold the poll, up to [`HOLD`].
     pub hold_ms: u32,
     /// What ends the poll, and whether its answer lists the blocked keys.
-    pub wants: WaitCondition,
+    pub condition: WaitCondition,
 }
 
 /// What the sender of a [`NumberedQueueRequest`] waits for. A key is *blocked* while it is locked,
@@ -72,12 +72,12 @@ pub struct QueueStatus {
     pub is_turn: bool,
     /// The highest [`Ticket::time`] that this leader has seen. The sender advances its clock past
     /// it.
-    pub highest: u64,
+    pub highest_ticket_time: u64,
     /// The requested keys whose locks have lasted for a second.
-    pub lasting: Vec<Bytes>,
+    pub lasting_keys: Vec<Bytes>,
     /// The lowest primary shard among the lock holders that this place has waited for, if any is
     /// known. It helps to choose a common batch leader.
-    pub met: Option<ShardId>,
+    pub lowest_holder_primary: Option<ShardId>,
     /// Later waiters that may hold locks go first. The transaction must lock shard after shard too,
     /// or it could starve.
     pub is_overtaken: bool,

@@ -40,7 +40,7 @@ impl<T> PerShard<T> {
 
     /// The index of a shard, or as `Err` the index at which to insert it. No search is needed
     /// beyond the last shard, or if the shards are consecutive.
-    fn place(&self, shard: ShardId) -> Result<usize, usize> {
+    fn index_of(&self, shard: ShardId) -> Result<usize, usize> {
         let (Some((first, _)), Some((last, _))) = (self.0.first(), self.0.last()) else {
             return Err(0);
         };
@@ -54,21 +54,21 @@ impl<T> PerShard<T> {
     }
 
     pub fn get(&self, shard: &ShardId) -> Option<&T> {
-        Some(&self.0[self.place(*shard).ok()?].1)
+        Some(&self.0[self.index_of(*shard).ok()?].1)
     }
 
     pub fn get_mut(&mut self, shard: &ShardId) -> Option<&mut T> {
-        let index = self.place(*shard).ok()?;
+        let index = self.index_of(*shard).ok()?;
         Some(&mut self.0[index].1)
     }
 
     pub fn contains_key(&self, shard: &ShardId) -> bool {
-        self.place(*shard).is_ok()
+        self.index_of(*shard).is_ok()
     }
 
     /// Sets the value of a shard, and returns the former one.
     pub fn insert(&mut self, shard: ShardId, value: T) -> Option<T> {
-        match self.place(shard) {
+        match self.index_of(shard) {
             Ok(index) => return Some(std::mem::replace(&mut self.0[index].1, value)),
             Err(index) => self.0.insert(index, (shard, value)),
         }
@@ -80,7 +80,7 @@ impl<T> PerShard<T> {
     }
 
     pub fn remove(&mut self, shard: &ShardId) -> Option<T> {
-        Some(self.0.remove(self.place(*shard).ok()?).1)
+        Some(self.0.remove(self.index_of(*shard).ok()?).1)
     }
 
     pub fn retain(&mut self, mut stays: impl FnMut(&ShardId, &mut T) -> bool) {
@@ -139,7 +139,7 @@ impl<'a, T> Entry<'a, T> {
     /// Returns the shard's value, after inserting `new()` if it has none.
     pub fn or_insert_with(self, new: impl FnOnce() -> T) -> &'a mut T {
         let Entry(map, shard) = self;
-        let index = map.place(shard).unwrap_or_else(|index| {
+        let index = map.index_of(shard).unwrap_or_else(|index| {
             map.0.insert(index, (shard, new()));
             index
         });
@@ -220,9 +220,9 @@ impl<T: Serialize> Serialize for PerShard<T> {
     }
 }
 
-struct Decoding<T>(PhantomData<T>);
+struct PerShardVisitor<T>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for Decoding<T> {
+impl<'de, T: Deserialize<'de>> Visitor<'de> for PerShardVisitor<T> {
     type Value = PerShard<T>;
 
     fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -240,7 +240,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Decoding<T> {
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for PerShard<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_map(Decoding(PhantomData))
+        from.deserialize_map(PerShardVisitor(PhantomData))
     }
 }
 

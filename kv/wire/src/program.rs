@@ -20,12 +20,12 @@ pub struct EncodedProgram<'a> {
     pub grants: Option<BTreeSet<Grant>>,
     /// The feature level that determines how the commands of the program's scripts behave.
     pub level: u32,
-    pub steps: Vec<ShippedStep<'a>>,
+    pub steps: Vec<EncodedStep<'a>>,
 }
 
 /// One command of an [`EncodedProgram`].
 #[derive(Serialize, Deserialize)]
-pub enum ShippedStep<'a> {
+pub enum EncodedStep<'a> {
     /// A command on keys.
     Op(Cow<'a, Op>),
     /// A command whose reply the sender already knows.

@@ -26,7 +26,7 @@ pub const POLL: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Questions {
     #[serde(deserialize_with = "bounded")]
-    pub all: Vec<Question>,
+    pub questions: Vec<Question>,
     /// Most bytes of the reply to each read.
     pub limit: u64,
 }
@@ -43,7 +43,7 @@ pub enum Question {
     Programs(#[serde(deserialize_with = "bounded")] Vec<Bytes>),
     /// Like [`Call::ReadKeys`](crate::txn::Call::ReadKeys) without a lock holder. The number is the
     /// reply budget for values, in bytes.
-    Look(ShardId, Box<Claim>, u64),
+    ReadKeys(ShardId, Box<Claim>, u64),
     /// Lists keys of these shards. The numbers are the cursor to start from, and about how many
     /// keys are wanted.
     Scan(RangeInclusive<ShardId>, u64, u32, ScanFilter),
@@ -75,9 +75,9 @@ pub enum QuestionReply {
     NoSource,
     /// The question is not answered: it would have to wait, or its shard is in another group. The
     /// caller must send it as a request of its own.
-    Open,
+    AskAlone,
     /// To [`Question::ReadKeys`].
-    Looked(Box<ShardRead>),
+    KeysRead(Box<ShardRead>),
     /// To a scan: the keys, and the next cursor. `None` means that its shards have no further keys.
     Keys(Vec<Bytes>, Option<u64>),
 }
@@ -107,7 +107,7 @@ pub struct Poll {
     pub number: u64,
     /// The number of the last change that the server has received. The leader keeps later ones, so
     /// a lost answer loses no change.
-    pub heard: u64,
+    pub last_change: u64,
 }
 
 /// The version and the kind of a key that holds a collection, or `None` for any other key.

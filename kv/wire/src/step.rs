@@ -185,7 +185,7 @@ pub enum StepReply {
     /// To `Call::Pages` and `Call::Blocks`: the pages that exist, each with its number.
     Pages(Vec<(u64, Bytes)>),
     /// To `Call::Await`.
-    Seen(Presence),
+    Presence(Presence),
     /// To [`Step::Shared`]: the result of each share. A `SET` without options may have no outcome,
     /// which stands for `OK`.
     Shared(Vec<ShareResult>),
@@ -204,11 +204,11 @@ pub enum StepReply {
     /// To `Call::Jobs` and `Call::AgedJobs`.
     Report(Box<JobsReport>),
     /// To `Call::Queue`.
-    Standing(Box<QueueStatus>),
+    QueueStatus(Box<QueueStatus>),
     /// To `Call::Search`: the encoded answer.
     Searched(bytes::Bytes),
     /// To `Call::NumberedQueue`: the status, and the blocked keys if the poll has asked for them.
-    Waiting(Box<QueueStatus>, Vec<Bytes>),
+    NumberedQueueStatus(Box<QueueStatus>, Vec<Bytes>),
 }
 
 /// The results of the first writes of a share, and the obstacle that has stopped the next one. If
@@ -277,7 +277,8 @@ impl Step {
             Step::CommitBatch(_, BatchCommit::Effects(effects)) => Some(&**effects),
             _ => None,
         };
-        batch_effects.into_iter()
+        batch_effects
+            .into_iter()
             .chain(self.shares().iter().filter_map(Share::effects))
     }
 
@@ -287,7 +288,8 @@ impl Step {
             Step::Run(writes) => &writes[..],
             _ => &[],
         };
-        run_writes.iter()
+        run_writes
+            .iter()
             .chain(self.shares().iter().flat_map(Share::writes))
     }
 
@@ -317,7 +319,8 @@ impl Step {
             Step::LockAll(_, claims) => (None, Some(claims)),
             _ => (None, None),
         };
-        single.into_iter()
+        single
+            .into_iter()
             .chain(several.into_iter().flat_map(Claims::values))
     }
 
@@ -329,7 +332,8 @@ impl Step {
             | Step::CommitBatch(_, BatchCommit::Commit { parts, .. }) => Some(parts),
             _ => None,
         };
-        locked_parts.into_iter()
+        locked_parts
+            .into_iter()
             .chain(self.effects().map(|effects| &effects.parts))
     }
 

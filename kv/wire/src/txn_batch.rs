@@ -27,7 +27,7 @@ pub struct JobsRequest {
     /// The session, and the request's number in it.
     pub seq: Seq,
     #[serde(deserialize_with = "bounded")]
-    pub all: Vec<EncodedJob>,
+    pub jobs: Vec<EncodedJob>,
     /// See [`BatchLeader::locks`].
     pub locks: bool,
 }
@@ -78,24 +78,24 @@ pub struct JobsReport {
     /// The outcome of each job. If the list is empty, the request's number was used up and no job
     /// was executed.
     #[serde(deserialize_with = "bounded")]
-    pub fates: Vec<JobOutcome>,
+    pub outcomes: Vec<JobOutcome>,
     /// Channels that stay locked until the batch's messages are sent, each with its shard.
     #[serde(deserialize_with = "bounded")]
     pub channels: Vec<(ShardId, Bytes)>,
     /// For each job, the leader hint for further jobs on its keys, or `None` if those need no batch
     /// leader. A receipt does not store the hints.
     #[serde(deserialize_with = "bounded")]
-    pub homes: Vec<Option<BatchLeader>>,
+    pub leader_hints: Vec<Option<BatchLeader>>,
     /// Hashes of the batch's keys that now belong to this batch leader. A receipt does not store
     /// them.
     #[serde(deserialize_with = "bounded")]
-    pub hot: Vec<u64>,
+    pub hot_key_hashes: Vec<u64>,
 }
 
 impl JobsReport {
     /// Whether at least one job was executed.
     pub fn has_done(&self) -> bool {
-        self.fates
+        self.outcomes
             .iter()
             .any(|outcome| matches!(outcome, JobOutcome::Done(_)))
     }

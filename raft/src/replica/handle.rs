@@ -284,7 +284,9 @@ impl<M: Machine> Replica<M> {
     pub fn time_of_day(&self) -> Option<u64> {
         let (node, now_ms) = (self.shared.options.node, unix_ms().max(0) as u64);
         let known = self.shared.members.known();
-        self.shared.clocks.reached(&known.membership, node, now_ms, now())
+        self.shared
+            .clocks
+            .reached(&known.membership, node, now_ms, now())
     }
 
     /// How far the clock of each voter is ahead of the log time; `None` for one that was not heard

@@ -95,8 +95,7 @@ fn a_state_in_runs_keeps_its_bytes() {
     const CURRENT: &str =
         "0100ac0207e807020105020600000902902001036b6579962001f1c4d5d8e7928dd0d701427e27295044";
     const RUN_NAME: &str = "state-d7a034967b156271.run";
-    const RUN: &str =
-        "03066b657976616c756500a31c4aff1b3af9880b1000008f0485206c6f6e67070100ffffffffffffffff\
+    const RUN: &str = "03066b657976616c756500a31c4aff1b3af9880b1000008f0485206c6f6e67070100ffffffffffffffff\
          fffffffffffffff96007070707070701cd0a7d16f7b872e7046b65796c0203000413046c6f6e67029620\
          200104000000024000000100040001200008002000c0000000000400040000200100fbaf194a8b183846";
     let disk = world::disk::SimDisk::new("a", 1, Default::default()).disk();

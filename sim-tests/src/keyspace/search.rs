@@ -86,7 +86,11 @@ impl<'a> Search<'a> {
         let ops = &history.ops;
         let changes: Vec<bool> = ops
             .iter()
-            .map(|op| op.steps.iter().any(|(step, seen)| model::changes(step, seen)))
+            .map(|op| {
+                op.steps
+                    .iter()
+                    .any(|(step, seen)| model::changes(step, seen))
+            })
             .collect();
         let mut witnesses: BTreeMap<Token, Vec<usize>> = BTreeMap::new();
         for (number, op) in ops.iter().enumerate() {

@@ -87,7 +87,12 @@ impl KvOptions {
 
     /// The program of a server that waits to join a group.
     fn joining(&self, setup: &Setup, group: GroupId, machine: (GroupId, u64)) -> Program {
-        self.program_of(setup, machine.0, machine.1, Options::new(group, 0, BTreeMap::new()))
+        self.program_of(
+            setup,
+            machine.0,
+            machine.1,
+            Options::new(group, 0, BTreeMap::new()),
+        )
     }
 
     /// Each start gets the present addresses of the server and of the controllers, and the first

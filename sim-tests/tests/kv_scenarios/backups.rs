@@ -223,7 +223,10 @@ async fn a_leader_or_the_backup_may_die_in_the_hold() {
         link.call(CHANNEL, hold.to_bytes(), OPTIONS.deadline).await
     });
     let held = Response::from_bytes(&held.await.expect("an answer"));
-    assert!(matches!(held, Some(Response::Stepped(BackupStepReply::Held(_)))));
+    assert!(matches!(
+        held,
+        Some(Response::StepReply(BackupStepReply::Held(_)))
+    ));
     load.recorder().progress(100).await;
     let (slowest, which) = load.recorder().slowest(true);
     assert!(slowest < Duration::from_millis(600), "{which}");

@@ -359,10 +359,7 @@ async fn a_change_of_one_user_among_a_thousand_writes_little_and_forgets_no_pass
         for (after, before) in written().into_iter().zip(before) {
             assert!(after - before < 50_000, "{} bytes", after - before);
         }
-        assert_eq!(
-            ask(&mut connect(1, 1).await, "auth site7 word").await,
-            "OK"
-        );
+        assert_eq!(ask(&mut connect(1, 1).await, "auth site7 word").await, "OK");
         assert_eq!(figure(&mut root, "acl_passwords_hashed").await, 2);
 
         cluster.kill_group(0);

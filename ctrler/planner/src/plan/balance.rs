@@ -150,7 +150,8 @@ impl Planning<'_> {
             let sum: f64 = survey.shards.values().map(|shard| of(shard) as f64).sum();
             (1.0 - sum / count / least).max(0.0)
         };
-        let idle = missing(LEAST_BYTES, |of| of.bytes).min(missing(LEAST_REQUESTS, |of| of.requests));
+        let idle =
+            missing(LEAST_BYTES, |of| of.bytes).min(missing(LEAST_REQUESTS, |of| of.requests));
         let padding = (idle * LEAST_BYTES, idle * LEAST_REQUESTS);
         let empty = |quota| Load {
             quota: quota as f64,

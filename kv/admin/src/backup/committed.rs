@@ -45,7 +45,8 @@ impl Committed {
                     unix_ms,
                 } => {
                     let changes = parts.get(of).into_iter().copied().flatten();
-                    for (key, change) in changes.filter(|(key, _)| keys.binary_search(key).is_ok()) {
+                    for (key, change) in changes.filter(|(key, _)| keys.binary_search(key).is_ok())
+                    {
                         committed.add(of.1, key, change, *version, *unix_ms);
                     }
                 }
@@ -75,14 +76,7 @@ impl Committed {
     }
 
     /// Adds the next change of a key that was locked at this version and Unix time.
-    fn add(
-        &mut self,
-        shard: ShardId,
-        key: &Bytes,
-        change: &Change,
-        version: u64,
-        unix_ms: u64,
-    ) {
+    fn add(&mut self, shard: ShardId, key: &Bytes, change: &Change, version: u64, unix_ms: u64) {
         let keys = self.shards.entry(shard).or_default();
         let own = order(&(key.clone(), 0))..=order(&(key.clone(), WHOLE));
         let keeps = match change {
@@ -206,7 +200,7 @@ mod tests {
     use kv_wire::txn::{Part, TxnId};
 
     #[test]
-    fn a_slice_counts_if_its_home_or_its_shard_knows_of_the_commit() {
+    fn a_slice_counts_if_its_primary_shard_or_its_own_knows_of_the_commit() {
         let (primary, version, secret) = (0, 1, 0);
         let of = (
             TxnId {

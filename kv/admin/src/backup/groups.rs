@@ -2,7 +2,7 @@
 
 use super::BackupError;
 use super::cut::{Records, participants};
-use super::wire::{CHANNEL, Request, Response, Standing};
+use super::wire::{CHANNEL, MemberStatus, Request, Response};
 use ctrler_client::Client;
 use ctrler_client::config::GroupId;
 use ctrler_client::group::{Call, GroupClient, Lane};
@@ -96,21 +96,21 @@ impl<'a> Groups<'a> {
 
     /// Asks all members of a group who leads it. Returns the first that says it does, or else the
     /// last that answers.
-    async fn look(&self, group: GroupId) -> Result<(String, Standing), String> {
+    async fn look(&self, group: GroupId) -> Result<(String, MemberStatus), String> {
         let uid = lock(&self.records).get(&group).map(|r| r.group.uid);
         let ask = |server: String| async move {
-            let answer = self.ask_member(group, &server, &Request::Look, LOOK);
+            let answer = self.ask_member(group, &server, &Request::Status, LOOK);
             (answer.await, server)
         };
         let mut answers: FuturesUnordered<_> = self.members(group).into_iter().map(ask).collect();
         let mut found = Err("it has no members".to_owned());
         while let Some((answer, server)) = answers.next().await {
             found = match answer {
-                Ok(Response::Standing(standing)) if standing.uid == uid && standing.leads => {
+                Ok(Response::Status(standing)) if standing.uid == uid && standing.leads => {
                     self.members.set_leader(group, Some(&server));
                     return Ok((server, standing));
                 }
-                Ok(Response::Standing(standing)) if standing.uid == uid => Ok((server, standing)),
+                Ok(Response::Status(standing)) if standing.uid == uid => Ok((server, standing)),
                 Ok(Response::Failed(reason)) | Err(reason) => found.or(Err(reason)),
                 Ok(_) => found.or(Err(format!("{server} is not ready"))),
             };
@@ -147,14 +147,16 @@ impl<'a> Groups<'a> {
         };
         let request = Request::Step(step.clone());
         let reason = match self.ask_member(group, &leader, &request, limit).await {
-            Ok(Response::Stepped(BackupStepReply::Invalid(reason)) | Response::Failed(reason)) => {
+            Ok(
+                Response::StepReply(BackupStepReply::Invalid(reason)) | Response::Failed(reason),
+            ) => {
                 return Err(BackupError::Refused(format!("group {group}: {reason}")));
             }
-            Ok(Response::Stepped(BackupStepReply::Superseded(by))) => {
+            Ok(Response::StepReply(BackupStepReply::Superseded(by))) => {
                 return Err(BackupError::Superseded(by));
             }
-            Ok(Response::Stepped(BackupStepReply::Busy)) => "it is busy".to_owned(),
-            Ok(Response::Stepped(stepped)) => return Ok(stepped),
+            Ok(Response::StepReply(BackupStepReply::Busy)) => "it is busy".to_owned(),
+            Ok(Response::StepReply(stepped)) => return Ok(stepped),
             Ok(Response::Level(level)) => format!("it is still at feature level {level}"),
             Ok(_) => "its leader has changed, or did not commit in time".to_owned(),
             Err(reason) => reason,
@@ -220,7 +222,7 @@ async fn ask_for_history(ctrlers: &Client, deadline: Duration) -> Result<History
         )));
     }
     let mut all = History::default();
-    for (_, Standing { history, .. }) in looks.into_iter().flatten() {
+    for (_, MemberStatus { history, .. }) in looks.into_iter().flatten() {
         all.last_backup_ms = all.last_backup_ms.max(history.last_backup_ms);
         all.restoring = all.restoring.or(history.unfinished());
     }

@@ -178,7 +178,13 @@ async fn verify_and_load(
     let restoring = Restoring {
         client,
         groups: &groups,
-        loader: Loader::new(&groups, target.owners, floor, target.is_new, options.keep_existing),
+        loader: Loader::new(
+            &groups,
+            target.owners,
+            floor,
+            target.is_new,
+            options.keep_existing,
+        ),
         disk,
         manifest: &manifest,
         options,

@@ -34,7 +34,11 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     }
     if overview.unconfirmed > 0 && !is_named("unconfirmed") {
         let problem = "the autopilot has replaced a controller, and may not replace a majority.";
-        findings.push(Finding::new(Check::Autopilot, problem, (CONFIRM_ADVICE, CONFIRM)));
+        findings.push(Finding::new(
+            Check::Autopilot,
+            problem,
+            (CONFIRM_ADVICE, CONFIRM),
+        ));
     }
     findings
 }

@@ -23,8 +23,12 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let waiting = by_largest(survey, |of| {
         (of.memory_wait_ms >= LONG_WAIT_MS).then_some(&of.charged)
     });
-    let refusing = refusing.into_iter().map(|(name, shares)| refuses(name, shares));
-    let waiting = waiting.into_iter().map(|(name, shares)| waits(name, shares));
+    let refusing = refusing
+        .into_iter()
+        .map(|(name, shares)| refuses(name, shares));
+    let waiting = waiting
+        .into_iter()
+        .map(|(name, shares)| waits(name, shares));
     refusing.chain(waiting).collect()
 }
 

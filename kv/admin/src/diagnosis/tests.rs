@@ -3,7 +3,7 @@
 use super::Check::*;
 use super::Severity::{Critical, Warning};
 use super::*;
-use crate::survey::made_up::{DAY_MS, NOW_MS, copy_in_rounds, healthy, start_move};
+use crate::survey::made_up::{DAY_MS, NOW_MS, copy_in_passes, healthy, start_move};
 use ctrler::report::{OldLock, Overload as OverloadFacts, Tls as TlsFacts};
 use ctrler_client::level::Build as BuildFacts;
 use raft_api::{Goal, MemberKind};
@@ -312,7 +312,7 @@ fn a_group_without_a_leader_is_not_blamed_for_a_shard_that_its_old_owner_serves(
             .problem
     };
     assert!(problem(|s| start_move(s, 3, 2)).contains("to serve shards 3, 5-9"));
-    assert!(problem(|s| copy_in_rounds(s, 3, 1, 0)).contains("to serve shards 5-9"));
+    assert!(problem(|s| copy_in_passes(s, 3, 1, 0)).contains("to serve shards 5-9"));
 }
 
 #[test]

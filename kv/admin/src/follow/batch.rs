@@ -50,7 +50,11 @@ impl Batch {
             })
         );
         let count = self.steps.len();
-        match state::transact(client, claims, further, runs_lua, move |keys| self.run(keys)).await {
+        match state::transact(client, claims, further, runs_lua, move |keys| {
+            self.run(keys)
+        })
+        .await
+        {
             Err(Stop::Refused(why)) if count == 1 => Ok(Verdict::Failed(0, why)),
             result => result,
         }
@@ -136,15 +140,15 @@ impl Batch {
         let (places, ops) = self.ops(due.iter().copied());
         let (mut failure, mut lacking) = (None, BTreeSet::new());
         for read in ends::reads(&ops) {
-            let before = keys.count_lacking_pages();
-            if read.execute(keys).is_err() && keys.count_lacking_pages() > before {
+            let before = keys.count_missing_pages();
+            if read.execute(keys).is_err() && keys.count_missing_pages() > before {
                 lacking.extend(read.key_list().into_iter().cloned());
             }
         }
         for (place, op) in places.into_iter().zip(&ops) {
             // A run that lacks a page is repeated. It goes on only to find further ones.
             let waits = || op.key_list().into_iter().any(|key| lacking.contains(key));
-            if keys.lacks_pages() && (waits() || !may_have_pages(keys, op)) {
+            if keys.has_missing_pages() && (waits() || !may_have_pages(keys, op)) {
                 continue;
             }
             keys.adds |= op.adds();

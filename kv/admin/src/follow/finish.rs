@@ -284,7 +284,8 @@ async fn close(client: &Client, plan: &Plan, end: End, marks: Vec<Mark>) -> Resu
     loop {
         match state::transact(
             client,
-            Claims::new(), state::all_keys(count),
+            Claims::new(),
+            state::all_keys(count),
             false,
             close.clone(),
         )

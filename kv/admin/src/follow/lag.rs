@@ -56,13 +56,7 @@ pub(super) struct Lag {
 
 impl Lag {
     /// Takes in the offsets at some time, and the size of the master's backlog.
-    pub fn sample(
-        &mut self,
-        time: Duration,
-        offset: u64,
-        applied: u64,
-        backlog: u64,
-    ) -> Progress {
+    pub fn sample(&mut self, time: Duration, offset: u64, applied: u64, backlog: u64) -> Progress {
         if self.recent.back().is_some_and(|last| last.1 > offset) {
             *self = Lag::default();
         }

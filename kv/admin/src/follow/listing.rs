@@ -27,11 +27,10 @@ impl<'a> Listing<'a> {
         only: Option<u8>,
     ) -> Result<Listing<'a>, Stop> {
         let total = state::shards(client).await?;
-        let shards =
-            Vec::from_iter((0..total).filter(|shard| {
-                let (first, last) = slot::slots(*shard, total);
-                slots.overlap(first, last)
-            }));
+        let shards = Vec::from_iter((0..total).filter(|shard| {
+            let (first, last) = slot::slots(*shard, total);
+            slots.overlap(first, last)
+        }));
         let mut sizes = client.cluster().sizes(&shards).await?;
         sizes.retain(|size| {
             size.keys > 0

@@ -265,7 +265,8 @@ impl Copier<'_> {
         };
         state::transact(
             self.client,
-            Claims::new(), state::all_keys(count),
+            Claims::new(),
+            state::all_keys(count),
             false,
             delete,
         )

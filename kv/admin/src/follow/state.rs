@@ -196,7 +196,8 @@ pub(super) async fn change(
     let key = lane_key(lane);
     transact(
         client,
-        Claims::new(), vec![key.clone()],
+        Claims::new(),
+        vec![key.clone()],
         false,
         move |keys| {
             let mut record = get(keys, &key)?.ok_or(Stop::Lost)?;

@@ -152,7 +152,10 @@ impl Tape {
                 }
             };
             let mut out = Vec::with_capacity(bytes.len() + HEADER);
-            for (record, offset) in bytes.chunks(RECORD_BYTES).zip((end..).step_by(RECORD_BYTES)) {
+            for (record, offset) in bytes
+                .chunks(RECORD_BYTES)
+                .zip((end..).step_by(RECORD_BYTES))
+            {
                 out.extend((record.len() as u32).to_le_bytes());
                 out.extend(xxh3_64_with_seed(record, offset).to_le_bytes());
                 out.extend_from_slice(record);

@@ -149,7 +149,7 @@ pub fn start_move(survey: &mut Survey, shard: ShardId, to: GroupId) {
 }
 
 /// Lets a third of a shard of group 1 have come to group 2 in five seconds, while it is served.
-pub fn copy_in_rounds(survey: &mut Survey, shard: ShardId, round: u8, received: u64) {
+pub fn copy_in_passes(survey: &mut Survey, shard: ShardId, round: u8, received: u64) {
     survey.config.as_mut().unwrap().shards[shard as usize] = Some(2);
     let leaving = copy(shard, ShardState::Leaving, Some(2), false, 90 << 20);
     let arriving = copy(shard, ShardState::Arriving, Some(1), false, 30 << 20);

@@ -114,7 +114,8 @@ mod tests {
     fn a_move_is_followed_through_its_phases() {
         use ShardState::{Arriving, Leaving, Serving};
         let mut survey = made_up::healthy(2, 2);
-        let moves_of = |survey: &crate::survey::Survey| moves(survey.config.as_ref(), &survey.groups);
+        let moves_of =
+            |survey: &crate::survey::Survey| moves(survey.config.as_ref(), &survey.groups);
         assert_eq!(moves_of(&survey), []);
 
         survey.config.as_mut().unwrap().shards[0] = Some(2);
@@ -158,10 +159,10 @@ mod tests {
     }
 
     #[test]
-    fn rounds_that_only_replace_rows_are_progress() {
+    fn copy_passes_that_only_replace_rows_are_progress() {
         let mut survey = made_up::healthy(2, 2);
         let mut moves_at = |pass, received| {
-            made_up::copy_in_rounds(&mut survey, 0, pass, received);
+            made_up::copy_in_passes(&mut survey, 0, pass, received);
             survey.moves.clone()
         };
         let (first, second, later) = (moves_at(0, 100), moves_at(1, 200), moves_at(1, 300));

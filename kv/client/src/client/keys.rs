@@ -10,7 +10,7 @@ use kv_wire::api::ScanFilter;
 use kv_wire::slot;
 
 /// How many keys the servers examine for one page, together.
-const ROUND: usize = 1000;
+const PAGE_KEYS: usize = 1000;
 /// Most shards that are asked for one page. The others wait for a later one.
 const MAX_WIDTH: usize = 250;
 
@@ -101,7 +101,7 @@ impl Keys {
             self.untouched = slot::slots(shard, shards).1 + 1;
         }
         let asked = self.begun.len().min(self.width);
-        let each = (ROUND / asked) as u32;
+        let each = (PAGE_KEYS / asked) as u32;
         let step = |&(shard, from): &(ShardId, u64)| {
             self.client.cluster.scan(shard, from, each, self.filter)
         };
@@ -115,7 +115,7 @@ impl Keys {
             let next = next.filter(|next| (next >> 32) as u32 <= self.last);
             unfinished.extend(next.map(|next| (*shard, next)));
         }
-        if keys.len() < ROUND / 2 {
+        if keys.len() < PAGE_KEYS / 2 {
             self.width = (self.width * 2).min(MAX_WIDTH);
         } else if unfinished.len() > asked / 2 {
             self.width = self.width.div_ceil(2);

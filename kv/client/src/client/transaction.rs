@@ -20,7 +20,7 @@ use world::sync::lock;
 /// After an execution that has failed and taken this long, the next one takes locks. A request for
 /// locks keeps its place in the lock queue of a hot key, while a read loses its place with each
 /// attempt.
-const LONG_RUN: Duration = Duration::from_secs(1);
+const LONG_EXECUTION: Duration = Duration::from_secs(1);
 
 /// The keys as one execution of the closure of [`Client::transaction`] sees them. Cheap to clone.
 #[derive(Clone)]
@@ -30,13 +30,13 @@ pub struct Transaction {
     deadline: Instant,
     /// The closure runs under locks, and may use only the keys that are locked.
     locked: bool,
-    run: Arc<Mutex<Run>>,
+    execution: Arc<Mutex<Execution>>,
 }
 
 /// The read set and the write set of one execution of the closure.
 #[derive(Default)]
-struct Run {
-    found: BTreeMap<Bytes, KeyState>,
+struct Execution {
+    key_states: BTreeMap<Bytes, KeyState>,
     /// The keys that the closure has asked for.
     asked: BTreeSet<Bytes>,
     written: BTreeMap<Bytes, Option<Bytes>>,
@@ -49,7 +49,7 @@ impl Transaction {
     ///
     /// Return them from the closure. Some only mean that it has to run again.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        if let Some(value) = lock(&self.run).written.get(key) {
+        if let Some(value) = lock(&self.execution).written.get(key) {
             return Ok(value.clone());
         }
         let state = self.find(key).await?;
@@ -76,7 +76,7 @@ impl Transaction {
             check_key(key).map_err(ReadError::Invalid)?;
             let key = copy(key);
             {
-                let mut execution = lock(&self.run);
+                let mut execution = lock(&self.execution);
                 let most = self.client.cluster.capacity().keys;
                 if execution.asked.len() >= most && !execution.asked.contains(&key) {
                     return Err(ReadError::Invalid(format!(
@@ -84,7 +84,7 @@ impl Transaction {
                     )));
                 }
                 execution.asked.insert(key.clone());
-                if let Some(state) = execution.found.get(&key) {
+                if let Some(state) = execution.key_states.get(&key) {
                     return Ok(state.clone());
                 }
             }
@@ -98,34 +98,40 @@ impl Transaction {
             let client = self.client.until(self.deadline);
             let shard_read = client
                 .cluster
-                .look(shard, None, &claim, MAX_VALUE as u64)
+                .read_keys(shard, None, &claim, MAX_VALUE as u64)
                 .await?;
             let state = shard_read
-                .and_then(|mut shard_read| shard_read.found.pop())
+                .and_then(|mut shard_read| shard_read.key_states.pop())
                 .expect("a look has its keys");
-            Ok(lock(&self.run).found.entry(key).or_insert(state).clone())
+            Ok(lock(&self.execution)
+                .key_states
+                .entry(key)
+                .or_insert(state)
+                .clone())
         })
     }
 
     /// Sets the value of a key, when the transaction commits. The key then has no time to live.
     pub fn put(&self, key: &[u8], value: &[u8]) {
-        lock(&self.run).written.insert(copy(key), Some(copy(value)));
+        lock(&self.execution)
+            .written
+            .insert(copy(key), Some(copy(value)));
     }
 
     /// Deletes a key, when the transaction commits.
     pub fn delete(&self, key: &[u8]) {
-        lock(&self.run).written.insert(copy(key), None);
+        lock(&self.execution).written.insert(copy(key), None);
     }
 
     /// Ends an execution. If it has failed, its writes are dropped.
-    fn end(&self, succeeded: bool) -> Run {
-        let mut execution = std::mem::take(&mut *lock(&self.run));
+    fn end(&self, succeeded: bool) -> Execution {
+        let mut execution = std::mem::take(&mut *lock(&self.execution));
         execution.written.retain(|_, _| succeeded);
         execution
     }
 
     /// Commits an optimistic execution. False: a key that it has read has changed.
-    fn commit<'a>(&'a self, execution: &'a Run) -> Boxed<'a, Result<bool, WriteError>> {
+    fn commit<'a>(&'a self, execution: &'a Execution) -> Boxed<'a, Result<bool, WriteError>> {
         Box::pin(async move {
             let (client, ops) = (
                 self.client.until(self.deadline),
@@ -135,24 +141,24 @@ impl Transaction {
                 return stands(client.write_across(ops).await?);
             }
             let claims = claims(&ops, self.shards);
-            let hasty = client.with_timeout(LONG_RUN.min(client.timeout()));
-            let shard_reads = match hasty.cluster.look_at_all(&claims, 0).await {
+            let hasty = client.with_timeout(LONG_EXECUTION.min(client.timeout()));
+            let shard_reads = match hasty.cluster.read_all_shards(&claims, 0).await {
                 Err(Failure::Unavailable(_)) if now() < self.deadline => return Ok(false),
                 shard_reads => shard_reads?,
             };
-            let mut keys = shard_reads
-                .iter()
-                .flat_map(|(shard, shard_read)| claims[shard].keys.keys().zip(&shard_read.found));
-            Ok(keys.all(|(key, state)| execution.found[key].version == state.version))
+            let mut keys = shard_reads.iter().flat_map(|(shard, shard_read)| {
+                claims[shard].keys.keys().zip(&shard_read.key_states)
+            });
+            Ok(keys.all(|(key, state)| execution.key_states[key].version == state.version))
         })
     }
 }
 
-impl Run {
+impl Execution {
     /// The operations that validate the read set and apply the write set.
     fn ops(&self, capacity: Capacity) -> Result<Vec<Op>, WriteError> {
         let read = self
-            .found
+            .key_states
             .iter()
             .filter(|(key, _)| self.asked.contains(*key));
         let expected = read.map(|(key, state)| Op::Expect {
@@ -242,7 +248,7 @@ impl Client {
             shards,
             deadline,
             locked,
-            run: Arc::default(),
+            execution: Arc::default(),
         };
         let mut claims = Claims::new();
         for _ in 0..Threshold::WriteTries.get() {
@@ -253,7 +259,7 @@ impl Client {
                 return result;
             }
             execution.extend(&mut claims, shards);
-            if begun.elapsed() >= LONG_RUN {
+            if begun.elapsed() >= LONG_EXECUTION {
                 break;
             }
         }
@@ -265,9 +271,9 @@ impl Client {
                 .await
                 .map_err(WriteError::from)?;
             let key_states = keys
-                .found()
+                .key_states()
                 .map(|(key, state)| (key.clone(), state.clone()));
-            lock(&tx.run).found = key_states.collect();
+            lock(&tx.execution).key_states = key_states.collect();
             let result = keys.during(body(tx.clone())).await;
             let execution = tx.end(result.is_ok());
             let ops = execution.ops(cluster.capacity());

@@ -4,7 +4,7 @@ use super::{Client, copy};
 use crate::error::WatchError;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use kv_engine::{Failure, Pulled, Reader};
+use kv_engine::{Failure, PulledEntry, Reader};
 use kv_wire::api::check_key;
 use kv_wire::feed::{Entry, Event, Position, Topic};
 use kv_wire::per_shard::PerShard;
@@ -82,7 +82,7 @@ impl FromStr for Cursor {
 pub struct Watch {
     /// The error has ended it.
     reader: Result<Reader, WatchError>,
-    pulled: VecDeque<Pulled>,
+    pulled: VecDeque<PulledEntry>,
     cursor: Cursor,
 }
 

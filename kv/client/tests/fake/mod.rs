@@ -3,10 +3,10 @@
 //! madsim` on simulated ones.
 
 mod keys;
-mod lifetime;
 mod local;
 mod routes;
 mod servers;
+mod ttl;
 
 use bytes::Bytes;
 use kv_client::api::{Op, Response};
@@ -92,7 +92,7 @@ fn a_write_above_the_level_is_refused_for_certain_or_was_executed() {
 }
 
 #[test]
-fn concurrent_appends_share_one_stream_and_all_are_executed() {
+fn concurrent_appends_share_one_session_and_all_are_executed() {
     block_on_test(async {
         let world = start(LONG).await;
         world.open_session(b"other", b"").await;

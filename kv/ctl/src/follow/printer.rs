@@ -80,7 +80,8 @@ impl<'a, 'io> Printer<'a, 'io> {
     }
 
     fn warn(&mut self, warning: String) {
-        self.warned.retain(|_, since| since.elapsed() < WARNING_PAUSE);
+        self.warned
+            .retain(|_, since| since.elapsed() < WARNING_PAUSE);
         if self.warned.len() < MOST && !self.warned.contains_key(&warning) {
             self.io.note(format_args!("warning: {warning}"));
             self.warned.insert(warning, now());
@@ -100,7 +101,8 @@ impl<'a, 'io> Printer<'a, 'io> {
             ));
         }
         let phase = discriminant(&progress.phase);
-        let is_known = |(last, since): &(_, Instant)| *last == phase && since.elapsed() < PROGRESS_PAUSE;
+        let is_known =
+            |(last, since): &(_, Instant)| *last == phase && since.elapsed() < PROGRESS_PAUSE;
         if self.is_json {
             self.line(as_json(progress));
         } else if !self.shown.get(&lane).is_some_and(is_known) && !progress.master.is_empty() {

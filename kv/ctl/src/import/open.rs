@@ -111,7 +111,12 @@ impl Source {
         } else if self.is_aof || is_named || first.starts_with(b"#TS:") {
             self.check_whole(send)?;
             self.begin("replaying");
-            aof::read(aof::Start::Commands(bytes), self.skips_bad, &self.meter, send)
+            aof::read(
+                aof::Start::Commands(bytes),
+                self.skips_bad,
+                &self.meter,
+                send,
+            )
         } else if first.is_empty() && self.name().contains(".rdb") {
             Err(Stop::no("byte 0: the file is empty"))
         } else {

@@ -19,11 +19,11 @@ const TOTAL_KEYS: usize = 8 << 10;
 const MAX_COUNTED_KEYS: usize = 2 << 10;
 /// The most admitted transactions that lock in slices. They may take minutes, so they leave room
 /// for at least one other.
-const SLICED: usize = TOTAL_KEYS / MAX_COUNTED_KEYS - 1;
+const MAX_SLICED: usize = TOTAL_KEYS / MAX_COUNTED_KEYS - 1;
 
 /// Lets a transaction run until this is dropped. The members are its place among the sliced
 /// transactions, if it is one, and the permits for its keys.
-pub(super) type Turn = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
+pub(super) type AdmissionPermit = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
 
 /// The queue in which the large transactions of one process wait for admission.
 pub(super) struct Admission {
@@ -37,7 +37,7 @@ impl Default for Admission {
     fn default() -> Admission {
         Admission {
             keys: Arc::new(Semaphore::new(TOTAL_KEYS)),
-            sliced: Arc::new(Semaphore::new(SLICED)),
+            sliced: Arc::new(Semaphore::new(MAX_SLICED)),
             commits: AtomicU64::default(),
         }
     }
@@ -47,18 +47,19 @@ impl Admission {
     /// Waits for admission, in the order of arrival. `None` means that no admitted transaction has
     /// committed for a whole `period`, so a group may be down, or that the waiter's own time is
     /// over.
-    pub(super) async fn turn(
+    pub(super) async fn admit(
         &self,
         keys: usize,
         period: Duration,
         txn_deadline: &TxnDeadline,
-    ) -> Option<Turn> {
+    ) -> Option<AdmissionPermit> {
         let mut turn = pin!(async {
             let sliced = match are_many(keys) {
                 true => Some(self.sliced.clone().acquire_owned().await.ok()?),
                 false => None,
             };
-            let key_permits = (self.keys.clone()).acquire_many_owned(keys.min(MAX_COUNTED_KEYS) as u32);
+            let key_permits =
+                (self.keys.clone()).acquire_many_owned(keys.min(MAX_COUNTED_KEYS) as u32);
             Some((sliced, key_permits.await.ok()?))
         });
         loop {
@@ -87,7 +88,7 @@ mod tests {
         world::testing::block_on_test(async {
             let (admission, period) = (Admission::default(), Duration::from_secs(1));
             let txn_deadline = TxnDeadline::new(period);
-            let at_once = |keys| admission.turn(keys, period, &txn_deadline).now_or_never();
+            let at_once = |keys| admission.admit(keys, period, &txn_deadline).now_or_never();
             let large = Vec::from_iter((0..9).filter_map(|_| at_once(1_000_000)));
             assert_eq!(large.len(), 3);
             assert!(at_once(4_000).is_some_and(|turn| turn.is_some()));

@@ -44,9 +44,9 @@ const FETCH_REQUESTS: usize = 64;
 /// The most pages that those requests name together. A group's other keys wait while it reads them.
 const FETCH_PAGES: usize = 4 * MAX_FETCH;
 /// The longest time that [`Cluster::scout`] spends on finding keys without locks.
-const SCOUTING: Duration = Duration::from_millis(100);
+const SCOUT_TIME: Duration = Duration::from_millis(100);
 /// [`Cluster::scout`] adds keys to a transaction only while that has at most this many in all.
-const SCOUTED: usize = 256;
+const MAX_SCOUTED_KEYS: usize = 256;
 
 /// A function that executes commands on a workspace. It may be executed any number of times, and
 /// only the last execution counts.
@@ -54,16 +54,16 @@ pub type Computation<T> = Arc<dyn Fn(&mut Workspace<'static>) -> T + Send + Sync
 
 /// The result of a [`Computation`] with its type erased, so that the long futures in this file are
 /// compiled only once.
-pub(super) type Erased = Box<dyn Any + Send>;
+pub(super) type ErasedResult = Box<dyn Any + Send>;
 
 /// Wraps a computation so that it returns an [`ErasedResult`].
-pub(super) fn erased<T: Send + 'static>(job: &Computation<T>) -> Computation<Erased> {
+pub(super) fn erased<T: Send + 'static>(job: &Computation<T>) -> Computation<ErasedResult> {
     let job = job.clone();
     Arc::new(move |keys| Box::new(job(keys)))
 }
 
 /// Recovers the typed result of a computation that [`erased`] has wrapped.
-pub(super) fn restored<T: 'static>(result: Erased) -> T {
+pub(super) fn restored<T: 'static>(result: ErasedResult) -> T {
     *result.downcast().expect("the type of its computation")
 }
 
@@ -81,20 +81,20 @@ pub struct Options {
     /// The transaction belongs to the [copier](kv_wire::read_only) that follows a Redis.
     pub is_copier: bool,
     /// What the transaction does when others have locked its keys.
-    pub waits: WaitPolicy,
+    pub wait_policy: WaitPolicy,
 }
 
 /// The result of executing a computation on one read of its keys.
-pub(super) enum Computed {
+pub(super) enum ExecutionResult {
     /// The computation has finished. The members are its result, the workspace with its changes,
     /// and its permit if it is heavy.
     Done(
-        Erased,
+        ErasedResult,
         Box<Workspace<'static>>,
         Option<OwnedSemaphorePermit>,
     ),
     /// The computation also needs these keys, which are not in the workspace.
-    Lacks(BTreeSet<Bytes>),
+    MissingKeys(BTreeSet<Bytes>),
     /// A key has changed since it was read, so its pages cannot be fetched.
     Stale,
 }
@@ -108,7 +108,7 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<T, Failure> {
         let ran = async {
-            let thread = self.inner.threads.clone().acquire_owned().await;
+            let thread = self.inner.thread_permits.clone().acquire_owned().await;
             aside(move || {
                 let _thread = thread;
                 run()
@@ -129,10 +129,10 @@ impl Cluster {
         &'a self,
         clean: &'a mut Workspace<'static>,
         memory: &'a mut TxnMemory,
-        job: &'a Computation<Erased>,
+        job: &'a Computation<ErasedResult>,
         blocks: bool,
         txn_deadline: &'a TxnDeadline,
-    ) -> Boxed<'a, Result<Computed, Failure>> {
+    ) -> Boxed<'a, Result<ExecutionResult, Failure>> {
         Box::pin(self.run_and_fetch(clean, memory, job, blocks, txn_deadline))
     }
 
@@ -140,14 +140,14 @@ impl Cluster {
         &self,
         clean: &mut Workspace<'static>,
         memory: &mut TxnMemory,
-        job: &Computation<Erased>,
+        job: &Computation<ErasedResult>,
         blocks: bool,
         txn_deadline: &TxnDeadline,
-    ) -> Result<Computed, Failure> {
+    ) -> Result<ExecutionResult, Failure> {
         let (mut fetched, mut heavy_permit) = (0, None);
         // A large write of short strings cannot miss any page, so one execution is enough. It takes
         // the keys out of the clean workspace, which saves a second copy of them.
-        let runs_once = !blocks && are_many(clean.found().count()) && !clean.has_pages();
+        let runs_once = !blocks && are_many(clean.key_states().count()) && !clean.has_pages();
         if runs_once {
             (clean.is_heavy, clean.work) = (true, clean.capacity.work());
         }
@@ -159,8 +159,9 @@ impl Cluster {
             // The transaction that has overdrawn the account needs no permit, because the holders
             // of the permits may be waiting for that overdraft.
             if is_heavy && heavy_permit.is_none() && !memory.is_overdrawn() {
-                let permit = self.inner.heavy.clone().acquire_owned();
-                let permit = timeout(self.until(txn_deadline.long_deadline()).timeout, permit).await;
+                let permit = self.inner.heavy_permits.clone().acquire_owned();
+                let permit =
+                    timeout(self.until(txn_deadline.long_deadline()).timeout, permit).await;
                 heavy_permit = Some(permit.ok().and_then(Result::ok).ok_or_else(|| {
                     Failure::Unavailable("other long commands took all the time".into())
                 })?);
@@ -168,7 +169,7 @@ impl Cluster {
             clean.is_long = txn_deadline.is_long();
             clean.heap = (!runs_once).then(|| memory.heap());
             let mut workspace = match runs_once {
-                true => clean.hand_over(),
+                true => clean.clone_moving_keys(),
                 false => clean.clone(),
             };
             let job = job.clone();
@@ -179,13 +180,13 @@ impl Cluster {
             };
             txn_deadline.progress();
             // A command needed more memory than it was allowed, so this execution is void.
-            if let missing_heap @ 1.. = workspace.lacking_heap {
+            if let missing_heap @ 1.. = workspace.missing_heap {
                 drop((result, workspace));
                 memory.allocate(missing_heap, txn_deadline).await?;
                 continue;
             }
-            let (keys, pages) = match workspace.lack() {
-                Some(MissingData::Keys(keys)) => (Some(keys), workspace.lacking_pages()),
+            let (keys, pages) = match workspace.missing_data() {
+                Some(MissingData::Keys(keys)) => (Some(keys), workspace.missing_page_requests()),
                 Some(MissingData::Pages(pages)) => (None, pages),
                 Some(MissingData::Work) if !is_heavy => (None, Vec::new()),
                 Some(MissingData::Work) => return Err(Failure::Invalid(TOO_MUCH.into())),
@@ -202,12 +203,16 @@ impl Cluster {
                         memory.keep(needed, txn_deadline).await?;
                     }
                     memory.trim(needed);
-                    return Ok(Computed::Done(result, workspace.into(), heavy_permit));
+                    return Ok(ExecutionResult::Done(
+                        result,
+                        workspace.into(),
+                        heavy_permit,
+                    ));
                 }
             };
             // The execution has missed something. If it has outgrown the limits of a light one, it
             // first starts over as a heavy one, which needs a permit.
-            let expected = fetched + workspace.lacking_bytes();
+            let expected = fetched + workspace.missing_bytes();
             if !is_heavy && (workspace.work == 0 || expected > Threshold::HeavyBytes.get()) {
                 world::mark!("txn: its computation is heavy");
                 (clean.is_heavy, clean.work) = (true, clean.capacity.work());
@@ -218,7 +223,9 @@ impl Cluster {
             }
             drop((result, workspace));
             let max_fetched = clean.capacity.fetched();
-            memory.fetch(expected.min(max_fetched), txn_deadline).await?;
+            memory
+                .fetch(expected.min(max_fetched), txn_deadline)
+                .await?;
             let longest = pages.iter().map(|(_, fetch)| fetch.numbers.len()).max();
             for pages in pages.chunks(FETCH_REQUESTS.min(FETCH_PAGES / longest.unwrap_or(1))) {
                 world::mark!("txn: a coordinator fetches pages");
@@ -231,7 +238,7 @@ impl Cluster {
                 for (answer, (_, fetch)) in join_all(calls).await.into_iter().zip(pages) {
                     match answer {
                         Ok(StepReply::Pages(pages)) => fetched += clean.supply(fetch, pages),
-                        Ok(StepReply::Over) => return Ok(Computed::Stale),
+                        Ok(StepReply::Over) => return Ok(ExecutionResult::Stale),
                         other => return Err(unexpected(&other?)),
                     }
                 }
@@ -241,7 +248,7 @@ impl Cluster {
                 }
             }
             if let Some(keys) = keys {
-                return Ok(Computed::Lacks(keys));
+                return Ok(ExecutionResult::MissingKeys(keys));
             }
         }
     }
@@ -260,23 +267,28 @@ impl Cluster {
         self.scout_erased(claims, others, &erased(job)).await;
     }
 
-    async fn scout_erased(&self, claims: &mut Claims, others: &Claim, job: &Computation<Erased>) {
-        let cluster = self.with_timeout(SCOUTING.min(self.timeout / 4));
+    async fn scout_erased(
+        &self,
+        claims: &mut Claims,
+        others: &Claim,
+        job: &Computation<ErasedResult>,
+    ) {
+        let cluster = self.with_timeout(SCOUT_TIME.min(self.timeout / 4));
         let (txn_deadline, value_bytes) = (
             TxnDeadline::new(cluster.timeout),
             Threshold::ShortValues.get() as u64,
         );
-        let (mut new, mut workspace) = (claims.clone(), self.scratch());
+        let (mut new, mut workspace) = (claims.clone(), self.empty_workspace());
         let search = async {
             let shards = cluster.shards().await.ok()?;
             for _ in 0..Threshold::FewSearches.get() {
-                let shard_reads = cluster.look_at_all(&new, value_bytes).await.ok()?;
+                let shard_reads = cluster.read_all_shards(&new, value_bytes).await.ok()?;
                 let (more, mut memory) = cluster
                     .load(None, &new, shard_reads, Prefetch::Blocks, &txn_deadline)
                     .await
                     .ok()??;
                 workspace.extend(more);
-                let Computed::Lacks(keys) = cluster
+                let ExecutionResult::MissingKeys(keys) = cluster
                     .run_job(&mut workspace, &mut memory, job, true, &txn_deadline)
                     .await
                     .ok()?
@@ -296,7 +308,7 @@ impl Cluster {
                 // The keys were read at different moments, which may make a script ask for
                 // nonsense.
                 let keys: usize = all_claims.values().map(|claim| claim.keys.len()).sum();
-                (keys <= SCOUTED && all_claims.len() <= MAX_SHARDS).then_some(())?;
+                (keys <= MAX_SCOUTED_KEYS && all_claims.len() <= MAX_SHARDS).then_some(())?;
                 world::mark!("txn: it finds further keys before it takes locks");
                 (*claims, new) = (all_claims, next);
             }
@@ -327,10 +339,10 @@ impl Cluster {
     fn coordination(
         &self,
         claims: Claims,
-        job: Computation<Erased>,
+        job: Computation<ErasedResult>,
         options: Options,
         txn_deadline: Arc<TxnDeadline>,
-    ) -> Boxed<'static, Result<Erased, Failure>> {
+    ) -> Boxed<'static, Result<ErasedResult, Failure>> {
         let cluster = self.clone();
         Box::pin(async move { cluster.coordinate(claims, job, options, txn_deadline).await })
     }
@@ -340,26 +352,27 @@ impl Cluster {
     async fn coordinate(
         &self,
         claims: Claims,
-        job: Computation<Erased>,
+        job: Computation<ErasedResult>,
         Options {
             unnamed,
             blocks,
-            waits: wait_policy,
+            wait_policy,
             is_copier,
             ..
         }: Options,
         txn_deadline: Arc<TxnDeadline>,
-    ) -> Result<Erased, Failure> {
+    ) -> Result<ErasedResult, Failure> {
         let secret = match is_copier {
             true => kv_wire::read_only::copier_secret(random_u64()),
             false => random_u64(),
         };
-        let mut coordinator = Coordinator::new(self, claims, txn_deadline.clone(), wait_policy, secret);
+        let mut coordinator =
+            Coordinator::new(self, claims, txn_deadline.clone(), wait_policy, secret);
         // Counts the executions that have found further keys.
         let mut searches = 0;
         let attempts = async {
             let shards = self.shards().await?;
-            let (mut widened, mut earlier) = (None, self.scratch());
+            let (mut widened, mut earlier) = (None, self.empty_workspace());
             loop {
                 let (mut clean, mut memory) = match widened.take() {
                     // A script may derive key names from the wall-clock time. If the time changed
@@ -377,21 +390,27 @@ impl Cluster {
                     clean.guess_keys();
                 }
                 match coordinator
-                    .alive(self.run_job(&mut clean, &mut memory, &job, blocks, &txn_deadline))
+                    .while_renewing(self.run_job(
+                        &mut clean,
+                        &mut memory,
+                        &job,
+                        blocks,
+                        &txn_deadline,
+                    ))
                     .await
                 {
-                    Ok(Computed::Done(result, workspace, heavy_permit)) => {
+                    Ok(ExecutionResult::Done(result, workspace, heavy_permit)) => {
                         // Free the clean workspace, whose pages would otherwise stay in memory
                         // while the changes are staged.
                         if txn_deadline.is_long() {
-                            coordinator.keep_alive();
+                            coordinator.start_heartbeat();
                             clean.forget_keys();
                         }
                         if coordinator.commit(*workspace, heavy_permit).await? {
                             return Ok(result);
                         }
                     }
-                    Ok(Computed::Lacks(keys)) => {
+                    Ok(ExecutionResult::MissingKeys(keys)) => {
                         drop(memory);
                         searches += 1;
                         let keys = keys.into_iter().map(|key| (slot::shard(&key, shards), key));

@@ -23,7 +23,7 @@ mod waiting;
 pub(crate) use ending::channels;
 
 use super::Cluster;
-use super::admission::Turn;
+use super::admission::AdmissionPermit;
 use super::held::HeldLocks;
 use super::lock_queue::WaitPolicy;
 use super::lock_times::LockTimes;
@@ -33,7 +33,7 @@ use super::shard_reads::{LoadedKeys, Prefetch, ShardReads, unexpected};
 use super::step_packer::StepPacker;
 use super::txn_deadline::TxnDeadline;
 use crate::failure::Failure;
-use crate::locking::{Locking, Next};
+use crate::locking::{LockingAction, LockingState};
 use crate::route::RetryReason;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -42,7 +42,7 @@ use kv_thresholds::Threshold;
 use kv_wire::activity::Activity;
 use kv_wire::step::{LockOwner, StepReply};
 use kv_wire::txn::{Call, Claim, ClaimedKeys, Claims, Notice, ShardRead, TxnId};
-use lock_layout::{LOOSE_IN_A_SEARCH, LockLayout};
+use lock_layout::{LockLayout, MAX_LOOSE_SLICES_WHILE_WIDENING};
 use many_keys::FurtherKeys;
 use staging::Heartbeat;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,14 +57,14 @@ use world::sync::lock;
 
 /// The interval between heartbeats. The primary shard aborts a transaction after four times this
 /// long without one.
-const RENEW: Duration = Duration::from_millis(500);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// An attempt gives up its locks when a shard does not answer for this long.
 const SILENCE: Duration = Duration::from_secs(2);
 /// The pause before the next attempt, when a group has too many transactions or does not answer.
 const PAUSE: Duration = Duration::from_millis(20);
 /// A large transaction gives up after this many attempts have found a group unavailable, if they
 /// have also taken its timeout.
-const FAILURES: u32 = 3;
+const MAX_FAILURES: u32 = 3;
 
 /// How a transaction divides its locks into log entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,28 +81,28 @@ pub(super) struct Coordinator<'a> {
     /// The keys to lock in each shard. They grow when a computation finds further keys.
     claims: Claims,
     began: Instant,
-    patience: Arc<TxnDeadline>,
-    way: LockingMode,
-    waits: WaitPolicy,
+    txn_deadline: Arc<TxnDeadline>,
+    locking_mode: LockingMode,
+    wait_policy: WaitPolicy,
     /// A shard has refused a step as too large, so even shards with few keys are locked in slices.
     is_bulky: bool,
-    light: LockLayout,
+    lock_layout: LockLayout,
     /// The caller needs whole values, so long strings are fetched at once and not block by block.
     pub(super) is_eager: bool,
     /// The admission of a transaction with many keys. It is kept through all attempts.
-    turn: Option<Turn>,
+    admission_permit: Option<AdmissionPermit>,
     /// The present attempt's share of the keys that sliced transactions may have together.
-    memory: Option<OwnedSemaphorePermit>,
+    key_permits: Option<OwnedSemaphorePermit>,
     /// The task that renews the record in the background, once the attempt has one.
-    pulse: OnceLock<Heartbeat>,
+    heartbeat: OnceLock<Heartbeat>,
     /// The places in lock queues. Their name is also the secret in each attempt's id.
     places: Arc<QueuePlaces>,
     held: HeldLocks,
-    locking: Locking,
-    strides: StepPacker,
+    locking: LockingState,
+    step_packer: StepPacker,
     /// The states of the locked keys, as their shards have reported them.
-    looks: ShardReads,
-    moments: LockTimes,
+    shard_reads: ShardReads,
+    lock_times: LockTimes,
     /// When [`Coordinator::while_renewing`] last sent a heartbeat.
     renewed: Mutex<Instant>,
     /// Shows the coordinator's life in the trace of a simulation.
@@ -119,9 +119,9 @@ impl<'a> Coordinator<'a> {
         wait_policy: WaitPolicy,
         secret: u64,
     ) -> Self {
-        let mut locking = Locking::new(claims.keys().copied());
+        let mut locking = LockingState::new(claims.keys().copied());
         let places = match (&wait_policy, claims.keys().next()) {
-            (WaitPolicy::AsRound(waiter), Some(first)) => {
+            (WaitPolicy::AsBatch(waiter), Some(first)) => {
                 // A batch exists because its keys are contended, so it queues before it locks.
                 locking.refused(*first);
                 waiter.places.clone()
@@ -140,22 +140,22 @@ impl<'a> Coordinator<'a> {
             )),
             cluster,
             began: now(),
-            patience: txn_deadline,
-            way: LockingMode::Usual,
-            waits: wait_policy,
+            txn_deadline,
+            locking_mode: LockingMode::Usual,
+            wait_policy,
             is_bulky: false,
-            light: LockLayout::default(),
+            lock_layout: LockLayout::default(),
             is_eager: false,
-            turn: None,
-            memory: None,
-            pulse: OnceLock::new(),
+            admission_permit: None,
+            key_permits: None,
+            heartbeat: OnceLock::new(),
             held: HeldLocks::new(cluster, places.name()),
             places,
             locking,
-            strides: StepPacker::default(),
+            step_packer: StepPacker::default(),
             claims,
-            looks: ShardReads::new(),
-            moments: LockTimes::default(),
+            shard_reads: ShardReads::new(),
+            lock_times: LockTimes::default(),
             renewed: Mutex::new(now()),
         }
     }
@@ -164,31 +164,32 @@ impl<'a> Coordinator<'a> {
     /// nothing has changed.
     pub(super) fn acquire(&mut self) -> Boxed<'_, Result<LoadedKeys, Failure>> {
         Box::pin(async move {
-            let loaded = self.attempts().await?;
-            self.places.served();
+            let loaded = self.attempt_until_locked().await?;
+            self.places.note_all_locked();
             Ok(loaded)
         })
     }
 
     /// Makes attempts until one has all locks, or the transaction has to give up.
-    async fn attempts(&mut self) -> Result<LoadedKeys, Failure> {
+    async fn attempt_until_locked(&mut self) -> Result<LoadedKeys, Failure> {
         let Some(first) = self.claims.keys().next() else {
             let memory = TxnMemory::new(self.cluster.account());
-            return Ok((self.cluster.scratch(), memory));
+            return Ok((self.cluster.empty_workspace(), memory));
         };
         // The lowest shard gets the record, and a batch needs that in the shard of its receipts.
-        if matches!(&self.waits, WaitPolicy::AsRound(waiter) if waiter.home > Some(*first)) {
+        if matches!(&self.wait_policy, WaitPolicy::AsBatch(waiter) if waiter.leader_shard > Some(*first))
+        {
             return Err(RetryReason::Split.into());
         }
         let (mut failures, mut first_failure) = (0, None);
         loop {
-            self.choose_way().await?;
-            if self.memory.is_none() {
-                if !self.be_admitted().await || !self.reserve(true).await {
+            self.choose_locking_mode().await?;
+            if self.key_permits.is_none() {
+                if !self.await_admission().await || !self.reserve(true).await {
                     let why = "other large transactions took all the time";
                     return Err(Failure::Unavailable(why.into()));
                 }
-                self.patience.progress();
+                self.txn_deadline.progress();
             }
             let error = match self.attempt().await {
                 Ok(Some(loaded)) => {
@@ -208,14 +209,16 @@ impl<'a> Coordinator<'a> {
                     // deadline alone would not end it while one group is down.
                     let failing = first_failure.get_or_insert_with(now).elapsed();
                     failures += 1;
-                    let is_down = failures >= FAILURES && failing >= self.patience.step();
-                    if now() >= self.patience.deadline() || is_down {
+                    let is_down = failures >= MAX_FAILURES && failing >= self.txn_deadline.step();
+                    if now() >= self.txn_deadline.deadline() || is_down {
                         return Err(Failure::Unavailable(reason));
                     }
                 }
                 // The values in one shard are more than one entry may replace. Retry in slices.
-                Some(limit) if limit.stop() == Some(RetryReason::Limit) && !self.is_bulky => {
-                    (self.way, self.is_bulky) = (LockingMode::Sliced, true);
+                Some(limit)
+                    if limit.retry_reason() == Some(RetryReason::Limit) && !self.is_bulky =>
+                {
+                    (self.locking_mode, self.is_bulky) = (LockingMode::Sliced, true);
                 }
                 Some(error) => return Err(error),
             }
@@ -226,12 +229,12 @@ impl<'a> Coordinator<'a> {
     /// `None` means that the caller must release the locks, and make another attempt.
     async fn attempt(&mut self) -> Result<Option<LoadedKeys>, Failure> {
         loop {
-            let cluster = self.cluster.until(self.patience.deadline());
+            let cluster = self.cluster.until(self.txn_deadline.deadline());
             if cluster.timeout.is_zero() {
                 return Err(out_of_time());
             }
             match self.locking.next() {
-                Next::Begin(primary) => {
+                LockingAction::Begin(primary) => {
                     if !self
                         .lock_shards(&[primary], LockOwner::Begin(self.places.name()))
                         .await?
@@ -239,17 +242,17 @@ impl<'a> Coordinator<'a> {
                         return Ok(None);
                     }
                 }
-                Next::Lock(id, shards) => {
+                LockingAction::Lock(id, shards) => {
                     if !self.lock_shards(&shards, LockOwner::Lock(id)).await? {
                         return Ok(None);
                     }
                 }
-                Next::Wait(shards) => self.wait(shards).await?,
-                Next::Abort => return Ok(None),
-                Next::Compute(id) => {
+                LockingAction::Wait(shards) => self.wait(shards).await?,
+                LockingAction::Abort => return Ok(None),
+                LockingAction::Compute(id) => {
                     // Unless it locks in order, a sliced transaction so far has only the first key
                     // of each large claim. It now locks the slices of all groups in parallel.
-                    if self.way == LockingMode::Sliced
+                    if self.locking_mode == LockingMode::Sliced
                         && !self.locking.is_in_order()
                         && !Box::pin(self.lock_more(FurtherKeys::All)).await?
                     {
@@ -268,21 +271,27 @@ impl<'a> Coordinator<'a> {
     async fn load(&mut self, id: TxnId) -> Result<Option<LoadedKeys>, Failure> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (shard, claim) in &self.claims {
-            if (self.looks.get(shard)).is_none_or(|shard_read| shard_read.found.is_empty()) {
+            if (self.shard_reads.get(shard))
+                .is_none_or(|shard_read| shard_read.key_states.is_empty())
+            {
                 groups
                     .entry(self.cluster.group_of(*shard))
                     .or_default()
                     .push((*shard, claim));
             }
         }
-        let each = Vec::from_iter(groups.into_values().map(|group_claims| self.look_in_turn(id, group_claims)));
+        let each = Vec::from_iter(
+            groups
+                .into_values()
+                .map(|group_claims| self.read_shards_sequentially(id, group_claims)),
+        );
         for shard_reads in join_all(each).await {
             let Some(shard_reads) = shard_reads? else {
                 return Ok(None);
             };
-            self.looks.extend(shard_reads);
+            self.shard_reads.extend(shard_reads);
         }
-        if self.moments.begins_anew(&self.looks) {
+        if self.lock_times.begins_anew(&self.shard_reads) {
             return Ok(None);
         }
         world::mark!("txn: all its keys are locked");
@@ -293,33 +302,46 @@ impl<'a> Coordinator<'a> {
         // The states of many keys are moved and not cloned. They are needed again only if the
         // transaction widens, and a second copy costs more than reading them again then.
         let hand_over = |(shard, shard_read): (&ShardId, &mut ShardRead)| {
-            let key_states = match self.light.is_listed(*shard) {
-                true => std::mem::take(&mut shard_read.found),
-                false => shard_read.found.clone(),
+            let key_states = match self.lock_layout.is_listed(*shard) {
+                true => std::mem::take(&mut shard_read.key_states),
+                false => shard_read.key_states.clone(),
             };
-            (*shard, ShardRead { found: key_states, ..*shard_read })
+            (
+                *shard,
+                ShardRead {
+                    key_states,
+                    ..*shard_read
+                },
+            )
         };
-        let (claims, shard_reads) = (&self.claims, self.looks.iter_mut().map(hand_over).collect());
+        let (claims, shard_reads) = (
+            &self.claims,
+            self.shard_reads.iter_mut().map(hand_over).collect(),
+        );
         let loaded = self
             .cluster
-            .load(Some(id), claims, shard_reads, prefetch, &self.patience);
-        self.alive(loaded).await
+            .load(Some(id), claims, shard_reads, prefetch, &self.txn_deadline);
+        self.while_renewing(loaded).await
     }
 
     /// Reads locked shards one after the other. `None` means that the locks were lost.
-    async fn look_in_turn(
+    async fn read_shards_sequentially(
         &self,
         id: TxnId,
         claims: Vec<(ShardId, &Claim)>,
     ) -> Result<Option<ShardReads>, Failure> {
-        let (mut shard_reads, value_bytes) = (ShardReads::new(), Threshold::ShortValues.get() as u64);
+        let (mut shard_reads, value_bytes) =
+            (ShardReads::new(), Threshold::ShortValues.get() as u64);
         for (shard, claim) in claims {
-            let cluster = self.cluster.until(self.patience.deadline());
-            let Some(shard_read) = cluster.look(shard, Some(id), claim, value_bytes).await? else {
+            let cluster = self.cluster.until(self.txn_deadline.deadline());
+            let Some(shard_read) = cluster
+                .read_keys(shard, Some(id), claim, value_bytes)
+                .await?
+            else {
                 return Ok(None);
             };
             shard_reads.insert(shard, shard_read);
-            self.patience.progress();
+            self.txn_deadline.progress();
         }
         Ok(Some(shard_reads))
     }
@@ -340,16 +362,17 @@ impl<'a> Coordinator<'a> {
             for shard_keys in keys.chunk_by(|a, b| a.0 == b.0) {
                 let shard = shard_keys[0].0;
                 let claim = self.claims.entry(shard).or_insert_with(|| others.clone());
-                let keys = ClaimedKeys::from_iter(shard_keys.iter().map(|(_, key)| (key.clone(), true)));
+                let keys =
+                    ClaimedKeys::from_iter(shard_keys.iter().map(|(_, key)| (key.clone(), true)));
                 claim.keys.extend(keys.clone());
                 more.insert(shard, Claim { keys, ..*claim });
                 self.locking.include(shard);
             }
             drop(keys);
-            if self.choose_way().await.is_ok()
+            if self.choose_locking_mode().await.is_ok()
                 && let Some(id) = self.locking.id()
                 && self.lock_further(id, more).await == Ok(true)
-                && let Next::Compute(id) = self.locking.next()
+                && let LockingAction::Compute(id) = self.locking.next()
                 && let Ok(Some(loaded)) = self.load(id).await
             {
                 world::mark!("txn: it locks keys that it has not named");
@@ -369,14 +392,16 @@ impl<'a> Coordinator<'a> {
         // A shard that is not listed, and that one step can lock whole, is locked anew with its old
         // and new keys. The other shards stay in `more`, and get their new keys in slices.
         let mut wanted = Vec::from_iter(more.keys().copied());
-        wanted.retain(|shard| self.takes_one_step(*shard) && !self.light.is_listed(*shard));
+        wanted.retain(|shard| self.takes_one_step(*shard) && !self.lock_layout.is_listed(*shard));
         more.retain(|shard, _| wanted.binary_search(shard).is_err());
-        wanted.iter().for_each(|shard| self.light.forget(*shard));
+        wanted
+            .iter()
+            .for_each(|shard| self.lock_layout.forget(*shard));
         while !wanted.is_empty() {
             let steps = self.steps(&wanted, wanted.iter().copied());
             let sent = BTreeSet::from_iter(steps.iter().flatten().copied());
             wanted.retain(|shard| !sent.contains(shard));
-            self.list_locks(LOOSE_IN_A_SEARCH).await?;
+            self.list_locks(MAX_LOOSE_SLICES_WHILE_WIDENING).await?;
             if !self.lock_all(steps, LockOwner::Widen(id)).await? {
                 return Ok(false);
             }
@@ -385,22 +410,22 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Awaits `work`, and meanwhile sends heartbeats that keep the transaction's record open.
-    pub(super) async fn alive<T>(&self, work: impl Future<Output = T>) -> T {
-        let Some(id) = self.locking.id().filter(|_| self.pulse.get().is_none()) else {
+    pub(super) async fn while_renewing<T>(&self, work: impl Future<Output = T>) -> T {
+        let Some(id) = self.locking.id().filter(|_| self.heartbeat.get().is_none()) else {
             return work.await;
         };
         let renew = async {
             loop {
-                let due = *lock(&self.renewed) + RENEW;
+                let due = *lock(&self.renewed) + HEARTBEAT_INTERVAL;
                 sleep(due.saturating_duration_since(now())).await;
                 // A large transaction may compute for long without polling this future, so a task
                 // takes over the heartbeats.
-                if self.patience.is_long() {
-                    self.keep_alive();
+                if self.txn_deadline.is_long() {
+                    self.start_heartbeat();
                     return std::future::pending().await;
                 }
                 *lock(&self.renewed) = now();
-                world::sync::spawn(tell(self.cluster.clone(), id, Notice::Renew));
+                world::sync::spawn(send_heartbeat(self.cluster.clone(), id, Notice::Renew));
             }
         };
         let (Either::Left((done, _)) | Either::Right((done, _))) =
@@ -410,7 +435,7 @@ impl<'a> Coordinator<'a> {
 }
 
 /// Sends a heartbeat to the primary shard. Errors are ignored, since the next heartbeat follows.
-async fn tell(cluster: Cluster, id: TxnId, notice: Notice) {
+async fn send_heartbeat(cluster: Cluster, id: TxnId, notice: Notice) {
     let cluster = cluster.with_timeout(SILENCE);
     let _ = cluster.call(id.primary, Call::Tell(id, notice)).await;
 }
@@ -439,7 +464,7 @@ fn refusal(reply: StepReply) -> Failure {
             Failure::Invalid("a group has too little --memory to lock so many keys".into())
         }
         StepReply::Over => Failure::Unavailable("the transaction has lost its locks".into()),
-        StepReply::Misnumbered => Failure::Stopped(RetryReason::Unreached),
+        StepReply::Misnumbered => Failure::Retry(RetryReason::Unreached),
         StepReply::Stopped(_) => Failure::Unavailable("a group has too many transactions".into()),
         other => unexpected(&other),
     }

@@ -38,9 +38,9 @@ pub struct Attempt {
     /// The server that was asked, or `None` if no server was known for the shards.
     pub(super) route: Option<Destination>,
     /// The shards that have answered, with their replies.
-    pub told: Vec<(ShardId, FeedReply)>,
+    pub replies: Vec<(ShardId, FeedReply)>,
     /// The shards that have not answered.
-    pub rest: BTreeSet<ShardId>,
+    pub unanswered: BTreeSet<ShardId>,
     /// How many attempts in a row have had no reply from any shard. Pass it on to the retry.
     pub failures: u32,
     /// Why the attempt has failed as a whole, if it has.
@@ -147,8 +147,8 @@ async fn attempt(
     Attempt {
         id,
         route,
-        told: replies,
-        rest,
+        replies,
+        unanswered: rest,
         failures,
         error,
     }
@@ -166,17 +166,18 @@ impl Cluster {
                 let attempt = fanout.next().await;
                 match attempt.error {
                     Some(failure) if failure.is_final() => return Err(failure),
-                    None => replies.extend(attempt.told.into_iter().map(|(_, reply)| reply)),
+                    None => replies.extend(attempt.replies.into_iter().map(|(_, reply)| reply)),
                     error => last_error = error,
                 }
                 fanout.send(
-                    FeedRequest::new(call.clone(), attempt.rest),
+                    FeedRequest::new(call.clone(), attempt.unanswered),
                     attempt.failures,
                 );
             }
             Ok(replies)
         };
         let collected = timeout(self.timeout, collect).await;
-        collected.map_err(|_| last_error.unwrap_or(Failure::Unavailable("a group is silent".into())))?
+        collected
+            .map_err(|_| last_error.unwrap_or(Failure::Unavailable("a group is silent".into())))?
     }
 }

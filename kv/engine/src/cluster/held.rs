@@ -25,10 +25,10 @@ use world::clock::{Duration, timeout};
 use world::sync::{lock, spawn};
 
 /// How long a caller waits for the release of its locks, which then goes on in the background.
-const RELEASE: Duration = Duration::from_millis(100);
+const RELEASE_WAIT: Duration = Duration::from_millis(100);
 /// How long a release is retried. A group that is out of reach for longer treats this process as
 /// dead anyway.
-const CLEANUP: Duration = Duration::from_secs(60);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The locks of one attempt.
 struct Attempt {
@@ -91,9 +91,9 @@ impl HeldLocks {
             return;
         };
         world::mark!("txn: an attempt gives up its locks");
-        world::show!(&Fact::Told(attempt.id, false));
+        world::show!(&Fact::OutcomeReported(attempt.id, false));
         let released = spawn(attempt.release(self.cleanup.cluster().clone()));
-        let _ = timeout(RELEASE, released).await;
+        let _ = timeout(RELEASE_WAIT, released).await;
     }
 }
 
@@ -102,7 +102,7 @@ impl Drop for HeldLocks {
         world::show!(&Fact::CoordinatorEnded(self.secret));
         if let Some(attempt) = lock(&self.attempt).take() {
             if !attempt.may_commit {
-                world::show!(&Fact::Told(attempt.id, false));
+                world::show!(&Fact::OutcomeReported(attempt.id, false));
             }
             let cluster = self.cleanup.cluster().clone();
             self.cleanup.run(attempt.end(cluster));
@@ -141,7 +141,7 @@ impl Attempt {
     /// Aborts the record and releases the keys of all shards, with the notices of each group sent
     /// together.
     async fn release(self, cluster: Cluster) {
-        let (id, cluster) = (self.id, cluster.with_timeout(CLEANUP));
+        let (id, cluster) = (self.id, cluster.with_timeout(CLEANUP_TIMEOUT));
         let mut groups = BTreeMap::<_, Vec<AddressedNotice>>::new();
         for shard in self.shards {
             let notices = groups.entry(cluster.group_of(shard)).or_default();
@@ -149,8 +149,13 @@ impl Attempt {
             // The primary shard needs this too, for keys that it has locked after an earlier abort.
             notices.push((shard, id, Notice::Release));
         }
-        let each = groups.values().flat_map(|notices| notices.chunks(MAX_BATCH));
-        join_all(Vec::from_iter(each.map(|notices| cluster.tell_all(notices.into())))).await;
+        let each = groups
+            .values()
+            .flat_map(|notices| notices.chunks(MAX_BATCH));
+        join_all(Vec::from_iter(
+            each.map(|notices| cluster.tell_all(notices.into())),
+        ))
+        .await;
     }
 }
 
@@ -158,7 +163,7 @@ impl Attempt {
 /// so, a release is safe: a committed transaction keeps its record until all its shards have their
 /// changes.
 async fn is_over_after_abort(cluster: &Cluster, id: TxnId) -> bool {
-    let cluster = cluster.with_timeout(CLEANUP);
+    let cluster = cluster.with_timeout(CLEANUP_TIMEOUT);
     cluster
         .call(id.primary, Call::Tell(id, Notice::Abort))
         .await
@@ -179,7 +184,7 @@ impl Cluster {
         Some(Box::new(move |answer| {
             let cluster = cleanup.cluster().clone();
             cleanup.run(async move {
-                if let Ok(Ok(Ok(answer))) = timeout(CLEANUP, answer).await
+                if let Ok(Ok(Ok(answer))) = timeout(CLEANUP_TIMEOUT, answer).await
                     && let Some(attempt) = Attempt::granted(shard, &step, &answer)
                 {
                     world::mark!("txn: locks are granted after their request was given up");

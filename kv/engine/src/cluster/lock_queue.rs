@@ -35,7 +35,7 @@ pub enum WaitPolicy {
     /// some jobs would have to wait much longer than others, it fails with
     /// [`RetryReason::Blocked`](crate::route::RetryReason::Blocked), so that the batch can be
     /// split.
-    AsRound(Arc<BatchWaiter>),
+    AsBatch(Arc<BatchWaiter>),
 }
 
 /// The keys at which a batch cannot get its turn. Those of each group are listed under one of that
@@ -52,21 +52,21 @@ pub struct BatchWaiter {
     /// The shard that must have the transaction's record, because the batch's receipts are stored
     /// there. If the batch needs a lower shard, it fails with
     /// [`RetryReason::Split`](crate::route::RetryReason::Split). `None` if it has no receipts.
-    pub(crate) home: Option<ShardId>,
+    pub(crate) leader_shard: Option<ShardId>,
     /// How long the batch waits before it asks which of its keys are blocked.
     pub(crate) first_wait: Duration,
     /// How long the batch must have stalled before it asks `should_split`.
     pub(crate) brief_wait: Duration,
     pub(crate) should_split: Box<SplitRule>,
     /// Filled in by the coordinator, for the batch to read afterwards.
-    pub(crate) heard: Mutex<WaitOutcome>,
+    pub(crate) outcome: Mutex<WaitOutcome>,
 }
 
 /// What a transaction batch has learned while it waited.
 #[derive(Debug, Default)]
 pub(crate) struct WaitOutcome {
     /// The lowest primary shard of the transactions that the batch has waited for.
-    pub(crate) met: Option<ShardId>,
+    pub(crate) lowest_holder_primary: Option<ShardId>,
     /// The time that the batch has spent in lock queues.
     pub(crate) waited: Duration,
     pub(crate) stall: Option<Stall>,
@@ -126,8 +126,8 @@ impl Cluster {
                 ..PlaceRequest::new(keys.clone())
             };
             match places.poll(&left(), shard, request).await {
-                Ok(status) if status.standing.is_turn => break,
-                Ok(status) if !status.standing.is_overtaken => {}
+                Ok(status) if status.queue_status.is_turn => break,
+                Ok(status) if !status.queue_status.is_overtaken => {}
                 // Waiters that may hold locks keep going first, so wait only for the keys to be
                 // free.
                 Ok(_) => break left().await_keys(shard, keys).await?,
@@ -147,7 +147,7 @@ impl Cluster {
             |(shard, channel): &(ShardId, Bytes)| cluster.await_keys(*shard, vec![channel.clone()]);
         let results = join_all(channels.iter().map(free)).await;
         for ((shard, channel), result) in channels.into_iter().zip(results) {
-            if let (Err(_), Some(in_doubt)) = (result, &self.doubts) {
+            if let (Err(_), Some(in_doubt)) = (result, &self.in_doubt) {
                 in_doubt.add(InDoubtWrite::Messages(shard, channel));
             }
         }
@@ -170,7 +170,7 @@ impl Cluster {
                 let cluster = self.until(txn_deadline.deadline());
                 match cluster.call(shard, wait.clone()).await {
                     Ok(answer) => {
-                        txn_deadline.stands_in_line();
+                        txn_deadline.note_queued();
                         if answer == StepReply::Done {
                             return Ok(());
                         }

@@ -13,7 +13,7 @@ use world::clock::Instant;
 
 /// How often a transaction starts over because a key expired between its locks. More restarts would
 /// not help, since the cause is then that the clocks of its groups differ.
-const RESTARTS: u32 = 2;
+const MAX_RESTARTS: u32 = 2;
 /// The longest wait for the clocks of a group. Clocks that lag by more are wrong, and `doctor`
 /// reports them.
 pub(super) const MAX_SKEW: Duration = Duration::from_millis(500);
@@ -43,10 +43,15 @@ impl LockTimes {
     /// was locked before the wall-clock time at which it expires, and another shard after that
     /// time. Keys with the same expiry time must vanish together.
     pub(super) fn begins_anew(&mut self, shard_reads: &ShardReads) -> bool {
-        let latest = shard_reads.values().map(|shard_read| shard_read.unix_ms).max();
-        let keys = shard_reads.values().flat_map(|shard_read| &shard_read.found);
+        let latest = shard_reads
+            .values()
+            .map(|shard_read| shard_read.unix_ms)
+            .max();
+        let keys = shard_reads
+            .values()
+            .flat_map(|shard_read| &shard_read.key_states);
         let mut dates = keys.filter_map(|state| state.expires?.unix_ms);
-        let begins = self.restarts < RESTARTS && dates.any(|date| Some(date) <= latest);
+        let begins = self.restarts < MAX_RESTARTS && dates.any(|date| Some(date) <= latest);
         self.restarts += u32::from(begins);
         begins
     }
@@ -69,7 +74,7 @@ mod tests {
     use kv_wire::txn::{KeyState, RemainingTtl, ShardRead};
 
     #[test]
-    fn a_date_between_two_locks_restarts_a_transaction_twice_at_most() {
+    fn an_expiry_between_two_locks_restarts_a_transaction_twice_at_most() {
         let shard_reads = |later_ms| {
             let expires = Some(RemainingTtl {
                 ms: 10,
@@ -81,7 +86,7 @@ mod tests {
             }];
             let first = ShardRead {
                 unix_ms: 1000,
-                found,
+                key_states: found,
                 ..ShardRead::default()
             };
             ShardReads::from([

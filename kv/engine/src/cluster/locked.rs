@@ -40,13 +40,13 @@ impl Cluster {
 
 impl LockedKeys<'_> {
     /// Returns the locked keys with their states.
-    pub fn found(&self) -> impl Iterator<Item = (&Bytes, &KeyState)> {
-        self.loaded.0.found()
+    pub fn key_states(&self) -> impl Iterator<Item = (&Bytes, &KeyState)> {
+        self.loaded.0.key_states()
     }
 
     /// Awaits `work`, and meanwhile renews the locks, which would otherwise time out.
     pub async fn during<T>(&self, work: impl Future<Output = T>) -> T {
-        self.coordinator.alive(work).await
+        self.coordinator.while_renewing(work).await
     }
 
     /// Releases the locks without changing anything.

@@ -19,7 +19,7 @@ const COPIES: usize = 3;
 /// time.
 const FREE_HEAP: usize = 1 << 20;
 /// The interval at which a waiting transaction checks whether clients have read their replies.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The memory of one attempt of a transaction.
 pub(super) struct TxnMemory {
@@ -31,7 +31,7 @@ pub(super) struct TxnMemory {
 }
 
 /// Counts a refusal, and returns the error of a transaction that has waited for memory in vain.
-fn late(account: &Account) -> Failure {
+fn overloaded(account: &Account) -> Failure {
     account.note_refusal();
     Failure::unavailable("the server is overloaded: other commands have held the memory it needs")
 }
@@ -77,8 +77,11 @@ impl TxnMemory {
         page_bytes: usize,
         txn_deadline: &TxnDeadline,
     ) -> Result<(), Failure> {
-        self.grow(COPIES * (self.loaded + page_bytes) + self.heap, txn_deadline)
-            .await
+        self.grow(
+            COPIES * (self.loaded + page_bytes) + self.heap,
+            txn_deadline,
+        )
+        .await
     }
 
     /// The bytes that a command may allocate while it executes, as for a parsed document.
@@ -119,7 +122,8 @@ impl TxnMemory {
     /// held as values and then encoded.
     pub(super) fn needed_for(&self, workspace: &Workspace<'_>, page_bytes: usize) -> ResultMemory {
         ResultMemory {
-            bytes: COPIES * workspace.growth().max(self.loaded + page_bytes) + 2 * workspace.replies,
+            bytes: COPIES * workspace.growth().max(self.loaded + page_bytes)
+                + 2 * workspace.replies,
             has_long_reply: workspace.replies > Threshold::LongReply.get(),
         }
     }
@@ -139,10 +143,10 @@ impl TxnMemory {
         self.grow(needed.bytes, txn_deadline).await?;
         let deadline = end_of_wait(txn_deadline);
         while self.waits_for_readers(needed) {
-            if now() + LOOK >= deadline {
-                return Err(late(self.charge.account()));
+            if now() + POLL_INTERVAL >= deadline {
+                return Err(overloaded(self.charge.account()));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         txn_deadline.progress();
         Ok(())
@@ -172,7 +176,7 @@ impl TxnMemory {
         txn_deadline.progress();
         has_grown
             .then_some(())
-            .ok_or_else(|| late(self.charge.account()))
+            .ok_or_else(|| overloaded(self.charge.account()))
     }
 }
 

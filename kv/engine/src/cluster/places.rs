@@ -12,7 +12,9 @@ use crate::failure::Failure;
 use crate::priority::Priority;
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
-use kv_wire::lock_queue::{HOLD, NumberedQueue, QueueRequest, QueueStatus, Ticket, WaitCondition};
+use kv_wire::lock_queue::{
+    HOLD, NumberedQueueRequest, QueueRequest, QueueStatus, Ticket, WaitCondition,
+};
 use kv_wire::slot;
 use kv_wire::step::StepReply;
 use kv_wire::txn::{Call, Fact};
@@ -31,7 +33,7 @@ pub(crate) struct PlaceRequest {
     pub(crate) is_patient: bool,
     /// How long the leader may hold the poll while it has nothing new to report.
     pub(crate) hold: Duration,
-    pub(crate) wants: WaitCondition,
+    pub(crate) condition: WaitCondition,
 }
 
 impl PlaceRequest {
@@ -42,14 +44,14 @@ impl PlaceRequest {
             is_in_order: false,
             is_patient: false,
             hold: HOLD,
-            wants: WaitCondition::Turn,
+            condition: WaitCondition::Turn,
         }
     }
 }
 
 /// A leader's answer to a [`PlaceRequest`].
 pub(crate) struct PlaceStatus {
-    pub(crate) standing: QueueStatus,
+    pub(crate) queue_status: QueueStatus,
     /// The keys that are locked, or at which another waiter is ahead, if the request
     /// [asks for them](WaitCondition). A leader of release 0.5.0 names only the keys whose locks
     /// have lasted for a second.
@@ -71,7 +73,7 @@ struct State {
     time: u64,
     /// The number of the last request. A leader ignores a request that is older than one it has
     /// seen.
-    requests: u32,
+    last_request_number: u32,
     /// Every group that was polled, even if the shard has moved to another group since.
     groups: BTreeMap<GroupId, Place>,
 }
@@ -93,7 +95,7 @@ impl QueuePlaces {
         let state = State {
             priority,
             time: cluster.ticket_time(priority),
-            requests: 0,
+            last_request_number: 0,
             groups: BTreeMap::new(),
         };
         QueuePlaces {
@@ -150,7 +152,7 @@ impl QueuePlaces {
     /// Records that the transaction has locked all the keys that it waited for, which frees its
     /// confirmed places. The other places are given up explicitly. So is a place with a key whose
     /// shard has moved, because that key was locked in another group.
-    pub(crate) fn served(&self) {
+    pub(crate) fn note_all_locked(&self) {
         let cluster = self.cleanup.cluster();
         lock(&self.state).groups.retain(|group, place| {
             let has_moved = |shard: &ShardId| cluster.group_of(*shard) != Some(*group);
@@ -175,20 +177,20 @@ impl QueuePlaces {
     }
 
     /// Adds the ticket and the next request number to a request.
-    fn numbered(&self, request: PlaceRequest) -> NumberedQueue {
+    fn numbered(&self, request: PlaceRequest) -> NumberedQueueRequest {
         let mut state = lock(&self.state);
         let (time, name) = (state.time, self.name);
-        state.requests += 1;
-        NumberedQueue {
+        state.last_request_number += 1;
+        NumberedQueueRequest {
             queue: QueueRequest {
                 keys: request.keys,
                 ticket: Ticket { time, name },
                 is_in_order: request.is_in_order,
                 is_patient: request.is_patient,
             },
-            number: state.requests,
+            number: state.last_request_number,
             hold_ms: request.hold.min(HOLD).as_millis() as u32,
-            wants: request.wants,
+            condition: request.condition,
         }
     }
 }
@@ -216,15 +218,20 @@ async fn send(
     cluster: &Cluster,
     group: Option<GroupId>,
     shard: ShardId,
-    request: NumberedQueue,
+    request: NumberedQueueRequest,
     on_attempt: impl Fn(GroupId) + Send + Sync,
 ) -> Result<PlaceStatus, Failure> {
     let call = cluster.call_where(group, shard, Call::NumberedQueue(request), on_attempt);
     let (queue_status, blocked) = match call.await? {
-        StepReply::Waiting(queue_status, blocked) => (*queue_status, blocked),
-        StepReply::Standing(queue_status) => ((*queue_status).clone(), queue_status.lasting),
+        StepReply::NumberedQueueStatus(queue_status, blocked) => (*queue_status, blocked),
+        StepReply::QueueStatus(queue_status) => {
+            ((*queue_status).clone(), queue_status.lasting_keys)
+        }
         other => return Err(unexpected(&other)),
     };
-    cluster.inner.tickets.hear(queue_status.highest);
-    Ok(PlaceStatus { standing: queue_status, blocked })
+    cluster.inner.tickets.hear(queue_status.highest_ticket_time);
+    Ok(PlaceStatus {
+        queue_status,
+        blocked,
+    })
 }

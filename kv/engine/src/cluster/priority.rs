@@ -31,7 +31,7 @@ impl Cluster {
     /// The priority of the command that has this [`CommandTime`].
     pub(crate) fn priority_of(&self, time: &CommandTime) -> Priority {
         match time {
-            CommandTime::Begun { at, .. } => self.priority_at(*at),
+            CommandTime::OfConnection { at, .. } => self.priority_at(*at),
             CommandTime::PerStep(_) => self.priority(),
             CommandTime::Until(_, priority) => *priority,
         }

@@ -108,7 +108,7 @@ impl Cluster {
             call: Call::Search(index_request.clone()).into(),
         };
         match self.ask(|_| shard, request).await? {
-            Answer::Stepped(StepReply::Searched(answer)) => Ok(answer),
+            Answer::StepReply(StepReply::Searched(answer)) => Ok(answer),
             other => Err(unexpected(&other)),
         }
     }
@@ -136,14 +136,12 @@ impl Cluster {
         let attempts = self.repeat(group, shard, request, &mut last_error);
         match world::clock::timeout(self.timeout, attempts).await {
             Ok(result) => result,
-            Err(_) => {
-                Err(Failure::Unavailable(last_error.unwrap_or_else(
-                    || match self.inner.router.config() {
-                        Some(_) => "the first attempt has no answer yet".to_owned(),
-                        None => self.no_config(),
-                    },
-                )))
-            }
+            Err(_) => Err(Failure::Unavailable(last_error.unwrap_or_else(|| {
+                match self.inner.router.config() {
+                    Some(_) => "the first attempt has no answer yet".to_owned(),
+                    None => self.no_config(),
+                }
+            }))),
         }
     }
 

@@ -28,10 +28,10 @@ use world::codec::decode;
 
 /// The mark of an answer with more entries than this is discarded, because it would be too old by
 /// the time it is used.
-const FEW: usize = 8;
+const MAX_ENTRIES_FOR_MARK: usize = 8;
 
 /// An entry of a topic, as (its shard, the ordinal after the entry, the entry).
-pub type Pulled = (ShardId, u64, Entry);
+pub type PulledEntry = (ShardId, u64, Entry);
 
 /// Reads each entry of a topic once, in the order of its shard. It sends new pulls only while it is
 /// polled, which gives backpressure.
@@ -47,7 +47,7 @@ pub struct Reader {
     /// Since when some shard has failed to join, and the latest reason.
     trouble: Option<(Instant, String)>,
     /// How long shards may fail to join before the reader reports an error.
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// The long poll at one group.
@@ -74,7 +74,7 @@ impl Reader {
             groups: BTreeMap::new(),
             pulls: Fanout::new(cluster),
             trouble: None,
-            patience: cluster.timeout,
+            timeout: cluster.timeout,
         }
     }
 
@@ -116,7 +116,7 @@ impl Reader {
     ///
     /// # Errors
     /// After any error but [`Failure::Unavailable`], the reader must not be used again.
-    pub async fn step(&mut self) -> Result<Vec<Pulled>, Failure> {
+    pub async fn step(&mut self) -> Result<Vec<PulledEntry>, Failure> {
         for (group, mut pull) in std::mem::take(&mut self.groups) {
             if pull.attempt.is_none() && pull.renewed.elapsed() >= self.topic.renewal() {
                 self.join(pull.shards, 0);
@@ -167,8 +167,8 @@ impl Reader {
         if let Some(failure) = attempt.error.clone().filter(Failure::is_final) {
             return Err(failure);
         }
-        self.join(attempt.rest, attempt.failures);
-        for (shard, reply) in attempt.told {
+        self.join(attempt.unanswered, attempt.failures);
+        for (shard, reply) in attempt.replies {
             let (FeedReply::At(position), Some(route)) = (reply, &attempt.route) else {
                 return Err(Failure::Compacted);
             };
@@ -188,7 +188,7 @@ impl Reader {
         self.trouble.take_if(|_| self.joining.is_empty());
         if let Some(Failure::Unavailable(reason)) = attempt.error {
             let since = self.trouble.take().map_or_else(now, |(since, _)| since);
-            if since.elapsed() > self.patience {
+            if since.elapsed() > self.timeout {
                 return Err(Failure::Unavailable(reason));
             }
             self.trouble = Some((since, reason));
@@ -198,37 +198,37 @@ impl Reader {
 
     /// Handles the end of a pull: returns its entries, advances the positions, and lets the shards
     /// that were not answered join again.
-    fn pulled(&mut self, mut attempt: Attempt) -> Result<Vec<Pulled>, Failure> {
+    fn pulled(&mut self, mut attempt: Attempt) -> Result<Vec<PulledEntry>, Failure> {
         let mut pulls = self.groups.values_mut();
         // If the attempt was replaced, a later pull asks for the same entries.
         let Some(pull) = pulls.find(|pull| pull.attempt == Some(attempt.id)) else {
             return Ok(Vec::new());
         };
         (pull.attempt, pull.mark) = (None, None);
-        match (&mut attempt.told[..], &attempt.error) {
+        match (&mut attempt.replies[..], &attempt.error) {
             // One reply stands for all shards of the pull. Convert it into a reply for each shard.
             ([(_, FeedReply::Followed(mark, by_shard))], _) => {
                 let count: usize = by_shard.iter().map(|(_, entries)| entries.len()).sum();
-                pull.mark = mark.filter(|_| count <= FEW);
+                pull.mark = mark.filter(|_| count <= MAX_ENTRIES_FOR_MARK);
                 // Any other shard is joining, and gets its entries from a later pull.
                 by_shard.retain(|(shard, _)| pull.shards.contains(shard));
                 let to_reply = |(shard, entries)| (shard, FeedReply::Entries(entries));
-                attempt.told = std::mem::take(by_shard).into_iter().map(to_reply).collect();
-                attempt.rest.clear();
+                attempt.replies = std::mem::take(by_shard).into_iter().map(to_reply).collect();
+                attempt.unanswered.clear();
             }
             // The pull has failed. With a mark it has named only one shard, but all must join
             // again.
-            ([], _) => attempt.rest.clone_from(&pull.shards),
+            ([], _) => attempt.unanswered.clone_from(&pull.shards),
             _ => {}
         }
         attempt
-            .rest
+            .unanswered
             .iter()
             .for_each(|gone| _ = pull.shards.remove(gone));
         self.groups.retain(|_, pull| !pull.shards.is_empty());
-        self.join(attempt.rest, attempt.failures);
+        self.join(attempt.unanswered, attempt.failures);
         let mut pulled_entries = Vec::new();
-        for (shard, reply) in attempt.told {
+        for (shard, reply) in attempt.replies {
             let (FeedReply::Entries(entries), Some(Some(at))) =
                 (reply, self.positions.get_mut(&shard))
             else {

@@ -28,7 +28,7 @@ use world::clock::now;
 
 /// The bytes of values that a read of many keys may return for each key. That saves a second
 /// request for short values.
-const ROOM_PER_KEY: u64 = 128;
+const VALUE_BYTES_PER_KEY: u64 = 128;
 
 /// A workspace with the keys of a transaction, and the memory that is charged for their values.
 pub(super) type LoadedKeys = (Workspace<'static>, TxnMemory);
@@ -68,7 +68,7 @@ pub(super) fn needed(
 ) -> u64 {
     let keys = shard_reads
         .iter()
-        .flat_map(|(shard, shard_read)| claims[shard].keys.values().zip(&shard_read.found));
+        .flat_map(|(shard, shard_read)| claims[shard].keys.values().zip(&shard_read.key_states));
     keys.filter(|(needed, state)| **needed && counts(state))
         .map(|(_, state)| state.len)
         .sum()
@@ -102,8 +102,8 @@ impl Cluster {
                 Request::Txn { shard, call }
             };
             match self.ask_where(group, |_| shard, request).await?.0 {
-                Answer::Stepped(StepReply::Invalid(reason)) => Err(Failure::of_invalid(reason)),
-                Answer::Stepped(reply) => Ok(reply),
+                Answer::StepReply(StepReply::Invalid(reason)) => Err(Failure::of_invalid(reason)),
+                Answer::StepReply(reply) => Ok(reply),
                 other => Err(unexpected(&other)),
             }
         })
@@ -115,7 +115,7 @@ impl Cluster {
     ///
     /// Many keys take several requests, each with the whole timeout, so they are not read
     /// atomically.
-    pub async fn look(
+    pub async fn read_keys(
         &self,
         shard: ShardId,
         holder: Option<TxnId>,
@@ -123,13 +123,16 @@ impl Cluster {
         value_bytes: u64,
     ) -> Result<Option<ShardRead>, Failure> {
         if !is_large(claim) {
-            return self.look_once(shard, holder, claim.clone(), value_bytes).await;
+            return self
+                .read_keys_once(shard, holder, claim.clone(), value_bytes)
+                .await;
         }
         let mut merged = ShardRead::default();
         let slices = Vec::from_iter(slices::of_claim(claim)).into_iter();
         let read_slice = |slice: Claim| {
-            let value_bytes = value_bytes.max(ROOM_PER_KEY.min(value_bytes) * slice.keys.len() as u64);
-            self.look_once(shard, holder, slice, value_bytes)
+            let value_bytes =
+                value_bytes.max(VALUE_BYTES_PER_KEY.min(value_bytes) * slice.keys.len() as u64);
+            self.read_keys_once(shard, holder, slice, value_bytes)
         };
         let each = Vec::from_iter(slices.map(read_slice));
         let mut each = stream::iter(each).buffered(slices::IN_FLIGHT);
@@ -137,9 +140,9 @@ impl Cluster {
             let Some(mut slice_read) = slice_read? else {
                 return Ok(None);
             };
-            merged.found.append(&mut slice_read.found);
+            merged.key_states.append(&mut slice_read.key_states);
             merged = ShardRead {
-                found: merged.found,
+                key_states: merged.key_states,
                 ..slice_read
             };
         }
@@ -147,7 +150,7 @@ impl Cluster {
     }
 
     /// Does the work of [`Cluster::read_keys`] for a claim that fits into one request.
-    async fn look_once(
+    async fn read_keys_once(
         &self,
         shard: ShardId,
         holder: Option<TxnId>,
@@ -166,7 +169,9 @@ impl Cluster {
             )
             .await?
         {
-            StepReply::KeysRead(shard_read) if shard_read.found.len() == keys => Ok(Some(shard_read)),
+            StepReply::KeysRead(shard_read) if shard_read.key_states.len() == keys => {
+                Ok(Some(shard_read))
+            }
             StepReply::Over if holder.is_some() => Ok(None),
             other => Err(unexpected(&other)),
         }
@@ -174,17 +179,17 @@ impl Cluster {
 
     /// Reads the claimed keys of all shards without locks. Each shard may return `value_bytes`
     /// bytes of values.
-    pub fn look_at_all<'a>(
+    pub fn read_all_shards<'a>(
         &'a self,
         claims: &'a Claims,
         value_bytes: u64,
     ) -> Boxed<'a, Result<ShardReads, Failure>> {
-        Box::pin(async move { Ok(self.look_per_group(claims, value_bytes).await?.0) })
+        Box::pin(async move { Ok(self.read_per_group(claims, value_bytes).await?.0) })
     }
 
     /// Like [`Cluster::read_all_shards`]. The second member is `true` if a single request has read
     /// all keys, which makes them a consistent snapshot.
-    pub(super) async fn look_per_group(
+    pub(super) async fn read_per_group(
         &self,
         claims: &Claims,
         value_bytes: u64,
@@ -199,7 +204,7 @@ impl Cluster {
         let (mut shard_reads, mut requests) = (ShardReads::new(), 0);
         let each = groups
             .iter()
-            .map(|(group, group_claims)| self.look_in(*group, group_claims, value_bytes));
+            .map(|(group, group_claims)| self.read_in_group(*group, group_claims, value_bytes));
         for result in join_all(Vec::from_iter(each)).await {
             let (group_reads, count) = result?;
             shard_reads.extend(group_reads);
@@ -210,7 +215,7 @@ impl Cluster {
 
     /// Reads shards that seem to be of one group, with as few requests as possible. Also returns
     /// how many answers that took.
-    async fn look_in(
+    async fn read_in_group(
         &self,
         group: Option<GroupId>,
         claims: &[(ShardId, &Claim)],
@@ -222,14 +227,17 @@ impl Cluster {
             let mut rest = &pack[..];
             while group.is_some() && rest.len() > 1 {
                 deadline = now() + self.timeout;
-                let answered = self.look_together(rest, value_bytes).await?;
+                let answered = self.read_together(rest, value_bytes).await?;
                 let (asked, later) = rest.split_at(answered.len().min(rest.len()));
-                let to_shard_read = |((shard, claim), answered): (&(ShardId, &Claim), _)| match answered {
-                    QuestionReply::Looked(shard_read) if shard_read.found.len() == claim.keys.len() => {
-                        Some((*shard, *shard_read))
-                    }
-                    _ => None,
-                };
+                let to_shard_read =
+                    |((shard, claim), answered): (&(ShardId, &Claim), _)| match answered {
+                        QuestionReply::KeysRead(shard_read)
+                            if shard_read.key_states.len() == claim.keys.len() =>
+                        {
+                            Some((*shard, *shard_read))
+                        }
+                        _ => None,
+                    };
                 let before = shard_reads.len();
                 shard_reads.extend(asked.iter().zip(answered).filter_map(to_shard_read));
                 if shard_reads.len() == before {
@@ -248,7 +256,7 @@ impl Cluster {
         let (cluster, answers) = (self.until(deadline), answers + unread.len());
         let mut alone = Vec::new();
         for (shard, claim) in &unread {
-            alone.push(cluster.look(*shard, None, claim, value_bytes));
+            alone.push(cluster.read_keys(*shard, None, claim, value_bytes));
         }
         let alone: Vec<_> = stream::iter(alone).buffered(MAX_SHARDS).collect().await;
         for ((shard, _), shard_read) in unread.iter().zip(alone) {
@@ -259,16 +267,22 @@ impl Cluster {
 
     /// Reads several shards of one group in one request. The group may answer only the first of
     /// them. An empty list means that it has refused the request.
-    async fn look_together(
+    async fn read_together(
         &self,
         claims: &[(ShardId, &Claim)],
         value_bytes: u64,
     ) -> Result<Vec<QuestionReply>, Failure> {
         let ask = |(shard, claim): &(ShardId, &Claim)| {
-            Question::Look(*shard, Box::new(Claim::clone(claim)), value_bytes)
+            Question::ReadKeys(*shard, Box::new(Claim::clone(claim)), value_bytes)
         };
         let (all, limit) = (claims.iter().map(ask).collect(), 0);
-        let call = Call::Questions(Questions { all, limit }.into());
+        let call = Call::Questions(
+            Questions {
+                questions: all,
+                limit,
+            }
+            .into(),
+        );
         match self.call(claims[0].0, call).await {
             Ok(StepReply::Answered(replies)) => Ok(replies),
             Err(late @ Failure::Unavailable(_)) => Err(late),
@@ -277,7 +291,7 @@ impl Cluster {
     }
 
     /// Returns an empty workspace, whose commands behave as they do at the cluster's feature level.
-    pub(super) fn scratch(&self) -> Workspace<'static> {
+    pub(super) fn empty_workspace(&self) -> Workspace<'static> {
         let mut workspace = Workspace::new(self.level());
         workspace.capacity = self.capacity();
         workspace
@@ -295,8 +309,12 @@ impl Cluster {
         txn_deadline: &'a TxnDeadline,
     ) -> Boxed<'a, Result<Option<LoadedKeys>, Failure>> {
         Box::pin(async move {
-            let mut workspace = self.scratch();
-            let bytes = |longest| needed(claims, &shard_reads, |state| lacks_value(state, longest));
+            let mut workspace = self.empty_workspace();
+            let bytes = |longest| {
+                needed(claims, &shard_reads, |state| {
+                    is_value_missing(state, longest)
+                })
+            };
             let longest = match prefetch {
                 Prefetch::Values if bytes(MAX_VALUE) <= MAX_FOUND_BYTES as u64 => MAX_VALUE,
                 Prefetch::Values | Prefetch::Blocks => Threshold::StringBlock.get(),
@@ -310,14 +328,26 @@ impl Cluster {
             memory.load(missing_bytes as usize, txn_deadline).await?;
             let mut fills = Vec::new();
             for (shard, shard_read) in shard_reads.iter_mut().filter(|_| missing_bytes > 0) {
-                fills.push(self.fill(*shard, holder, &claims[shard], shard_read, longest, txn_deadline));
+                fills.push(self.fill(
+                    *shard,
+                    holder,
+                    &claims[shard],
+                    shard_read,
+                    longest,
+                    txn_deadline,
+                ));
             }
             for filled in join_all(fills).await {
                 if !filled? {
                     return Ok(None);
                 }
             }
-            workspace.reserve(shard_reads.values().map(|shard_read| shard_read.found.len()).sum());
+            workspace.reserve(
+                shard_reads
+                    .values()
+                    .map(|shard_read| shard_read.key_states.len())
+                    .sum(),
+            );
             for (shard, shard_read) in shard_reads {
                 workspace.add(shard, &claims[&shard], shard_read);
             }
@@ -338,8 +368,8 @@ impl Cluster {
     ) -> Result<bool, Failure> {
         loop {
             let (mut rest, mut states) = (Claim::default(), Vec::new());
-            for ((key, needed), state) in claim.keys.iter().zip(&mut shard_read.found) {
-                if *needed && lacks_value(state, longest) {
+            for ((key, needed), state) in claim.keys.iter().zip(&mut shard_read.key_states) {
+                if *needed && is_value_missing(state, longest) {
                     rest.keys.insert(key.clone(), true);
                     states.push(state);
                 }
@@ -348,11 +378,14 @@ impl Cluster {
                 return Ok(true);
             }
             let cluster = self.until(txn_deadline.deadline());
-            let Some(more) = cluster.look(shard, holder, &rest, MAX_VALUE as u64).await? else {
+            let Some(more) = cluster
+                .read_keys(shard, holder, &rest, MAX_VALUE as u64)
+                .await?
+            else {
                 return Ok(false);
             };
             txn_deadline.progress();
-            for (missing, state) in states.into_iter().zip(more.found) {
+            for (missing, state) in states.into_iter().zip(more.key_states) {
                 if state.version != missing.version {
                     return Ok(false);
                 }
@@ -364,7 +397,7 @@ impl Cluster {
 
 /// Whether a key's value has yet to be fetched: the head of a collection, or a string of at most
 /// `longest` bytes.
-fn lacks_value(state: &KeyState, longest: usize) -> bool {
+fn is_value_missing(state: &KeyState, longest: usize) -> bool {
     let is_fetched = state.kind != Kind::String || state.len <= longest as u64;
     state.len > 0 && state.value.is_none() && is_fetched
 }

@@ -27,7 +27,9 @@ impl Cluster {
             for shard in shards.iter().filter(|shard| !known.contains_key(shard)) {
                 let owner = config.shards.get(*shard as usize);
                 let no_such_shard = || Failure::Invalid(format!("there is no shard {shard}"));
-                shard_by_owner.entry(owner.ok_or_else(no_such_shard)?).or_insert(*shard);
+                shard_by_owner
+                    .entry(owner.ok_or_else(no_such_shard)?)
+                    .or_insert(*shard);
             }
             let Some(first) = shard_by_owner.values().next() else {
                 return Ok(shards
@@ -42,7 +44,11 @@ impl Cluster {
                 return Err(Failure::Unavailable(reason));
             }
             let cluster = self.with_timeout(left);
-            let answers = try_join_all(shard_by_owner.values().map(|shard| cluster.sizes_beside(*shard)));
+            let answers = try_join_all(
+                shard_by_owner
+                    .values()
+                    .map(|shard| cluster.sizes_of_group(*shard)),
+            );
             for size in answers.await?.into_iter().flatten() {
                 let databases = known.entry(size.shard).or_default();
                 // Two groups may have reported a moving shard. Database 0 comes first in each
@@ -54,7 +60,7 @@ impl Cluster {
     }
 
     /// Returns the sizes of all shards of the group that serves `shard`.
-    async fn sizes_beside(&self, shard: ShardId) -> Result<Vec<ShardSize>, Failure> {
+    async fn sizes_of_group(&self, shard: ShardId) -> Result<Vec<ShardSize>, Failure> {
         let request = |shard, _| Request::Read {
             shard,
             reads: vec![Read::Sizes],

@@ -33,7 +33,7 @@ impl Cluster {
     }
 
     /// The lowest shard of the group that seems to serve `shard`.
-    pub(crate) fn first_beside(&self, shard: ShardId) -> ShardId {
+    pub(crate) fn first_shard_of_group(&self, shard: ShardId) -> ShardId {
         self.inner
             .router
             .first_of([shard].into_iter())

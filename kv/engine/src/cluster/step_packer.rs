@@ -9,7 +9,7 @@ use kv_thresholds::Threshold;
 use kv_wire::capacity::MAX_SHARDS;
 
 /// After a split, steps grow again once this many shards have been granted one by one.
-const GRANTS: usize = 4;
+const GRANTS_BEFORE_GROWTH: usize = 4;
 
 /// Packs the shards of one transaction into steps.
 #[derive(Default)]
@@ -56,7 +56,7 @@ impl StepPacker {
         is_in_order: bool,
     ) -> Vec<Vec<ShardId>> {
         let max_shards = match self.granted {
-            Some(..GRANTS) => 1,
+            Some(..GRANTS_BEFORE_GROWTH) => 1,
             granted => granted.unwrap_or(MAX_SHARDS).min(MAX_SHARDS),
         };
         let (mut steps, mut last) = (Vec::<OpenStep>::new(), None);

@@ -9,7 +9,7 @@ use world::clock::{Duration, Instant, now};
 use world::sync::lock;
 
 /// The least time for each step of a large transaction. It outlasts a change of leader.
-const STEP: Duration = Duration::from_secs(2);
+const MIN_STEP_TIME: Duration = Duration::from_secs(2);
 /// The time limit of one execution of a large computation, and of a wait for other large
 /// transactions.
 pub const LONG_RUN: Duration = Duration::from_secs(60);
@@ -71,12 +71,12 @@ impl TxnDeadline {
 
     /// The time for each step of a large transaction.
     pub(super) fn step(&self) -> Duration {
-        self.timeout.max(STEP)
+        self.timeout.max(MIN_STEP_TIME)
     }
 
     /// Records an answer from a lock queue. During the first [`LONG_RUN`] that counts as progress,
     /// because each waiter ahead may take seconds.
-    pub(super) fn stands_in_line(&self) {
+    pub(super) fn note_queued(&self) {
         if self.elapsed() < LONG_RUN {
             self.progress();
         }

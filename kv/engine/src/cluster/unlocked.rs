@@ -6,7 +6,7 @@
 //! on the engine's next route.
 
 use super::Cluster;
-use super::compute::{Computation, Computed, Options, erased, restored};
+use super::compute::{Computation, ExecutionResult, Options, erased, restored};
 use super::shard_reads::{Prefetch, ShardReads, needed};
 use super::txn_deadline::TxnDeadline;
 use crate::failure::Failure;
@@ -21,7 +21,7 @@ use world::sync::apart;
 
 /// Decides whether a reply of so many bytes may be kept. It may be called several times for one
 /// command, and each call replaces the reservation of the one before.
-pub type Fits = Arc<dyn Fn(usize) -> bool + Send + Sync>;
+pub type ReplyFits = Arc<dyn Fn(usize) -> bool + Send + Sync>;
 
 impl Cluster {
     /// Executes one read of keys in any shards, whose reply may have `limit` bytes. It takes locks
@@ -31,13 +31,23 @@ impl Cluster {
     }
 
     /// Like [`Cluster::read_across`], but `fits` decides about the reply once its length is known.
-    pub(crate) fn read_fitting(&self, read: Read, fits: Fits) -> Boxed<'_, Result<Reply, Failure>> {
+    pub(crate) fn read_fitting(
+        &self,
+        read: Read,
+        fits: ReplyFits,
+    ) -> Boxed<'_, Result<Reply, Failure>> {
         Box::pin(async move {
             let (txn_deadline, priority) = (TxnDeadline::new(self.timeout), self.priority());
-            if let Some(reply) = self.read_patiently(&read, fits.clone(), &txn_deadline).await? {
+            if let Some(reply) = self
+                .read_optimistically(&read, fits.clone(), &txn_deadline)
+                .await?
+            {
                 return Ok(reply);
             }
-            let (claims, job) = self.until(txn_deadline.deadline()).reading(&read, fits).await?;
+            let (claims, job) = self
+                .until(txn_deadline.deadline())
+                .prepare_read(&read, fits)
+                .await?;
             let cluster = self.until(txn_deadline.deadline()).with_priority(priority);
             let locked = cluster.transact(claims, job, Options::default()).await;
             locked.map_err(Failure::of_a_read)?
@@ -49,20 +59,20 @@ impl Cluster {
     pub(crate) fn read_unlocked<'a>(
         &'a self,
         read: &'a Read,
-        fits: Fits,
+        fits: ReplyFits,
     ) -> Boxed<'a, Result<Option<Reply>, Failure>> {
         Box::pin(async move {
-            self.read_patiently(read, fits, &TxnDeadline::new(self.timeout))
+            self.read_optimistically(read, fits, &TxnDeadline::new(self.timeout))
                 .await
         })
     }
 
     /// Does the work of [`Cluster::read_unlocked`] within a given deadline. A large read moves to
     /// other threads.
-    async fn read_patiently(
+    async fn read_optimistically(
         &self,
         read: &Read,
-        fits: Fits,
+        fits: ReplyFits,
         txn_deadline: &Arc<TxnDeadline>,
     ) -> Result<Option<Reply>, Failure> {
         if are_many(read.key_list().len()) {
@@ -70,7 +80,7 @@ impl Cluster {
         }
         let (cluster, read, moved_deadline) = (self.clone(), read.clone(), txn_deadline.clone());
         let reading = async move {
-            let (claims, job) = cluster.reading(&read, fits.clone()).await?;
+            let (claims, job) = cluster.prepare_read(&read, fits.clone()).await?;
             moved_deadline.progress();
             // The length of an `MGET`'s reply is known from the key states, so one that is too long
             // is refused before the remaining values are fetched.
@@ -83,9 +93,10 @@ impl Cluster {
                 (!fits(size as usize)).then_some(Err(Failure::ReplyTooLong(size)))
             };
             let is_eager = matches!(read, Read::GetAll(_));
-            let result = cluster.unlocked(&claims, is_eager, &job, too_long, &moved_deadline);
+            let result =
+                cluster.compute_unlocked(&claims, is_eager, &job, too_long, &moved_deadline);
             let result = result.await?;
-            give_back(&fits, result).transpose()
+            release_if_no_result(&fits, result).transpose()
         };
         apart(Box::pin(reading), || txn_deadline.is_long()).await
     }
@@ -95,7 +106,7 @@ impl Cluster {
     pub(crate) fn read_all_unlocked<'a>(
         &'a self,
         ops: &'a [Op],
-        fits: Fits,
+        fits: ReplyFits,
     ) -> Boxed<'a, Result<Option<Vec<Outcome>>, Failure>> {
         Box::pin(async move {
             let txn_deadline = TxnDeadline::new(self.timeout);
@@ -105,8 +116,8 @@ impl Cluster {
             let reply_fits = fits.clone();
             let job: Computation<_> =
                 Arc::new(move |workspace| workspace.run_write_within(&ops_copy, &*reply_fits));
-            let result = self.unlocked(&claims, false, &job, |_| None, &txn_deadline);
-            Ok(give_back(&fits, result.await?))
+            let result = self.compute_unlocked(&claims, false, &job, |_| None, &txn_deadline);
+            Ok(release_if_no_result(&fits, result.await?))
         })
     }
 
@@ -115,7 +126,7 @@ impl Cluster {
     ///
     /// `early_result` may return the result from the first shard reads alone, which is then not
     /// validated. `is_eager` says that the computation needs whole values.
-    async fn unlocked<T: Send + 'static>(
+    async fn compute_unlocked<T: Send + 'static>(
         &self,
         claims: &Claims,
         is_eager: bool,
@@ -129,28 +140,32 @@ impl Cluster {
             false => Prefetch::Blocks,
         };
         let value_bytes = Threshold::ShortValues.get() as u64;
-        let (first_reads, is_one_moment) = cluster().look_per_group(claims, value_bytes).await?;
+        let (first_reads, is_one_moment) = cluster().read_per_group(claims, value_bytes).await?;
         txn_deadline.progress();
         if let Some(result) = early_result(&first_reads) {
             return Ok(Some(result));
         }
         let first_versions = versions(&first_reads);
         // The workspace and its memory are freed before the validation, which may wait for locks.
-        let computed = match self.load(None, claims, first_reads, prefetch, txn_deadline).await? {
+        let computed = match self
+            .load(None, claims, first_reads, prefetch, txn_deadline)
+            .await?
+        {
             Some((mut workspace, mut memory)) => {
                 let job = erased(job);
                 match self
                     .run_job(&mut workspace, &mut memory, &job, false, txn_deadline)
                     .await?
                 {
-                    Computed::Done(result, ..) => Some(restored(result)),
-                    Computed::Lacks(_) | Computed::Stale => None,
+                    ExecutionResult::Done(result, ..) => Some(restored(result)),
+                    ExecutionResult::MissingKeys(_) | ExecutionResult::Stale => None,
                 }
             }
             None => None,
         };
         if computed.is_some()
-            && (is_one_moment || versions(&cluster().look_at_all(claims, 0).await?) == first_versions)
+            && (is_one_moment
+                || versions(&cluster().read_all_shards(claims, 0).await?) == first_versions)
         {
             return Ok(computed);
         }
@@ -160,10 +175,10 @@ impl Cluster {
 
     /// Checks a read's limits, and returns its claims and the computation that executes it on a
     /// workspace.
-    async fn reading(
+    async fn prepare_read(
         &self,
         read: &Read,
-        fits: Fits,
+        fits: ReplyFits,
     ) -> Result<(Claims, Computation<Result<Reply, Failure>>), Failure> {
         check_read(std::slice::from_ref(read)).map_err(Failure::Invalid)?;
         let shards = self.shards().await?;
@@ -183,7 +198,7 @@ impl Cluster {
 
 /// Frees the memory reserved for a reply if there is no result, so that the read holds none while
 /// it waits for locks.
-fn give_back<T>(fits: &Fits, result: Option<T>) -> Option<T> {
+fn release_if_no_result<T>(fits: &ReplyFits, result: Option<T>) -> Option<T> {
     if result.is_none() {
         fits(0);
     }
@@ -193,6 +208,8 @@ fn give_back<T>(fits: &Fits, result: Option<T>) -> Option<T> {
 /// The versions of all keys. If two reads find the same versions, all keys had them at one moment
 /// between the reads.
 fn versions(shard_reads: &ShardReads) -> Vec<u64> {
-    let states = shard_reads.values().flat_map(|shard_read| &shard_read.found);
+    let states = shard_reads
+        .values()
+        .flat_map(|shard_read| &shard_read.key_states);
     states.map(|state| state.version).collect()
 }

@@ -85,9 +85,14 @@ impl Cluster {
     /// request after it.
     pub(crate) async fn settle(&self, session_key: SessionKey) -> Result<(), Failure> {
         match session_key {
-            SessionKey::Steps(session_shard) => self.step(session_shard, Arc::default()).await.map(drop),
+            SessionKey::Steps(session_shard) => {
+                self.step(session_shard, Arc::default()).await.map(drop)
+            }
             SessionKey::Writes(shard) => self.write_plain(shard, Arc::default()).await.map(drop),
-            SessionKey::Jobs(..) => self.send_jobs(session_key, JobsPayload::default()).await.map(drop),
+            SessionKey::Jobs(..) => self
+                .send_jobs(session_key, JobsPayload::default())
+                .await
+                .map(drop),
         }
     }
 
@@ -100,10 +105,14 @@ impl Cluster {
         let (writers, time) = (&self.inner.jobs, self.write_time());
         let note = jobs.pops.iter().any(Option::is_some).then(|| {
             let job_pops = jobs.pops.clone();
-            move |report: &JobsReport| pops::note_fates(job_pops.iter().map(Option::as_ref), report)
+            move |report: &JobsReport| {
+                pops::note_job_outcomes(job_pops.iter().map(Option::as_ref), report)
+            }
         });
         let if_late = note.clone().map(|note| self.note_if_late(note));
-        let report = writers.write(session_key, jobs.into(), time, if_late).await?;
+        let report = writers
+            .write(session_key, jobs.into(), time, if_late)
+            .await?;
         note.inspect(|note| note(&report));
         Ok(report)
     }
@@ -180,7 +189,7 @@ impl Cluster {
             let has_pops = writes
                 .iter()
                 .any(|write| pops::followed(&write.0).is_some());
-            let computed = has_pops.then(pops::Computed::default);
+            let computed = has_pops.then(pops::ComputedPops::default);
             let cluster = self.with_pops(computed.clone());
             let run = Arc::new(move |workspace: &mut Workspace<'static>| {
                 let outcomes = workspace.run_each(&writes);
@@ -189,7 +198,7 @@ impl Cluster {
                 outcomes
             });
             let options = Options {
-                waits: WaitPolicy::Never,
+                wait_policy: WaitPolicy::Never,
                 ..Options::default()
             };
             cluster.transact(claims, run, options).await

@@ -37,10 +37,7 @@ impl Context<'_> {
         let permit = self.admit_write(named[0], work, weight).await?;
         let result = self.write_alone(named, ops).await;
         // The permit counts as finished work only if the group has answered.
-        if matches!(
-            &result,
-            Ok(_) | Err(Failure::TooHeavy | Failure::Stopped(_))
-        ) {
+        if matches!(&result, Ok(_) | Err(Failure::TooHeavy | Failure::Retry(_))) {
             permit.finish(weight);
         }
         result
@@ -55,7 +52,7 @@ impl Context<'_> {
         weight: usize,
     ) -> Result<Permit, Failure> {
         let (cluster, to) = (&self.engine.cluster, self.destination(shard));
-        let step_deadline = self.allow(match to {
+        let step_deadline = self.step_deadline(match to {
             Some(Recipient::Here) => WaitTarget::Shard(shard),
             Some(Recipient::Group(group)) => WaitTarget::Group(Some(group)),
             None => WaitTarget::Group(None),

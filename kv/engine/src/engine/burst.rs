@@ -9,7 +9,7 @@
 
 use super::Context;
 use super::port::one_slot;
-use super::sent::{Awaited, SentBurst, Target};
+use super::sent::{BurstTarget, PendingReply, SentBurst};
 use crate::job::Job;
 use crate::route::{Kind, Route, SenderView, route};
 use crate::shared::Recipient;
@@ -27,18 +27,18 @@ use kv_wire::step::{AtomicWrite, Share, Writes};
 #[derive(Default)]
 pub struct Burst {
     /// Where the burst goes. Its first command decides that.
-    target: Option<Target>,
+    target: Option<BurstTarget>,
     /// A burst has commands of one kind, so two of `reads`, `writes` and `scripts` are empty.
     reads: Vec<Question>,
     writes: Writes,
     /// The scripts, [encoded](Job::encode) for the leader.
     scripts: Vec<Bytes>,
-    run: RunSize,
+    size: RunSize,
 }
 
 /// Whether a burst has taken a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Joined {
+pub enum JoinResult {
     /// The burst has taken the command.
     Yes,
     /// The command may begin the next burst. It would have to wait for this one on any route.
@@ -88,10 +88,10 @@ impl Burst {
 
 impl Context<'_> {
     /// Offers a read to a burst. For `read_only`, see [`Read::read_only`](super::Read::read_only).
-    pub fn join_read(self, burst: &mut Burst, read: Read, read_only: bool) -> Joined {
+    pub fn join_read(self, burst: &mut Burst, read: Read, read_only: bool) -> JoinResult {
         // The burst has commands of another kind.
         if burst.reads.len() < burst.len() {
-            return Joined::Next;
+            return JoinResult::Next;
         }
         let slot = match &read {
             Read::Get(key) => Some(slot::slot(key)),
@@ -100,84 +100,84 @@ impl Context<'_> {
                 .and_then(|keys| one_slot(keys).ok()),
         };
         let Some((slot, shards)) = slot.zip(self.known_shards()) else {
-            return Joined::No;
+            return JoinResult::No;
         };
         let shard = slot::shard_of(slot, shards);
-        if !self.aim(burst, shard, || self.shared_with(shard, read_only)) {
-            return Joined::No;
+        if !self.matches_target(burst, shard, || self.shared_with(shard, read_only)) {
+            return JoinResult::No;
         }
         burst.reads.push(Question::Read(shard, read));
-        Joined::Yes
+        JoinResult::Yes
     }
 
     /// Offers a write to a burst.
-    pub fn join_write(self, burst: &mut Burst, ops: Vec<Op>) -> Joined {
+    pub fn join_write(self, burst: &mut Burst, ops: Vec<Op>) -> JoinResult {
         if burst.writes.len() < burst.len() {
-            return Joined::Next;
+            return JoinResult::Next;
         }
         let shape = |shards| self.shape_of(&ops, shards, false).ok();
         let Some((shard, shape)) = self.known_shards().and_then(shape) else {
-            return Joined::No;
+            return JoinResult::No;
         };
         let view = SenderView {
             has_sessions: self.has_sessions(),
-            shares: true,
-            has_rounds: true,
-            has_met: self.is_noted(ops.iter().flat_map(Op::key_list)),
+            may_share: true,
+            may_join_batch: true,
+            is_contended: self.has_leader_hint(ops.iter().flat_map(Op::key_list)),
         };
         // A burst cannot wait for in-doubt writes, so it does not begin while there are any.
         let first = || self.shared_with(shard, false).filter(|_| self.is_settled());
         if shape.kind != Kind::Write
             || route(shape, view) != Route::Shared
-            || !self.aim(burst, shard, first)
+            || !self.matches_target(burst, shard, first)
         {
-            return Joined::No;
-        } else if !burst.run.add(&ops) {
-            return Joined::Next;
+            return JoinResult::No;
+        } else if !burst.size.add(&ops) {
+            return JoinResult::Next;
         }
         burst.writes.push(AtomicWrite(ops));
-        Joined::Yes
+        JoinResult::Yes
     }
 
     /// Offers a script that names `keys` to a burst, which sends it on [`Route::Leader`].
-    pub fn join_script(self, burst: &mut Burst, script: &dyn Job, keys: &[Bytes]) -> Joined {
+    pub fn join_script(self, burst: &mut Burst, script: &dyn Job, keys: &[Bytes]) -> JoinResult {
         if burst.scripts.len() < burst.len() {
-            return Joined::Next;
+            return JoinResult::Next;
         }
         let jobs = &self.engine.jobs;
         let Some(shards) = self
             .known_shards()
-            .filter(|_| !keys.is_empty() && jobs.has_only(script, keys))
+            .filter(|_| !keys.is_empty() && jobs.needs_only(script, keys))
         else {
-            return Joined::No;
+            return JoinResult::No;
         };
         for shard in keys.iter().map(|key| slot::shard(key, shards)) {
             let may_run =
                 |_: &_| self.is_settled() && self.engine.cluster.group_of(shard).is_some();
-            if !self.aim(burst, shard, || {
+            if !self.matches_target(burst, shard, || {
                 self.shared_with(shard, false).filter(may_run)
             }) {
-                return Joined::No;
+                return JoinResult::No;
             }
         }
-        burst.run.bytes += script.bytes();
+        burst.size.bytes += script.bytes();
         let is_full = burst.scripts.len() >= Threshold::BatchScripts.get()
-            || burst.run.bytes > Threshold::RunBytes.get();
+            || burst.size.bytes > Threshold::RunBytes.get();
         if is_full && !burst.is_empty() {
-            return Joined::Next;
+            return JoinResult::Next;
         }
-        burst.scripts.push(script.ship(false));
-        Joined::Yes
+        burst.scripts.push(script.encode(false));
+        JoinResult::Yes
     }
 
     /// Whether the caller has no in-doubt write.
     fn is_settled(self) -> bool {
-        self.caller.doubts.first().is_none()
+        self.caller.in_doubt.first().is_none()
     }
 
     /// Whether a command on `shard` goes where the burst does. If the burst has no target yet,
     /// `first` supplies it, or returns `None` if the command cannot share a request.
-    fn aim(
+    fn matches_target(
         self,
         burst: &mut Burst,
         shard: ShardId,
@@ -185,14 +185,14 @@ impl Context<'_> {
     ) -> bool {
         if let Some(target) = &mut burst.target {
             let is_only = || self.engine.cluster.has_one_group();
-            return *target.is_only.get_or_insert_with(is_only)
+            return *target.is_only_group.get_or_insert_with(is_only)
                 || self.destination(shard) == Some(target.to);
         }
-        burst.target = first().map(|(to, step_deadline)| Target {
+        burst.target = first().map(|(to, step_deadline)| BurstTarget {
             to,
             shard,
-            is_only: None,
-            allowed: step_deadline,
+            is_only_group: None,
+            step_deadline,
         });
         burst.target.is_some()
     }
@@ -202,12 +202,12 @@ impl Context<'_> {
         let (count, target) = (burst.len(), burst.target?);
         let (queries, address) = (&self.engine.queries, target.address());
         let awaited = if !burst.writes.is_empty() {
-            let (run, deadline) = (Share::Run(burst.writes), target.allowed.until());
-            Awaited::Writes(self.engine.entries.add(address, run, deadline))
+            let (run, deadline) = (Share::Run(burst.writes), target.step_deadline.until());
+            PendingReply::Writes(self.engine.entries.add(address, run, deadline))
         } else if !burst.scripts.is_empty() {
-            Awaited::Scripts(queries.add(address, vec![Question::Programs(burst.scripts)]))
+            PendingReply::Scripts(queries.add(address, vec![Question::Programs(burst.scripts)]))
         } else {
-            Awaited::Reads(queries.add(address, burst.reads))
+            PendingReply::Reads(queries.add(address, burst.reads))
         };
         (count > 0).then_some(SentBurst {
             target,

@@ -21,7 +21,7 @@ use world::admission::{Permit, Request, Work};
 impl Context<'_> {
     /// The deadline of the command's next step, which waits for `target`. Fails if earlier commands
     /// of the pipeline have used up the time for that target.
-    pub fn allow(self, target: WaitTarget) -> Result<StepDeadline, Failure> {
+    pub fn step_deadline(self, target: WaitTarget) -> Result<StepDeadline, Failure> {
         self.caller.time.allow(target).ok_or(Failure::Overdue)
     }
 
@@ -40,7 +40,12 @@ impl Context<'_> {
         groups.dedup();
         let target = match groups[..] {
             [group] => group,
-            _ if groups.iter().all(|group| self.allow(*group).is_ok()) => WaitTarget::AllGroups,
+            _ if groups
+                .iter()
+                .all(|group| self.step_deadline(*group).is_ok()) =>
+            {
+                WaitTarget::AllGroups
+            }
             _ => return Err(Failure::Overdue),
         };
         self.call_at(target, call).await
@@ -61,21 +66,23 @@ impl Context<'_> {
         target: WaitTarget,
         call: impl FnOnce(Cluster) -> F,
     ) -> Result<T, Failure> {
-        let (step_deadline, cluster) = (self.allow(target)?, &self.engine.cluster);
+        let (step_deadline, cluster) = (self.step_deadline(target)?, &self.engine.cluster);
         let priority = cluster.priority_of(&self.caller.time);
-        let cluster = cluster.with_timeout(step_deadline.left()).with_priority(priority);
-        let result = call(cluster.with_doubts(self.caller.doubts.clone())).await;
+        let cluster = cluster
+            .with_timeout(step_deadline.left())
+            .with_priority(priority);
+        let result = call(cluster.with_in_doubt(self.caller.in_doubt.clone())).await;
         result.inspect_err(|failure| {
             step_deadline.failed();
-            self.note_doubt(failure);
+            self.note_in_doubt(failure);
         })
     }
 
     /// Makes the connection's later writes wait, if `failure` is an unknown outcome that a session
     /// will resolve.
-    pub(super) fn note_doubt(self, failure: &Failure) {
+    pub(super) fn note_in_doubt(self, failure: &Failure) {
         if let Failure::Unknown(_, Some(session_key)) = failure {
-            self.caller.doubts.add(InDoubtWrite::Write(*session_key));
+            self.caller.in_doubt.add(InDoubtWrite::Write(*session_key));
         }
     }
 
@@ -84,20 +91,20 @@ impl Context<'_> {
     pub async fn admit_search(self, index: u64) -> Result<Permit, Failure> {
         let (cluster, deadline) = (
             &self.engine.cluster,
-            self.allow(WaitTarget::AllGroups)?.until(),
+            self.step_deadline(WaitTarget::AllGroups)?.until(),
         );
         let request = Request {
             flow: self.caller.client,
             ..overload::request((Work::Searches, index), 1, cluster.timeout(), deadline)
         };
         let permit = cluster.gate().enter(request).await;
-        permit.map_err(|refusal| self.refused(refusal.into()))
+        permit.map_err(|refusal| self.note_refusal(refusal.into()))
     }
 
     /// Records a refusal by admission control, and returns it. The rest of the pipeline then fails
     /// fast, or each of its commands would wait as long.
-    pub(super) fn refused(self, refusal: Failure) -> Failure {
-        if let Ok(step_deadline) = self.allow(WaitTarget::AllGroups) {
+    pub(super) fn note_refusal(self, refusal: Failure) -> Failure {
+        if let Ok(step_deadline) = self.step_deadline(WaitTarget::AllGroups) {
             step_deadline.ran_out();
         }
         refusal
@@ -110,12 +117,12 @@ impl Context<'_> {
             Failure::Unavailable(_) => step_deadline.ran_out(),
             _ => step_deadline.failed(),
         }
-        self.note_doubt(failure);
+        self.note_in_doubt(failure);
     }
 
     /// Waits until the caller has no in-doubt write, so that its next write overtakes none.
     pub async fn settle(self) -> Result<(), Failure> {
-        while let Some(in_doubt) = self.caller.doubts.first() {
+        while let Some(in_doubt) = self.caller.in_doubt.first() {
             // Boxed, or the future of every write would be larger.
             let result = Box::pin(self.settle_one(in_doubt)).await;
             result.map_err(|failure| match failure {
@@ -140,7 +147,7 @@ impl Context<'_> {
                 self.call(&[shard], sent).await?;
             }
         }
-        self.caller.doubts.remove(&in_doubt);
+        self.caller.in_doubt.remove(&in_doubt);
         Ok(())
     }
 
@@ -149,30 +156,33 @@ impl Context<'_> {
     ///
     /// The first job names keys of the `named` shards. `is_contended`: it has found those keys
     /// locked or changing.
-    pub(super) async fn as_jobs(
+    pub(super) async fn execute_jobs(
         self,
         jobs: impl Iterator<Item = Arc<dyn Job>>,
         named: &[ShardId],
         is_contended: bool,
     ) -> Vec<Result<Vec<Outcome>, Failure>> {
         let mut sequence = match self.shards().await {
-            Ok(shards) => {
-                self.engine
-                    .jobs
-                    .run_of(jobs, shards, is_contended, self.caller.doubts.clone())
-            }
+            Ok(shards) => self.engine.jobs.sequence_of(
+                jobs,
+                shards,
+                is_contended,
+                self.caller.in_doubt.clone(),
+            ),
             Err(failure) => return vec![Err(failure)],
         };
-        sequence.stopped = self.caller.stopped;
+        sequence.retry_reason = self.caller.retry_reason;
         let client = self.caller.client;
         match self
-            .call(named, |cluster| sequence.carry_out(cluster, client))
+            .call(named, |cluster| sequence.execute(cluster, client))
             .await
         {
             Ok(done) => done.into_iter().map(Ok).collect(),
             // These two failures concern every job of the sequence. After any other one, the jobs
             // after the first have had no effect, and the caller submits them again.
-            Err(refusal) if sequence.is_refused => vec![Err(self.refused(refusal)); sequence.len()],
+            Err(refusal) if sequence.is_refused => {
+                vec![Err(self.note_refusal(refusal)); sequence.len()]
+            }
             Err(unknown @ Failure::Unknown(..)) => vec![Err(unknown); sequence.len()],
             Err(failure) => vec![Err(failure)],
         }
@@ -180,8 +190,8 @@ impl Context<'_> {
 
     /// Whether one of these keys has a leader hint, so that work on it goes straight to a
     /// transaction batch. Always false except on the proxy port.
-    pub fn is_noted<'k>(self, keys: impl IntoIterator<Item = &'k Bytes>) -> bool {
-        self.caller.port == Port::Proxy && self.engine.jobs.is_noted(keys)
+    pub fn has_leader_hint<'k>(self, keys: impl IntoIterator<Item = &'k Bytes>) -> bool {
+        self.caller.port == Port::Proxy && self.engine.jobs.has_leader_hint(keys)
     }
 
     /// Sends a request about change feeds, and returns the reply of each of its shards.

@@ -17,10 +17,10 @@ use kv_wire::slot;
 use std::collections::BTreeMap;
 
 /// Most parts of one command that are in flight at once.
-const PARTS: usize = 256;
+const CONCURRENT_PARTS: usize = 256;
 /// Most parts of an `MGET` that are in flight at once. They are fewer, as their replies may be
 /// long.
-const GETS: usize = 16;
+const CONCURRENT_GETS: usize = 16;
 
 /// How often a read in parts is tried while its keys keep changing.
 const READ_TRIES: usize = 3;
@@ -30,7 +30,7 @@ struct Part {
     shard: ShardId,
     keys: Vec<Bytes>,
     /// The position of each of these keys in the command.
-    places: Vec<usize>,
+    positions: Vec<usize>,
 }
 
 /// Groups keys by their shard, in a cluster with this number of shards.
@@ -41,10 +41,10 @@ fn divide(keys: &[Bytes], shards: u32) -> Vec<Part> {
         let part = parts.entry(shard).or_insert_with(|| Part {
             shard,
             keys: Vec::new(),
-            places: Vec::new(),
+            positions: Vec::new(),
         });
         part.keys.push(key.clone());
-        part.places.push(position);
+        part.positions.push(position);
     }
     parts.into_values().collect()
 }
@@ -55,7 +55,8 @@ fn merge(whole: &mut Reply, part: Part, reply: Reply) -> Result<(), Reply> {
     match (whole, reply) {
         (Reply::Integer(sum), Reply::Integer(count)) => *sum += count,
         (Reply::Array(elements), Reply::Array(part_elements)) => {
-            (part.places.into_iter().zip(part_elements)).for_each(|(position, element)| elements[position] = element)
+            (part.positions.into_iter().zip(part_elements))
+                .for_each(|(position, element)| elements[position] = element)
         }
         (_, other) => return Err(other),
     }
@@ -103,7 +104,7 @@ impl Context<'_> {
             let reply = self.read_part(part.shard, of_keys(part.keys.clone()), usize::MAX);
             reads.push(async move { (reply.await, part) });
         }
-        let mut reads = stream::iter(reads).buffer_unordered(PARTS);
+        let mut reads = stream::iter(reads).buffer_unordered(CONCURRENT_PARTS);
         while let Some((reply, part)) = reads.next().await {
             if let Err(other) = merge(&mut whole, part, reply?) {
                 return Ok(other);
@@ -121,12 +122,15 @@ impl Context<'_> {
     ) -> Result<Reply, Failure> {
         // The parts that are in flight together divide the limit among them.
         let parts = divide(keys, self.shards().await?);
-        let (each, mut reads) = ((limit / parts.len().min(GETS)).min(MAX_VALUE), Vec::new());
+        let (each, mut reads) = (
+            (limit / parts.len().min(CONCURRENT_GETS)).min(MAX_VALUE),
+            Vec::new(),
+        );
         for part in parts {
             let reply = self.read_part(part.shard, Read::GetAll(part.keys.clone()), each);
             reads.push(async move { (reply.await, part) });
         }
-        let mut reads = stream::iter(reads).buffer_unordered(GETS);
+        let mut reads = stream::iter(reads).buffer_unordered(CONCURRENT_GETS);
         let (mut replies, mut bytes) = (Vec::new(), 0);
         while let Some((read, part)) = reads.next().await {
             let (size, reply) = match read {
@@ -188,7 +192,7 @@ impl Context<'_> {
         self.settle().await?;
         let parts = divide(keys, self.shards().await?).into_iter();
         let deletes = Vec::from_iter(parts.map(|part| self.delete_part(part.shard, part.keys)));
-        let (mut deletes, mut sum) = (stream::iter(deletes).buffer_unordered(PARTS), 0);
+        let (mut deletes, mut sum) = (stream::iter(deletes).buffer_unordered(CONCURRENT_PARTS), 0);
         while let Some(deleted) = deletes.next().await {
             sum += deleted.map_err(Failure::in_part)?;
         }

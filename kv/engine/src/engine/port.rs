@@ -33,8 +33,8 @@ pub enum Port {
 
 impl<'a> Context<'a> {
     /// The replica that executes all of this caller's commands. `None` except on the cluster port.
-    pub(super) fn own(self) -> Option<&'a dyn OwnGroup> {
-        (self.engine.own.as_deref()).filter(|_| !self.has_sessions())
+    pub(super) fn own_group(self) -> Option<&'a dyn OwnGroup> {
+        (self.engine.own_group.as_deref()).filter(|_| !self.has_sessions())
     }
 
     /// Whether the commands of this caller go in sessions, and so to any group.
@@ -45,7 +45,10 @@ impl<'a> Context<'a> {
     /// The number of shards, if it is known without waiting. The cluster port takes it from its
     /// replica, so that it can serve while the controllers are down.
     pub(super) fn known_shards(self) -> Option<u32> {
-        let own_shards = self.own().map(OwnGroup::shards).filter(|own_shards| *own_shards > 0);
+        let own_shards = self
+            .own_group()
+            .map(OwnGroup::shards)
+            .filter(|own_shards| *own_shards > 0);
         own_shards.or(self.engine.shards.get().copied())
     }
 
@@ -81,21 +84,21 @@ impl<'a> Context<'a> {
         let to = self.destination(shard)?;
         let wait_target = match to {
             _ if self.caller.port == Port::Library => return None,
-            Recipient::Here if read_only || self.own()?.leads() => WaitTarget::Shard(shard),
+            Recipient::Here if read_only || self.own_group()?.leads() => WaitTarget::Shard(shard),
             Recipient::Here => return None,
             Recipient::Group(group) => WaitTarget::Group(Some(group)),
         };
-        let step_deadline = self.allow(wait_target).ok()?;
+        let step_deadline = self.step_deadline(wait_target).ok()?;
         let least = LEAST_TIME.max(self.caller.time.timeout() / 2);
         (step_deadline.left() >= least).then_some((to, step_deadline))
     }
 
     fn target(self, slot: u32, shard: ShardId) -> Result<Target, Failure> {
-        let step_deadline = self.allow(WaitTarget::Shard(shard))?;
+        let step_deadline = self.step_deadline(WaitTarget::Shard(shard))?;
         Ok(Target {
             slot,
             shard,
-            allowed: step_deadline,
+            step_deadline,
         })
     }
 
@@ -107,7 +110,7 @@ impl<'a> Context<'a> {
         ops: Vec<Op>,
     ) -> Result<Vec<Outcome>, Failure> {
         let session_shard = named[0];
-        if let Some(own_group) = self.own() {
+        if let Some(own_group) = self.own_group() {
             let slot = one_slot(ops.iter().flat_map(Op::key_list))?;
             let at = self.target(slot, session_shard)?;
             if pops::followed(&ops).is_none() {
@@ -131,7 +134,7 @@ impl<'a> Context<'a> {
         limit: usize,
     ) -> Result<Vec<Reply>, Failure> {
         let (shard, limit) = (slot::shard_of(slot, self.shards().await?), limit as u64);
-        let Some(own_group) = self.own() else {
+        let Some(own_group) = self.own_group() else {
             let read = |cluster: Cluster| async move { cluster.read(reads, limit).await };
             return self.call(&[shard], read).await;
         };
@@ -158,7 +161,7 @@ impl<'a> Context<'a> {
         count: u32,
         filter: ScanFilter,
     ) -> Result<(Vec<Bytes>, Option<u64>), Failure> {
-        let Some(own_group) = self.own() else {
+        let Some(own_group) = self.own_group() else {
             let scan =
                 |cluster: Cluster| async move { cluster.scan(shard, from, count, filter).await };
             return self.call(&[shard], scan).await;

@@ -7,10 +7,10 @@
 use super::port::{are_spread, one_slot};
 use super::{Context, Work};
 use crate::cluster::Cluster;
-use crate::drive::{Task, drive};
 use crate::failure::Failure;
-use crate::job::{Job, Plain};
+use crate::job::{Job, PlainJob};
 use crate::reply_budget::ReplyBudget;
+use crate::retry_loop::{RoutedTask, follow_routes};
 use crate::route::{Kind, RetryReason, Route, SenderView, Span, WorkShape};
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
@@ -29,11 +29,11 @@ pub struct Read<'a> {
     /// On the cluster port, any member may answer, and not only the leader.
     pub read_only: bool,
     /// The memory that the reply may use.
-    pub room: &'a Arc<ReplyBudget>,
+    pub budget: &'a Arc<ReplyBudget>,
 }
 
 /// A read while it goes through the retry loop.
-struct Reading<'a> {
+struct ReadTask<'a> {
     context: Context<'a>,
     work: Read<'a>,
 }
@@ -61,23 +61,23 @@ impl Work for Read<'_> {
                 ..WorkShape::new(kind, span)
             }
         };
-        let mut task = Reading {
+        let mut task = ReadTask {
             context,
             work: self,
         };
-        drive(shape, &mut task).await
+        follow_routes(shape, &mut task).await
     }
 }
 
-impl Task for Reading<'_> {
+impl RoutedTask for ReadTask<'_> {
     type Done = Reply;
 
     fn view(&self) -> SenderView {
         SenderView {
             has_sessions: self.context.has_sessions(),
-            shares: false,
-            has_rounds: true,
-            has_met: self.context.is_noted(self.work.read.key_list()),
+            may_share: false,
+            may_join_batch: true,
+            is_contended: self.context.has_leader_hint(self.work.read.key_list()),
         }
     }
 
@@ -87,7 +87,7 @@ impl Task for Reading<'_> {
             Read {
                 read,
                 read_only,
-                room: budget,
+                budget,
             },
         ) = (self.context, &self.work);
         // Boxed, or the future of every read would be as large as these.
@@ -95,32 +95,33 @@ impl Task for Reading<'_> {
             Route::Alone => {
                 let slot = one_slot(read.key_list())?;
                 // Only a reply from another server has to fit into a frame.
-                let limit = match context.own() {
-                    Some(_) => budget.own,
-                    None => budget.own.min(MAX_ANSWER),
+                let limit = match context.own_group() {
+                    Some(_) => budget.uncharged_bytes,
+                    None => budget.uncharged_bytes.min(MAX_ANSWER),
                 };
                 let replies = context.read_in(slot, vec![read.clone()], *read_only, limit);
                 match replies.await {
                     // The reply fits the budget but not a frame, so a coordinator must fetch it.
                     Err(Failure::ReplyTooLong(bytes))
-                        if bytes <= budget.own as u64 && limit < budget.own =>
+                        if bytes <= budget.uncharged_bytes as u64
+                            && limit < budget.uncharged_bytes =>
                     {
                         Err(RetryReason::Heavy.into())
                     }
                     replies => replies?.pop().ok_or_else(no_reply),
                 }
             }
-            Route::Parts => Box::pin(context.read_in_parts(read, budget.own)).await,
+            Route::Parts => Box::pin(context.read_in_parts(read, budget.uncharged_bytes)).await,
             _ => Box::pin(self.coordinate(route)).await,
         }
     }
 }
 
-impl Reading<'_> {
+impl ReadTask<'_> {
     /// Executes the read with this process as its coordinator: without locks, as a job in a
     /// transaction batch, or on any other route as a transaction of its own.
     async fn coordinate(&self, route: Route) -> Result<Reply, Failure> {
-        let (context, read, fits) = (self.context, &self.work.read, self.work.room.judge());
+        let (context, read, fits) = (self.context, &self.work.read, self.work.budget.as_closure());
         let (keys, shards) = (read.key_list(), context.shards().await?);
         // The shards of very many keys are not listed.
         let few = keys.iter().filter(|_| !are_many(keys.len()));
@@ -138,14 +139,15 @@ impl Reading<'_> {
                 // A read becomes a job only when it is contended. It need not wait for in-doubt
                 // writes, so it gets an empty set of them.
                 let job: Arc<dyn Job> =
-                    Plain::new(vec![Op::Redis(kv_redis::Op::Read(read.clone()))]);
-                let mut sequence =
-                    context
-                        .engine
-                        .jobs
-                        .run_of(std::iter::once(job), shards, true, Arc::default());
+                    PlainJob::new(vec![Op::Redis(kv_redis::Op::Read(read.clone()))]);
+                let mut sequence = context.engine.jobs.sequence_of(
+                    std::iter::once(job),
+                    shards,
+                    true,
+                    Arc::default(),
+                );
                 let execute = |cluster: Cluster| async move {
-                    match sequence.carry_out(cluster, context.caller.client).await {
+                    match sequence.execute(cluster, context.caller.client).await {
                         Err(Failure::Full(_)) => Err(RetryReason::Limit.into()),
                         done => done.map_err(Failure::of_a_read),
                     }

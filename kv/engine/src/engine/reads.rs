@@ -62,7 +62,7 @@ impl Work for Reads<'_> {
         let is_spread =
             !*self.has_failed && runs.nth(MANY_RUNS * Threshold::FewRuns.get()).is_some();
         match (run.first()).and_then(|shard| context.shared_with(*shard, self.read_only)) {
-            Some((to, _)) if !is_spread => self.share(context, to, run).await,
+            Some((to, _)) if !is_spread => self.in_shared_query(context, to, run).await,
             _ if *self.has_failed || self.reads.len() == 1 => Vec::new(),
             _ => Box::pin(self.at_one_moment(context)).await,
         }
@@ -73,20 +73,37 @@ impl Reads<'_> {
     /// Sends the first reads, whose shards are `read_shards`, in a shared query. Returns the
     /// replies up to and including the first read that the query leaves open, which is retried
     /// alone.
-    async fn share(self, context: Context<'_>, to: Recipient, read_shards: &[ShardId]) -> Replies {
+    async fn in_shared_query(
+        self,
+        context: Context<'_>,
+        to: Recipient,
+        read_shards: &[ShardId],
+    ) -> Replies {
         let Reads {
             reads,
             read_only,
             has_failed,
         } = self;
-        let most = if *has_failed { AFTER_OPEN } else { read_shards.len() };
+        let most = if *has_failed {
+            AFTER_OPEN
+        } else {
+            read_shards.len()
+        };
         let question =
             |(shard, read): (&ShardId, &kv_redis::Read)| Question::Read(*shard, read.clone());
-        let questions = read_shards.iter().zip(reads).take(most).map(question).collect();
-        let address = ShardAddress { to, shard: read_shards[0] };
+        let questions = read_shards
+            .iter()
+            .zip(reads)
+            .take(most)
+            .map(question)
+            .collect();
+        let address = ShardAddress {
+            to,
+            shard: read_shards[0],
+        };
         let answers = match context.engine.queries.ask(address, questions).await {
             Ok(answers) => answers,
-            Err(refusal) => return vec![Err(context.refused(refusal)); read_shards.len()],
+            Err(refusal) => return vec![Err(context.note_refusal(refusal)); read_shards.len()],
         };
         let reply = |answer| match answer {
             QuestionReply::Reply(reply) => Some(Ok(reply)),
@@ -113,7 +130,7 @@ impl Reads<'_> {
                 Read {
                     read,
                     read_only,
-                    room: budget,
+                    budget,
                 }
                 .execute(context)
             };
@@ -149,8 +166,11 @@ impl Context<'_> {
         let shard = slot::shard(key, self.shards().await?);
         if let Some((to, _)) = self.shared_with(shard, read_only) {
             let question = Question::Probe(shard, key.clone());
-            if let QuestionReply::Reply(reply) =
-                self.engine.queries.ask_one(ShardAddress { to, shard }, question).await?
+            if let QuestionReply::Reply(reply) = self
+                .engine
+                .queries
+                .ask_one(ShardAddress { to, shard }, question)
+                .await?
             {
                 return Ok(reply);
             }
@@ -163,7 +183,7 @@ impl Context<'_> {
             Read {
                 read,
                 read_only,
-                room: budget,
+                budget,
             }
             .execute(self),
         )

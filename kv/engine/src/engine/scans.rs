@@ -57,9 +57,14 @@ impl Context<'_> {
             groups.entry(group).or_default().push(shard);
         }
         let (mut together, mut alone) = (Vec::new(), Vec::new());
-        for group_shards in groups.values().flat_map(|group_shards| group_shards.chunks(MAX_SHARDS)) {
+        for group_shards in groups
+            .values()
+            .flat_map(|group_shards| group_shards.chunks(MAX_SHARDS))
+        {
             let flush = move |cluster: Cluster| async move {
-                cluster.flush_together(group_shards.to_vec(), database).await
+                cluster
+                    .flush_together(group_shards.to_vec(), database)
+                    .await
             };
             together.push(self.call(group_shards, flush));
         }

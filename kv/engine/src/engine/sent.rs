@@ -6,7 +6,7 @@
 
 use super::Context;
 use crate::failure::Failure;
-use crate::jobs::{Attempt, computed};
+use crate::jobs::{AttemptGuard, leader_execution};
 use crate::route::RetryReason;
 use crate::shared::{Answers, Recipient, ShardAddress, ShareOutcome};
 use crate::timeouts::{LEAST_TIME, StepDeadline};
@@ -22,17 +22,17 @@ use std::vec::IntoIter;
 use tokio::sync::oneshot::Receiver;
 
 /// Where a burst goes, and its deadline.
-pub(super) struct Target {
+pub(super) struct BurstTarget {
     pub(super) to: Recipient,
     /// The shard of the first command.
     pub(super) shard: ShardId,
     /// Whether the cluster has only one group, so that no further key needs a lookup. `None` until
     /// a second key is offered.
-    pub(super) is_only: Option<bool>,
-    pub(super) allowed: StepDeadline,
+    pub(super) is_only_group: Option<bool>,
+    pub(super) step_deadline: StepDeadline,
 }
 
-impl Target {
+impl BurstTarget {
     pub(super) fn address(&self) -> ShardAddress {
         ShardAddress {
             to: self.to,
@@ -43,28 +43,28 @@ impl Target {
 
 /// A burst whose results are awaited.
 pub struct SentBurst {
-    pub(super) target: Target,
-    pub(super) awaited: Awaited,
+    pub(super) target: BurstTarget,
+    pub(super) awaited: PendingReply,
     /// The number of commands in the burst.
     pub(super) count: usize,
 }
 
-type Entry = Receiver<Result<ShareOutcome, Failure>>;
+type EntryReceiver = Receiver<Result<ShareOutcome, Failure>>;
 
 /// The reply for which a burst is waiting.
-pub(super) enum Awaited {
+pub(super) enum PendingReply {
     Reads(Receiver<Answers>),
-    Writes(Entry),
+    Writes(EntryReceiver),
     /// The first phase of scripts: their execution at the leader.
     Scripts(Receiver<Answers>),
     /// The second phase of scripts: the entry that commits their effects. The outcomes count only
     /// if it succeeds.
     Effects {
-        entry: Entry,
+        entry: EntryReceiver,
         outcomes: Vec<Vec<Outcome>>,
         /// Until the entry is answered, other jobs of this server make no attempt on the keys that
         /// it changes.
-        _attempt: Attempt,
+        _attempt: AttemptGuard,
     },
 }
 
@@ -77,16 +77,16 @@ pub enum BurstResult {
     /// The command has failed, and is not retried.
     Failed(Failure),
     /// The command has to be retried. Neither it nor the commands after it have had an effect.
-    Stopped(RetryReason),
+    Retry(RetryReason),
     /// A read has to be retried with a larger reply budget: its reply has this many bytes.
     Long(usize),
 }
 
 /// The results of the first commands of a burst, in their order. Any further commands have had no
 /// effect.
-pub struct BurstResults(Each);
+pub struct BurstResults(ResultSource);
 
-enum Each {
+enum ResultSource {
     Reads(IntoIter<QuestionReply>),
     /// The results of the first writes, and then the retry reason of the next one.
     Writes(IntoIter<WriteResult>, Option<RetryReason>),
@@ -100,18 +100,18 @@ impl Iterator for BurstResults {
 
     fn next(&mut self) -> Option<BurstResult> {
         Some(match &mut self.0 {
-            Each::Reads(results) => match results.next()? {
+            ResultSource::Reads(results) => match results.next()? {
                 QuestionReply::Reply(reply) => BurstResult::Reply(reply),
                 QuestionReply::Long(bytes) => BurstResult::Long(bytes as usize),
-                _ => BurstResult::Stopped(RetryReason::Unshared),
+                _ => BurstResult::Retry(RetryReason::Unshared),
             },
-            Each::Writes(results, retry_reason) => match results.next() {
+            ResultSource::Writes(results, retry_reason) => match results.next() {
                 Some(Ok(outcomes)) => BurstResult::Written(outcomes),
                 Some(Err(reason)) => BurstResult::Failed(Failure::Full(reason)),
-                None => BurstResult::Stopped(retry_reason.take()?),
+                None => BurstResult::Retry(retry_reason.take()?),
             },
-            Each::Scripts(results) => BurstResult::Written(results.next()?),
-            Each::Failed(failure, left) => {
+            ResultSource::Scripts(results) => BurstResult::Written(results.next()?),
+            ResultSource::Failed(failure, left) => {
                 *left = left.checked_sub(1)?;
                 BurstResult::Failed(failure.clone())
             }
@@ -119,10 +119,10 @@ impl Iterator for BurstResults {
     }
 }
 
-impl Each {
+impl ResultSource {
     /// No results: the first command has to be retried.
-    fn stopped(reason: RetryReason) -> Each {
-        Each::Writes(Vec::new().into_iter(), Some(reason))
+    fn retry(reason: RetryReason) -> ResultSource {
+        ResultSource::Writes(Vec::new().into_iter(), Some(reason))
     }
 }
 
@@ -138,32 +138,35 @@ impl Context<'_> {
             awaited,
             count,
         } = sent;
-        let mut poll_entry = |entry: &mut Entry| {
+        let mut poll_entry = |entry: &mut EntryReceiver| {
             let outcome = ready!(Pin::new(entry).poll(cx));
             let outcome = outcome.unwrap_or_else(|_| Err(Failure::server_stops()));
             Poll::Ready(
-                outcome.inspect_err(|failure| self.note_failed_entry(&target.allowed, failure)),
+                outcome
+                    .inspect_err(|failure| self.note_failed_entry(&target.step_deadline, failure)),
             )
         };
         Poll::Ready(BurstResults(match awaited {
-            Awaited::Reads(receiver) => match ready!(Pin::new(receiver).poll(cx)) {
-                Ok(Ok(answers)) => Each::Reads(answers.into_iter()),
-                Ok(Err(refusal)) => Each::Failed(self.refused(refusal), *count),
+            PendingReply::Reads(receiver) => match ready!(Pin::new(receiver).poll(cx)) {
+                Ok(Ok(answers)) => ResultSource::Reads(answers.into_iter()),
+                Ok(Err(refusal)) => ResultSource::Failed(self.note_refusal(refusal), *count),
                 // The query has failed, so the reads are retried.
-                Err(_) => Each::Reads(vec![QuestionReply::Open].into_iter()),
+                Err(_) => ResultSource::Reads(vec![QuestionReply::AskAlone].into_iter()),
             },
-            Awaited::Writes(entry) => match ready!(poll_entry(entry)) {
+            PendingReply::Writes(entry) => match ready!(poll_entry(entry)) {
                 Ok((written, retry)) => {
-                    Each::Writes(written.into_iter(), retry.map(|(reason, _)| reason))
+                    ResultSource::Writes(written.into_iter(), retry.map(|(reason, _)| reason))
                 }
-                Err(failure) => Each::Failed(failure, *count),
+                Err(failure) => ResultSource::Failed(failure, *count),
             },
-            Awaited::Scripts(receiver) => {
+            PendingReply::Scripts(receiver) => {
                 let execution = match ready!(Pin::new(receiver).poll(cx)) {
-                    Ok(Ok(mut answers)) => answers.pop().and_then(|answer| computed(answer, *count)),
+                    Ok(Ok(mut answers)) => answers
+                        .pop()
+                        .and_then(|answer| leader_execution(answer, *count)),
                     Ok(Err(refusal)) => {
-                        return Poll::Ready(BurstResults(Each::Failed(
-                            self.refused(refusal),
+                        return Poll::Ready(BurstResults(ResultSource::Failed(
+                            self.note_refusal(refusal),
                             *count,
                         )));
                     }
@@ -172,13 +175,13 @@ impl Context<'_> {
                 // If the leader has not tried the scripts, they are retried outside the burst.
                 // There a script can bring its source, or wait for the disk.
                 match execution.unwrap_or(Err(RetryReason::Unreached)) {
-                    Err(reason) => Each::stopped(reason),
+                    Err(reason) => ResultSource::retry(reason),
                     // The scripts have no effects to commit.
-                    Ok((outcomes, None)) => Each::Scripts(outcomes.into_iter()),
+                    Ok((outcomes, None)) => ResultSource::Scripts(outcomes.into_iter()),
                     Ok((outcomes, Some(effects))) => match self.commit(target, effects) {
-                        Err(reason) => Each::stopped(reason),
+                        Err(reason) => ResultSource::retry(reason),
                         Ok((entry, _attempt)) => {
-                            *awaited = Awaited::Effects {
+                            *awaited = PendingReply::Effects {
                                 entry,
                                 outcomes,
                                 _attempt,
@@ -189,12 +192,12 @@ impl Context<'_> {
                     },
                 }
             }
-            Awaited::Effects {
+            PendingReply::Effects {
                 entry, outcomes, ..
             } => match ready!(poll_entry(entry)) {
-                Ok((_, None)) => Each::Scripts(std::mem::take(outcomes).into_iter()),
-                Ok((_, Some((reason, _)))) => Each::stopped(reason),
-                Err(failure) => Each::Failed(failure, outcomes.len()),
+                Ok((_, None)) => ResultSource::Scripts(std::mem::take(outcomes).into_iter()),
+                Ok((_, Some((reason, _)))) => ResultSource::retry(reason),
+                Err(failure) => ResultSource::Failed(failure, outcomes.len()),
             },
         }))
     }
@@ -203,20 +206,22 @@ impl Context<'_> {
     /// result, and the guard that keeps this server's other attempts off the changed keys.
     fn commit(
         self,
-        target: &Target,
+        target: &BurstTarget,
         effects: Box<Effects>,
-    ) -> Result<(Entry, Attempt), RetryReason> {
+    ) -> Result<(EntryReceiver, AttemptGuard), RetryReason> {
         let attempt = self
             .engine
             .jobs
             .attempt_of(&effects)
             .ok_or(RetryReason::Met)?;
-        if target.allowed.left() < LEAST_TIME {
+        if target.step_deadline.left() < LEAST_TIME {
             return Err(RetryReason::Unshared);
         }
         let (address, share) = (target.address(), Share::Effects(effects));
         Ok((
-            self.engine.entries.add(address, share, target.allowed.until()),
+            self.engine
+                .entries
+                .add(address, share, target.step_deadline.until()),
             attempt,
         ))
     }

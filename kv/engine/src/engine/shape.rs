@@ -19,7 +19,7 @@ impl Context<'_> {
 
     /// The lowest shard of a write, and how far its keys are spread.
     fn span(self, ops: &[Op], shards: u32) -> Result<(ShardId, Span), Failure> {
-        let (lowest, is_alone) = limits::home(ops, shards).map_err(Failure::Invalid)?;
+        let (lowest, is_alone) = limits::lowest_shard(ops, shards).map_err(Failure::Invalid)?;
         if is_alone {
             return Ok((lowest, Span::Shard));
         }

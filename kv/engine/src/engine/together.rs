@@ -86,7 +86,10 @@ impl Context<'_> {
             }
         }
         // The replies end at the first read whose keys have changed.
-        Some((validated.into_iter().map_while(|reply| reply).collect(), tried))
+        Some((
+            validated.into_iter().map_while(|reply| reply).collect(),
+            tried,
+        ))
     }
 }
 

@@ -6,11 +6,11 @@
 
 use super::port::Port;
 use super::{Context, Work};
-use crate::cluster::{Cluster, Fits};
-use crate::drive::{Task, drive};
+use crate::cluster::{Cluster, ReplyFits};
 use crate::failure::Failure;
-use crate::job::{Job, Plain};
+use crate::job::{Job, PlainJob};
 use crate::reply_budget::ReplyBudget;
+use crate::retry_loop::{RoutedTask, follow_routes};
 use crate::route::{Kind, RetryReason, Route, SenderView, Span, WorkShape};
 use crate::shared::ShardAddress;
 use ctrler_client::config::ShardId;
@@ -35,28 +35,28 @@ pub struct Write(pub Vec<Op>);
 /// A write that takes effect only if its reply fits into the budget and it exceeds no limit. It is
 /// executed under locks, where the reply is known before the commit. A result of `None` means that
 /// it has had no effect.
-pub struct Tentative(pub Vec<Op>, pub Arc<ReplyBudget>);
+pub struct TentativeWrite(pub Vec<Op>, pub Arc<ReplyBudget>);
 
 /// The state of consecutive writes while they are being executed.
-struct Writing<'a> {
+struct WriteTask<'a> {
     context: Context<'a>,
     /// The writes that have no result yet. Routes are chosen for the first of them.
-    rest: VecDeque<AtomicWrite>,
+    remaining: VecDeque<AtomicWrite>,
     /// The results so far, in the order of the writes.
-    done: Vec<Outcomes>,
+    results: Vec<Outcomes>,
     /// The cluster's number of shards.
     shards: u32,
     /// The session shard and the shape of the first remaining write.
     first: (ShardId, WorkShape),
     /// Why a shared entry has not executed the first remaining write, if a burst or the previous
     /// run has already tried it.
-    stopped: Option<RetryReason>,
+    retry_reason: Option<RetryReason>,
     /// The reply budget, if this is a [`TentativeWrite`].
-    room: Option<Arc<ReplyBudget>>,
+    budget: Option<Arc<ReplyBudget>>,
     /// While this is held, the writes count among the pipelines that alternate between groups.
-    spread: Option<Arc<()>>,
+    spread_token: Option<Arc<()>>,
     /// The first remaining write has found its keys locked or changing.
-    has_met: bool,
+    is_contended: bool,
 }
 
 impl Work for Writes {
@@ -76,7 +76,7 @@ impl Work for Write {
     }
 }
 
-impl Work for Tentative {
+impl Work for TentativeWrite {
     type Done = Result<Option<Vec<Outcome>>, Failure>;
 
     async fn execute(self, context: Context<'_>) -> Self::Done {
@@ -84,7 +84,7 @@ impl Work for Tentative {
         let mut results = write_each(context, vec![AtomicWrite(self.0)], Some(self.1)).await;
         match results.pop().expect("one for each write") {
             Ok(outcomes) if outcomes.is_empty() || outcomes.iter().any(is_limit) => Ok(None),
-            Err(failure) if failure.stop().is_some() => Ok(None),
+            Err(failure) if failure.retry_reason().is_some() => Ok(None),
             outcomes => outcomes.map(Some),
         }
     }
@@ -101,31 +101,31 @@ async fn write_each(
         Ok(shards) => shards,
         Err(failure) => return vec![Err(failure); writes.len()],
     };
-    let mut task = Writing {
+    let mut task = WriteTask {
         context,
-        done: Vec::with_capacity(writes.len()),
-        rest: writes.into(),
+        results: Vec::with_capacity(writes.len()),
+        remaining: writes.into(),
         shards,
         first: (0, WorkShape::new(Kind::Write, Span::Shard)),
-        stopped: context.caller.stopped,
-        room: budget,
-        spread: None,
-        has_met: false,
+        retry_reason: context.caller.retry_reason,
+        budget,
+        spread_token: None,
+        is_contended: false,
     };
     // Runs go one after the other, so a pipeline that keeps changing its group would take a round
     // trip for nearly every write.
-    if task.rest.len() > Threshold::FewRuns.get()
+    if task.remaining.len() > Threshold::FewRuns.get()
         && context.has_sessions()
         && !context.engine.cluster.has_one_group()
     {
         Box::pin(task.as_transaction()).await;
     }
     // Each iteration gives at least one write its result.
-    while let Some(AtomicWrite(ops)) = task.rest.front() {
+    while let Some(AtomicWrite(ops)) = task.remaining.front() {
         let result = match task.shape_of(ops) {
             Ok(first) => {
-                (task.first, task.has_met) = (first, false);
-                drive(first.1, &mut task).await
+                (task.first, task.is_contended) = (first, false);
+                follow_routes(first.1, &mut task).await
             }
             Err(failure) => Err(failure),
         };
@@ -133,54 +133,55 @@ async fn write_each(
             task.end_first(Err(failure));
         }
     }
-    task.done
+    task.results
 }
 
 /// An attempt that succeeds has moved at least one write from `remaining` to `results`.
-impl Task for Writing<'_> {
+impl RoutedTask for WriteTask<'_> {
     type Done = ();
 
     fn view(&self) -> SenderView {
         let (context, (session_shard, _)) = (self.context, self.first);
-        let keys = self.rest[0].0.iter().flat_map(Op::key_list);
+        let keys = self.remaining[0].0.iter().flat_map(Op::key_list);
         // Without a session each refusal costs an entry, and the next write may get the same.
-        let has_failed = !context.has_sessions() && self.done.last().is_some_and(Result::is_err);
+        let has_failed = !context.has_sessions() && self.results.last().is_some_and(Result::is_err);
         SenderView {
             has_sessions: context.has_sessions(),
-            shares: !has_failed && context.shared_with(session_shard, false).is_some(),
-            has_rounds: context.caller.port != Port::Library,
-            has_met: context.is_noted(keys),
+            may_share: !has_failed && context.shared_with(session_shard, false).is_some(),
+            may_join_batch: context.caller.port != Port::Library,
+            is_contended: context.has_leader_hint(keys),
         }
     }
 
     async fn attempt(&mut self, route: Route) -> Result<(), Failure> {
-        let result = match (route, self.stopped.take()) {
+        let result = match (route, self.retry_reason.take()) {
             // A shared entry has already refused this write. Trying again would cost another one.
             (Route::Shared, Some(reason)) => Err(reason.into()),
             (Route::Shared, None) => self.write_shared().await,
             // Boxed, or the future of every write would be as large as these.
             _ => Box::pin(self.write_first(route)).await,
         };
-        if let Err(Failure::Stopped(
+        if let Err(Failure::Retry(
             reason @ (RetryReason::Locked(_) | RetryReason::Changed | RetryReason::Free),
         )) = result
         {
-            self.has_met = reason != RetryReason::Free;
+            self.is_contended = reason != RetryReason::Free;
         }
         result
     }
 }
 
-impl Writing<'_> {
+impl WriteTask<'_> {
     /// The session shard and the shape of a write; see [`Context::shape_of`].
     fn shape_of(&self, ops: &[Op]) -> Result<(ShardId, WorkShape), Failure> {
-        self.context.shape_of(ops, self.shards, self.room.is_some())
+        self.context
+            .shape_of(ops, self.shards, self.budget.is_some())
     }
 
     /// Gives the first remaining write its result.
     fn end_first(&mut self, result: Outcomes) {
-        self.rest.pop_front();
-        self.done.push(result);
+        self.remaining.pop_front();
+        self.results.push(result);
     }
 
     /// Sends the first remaining writes that are of one group on [`Route::Shared`], as one run.
@@ -197,25 +198,29 @@ impl Writing<'_> {
                 .is_ok_and(|(shard, work)| is_plain(work) && context.destination(shard) == Some(to))
         };
         // A DEL that exceeds a limit is retried shard by shard, so no write may follow it yet.
-        let delete = self.rest.front().filter(|_| !is_plain(first)).cloned();
+        let delete = self.remaining.front().filter(|_| !is_plain(first)).cloned();
         if delete
             .as_ref()
             .is_some_and(|AtomicWrite(ops)| check_write(ops).is_err())
         {
             return Err(RetryReason::Limit.into());
         }
-        let following = self.rest.iter().skip(1).filter(|_| delete.is_none());
+        let following = self.remaining.iter().skip(1).filter(|_| delete.is_none());
         let count = 1 + following.take_while(goes_along).count();
-        let run = Share::Run(self.rest.drain(..count).collect());
+        let run = Share::Run(self.remaining.drain(..count).collect());
         world::mark!("write: a run is sent");
-        let address = ShardAddress { to, shard: session_shard };
-        let outcome = (context.engine.entries).carry(address, run, step_deadline.until());
+        let address = ShardAddress {
+            to,
+            shard: session_shard,
+        };
+        let outcome = (context.engine.entries).execute(address, run, step_deadline.until());
         let (written, retry) = match outcome.await {
             Ok(outcome) => outcome,
             Err(failure) => {
                 context.note_failed_entry(&step_deadline, &failure);
                 // The run has failed as a whole, and perhaps with an unknown outcome. No retry.
-                self.done.resize(self.done.len() + count, Err(failure));
+                self.results
+                    .resize(self.results.len() + count, Err(failure));
                 return Ok(());
             }
         };
@@ -223,7 +228,7 @@ impl Writing<'_> {
         if let Some(delete) =
             delete.filter(|_| written.iter().flatten().flatten().any(Outcome::fails))
         {
-            self.rest.push_front(delete);
+            self.remaining.push_front(delete);
             return Err(RetryReason::Limit.into());
         }
         let has_advanced = !written.is_empty();
@@ -232,25 +237,25 @@ impl Writing<'_> {
             Ok(none) if none.is_empty() => Ok(vec![Outcome::Reply(Reply::ok())]),
             written => written.map_err(Failure::Full),
         };
-        self.done.extend(written.into_iter().map(outcomes));
+        self.results.extend(written.into_iter().map(outcomes));
         let Some((reason, left)) = retry else {
             return Ok(());
         };
         world::mark!("write: a part of a run is sent again");
-        (left.into_iter().rev()).for_each(|write| self.rest.push_front(write));
+        (left.into_iter().rev()).for_each(|write| self.remaining.push_front(write));
         // The retry reason is about the first write that was left over. If that is a later write
         // than the one being routed, it begins its own retry loop with that reason.
         if !has_advanced {
             return Err(reason.into());
         }
-        self.stopped = Some(reason);
+        self.retry_reason = Some(reason);
         Ok(())
     }
 
     /// Executes the first remaining write on any route but [`Route::Shared`]. As a job, it may take
     /// the following writes along.
     async fn write_first(&mut self, route: Route) -> Result<(), Failure> {
-        let (context, ops) = (self.context, self.rest[0].0.clone());
+        let (context, ops) = (self.context, self.remaining[0].0.clone());
         let keys = || ops.iter().flat_map(Op::key_list);
         // A staged write may have very many keys, so their shards are not listed.
         let few = keys().filter(|_| route != Route::Staged);
@@ -270,8 +275,9 @@ impl Writing<'_> {
             Route::Unlocked => vec![self.read_unlocked(&named, &ops).await],
             Route::InTurn => {
                 let (session_shard, keys) = (named[0], keys().cloned().collect());
-                let write =
-                    |cluster: Cluster| async move { cluster.write_in_turn(session_shard, keys, ops).await };
+                let write = |cluster: Cluster| async move {
+                    cluster.write_in_turn(session_shard, keys, ops).await
+                };
                 vec![context.call(&named, write).await]
             }
             // The Rust client's writes join no transaction batch.
@@ -281,47 +287,57 @@ impl Writing<'_> {
             }
             Route::Job | Route::Staged => {
                 context.settle().await?;
-                context.as_jobs(self.jobs(ops), &named, self.has_met).await
+                context
+                    .execute_jobs(self.jobs(ops), &named, self.is_contended)
+                    .await
             }
-            _ => vec![context.write_admitted(&named, ops, self.has_met).await],
+            _ => vec![context.write_admitted(&named, ops, self.is_contended).await],
         };
         match &results[..] {
             [Err(failure)] => return Err(failure.clone()),
             // The DEL has exceeded a limit that shows only when it is executed.
-            [Ok(outcomes)] if self.first.1.kind == Kind::Delete && outcomes.iter().any(Outcome::fails) => {
+            [Ok(outcomes)]
+                if self.first.1.kind == Kind::Delete && outcomes.iter().any(Outcome::fails) =>
+            {
                 return Err(RetryReason::Limit.into());
             }
-            _ => results.into_iter().for_each(|result| self.end_first(result)),
+            _ => results
+                .into_iter()
+                .for_each(|result| self.end_first(result)),
         }
         Ok(())
     }
 
     /// The first write as a job, followed by the writes that may share its transaction batch.
     fn jobs(&self, ops: Vec<Op>) -> impl Iterator<Item = Arc<dyn Job>> + Send {
-        let first: Arc<dyn Job> = match &self.room {
-            Some(budget) => Plain::within(ops, budget.clone()),
-            None => Plain::new(ops),
+        let first: Arc<dyn Job> = match &self.budget {
+            Some(budget) => PlainJob::with_budget(ops, budget.clone()),
+            None => PlainJob::new(ops),
         };
         let follows = |AtomicWrite(ops): &AtomicWrite| -> Option<Arc<dyn Job>> {
             let (_, shape) = self.shape_of(ops).ok()?;
             (self.first.1.kind == Kind::Write && shape.kind == Kind::Write)
-                .then(|| Plain::new(ops.clone()) as _)
+                .then(|| PlainJob::new(ops.clone()) as _)
         };
-        std::iter::once(first).chain(self.rest.iter().skip(1).map_while(follows))
+        std::iter::once(first).chain(self.remaining.iter().skip(1).map_while(follows))
     }
 
     /// Executes a read-only transaction on [`Route::Unlocked`]. An empty list of outcomes means
     /// that its replies do not fit into the budget.
     async fn read_unlocked(&self, named: &[ShardId], ops: &[Op]) -> Outcomes {
         world::mark!("read: a transaction over groups takes no locks");
-        let fits: Fits = (self.room.as_ref()).map_or(Arc::new(|_| true), ReplyBudget::judge);
+        let fits: ReplyFits =
+            (self.budget.as_ref()).map_or(Arc::new(|_| true), ReplyBudget::as_closure);
         let read = |cluster: Cluster| async move { cluster.read_all_unlocked(ops, fits).await };
         let outcomes = self
             .context
             .call(named, read)
             .await?
             .ok_or(RetryReason::Changed)?;
-        match outcomes.iter().any(|outcome| matches!(outcome, Outcome::TooLarge(_))) {
+        match outcomes
+            .iter()
+            .any(|outcome| matches!(outcome, Outcome::TooLarge(_)))
+        {
             true => Err(RetryReason::Limit.into()),
             false => Ok(outcomes),
         }
@@ -335,13 +351,22 @@ impl Writing<'_> {
         // Only uncontended writes of a single shard qualify: the transaction waits for no lock.
         let shard_of = |AtomicWrite(ops): &AtomicWrite| {
             let (session_shard, work) = self.shape_of(ops).ok()?;
-            let is_noted = context.is_noted(ops.iter().flat_map(Op::key_list));
+            let is_noted = context.has_leader_hint(ops.iter().flat_map(Op::key_list));
             (work.span == Span::Shard && !is_noted).then_some(session_shard)
         };
-        let Some(session_shards) = self.rest.iter().map(shard_of).collect::<Option<Vec<ShardId>>>() else {
+        let Some(session_shards) = self
+            .remaining
+            .iter()
+            .map(shard_of)
+            .collect::<Option<Vec<ShardId>>>()
+        else {
             return;
         };
-        let mut runs = Vec::from_iter(session_shards.iter().map(|shard| context.destination(*shard)));
+        let mut runs = Vec::from_iter(
+            session_shards
+                .iter()
+                .map(|shard| context.destination(*shard)),
+        );
         runs.dedup();
         // A transaction takes two entries for each group, and the runs take one each.
         let parts = BTreeSet::from_iter(&runs).len();
@@ -349,21 +374,23 @@ impl Writing<'_> {
             return;
         }
         // The runs of many such pipelines share their entries, which is cheaper.
-        let spread = self.spread.insert(context.engine.spread.clone());
+        let spread = self
+            .spread_token
+            .insert(context.engine.spread_pipelines.clone());
         if Arc::strong_count(spread) - 1 > Threshold::FewPipelines.get()
             || context.settle().await.is_err()
         {
             return;
         }
         world::mark!("write: a pipeline becomes a transaction");
-        let writes = &*self.rest.make_contiguous();
+        let writes = &*self.remaining.make_contiguous();
         let together = |cluster: Cluster| async move { cluster.write_together(writes).await };
-        self.done = match context.call(&session_shards, together).await {
+        self.results = match context.call(&session_shards, together).await {
             Ok(Some(each)) => each.into_iter().map(Ok).collect(),
             Err(unknown @ Failure::Unknown(..)) => vec![Err(unknown); session_shards.len()],
             // Nothing has taken effect, and the reason may concern only some of the writes.
             Ok(None) | Err(_) => return,
         };
-        self.rest.clear();
+        self.remaining.clear();
     }
 }

@@ -3,7 +3,7 @@
 //! before each route.
 
 use super::queue::QueueKind;
-use super::{Done, JobSequence};
+use super::{JobSequence, SequenceOutcomes};
 use crate::failure::Failure;
 use crate::overload;
 use crate::route::Route;
@@ -16,7 +16,7 @@ use world::clock::{Duration, now, timeout};
 impl JobSequence<'_> {
     /// Waits for a permit for this kind of work. Sequences of different flows take turns.
     pub(super) async fn be_admitted(&mut self, work: Work, flow: u64) -> Result<(), Failure> {
-        let cluster = &self.jobs.rounds.transactor.cluster;
+        let cluster = &self.jobs.queues.transactor.cluster;
         let (class, jobs) = ((work, self.groups()), self.plans.len());
         let request = Request {
             flow,
@@ -24,8 +24,8 @@ impl JobSequence<'_> {
         };
         // Reports renew leader hints, and are rare under overload. Without hints, the jobs on a hot
         // key would go to several batch leaders, whose batches wait for each other.
-        if self.has_met && cluster.gate().has_waiters() {
-            self.jobs.notes.renew(&self.plans[0].keys);
+        if self.is_contended && cluster.gate().has_waiters() {
+            self.jobs.hints.renew(&self.plans[0].keys);
         }
         let began = now();
         let permit = cluster.gate().enter(request).await;
@@ -44,7 +44,7 @@ impl JobSequence<'_> {
             self.plans.truncate(1);
             Box::pin(self.be_admitted(Work::Computations, self.first_slot())).await?;
         }
-        let cluster = &self.jobs.rounds.transactor.cluster;
+        let cluster = &self.jobs.queues.transactor.cluster;
         let least = match route {
             // A batch leader that leaves a job out needs a further entry to say so.
             Route::BatchLeader => Some(self.timeout() / 4 + cluster.margin() / 2),
@@ -62,10 +62,13 @@ impl JobSequence<'_> {
 
     /// Waits in a queue of blocked jobs, for a lock or a silent group. A long wait costs no work,
     /// so the sequence gives up its permit after a short time.
-    pub(super) async fn while_blocked(&mut self, queue_kind: QueueKind) -> Result<Done, Failure> {
+    pub(super) async fn while_blocked(
+        &mut self,
+        queue_kind: QueueKind,
+    ) -> Result<SequenceOutcomes, Failure> {
         let (permit, brief) = (self.permit.take(), self.timeout() / overload::TARGET);
         let (done, permit) = {
-            let mut done = pin!(self.in_a_round(queue_kind, false));
+            let mut done = pin!(self.in_txn_batch(queue_kind, false));
             match timeout(brief, &mut done).await {
                 Ok(done) => (done, permit),
                 Err(_) => {
@@ -86,14 +89,14 @@ impl JobSequence<'_> {
     }
 
     fn timeout(&self) -> Duration {
-        self.jobs.rounds.transactor.cluster.timeout()
+        self.jobs.queues.transactor.cluster.timeout()
     }
 
     /// The admission class of the sequence: a hash of its groups, and of whether its keys are
     /// contended. So neither a group that is down nor a crowd on hot keys takes the permits of
     /// other jobs.
     fn groups(&self) -> u64 {
-        let cluster = &self.jobs.rounds.transactor.cluster;
+        let cluster = &self.jobs.queues.transactor.cluster;
         let mut groups = SmallVec::<u64, 4>::new();
         for key in self.plans.iter().flat_map(|plan| &plan.keys) {
             let group = cluster.group_of(slot::shard(key, self.shards)).unwrap_or(0);
@@ -102,6 +105,6 @@ impl JobSequence<'_> {
             }
         }
         let mix = |sum: u64, group: &u64| sum.rotate_left(11) ^ group;
-        groups.iter().fold(u64::from(self.has_met), mix)
+        groups.iter().fold(u64::from(self.is_contended), mix)
     }
 }

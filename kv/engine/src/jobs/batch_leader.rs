@@ -10,7 +10,7 @@ use super::plan::Plan;
 use super::queue::{BatchQueues, QueueKind};
 use super::transact::Transactor;
 use crate::cluster::Cluster;
-use crate::job::{Job, Plain};
+use crate::job::{Job, PlainJob};
 use crate::shared::{Entries, Queries};
 use crate::timeouts::TIMEOUT;
 use bytes::Bytes;
@@ -39,7 +39,7 @@ type Decode = dyn Fn(&Bytes) -> Option<Arc<dyn Job>> + Send + Sync;
 
 /// The sequence number of a session's last request, and the future of its report. That is `None`
 /// once the request has been answered.
-type Last = (u64, Option<Shared<oneshot::Receiver<JobsReport>>>);
+type LastRequest = (u64, Option<Shared<oneshot::Receiver<JobsReport>>>);
 
 /// What the sender of a request has reported about time.
 #[derive(Default)]
@@ -54,11 +54,11 @@ pub struct SenderTimes {
 pub struct BatchLeaderQueue(Arc<Inner>);
 
 struct Inner {
-    rounds: Arc<BatchQueues>,
+    queues: Arc<BatchQueues>,
     decode: Box<Decode>,
     /// The last request of each session, by shard and session id. Only receipts make a request take
     /// effect once. This cache keeps a duplicate out of a batch, which it would make fail.
-    last: Mutex<LruCache<(ShardId, u64), Last>>,
+    last: Mutex<LruCache<(ShardId, u64), LastRequest>>,
 }
 
 impl BatchLeaderQueue {
@@ -69,7 +69,7 @@ impl BatchLeaderQueue {
     ) -> BatchLeaderQueue {
         let cluster = cluster.for_commands(TIMEOUT);
         BatchLeaderQueue(Arc::new(Inner {
-            rounds: BatchQueues::new(Transactor {
+            queues: BatchQueues::new(Transactor {
                 entries: Entries::new(None, cluster.clone()),
                 queries: Queries::new(None, &cluster),
                 learned: Default::default(),
@@ -82,8 +82,8 @@ impl BatchLeaderQueue {
 
     /// Whether a transaction seems to be the batch of some batch leader. About one in 4096 other
     /// transactions matches too.
-    pub fn is_round(id: TxnId) -> bool {
-        id.secret & super::txn_batch::OF_A_HOME == 0
+    pub fn is_txn_batch(id: TxnId) -> bool {
+        id.secret & super::txn_batch::BATCH_LEADER_MASK == 0
     }
 
     /// Queues a request for a batch, and waits for its report. The batch goes on if this future is
@@ -91,7 +91,7 @@ impl BatchLeaderQueue {
     ///
     /// A report in which a job is done has its receipt. Any other report has none yet, and says
     /// nothing of what has happened.
-    pub async fn carry_out(
+    pub async fn execute(
         &self,
         leader_shard: ShardId,
         jobs: Arc<JobsRequest>,
@@ -109,10 +109,13 @@ impl BatchLeaderQueue {
                 _ => {
                     let (inner, (done, report)) = (self.0.clone(), oneshot::channel());
                     spawn(async move {
-                        let report = inner.in_a_round(leader_shard, &jobs, times).await;
+                        let report = inner.in_txn_batch(leader_shard, &jobs, times).await;
                         let _ = done.send(report.unwrap_or_default());
                         let mut last = lock(&inner.last);
-                        if let Some(request) = last.peek_mut(&session).filter(|request| request.0 == number) {
+                        if let Some(request) = last
+                            .peek_mut(&session)
+                            .filter(|request| request.0 == number)
+                        {
                             request.1 = None;
                         }
                     });
@@ -129,7 +132,7 @@ impl BatchLeaderQueue {
 impl Inner {
     /// Decodes the jobs of a request, and lets them wait for a batch. `None`: there is no report,
     /// because of a failure or because the sender's time is over.
-    async fn in_a_round(
+    async fn in_txn_batch(
         &self,
         shard: ShardId,
         jobs: &JobsRequest,
@@ -137,7 +140,7 @@ impl Inner {
     ) -> Option<JobsReport> {
         let Transactor {
             cluster, learned, ..
-        } = &self.rounds.transactor;
+        } = &self.queues.transactor;
         let (shards, alive) = (cluster.shards().await.ok()?, Arc::new(()));
         let mut ages = times.ages.into_iter();
         let slot = |EncodedJob { program, follows }: &EncodedJob| {
@@ -150,9 +153,9 @@ impl Inner {
                 }
             });
             // A job that is refused here keeps its position, with an empty plan.
-            let none = || Arc::new(Plan::bare(Plain::new(Vec::new())));
+            let none = || Arc::new(Plan::bare(PlainJob::new(Vec::new())));
             Slot {
-                fate: job.as_ref().err().cloned(),
+                outcome: job.as_ref().err().cloned(),
                 plan: job.map_or_else(|_| none(), |job| learned.plan(job, shards)),
                 priority: cluster
                     .priority_by_age(ages.next().map_or(0, |age| age.saturating_add(TRANSIT_US))),
@@ -161,7 +164,7 @@ impl Inner {
         };
         let mut bundle = Bundle {
             seq: Some(jobs.seq),
-            slots: jobs.all.iter().map(slot).collect(),
+            slots: jobs.jobs.iter().map(slot).collect(),
             wanted: Arc::downgrade(&alive),
         };
         // Leaves out the jobs that follow a refused one.
@@ -170,12 +173,12 @@ impl Inner {
         let keys = || bundle.open().flat_map(|plan| &plan.keys);
         let locks = jobs.locks
             || cluster.first_of(keys(), shards).1
-            || self.rounds.hot.of(keys()).is_some();
+            || self.queues.hot.of(keys()).is_some();
         let (queue_kind, deadline) = (
             QueueKind::BatchLeader(BatchLeader { shard, locks }),
             now() + cluster.timeout(),
         );
-        let mut report = pin!(self.rounds.submit(queue_kind, bundle, deadline));
+        let mut report = pin!(self.queues.submit(queue_kind, bundle, deadline));
         // Jobs that began later might commit after their sender has answered UNKNOWN.
         let left = times.left.unwrap_or(2 * TIMEOUT);
         let reserve = (left / 2).min(cluster.time_for_a_write().max(TIMEOUT / 4));

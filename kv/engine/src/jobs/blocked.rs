@@ -23,7 +23,7 @@ use world::random::random_u64;
 use world::sync::{lock, spawn};
 
 /// The keys for which the next poll of the lock queue waits.
-struct Awaited {
+struct AwaitedKeys {
     keys: BTreeSet<Bytes>,
     priority: Priority,
     /// Some of the keys are not known to be blocked.
@@ -33,15 +33,17 @@ struct Awaited {
 impl BatchQueues {
     /// The task of a queue of blocked jobs. It polls the lock queue of the shard's group, and
     /// starts a batch whenever some jobs' keys are free, until the queue is empty.
-    pub(super) async fn wait_aside(self: Arc<Self>, queue_key: QueueKey, shard: ShardId) {
+    pub(super) async fn drain_blocked(self: Arc<Self>, queue_key: QueueKey, shard: ShardId) {
         let cluster = &self.transactor.cluster;
         let shards = cluster.shards().await.unwrap_or(0);
         let is_here =
             |key: &Bytes| cluster.group_of(slot::shard(key, shards)) == cluster.group_of(shard);
         let mut places = None;
         loop {
-            let newcomer = self.set_aside.notified();
-            let Some(awaited) = self.with_waiting(&queue_key, |bundles| awaited_by(bundles, is_here)) else {
+            let newcomer = self.blocked_added.notified();
+            let Some(awaited) =
+                self.with_waiting(&queue_key, |bundles| awaited_by(bundles, is_here))
+            else {
                 return;
             };
             let new = || QueuePlaces::new(cluster, awaited.priority, random_u64());
@@ -56,7 +58,7 @@ impl BatchQueues {
                 } else {
                     HOLD
                 },
-                wants: WaitCondition::AnyKey,
+                condition: WaitCondition::AnyKey,
                 ..PlaceRequest::new(awaited.keys.into_iter().collect())
             };
             let status = tokio::select! {
@@ -68,14 +70,16 @@ impl BatchQueues {
             let blocked = match status {
                 // Only a batch can lock in order, and so get ahead of those who overtake. So only
                 // the keys with a lasting lock still count as blocked.
-                Ok(status) if status.standing.is_overtaken => status.standing.lasting,
+                Ok(status) if status.queue_status.is_overtaken => status.queue_status.lasting_keys,
                 Ok(status) => status.blocked,
                 Err(Failure::Unavailable(_)) => continue,
                 // A batch will find out what else is wrong.
                 Err(_) => Vec::new(),
             };
             lock(&self.silent).remove(&cluster.group_of(shard));
-            let free = self.peek(&queue_key, |bundles| take_free(bundles, &BTreeSet::from_iter(blocked)));
+            let free = self.peek(&queue_key, |bundles| {
+                take_free(bundles, &BTreeSet::from_iter(blocked))
+            });
             if !free.is_empty() {
                 spawn(self.clone().run(queue_key.clone(), free, places.take()));
             }
@@ -85,8 +89,8 @@ impl BatchQueues {
 
 /// Collects the awaited keys of the oldest bundles, as many as one place may have. `is_here`
 /// selects the keys of the blocking group. `bundles` must not be empty.
-fn awaited_by(bundles: &mut [QueuedBundle], is_here: impl Fn(&Bytes) -> bool) -> Awaited {
-    let mut awaited = Awaited {
+fn awaited_by(bundles: &mut [QueuedBundle], is_here: impl Fn(&Bytes) -> bool) -> AwaitedKeys {
+    let mut awaited = AwaitedKeys {
         keys: BTreeSet::new(),
         priority: bundles[0].priority,
         has_new: false,

@@ -19,10 +19,10 @@ use world::clock::{Duration, now};
 use world::sync::lock;
 
 /// Most bytes of the replies in one receipt. The other half is for the rest of the report.
-const RECEIPT_ROOM: usize = MAX_REPORT / 2;
+const RECEIPT_REPLY_BYTES: usize = MAX_REPORT / 2;
 
 /// The jobs of a batch may together read as much as this many heavy jobs.
-const HEAVY_RUNS: usize = 16;
+const HEAVY_EXECUTIONS: usize = 16;
 
 /// A batch asks at once for as many pages as this many heavy jobs need, and makes as many bytes of
 /// replies. Both take memory, and the batch may never use the pages of its last jobs.
@@ -51,19 +51,19 @@ pub(super) struct Slot {
     /// The job is executed only if the job before it is.
     pub(super) follows: bool,
     /// The outcome of a job that is left out of its batch. `None` while it takes part.
-    pub(super) fate: Option<JobOutcome>,
+    pub(super) outcome: Option<JobOutcome>,
 }
 
 impl Bundle {
     /// The jobs that are not left out.
     pub(super) fn open(&self) -> impl Iterator<Item = &Arc<Plan>> {
-        let open = self.slots.iter().filter(|slot| slot.fate.is_none());
+        let open = self.slots.iter().filter(|slot| slot.outcome.is_none());
         open.map(|slot| &slot.plan)
     }
 
     /// The priority of the oldest job that is not left out. `None`: all are.
     pub(super) fn priority(&self) -> Option<Priority> {
-        let open = self.slots.iter().filter(|slot| slot.fate.is_none());
+        let open = self.slots.iter().filter(|slot| slot.outcome.is_none());
         open.map(|slot| slot.priority).min()
     }
 
@@ -72,12 +72,12 @@ impl Bundle {
     pub(super) fn leave_out(&mut self, outcome_of: impl Fn(&Plan) -> Option<JobOutcome>) -> bool {
         let (mut is_cut, before) = (false, self.open().count());
         for slot in &mut self.slots {
-            if slot.fate.is_none() {
-                slot.fate = (is_cut && slot.follows)
+            if slot.outcome.is_none() {
+                slot.outcome = (is_cut && slot.follows)
                     .then_some(JobOutcome::Again)
                     .or_else(|| outcome_of(&slot.plan));
             }
-            is_cut = slot.fate.is_some();
+            is_cut = slot.outcome.is_some();
         }
         self.open().count() < before
     }
@@ -87,11 +87,12 @@ impl Bundle {
     pub(super) fn report(&self, mut open: impl FnMut(&Slot, bool) -> JobOutcome) -> JobsReport {
         let mut outcomes: Vec<JobOutcome> = Vec::with_capacity(self.slots.len());
         for slot in &self.slots {
-            let is_cut = slot.follows && !matches!(outcomes.last(), None | Some(JobOutcome::Done(_)));
-            outcomes.push(slot.fate.clone().unwrap_or_else(|| open(slot, is_cut)));
+            let is_cut =
+                slot.follows && !matches!(outcomes.last(), None | Some(JobOutcome::Done(_)));
+            outcomes.push(slot.outcome.clone().unwrap_or_else(|| open(slot, is_cut)));
         }
         JobsReport {
-            fates: outcomes,
+            outcomes,
             ..JobsReport::default()
         }
     }
@@ -117,31 +118,32 @@ pub(super) fn run(
     let (most, mut spent) = (Threshold::HeavyBytes.get(), 0);
     let end = now() + TIME_SLICE;
     let is_full = |workspace: &Workspace<'_>, spent| {
-        let holds_much = workspace.lacking_bytes().max(workspace.replies) > HEAVY_BUFFERS * most;
-        spent > HEAVY_RUNS * most || workspace.growth() > most || holds_much || now() > end
+        let holds_much = workspace.missing_bytes().max(workspace.replies) > HEAVY_BUFFERS * most;
+        spent > HEAVY_EXECUTIONS * most || workspace.growth() > most || holds_much || now() > end
     };
     let mut heavy_patterns = Vec::new();
     for bundle in bundles {
         if !is_first && is_full(workspace, spent) {
             break;
         }
-        let (short, mut left) = (Threshold::LongReply.get(), RECEIPT_ROOM);
+        let (short, mut left) = (Threshold::LongReply.get(), RECEIPT_REPLY_BYTES);
         reports.push(bundle.report(|slot, is_cut| {
             // An execution that lacks pages is discarded and repeated. So it goes on even after a
             // job that is not done, to find more of the missing pages.
-            let is_left_out = is_cut && !workspace.lacks_pages() || !is_first && is_full(workspace, spent);
+            let is_left_out =
+                is_cut && !workspace.has_missing_pages() || !is_first && is_full(workspace, spent);
             if is_left_out || bundle.wanted.strong_count() == 0 {
                 return JobOutcome::Again;
             }
             // A light execution that fails has used its whole allowance, under the locks of all
             // jobs. So further jobs with the same access pattern are not tried.
-            if (heavy_patterns.iter()).any(|heavy| Some(*heavy) == slot.plan.job.habit()) {
+            if (heavy_patterns.iter()).any(|heavy| Some(*heavy) == slot.plan.job.pattern_id()) {
                 world::mark!("jobs: a script counts as heavy because an earlier call was");
                 return JobOutcome::Heavy;
             }
             // A receipt holds only short replies, and a connection has memory for one long reply.
             let is_short = bundle.seq.is_some() || slot.follows;
-            allowance.room = if is_short {
+            allowance.max_reply_bytes = if is_short {
                 short.min(left)
             } else {
                 usize::MAX
@@ -166,12 +168,14 @@ pub(super) fn run(
                 // The jobs share the limits. Only the first job of a heavy batch has had them to
                 // itself, so only for that one is the error final.
                 false if is_too_large && !is_alone => {
-                    heavy_patterns.extend(slot.plan.job.habit().filter(|_| allowance.is_light));
+                    heavy_patterns
+                        .extend(slot.plan.job.pattern_id().filter(|_| allowance.is_light));
                     JobOutcome::Heavy
                 }
                 false => {
                     let bytes = reply_bytes(&outcomes);
-                    (left, workspace.replies) = (left.saturating_sub(bytes), workspace.replies + bytes);
+                    (left, workspace.replies) =
+                        (left.saturating_sub(bytes), workspace.replies + bytes);
                     JobOutcome::Done(outcomes)
                 }
             }

@@ -68,12 +68,12 @@ struct Destination {
 struct Sender {
     cluster: Cluster,
     /// The pools of sessions, by the shard of their batch leader.
-    homes: Mutex<BTreeMap<ShardId, Arc<Sessions>>>,
+    sessions: Mutex<BTreeMap<ShardId, Arc<Sessions>>>,
 }
 
 /// Sends the jobs of a server to their batch leaders.
 pub(super) struct JobForwarder {
-    gatherer: Arc<Batcher<Sender>>,
+    batcher: Arc<Batcher<Sender>>,
     /// The timeout of an ordinary command, which bounds [`TimeClass::Usual`].
     timeout: Duration,
 }
@@ -81,8 +81,8 @@ pub(super) struct JobForwarder {
 impl JobForwarder {
     pub(super) fn new(cluster: Cluster) -> JobForwarder {
         let (sessions, timeout) = (Mutex::default(), cluster.timeout());
-        let batcher = Batcher::new(Sender { cluster, homes: sessions });
-        JobForwarder { gatherer: batcher, timeout }
+        let batcher = Batcher::new(Sender { cluster, sessions });
+        JobForwarder { batcher, timeout }
     }
 
     /// Forwards consecutive jobs, and returns their report. A report without outcomes means that no
@@ -106,7 +106,7 @@ impl JobForwarder {
             done,
         };
         let time = TimeClass::of(deadline, self.timeout);
-        self.gatherer.add(Destination { batch_leader, time }, item);
+        self.batcher.add(Destination { batch_leader, time }, item);
         let stops = |_| Err(Failure::unknown("the server stops"));
         report.await.unwrap_or_else(stops)
     }
@@ -121,7 +121,10 @@ impl Sender {
                 free: BTreeSet::from_iter((0..SESSIONS).map(|number| (number, false))).into(),
             })
         };
-        let of = lock(&self.homes).entry(leader_shard).or_insert_with(new).clone();
+        let of = lock(&self.sessions)
+            .entry(leader_shard)
+            .or_insert_with(new)
+            .clone();
         let _permit = of.permits.clone().acquire_owned().await.ok()?;
         let (number, is_in_doubt) = lock(&of.free).pop_first()?;
         Some(Session {
@@ -141,7 +144,11 @@ impl Sender {
     ) -> Result<JobsReport, Failure> {
         let late =
             || Failure::unavailable("earlier requests to the leader of its keys took all the time");
-        let session = timeout(self.cluster.until(deadline).timeout(), self.session(leader_shard)).await;
+        let session = timeout(
+            self.cluster.until(deadline).timeout(),
+            self.session(leader_shard),
+        )
+        .await;
         let mut session = session.ok().flatten().ok_or_else(late)?;
         let session_key = SessionKey::Jobs(leader_shard, session.number);
         // A request after an unsettled one would make the leader's whole batch fail. The flag is
@@ -153,7 +160,11 @@ impl Sender {
                 .await
                 .map_err(|_| late())?;
         }
-        let report = self.cluster.until(deadline).send_jobs(session_key, payload).await;
+        let report = self
+            .cluster
+            .until(deadline)
+            .send_jobs(session_key, payload)
+            .await;
         session.is_in_doubt = matches!(report, Err(Failure::Unknown(..)));
         report
     }
@@ -181,7 +192,10 @@ impl BatchSender for Sender {
             let age = (now(), self.cluster.age_of(item.priority));
             ages.extend(item.plans.iter().map(|_| age));
             encoded.extend(item.plans.iter().enumerate().map(|(position, plan)| {
-                let (program, follows) = (plan.job.ship(item.with_source && position == 0), position > 0);
+                let (program, follows) = (
+                    plan.job.encode(item.with_source && position == 0),
+                    position > 0,
+                );
                 (EncodedJob { program, follows }, item.wanted.clone())
             }));
         }
@@ -189,7 +203,7 @@ impl BatchSender for Sender {
         let plans = items.iter().flat_map(|item| &item.plans);
         let payload = JobsPayload {
             pops: plans.map(|plan| plan.job.pop().cloned()).collect(),
-            all: encoded,
+            jobs: encoded,
             ages,
             deadline: Some(deadline),
             locks: batch_leader.locks,
@@ -206,7 +220,8 @@ impl BatchSender for Sender {
         };
         // The report is cut into one for each item. The hot keys go to the first, since all items
         // update the same hints.
-        let (mut outcomes, mut leaders) = (report.fates.into_iter(), report.homes.into_iter());
+        let (mut outcomes, mut leaders) =
+            (report.outcomes.into_iter(), report.leader_hints.into_iter());
         for Item {
             plans,
             deadline,
@@ -221,10 +236,10 @@ impl BatchSender for Sender {
                 }
                 Some(failure) => Err(failure.clone()),
                 None => Ok(JobsReport {
-                    fates: outcomes.by_ref().take(plans.len()).collect(),
-                    homes: leaders.by_ref().take(plans.len()).collect(),
+                    outcomes: outcomes.by_ref().take(plans.len()).collect(),
+                    leader_hints: leaders.by_ref().take(plans.len()).collect(),
                     channels: report.channels.clone(),
-                    hot: std::mem::take(&mut report.hot),
+                    hot_key_hashes: std::mem::take(&mut report.hot_key_hashes),
                 }),
             });
         }

@@ -18,8 +18,8 @@ use world::clock::{Duration, Instant, now};
 use world::sync::lock;
 
 /// How long a leader hint holds.
-const NOTED: Duration = Duration::from_secs(1);
-const KEYS: NonZeroUsize = NonZeroUsize::new(16 << 10).expect("not zero");
+const HINT_TTL: Duration = Duration::from_secs(1);
+const MAX_HINTS: NonZeroUsize = NonZeroUsize::new(16 << 10).expect("not zero");
 
 pub(super) fn hash(key: &Bytes) -> u64 {
     xxhash_rust::xxh3::xxh3_64(key)
@@ -27,7 +27,7 @@ pub(super) fn hash(key: &Bytes) -> u64 {
 
 /// The batch leader of jobs that have keys of both `a` and `b`: the one with the lower shard. If
 /// they are of different groups, the batch needs locks.
-pub(super) fn joined(a: BatchLeader, b: BatchLeader) -> BatchLeader {
+pub(super) fn common_leader(a: BatchLeader, b: BatchLeader) -> BatchLeader {
     BatchLeader {
         shard: a.shard.min(b.shard),
         locks: a.locks || b.locks || a.shard != b.shard,
@@ -40,14 +40,14 @@ pub(super) struct LeaderHints {
     /// False if there are no hints. Every write checks for hints, and this spares it the mutex.
     has_any: AtomicBool,
     /// The hint for each key's hash, and when it expires. The LRU order is the order of expiry.
-    all: Mutex<LruCache<u64, (BatchLeader, Instant)>>,
+    hints: Mutex<LruCache<u64, (BatchLeader, Instant)>>,
 }
 
 impl Default for LeaderHints {
     fn default() -> LeaderHints {
         LeaderHints {
             has_any: AtomicBool::new(false),
-            all: LruCache::sparse(KEYS).into(),
+            hints: LruCache::sparse(MAX_HINTS).into(),
         }
     }
 }
@@ -58,21 +58,21 @@ impl LeaderHints {
         if !self.has_any.load(Relaxed) {
             return None;
         }
-        let (mut hints, now) = (lock(&self.all), now());
+        let (mut hints, now) = (lock(&self.hints), now());
         while hints.peek_lru().is_some_and(|(_, (_, end))| *end <= now) {
             hints.pop_lru();
         }
         self.has_any.store(!hints.is_empty(), Relaxed);
         let each = keys.into_iter().filter_map(|key| hints.peek(&hash(key)));
-        each.map(|(leader, _)| *leader).reduce(joined)
+        each.map(|(leader, _)| *leader).reduce(common_leader)
     }
 
     /// Restarts the TTL of the hints that these keys have.
     pub(super) fn renew(&self, keys: &[Bytes]) {
-        let (mut hints, now) = (lock(&self.all), now());
+        let (mut hints, now) = (lock(&self.hints), now());
         for key in keys {
             if let Some((_, end)) = hints.get_mut(&hash(key)) {
-                *end = now + NOTED;
+                *end = now + HINT_TTL;
             }
         }
     }
@@ -90,12 +90,12 @@ impl LeaderHints {
         said_by: ShardId,
         leader: Option<BatchLeader>,
     ) {
-        let (mut hints, now) = (lock(&self.all), now());
+        let (mut hints, now) = (lock(&self.hints), now());
         let lowest = leader.map_or(said_by, |leader| leader.shard.min(said_by));
         for key in keys {
             match (hints.peek(&key), leader) {
                 (Some((hinted, end)), _) if hinted.shard < lowest && *end > now => {}
-                (_, Some(leader)) => drop(hints.put(key, (leader, now + NOTED))),
+                (_, Some(leader)) => drop(hints.put(key, (leader, now + HINT_TTL))),
                 (_, None) => drop(hints.pop(&key)),
             }
         }
@@ -108,7 +108,7 @@ impl LeaderHints {
 pub(super) struct Attempts(Arc<Mutex<BTreeSet<u64>>>);
 
 /// Keeps the keys of one attempt in [`Attempts`] until it is dropped.
-pub(crate) struct Attempt(Attempts, SmallVec<u64, 2>);
+pub(crate) struct AttemptGuard(Attempts, SmallVec<u64, 2>);
 
 impl Attempts {
     /// Begins an attempt that will lock or change the `taken` keys. `None`: another attempt has
@@ -117,19 +117,19 @@ impl Attempts {
         &self,
         mut wanted: impl Iterator<Item = &'a Bytes>,
         taken: impl Iterator<Item = &'a Bytes>,
-    ) -> Option<Attempt> {
+    ) -> Option<AttemptGuard> {
         let mut in_use = lock(&self.0);
         if !in_use.is_empty() && wanted.any(|key| in_use.contains(&hash(key))) {
             return None;
         }
-        Some(Attempt(
+        Some(AttemptGuard(
             self.clone(),
             taken.map(hash).filter(|key| in_use.insert(*key)).collect(),
         ))
     }
 }
 
-impl Drop for Attempt {
+impl Drop for AttemptGuard {
     fn drop(&mut self) {
         let mut in_use = lock(&self.0.0);
         self.1.iter().for_each(|key| _ = in_use.remove(key));

@@ -30,15 +30,15 @@ mod transact;
 mod txn_batch;
 
 pub use batch_leader::{BatchLeaderQueue, SenderTimes};
-pub(crate) use leader_hints::Attempt;
-pub(crate) use transact::computed;
+pub(crate) use leader_hints::AttemptGuard;
+pub(crate) use transact::leader_execution;
 
 use crate::cluster::{Cluster, WaitPolicy};
-use crate::drive::{Task, drive};
 use crate::engine::InDoubtWrites;
 use crate::failure::Failure;
 use crate::job::Job;
 use crate::priority::Priority;
+use crate::retry_loop::{RoutedTask, follow_routes};
 use crate::route::{Kind, RetryReason, Route, SenderView, Span, WorkShape};
 use crate::shared::{Entries, Queries};
 use bundle::{Bundle, Slot};
@@ -50,9 +50,9 @@ use kv_wire::api::Outcome;
 use kv_wire::capacity::UNADMITTED_KEYS;
 use kv_wire::txn::effects::Effects;
 use kv_wire::txn_batch::{BatchLeader, JobOutcome, JobsReport};
-use leader_hints::{Attempts, LeaderHints, joined};
+use leader_hints::{Attempts, LeaderHints, common_leader};
 use plan::{BatchLoad, Plan};
-use queue::{BatchQueues, QueueKind, late};
+use queue::{BatchQueues, QueueKind, timed_out};
 use std::sync::Arc;
 use transact::{Transactor, TxnParameters};
 use world::admission::{Permit, Work};
@@ -62,12 +62,12 @@ use world::sync::apart;
 /// The state that all jobs of one server share.
 pub(crate) struct Jobs {
     /// The queues of the batches that this server coordinates for its own connections.
-    rounds: Arc<BatchQueues>,
-    travel: JobForwarder,
-    notes: LeaderHints,
+    queues: Arc<BatchQueues>,
+    forwarder: JobForwarder,
+    hints: LeaderHints,
     /// The keys of jobs whose replies were too long for a receipt. The next job on them would be
     /// forwarded in vain.
-    long: LeaderHints,
+    long_replies: LeaderHints,
     attempts: Attempts,
 }
 
@@ -80,11 +80,11 @@ pub(crate) struct JobSequence<'a> {
     shards: u32,
     shape: WorkShape,
     /// The batch leader of the jobs, according to their keys and leader hints.
-    home: BatchLeader,
+    batch_leader: BatchLeader,
     /// The jobs are known or expected to conflict, so they make no optimistic attempt.
-    has_met: bool,
+    is_contended: bool,
     /// Why the attempt at the group's leader has failed, if a burst has already made it.
-    pub(crate) stopped: Option<RetryReason>,
+    pub(crate) retry_reason: Option<RetryReason>,
     /// How often a batch has left the first job out, and only told it to come again.
     misses: usize,
     /// The batch leader lacks the source of the first script, so further requests include it.
@@ -95,7 +95,7 @@ pub(crate) struct JobSequence<'a> {
     priority: Priority,
     deadline: Instant,
     /// The in-doubt writes of the jobs' connection.
-    doubts: Arc<InDoubtWrites>,
+    in_doubt: Arc<InDoubtWrites>,
     /// The permit of admission control, and the kind of work for which it was given.
     permit: Option<(Permit, Work)>,
     /// The sequence has waited long for its permit, so the server is overloaded.
@@ -105,39 +105,39 @@ pub(crate) struct JobSequence<'a> {
 }
 
 /// The outcomes of the first jobs of a sequence, and of at least one.
-type Done = Vec<Vec<Outcome>>;
+type SequenceOutcomes = Vec<Vec<Outcome>>;
 
 impl Jobs {
     pub(crate) fn new(cluster: Cluster, entries: Entries, queries: Queries) -> Jobs {
         Jobs {
-            travel: JobForwarder::new(cluster.clone()),
-            rounds: BatchQueues::new(Transactor {
+            forwarder: JobForwarder::new(cluster.clone()),
+            queues: BatchQueues::new(Transactor {
                 cluster,
                 entries,
                 queries,
                 learned: Default::default(),
             }),
-            notes: LeaderHints::default(),
-            long: LeaderHints::default(),
+            hints: LeaderHints::default(),
+            long_replies: LeaderHints::default(),
             attempts: Attempts::default(),
         }
     }
 
     /// Whether one of these keys has a leader hint.
-    pub(crate) fn is_noted<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> bool {
-        self.notes.of(keys).is_some()
+    pub(crate) fn has_leader_hint<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> bool {
+        self.hints.of(keys).is_some()
     }
 
     /// Whether a job is a small script that seems to need only these keys, and none of them is
     /// contended. Such a script may join a burst.
-    pub(crate) fn has_only(&self, job: &dyn Job, keys: &[Bytes]) -> bool {
+    pub(crate) fn needs_only(&self, job: &dyn Job, keys: &[Bytes]) -> bool {
         (job.kind() == Kind::Script && keys.len() <= UNADMITTED_KEYS && !job.is_large())
-            && (!self.is_noted(keys) && !self.rounds.transactor.learned.knows(job))
+            && (!self.has_leader_hint(keys) && !self.queues.transactor.learned.knows(job))
     }
 
     /// Registers an attempt to commit effects. `None`: another job of this server is changing a key
     /// of their read set.
-    pub(crate) fn attempt_of(&self, effects: &Effects) -> Option<Attempt> {
+    pub(crate) fn attempt_of(&self, effects: &Effects) -> Option<AttemptGuard> {
         let changed = effects.parts.values().flat_map(|part| part.subjects());
         self.attempts.begin(effects.keys(), changed)
     }
@@ -145,7 +145,7 @@ impl Jobs {
     /// Makes a sequence of the first job and of the following ones that can take the same routes.
     /// The caller submits the others again later. `is_contended`: the first job has already run
     /// into a lock.
-    pub(crate) fn run_of(
+    pub(crate) fn sequence_of(
         &self,
         mut jobs: impl Iterator<Item = Arc<dyn Job>>,
         shards: u32,
@@ -154,7 +154,7 @@ impl Jobs {
     ) -> JobSequence<'_> {
         let Transactor {
             cluster, learned, ..
-        } = &self.rounds.transactor;
+        } = &self.queues.transactor;
         let first = jobs.next().expect("a run has a job");
         // Listing the keys of a large job would delay the server's other work. Such a job is staged
         // by itself, and needs neither learned keys nor a batch leader.
@@ -173,16 +173,17 @@ impl Jobs {
             };
             // A hint can name a lower shard than the job's own keys do, because other jobs use
             // these keys together with keys of that shard. All of them must meet at one leader.
-            let hinted = self.notes.of(&plan.keys);
+            let hinted = self.hints.of(&plan.keys);
             (
-                hinted.map_or(own_leader, |hinted| joined(own_leader, hinted)),
+                hinted.map_or(own_leader, |hinted| common_leader(own_leader, hinted)),
                 hinted.is_some(),
                 own_leader.locks,
             )
         };
         // The first job alone decides the shape of the sequence.
         let (mut batch_leader, has_hint, is_across) = locate(&first);
-        let (mut any_contended, is_script) = (is_contended || has_hint, first.job.kind() == Kind::Script);
+        let (mut any_contended, is_script) =
+            (is_contended || has_hint, first.job.kind() == Kind::Script);
         let shape = WorkShape {
             is_large: is_large(&first),
             ..WorkShape::new(
@@ -197,7 +198,7 @@ impl Jobs {
         while !shape.is_large
             && let Some(job) = jobs
                 .next()
-                .filter(|job| !job.is_large() && job.can_ship() == first.job.can_ship())
+                .filter(|job| !job.is_large() && job.can_forward() == first.job.can_forward())
         {
             let plan = learned.plan(job, shards);
             let (own_leader, has_hint, is_across) = locate(&plan);
@@ -213,7 +214,7 @@ impl Jobs {
             }
             // A job that joins for a batch makes the whole sequence contended. Otherwise it could
             // begin on `Route::Attempt`, which executes only the first job.
-            (any_contended, batch_leader) = (needs_batch, joined(batch_leader, own_leader));
+            (any_contended, batch_leader) = (needs_batch, common_leader(batch_leader, own_leader));
             plans.push(plan);
         }
         // A batch without locks would run into the same lock that has stopped the first job.
@@ -223,16 +224,16 @@ impl Jobs {
             plans,
             shards,
             shape,
-            home: batch_leader,
-            has_met: any_contended,
-            stopped: None,
+            batch_leader,
+            is_contended: any_contended,
+            retry_reason: None,
             misses: 0,
             with_source: false,
             has_waited: false,
             priority: cluster.priority(),
             // `execute` sets the real deadline and priority.
             deadline: now(),
-            doubts: in_doubt,
+            in_doubt,
             permit: None,
             was_queued: false,
             is_refused: false,
@@ -240,44 +241,48 @@ impl Jobs {
     }
 }
 
-impl Task for JobSequence<'_> {
-    type Done = Done;
+impl RoutedTask for JobSequence<'_> {
+    type Done = SequenceOutcomes;
 
     fn view(&self) -> SenderView {
-        let cluster = &self.jobs.rounds.transactor.cluster;
+        let cluster = &self.jobs.queues.transactor.cluster;
         SenderView {
             has_sessions: true,
             // Without its receipt, a forwarded job's outcome is unknown. So it is forwarded only
             // with enough time to get that, and not if batches keep leaving it out.
-            shares: now() + cluster.timeout() / 4 <= self.deadline
+            may_share: now() + cluster.timeout() / 4 <= self.deadline
                 && self.misses <= 2 * Threshold::WriteTries.get()
-                && self.plans[0].job.can_ship()
-                && self.jobs.long.of(&self.plans[0].keys).is_none()
+                && self.plans[0].job.can_forward()
+                && self.jobs.long_replies.of(&self.plans[0].keys).is_none()
                 && cluster.may_send_jobs()
-                && cluster.group_of(self.home.shard).is_some(),
-            has_rounds: true,
-            has_met: self.has_met,
+                && cluster.group_of(self.batch_leader.shard).is_some(),
+            may_join_batch: true,
+            is_contended: self.is_contended,
         }
     }
 
-    async fn attempt(&mut self, route: Route) -> Result<Done, Failure> {
-        let retry_reason = self.stopped.take();
+    async fn attempt(&mut self, route: Route) -> Result<SequenceOutcomes, Failure> {
+        let retry_reason = self.retry_reason.take();
         self.check_admission(route).await?;
         let queue_kind = match route {
             Route::Leader => return self.at_leader(retry_reason).await,
             Route::Attempt | Route::Staged => return Box::pin(self.alone(route)).await,
-            Route::Blocked(shard) => {
-                QueueKind::Blocked(self.jobs.rounds.transactor.cluster.first_beside(shard))
-            }
+            Route::Blocked(shard) => QueueKind::Blocked(
+                self.jobs
+                    .queues
+                    .transactor
+                    .cluster
+                    .first_shard_of_group(shard),
+            ),
             Route::Heavy => QueueKind::Heavy(self.plans[0].keys.first().cloned()),
-            _ => QueueKind::BatchLeader(self.home),
+            _ => QueueKind::BatchLeader(self.batch_leader),
         };
         if now() >= self.deadline {
-            return Err(late());
+            return Err(timed_out());
         }
         match route {
             Route::Blocked(_) => Box::pin(self.while_blocked(queue_kind)).await,
-            _ => Box::pin(self.in_a_round(queue_kind, route == Route::BatchLeader)).await,
+            _ => Box::pin(self.in_txn_batch(queue_kind, route == Route::BatchLeader)).await,
         }
     }
 }
@@ -293,22 +298,22 @@ impl JobSequence<'_> {
     ///
     /// `cluster` has the time and the priority of the jobs' command. `client` identifies the client
     /// for fair queueing.
-    pub(crate) async fn carry_out(
+    pub(crate) async fn execute(
         &mut self,
         cluster: Cluster,
         client: u64,
-    ) -> Result<Done, Failure> {
+    ) -> Result<SequenceOutcomes, Failure> {
         (self.deadline, self.priority) = (now() + cluster.timeout(), cluster.priority());
         // Large jobs need no permit here: they wait for each other by the number of their keys.
         if !self.shape.is_large {
-            let flow = if self.has_met {
+            let flow = if self.is_contended {
                 self.first_slot()
             } else {
                 client
             };
             self.be_admitted(Work::Transactions, flow).await?;
         }
-        let done = drive(self.shape, self).await;
+        let done = follow_routes(self.shape, self).await;
         if let Some((permit, _)) = self.permit.take() {
             permit.finish(done.as_ref().map_or(0, Vec::len));
         }
@@ -320,8 +325,11 @@ impl JobSequence<'_> {
     /// confirms what was read.
     ///
     /// With a `retry_reason`, a burst has already made this attempt, and it is not repeated.
-    async fn at_leader(&mut self, retry_reason: Option<RetryReason>) -> Result<Done, Failure> {
-        let (transactor, shard) = (&self.jobs.rounds.transactor, self.home.shard);
+    async fn at_leader(
+        &mut self,
+        retry_reason: Option<RetryReason>,
+    ) -> Result<SequenceOutcomes, Failure> {
+        let (transactor, shard) = (&self.jobs.queues.transactor, self.batch_leader.shard);
         let result = async {
             let (outcomes, effects) = transactor
                 .at_leader(shard, &self.plans, self.deadline)
@@ -337,9 +345,9 @@ impl JobSequence<'_> {
             None => result.await,
         };
         // A batch without locks would fail for the same reason.
-        self.home.locks |= matches!(
+        self.batch_leader.locks |= matches!(
             result,
-            Err(Failure::Stopped(
+            Err(Failure::Retry(
                 RetryReason::Locked(_) | RetryReason::Split | RetryReason::Heavy
             ))
         );
@@ -348,13 +356,13 @@ impl JobSequence<'_> {
 
     /// Executes the first job as a transaction of its own. On [`Route::Staged`] that waits for
     /// locks, and on [`Route::Attempt`] it does not.
-    async fn alone(&mut self, route: Route) -> Result<Done, Failure> {
+    async fn alone(&mut self, route: Route) -> Result<SequenceOutcomes, Failure> {
         self.plans.truncate(1);
-        let (queues, plan) = (self.jobs.rounds.clone(), self.plans[0].clone());
+        let (queues, plan) = (self.jobs.queues.clone(), self.plans[0].clone());
         let (_attempt, waits) = match route {
             Route::Staged => (None, WaitPolicy::Always),
             _ => {
-                self.home.locks = true;
+                self.batch_leader.locks = true;
                 let attempt = self.jobs.attempts.begin(plan.keys.iter(), plan.keys.iter());
                 (Some(attempt.ok_or(RetryReason::Met)?), WaitPolicy::Never)
             }
@@ -364,7 +372,7 @@ impl JobSequence<'_> {
             deadline: self.deadline,
             priority: self.priority,
             waits,
-            doubts: self.doubts.clone(),
+            in_doubt: self.in_doubt.clone(),
         };
         let is_large = plan.job.is_large();
         if is_large {
@@ -385,12 +393,16 @@ impl JobSequence<'_> {
 
     /// Lets the jobs wait for a transaction batch: at their batch leader if `is_forwarded`, or else
     /// in a queue of this server.
-    async fn in_a_round(&mut self, queue_kind: QueueKind, is_forwarded: bool) -> Result<Done, Failure> {
-        let (Jobs { rounds: queues, notes: hints, .. }, batch_leader) = (self.jobs, self.home);
+    async fn in_txn_batch(
+        &mut self,
+        queue_kind: QueueKind,
+        is_forwarded: bool,
+    ) -> Result<SequenceOutcomes, Failure> {
+        let (Jobs { queues, hints, .. }, batch_leader) = (self.jobs, self.batch_leader);
         match queue_kind {
             // The hint is set now, so that other jobs on these keys need not conflict first.
             QueueKind::BatchLeader(_)
-                if !self.has_waited && !self.jobs.is_noted(&self.plans[0].keys) =>
+                if !self.has_waited && !self.jobs.has_leader_hint(&self.plans[0].keys) =>
             {
                 hints.set(&self.plans[0].keys, batch_leader.shard, Some(batch_leader))
             }
@@ -400,9 +412,15 @@ impl JobSequence<'_> {
         self.has_waited = true;
         let has_batch_leader = matches!(queue_kind, QueueKind::BatchLeader(_));
         let report = if is_forwarded {
-            let (plans, forwarder) = (self.plans.clone(), &self.jobs.travel);
+            let (plans, forwarder) = (self.plans.clone(), &self.jobs.forwarder);
             forwarder
-                .send(batch_leader, plans, self.priority, self.with_source, self.deadline)
+                .send(
+                    batch_leader,
+                    plans,
+                    self.priority,
+                    self.with_source,
+                    self.deadline,
+                )
                 .await?
         } else {
             // If this future is dropped, so is the token, and the batch leaves the jobs out.
@@ -411,7 +429,7 @@ impl JobSequence<'_> {
                 plan: plan.clone(),
                 priority: self.priority,
                 follows: position > 0,
-                fate: None,
+                outcome: None,
             };
             let bundle = Bundle {
                 seq: None,
@@ -420,7 +438,8 @@ impl JobSequence<'_> {
             };
             queues.submit(queue_kind, bundle, self.deadline).await?
         };
-        self.take_in(report, has_batch_leader.then_some(batch_leader.shard)).await
+        self.apply_report(report, has_batch_leader.then_some(batch_leader.shard))
+            .await
     }
 
     /// Updates the leader hints from a batch's report. Returns the outcomes of the jobs that are
@@ -428,16 +447,16 @@ impl JobSequence<'_> {
     ///
     /// `said_by` is the shard of the batch leader that has made the report. It is `None` for a
     /// batch of blocked or heavy jobs, whose report sets no hints.
-    async fn take_in(
+    async fn apply_report(
         &mut self,
         report: JobsReport,
         said_by: Option<ShardId>,
-    ) -> Result<Done, Failure> {
+    ) -> Result<SequenceOutcomes, Failure> {
         let JobsReport {
-            fates: job_outcomes,
+            outcomes: job_outcomes,
             channels,
-            homes: leaders,
-            hot,
+            leader_hints: leaders,
+            hot_key_hashes: hot,
         } = report;
         if let Some(said_by) = said_by {
             let batch_leader = BatchLeader {
@@ -445,10 +464,10 @@ impl JobSequence<'_> {
                 locks: true,
             };
             self.jobs
-                .notes
+                .hints
                 .set_hashed(hot.into_iter(), said_by, Some(batch_leader));
             for (plan, batch_leader) in self.plans.iter().zip(&leaders) {
-                self.jobs.notes.set(&plan.keys, said_by, *batch_leader);
+                self.jobs.hints.set(&plan.keys, said_by, *batch_leader);
             }
         }
         // Only the jobs before the first one that is not done count. An empty report means that all
@@ -465,26 +484,30 @@ impl JobSequence<'_> {
             // The connection's next command must not overtake the messages that these jobs have
             // published.
             if !channels.is_empty() {
-                let cluster = self.jobs.rounds.transactor.cluster.until(self.deadline);
-                let cluster = cluster.with_doubts(self.doubts.clone());
+                let cluster = self.jobs.queues.transactor.cluster.until(self.deadline);
+                let cluster = cluster.with_in_doubt(self.in_doubt.clone());
                 cluster.until_sent(channels).await;
             }
             return Ok(done);
         }
         // No job is done, so the report decides how the next attempt differs.
         let named = leaders.first().copied().flatten();
-        self.home = named.map_or(self.home, |named| joined(self.home, named));
+        self.batch_leader = named.map_or(self.batch_leader, |named| {
+            common_leader(self.batch_leader, named)
+        });
         self.misses += usize::from(matches!(
             first_outcome,
             JobOutcome::Again | JobOutcome::NoSource | JobOutcome::Free
         ));
         // Jobs that keep missing their batch ask for one with locks.
-        self.home.locks |= self.misses > Threshold::WriteTries.get();
+        self.batch_leader.locks |= self.misses > Threshold::WriteTries.get();
         self.with_source |= first_outcome == JobOutcome::NoSource;
         if first_outcome == JobOutcome::Long {
-            self.jobs.long.set(&self.plans[0].keys, 0, Some(self.home));
+            self.jobs
+                .long_replies
+                .set(&self.plans[0].keys, 0, Some(self.batch_leader));
         }
-        Err(Failure::Stopped(match first_outcome {
+        Err(Failure::Retry(match first_outcome {
             JobOutcome::Blocked(shard) => RetryReason::Blocked(shard),
             JobOutcome::Heavy => RetryReason::Heavy,
             JobOutcome::Long => RetryReason::Long,

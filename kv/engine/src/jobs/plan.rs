@@ -14,7 +14,7 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex};
 use world::sync::lock;
 
-const HABITS: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
+const MAX_PATTERNS: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
 /// Most keys of one access pattern.
 const MAX_PATTERN_KEYS: usize = 64;
 /// Most bytes of the keys of one access pattern.
@@ -22,7 +22,7 @@ const MAX_PATTERN_BYTES: usize = 2048;
 /// A job that names more keys than this is given no learned ones: it may be at a limit.
 const FEW_KEYS: usize = 1024;
 /// Most keys of a transaction batch. A key counts once for each job that has it.
-const ROUND_KEYS: usize = 4096;
+const MAX_BATCH_KEYS: usize = 4096;
 
 /// A job with the keys that it is expected to need.
 pub(super) struct Plan {
@@ -32,7 +32,7 @@ pub(super) struct Plan {
     /// How many of `keys` the job names.
     named: usize,
     /// Jobs like this one tend to need different keys in each execution.
-    pub(super) roams: bool,
+    pub(super) has_varying_keys: bool,
     pub(super) bytes: usize,
     pub(super) last: Mutex<LastExecution>,
 }
@@ -56,7 +56,7 @@ impl Plan {
             job,
             keys: Vec::new(),
             named: 0,
-            roams: false,
+            has_varying_keys: false,
             bytes: 0,
             last: Mutex::default(),
         }
@@ -87,7 +87,7 @@ pub(super) struct LearnedPatterns(Mutex<LruCache<u64, AccessPattern>>);
 
 impl Default for LearnedPatterns {
     fn default() -> LearnedPatterns {
-        LearnedPatterns(LruCache::sparse(HABITS).into())
+        LearnedPatterns(LruCache::sparse(MAX_PATTERNS).into())
     }
 }
 
@@ -97,7 +97,7 @@ impl LearnedPatterns {
         let claims = job.claims(shards, &Claim::default()).into_values();
         let mut keys = Vec::from_iter(claims.flat_map(|claim| claim.keys.into_keys()));
         let (named, mut has_varying_keys) = (keys.len(), false);
-        if let Some(pattern_id) = job.habit().filter(|_| named <= FEW_KEYS)
+        if let Some(pattern_id) = job.pattern_id().filter(|_| named <= FEW_KEYS)
             && let Some(AccessPattern { last, steady }) = lock(&self.0).get(&pattern_id)
         {
             let learned = Vec::from_iter(steady.iter().filter(|key| !keys.contains(key)).cloned());
@@ -107,7 +107,7 @@ impl LearnedPatterns {
         Arc::new(Plan {
             keys,
             named,
-            roams: has_varying_keys,
+            has_varying_keys,
             bytes: job.bytes(),
             ..Plan::bare(job)
         })
@@ -116,14 +116,17 @@ impl LearnedPatterns {
     /// Whether jobs like this one have needed keys that they do not name.
     pub(super) fn knows(&self, job: &dyn Job) -> bool {
         let patterns = lock(&self.0);
-        !patterns.is_empty() && job.habit().is_some_and(|pattern_id| patterns.contains(&pattern_id))
+        !patterns.is_empty()
+            && job
+                .pattern_id()
+                .is_some_and(|pattern_id| patterns.contains(&pattern_id))
     }
 
     /// Learns from the keys of a job's last execution. An execution at a leader reports none: there
     /// an unnamed key costs nothing.
     pub(super) fn learn(&self, plan: &Plan) {
         let used = &lock(&plan.last).used;
-        let Some(pattern_id) = (!used.is_empty()).then(|| plan.job.habit()).flatten() else {
+        let Some(pattern_id) = (!used.is_empty()).then(|| plan.job.pattern_id()).flatten() else {
             return;
         };
         let (named, mut bytes) = (BTreeSet::from_iter(&plan.keys[..plan.named]), 0);
@@ -148,7 +151,7 @@ impl LearnedPatterns {
     /// its group is down.
     pub(super) fn forget(&self, plan: &Plan) {
         plan.job
-            .habit()
+            .pattern_id()
             .inspect(|pattern_id| drop(lock(&self.0).pop(pattern_id)));
     }
 }
@@ -173,7 +176,7 @@ impl BatchLoad {
         }
         is_first
             || self.jobs <= Threshold::BatchScripts.get()
-                && self.keys <= ROUND_KEYS
+                && self.keys <= MAX_BATCH_KEYS
                 && self.bytes <= Threshold::RunBytes.get()
     }
 }

@@ -54,9 +54,9 @@ pub(super) struct QueuedBundle {
 pub(super) struct BatchQueues {
     pub(super) transactor: Transactor,
     /// The bundles of each queue, the oldest first. A queue is in the map while its task runs.
-    tracks: Mutex<BTreeMap<QueueKey, Vec<QueuedBundle>>>,
+    waiting_by_key: Mutex<BTreeMap<QueueKey, Vec<QueuedBundle>>>,
     /// Notified when a bundle joins any [`QueueKind::Blocked`].
-    pub(super) set_aside: Notify,
+    pub(super) blocked_added: Notify,
     pub(super) batch_time: BatchTime,
     /// The keys that were changed lately by jobs which need locks. Batches on them take locks at
     /// once.
@@ -66,14 +66,15 @@ pub(super) struct BatchQueues {
 }
 
 /// The failure of a job whose time has run out while it waited for others.
-pub(super) fn late() -> Failure {
+pub(super) fn timed_out() -> Failure {
     Failure::unavailable("other transactions on its keys took all the time")
 }
 
 /// How many of the first bundles fit into one batch.
 fn fit(bundles: &[QueuedBundle]) -> usize {
     let mut load = BatchLoad::default();
-    bundles.iter()
+    bundles
+        .iter()
         .take_while(|queued| load.add(queued.bundle.open()))
         .count()
 }
@@ -82,8 +83,8 @@ impl BatchQueues {
     pub(super) fn new(transactor: Transactor) -> Arc<BatchQueues> {
         Arc::new(BatchQueues {
             transactor,
-            tracks: Mutex::default(),
-            set_aside: Notify::new(),
+            waiting_by_key: Mutex::default(),
+            blocked_added: Notify::new(),
             batch_time: BatchTime::default(),
             hot: LeaderHints::default(),
             silent: Mutex::default(),
@@ -117,9 +118,9 @@ impl BatchQueues {
         }
         // The time is over. A bundle that is still queued fails now, without effect. One that a
         // batch has taken may yet commit, so its report has to be awaited.
-        for bundles in lock(&self.tracks).values_mut() {
+        for bundles in lock(&self.waiting_by_key).values_mut() {
             for queued in bundles.extract_if(.., |queued| queued.deadline <= now()) {
-                let _ = queued.done.send(Err(late()));
+                let _ = queued.done.send(Err(timed_out()));
             }
         }
         report.await.unwrap_or_else(stops)
@@ -128,12 +129,14 @@ impl BatchQueues {
     /// Adds bundles to a queue in the order of their priorities, and starts the queue's task if it
     /// has none.
     pub(super) fn add(self: &Arc<Self>, queue_key: QueueKey, more: Vec<QueuedBundle>) {
-        let mut waiting_by_key = lock(&self.tracks);
+        let mut waiting_by_key = lock(&self.waiting_by_key);
         let begin = |queue_key: &QueueKey| {
-            spawn(self.clone().work_off(queue_key.clone()));
+            spawn(self.clone().drain_queue(queue_key.clone()));
             Vec::new()
         };
-        let bundles = waiting_by_key.entry(queue_key.clone()).or_insert_with_key(begin);
+        let bundles = waiting_by_key
+            .entry(queue_key.clone())
+            .or_insert_with_key(begin);
         for queued in more {
             bundles.insert(
                 bundles.partition_point(|other| other.priority <= queued.priority),
@@ -141,7 +144,7 @@ impl BatchQueues {
             );
         }
         if let QueueKind::Blocked(_) = queue_key.0 {
-            self.set_aside.notify_waiters();
+            self.blocked_added.notify_waiters();
         }
         // Full batches without locks do not overlap: they would only invalidate each other's reads.
         let goes_beside = matches!(
@@ -161,13 +164,14 @@ impl BatchQueues {
     }
 
     /// The task of one queue: executes batch after batch until the queue is empty.
-    fn work_off(self: Arc<Self>, queue_key: QueueKey) -> Boxed<'static, ()> {
+    fn drain_queue(self: Arc<Self>, queue_key: QueueKey) -> Boxed<'static, ()> {
         Box::pin(async move {
             if let (QueueKind::Blocked(shard), _) = queue_key {
-                return self.wait_aside(queue_key, shard).await;
+                return self.drain_blocked(queue_key, shard).await;
             }
-            while let Some(batch) = self.with_waiting(&queue_key, |bundles| bundles.drain(..fit(bundles)).collect())
-            {
+            while let Some(batch) = self.with_waiting(&queue_key, |bundles| {
+                bundles.drain(..fit(bundles)).collect()
+            }) {
                 self.clone().run(queue_key.clone(), batch, None).await;
             }
         })
@@ -180,7 +184,7 @@ impl BatchQueues {
         queue_key: &QueueKey,
         inspect: impl FnOnce(&mut Vec<QueuedBundle>) -> T,
     ) -> T {
-        match lock(&self.tracks).get_mut(queue_key) {
+        match lock(&self.waiting_by_key).get_mut(queue_key) {
             Some(bundles) => inspect(bundles),
             None => inspect(&mut Vec::new()),
         }
@@ -193,7 +197,7 @@ impl BatchQueues {
         queue_key: &QueueKey,
         take: impl FnOnce(&mut Vec<QueuedBundle>) -> T,
     ) -> Option<T> {
-        let mut waiting_by_key = lock(&self.tracks);
+        let mut waiting_by_key = lock(&self.waiting_by_key);
         let bundles = waiting_by_key.get_mut(queue_key)?;
         bundles.retain(|queued| !queued.done.is_closed());
         if bundles.is_empty() {

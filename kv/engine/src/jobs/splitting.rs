@@ -49,7 +49,7 @@ impl BatchTime {
 
 /// Returns a function that gives a job the outcome `Blocked` if it needs one of the blocked keys,
 /// and `None` otherwise.
-pub(super) fn fate_at(blocked: &BlockedKeys) -> impl Fn(&Plan) -> Option<JobOutcome> {
+pub(super) fn blocked_outcome(blocked: &BlockedKeys) -> impl Fn(&Plan) -> Option<JobOutcome> {
     let each = blocked.iter();
     let each = each.flat_map(|(shard, keys)| keys.iter().map(move |key| (key, *shard)));
     let shards = BTreeMap::from_iter(each);
@@ -69,7 +69,11 @@ pub(super) struct Division {
 }
 
 impl Division {
-    pub(super) fn add(&mut self, bundle: &Bundle, outcome_of: impl Fn(&Plan) -> Option<JobOutcome>) {
+    pub(super) fn add(
+        &mut self,
+        bundle: &Bundle,
+        outcome_of: impl Fn(&Plan) -> Option<JobOutcome>,
+    ) {
         let mut rest = bundle.clone();
         rest.leave_out(outcome_of);
         let (total, free) = (bundle.open().count(), rest.open().count());

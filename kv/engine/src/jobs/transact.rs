@@ -46,19 +46,19 @@ pub(super) struct TxnParameters {
     pub(super) priority: Priority,
     pub(super) waits: WaitPolicy,
     /// Receives the Pub/Sub messages that are still unsent when the commit is answered.
-    pub(super) doubts: Arc<InDoubtWrites>,
+    pub(super) in_doubt: Arc<InDoubtWrites>,
 }
 
 /// The result of an execution at a leader: the outcomes of the first jobs, and the effects that
 /// must be committed before those count. `None`: there is nothing to commit.
-pub(super) type Computed = (Vec<Vec<Outcome>>, Option<Box<Effects>>);
+pub(super) type LeaderExecution = (Vec<Vec<Outcome>>, Option<Box<Effects>>);
 
 /// Interprets a leader's reply to a question with this number of jobs. `None`: the leader has not
 /// tried them.
-pub(crate) fn computed(
+pub(crate) fn leader_execution(
     answer: QuestionReply,
     jobs: usize,
-) -> Option<Result<Computed, RetryReason>> {
+) -> Option<Result<LeaderExecution, RetryReason>> {
     match answer {
         QuestionReply::Computed(outcomes, effects) if (1..=jobs).contains(&outcomes.len()) => {
             world::mark!("script: its group's leader has run it");
@@ -70,7 +70,7 @@ pub(crate) fn computed(
 }
 
 /// Decides from what a job has stored in its workspace whether to discard its outcomes and effects.
-type Refuses = fn(&Workspace<'static>) -> bool;
+type RefusalRule = fn(&Workspace<'static>) -> bool;
 
 impl Transactor {
     /// Lets the leader of a shard's group execute jobs on its rows. That is a read: it changes
@@ -80,12 +80,13 @@ impl Transactor {
         shard: ShardId,
         plans: &[Arc<Plan>],
         deadline: Instant,
-    ) -> Result<Computed, Failure> {
+    ) -> Result<LeaderExecution, Failure> {
         let to = Recipient::Group(self.cluster.group_of(shard).ok_or(RetryReason::Unshared)?);
         let left = deadline.saturating_duration_since(now());
         // Half of the time is kept for the commit or another route.
         let answer = timeout(left / 2, self.ask_leader(ShardAddress { to, shard }, plans)).await;
-        let execution = (answer.ok().transpose()?).and_then(|answer| computed(answer, plans.len()));
+        let execution =
+            (answer.ok().transpose()?).and_then(|answer| leader_execution(answer, plans.len()));
         Ok(execution.unwrap_or(Err(RetryReason::Unshared))?)
     }
 
@@ -96,22 +97,27 @@ impl Transactor {
         plans: &[Arc<Plan>],
     ) -> Result<QuestionReply, Failure> {
         let question = |with_source: bool| {
-            let encode =
-                |(position, plan): (usize, &Arc<Plan>)| plan.job.ship(with_source && position == 0);
+            let encode = |(position, plan): (usize, &Arc<Plan>)| {
+                plan.job.encode(with_source && position == 0)
+            };
             Question::Programs(plans.iter().enumerate().map(encode).collect())
         };
-        Ok(match self.queries.ask_one(address, question(false)).await? {
-            // In a request of its own, the script may wait for the disk.
-            QuestionReply::NoSource | QuestionReply::Open => {
-                world::mark!("script: it is sent to the leader again, with its source");
-                let alone = Call::Questions(request(vec![question(true)]).into());
-                match self.cluster.call(address.shard, alone).await {
-                    Ok(StepReply::Answered(mut answers)) => answers.pop().unwrap_or(QuestionReply::Open),
-                    _ => QuestionReply::Open,
+        Ok(
+            match self.queries.ask_one(address, question(false)).await? {
+                // In a request of its own, the script may wait for the disk.
+                QuestionReply::NoSource | QuestionReply::AskAlone => {
+                    world::mark!("script: it is sent to the leader again, with its source");
+                    let alone = Call::Questions(request(vec![question(true)]).into());
+                    match self.cluster.call(address.shard, alone).await {
+                        Ok(StepReply::Answered(mut answers)) => {
+                            answers.pop().unwrap_or(QuestionReply::AskAlone)
+                        }
+                        _ => QuestionReply::AskAlone,
+                    }
                 }
-            }
-            answer => answer,
-        })
+                answer => answer,
+            },
+        )
     }
 
     /// Validates and commits the effects of [`Transactor::at_leader`] in a shared entry.
@@ -125,7 +131,11 @@ impl Transactor {
         let to = Recipient::Group(group.ok_or(RetryReason::Unshared)?);
         match self
             .entries
-            .carry(ShardAddress { to, shard }, Share::Effects(effects), deadline)
+            .execute(
+                ShardAddress { to, shard },
+                Share::Effects(effects),
+                deadline,
+            )
             .await?
         {
             (_, None) => Ok(()),
@@ -140,7 +150,7 @@ impl Transactor {
         parameters: &TxnParameters,
     ) -> Result<Vec<Outcome>, Failure> {
         // One transaction. It results in `None` if `refuses` has discarded the job's effects.
-        let try_with = async |stores, refuses: Refuses| {
+        let try_with = async |stores, refuses: RefusalRule| {
             let (job_plan, computed) = (plan.clone(), plan.job.pop().map(|_| Default::default()));
             let pops = computed.clone();
             let run = move |workspace: &mut Workspace<'static>, allowance: Allowance| {
@@ -155,7 +165,8 @@ impl Transactor {
                 pops::compute(computed.as_ref(), write.into_iter());
                 stands.then_some(outcomes)
             };
-            Box::pin(self.under_locks(std::slice::from_ref(plan), parameters, stores, pops, run)).await
+            Box::pin(self.under_locks(std::slice::from_ref(plan), parameters, stores, pops, run))
+                .await
         };
         let may_store = plan.job.may_store();
         let full = match try_with(may_store.then_some(1), |_| false).await {
@@ -165,7 +176,7 @@ impl Transactor {
         // The claim to store data was refused, so the job is retried with smaller claims. At the
         // quota a script may still move data and change deadlines. Far beyond it, it may read and
         // delete, as one that releases a lock does.
-        let moves: Refuses = |workspace| workspace.adds && workspace.stores();
+        let moves: RefusalRule = |workspace| workspace.adds && workspace.stores();
         for (stores, refuses) in [(Some(0), moves), (None, Workspace::stores)] {
             match try_with(stores, refuses).await {
                 Ok(None) => break,
@@ -186,7 +197,7 @@ impl Transactor {
         plans: &[Arc<Plan>],
         parameters: &TxnParameters,
         stores: Option<u64>,
-        pops: Option<pops::Computed>,
+        pops: Option<pops::ComputedPops>,
         run: impl Fn(&mut Workspace<'static>, Allowance) -> T + Send + Sync + 'static,
     ) -> Result<T, Failure> {
         let unnamed = Claim {
@@ -216,13 +227,13 @@ impl Transactor {
                     deadline
                 },
                 is_light: false,
-                room: usize::MAX,
+                max_reply_bytes: usize::MAX,
             };
             run(keys, allowance)
         });
         // A lone job whose keys vary first finds them without locks, which saves a log entry for
         // each. A batch of many shares those entries, and its jobs would change the keys meanwhile.
-        if matches!(plans, [only] if only.roams) {
+        if matches!(plans, [only] if only.has_varying_keys) {
             let first = claims.keys().next().copied().unwrap_or(0);
             self.cluster
                 .until(deadline)
@@ -230,7 +241,8 @@ impl Transactor {
                 .await;
             // The transaction record must be in the shard that has the receipts, so no lower shard
             // may be claimed.
-            if matches!(&parameters.waits, WaitPolicy::AsRound(waiter) if waiter.home.is_some()) {
+            if matches!(&parameters.waits, WaitPolicy::AsBatch(waiter) if waiter.leader_shard.is_some())
+            {
                 claims = claims
                     .into_iter()
                     .filter(|(shard, _)| *shard >= first)
@@ -239,7 +251,7 @@ impl Transactor {
         }
         let options = Options {
             blocks: plans.iter().any(|plan| plan.job.kind() != Kind::Write),
-            waits: parameters.waits.clone(),
+            wait_policy: parameters.waits.clone(),
             unnamed,
             is_large,
             is_copier: false,
@@ -248,7 +260,7 @@ impl Transactor {
             .until(deadline)
             .with_priority(parameters.priority)
             .with_pops(pops)
-            .with_doubts(parameters.doubts.clone())
+            .with_in_doubt(parameters.in_doubt.clone())
             .transact(claims, run, options)
             .await
     }
@@ -275,7 +287,9 @@ fn claims_of(plans: &[Arc<Plan>], parameters: &TxnParameters, unnamed: &Claim) -
     // lowest claimed shard gets the record, so guessed keys below that shard are skipped, and a
     // hidden key is claimed if no job has a key in it.
     let record = match &parameters.waits {
-        WaitPolicy::AsRound(waiter) => waiter.home.map(|shard| (shard, waiter.places.name())),
+        WaitPolicy::AsBatch(waiter) => waiter
+            .leader_shard
+            .map(|shard| (shard, waiter.places.name())),
         WaitPolicy::Always | WaitPolicy::Never => None,
     };
     for key in plans.iter().flat_map(|plan| plan.further_keys()) {

@@ -9,8 +9,8 @@ mod routing;
 
 use super::bundle::{self, Bundle};
 use super::plan::Plan;
-use super::queue::{BatchQueues, QueueKey, QueueKind, QueuedBundle, late};
-use super::splitting::{Division, fate_at, keep_places};
+use super::queue::{BatchQueues, QueueKey, QueueKind, QueuedBundle, timed_out};
+use super::splitting::{Division, blocked_outcome, keep_places};
 use super::transact::TxnParameters;
 use crate::cluster::{BatchWaiter, BlockedKeys, QueuePlaces, Settings, WaitPolicy};
 use crate::failure::Failure;
@@ -37,17 +37,17 @@ use world::sync::{lock, spawn};
 
 /// These bits of a transaction's secret are 0 if the transaction is a batch of forwarded jobs. A
 /// new leader recognizes the open batches of its predecessors by that, and aborts them.
-pub(super) const OF_A_HOME: u64 = 0xfff;
+pub(super) const BATCH_LEADER_MASK: u64 = 0xfff;
 
 struct TxnBatch<'a> {
-    rounds: &'a Arc<BatchQueues>,
-    track: QueueKey,
+    queues: &'a Arc<BatchQueues>,
+    queue_key: QueueKey,
     /// The bundles of the batch, the oldest first.
-    all: Vec<QueuedBundle>,
+    queued: Vec<QueuedBundle>,
     /// The cluster's number of shards.
     shards: u32,
     /// The lowest primary shard among the transactions that this batch has waited for.
-    met: Option<ShardId>,
+    lowest_conflict: Option<ShardId>,
     /// Guards that [keep places](keep_places) in lock queues for the jobs that were left out.
     kept_places: Vec<oneshot::Sender<()>>,
 }
@@ -64,15 +64,15 @@ impl BatchQueues {
         Box::pin(async move {
             let shards = self.transactor.cluster.shards().await;
             let mut batch = TxnBatch {
-                rounds: &self,
-                track: queue_key,
-                all: queued_bundles,
+                queues: &self,
+                queue_key,
+                queued: queued_bundles,
                 shards: *shards.as_ref().unwrap_or(&0),
-                met: None,
+                lowest_conflict: None,
                 kept_places: Vec::new(),
             };
             let reports = match shards {
-                Ok(_) => batch.carry_out(places).await,
+                Ok(_) => batch.execute(places).await,
                 Err(failure) => Err(failure),
             };
             batch.end(reports);
@@ -96,7 +96,7 @@ impl BatchQueues {
 impl TxnBatch<'_> {
     /// The jobs that are not left out.
     fn plans(&self) -> Vec<Arc<Plan>> {
-        self.all
+        self.queued
             .iter()
             .flat_map(|queued| queued.bundle.open())
             .cloned()
@@ -105,7 +105,7 @@ impl TxnBatch<'_> {
 
     /// The earliest deadline of the bundles.
     fn deadline(&self) -> Instant {
-        self.all
+        self.queued
             .iter()
             .map(|queued| queued.deadline)
             .min()
@@ -114,13 +114,16 @@ impl TxnBatch<'_> {
 
     /// The priority of the oldest job.
     fn priority(&self) -> Priority {
-        let each = self.all.iter().filter_map(|queued| queued.bundle.priority());
-        (each.min()).unwrap_or_else(|| self.rounds.transactor.cluster.priority())
+        let each = self
+            .queued
+            .iter()
+            .filter_map(|queued| queued.bundle.priority());
+        (each.min()).unwrap_or_else(|| self.queues.transactor.cluster.priority())
     }
 
     /// `None` for a batch of blocked or heavy jobs.
-    fn home(&self) -> Option<BatchLeader> {
-        match self.track.0 {
+    fn batch_leader(&self) -> Option<BatchLeader> {
+        match self.queue_key.0 {
             QueueKind::BatchLeader(batch_leader) => Some(batch_leader),
             QueueKind::Blocked(_) | QueueKind::Heavy(_) => None,
         }
@@ -128,7 +131,7 @@ impl TxnBatch<'_> {
 
     /// Executes the batch, and returns the reports of the first bundles. The other bundles have had
     /// no effect.
-    async fn carry_out(
+    async fn execute(
         &mut self,
         mut inherited: Option<QueuePlaces>,
     ) -> Result<Vec<JobsReport>, Failure> {
@@ -144,20 +147,24 @@ impl TxnBatch<'_> {
                 world::mark!("script: several share a transaction");
             }
             // Only the first iteration tries without locks.
-            if let Some(batch_leader) = self.home().filter(|_| std::mem::take(&mut may_be_light)) {
+            if let Some(batch_leader) = self
+                .batch_leader()
+                .filter(|_| std::mem::take(&mut may_be_light))
+            {
                 match self.without_locks(batch_leader, &plans).await {
-                    Err(Failure::Stopped(RetryReason::Free)) => {
+                    Err(Failure::Retry(RetryReason::Free)) => {
                         world::mark!("jobs: writes go back to the shared entries");
-                        let free = |queued: &QueuedBundle| queued.bundle.report(|_, _| JobOutcome::Free);
-                        return Ok(self.all.iter().map(free).collect());
+                        let free =
+                            |queued: &QueuedBundle| queued.bundle.report(|_, _| JobOutcome::Free);
+                        return Ok(self.queued.iter().map(free).collect());
                     }
                     // This queue's batches may take locks, so the batch goes on below.
-                    Err(Failure::Stopped(_)) if batch_leader.locks => {}
+                    Err(Failure::Retry(_)) if batch_leader.locks => {}
                     // Waiting for locks would hold up this queue, whose batches take none. Without
                     // reports, `end` moves all bundles to the queue whose batches do.
-                    Err(Failure::Stopped(_)) => {
+                    Err(Failure::Retry(_)) => {
                         world::mark!("jobs: a round turns out to need locks");
-                        self.track.0 = QueueKind::BatchLeader(BatchLeader {
+                        self.queue_key.0 = QueueKind::BatchLeader(BatchLeader {
                             locks: true,
                             ..batch_leader
                         });
@@ -166,25 +173,30 @@ impl TxnBatch<'_> {
                     reports => return reports,
                 }
             }
-            let (waiter, began) = (Arc::new(self.seat(inherited.take())), now());
+            let (waiter, began) = (Arc::new(self.waiter(inherited.take())), now());
             let result = self.under_locks(&plans, &waiter).await;
-            let heard = std::mem::take(&mut *lock(&waiter.heard));
-            self.met = self.met.into_iter().chain(heard.met).min();
+            let heard = std::mem::take(&mut *lock(&waiter.outcome));
+            self.lowest_conflict = self
+                .lowest_conflict
+                .into_iter()
+                .chain(heard.lowest_holder_primary)
+                .min();
             match result {
-                Err(Failure::Stopped(RetryReason::Blocked(shard))) => {
+                Err(Failure::Retry(RetryReason::Blocked(shard))) => {
                     world::mark!("jobs: a round leaves out those that are blocked");
-                    self.split(fate_at(&heard.blocked), JobOutcome::Blocked(shard));
+                    self.split(blocked_outcome(&heard.blocked), JobOutcome::Blocked(shard));
                     match heard.is_silent {
-                        true => self.rounds.avoid(shard),
+                        true => self.queues.avoid(shard),
                         false => self.keep_places(&waiter, heard.blocked),
                     }
                 }
                 // The transaction record must be in the batch leader's shard, and that must be the
                 // lowest. Jobs that turn out to need a lower shard go back to their senders.
-                Err(Failure::Stopped(RetryReason::Split)) => {
+                Err(Failure::Retry(RetryReason::Split)) => {
                     world::mark!("jobs: some belong to a lower home");
                     let shards = self.shards;
-                    let is_lower = |key: Bytes| Some(slot::shard(&key, shards)) < waiter.home;
+                    let is_lower =
+                        |key: Bytes| Some(slot::shard(&key, shards)) < waiter.leader_shard;
                     let outcome_of = |plan: &Plan| {
                         (plan.known_keys().into_iter().any(is_lower)).then_some(JobOutcome::Again)
                     };
@@ -193,7 +205,7 @@ impl TxnBatch<'_> {
                 reports => {
                     if reports.is_ok() && self.is_light() {
                         let time = began.elapsed().saturating_sub(heard.waited);
-                        self.rounds.batch_time.note(time);
+                        self.queues.batch_time.note(time);
                     }
                     return reports;
                 }
@@ -203,15 +215,18 @@ impl TxnBatch<'_> {
 
     /// Whether the jobs get only a light execution, as in all batches but those of heavy jobs.
     fn is_light(&self) -> bool {
-        !matches!(self.track.0, QueueKind::Heavy(_))
+        !matches!(self.queue_key.0, QueueKind::Heavy(_))
     }
 
     /// Describes how the remaining jobs wait in the lock queues, and when the batch should split.
-    fn seat(&self, inherited: Option<QueuePlaces>) -> BatchWaiter {
+    fn waiter(&self, inherited: Option<QueuePlaces>) -> BatchWaiter {
         // Only forwarded jobs have receipts, which tie the transaction to the leader's shard.
-        let batch_leader = self.all[0].bundle.seq.and(self.home());
-        let (priority, mask) = (self.priority(), batch_leader.map_or(0, |_| OF_A_HOME));
-        let cluster = &self.rounds.transactor.cluster;
+        let batch_leader = self.queued[0].bundle.seq.and(self.batch_leader());
+        let (priority, mask) = (
+            self.priority(),
+            batch_leader.map_or(0, |_| BATCH_LEADER_MASK),
+        );
+        let cluster = &self.queues.transactor.cluster;
         let places = match inherited {
             Some(places) => {
                 places.pass_on(priority);
@@ -219,52 +234,62 @@ impl TxnBatch<'_> {
             }
             None => QueuePlaces::new(cluster, priority, random_u64() & !mask),
         };
-        let (queues, queue_key) = (self.rounds.clone(), self.track.clone());
+        let (queues, queue_key) = (self.queues.clone(), self.queue_key.clone());
         let (bundles, brief_wait) = (self.bundles(), queues.batch_time.brief_wait());
         let should_split = move |blocked: &BlockedKeys, stalled| {
-            let (outcome_of, mut jobs) = (fate_at(blocked), Division::default());
-            bundles.iter().for_each(|bundle| jobs.add(bundle, &outcome_of));
+            let (outcome_of, mut jobs) = (blocked_outcome(blocked), Division::default());
+            bundles
+                .iter()
+                .for_each(|bundle| jobs.add(bundle, &outcome_of));
             let has_blocked = jobs.has_blocked();
             // The jobs that wait for the next batch lose time too, so they count. In a queue of
             // blocked jobs they wait for their keys, and not for this batch.
             if let QueueKind::BatchLeader(_) = queue_key.0 {
                 queues.peek(&queue_key, |next| {
-                    next.iter().for_each(|queued| jobs.add(&queued.bundle, &outcome_of));
+                    next.iter()
+                        .for_each(|queued| jobs.add(&queued.bundle, &outcome_of));
                 });
             }
             has_blocked && jobs.should_split(stalled, brief_wait)
         };
         BatchWaiter {
             places: places.into(),
-            home: batch_leader.map(|batch_leader| batch_leader.shard),
-            first_wait: self.rounds.batch_time.get(),
+            leader_shard: batch_leader.map(|batch_leader| batch_leader.shard),
+            first_wait: self.queues.batch_time.get(),
             brief_wait,
             should_split: Box::new(should_split),
-            heard: Default::default(),
+            outcome: Default::default(),
         }
     }
 
     fn bundles(&self) -> Vec<Bundle> {
-        self.all.iter().map(|queued| queued.bundle.clone()).collect()
+        self.queued
+            .iter()
+            .map(|queued| queued.bundle.clone())
+            .collect()
     }
 
     /// Leaves out the jobs for which `outcome_of` has an outcome. If there is no such job, all get
     /// the `shared` outcome, so that the batch always shrinks.
     fn split(&mut self, outcome_of: impl Fn(&Plan) -> Option<JobOutcome>, shared: JobOutcome) {
         let is_shared = self.plans().iter().all(|plan| outcome_of(plan).is_none());
-        for queued in &mut self.all {
-            queued.bundle
+        for queued in &mut self.queued {
+            queued
+                .bundle
                 .leave_out(|plan| outcome_of(plan).or(is_shared.then(|| shared.clone())));
         }
     }
 
     /// Keeps the batch's places at the blocked keys for the jobs that it has left out.
     fn keep_places(&mut self, waiter: &BatchWaiter, blocked: BlockedKeys) {
-        let slots = self.all.iter().flat_map(|queued| &queued.bundle.slots);
-        let left_out = slots.filter(|slot| matches!(slot.fate, Some(JobOutcome::Blocked(_))));
+        let slots = self.queued.iter().flat_map(|queued| &queued.bundle.slots);
+        let left_out = slots.filter(|slot| matches!(slot.outcome, Some(JobOutcome::Blocked(_))));
         if let Some(priority) = left_out.map(|slot| slot.priority).min() {
-            let (cluster, places) = (self.rounds.transactor.cluster.clone(), waiter.places.clone());
-            let handover = self.rounds.batch_time.get();
+            let (cluster, places) = (
+                self.queues.transactor.cluster.clone(),
+                waiter.places.clone(),
+            );
+            let handover = self.queues.batch_time.get();
             let kept = keep_places(cluster, places, blocked, priority, handover);
             self.kept_places.push(kept);
         }
@@ -273,8 +298,8 @@ impl TxnBatch<'_> {
     /// Leaves out the jobs that need a silent group, unless this is a batch of heavy jobs.
     fn leave_out_silent(&mut self) {
         let (cluster, silent) = (
-            &self.rounds.transactor.cluster,
-            lock(&self.rounds.silent).clone(),
+            &self.queues.transactor.cluster,
+            lock(&self.queues.silent).clone(),
         );
         let blocked = |plan: &Plan| {
             let mut shards = plan.keys.iter().map(|key| slot::shard(key, self.shards));
@@ -283,7 +308,7 @@ impl TxnBatch<'_> {
                 .map(JobOutcome::Blocked)
         };
         if !silent.is_empty() && self.is_light() {
-            self.all
+            self.queued
                 .iter_mut()
                 .for_each(|queued| _ = queued.bundle.leave_out(blocked));
         }
@@ -293,15 +318,16 @@ impl TxnBatch<'_> {
     /// more.
     fn dismiss(&mut self) {
         let is_unwanted = |queued: &&mut QueuedBundle| queued.bundle.wanted.strong_count() == 0;
-        for queued in self.all.iter_mut().filter(is_unwanted) {
+        for queued in self.queued.iter_mut().filter(is_unwanted) {
             queued.bundle.leave_out(|_| Some(JobOutcome::Again));
         }
-        let is_over =
-            |queued: &mut QueuedBundle| queued.deadline <= now() || queued.bundle.open().next().is_none();
-        for queued in Vec::from_iter(self.all.extract_if(.., is_over)) {
+        let is_over = |queued: &mut QueuedBundle| {
+            queued.deadline <= now() || queued.bundle.open().next().is_none()
+        };
+        for queued in Vec::from_iter(self.queued.extract_if(.., is_over)) {
             match queued.bundle.open().count() {
-                1.. => drop(queued.done.send(Err(late()))),
-                0 => self.tell_all(queued, JobOutcome::Again),
+                1.. => drop(queued.done.send(Err(timed_out()))),
+                0 => self.answer_all(queued, JobOutcome::Again),
             }
         }
     }
@@ -319,19 +345,23 @@ impl TxnBatch<'_> {
                 transactor, hot, ..
             },
             deadline,
-        ) = (&**self.rounds, self.deadline());
+        ) = (&**self.queues, self.deadline());
         let keys = || plans.iter().flat_map(|plan| &plan.keys);
         // The leader can execute only jobs that can be sent to it, and only on its own keys. On hot
         // keys the validation would probably fail.
-        if !plans.iter().all(|plan| plan.job.can_ship())
+        if !plans.iter().all(|plan| plan.job.can_forward())
             || transactor.cluster.first_of(keys(), self.shards) != (Some(batch_leader.shard), false)
             || hot.of(keys()).is_some()
         {
             return Err(RetryReason::Split.into());
         }
         for _ in 0..Threshold::WriteTries.get() {
-            let (outcomes, effects) = transactor.at_leader(batch_leader.shard, plans, deadline).await?;
-            let has_changed = effects.as_ref().is_some_and(|effects| !effects.parts.is_empty());
+            let (outcomes, effects) = transactor
+                .at_leader(batch_leader.shard, plans, deadline)
+                .await?;
+            let has_changed = effects
+                .as_ref()
+                .is_some_and(|effects| !effects.parts.is_empty());
             plans
                 .iter()
                 .for_each(|plan| lock(&plan.last).has_changed = has_changed);
@@ -347,15 +377,16 @@ impl TxnBatch<'_> {
             // The outcomes are dealt out in order. A bundle that gets none has no report, and so
             // waits for the next batch.
             let (mut outcomes, mut reports) = (outcomes.into_iter(), Vec::new());
-            for queued in &self.all {
+            for queued in &self.queued {
                 if outcomes.len() > 0 {
                     reports.push(queued.bundle.report(|_, _| {
                         outcomes.next().map_or(JobOutcome::Again, JobOutcome::Done)
                     }));
                 }
             }
-            let each = self.all.iter().zip(&reports);
-            let receipts = Vec::from_iter(each.filter_map(|(queued, report)| queued.bundle.receipt(report)));
+            let each = self.queued.iter().zip(&reports);
+            let receipts =
+                Vec::from_iter(each.filter_map(|(queued, report)| queued.bundle.receipt(report)));
             // Receipts must be in the same entry as the effects, even if there are no effects. Jobs
             // of this server have no receipts, and can use a shared entry.
             let committed = match effects {
@@ -379,18 +410,22 @@ impl TxnBatch<'_> {
                         Err(failure) => Err(failure),
                     }
                 }
-                Some(effects) => transactor.commit(batch_leader.shard, effects, deadline).await,
+                Some(effects) => {
+                    transactor
+                        .commit(batch_leader.shard, effects, deadline)
+                        .await
+                }
                 None => Ok(()),
             };
             match committed {
                 // If plain writes took locks, those would send the next writes here, and so on for
                 // ever.
-                Err(Failure::Stopped(RetryReason::Changed))
+                Err(Failure::Retry(RetryReason::Changed))
                     if plans.iter().all(|plan| plan.job.kind() == Kind::Write) =>
                 {
                     return Err(RetryReason::Free.into());
                 }
-                Err(Failure::Stopped(RetryReason::Changed | RetryReason::Unreached))
+                Err(Failure::Retry(RetryReason::Changed | RetryReason::Unreached))
                     if !batch_leader.locks => {}
                 committed => return committed.map(|()| reports),
             }
@@ -410,15 +445,15 @@ impl TxnBatch<'_> {
             deadline: self.deadline(),
             priority: self.priority(),
             waits: if is_light {
-                WaitPolicy::AsRound(waiter.clone())
+                WaitPolicy::AsBatch(waiter.clone())
             } else {
                 WaitPolicy::Always
             },
-            doubts: Arc::default(),
+            in_doubt: Arc::default(),
         };
-        let (bundles, leader_shard) = (self.bundles(), waiter.home.unwrap_or_default());
+        let (bundles, leader_shard) = (self.bundles(), waiter.leader_shard.unwrap_or_default());
         let has_pops = plans.iter().any(|plan| plan.job.pop().is_some());
-        let pops = has_pops.then(pops::Computed::default);
+        let pops = has_pops.then(pops::ComputedPops::default);
         let computed = pops.clone();
         // The coordinator may call this several times, and only the last call counts.
         let run = move |workspace: &mut Workspace<'static>, allowance| {
@@ -428,7 +463,8 @@ impl TxnBatch<'_> {
             };
             let reports = bundle::run(&bundles, leader_shard, workspace, allowance);
             let slots = bundles.iter().zip(&reports);
-            let slot_outcomes = slots.flat_map(|(bundle, report)| bundle.slots.iter().zip(&report.fates));
+            let slot_outcomes =
+                slots.flat_map(|(bundle, report)| bundle.slots.iter().zip(&report.outcomes));
             let done = slot_outcomes.filter_map(|(slot, outcome)| match outcome {
                 JobOutcome::Done(outcomes) => Some((slot.plan.job.pop(), outcomes)),
                 _ => None,
@@ -437,11 +473,11 @@ impl TxnBatch<'_> {
             reports
         };
         let stores = plans.iter().any(|plan| plan.job.may_store()).then_some(1);
-        let transactor = &self.rounds.transactor;
+        let transactor = &self.queues.transactor;
         let mut reports = (transactor.under_locks(plans, &parameters, stores, pops, run)).await?;
         // The batch has stopped waiting for these messages, so its jobs' connections have to.
         for report in reports.iter_mut().filter(|report| report.has_done()) {
-            report.channels.extend(parameters.doubts.channels());
+            report.channels.extend(parameters.in_doubt.channels());
         }
         Ok(reports)
     }
@@ -449,28 +485,29 @@ impl TxnBatch<'_> {
     /// Hands each bundle its report, with leader hints, or its share of the batch's failure.
     /// Bundles that a successful batch has not reached return to the queue.
     fn end(mut self, reports: Result<Vec<JobsReport>, Failure>) {
-        let mut queued_bundles = std::mem::take(&mut self.all).into_iter();
+        let mut queued_bundles = std::mem::take(&mut self.queued).into_iter();
         let failure = match reports {
             Err(failure) => failure,
             Ok(reports) => {
                 let mut done = Vec::from_iter(reports.into_iter().zip(queued_bundles.by_ref()));
                 // Hints depend on which keys are hot, so all reports are learned from first.
                 done.iter()
-                    .for_each(|(report, queued)| self.take_in(&queued.bundle, report));
+                    .for_each(|(report, queued)| self.learn_from(&queued.bundle, report));
                 let mut hot = BTreeSet::new();
                 for (report, queued) in &mut done {
-                    self.name_homes(&queued.bundle, report, &mut hot);
+                    self.add_leader_hints(&queued.bundle, report, &mut hot);
                 }
                 for (mut report, queued) in done {
                     let jobs = queued.bundle.slots.iter().map(|slot| slot.plan.job.pop());
-                    pops::note_fates(jobs, &report);
+                    pops::note_job_outcomes(jobs, &report);
                     report
-                        .hot
+                        .hot_key_hashes
                         .extend(hot.iter().filter(|_| queued.bundle.seq.is_some()));
                     let _ = queued.done.send(Ok(report));
                 }
                 if queued_bundles.len() > 0 {
-                    self.rounds.add(self.track.clone(), queued_bundles.collect());
+                    self.queues
+                        .add(self.queue_key.clone(), queued_bundles.collect());
                 }
                 return;
             }
@@ -479,25 +516,25 @@ impl TxnBatch<'_> {
             let is_late = queued.deadline <= now() + LEAST_TIME;
             match &failure {
                 // The batch had the earliest deadline, so a bundle with more time tries again.
-                Failure::Unavailable(_) | Failure::Stopped(_) if !is_late => {
-                    self.tell_all(queued, JobOutcome::Again)
+                Failure::Unavailable(_) | Failure::Retry(_) if !is_late => {
+                    self.answer_all(queued, JobOutcome::Again)
                 }
-                Failure::Stopped(_) => drop(queued.done.send(Err(late()))),
+                Failure::Retry(_) => drop(queued.done.send(Err(timed_out()))),
                 Failure::Unknown(..) | Failure::Unavailable(_) => {
                     (queued.bundle.open())
-                        .for_each(|plan| self.rounds.transactor.learned.forget(plan));
+                        .for_each(|plan| self.queues.transactor.learned.forget(plan));
                     let _ = queued.done.send(Err(failure.clone()));
                 }
                 // The failure may be the fault of only one job, so each is retried as a heavy one.
-                _ => self.tell_all(queued, JobOutcome::Heavy),
+                _ => self.answer_all(queued, JobOutcome::Heavy),
             }
         }
     }
 
     /// Answers a bundle with one outcome for all its jobs that have none yet.
-    fn tell_all(&self, queued: QueuedBundle, outcome: JobOutcome) {
+    fn answer_all(&self, queued: QueuedBundle, outcome: JobOutcome) {
         let mut report = queued.bundle.report(|_, _| outcome.clone());
-        self.name_homes(&queued.bundle, &mut report, &mut BTreeSet::new());
+        self.add_leader_hints(&queued.bundle, &mut report, &mut BTreeSet::new());
         let _ = queued.done.send(Ok(report));
     }
 }

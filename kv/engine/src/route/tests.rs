@@ -12,7 +12,7 @@ const KINDS: [Kind; 6] = [
     Kind::Job,
 ];
 /// The retry reasons after which work does not wait and return to an earlier route.
-const STOPS: [RetryReason; 9] = [
+const RETRY_REASONS: [RetryReason; 9] = [
     RetryReason::Unshared,
     RetryReason::Locked(3),
     RetryReason::Met,
@@ -27,9 +27,9 @@ const STOPS: [RetryReason; 9] = [
 fn view(has_sessions: bool) -> SenderView {
     SenderView {
         has_sessions,
-        shares: true,
-        has_rounds: true,
-        has_met: false,
+        may_share: true,
+        may_join_batch: true,
+        is_contended: false,
     }
 }
 
@@ -69,7 +69,7 @@ fn large_work_is_staged() {
 /// The most routes that some work can still take, whatever its retry reasons are.
 fn longest(tried: Route, work: WorkShape, view: SenderView, depth: usize) -> usize {
     assert!(depth < 20, "{work:?} goes in a circle through {tried:?}");
-    let routes = STOPS
+    let routes = RETRY_REASONS
         .into_iter()
         .filter_map(|reason| next(tried, reason, work, view));
     let rest = routes.map(|route| longest(route, work, view, depth + 1));
@@ -106,17 +106,27 @@ fn only_del_mget_and_exists_give_up_being_atomic() {
 }
 
 #[test]
-fn work_that_has_met_others_makes_no_attempt_of_its_own() {
+fn contended_work_makes_no_attempt_of_its_own() {
     let contended = |shares| SenderView {
-        has_met: true,
-        shares,
+        is_contended: true,
+        may_share: shares,
         ..view(true)
     };
     for (kind, span, view, expected) in [
         (Kind::Write, Span::Shard, contended(true), Route::Job),
-        (Kind::DivisibleRead, Span::Groups, contended(true), Route::Job),
+        (
+            Kind::DivisibleRead,
+            Span::Groups,
+            contended(true),
+            Route::Job,
+        ),
         (Kind::Read, Span::Shard, contended(true), Route::Alone),
-        (Kind::Script, Span::Group, contended(true), Route::BatchLeader),
+        (
+            Kind::Script,
+            Span::Group,
+            contended(true),
+            Route::BatchLeader,
+        ),
         (Kind::Job, Span::Groups, contended(false), Route::LocalBatch),
     ] {
         assert_eq!(

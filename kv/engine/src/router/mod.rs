@@ -238,7 +238,12 @@ impl Router {
 
     /// Sends a request. If the server cannot decode it, sends the form that the request had in the
     /// previous release.
-    pub(crate) async fn ask(&self, destination: &Destination, request: Request, failures: u32) -> Answer {
+    pub(crate) async fn ask(
+        &self,
+        destination: &Destination,
+        request: Request,
+        failures: u32,
+    ) -> Answer {
         let older = previous_release::form_of(&request);
         let mut result = destination.call(request, failures).await;
         if let (Some(older), Ok(Response::Malformed(_))) = (older, &result) {

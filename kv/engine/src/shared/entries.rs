@@ -52,7 +52,7 @@ struct Owner {
 }
 
 impl Owner {
-    fn tell(self, outcome: Result<ShareOutcome, Failure>) {
+    fn reply(self, outcome: Result<ShareOutcome, Failure>) {
         let _ = self.done.send(outcome);
     }
 }
@@ -66,7 +66,7 @@ struct Item {
 }
 
 struct Sender {
-    own: Option<Arc<dyn OwnGroup>>,
+    own_group: Option<Arc<dyn OwnGroup>>,
     cluster: Cluster,
     /// The session shards whose last step was slow, and has had no answer.
     slow: Mutex<BTreeSet<ShardId>>,
@@ -94,7 +94,7 @@ fn count_copies(writes: &[AtomicWrite]) -> usize {
 /// The queues of shares that wait for a log entry. Clones use the same queues.
 #[derive(Clone)]
 pub(crate) struct Entries {
-    gatherer: Arc<Batcher<Sender>>,
+    batcher: Arc<Batcher<Sender>>,
     /// The timeout of an ordinary command, which bounds [`TimeClass::Usual`].
     timeout: Duration,
 }
@@ -103,17 +103,17 @@ impl Entries {
     pub(crate) fn new(own_group: Option<Arc<dyn OwnGroup>>, cluster: Cluster) -> Entries {
         let timeout = cluster.timeout();
         let batcher = Batcher::new(Sender {
-            own: own_group,
+            own_group,
             cluster,
             slow: Mutex::default(),
             most_copies: Mutex::default(),
         });
-        Entries { gatherer: batcher, timeout }
+        Entries { batcher, timeout }
     }
 
     /// Executes a share in the next entry, and waits for its result. A connection has one share at
     /// a time.
-    pub(crate) async fn carry(
+    pub(crate) async fn execute(
         &self,
         address: ShardAddress,
         share: Share,
@@ -143,7 +143,7 @@ impl Entries {
             shard,
             owner,
         };
-        self.gatherer.add(Destination { to, time, work }, item);
+        self.batcher.add(Destination { to, time, work }, item);
         receiver
     }
 }
@@ -157,7 +157,8 @@ impl BatchSender for Sender {
         let fits = |Item { share, .. }: &&Item| {
             let share_ops = || share.writes().iter().flat_map(|write| &write.0);
             writes += share.writes().len().max(1);
-            ops += share_ops().count() + share.effects().map_or(0, |effects| effects.seen.len());
+            ops +=
+                share_ops().count() + share.effects().map_or(0, |effects| effects.read_set.len());
             // The session stores the replies of pops, and can hold only a few long ones.
             pops += share_ops()
                 .filter_map(Op::words)
@@ -184,7 +185,7 @@ impl BatchSender for Sender {
         let permit = match self.cluster.gate().enter(request).await {
             Ok(permit) => permit,
             Err(refusal) => {
-                let tell = |item: Item| item.owner.tell(Err(refusal.into()));
+                let tell = |item: Item| item.owner.reply(Err(refusal.into()));
                 return items.into_iter().for_each(tell);
             }
         };
@@ -197,7 +198,7 @@ impl BatchSender for Sender {
         for item in items.extract_if(.., is_late) {
             let commands = item.share.writes().len().max(1);
             self.cluster.gate().note_refusal(work, commands);
-            item.owner.tell(Err(Refusal::Overloaded.into()));
+            item.owner.reply(Err(Refusal::Overloaded.into()));
         }
         if items.is_empty() {
             return;
@@ -215,13 +216,13 @@ impl BatchSender for Sender {
         let has_pop =
             |item: &&Item| to == Recipient::Here && item.share.writes().iter().any(is_pop);
         let (to, session_shard) = match items.iter().find(has_pop).map(|item| item.shard) {
-            Some(shard) if self.is_own(shard).await => {
-                (Recipient::Group(self.own().group()), shard)
+            Some(shard) if self.is_own_shard(shard).await => {
+                (Recipient::Group(self.own_group().group()), shard)
             }
             Some(_) => {
                 let tell = |Item { share, owner, .. }| {
                     let unsent = (RetryReason::Unshared, share.writes().to_vec());
-                    owner.tell(Ok((Vec::new(), Some(unsent))))
+                    owner.reply(Ok((Vec::new(), Some(unsent))))
                 };
                 return items.into_iter().for_each(tell);
             }
@@ -246,7 +247,11 @@ impl BatchSender for Sender {
             drop(alive);
         });
         let answer = match to {
-            Recipient::Here => self.own().propose(session_shard, step.clone(), left).await,
+            Recipient::Here => {
+                self.own_group()
+                    .propose(session_shard, step.clone(), left)
+                    .await
+            }
             Recipient::Group(_) => tokio::select! {
                 biased;
                 // All owners are gone. An empty step will use up the sequence number.
@@ -273,7 +278,7 @@ impl BatchSender for Sender {
         let (results, late) = match answer {
             Ok(StepReply::Shared(share_results)) => (share_results, None),
             Err(unknown @ Failure::Unknown(..)) => {
-                let tell = |owner: Owner| owner.tell(Err(unknown.clone()));
+                let tell = |owner: Owner| owner.reply(Err(unknown.clone()));
                 return owners.into_iter().for_each(tell);
             }
             Err(Failure::Unavailable(why)) => (Vec::new(), Some(why)),
@@ -295,8 +300,8 @@ impl BatchSender for Sender {
             // After a timeout, only the owners that still have time retry.
             let is_late = |_: &&String| owner.deadline <= now() + LEAST_TIME;
             match late.as_ref().filter(is_late) {
-                Some(why) => owner.tell(Err(Failure::unavailable(why))),
-                None => owner.tell(Ok((written, reason.map(|reason| (reason, left))))),
+                Some(why) => owner.reply(Err(Failure::unavailable(why))),
+                None => owner.reply(Ok((written, reason.map(|reason| (reason, left))))),
             }
         }
     }
@@ -335,16 +340,16 @@ impl Sender {
 
     /// Whether this server's group seems to have a shard. If the cached configuration disagrees,
     /// this refreshes it: nothing else on the cluster port does.
-    async fn is_own(&self, shard: ShardId) -> bool {
-        if self.cluster.group_of(shard) == Some(self.own().group()) {
+    async fn is_own_shard(&self, shard: ShardId) -> bool {
+        if self.cluster.group_of(shard) == Some(self.own_group().group()) {
             return true;
         }
         self.cluster.refresh();
-        self.own().serves(shard).await
+        self.own_group().serves(shard).await
     }
 
-    fn own(&self) -> &dyn OwnGroup {
-        self.own
+    fn own_group(&self) -> &dyn OwnGroup {
+        self.own_group
             .as_deref()
             .expect("only a server has a cluster port")
     }

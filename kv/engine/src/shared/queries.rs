@@ -26,7 +26,7 @@ use world::admission::{Refusal, Request, Work};
 use world::clock::now;
 
 /// A shared query has the timeout of a command divided by this. The rest is for retrying alone.
-const PART: u32 = 4;
+const TIME_DIVISOR: u32 = 4;
 
 /// The answers to the first of a caller's questions, or admission control's refusal of all.
 pub(crate) type Answers = Result<Vec<QuestionReply>, Failure>;
@@ -40,7 +40,7 @@ struct Item {
 }
 
 struct Sender {
-    own: Option<Arc<dyn OwnGroup>>,
+    own_group: Option<Arc<dyn OwnGroup>>,
     /// The cluster, with the timeout of a command divided by [`TIME_DIVISOR`].
     cluster: Cluster,
 }
@@ -52,16 +52,16 @@ pub(crate) struct Queries(Arc<Batcher<Sender>>);
 impl Queries {
     /// The timeout of `cluster` must be the timeout of a command.
     pub(crate) fn new(own_group: Option<Arc<dyn OwnGroup>>, cluster: &Cluster) -> Queries {
-        let cluster = cluster.with_timeout(cluster.timeout() / PART);
-        Queries(Batcher::new(Sender { own: own_group, cluster }))
+        let cluster = cluster.with_timeout(cluster.timeout() / TIME_DIVISOR);
+        Queries(Batcher::new(Sender { own_group, cluster }))
     }
 
     /// Returns the answers to the first questions, in their order. The list is empty if the query
     /// ended before it came to them. If the query fails, the only answer is
-    /// [`QuestionReply::Open`].
+    /// [`QuestionReply::AskAlone`].
     pub(crate) async fn ask(&self, address: ShardAddress, questions: Vec<Question>) -> Answers {
         let answers = self.add(address, questions).await;
-        answers.unwrap_or_else(|_| Ok(vec![QuestionReply::Open]))
+        answers.unwrap_or_else(|_| Ok(vec![QuestionReply::AskAlone]))
     }
 
     /// Queues questions for the next query, and returns the receiver of their answers. If the query
@@ -93,14 +93,14 @@ impl Queries {
                 return Ok(answer);
             }
         }
-        Ok(QuestionReply::Open)
+        Ok(QuestionReply::AskAlone)
     }
 }
 
 /// Makes a request of questions, with the usual limit on the length of a reply.
 pub(crate) fn request(questions: Vec<Question>) -> Questions {
     let limit = Threshold::LongReply.get() as u64;
-    Questions { all: questions, limit }
+    Questions { questions, limit }
 }
 
 /// The approximate size of a question.
@@ -110,7 +110,7 @@ fn bytes(question: &Question) -> usize {
         Question::Read(_, read) => kv_redis::Op::Read(read.clone()).bytes(),
         Question::Probe(_, key) => key.len(),
         Question::Scan(..) => 0,
-        Question::Look(_, claim, _) => claim.keys.keys().map(Bytes::len).sum(),
+        Question::ReadKeys(_, claim, _) => claim.keys.keys().map(Bytes::len).sum(),
         Question::Programs(programs) => programs.iter().map(Bytes::len).sum(),
     }
 }
@@ -134,7 +134,7 @@ impl BatchSender for Sender {
             world::mark!("read: several connections share a query");
         }
         let count = items.iter().map(|item| item.questions.len()).sum();
-        let (class, timeout) = (to.class(Work::Reads), self.cluster.timeout() * PART);
+        let (class, timeout) = (to.class(Work::Reads), self.cluster.timeout() * TIME_DIVISOR);
         let weight = |question: &Question| match question {
             Question::Programs(scripts) => scripts.len() * overload::script_weight(),
             _ => 1,
@@ -162,8 +162,14 @@ impl BatchSender for Sender {
         let owners: Vec<_> = items.into_iter().map(take).collect();
         let answer = match to {
             Recipient::Here => {
-                let own_group = self.own.as_ref().expect("only a server has a cluster port");
-                match own_group.answer(request(questions), self.cluster.timeout()).await {
+                let own_group = self
+                    .own_group
+                    .as_ref()
+                    .expect("only a server has a cluster port");
+                match own_group
+                    .answer(request(questions), self.cluster.timeout())
+                    .await
+                {
                     Response::StepReply(reply) => Some(reply),
                     _ => None,
                 }

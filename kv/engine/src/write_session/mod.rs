@@ -22,7 +22,7 @@ use crate::failure::Failure;
 use crate::write_handle::WriteHandle;
 use kv_wire::api::Op;
 use numbered::NumberedWrite;
-pub use numbered::{Attempt, Sending};
+pub use numbered::{Attempt, OutgoingWrite};
 pub use payload::{JobsPayload, Payload, RevocableStep};
 use raft_api::WINDOW_REPLIES;
 use std::collections::VecDeque;
@@ -41,7 +41,7 @@ pub enum Step<P = Vec<Op>> {
     /// Open a session.
     Open,
     /// Send these writes, in this order.
-    Send(Vec<Sending<P>>),
+    Send(Vec<OutgoingWrite<P>>),
 }
 
 /// The state of one session. `T` is the handle of a write's caller, and `P` the payload of a write.
@@ -178,7 +178,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
 
     /// Adds to `out` every unanswered write that was not sent in this epoch, as far as the window
     /// allows.
-    fn send_again(&mut self, session: u64, out: &mut Vec<Sending<P>>) {
+    fn send_again(&mut self, session: u64, out: &mut Vec<OutgoingWrite<P>>) {
         for (seq, write) in (self.acked + 1..).zip(&mut self.writes).take(self.window) {
             if write.answered || write.epoch == self.epoch {
                 continue;
@@ -186,7 +186,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
             write.start();
             write.in_flight += 1;
             write.epoch = self.epoch;
-            out.push(write.sending(session, seq, self.acked));
+            out.push(write.outgoing(session, seq, self.acked));
         }
     }
 
@@ -199,7 +199,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
     }
 
     /// Numbers the waiting writes and adds them to `out`, as far as the window allows.
-    fn send_new(&mut self, session: u64, out: &mut Vec<Sending<P>>) {
+    fn send_new(&mut self, session: u64, out: &mut Vec<OutgoingWrite<P>>) {
         while !self.waiting.is_empty()
             && self.has_room()
             && let Some((ops, handle)) = self.waiting.pop_front()
@@ -214,7 +214,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
             }
             let write = NumberedWrite::sent(ops, bytes, handle, self.epoch);
             let seq = self.acked + self.writes.len() as u64 + 1;
-            out.push(write.sending(session, seq, self.acked));
+            out.push(write.outgoing(session, seq, self.acked));
             self.writes.push_back(write);
             self.bytes += bytes;
         }

@@ -20,7 +20,7 @@ pub struct Attempt {
 
 /// A write that the session's task has to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sending<P = Vec<Op>> {
+pub struct OutgoingWrite<P = Vec<Op>> {
     pub attempt: Attempt,
     /// Every number up to this one is answered, so the server may forget the replies.
     pub acked: u64,
@@ -126,8 +126,8 @@ impl<T: WriteHandle<P::Done>, P: Payload> NumberedWrite<T, P> {
     }
 
     /// The message for the newest attempt.
-    pub fn sending(&self, session: u64, seq: u64, acked: u64) -> Sending<P> {
-        Sending {
+    pub fn outgoing(&self, session: u64, seq: u64, acked: u64) -> OutgoingWrite<P> {
+        OutgoingWrite {
             attempt: Attempt {
                 session,
                 seq,

@@ -124,7 +124,7 @@ impl Payload for RevocableStep {
 
     fn done(answer: Answer) -> Result<StepReply, Answer> {
         match answer {
-            Answer::Stepped(reply) => Ok(reply),
+            Answer::StepReply(reply) => Ok(reply),
             Answer::Written(outcomes) if outcomes.is_empty() => Ok(StepReply::Nothing),
             other => Err(other),
         }
@@ -140,7 +140,7 @@ impl Payload for RevocableStep {
 #[derive(Default)]
 pub struct JobsPayload {
     /// Each job with a token. The job is wanted as long as its token lives.
-    pub all: Vec<(EncodedJob, Weak<()>)>,
+    pub jobs: Vec<(EncodedJob, Weak<()>)>,
     /// For each job, when it was encoded, and the age of its command then, in microseconds.
     pub ages: Vec<(Instant, u64)>,
     /// The earliest deadline of the jobs' commands.
@@ -155,11 +155,11 @@ impl Payload for JobsPayload {
     type Done = JobsReport;
 
     fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.jobs.is_empty()
     }
 
     fn bytes(&self) -> usize {
-        self.all.iter().map(|(job, _)| job.program.len()).sum()
+        self.jobs.iter().map(|(job, _)| job.program.len()).sum()
     }
 
     /// A full disk shows in the outcomes of the jobs, and not as a refusal of the request.
@@ -180,7 +180,7 @@ impl Payload for JobsPayload {
                 .unwrap_or_default(),
             ..*job
         };
-        let (encoded, locks) = (self.all.iter().map(wanted).collect(), self.locks);
+        let (encoded, locks) = (self.jobs.iter().map(wanted).collect(), self.locks);
         // Ages and the time left are computed anew for each attempt.
         let age = |(packed, age): &(Instant, u64)| age + packed.elapsed().as_micros() as u64;
         let ages = self.ages.iter().map(age).collect();
@@ -188,15 +188,20 @@ impl Payload for JobsPayload {
             .deadline
             .map(|at| at.saturating_duration_since(world::clock::now()));
         let left_ms = left.and_then(|left| u32::try_from(left.as_millis()).ok());
-        let jobs = JobsRequest { seq, all: encoded, locks }.into();
+        let jobs = JobsRequest {
+            seq,
+            jobs: encoded,
+            locks,
+        }
+        .into();
         let call = Call::AgedJobs(jobs, ages, left_ms.unwrap_or(u32::MAX)).into();
         Request::Txn { shard, call }
     }
 
     fn done(answer: Answer) -> Result<JobsReport, Answer> {
         match answer {
-            Answer::Stepped(StepReply::Report(report)) => Ok(*report),
-            Answer::Stepped(StepReply::Nothing) => Ok(JobsReport::default()),
+            Answer::StepReply(StepReply::Report(report)) => Ok(*report),
+            Answer::StepReply(StepReply::Nothing) => Ok(JobsReport::default()),
             Answer::Written(outcomes) if outcomes.is_empty() => Ok(JobsReport::default()),
             other => Err(other),
         }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kv_engine::Failure;
 use kv_engine::answer::Answer;
 use kv_engine::write_handle::{WriteHandle, WriteResult};
-use kv_engine::write_session::{Sending, Step, WINDOW, WriteSession};
+use kv_engine::write_session::{OutgoingWrite, Step, WINDOW, WriteSession};
 use kv_wire::api::{Op, Outcome};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -103,7 +103,7 @@ pub fn written() -> Answer {
 }
 
 /// A session with the id 7 open and `n` writes submitted and sent.
-pub fn sent(n: u64) -> (WriteSession<Caller>, Vec<Caller>, Vec<Sending>) {
+pub fn sent(n: u64) -> (WriteSession<Caller>, Vec<Caller>, Vec<OutgoingWrite>) {
     let mut write_session = WriteSession::default();
     let callers: Vec<Caller> = (1..=n)
         .map(|i| {
@@ -114,20 +114,23 @@ pub fn sent(n: u64) -> (WriteSession<Caller>, Vec<Caller>, Vec<Sending>) {
         .collect();
     assert_eq!(write_session.step(), Step::Open);
     assert_eq!(write_session.step(), Step::Idle, "one Open at a time");
-    assert_eq!(write_session.opened(write_session.epoch(), Answer::Session(7)), None);
+    assert_eq!(
+        write_session.opened(write_session.epoch(), Answer::Session(7)),
+        None
+    );
     let out = sends(&mut write_session);
     assert_eq!(numbers(&out), (1..=n.min(WINDOW)).collect::<Vec<_>>());
     (write_session, callers, out)
 }
 
 /// What the session sends next. It must send something.
-pub fn sends(write_session: &mut WriteSession<Caller>) -> Vec<Sending> {
+pub fn sends(write_session: &mut WriteSession<Caller>) -> Vec<OutgoingWrite> {
     match write_session.step() {
         Step::Send(out) => out,
         other => panic!("expected something to send, got {other:?}"),
     }
 }
 
-pub fn numbers(out: &[Sending]) -> Vec<u64> {
+pub fn numbers(out: &[OutgoingWrite]) -> Vec<u64> {
     out.iter().map(|s| s.attempt.seq).collect()
 }

@@ -261,7 +261,7 @@ fn expiry_reports_what_was_sent_as_unknown_and_keeps_the_rest_for_the_next_sessi
 }
 
 #[test]
-fn an_invalid_write_does_not_stop_those_behind_it() {
+fn an_invalid_write_does_not_stop_those_after_it() {
     let (mut write_session, callers, out) = sent(2);
     write_session.answer(
         out[0].attempt,

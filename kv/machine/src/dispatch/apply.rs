@@ -12,7 +12,7 @@ use raft::store::{Rows, StoreError};
 
 impl KvMachine {
     /// Executes a command in the time of the copy that it changes, and keeps its journal.
-    pub(super) fn carry_out_on_copy(
+    pub(super) fn execute_on_copy(
         &mut self,
         rows: &mut Rows,
         mut at: LogPosition,
@@ -21,14 +21,14 @@ impl KvMachine {
     ) -> Result<Reply, StoreError> {
         let here = |shard| Some((shard, self.shards.get(shard)?));
         let Some((shard, here)) = command.changes().and_then(here) else {
-            return self.carry_out(rows, at, command, sets);
+            return self.execute_command(rows, at, command, sets);
         };
         at.time_ms = here.time(at.time_ms);
         if !here.has_journal() {
-            return self.carry_out(rows, at, command, sets);
+            return self.execute_command(rows, at, command, sets);
         }
         let generation = here.generation();
-        let (reply, changed) = rows.noting(|rows| self.carry_out(rows, at, command, sets));
+        let (reply, changed) = rows.noting(|rows| self.execute_command(rows, at, command, sets));
         let reply = reply?;
         self.moves.journal(
             &mut self.shards,
@@ -43,7 +43,7 @@ impl KvMachine {
     }
 
     /// Applies a command that the group's level allows.
-    pub(super) fn carry_out(
+    pub(super) fn execute_command(
         &mut self,
         rows: &mut Rows,
         at: LogPosition,

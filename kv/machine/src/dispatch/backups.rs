@@ -40,7 +40,12 @@ impl KvMachine {
                 unix_ms,
                 limit_ms,
             } => {
-                let hold = HoldRequest { id, unix_ms, limit_ms, purpose: Purpose::Backup };
+                let hold = HoldRequest {
+                    id,
+                    unix_ms,
+                    limit_ms,
+                    purpose: Purpose::Backup,
+                };
                 self.backups
                     .begin_hold(&self.shards, &self.keys, &self.txns, rows, at, hold)
             }
@@ -56,7 +61,12 @@ impl KvMachine {
                     BackupStepReply::Done => {}
                     refusal => return Ok(refusal),
                 }
-                let hold = HoldRequest { id, unix_ms, limit_ms, purpose: Purpose::Archive };
+                let hold = HoldRequest {
+                    id,
+                    unix_ms,
+                    limit_ms,
+                    purpose: Purpose::Archive,
+                };
                 self.backups
                     .begin_hold(&self.shards, &self.keys, &self.txns, rows, at, hold)
             }

@@ -25,10 +25,10 @@ impl KvMachine {
             rows,
             now_ms,
         };
-        self.indexes.tell(state, all)
+        self.indexes.notify_searches(state, all)
     }
 
-    pub(super) fn inquire(
+    pub(super) fn answer_index_query(
         &self,
         rows: &Rows,
         now_ms: u64,

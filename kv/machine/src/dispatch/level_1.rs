@@ -72,7 +72,7 @@ impl KvMachine {
             | Command::Close { .. }
             | Command::Enter(_)
             | Command::Freeze { .. }
-            | Command::Release { .. }) => self.carry_out(rows, at, command, &[]),
+            | Command::Release { .. }) => self.execute_command(rows, at, command, &[]),
             Command::Level { level } => {
                 StoreError::check_level(level, 0..=NEWEST)?;
                 Ok(Reply::Ack(Ack::Refused("the level is 1".to_owned())))
@@ -95,8 +95,8 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Sizes { .. }
         | Query::Each(_)
         | Query::Index(_)
-        | Query::Stocks(_)
-        | Query::Look { .. }
+        | Query::AwaitedKeys(_)
+        | Query::ReadKeys { .. }
         | Query::Record(_)
         | Query::Feed(_) => Some(Answer::Response(Response::Busy)),
         Query::Largest(..) => Some(Answer::Largest(None)),

@@ -54,7 +54,7 @@ impl KvMachine {
         num: ConfigNum,
     ) -> Result<Ack, StoreError> {
         match self.shards.get(shard) {
-            Some(row) if answers::needs_rounds(&self.txns, rows, shard, row)? => {
+            Some(row) if answers::needs_copy_passes(&self.txns, rows, shard, row)? => {
                 refused("it has what only rounds carry")
             }
             _ => self.freeze(rows, at, shard, num),

@@ -33,7 +33,7 @@ impl KvMachine {
         now_ms: u64,
         asked: &Asked,
     ) -> Result<Answer, StoreError> {
-        let (questions, limit) = (&asked.questions.all, asked.questions.limit);
+        let (questions, limit) = (&asked.questions.questions, asked.questions.limit);
         let (began, mut bytes, mut programs) = (now(), 0, asked.programs.iter());
         let mut answers = Vec::with_capacity(questions.len());
         let mut rows_found = SmallVec::new();
@@ -46,7 +46,9 @@ impl KvMachine {
             if let Question::Read(shard, Read::Get(key)) = question
                 && let Some(row) = rows_found[number % Rows::AT_ONCE]
                 && let (shards, locked) = (&self.shards, self.txns.locked(*shard))
-                && let Some(reply) = self.keys.get_plainly(shards, *shard, locked, key, row, limit)
+                && let Some(reply) = self
+                    .keys
+                    .get_plainly(shards, *shard, locked, key, row, limit)
             {
                 bytes += reply.size();
                 answers.push((None, QuestionReply::Reply(reply)));
@@ -57,25 +59,33 @@ impl KvMachine {
             }
             let answer = match question {
                 Question::Read(_, read) if check_read(from_ref(read)).is_err() => Ok(open()),
-                Question::Read(shard, read) => {
-                    self.answer_read(rows, *shard, now_ms, read, limit)
-                }
+                Question::Read(shard, read) => self.answer_read(rows, *shard, now_ms, read, limit),
                 Question::Probe(_, key) if check_key(key).is_err() => Ok(open()),
                 Question::Probe(shard, key) => {
                     let exists = [Read::Exists(vec![key.clone()])];
-                    let read = self.read_free(rows, now_ms, *shard, &exists, limit, Response::Replies);
+                    let read =
+                        self.read_free(rows, now_ms, *shard, &exists, limit, Response::Replies);
                     read.map(|answer| match answer {
                         Answer::Locked(_) => (None, QuestionReply::Reply(Reply::Integer(1))),
                         answer => timed(answer),
                     })
                 }
-                Question::Look(_, claim, _) if check_keys(claim.keys.keys()).is_err() => Ok(open()),
-                Question::Look(shard, claim, room) => {
+                Question::ReadKeys(_, claim, _) if check_keys(claim.keys.keys()).is_err() => {
+                    Ok(open())
+                }
+                Question::ReadKeys(shard, claim, room) => {
                     self.keys.note_reads(claim.keys.keys());
                     let audiences = Audiences::new(&self.feeds, &self.keys.returns, *shard);
-                    let shard_read = self
-                        .txns
-                        .look_at(&self.shards, audiences, rows, *shard, now_ms, None, claim, *room);
+                    let shard_read = self.txns.answer_shard_read(
+                        &self.shards,
+                        audiences,
+                        rows,
+                        *shard,
+                        now_ms,
+                        None,
+                        claim,
+                        *room,
+                    );
                     shard_read.map(timed)
                 }
                 Question::Scan(shards, from, count, filter) => {
@@ -128,7 +138,7 @@ impl KvMachine {
         read: &Read,
         limit: u64,
     ) -> Result<Timed, StoreError> {
-        let (locked, mut answered) = (self.txns.locked(shard), QuestionReply::Open);
+        let (locked, mut answered) = (self.txns.locked(shard), QuestionReply::AskAlone);
         let keep = |reply: Reply| {
             answered = match reply.size() as u64 {
                 bytes if bytes > limit => QuestionReply::Long(bytes),
@@ -175,7 +185,7 @@ impl KvMachine {
                 (is_free && (is_first || !is_enough)).then(|| self.answer(rows, now_ms, &query));
             let Some(Answer::Response(Response::Keys { keys, next })) = answer.transpose()? else {
                 return Ok(match is_first {
-                    true => QuestionReply::Open,
+                    true => QuestionReply::AskAlone,
                     false => QuestionReply::Keys(all, Some(from)),
                 });
             };
@@ -188,12 +198,12 @@ impl KvMachine {
                 return Ok(QuestionReply::Keys(all, next));
             }
         }
-        Ok(QuestionReply::Open)
+        Ok(QuestionReply::AskAlone)
     }
 }
 
 fn open() -> Timed {
-    (None, QuestionReply::Open)
+    (None, QuestionReply::AskAlone)
 }
 
 /// What the answer to a single read says.
@@ -203,11 +213,11 @@ fn timed(answer: Answer) -> Timed {
             deadline,
             replies
                 .pop()
-                .map_or(QuestionReply::Open, QuestionReply::Reply),
+                .map_or(QuestionReply::AskAlone, QuestionReply::Reply),
         ),
         Answer::Timed(deadline, Response::Long(bytes)) => (deadline, QuestionReply::Long(bytes)),
         Answer::Timed(deadline, Response::StepReply(StepReply::KeysRead(shard_read))) => {
-            (deadline, QuestionReply::Looked(shard_read.into()))
+            (deadline, QuestionReply::KeysRead(shard_read.into()))
         }
         _ => open(),
     }

@@ -60,10 +60,10 @@ impl KvMachine {
                 within(replies, limit)
             })?,
             Query::Each(ref asked) => self.answer_each(rows, now_ms, asked)?,
-            Query::Index(ref index_query) => self.inquire(rows, now_ms, index_query)?,
-            Query::Stocks(ref keys) => {
-                let stock = |key: &Bytes| reading::stock(&self.shards, rows, key);
-                Answer::Stocks(keys.iter().map(stock).collect::<Result<_, _>>()?)
+            Query::Index(ref index_query) => self.answer_index_query(rows, now_ms, index_query)?,
+            Query::AwaitedKeys(ref keys) => {
+                let stock = |key: &Bytes| reading::awaited_key_state(&self.shards, rows, key);
+                Answer::AwaitedKeys(keys.iter().map(stock).collect::<Result<_, _>>()?)
             }
             Query::Scan { shard, from, count } => scan(shard, from, count, ScanFilter::default())?,
             Query::ScanFiltered(shard, from, count, filter) => scan(shard, from, count, filter)?,
@@ -154,14 +154,14 @@ impl KvMachine {
                 Answer::Largest(listing::largest(&self.shards, rows, now_ms, shard, from)?)
             }
             Query::Usage => Answer::Usage(self.space.usage(rows)),
-            Query::Look {
+            Query::ReadKeys {
                 shard,
                 holder,
                 ref claim,
                 room,
             } => {
                 self.keys.note_reads(claim.keys.keys());
-                self.txns.look_at(
+                self.txns.answer_shard_read(
                     &self.shards,
                     Audiences::new(&self.feeds, &self.keys.returns, shard),
                     rows,
@@ -210,9 +210,16 @@ impl KvMachine {
     ) -> Result<Answer, StoreError> {
         let (locked, mut replies) = (self.txns.locked(shard), Vec::with_capacity(reads.len()));
         let keep = |reply| replies.push(reply);
-        let holds =
-            self.keys
-                .read_keys(&self.shards, rows, shard, now_ms, locked, reads, limit, keep)?;
+        let holds = self.keys.read_keys(
+            &self.shards,
+            rows,
+            shard,
+            now_ms,
+            locked,
+            reads,
+            limit,
+            keep,
+        )?;
         Ok(holds.map_or_else(
             |instead| instead,
             |until| Answer::Timed(until, respond(replies)),

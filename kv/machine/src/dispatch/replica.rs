@@ -96,7 +96,7 @@ impl TypedMachine for KvMachine {
                 return Ok(Response::Malformed("not a command of this version".to_owned()).into());
             }
             Command::Dated { unix_ms, command } => {
-                if self.shards.unix_ms() > 0 || command.names_time_of_day() {
+                if self.shards.unix_ms() > 0 || command.names_unix_time() {
                     self.shards.advance(rows, unix_ms)?;
                 }
                 *command
@@ -110,7 +110,7 @@ impl TypedMachine for KvMachine {
             return Ok(refusal);
         }
         self.keys.is_indexed = self.indexes.exist();
-        let reply = self.carry_out_on_copy(rows, at, command, &sets)?;
+        let reply = self.execute_on_copy(rows, at, command, &sets)?;
         if !self.keys.rewritten.is_empty() {
             self.mark_rewritten(rows, at.time_ms)?;
         }

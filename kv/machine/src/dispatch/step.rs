@@ -1,7 +1,7 @@
 //! Executes the [steps](kv_wire::step) of clients.
 
 use super::machine::KvMachine;
-use super::runs::FRAME;
+use super::step_writes::FRAME;
 use crate::features::keys::write::Allowance;
 use crate::features::transactions::protocol::Commit;
 use crate::formats::reply::Reply;
@@ -37,9 +37,13 @@ impl KvMachine {
         }
         let at_session_shard = self.shards.time_in(session_shard, at);
         if let Some(seq) = seq
-            && let Some(instead) =
-                self.sessions
-                    .judge_number(&self.shards, rows, at_session_shard, session_shard, seq)?
+            && let Some(instead) = self.sessions.judge_number(
+                &self.shards,
+                rows,
+                at_session_shard,
+                session_shard,
+                seq,
+            )?
         {
             return Ok(instead);
         }
@@ -62,17 +66,25 @@ impl KvMachine {
             Step::Begin(secret, claim) => txns.begin_txn(apply, session_shard, *secret, claim)?,
             Step::Lock(id, claim) => txns.lock_keys(apply, session_shard, *id, claim)?,
             Step::Widen(id, claim) => txns.take_locks(apply, session_shard, *id, claim)?,
-            Step::LockAll(locker, claims) => txns.lock_all(apply, session_shard, *locker, claims)?,
+            Step::LockAll(locker, claims) => {
+                txns.lock_all(apply, session_shard, *locker, claims)?
+            }
             Step::LockMore(id, claim) => txns.lock_more(apply, session_shard, *id, claim)?,
             Step::Stage { id, slices, adds } => txns.stage_all(apply, *id, slices, *adds)?,
-            Step::Commit(id, parts) => txns.commit_txn(apply, session_shard, *id, parts, Commit::AtHome)?,
-            Step::CommitAll { id, parts, adds } => {
-                txns.commit_txn(apply, session_shard, *id, parts, Commit::InGroup { adds: *adds })?
+            Step::Commit(id, parts) => {
+                txns.commit_txn(apply, session_shard, *id, parts, Commit::AtPrimary)?
             }
+            Step::CommitAll { id, parts, adds } => txns.commit_txn(
+                apply,
+                session_shard,
+                *id,
+                parts,
+                Commit::InGroup { adds: *adds },
+            )?,
             Step::Shared(shares) => self.share(rows, at, session_shard, shares, sets)?,
             Step::Flush(shards, database) => self.flush_each(rows, at, shards, *database)?,
             Step::CommitBatch(receipts, ending) => {
-                self.end_round(rows, at, session_shard, seq, receipts, ending)?
+                self.commit_txn_batch(rows, at, session_shard, seq, receipts, ending)?
             }
             Step::Yield => StepReply::Stopped(Obstacle::Locked(session_shard)),
             Step::YieldIn(shard) => StepReply::Stopped(Obstacle::Locked(*shard)),

@@ -200,7 +200,8 @@ impl KvMachine {
             let shard = kv_wire::slot::shard(key, self.shards.total().max(1));
             if self.shards.serves(shard) && !self.txns.locked(shard).has(key) {
                 let target = self.shards.target_at(shard, at);
-                self.keys.evict(&mut self.feeds, rows, target, key, *version)?;
+                self.keys
+                    .evict(&mut self.feeds, rows, target, key, *version)?;
             }
         }
         Ok(Ack::Done)

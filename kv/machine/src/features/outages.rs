@@ -19,13 +19,13 @@ use std::sync::Arc;
 /// What a group knows of its members' clocks.
 pub(crate) struct Outages {
     row: ClocksRow,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
 }
 
 impl Outages {
     pub(crate) fn new(shared: Arc<MemberShared>) -> Outages {
         let row = ClocksRow::default();
-        Outages { row, wakeup: shared }
+        Outages { row, shared }
     }
 
     pub(crate) fn load(&mut self, shards: &mut Shards, rows: &Rows) -> Result<(), StoreError> {
@@ -56,7 +56,7 @@ impl Outages {
             world::mark!("expiry: the time of an outage is added");
             shards.put_ahead(rows, outage_ms)?;
             self.row.resumed_ms = Some(at.time_ms);
-            self.wakeup.expires();
+            self.shared.expires();
         }
         rows.put(keys::CLOCKS, &self.row.to_row())?;
         self.publish(shards);
@@ -65,6 +65,6 @@ impl Outages {
 
     fn publish(&self, shards: &mut Shards) {
         shards.set_resumed(self.row.resumed_ms);
-        self.wakeup.set_clocks_term(self.row.term);
+        self.shared.set_clocks_term(self.row.term);
     }
 }

@@ -37,7 +37,7 @@ use world::{Event, Site, observe};
 pub(crate) struct Shards {
     group: GroupId,
     site: Site,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
     /// The level at which the log begins. It is that of the release that began it, and not of this
     /// build: all members must store the same.
     first_level: u32,
@@ -70,7 +70,7 @@ impl Shards {
         Shards {
             group,
             site: Site { group, node: 0 },
-            wakeup: shared,
+            shared,
             first_level: BASELINE,
             meta: Meta::default(),
             layout: Layout::default(),
@@ -104,9 +104,9 @@ impl Shards {
             Some(row) => Layout::from_row(&row)?,
             None => Layout::default(),
         };
-        self.wakeup.set_level(self.meta.level);
+        self.shared.set_level(self.meta.level);
         self.follow_layout();
-        self.unix_ms = number(rows, keys::TIME_OF_DAY)?;
+        self.unix_ms = number(rows, keys::WALL_CLOCK)?;
         Ok(())
     }
 
@@ -394,7 +394,7 @@ impl Shards {
     }
 
     fn follow_layout(&mut self) {
-        self.wakeup.set_shards(self.total());
+        self.shared.set_shards(self.total());
         let (own_group, all) = (
             Some(self.group),
             self.layout.owners.iter().zip(&self.layout.holders),
@@ -413,7 +413,7 @@ impl Shards {
     pub(crate) fn advance(&mut self, rows: &mut Rows, unix_ms: u64) -> Result<(), StoreError> {
         if unix_ms > self.unix_ms {
             self.unix_ms = unix_ms;
-            rows.put_hot(keys::TIME_OF_DAY, &unix_ms.to_row())?;
+            rows.put_hot(keys::WALL_CLOCK, &unix_ms.to_row())?;
         }
         Ok(())
     }
@@ -441,8 +441,8 @@ impl Shards {
 
     fn put_meta(&mut self, rows: &mut Rows) -> Result<(), StoreError> {
         rows.put(keys::META, &self.meta.to_row())?;
-        self.wakeup.set_level(self.meta.level);
-        self.wakeup.changed();
+        self.shared.set_level(self.meta.level);
+        self.shared.changed();
         Ok(())
     }
 

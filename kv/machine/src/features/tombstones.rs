@@ -22,14 +22,14 @@ pub(crate) const SWEEP_BYTES: usize = 256 << 10;
 /// The prefixes, by shard and number, whose rows are still to be deleted.
 pub(crate) struct Tombstones {
     dead: BTreeMap<(ShardId, ConfigNum), Tombstone>,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
 }
 
 impl Tombstones {
     pub(crate) fn new(shared: Arc<MemberShared>) -> Tombstones {
         Tombstones {
             dead: BTreeMap::new(),
-            wakeup: shared,
+            shared,
         }
     }
 
@@ -131,7 +131,7 @@ impl Tombstones {
             None => {
                 self.dead.remove(&(shard, incarnation));
                 rows.delete(&keys::dead(shard, incarnation))?;
-                self.wakeup.changed();
+                self.shared.changed();
             }
         }
         Ok(Ack::Done)

@@ -425,7 +425,7 @@ impl Command {
     }
 
     /// Whether one of its operations names a wall-clock time.
-    pub fn names_time_of_day(&self) -> bool {
+    pub fn names_unix_time(&self) -> bool {
         let names = |op: &_| matches!(op, kv_redis::Op::Write(write) if write.names_time_of_day());
         let is_dated = |notice: &_| matches!(notice, Notice::Finish(part) if part.is_dated());
         match self {

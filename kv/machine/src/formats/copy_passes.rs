@@ -25,7 +25,7 @@ use ctrler_client::config::{ConfigNum, ShardId};
 use serde::{Deserialize, Serialize};
 
 /// The copy pass with this number is the last, however long its journal is.
-pub const MAX_ROUNDS: u8 = 16;
+pub const MAX_PASSES: u8 = 16;
 /// After this many attempts the shard is frozen for its whole copy.
 pub const MAX_ATTEMPTS: u8 = 8;
 /// The attempt of a copy that is frozen without a journal. Pass 0 is its last.
@@ -42,7 +42,7 @@ pub struct Position {
     /// The attempt. 0: none has begun, and the cursor is that of [chunks](super::chunk).
     pub attempt: u8,
     /// The number of the copy pass.
-    pub round: u8,
+    pub pass: u8,
     /// The row within that pass.
     pub cursor: Cursor,
 }
@@ -53,7 +53,7 @@ impl Position {
         let cursor = Cursor::default();
         Position {
             attempt,
-            round: pass,
+            pass,
             cursor,
         }
     }
@@ -69,7 +69,7 @@ pub struct Turn {
     /// The last attempt that has begun.
     pub attempt: u8,
     /// The number of the copy pass whose journal ends.
-    pub round: u8,
+    pub pass: u8,
     /// No journal follows: the shard is frozen. Never for pass 0.
     pub last: bool,
 }
@@ -106,7 +106,8 @@ impl Delta {
     /// Bytes of the keys and values of its rows.
     pub fn bytes(&self) -> usize {
         let rows = self.rows.iter();
-        rows.map(|(key, value)| row_bytes(key, value.as_ref())).sum()
+        rows.map(|(key, value)| row_bytes(key, value.as_ref()))
+            .sum()
     }
 }
 
@@ -119,8 +120,8 @@ impl ShardRow {
     /// The first row that an Arriving shard lacks.
     pub(crate) fn position(&self) -> Position {
         Position {
-            attempt: self.rounds.attempt,
-            round: self.rounds.round,
+            attempt: self.copy_passes.attempt,
+            pass: self.copy_passes.pass,
             cursor: self.cursor.clone(),
         }
     }

@@ -74,7 +74,7 @@ pub(crate) fn edits(
         moment,
         found: Edits::default(),
         edits_left: Threshold::BackupRecords.get(),
- bytes_left: BATCH_BYTES,
+        bytes_left: BATCH_BYTES,
     };
     reader.keys(wanted)?;
     Ok(reader.found)
@@ -124,7 +124,9 @@ impl Reader<'_> {
             from = [&row[..], &[0]].concat();
         }
         let end = keys::data_end(shard, generation);
-        let changed = self.rows.since(self.older, &from, &end, self.edits_left, self.bytes_left)?;
+        let changed = self
+            .rows
+            .since(self.older, &from, &end, self.edits_left, self.bytes_left)?;
         let is_due =
             |row: &&Bytes| **row >= from && changed.last.as_ref().is_none_or(|l| *row <= l);
         let mut rows = Vec::from_iter(again.keys().filter(is_due).map(|row| (row.clone(), None)));
@@ -199,7 +201,8 @@ impl Reader<'_> {
         for number in first..pieces(lens[0].max(lens[1])).into() {
             let read = |rows: &Rows, len: usize| {
                 let exists = number < pieces(len).into();
-                let piece = exists.then(|| value::piece(rows, shard, generation, key, number as u32, len));
+                let piece =
+                    exists.then(|| value::piece(rows, shard, generation, key, number as u32, len));
                 piece.transpose()
             };
             let (old, new) = (read(self.older, lens[0])?, read(self.rows, lens[1])?);
@@ -225,7 +228,9 @@ impl Reader<'_> {
     ) -> Result<bool, StoreError> {
         let older = had.map_or(self.empty, |_| self.older);
         let [from, to] = [first, WHOLE].map(|number| self.pages.row(collection, number));
-        let changed = self.rows.since(older, &from, &to, self.edits_left, self.bytes_left)?;
+        let changed = self
+            .rows
+            .since(older, &from, &to, self.edits_left, self.bytes_left)?;
         let last = changed.last.as_deref().map(keys::last_number);
         // A string that grows gets zeros, which no row has.
         let (old, new) = (had.map_or(0, Body::len), len.unwrap_or(0));
@@ -235,7 +240,8 @@ impl Reader<'_> {
             Some(Again::Pages(numbers)) => &numbers[numbers.partition_point(|n| *n < first)..],
             _ => &[],
         };
-        let further = (grown.take(self.edits_left)).chain(named.iter().copied().take(self.edits_left));
+        let further =
+            (grown.take(self.edits_left)).chain(named.iter().copied().take(self.edits_left));
         let further = further.filter(|number| last.is_none_or(|last| *number <= last));
         let mut all = BTreeMap::from_iter(further.map(|number| (number, None)));
         all.extend(

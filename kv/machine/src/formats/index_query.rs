@@ -87,7 +87,7 @@ impl Default for Stage {
 #[derive(Debug, Default, Serialize)]
 pub struct Batch {
     /// The keys, each with its state in the index.
-    pub found: Vec<(Bytes, DocumentState)>,
+    pub states: Vec<(Bytes, DocumentState)>,
     /// Of a scan that has more.
     #[serde(skip)]
     pub next: Option<Cursor>,

@@ -127,7 +127,7 @@ pub const META: &[u8] = &[0x00];
 /// Key of the configuration's row.
 pub const LAYOUT: &[u8] = &[0x01];
 /// Key of the row with the group's wall-clock time.
-pub const TIME_OF_DAY: &[u8] = &[0x05];
+pub const WALL_CLOCK: &[u8] = &[0x05];
 /// Key of the row with the progress of the conversion from level 1, while that runs.
 pub(crate) const CONVERSION: &[u8] = &[0x06];
 /// Key of the row about backups.
@@ -367,7 +367,10 @@ pub struct Due {
 impl Due {
     /// For a key with this deadline, and these of its fields.
     pub fn of(deadline: Option<Deadline>, fields: Option<Lifetimes>) -> Due {
-        let dates = [deadline.and_then(|at| at.unix_ms), fields.map(|of| of.first)];
+        let dates = [
+            deadline.and_then(|at| at.unix_ms),
+            fields.map(|of| of.first),
+        ];
         Due {
             log_ms: deadline.map(|at| at.log_ms),
             unix_ms: dates.into_iter().flatten().min(),

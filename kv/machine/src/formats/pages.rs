@@ -192,8 +192,20 @@ impl Pages {
         if mask == 0 {
             return Ok(StepReply::Pages(pages));
         }
-        let before = self.range(rows, collection, number & !mask..=number, STEP_ROWS, STEP_BYTES)?;
-        let after = self.range(rows, collection, number..=number | mask, STEP_ROWS, STEP_BYTES)?;
+        let before = self.range(
+            rows,
+            collection,
+            number & !mask..=number,
+            STEP_ROWS,
+            STEP_BYTES,
+        )?;
+        let after = self.range(
+            rows,
+            collection,
+            number..=number | mask,
+            STEP_ROWS,
+            STEP_BYTES,
+        )?;
         let all = BTreeMap::from_iter([pages, before, after].into_iter().flatten());
         Ok(StepReply::Pages(all.into_iter().collect()))
     }

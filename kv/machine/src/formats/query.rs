@@ -127,7 +127,7 @@ pub enum Query {
     /// The quota, and how much of it is taken. Answered with a [`Usage`].
     Usage,
     /// See [`kv_wire::txn::Call::ReadKeys`]. Answered with [`Answer::Timed`].
-    Look {
+    ReadKeys {
         /// The shard.
         shard: ShardId,
         /// The transaction that has locked the keys.
@@ -161,7 +161,7 @@ pub enum Query {
     /// Whether a key holds a collection. Answered with a `Response`.
     Presence(ShardId, Bytes),
     /// What awaited keys hold. Answered with a list of [`AwaitedKeyState`].
-    Stocks(Vec<Bytes>),
+    AwaitedKeys(Vec<Bytes>),
     /// Blocks of a string. Answered with a `Response`.
     Blocks(ShardId, Box<kv_wire::txn::Fetch>),
     /// The shards that have a small database without a list. Answered with a list of them.
@@ -281,7 +281,7 @@ pub enum Answer {
     /// To `Feeds`.
     Feeds(Summary),
     /// To `AwaitedKeys`.
-    Stocks(Vec<AwaitedKeyState>),
+    AwaitedKeys(Vec<AwaitedKeyState>),
     /// To `Victims`.
     Chosen(Box<Chosen>),
     /// To `RowBytes`.
@@ -351,7 +351,7 @@ contents!(
     Parts(Option<Parts>),
     Remains(Vec<Vec<ShardId>>),
     Feeds(Summary),
-    Stocks(Vec<AwaitedKeyState>),
+    AwaitedKeys(Vec<AwaitedKeyState>),
     Chosen(Box<Chosen>),
     RowBytes(BTreeMap<ShardId, u64>),
     Largest(Option<Sizes>),
@@ -436,7 +436,7 @@ pub struct Arrival {
     /// The number of the attempt at a move in copy passes. 0: none has begun.
     pub attempt: u8,
     /// The copy pass that the cursor belongs to.
-    pub round: u8,
+    pub pass: u8,
 }
 
 /// A shard to hand off.
@@ -483,5 +483,5 @@ pub enum PullReply {
     /// Rows of a copy pass.
     Delta(Delta),
     /// This group is below level 3, and has no copy passes.
-    NoRounds,
+    NoCopyPasses,
 }

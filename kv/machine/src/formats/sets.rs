@@ -18,7 +18,7 @@ const SHARED: u32 = 7;
 const RUN: u8 = 0;
 /// The bytes of such a write before its key, and after its value.
 const BEFORE: [u8; 4] = [1, 4, 1, 0];
-const BEHIND: [u8; 3] = [0, 0, 0];
+const AFTER: [u8; 3] = [0, 0, 0];
 /// Most writes of a step, and most operations.
 const MOST: usize = SHARED_RUNS * MAX_BATCH;
 
@@ -137,7 +137,7 @@ impl<'a> Decoder<'a> {
         let rest = self.rest.strip_prefix(&BEFORE)?;
         let ((key, value), rest): ((&[u8], &[u8]), _) = postcard::take_from_bytes(rest).ok()?;
         let is_short = key.len() <= MAX_KEY && value.len() <= PIECE_BYTES;
-        self.rest = rest.strip_prefix(&BEHIND).filter(|_| is_short)?;
+        self.rest = rest.strip_prefix(&AFTER).filter(|_| is_short)?;
         Some(PlainSet { key, value })
     }
 }

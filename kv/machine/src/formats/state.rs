@@ -121,7 +121,7 @@ pub struct ShardRow {
     pub clock: i64,
     /// How far a move in copy passes is. From level 3 on.
     #[serde(skip)]
-    pub rounds: CopyPasses,
+    pub copy_passes: CopyPasses,
 }
 
 /// The state of a move in [copy passes](super::copy_passes), on either side.
@@ -131,7 +131,7 @@ pub struct CopyPasses {
     pub attempt: u8,
     /// Leaving: the copy pass whose journal takes the changes, or 0 without a journal. Arriving:
     /// the copy pass that the cursor belongs to.
-    pub round: u8,
+    pub pass: u8,
     /// Arriving: log time at which the attempt began, milliseconds.
     pub began_ms: u64,
     /// Arriving: bytes of the rows that it has brought.
@@ -152,7 +152,7 @@ impl ShardRow {
             changes: 0,
             flushed: None,
             clock: 0,
-            rounds: CopyPasses::default(),
+            copy_passes: CopyPasses::default(),
         }
     }
 
@@ -220,7 +220,7 @@ impl ShardRow {
 
     /// Whether this copy leaves in copy passes.
     pub fn has_journal(&self) -> bool {
-        self.state == ShardState::Leaving && self.rounds.round > 0
+        self.state == ShardState::Leaving && self.copy_passes.pass > 0
     }
 
     /// The prefix of a row that copy passes transfer. `row` is without it. `None`: rows of this
@@ -314,11 +314,11 @@ enum ShardVersion<R> {
 
 impl Row for ShardRow {
     fn to_row(&self) -> Vec<u8> {
-        let is_plain = self.clock == 0 && self.rounds == CopyPasses::default();
+        let is_plain = self.clock == 0 && self.copy_passes == CopyPasses::default();
         let row = match self.flushed {
             None if is_plain => ShardVersion::V1(self),
             Some(flushed) if is_plain => ShardVersion::V2(self, flushed),
-            flushed => ShardVersion::V3(self, flushed, self.clock, self.rounds),
+            flushed => ShardVersion::V3(self, flushed, self.clock, self.copy_passes),
         };
         postcard::to_vec(&row).expect("rows are plain data")
     }
@@ -333,7 +333,7 @@ impl Row for ShardRow {
             ShardVersion::V3(row, flushed, clock, rounds) => ShardRow {
                 flushed,
                 clock,
-                rounds,
+                copy_passes: rounds,
                 ..row
             },
         })

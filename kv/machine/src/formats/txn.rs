@@ -96,7 +96,7 @@ pub(crate) enum KnownOutcome {
 pub(crate) struct Staging {
     /// Stands for the locks of all its keys.
     pub(crate) lock: Lock,
-    pub(crate) fate: KnownOutcome,
+    pub(crate) outcome: KnownOutcome,
     /// The numbers of the slices that are kept.
     pub(crate) slices: std::ops::Range<u32>,
     /// Bytes of all that it has staged.
@@ -111,7 +111,8 @@ pub(crate) struct Staging {
 /// lowest keys are free again. Any other key of it may have only some of its changes.
 pub fn freed_while_applied(row: &[u8]) -> Option<u32> {
     let staging = Staging::from_row(row).ok()?;
-    (staging.fate == KnownOutcome::Committed && !staging.slices.is_empty()).then_some(staging.freed)
+    (staging.outcome == KnownOutcome::Committed && !staging.slices.is_empty())
+        .then_some(staging.freed)
 }
 
 #[derive(Serialize, Deserialize)]
@@ -136,7 +137,14 @@ impl Stage {
             version.to_be_bytes(),
             secret.to_be_bytes(),
         );
-        [&copy[..], &[TRANSACTIONS, kind], &primary, &version, &secret].concat()
+        [
+            &copy[..],
+            &[TRANSACTIONS, kind],
+            &primary,
+            &version,
+            &secret,
+        ]
+        .concat()
     }
 
     pub(crate) fn row(self) -> Vec<u8> {

@@ -103,7 +103,7 @@ impl Stored {
     }
 
     /// When the fields of a hash expire, if any do.
-    pub fn lifetimes(&self) -> Option<Lifetimes> {
+    pub fn field_ttls(&self) -> Option<Lifetimes> {
         match self {
             Stored::Collection(kind, _, head) => Lifetimes::of(*kind, head),
             _ => None,
@@ -120,7 +120,7 @@ impl Stored {
         Newer::of(
             self.kind(),
             self.is_paged_string(),
-            self.lifetimes().is_some(),
+            self.field_ttls().is_some(),
         )
     }
 
@@ -190,7 +190,7 @@ impl Head {
 
     /// Its places in the indices of deadlines.
     pub fn due(&self) -> Due {
-        Due::of(self.expires(), self.value.lifetimes())
+        Due::of(self.expires(), self.value.field_ttls())
     }
 
     /// Whether the key's own deadline has come.
@@ -200,13 +200,17 @@ impl Head {
 
     /// Whether the key still exists. A hash ends with its last field.
     pub fn lives(&self, now: Now) -> bool {
-        !self.has_expired(now) && self.value.lifetimes().is_none_or(|of| of.end > now.unix_ms)
+        !self.has_expired(now)
+            && self
+                .value
+                .field_ttls()
+                .is_none_or(|of| of.end > now.unix_ms)
     }
 
     /// Whether it has fields that have expired, and are not removed yet.
     pub fn has_expired_fields(&self, now: Now) -> bool {
         self.value
-            .lifetimes()
+            .field_ttls()
             .is_some_and(|of| of.first <= now.unix_ms)
     }
 

@@ -40,7 +40,7 @@ struct Set {
     /// The changes that may not be heard yet.
     changed: BTreeMap<u64, Bytes>,
     last_change: u64,
-    bell: Arc<Notify>,
+    notify: Arc<Notify>,
     used: Instant,
 }
 
@@ -51,7 +51,7 @@ impl Set {
             self.changed.remove(&before);
         }
         self.changed.insert(self.last_change, key.clone());
-        self.bell.notify_waiters();
+        self.notify.notify_waiters();
     }
 }
 
@@ -132,7 +132,7 @@ impl Awaited {
             keys: BTreeMap::new(),
             changed: BTreeMap::new(),
             last_change: 0,
-            bell: Arc::default(),
+            notify: Arc::default(),
             used: now(),
         });
         (set.number, set.used) = (interest.number, now());
@@ -155,18 +155,19 @@ impl Awaited {
     }
 
     /// The notifier that fires at each change of a set. `None`: this member does not have the set.
-    pub fn bell(&self, id: u64) -> Option<Arc<Notify>> {
-        Some(lock(&self.state).sets.get(&id)?.bell.clone())
+    pub fn notifier(&self, id: u64) -> Option<Arc<Notify>> {
+        Some(lock(&self.state).sets.get(&id)?.notify.clone())
     }
 
     /// The first keys that a poll has not heard of, and the number of the last of those changes.
     pub fn changes(&self, poll: Poll) -> Option<(u64, Vec<Bytes>)> {
         let mut state = lock(&self.state);
         let set = state.sets.get_mut(&poll.id);
-        let set = set.filter(|set| set.number >= poll.number && set.last_change >= poll.heard)?;
+        let set =
+            set.filter(|set| set.number >= poll.number && set.last_change >= poll.last_change)?;
         set.used = now();
-        set.changed = set.changed.split_off(&(poll.heard + 1));
-        let (mut last, mut keys, mut bytes) = (poll.heard, Vec::new(), 0);
+        set.changed = set.changed.split_off(&(poll.last_change + 1));
+        let (mut last, mut keys, mut bytes) = (poll.last_change, Vec::new(), 0);
         for (number, key) in set.changed.iter().take(MAX_QUESTIONS) {
             (last, bytes) = (*number, bytes + key.len());
             keys.push(key.clone());
@@ -178,7 +179,7 @@ impl Awaited {
     }
 
     /// Records a change of a collection in every set that awaits its key, and wakes their polls.
-    pub(crate) fn ring(&self, key: &Bytes) {
+    pub(crate) fn notify_changed(&self, key: &Bytes) {
         if self.has_any.load(Relaxed) {
             let state = &mut *lock(&self.state);
             for id in state.by_key.get(key).into_iter().flatten() {
@@ -189,7 +190,7 @@ impl Awaited {
 
     /// Records a change of every awaited key, for events that may have changed any of them, such as
     /// a flush. It also drops the sets that have lapsed.
-    pub(crate) fn ring_all(&self) {
+    pub(crate) fn notify_all_changed(&self) {
         let mut state = lock(&self.state);
         state.drop_sets(|_, set| set.used.elapsed() > LAPSE);
         self.has_any.store(!state.sets.is_empty(), Relaxed);
@@ -224,7 +225,7 @@ mod tests {
                 awaited.changes(Poll {
                     id: 7,
                     number,
-                    heard,
+                    last_change: heard,
                 })
             };
             assert_eq!(awaited.take_in(&interest(1, &["a", "b"], &[])), Ok(()));
@@ -239,7 +240,7 @@ mod tests {
             assert_eq!(poll(3, 3), Some((3, Vec::new())));
             ["a", "other"]
                 .into_iter()
-                .for_each(|key| awaited.ring(&key.into()));
+                .for_each(|key| awaited.notify_changed(&key.into()));
             assert_eq!(poll(3, 3), Some((4, vec!["a".into()])));
 
             assert_eq!(poll(4, 4), None, "it has missed an interest");

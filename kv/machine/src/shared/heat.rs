@@ -56,7 +56,7 @@ struct Candidate {
     key: Vec<u8>,
     /// With the counts of the keys whose place it has taken.
     most: u64,
-    own: Rate,
+    least: Rate,
 }
 
 impl Heat {
@@ -83,11 +83,11 @@ impl Heat {
         let all: u64 = counts.shards.values().map(|of| of.all()).sum();
         // One or two samples of a key are chance.
         let least = 3 * counts.stride.saturating_sub(1);
-        let keys = counts.keys.drain(..).filter(|of| of.own.all() >= least);
+        let keys = counts.keys.drain(..).filter(|of| of.least.all() >= least);
         let used = std::mem::take(&mut counts.shards).into_iter();
         counts.last = Rates {
             shards: used.map(|(shard, of)| (shard, rate(of))).collect(),
-            keys: keys.map(|of| (of.key.into(), rate(of.own))).collect(),
+            keys: keys.map(|of| (of.key.into(), rate(of.least))).collect(),
         };
         (counts.total, counts.stride, counts.samples) = (shards, 1 + all / SAMPLES, 0);
         self.left.store(1, Relaxed);
@@ -114,7 +114,7 @@ impl Counts {
         let place = self.keys.iter().position(|of| of.hash == hash);
         let place = place.unwrap_or_else(|| self.admit(key, hash));
         self.keys[place].most += self.stride;
-        self.keys[place].own.add(use_of, true);
+        self.keys[place].least.add(use_of, true);
         self.samples += 1;
         if self.samples == 2 * SAMPLES {
             (self.stride, self.samples) = (2 * self.stride, 3 * SAMPLES / 2);
@@ -131,7 +131,7 @@ impl Counts {
         }
         let place = (0..self.keys.len()).min_by_key(|place| self.keys[*place].most);
         let new = &mut self.keys[place.unwrap_or(0)];
-        (new.hash, new.own) = (hash, Rate::default());
+        (new.hash, new.least) = (hash, Rate::default());
         key.clone_into(&mut new.key);
         place.unwrap_or(0)
     }

@@ -34,7 +34,7 @@ struct State {
     places: Places,
     /// The signals that wake the requests waiting in each place. Copies of a request share the
     /// place, and each has its own signal.
-    bells: BTreeMap<Number, Vec<Weak<Notify>>>,
+    signals: BTreeMap<Number, Vec<Weak<Notify>>>,
     /// Locked keys that somebody awaits without a place. Each is closed when its lock is gone.
     awaited: BTreeMap<Bytes, Arc<Semaphore>>,
 }
@@ -48,7 +48,7 @@ pub struct LockQueue {
 
 /// A place in the lock queue. To be dropped when its request is answered.
 pub struct Place<'a> {
-    line: &'a LockQueue,
+    lock_queue: &'a LockQueue,
     number: Number,
     intent: Intent,
     is_kept: bool,
@@ -56,7 +56,9 @@ pub struct Place<'a> {
 
 impl LockQueue {
     fn with<T>(&self, change: impl FnOnce(&mut Places) -> T) -> T {
-        let State { places, bells: signals, .. } = &mut *lock(&self.state);
+        let State {
+            places, signals, ..
+        } = &mut *lock(&self.state);
         let changed = change(places);
         let woken = places.woken.drain(..);
         woken
@@ -151,7 +153,12 @@ impl LockQueue {
     }
 
     /// See [`Places::join`].
-    pub fn queue(&self, name: Option<Name>, time: Option<u64>, wait_request: WaitRequest) -> Place<'_> {
+    pub fn queue(
+        &self,
+        name: Option<Name>,
+        time: Option<u64>,
+        wait_request: WaitRequest,
+    ) -> Place<'_> {
         let intent = wait_request.intent;
         if let Some(name) = name {
             world::show!(&QueueEvent::Unnumbered(name));
@@ -161,7 +168,12 @@ impl LockQueue {
     }
 
     /// See [`Places::poll`]. The place outlasts the request, also if that is dropped.
-    pub fn poll(&self, ticket: Ticket, request: u32, wait_request: WaitRequest) -> Option<Place<'_>> {
+    pub fn poll(
+        &self,
+        ticket: Ticket,
+        request: u32,
+        wait_request: WaitRequest,
+    ) -> Option<Place<'_>> {
         let intent = wait_request.intent;
         let number = self.present(|places, time| {
             let number = places.poll(ticket, request, wait_request)?;
@@ -169,7 +181,7 @@ impl LockQueue {
             Some(number)
         })?;
         Some(Place {
-            line: self,
+            lock_queue: self,
             number,
             intent,
             is_kept: true,
@@ -178,7 +190,7 @@ impl LockQueue {
 
     fn place(&self, number: Number, intent: Intent) -> Place<'_> {
         Place {
-            line: self,
+            lock_queue: self,
             number,
             intent,
             is_kept: false,
@@ -218,7 +230,7 @@ impl LockQueue {
                 )
             });
             places.keep(number, is_kept.then_some(time + LASTING));
-            let blocked_shard = places.behind(number, claims.iter().copied());
+            let blocked_shard = places.blocked_shard(number, claims.iter().copied());
             (number, intent, is_kept, blocked_shard)
         });
         if blocked_shard.is_none() {
@@ -243,11 +255,15 @@ impl Place<'_> {
         is_news: impl Fn(&QueueStatus) -> bool,
     ) -> QueueStatus {
         let signal = Arc::new(Notify::new());
-        (lock(&self.line.state).bells.entry(self.number).or_default()).push(Arc::downgrade(&signal));
+        (lock(&self.lock_queue.state)
+            .signals
+            .entry(self.number)
+            .or_default())
+        .push(Arc::downgrade(&signal));
         loop {
             let status = self
-                .line
-                .present(|places, time| places.standing(self.number, time));
+                .lock_queue
+                .present(|places, time| places.queue_status(self.number, time));
             let Some(status) = status else {
                 return QueueStatus::default();
             };
@@ -263,14 +279,14 @@ impl Place<'_> {
                     .await
                     .is_err()
             {
-                self.line.present(|_, _| ());
+                self.lock_queue.present(|_, _| ());
             }
         }
     }
 
     /// See [`Places::blocked`].
     pub fn blocked(&self) -> Vec<Bytes> {
-        self.line.with(|places| places.blocked(self.number))
+        self.lock_queue.with(|places| places.blocked(self.number))
     }
 
     /// Keeps the place for its owner's next request.
@@ -279,7 +295,7 @@ impl Place<'_> {
             Intent::LockAll | Intent::LockNext => LASTING,
             Intent::Lock | Intent::Use | Intent::Flush => MOMENT,
         };
-        self.line
+        self.lock_queue
             .present(|places, time| places.keep(self.number, Some(time + kept)));
         self.is_kept = true;
     }
@@ -287,14 +303,16 @@ impl Place<'_> {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut signals) = lock(&self.line.state).bells.entry(self.number) {
+        if let Entry::Occupied(mut signals) =
+            lock(&self.lock_queue.state).signals.entry(self.number)
+        {
             signals.get_mut().retain(|signal| signal.strong_count() > 0);
             if signals.get().is_empty() {
                 signals.remove();
             }
         }
         if !self.is_kept {
-            self.line.with(|places| places.leave(self.number));
+            self.lock_queue.with(|places| places.leave(self.number));
         }
     }
 }

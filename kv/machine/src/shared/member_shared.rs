@@ -38,12 +38,12 @@ pub struct MemberShared {
     pub evicted: raft::measure::Counter,
     /// How often shards and keys are used.
     pub heat: Heat,
-    kept: PinnedStates,
-    door: BackupPause,
-    brake: MoveThrottle,
+    pinned_states: PinnedStates,
+    backup_pause: BackupPause,
+    move_throttle: MoveThrottle,
     limits: Limits,
-    line: LockQueue,
-    bells: TopicNotifier,
+    lock_queue: LockQueue,
+    topic_notifier: TopicNotifier,
     awaited: Awaited,
     chores: Notify,
     searches: Searches,
@@ -51,23 +51,23 @@ pub struct MemberShared {
 
 impl MemberShared {
     /// The states that this member has pinned for backups and for the archive.
-    pub fn kept(&self) -> &PinnedStates {
-        &self.kept
+    pub fn pinned_states(&self) -> &PinnedStates {
+        &self.pinned_states
     }
 
     /// Where changes wait during a hold.
     pub fn backup_pause(&self) -> &BackupPause {
-        &self.door
+        &self.backup_pause
     }
 
     /// Where the writers of a shard wait for its move.
     pub fn move_throttle(&self) -> &MoveThrottle {
-        &self.brake
+        &self.move_throttle
     }
 
     /// Where requests wait for locked keys.
     pub fn lock_queue(&self) -> &LockQueue {
-        &self.line
+        &self.lock_queue
     }
 
     /// Where searches hear of changes, and the indexer of its work.
@@ -81,8 +81,8 @@ impl MemberShared {
     }
 
     /// Where pulls wait for entries.
-    pub fn bells(&self) -> &TopicNotifier {
-        &self.bells
+    pub fn topic_notifier(&self) -> &TopicNotifier {
+        &self.topic_notifier
     }
 
     /// Where servers wait for changes of the collections that their clients are blocked on.

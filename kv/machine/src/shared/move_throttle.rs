@@ -77,16 +77,16 @@ impl Credit {
 
 /// The throttle of one shard: its credit, and the queue in which its writers keep their order.
 #[derive(Debug)]
-struct Lane {
+struct ShardThrottle {
     credit: Mutex<Credit>,
-    line: FairGate,
+    queue: FairGate,
     granted: Notify,
 }
 
 /// The move throttle of one server. The limits of its ports bound the number of writes that wait.
 #[derive(Debug, Default)]
 pub struct MoveThrottle {
-    lanes: Mutex<BTreeMap<ShardId, Arc<Lane>>>,
+    throttles: Mutex<BTreeMap<ShardId, Arc<ShardThrottle>>>,
     /// Whether any shard is throttled. Every write checks this flag, so that it need not take the
     /// mutex.
     is_on: AtomicBool,
@@ -95,15 +95,15 @@ pub struct MoveThrottle {
 impl MoveThrottle {
     /// Takes in that a delta of a shard was sent.
     pub fn sent(&self, shard: ShardId, delta: &Delta) {
-        let Some(caught_up) = delta.from.round.checked_sub(1) else {
+        let Some(caught_up) = delta.from.pass.checked_sub(1) else {
             return;
         };
-        let (mut throttles, now) = (lock(&self.lanes), now());
+        let (mut throttles, now) = (lock(&self.throttles), now());
         let throttle = throttles.entry(shard).or_insert_with(|| {
             let (weight, at, until) = (BURST, now, now);
-            Arc::new(Lane {
+            Arc::new(ShardThrottle {
                 credit: Mutex::new(Credit { weight, at, until }),
-                line: FairGate::default(),
+                queue: FairGate::default(),
                 granted: Notify::new(),
             })
         });
@@ -119,7 +119,7 @@ impl MoveThrottle {
     /// Waits until the credit of a command's shard allows the command, after the earlier ones of
     /// that shard. Returns what is left of `deadline`, or `None` if the deadline passes first.
     pub async fn pass(&self, command: &Command, deadline: Duration) -> Option<Duration> {
-        match self.lane(command) {
+        match self.throttle_for(command) {
             Some(throttle) => {
                 MoveThrottle::pay(&throttle, command.sizes().map(weight).sum(), deadline).await
             }
@@ -147,16 +147,16 @@ impl MoveThrottle {
             }
         }
         for (shard, weight) in weights {
-            if let Some(throttle) = self.lane_of(shard) {
+            if let Some(throttle) = self.throttle_of(shard) {
                 deadline = MoveThrottle::pay(&throttle, weight, deadline).await?;
             }
         }
         Some(deadline)
     }
 
-    async fn pay(throttle: &Lane, weight: usize, deadline: Duration) -> Option<Duration> {
+    async fn pay(throttle: &ShardThrottle, weight: usize, deadline: Duration) -> Option<Duration> {
         let since = now();
-        let paying = throttle.line.pass(async {
+        let paying = throttle.queue.pass(async {
             loop {
                 let granted = throttle.granted.notified();
                 let Err(wait) = lock(&throttle.credit).take(weight as i64, now()) else {
@@ -171,18 +171,20 @@ impl MoveThrottle {
         Some(deadline.saturating_sub(since.elapsed()))
     }
 
-    fn lane(&self, command: &Command) -> Option<Arc<Lane>> {
-        self.lane_of(command.changes()?)
+    fn throttle_for(&self, command: &Command) -> Option<Arc<ShardThrottle>> {
+        self.throttle_of(command.changes()?)
     }
 
     /// The throttle of a shard, if it has one. First drops the throttles that have stopped and have
     /// no waiters.
-    fn lane_of(&self, shard: ShardId) -> Option<Arc<Lane>> {
+    fn throttle_of(&self, shard: ShardId) -> Option<Arc<ShardThrottle>> {
         if !self.is_on.load(SeqCst) {
             return None;
         }
-        let (mut throttles, now) = (lock(&self.lanes), now());
-        throttles.retain(|_, throttle| Arc::strong_count(throttle) > 1 || now < lock(&throttle.credit).until);
+        let (mut throttles, now) = (lock(&self.throttles), now());
+        throttles.retain(|_, throttle| {
+            Arc::strong_count(throttle) > 1 || now < lock(&throttle.credit).until
+        });
         self.is_on.store(!throttles.is_empty(), SeqCst);
         throttles.get(&shard).cloned()
     }
@@ -238,7 +240,7 @@ mod tests {
             };
             throttle.sent(7, &delta(Next::At(Position::start(1, 2))));
             // However slow this machine is.
-            lock(&lock(&throttle.lanes)[&7].credit).until = now() + DAY;
+            lock(&lock(&throttle.throttles)[&7].credit).until = now() + DAY;
             let mut early = pin!(join_all((0..20).map(&writer)));
             assert!((&mut early).now_or_never().is_none());
             assert_eq!(throttle.pass(&other, DAY).now_or_never(), Some(Some(DAY)));
@@ -247,7 +249,7 @@ mod tests {
             throttle.sent(7, &delta(Next::End { changes, unix_ms }));
             join(writer(20), early).await;
             assert_eq!(*lock(&passed), (0..=20).collect::<Vec<_>>());
-            assert!(throttle.lane(&throttled).is_none() && !throttle.is_on.load(SeqCst));
+            assert!(throttle.throttle_for(&throttled).is_none() && !throttle.is_on.load(SeqCst));
         });
     }
 }

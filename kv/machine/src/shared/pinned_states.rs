@@ -17,7 +17,7 @@ use world::disk::Disk;
 use world::sync::lock;
 
 /// Most states that a member pins for backups. A further one replaces the oldest.
-pub const MAX_KEPT: usize = 2;
+pub const MAX_BACKUP_STATES: usize = 2;
 /// Most states that a member pins for the archive: the last stored cut, the new cut, and the cut of
 /// a base.
 pub const MAX_CUTS: usize = 3;
@@ -36,17 +36,17 @@ pub(crate) enum Purpose {
 }
 
 /// The state of a group at a hold.
-pub struct KeptState {
+pub struct PinnedState {
     pub(crate) pin: Pin,
     pub(crate) moment: Moment,
     /// The row of each complete copy.
     pub(crate) shards: BTreeMap<ShardId, ShardRow>,
     pub(crate) unfinished: Vec<Unfinished>,
-    pub(crate) staged: Vec<KeptSlices>,
+    pub(crate) staged: Vec<PinnedSlices>,
 }
 
 /// The slices of a transaction in a shard. They stay in their rows.
-pub(crate) struct KeptSlices {
+pub(crate) struct PinnedSlices {
     pub(crate) shard: ShardId,
     pub(crate) stage: Stage,
     pub(crate) staging: Staging,
@@ -54,7 +54,7 @@ pub(crate) struct KeptSlices {
     pub(crate) unix_ms: u64,
 }
 
-impl KeptState {
+impl PinnedState {
     /// What it knows of transactions, from this place on: a batch's bytes, or one longer item.
     /// `None`: the store has closed the state. Blocks.
     pub fn unfinished(&self, from: usize) -> Option<Result<Vec<Unfinished>, StoreError>> {
@@ -63,8 +63,8 @@ impl KeptState {
             numbers.map(move |number| (pinned, number))
         });
         self.pin.read(|rows| {
-            let read = |(pinned, number): (&KeptSlices, u32)| {
-                let Staging { lock, fate: outcome, .. } = pinned.staging;
+            let read = |(pinned, number): (&PinnedSlices, u32)| {
+                let Staging { lock, outcome, .. } = pinned.staging;
                 world::mark!("backup: a slice is staged at the cut");
                 Ok(Unfinished::Staged {
                     of: (lock.id, pinned.shard),
@@ -109,10 +109,10 @@ impl KeptState {
     }
 
     /// What has changed in a shard since `older`, which must be an earlier state. `None` as with
-    /// [`KeptState::batch`]. Blocks.
+    /// [`PinnedState::batch`]. Blocks.
     pub fn compare(
         &self,
-        older: Option<&KeptState>,
+        older: Option<&PinnedState>,
         wanted: &Wanted,
     ) -> Option<Result<Compared, StoreError>> {
         let row = self.shards.get(&wanted.shard)?;
@@ -147,7 +147,7 @@ impl KeptState {
 struct Lease {
     name: StateName,
     purpose: Purpose,
-    state: Arc<KeptState>,
+    state: Arc<PinnedState>,
     /// When the lease began, and when it was renewed. `apply` reads no clock, so the next check
     /// sets them.
     since: Option<Instant>,
@@ -178,10 +178,10 @@ impl std::fmt::Debug for PinnedStates {
 }
 
 impl PinnedStates {
-    pub(crate) fn add(&self, name: StateName, purpose: Purpose, state: KeptState) {
+    pub(crate) fn add(&self, name: StateName, purpose: Purpose, state: PinnedState) {
         let mut leases = lock(&self.leases);
         let most = match purpose {
-            Purpose::Backup => MAX_KEPT,
+            Purpose::Backup => MAX_BACKUP_STATES,
             Purpose::Archive => MAX_CUTS,
         };
         let of_purpose = (0..leases.len()).filter(|at| leases[*at].purpose == purpose);
@@ -218,7 +218,7 @@ impl PinnedStates {
     }
 
     /// The state of a backup whose hold has this log index. Renews its lease.
-    pub fn get(&self, id: u128, index: u64) -> Option<Arc<KeptState>> {
+    pub fn get(&self, id: u128, index: u64) -> Option<Arc<PinnedState>> {
         let mut leases = lock(&self.leases);
         let lease = leases.iter_mut().find(|lease| lease.name == (id, index))?;
         lease.renewed = None;
@@ -226,7 +226,7 @@ impl PinnedStates {
     }
 
     /// Removes the states whose leases are over at `now`, and returns them.
-    pub fn take_expired(&self, now: Instant) -> Vec<Arc<KeptState>> {
+    pub fn take_expired(&self, now: Instant) -> Vec<Arc<PinnedState>> {
         let mut leases = lock(&self.leases);
         let over = leases.extract_if(.., |lease| lease.is_over(now));
         over.map(|lease| lease.state).collect()

@@ -20,7 +20,7 @@ pub struct Change {
     pub key: Bytes,
     /// What the key holds after the change. A search must see every state, because a key may match
     /// only between two of its search passes.
-    found: DocumentState,
+    state: DocumentState,
     /// Its bytes in memory, about.
     size: usize,
     /// Its entry, once a search has made that.
@@ -43,14 +43,14 @@ impl Change {
             number,
             size: key.len() + state.size(),
             key,
-            found: state,
+            state,
             entry: OnceLock::new(),
         }
     }
 
     /// The bytes that [`Change::indexed`] still has to work on.
     pub fn work(&self) -> usize {
-        match (&self.found, self.entry.get()) {
+        match (&self.state, self.entry.get()) {
             (DocumentState::Document(StoredDocument { entry: None, .. }), None) => self.size,
             _ => 0,
         }
@@ -58,8 +58,8 @@ impl Change {
 
     /// What the key holds, as an entry. Only the first search that asks computes it.
     pub fn indexed(&self, definition: &Definition) -> DocumentState {
-        let DocumentState::Document(stored) = &self.found else {
-            return self.found.clone();
+        let DocumentState::Document(stored) = &self.state else {
+            return self.state.clone();
         };
         let made = |document| {
             let make = || definition.entry(document).unwrap_or_default();
@@ -140,7 +140,9 @@ impl Searches {
 
     /// Whether any index of a served shard covers a key.
     pub fn covers(&self, key: &[u8]) -> bool {
-        lock(&self.definitions).iter().any(|definition| definition.covers(key))
+        lock(&self.definitions)
+            .iter()
+            .any(|definition| definition.covers(key))
     }
 
     /// Whether a served shard has an index, or a key that is due.

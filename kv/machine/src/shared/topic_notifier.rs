@@ -14,7 +14,7 @@ pub struct TopicNotifier(Mutex<BTreeMap<Topic, (Arc<Notify>, usize)>>);
 
 /// A pull's registration for the notifications of a topic. It ends when it is dropped.
 pub struct TopicSignal<'a> {
-    bells: &'a TopicNotifier,
+    notifier: &'a TopicNotifier,
     topic: &'a Topic,
     notify: Arc<Notify>,
 }
@@ -26,13 +26,13 @@ impl TopicNotifier {
         let (notify, pulls) = all.entry(topic.clone()).or_default();
         *pulls += 1;
         TopicSignal {
-            bells: self,
+            notifier: self,
             topic,
             notify: notify.clone(),
         }
     }
 
-    pub(crate) fn ring(&self, topic: &Topic) {
+    pub(crate) fn notify(&self, topic: &Topic) {
         if let Some((notify, _)) = lock(&self.0).get(topic) {
             notify.notify_waiters();
         }
@@ -41,14 +41,14 @@ impl TopicNotifier {
 
 impl TopicSignal<'_> {
     /// Resolves at the next notification after this call, even if it is polled only later.
-    pub fn next_ring(&self) -> Notified<'_> {
+    pub fn next_notification(&self) -> Notified<'_> {
         self.notify.notified()
     }
 }
 
 impl Drop for TopicSignal<'_> {
     fn drop(&mut self) {
-        let mut all = lock(&self.bells.0);
+        let mut all = lock(&self.notifier.0);
         match all.get_mut(self.topic) {
             Some((_, pulls @ 2..)) => *pulls -= 1,
             _ => drop(all.remove(self.topic)),

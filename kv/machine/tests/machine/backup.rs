@@ -8,7 +8,7 @@ use kv_machine::archive::{Compared, Edit, Stamp, Wanted};
 use kv_machine::backup::{BackupStepReply, Held, History, Load, Loaded, Step};
 use kv_machine::command::{Ack, Command, Enter};
 use kv_machine::member_shared::MemberShared;
-use kv_machine::pinned_states::{LEASE, MAX_AGE, MAX_KEPT};
+use kv_machine::pinned_states::{LEASE, MAX_AGE, MAX_BACKUP_STATES};
 use kv_machine::query::Query;
 use kv_machine::record::{BATCH_BYTES, Expiry, Record, Value};
 use kv_machine::state::ShardRange;
@@ -83,7 +83,7 @@ impl Member {
 
     /// All records of a pinned state, and the number of their batches.
     fn kept(&self, id: u128, index: u64) -> (BTreeMap<Bytes, Record>, usize) {
-        let state = self.1.kept().get(id, index).expect("it is kept");
+        let state = self.1.pinned_states().get(id, index).expect("it is kept");
         let (mut all, mut after, mut batches) = (BTreeMap::new(), None, 0);
         loop {
             let batch = state.batch(0, after.as_ref()).expect("open").unwrap();
@@ -272,14 +272,22 @@ fn kept_states_are_bounded_in_number_and_time() {
         index
     });
     let shared = member.1.clone();
-    let has = |id: usize| shared.kept().get(id as u128, indices[id - 1]).is_some();
-    assert_eq!((MAX_KEPT, [1, 2, 3].map(has)), (2, [false, true, true]));
+    let has = |id: usize| {
+        shared
+            .pinned_states()
+            .get(id as u128, indices[id - 1])
+            .is_some()
+    };
+    assert_eq!(
+        (MAX_BACKUP_STATES, [1, 2, 3].map(has)),
+        (2, [false, true, true])
+    );
 
     let mut now = world::testing::block_on_test(async { world::clock::now() });
     let start = now;
     // Only the third is asked for.
     while has(3) {
-        let expired = shared.kept().take_expired(now).len();
+        let expired = shared.pinned_states().take_expired(now).len();
         let is_due = now == start + LEASE || now == start + MAX_AGE;
         assert_eq!(expired, usize::from(is_due), "after {:?}", now - start);
         now += LEASE / 2;
@@ -288,7 +296,7 @@ fn kept_states_are_bounded_in_number_and_time() {
     let index = member.hold(4).index;
     let finished_ms = Some(NOON);
     member.step(Step::End { id: 4, finished_ms });
-    assert!(shared.kept().get(4, index).is_none());
+    assert!(shared.pinned_states().get(4, index).is_none());
     member.reload();
     let history: History = decode(&member.query(&Query::Backups)).expect("a history");
     assert_eq!(history.last_backup_ms, finished_ms);
@@ -336,7 +344,7 @@ fn an_archiver_has_three_states_of_its_own_for_a_day() {
     for late in [cut(7, 7, 3, &[]), cut(7, 6, 9, &[])] {
         assert_eq!(member.step(late), BackupStepReply::Superseded(stamp));
     }
-    let kept = member.1.kept();
+    let kept = member.1.pinned_states();
     let ids = || {
         Vec::from_iter(
             names
@@ -367,7 +375,7 @@ fn a_key_that_is_overwritten_and_has_expired_is_in_the_difference() {
             panic!("no hold {id}");
         };
         member.step(Step::Resume { id, index });
-        member.1.kept().get(id, index).expect("it is kept")
+        member.1.pinned_states().get(id, index).expect("it is kept")
     };
     let (old, new) = (state(1, "set k old"), state(2, "set k new px 1"));
     assert_eq!(member.get("k"), None);
@@ -502,7 +510,7 @@ fn a_collection_comes_back_whole_or_not_at_all() {
     while batches.is_empty() || after.is_some() {
         let batch = old
             .1
-            .kept()
+            .pinned_states()
             .get(1, index)
             .unwrap()
             .batch(0, after.as_ref())

@@ -196,7 +196,7 @@ fn a_renamed_one_keeps_its_pages_and_gives_them_for_one_version() {
         Some(Response::StepReply(answer)) => answer,
         other => panic!("{other:?}"),
     };
-    let StepReply::Seen(Some((version, _))) = ask(&one, Query::Presence(0, "k".into())) else {
+    let StepReply::Presence(Some((version, _))) = ask(&one, Query::Presence(0, "k".into())) else {
         panic!("it is gone");
     };
     let pages = |count| {

@@ -170,9 +170,9 @@ fn golden_rows() {
     check(
         ShardRow {
             clock: -2,
-            rounds: kv_machine::state::CopyPasses {
+            copy_passes: kv_machine::state::CopyPasses {
                 attempt: 1,
-                round: 2,
+                pass: 2,
                 began_ms: 300,
                 received: 7,
             },

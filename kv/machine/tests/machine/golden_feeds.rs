@@ -91,7 +91,7 @@ fn golden_transactions() {
     let shard_read = ShardRead {
         version: 9,
         unix_ms: 6,
-        found,
+        key_states: found,
         classes: Classes::EXPIRED,
     };
     has(

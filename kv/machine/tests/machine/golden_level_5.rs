@@ -24,12 +24,15 @@ fn golden_lock_queues() {
     has(Call::Queue(queue), "0b01016b02030100");
     let queue_status = QueueStatus {
         is_turn: true,
-        highest: 2,
-        lasting: vec!["k".into()],
-        met: Some(3),
+        highest_ticket_time: 2,
+        lasting_keys: vec!["k".into()],
+        lowest_holder_primary: Some(3),
         is_overtaken: false,
     };
-    has(StepReply::Standing(queue_status.into()), "12010201016b010300");
+    has(
+        StepReply::QueueStatus(queue_status.into()),
+        "12010201016b010300",
+    );
 }
 
 #[test]
@@ -40,7 +43,7 @@ fn golden_jobs() {
             seq: 3,
             acked: 2,
         },
-        all: vec![EncodedJob {
+        jobs: vec![EncodedJob {
             program: "p".into(),
             follows: true,
         }],
@@ -63,7 +66,7 @@ fn counts() -> Counts {
 
 const EDITION: ResultVersion = ResultVersion {
     written: 5,
-    aged: 6,
+    expired: 6,
 };
 
 #[test]
@@ -74,10 +77,10 @@ fn golden_questions_of_searches() {
         command: Command::Aggregate,
         args: vec!["a".into()],
         counts: counts(),
-        known: vec![EDITION],
-        ages: true,
-        holds: false,
-        load: vec!["l".into()],
+        known_versions: vec![EDITION],
+        applies_expiry: true,
+        holds_writers: false,
+        keys_to_load: vec!["l".into()],
     };
     let ask = |task| IndexRequest {
         definition: "d".into(),
@@ -109,7 +112,7 @@ fn golden_answers_to_searches() {
     let mut hit = Hit::default();
     (hit.key, hit.version) = ("k".into(), 8);
     let seen = PassResult {
-        edition: EDITION,
+        version: EDITION,
         summary: Some(Summary {
             total: 7,
             hits: vec![hit],
@@ -119,7 +122,7 @@ fn golden_answers_to_searches() {
     };
     let answer = |reply| Answer {
         shards: vec![9],
-        told: reply,
+        reply,
     };
     has(
         answer(IndexReply::Status(status)),

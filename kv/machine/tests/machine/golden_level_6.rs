@@ -8,7 +8,7 @@ use kv_redis::Reply;
 use kv_redis::channels::Note;
 use kv_redis::popped::{Expiry, PopEvent};
 use kv_wire::api::Op;
-use kv_wire::lock_queue::{NumberedQueue, QueueRequest, QueueStatus, Ticket, WaitCondition};
+use kv_wire::lock_queue::{NumberedQueueRequest, QueueRequest, QueueStatus, Ticket, WaitCondition};
 use kv_wire::read_only::copier_secret;
 use kv_wire::step::StepReply;
 use kv_wire::txn::{Audience, Call, Notice, Part, TxnId};
@@ -36,7 +36,7 @@ fn golden_clocks() {
 #[test]
 fn golden_numbered_lock_queues() {
     let poll = |wants| {
-        Call::NumberedQueue(NumberedQueue {
+        Call::NumberedQueue(NumberedQueueRequest {
             queue: QueueRequest {
                 keys: vec!["k".into()],
                 ticket: Ticket { time: 2, name: 3 },
@@ -45,7 +45,7 @@ fn golden_numbered_lock_queues() {
             },
             number: 4,
             hold_ms: 250,
-            wants,
+            condition: wants,
         })
     };
     has(poll(WaitCondition::Turn), "0e 01016b02030100 04 fa01 00");
@@ -56,13 +56,13 @@ fn golden_numbered_lock_queues() {
     has(poll(WaitCondition::AnyKey), "0e 01016b02030100 04 fa01 02");
     let queue_status = QueueStatus {
         is_turn: true,
-        highest: 2,
-        lasting: vec!["k".into()],
-        met: Some(3),
+        highest_ticket_time: 2,
+        lasting_keys: vec!["k".into()],
+        lowest_holder_primary: Some(3),
         is_overtaken: false,
     };
     has(
-        StepReply::Waiting(queue_status.into(), vec!["l".into()]),
+        StepReply::NumberedQueueStatus(queue_status.into(), vec!["l".into()]),
         "14 010201016b010300 01016c",
     );
 }
@@ -75,7 +75,7 @@ fn golden_aged_jobs() {
             seq: 3,
             acked: 2,
         },
-        all: vec![EncodedJob {
+        jobs: vec![EncodedJob {
             program: "p".into(),
             follows: true,
         }],

@@ -153,7 +153,7 @@ fn level_2_takes_no_command_of_level_3() {
 }
 
 #[test]
-fn a_time_of_day_is_kept_by_everything_that_keeps_a_deadline() {
+fn a_unix_time_is_kept_by_everything_that_keeps_a_deadline() {
     let mut one = One::at_level(NEWEST);
     let at = NOON + 60_123;
     one.redis_at(NOON, &format!("set k 1 pxat {at}"));
@@ -196,7 +196,7 @@ fn a_time_of_day_is_kept_by_everything_that_keeps_a_deadline() {
 }
 
 #[test]
-fn a_key_goes_at_its_time_of_day_though_the_log_time_stood_still() {
+fn a_key_goes_at_its_unix_time_though_the_log_time_stood_still() {
     let mut one = One::at_level(NEWEST);
     one.redis_at(NOON, &format!("set token v pxat {}", NOON + 5000));
     assert_eq!(one.size(), (1, 1));
@@ -321,7 +321,7 @@ fn a_flush_drops_keys_and_their_rows_at_once() {
 }
 
 #[test]
-fn the_bytes_of_rounds() {
+fn the_bytes_of_copy_passes() {
     use kv_machine::copy_passes::{Delta, Next, Position, Turn};
     use kv_machine::wire::moves::{MoveReply, MoveRequest};
     let hex = |bytes: &[u8]| -> String { bytes.iter().map(|b| format!("{b:02x}")).collect() };
@@ -337,7 +337,7 @@ fn the_bytes_of_rounds() {
         shard,
         num,
         attempt,
-        round: pass,
+        pass,
         last,
     };
     let end = Command::Update {

@@ -1,7 +1,7 @@
 //! Groups with one shard, which a test moves step by step.
 
 use super::group::Group;
-use super::tasks::without_rounds;
+use super::tasks::without_copy_passes;
 use kv_machine::command::{Ack, Command, Enter};
 use kv_machine::keys;
 use kv_machine::plan::{self, Step};
@@ -67,7 +67,7 @@ impl Cluster {
             uid: *uid,
         });
         let first = plan::request(shard, position.clone(), *level);
-        for request in [first, without_rounds(shard, position, *level)] {
+        for request in [first, without_copy_passes(shard, position, *level)] {
             let call = MoveCall {
                 from,
                 to,

@@ -198,13 +198,13 @@ fn a_reader_that_joins_again_keeps_its_position() {
 }
 
 #[test]
-fn a_subscription_that_begins_between_the_rounds_of_a_move_arrives() {
+fn a_subscription_that_begins_between_the_passes_of_a_move_arrives() {
     let mut cluster = Cluster::new(&[3, 3], 1);
     run(&mut cluster, "mset a 1 b 2");
     cluster.enter(1);
     assert!(cluster.step(1));
     run(&mut cluster, "mset a 2 b 3");
-    while cluster.groups[1].0.row(0).rounds.round == 0 {
+    while cluster.groups[1].0.row(0).copy_passes.pass == 0 {
         assert!(cluster.step(1));
     }
     let mut reader = Reader::of(&mut cluster, "");
@@ -460,7 +460,7 @@ fn a_frozen_one_arrives_with_all_its_events_or_with_a_gap() {
                 shard,
                 num,
                 attempt,
-                round,
+                pass: round,
                 last,
             }),
         );

@@ -64,7 +64,7 @@ fn a_watch_on_an_absent_key_holds_wherever_the_shard_goes() {
 }
 
 #[test]
-fn the_time_of_day_travels_with_the_shard() {
+fn the_wall_clock_moves_with_the_shard() {
     let mut cluster = Cluster::new(&[3, 3, 2], 100);
     for (key, ms) in [("gone", 1000), ("stays", 9000)] {
         cluster.redis(Some(NOON), &format!("set {key} v pxat {}", NOON + ms));

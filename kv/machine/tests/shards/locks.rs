@@ -71,7 +71,7 @@ fn a_locked_key_neither_expires_nor_is_written_or_flushed() {
             Response::Busy
         );
     }
-    let query = Query::Look {
+    let query = Query::ReadKeys {
         shard,
         holder: Some(id),
         claim: claim("k").into(),
@@ -82,7 +82,7 @@ fn a_locked_key_neither_expires_nor_is_written_or_flushed() {
     else {
         panic!("the holder does not see its key");
     };
-    assert_eq!(shard_read.found[0].value, Some("old".into()));
+    assert_eq!(shard_read.key_states[0].value, Some("old".into()));
     ask(
         group,
         &Command::Notice {
@@ -95,11 +95,11 @@ fn a_locked_key_neither_expires_nor_is_written_or_flushed() {
 }
 
 #[test]
-fn what_is_locked_and_freed_between_the_rounds_of_a_move_arrives() {
+fn what_is_locked_and_freed_between_the_passes_of_a_move_arrives() {
     let mut cluster = Cluster::new(&[3, 3], 1);
     let early = begin(cluster.owner(), "early");
     cluster.enter(1);
-    while cluster.groups[1].0.row(0).rounds.round == 0 {
+    while cluster.groups[1].0.row(0).copy_passes.pass == 0 {
         assert!(cluster.step(1));
     }
     let (shard, notice) = (0, Notice::Abort);
@@ -203,7 +203,7 @@ fn a_long_record_survives_a_restart_and_no_quota_refuses_its_finish() {
 #[test]
 fn a_key_that_came_and_went_looks_different() {
     let mut cluster = Cluster::new(&[3], usize::MAX);
-    let query = Query::Look {
+    let query = Query::ReadKeys {
         shard: 0,
         holder: None,
         claim: claim("k").into(),
@@ -229,7 +229,7 @@ fn a_transaction_widens_its_locks_only_to_free_keys() {
     };
     assert_eq!(widen("taken"), StepReply::Stopped(Obstacle::Locked(0)));
     assert!(
-        matches!(widen("free"), StepReply::Granted(_, read) if read.version > read.found[0].version)
+        matches!(widen("free"), StepReply::Granted(_, read) if read.version > read.key_states[0].version)
     );
     step(
         cluster.owner(),
@@ -259,7 +259,7 @@ fn a_lock_that_comes_before_the_freeze_keeps_the_shard_served() {
 
 /// The clocks are read a little later for one key than for the other.
 #[test]
-fn from_level_4_on_only_the_time_of_day_ends_keys_that_have_one() {
+fn from_level_4_on_only_the_unix_time_ends_keys_that_have_one() {
     for (level, left) in [(3, 1), (4, 2)] {
         let mut cluster = Cluster::new(&[level], usize::MAX);
         cluster.redis(Some(1_000), "set a v pxat 2000");

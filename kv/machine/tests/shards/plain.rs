@@ -174,7 +174,11 @@ fn a_deadline_before_the_last_one_found_is_found_too() {
 fn get(group: &Group, shard: u32, key: &Bytes, limit: u64) -> QuestionReply {
     let all = vec![Question::Read(shard, kv_redis::Read::Get(key.clone()))];
     let asked = Asked {
-        questions: Questions { all, limit }.into(),
+        questions: Questions {
+            questions: all,
+            limit,
+        }
+        .into(),
         programs: Vec::new(),
         now: None,
     };
@@ -197,15 +201,15 @@ fn a_row_in_memory_is_no_reply_if_it_is_long_locked_or_not_served() {
         let found = QuestionReply::Reply(Reply::bulk("value"));
         assert_eq!(get(&group, shard, key, 21), found);
         assert_eq!(get(&group, shard, key, 20), QuestionReply::Long(21));
-        assert_eq!(get(&group, 1 - shard, key, 99), QuestionReply::Open);
+        assert_eq!(get(&group, 1 - shard, key, 99), QuestionReply::AskAlone);
     }
     let key = keys[1].clone();
     let claim = claims(&[Op::Delete { key }], 3).remove(&1);
     step(&mut group, 1, Step::Begin(1, claim.expect("its shard")));
-    assert_eq!(get(&group, 1, &keys[1], 99), QuestionReply::Open);
+    assert_eq!(get(&group, 1, &keys[1], 99), QuestionReply::AskAlone);
 
     let (num, owners) = (2, to_runs(&[None, Some(1), Some(2)]));
     let uids = vec![(1, 1), (2, 2)];
     super::cluster::done(&mut group, &Command::Enter(Enter { num, owners, uids }));
-    assert_eq!(get(&group, 0, &keys[0], 99), QuestionReply::Open);
+    assert_eq!(get(&group, 0, &keys[0], 99), QuestionReply::AskAlone);
 }

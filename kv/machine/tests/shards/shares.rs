@@ -68,7 +68,7 @@ fn absent(shard: u32) -> ReadSetEntry {
     ReadSetEntry {
         key: key(shard),
         version: ABSENT,
-        kept: None,
+        kept_ttl: None,
         audience: Default::default(),
         classes: Default::default(),
     }
@@ -116,7 +116,7 @@ fn effects_wait_for_locks_and_change_only_keys_that_they_have_seen() {
     let effects = |seen: u32, changed: &[u32]| {
         let seen = vec![absent(seen)];
         Share::Effects(Box::new(Effects {
-            seen,
+            read_set: seen,
             parts: set(changed),
             adds: true,
         }))
@@ -151,7 +151,7 @@ fn effects_are_not_taken_once_one_of_their_deadlines_has_passed() {
         let changes = vec![(key(0), first), (key(0), Change::Set("b".into(), None))];
         let notes = Vec::new();
         Share::Effects(Box::new(Effects {
-            seen: vec![absent(0)],
+            read_set: vec![absent(0)],
             parts: [(
                 0,
                 Part {

@@ -147,18 +147,19 @@ fn a_key_that_is_locked_late_gets_a_higher_version_on_every_member() {
     step(group, 0, Step::LockMore(id, claim("b")));
     for _ in 0..2 {
         let (shard, holder, claim, room) = (0, Some(id), Box::<Claim>::new(claim("b")), 0);
-        let answer = Timed::split(group.read(&Query::Look {
+        let answer = Timed::split(group.read(&Query::ReadKeys {
             shard,
             holder,
             claim,
             room,
         }))
         .1;
-        let Ok(Response::StepReply(StepReply::KeysRead(shard_read))) = postcard::from_bytes(&answer)
+        let Ok(Response::StepReply(StepReply::KeysRead(shard_read))) =
+            postcard::from_bytes(&answer)
         else {
             panic!("the holder does not see its key");
         };
-        assert!(shard_read.version > shard_read.found[0].version);
+        assert!(shard_read.version > shard_read.key_states[0].version);
         group.restart(0);
     }
 }

@@ -7,7 +7,7 @@ use kv_machine::plan::{self, MigrationTask};
 use kv_machine::wire::moves::MoveRequest;
 
 /// The request that a mover of 0.5.0 sends next if the old owner has no copy passes.
-pub fn without_rounds(
+pub fn without_copy_passes(
     shard: u32,
     at: kv_machine::copy_passes::Position,
     level: u32,
@@ -52,7 +52,7 @@ impl World {
                     // The old owner may have been at level 2 a moment ago.
                     let level = self.groups[&id].level();
                     let request = match level > 2 && position.attempt == 0 && self.rng.percent(10) {
-                        true => without_rounds(*shard, position, level),
+                        true => without_copy_passes(*shard, position, level),
                         false => plan::request(*shard, position, level),
                     };
                     self.call(id, *from, *num, request);

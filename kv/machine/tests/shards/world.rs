@@ -148,7 +148,7 @@ impl World {
         }
         // With the last rows, the new owner notifies the old one.
         if let Command::Install { shard, num, .. } | Command::Update { shard, num, .. } = command
-            && let Some(request) = plan::wakeup(command)
+            && let Some(request) = plan::arrival_notice(command)
             && Ack::from_bytes(&reply) == Ack::Done
         {
             let before = &self.configs[*num as usize - 1];

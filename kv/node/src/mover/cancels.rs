@@ -23,7 +23,7 @@ impl Mover {
         loop {
             sleep(POLL).await;
             if self.replica.is_leader()
-                && self.wakeup.level() >= LOWEST_SERVED
+                && self.shared.level() >= LOWEST_SERVED
                 && self.pending_work().await.is_some_and(|work| !work.settled)
             {
                 self.cancel_moves().await;

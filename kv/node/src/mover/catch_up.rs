@@ -55,7 +55,7 @@ impl Mover {
         };
         let Some(commands) = plan::missing(&pending_work, target) else {
             // Watchers may have seen entries that are lost, and whose ordinals will be used again.
-            return self.wakeup.level() >= LOWEST_SERVED
+            return self.shared.level() >= LOWEST_SERVED
                 && self.propose(Command::EndFeeds).await == Ok(Ack::Done);
         };
         // The lost members may have kept a shard that would be frozen here.
@@ -103,7 +103,10 @@ impl Mover {
         let Ok(outcomes) = ctrler::cancel::read(&self.ctrlers, num, CONTROL).await else {
             return true;
         };
-        outcomes.sources.get(&shard).is_some_and(|real| *real != from)
+        outcomes
+            .sources
+            .get(&shard)
+            .is_some_and(|real| *real != from)
             || (outcomes.cancels.get(&shard)).is_some_and(|cancel| cancel.is_kept || !has_settled)
     }
 }

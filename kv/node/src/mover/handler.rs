@@ -29,7 +29,7 @@ pub struct MoveHandler<'a> {
     /// The replica.
     pub replica: &'a Replica<KvMachine>,
     /// Notified when another group is in a newer configuration, or reports an arrival.
-    pub wakeup: &'a MemberShared,
+    pub shared: &'a MemberShared,
 }
 
 impl MoveHandler<'_> {
@@ -58,7 +58,7 @@ impl MoveHandler<'_> {
             MoveRequest::Copy { shard, .. } | MoveRequest::CopyAt { shard, .. },
         ) = (&answer, &ask.request)
         {
-            self.wakeup.move_throttle().sent(*shard, delta);
+            self.shared.move_throttle().sent(*shard, delta);
         }
         match answer {
             MoveReply::Delta(first) if leads => self.read_on(&ask, first).await,
@@ -89,7 +89,7 @@ impl MoveHandler<'_> {
             match self.query(&query).await {
                 Ok(PullReply::Delta(delta)) if delta.from == from => {
                     world::mark!("round: an answer has several chunks");
-                    self.wakeup.move_throttle().sent(shard, &delta);
+                    self.shared.move_throttle().sent(shard, &delta);
                     (bytes, next) = (bytes + delta.bytes(), delta.next.clone());
                     deltas.push(delta);
                 }
@@ -107,7 +107,7 @@ impl MoveHandler<'_> {
         // TTLs run on while a frozen shard waits for its new owner, also in an idle group.
         let query = match (query, self.replica.log_time()) {
             // The new owner continues the time of the rows, which must include the last outage.
-            (Query::Copy { .. }, Some(_)) if clocks::are_awaited(self.replica, self.wakeup) => {
+            (Query::Copy { .. }, Some(_)) if clocks::are_awaited(self.replica, self.shared) => {
                 return Err(MoveReply::Busy);
             }
             (Query::Copy { .. }, Some(log_ms)) => Query::At(log_ms, query.clone().into()),
@@ -125,7 +125,7 @@ impl MoveHandler<'_> {
         });
         if ask.num > pending_work.config {
             world::mark!("mover: asked by a group that is ahead");
-            self.wakeup.newer();
+            self.shared.newer();
         }
         let query = match plan::judge(ask, me) {
             Step::MoveReply(answer) => return Ok(answer),
@@ -150,7 +150,7 @@ impl MoveHandler<'_> {
                 };
                 let (shard, num) = (*shard, ask.num);
                 let command = match ask.request.is_copy() {
-                    _ if self.wakeup.level() < LOWEST_SERVED => return Ok(MoveReply::Busy),
+                    _ if self.shared.level() < LOWEST_SERVED => return Ok(MoveReply::Busy),
                     true => self.guarded(command, &ask.request),
                     // The new owner does not support copy passes. The entry freezes the shard,
                     // unless the shard has got data since the query that only copy passes can
@@ -166,7 +166,7 @@ impl MoveHandler<'_> {
                 // only makes the mover ask the new owner, at the address that the controllers have.
                 let leaving: Vec<ShardId> = self.query(&query).await?;
                 if !leaving.is_empty() {
-                    self.wakeup.arrived();
+                    self.shared.arrived();
                 }
                 Ok(MoveReply::Noted)
             }
@@ -180,7 +180,7 @@ impl MoveHandler<'_> {
             _ => COPY_PASSES,
         };
         let (shard, num, turn) = match command {
-            _ if level >= self.wakeup.level() => return command,
+            _ if level >= self.shared.level() => return command,
             Command::Freeze { shard, num } => (shard, num, None),
             Command::Turn(turn) if turn.last => (turn.shard, turn.num, Some(turn)),
             _ => return command,

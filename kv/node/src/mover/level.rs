@@ -17,7 +17,7 @@ impl Mover {
     /// Follows the level of the cluster while this member leads. Never returns, and does nothing
     /// once the group is at the highest level that this member reads.
     pub(crate) async fn follow_level(&self) {
-        while self.wakeup.level() < self.replica.reads_level() {
+        while self.shared.level() < self.replica.reads_level() {
             sleep(POLL).await;
             // Before its first configuration, a group is not of this cluster.
             if self.replica.is_leader()
@@ -31,7 +31,7 @@ impl Mover {
     }
 
     fn may_rise(&self) -> bool {
-        (LOWEST_SERVED..self.replica.readable_level()).contains(&self.wakeup.level())
+        (LOWEST_SERVED..self.replica.readable_level()).contains(&self.shared.level())
     }
 
     /// Raises the level as far as the cluster and the members allow. Returns false if that has to
@@ -44,7 +44,7 @@ impl Mover {
             return false;
         };
         let level = cluster.min(self.replica.readable_level());
-        if level <= self.wakeup.level() {
+        if level <= self.shared.level() {
             return true;
         }
         let ack = self.propose(Command::Level { level }).await;

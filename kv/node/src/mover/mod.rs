@@ -55,7 +55,7 @@ pub struct Mover {
     /// The replica.
     pub replica: Replica<KvMachine>,
     /// Notifies when the pending work may have changed.
-    pub wakeup: Arc<MemberShared>,
+    pub shared: Arc<MemberShared>,
     /// The controllers.
     pub ctrlers: Client,
     /// The other groups.
@@ -114,7 +114,7 @@ impl Mover {
 
     /// Replicates a command of this server. An error says why its outcome is unknown.
     async fn propose(&self, command: Command) -> Result<Ack, String> {
-        let entered = self.wakeup.backup_pause().enter(PROPOSE).await;
+        let entered = self.shared.backup_pause().enter(PROPOSE).await;
         let (_pause_guard, left) = entered.ok_or("the group holds for a backup")?;
         let bytes = command.to_bytes();
         let length = bytes.len() as u64;
@@ -134,7 +134,7 @@ impl Mover {
         let mut running = Running::default();
         loop {
             // After its bootstrap a group rises to the lowest level before it does anything else.
-            let is_rising = (1..LOWEST_SERVED).contains(&self.wakeup.level());
+            let is_rising = (1..LOWEST_SERVED).contains(&self.shared.level());
             let pending_work = match self.replica.is_leader() && !is_rising {
                 true => self.pending_work().await,
                 false => None,
@@ -159,7 +159,7 @@ impl Mover {
             }
             tokio::select! {
                 biased;
-                () = self.wakeup.until_changed() => {}
+                () = self.shared.until_changed() => {}
                 () = world::clock::sleep(POLL) => {}
             }
         }

@@ -23,7 +23,7 @@ impl Work {
         from: GroupId,
         position: Position,
     ) -> Result<Vec<Command>, String> {
-        let asked = plan::request(shard, position.clone(), self.mover.wakeup.level());
+        let asked = plan::request(shard, position.clone(), self.mover.shared.level());
         let request = asked.clone();
         let answer = self.mover.peers.ask(self.me(), from, num, request).await;
         if self.mover.is_lost(&answer, shard, from, num).await {
@@ -139,7 +139,7 @@ impl Work {
         let mut commands = fetch(position).await?;
         loop {
             let next = commands.last().and_then(plan::next_position);
-            let notification = commands.last().and_then(plan::wakeup);
+            let notification = commands.last().and_then(plan::arrival_notice);
             let work = self.clone();
             // In a Tokio task of its own: after the last rows the mover aborts this migration task,
             // and the old owner must still be notified.

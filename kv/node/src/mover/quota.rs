@@ -23,7 +23,7 @@ impl Mover {
         loop {
             sleep(POLL).await;
             if self.replica.is_leader()
-                && self.wakeup.level() >= LOWEST_SERVED
+                && self.shared.level() >= LOWEST_SERVED
                 && let Some(Usage { quota, .. }) = inspect(&self.replica, Query::Usage).await
             {
                 let disks = disks(&quota.disks, self.replica.capacities());

@@ -141,7 +141,7 @@ impl Work {
             }
             tokio::select! {
                 biased;
-                () = self.mover.wakeup.until_newer() => {}
+                () = self.mover.shared.until_newer() => {}
                 () = sleep(NEXT) => {}
             }
         }
@@ -175,7 +175,7 @@ impl Work {
     async fn confirm(&self, to: GroupId, num: ConfigNum) {
         let mut pause = Pause::new();
         loop {
-            let arrival = self.mover.wakeup.next_arrival();
+            let arrival = self.mover.shared.next_arrival();
             let Some(pending_work) = self.mover.pending_work().await else {
                 return;
             };

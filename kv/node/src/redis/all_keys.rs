@@ -25,7 +25,7 @@ const STEP: usize = 1000;
 const WIDTH: usize = 256;
 /// Most passes of one [`Listed::step`], each with requests to one or more shards. The step then
 /// returns the keys that it has, and a cursor.
-const ROUNDS: usize = 16;
+const MAX_PASSES: usize = 16;
 /// Bytes of the keys that KEYS may collect on any server, each with the memory of its place in the
 /// reply.
 const FEW_KEYS_BYTES: usize = 8 << 20;
@@ -83,7 +83,7 @@ pub(super) fn check_flush(args: &[Bytes]) -> Result<(), Reply> {
 /// The shards whose keys a port lists. A cursor is a place in the order of all keys: hash slot,
 /// then a hash of the key.
 struct Listed<'a> {
-    store: &'a CommandContext,
+    context: &'a CommandContext,
     /// In their order. On the cluster port those of this group.
     shards: Vec<ShardId>,
     /// Number of shards of the cluster.
@@ -105,7 +105,7 @@ impl<'a> Listed<'a> {
                 .collect(),
         };
         Ok(Listed {
-            store: context,
+            context,
             shards,
             total,
             filter,
@@ -127,20 +127,27 @@ impl<'a> Listed<'a> {
     /// request reads neighbouring shards of a group, until one has to wait for something. After a
     /// pass that finds too few keys, the next one has twice as many requests.
     async fn step(&self, cursor: u64, count: usize) -> Result<(Vec<Bytes>, Option<u64>), Reply> {
-        let (context, mut rest, mut together) = (self.store, self.from(cursor), true);
+        let (context, mut rest, mut together) = (self.context, self.from(cursor), true);
         let (mut found, mut from, mut width) = (Vec::new(), cursor, 1);
-        for _ in 0..ROUNDS {
-            let shard_ranges = rest.chunk_by(|a, b| together && context.context().are_neighbours(*a, *b));
+        for _ in 0..MAX_PASSES {
+            let shard_ranges =
+                rest.chunk_by(|a, b| together && context.engine().are_neighbours(*a, *b));
             let shard_ranges = Vec::from_iter(shard_ranges.take(width));
             let each = (count - found.len()).div_ceil(width).max(count.min(4)) as u32;
             let scan = async |neighbours: &[ShardId]| {
                 let from = from.max(self.start(neighbours[0]));
                 match neighbours {
                     [shard] => Some(context.scan(*shard, from, each, self.filter).await),
-                    neighbours => context.scan_on(neighbours, from, each, self.filter).await.map(Ok),
+                    neighbours => context
+                        .scan_on(neighbours, from, each, self.filter)
+                        .await
+                        .map(Ok),
                 }
             };
-            let answers = join_all(Vec::from_iter(shard_ranges.iter().map(|neighbours| scan(neighbours)))).await;
+            let answers = join_all(Vec::from_iter(
+                shard_ranges.iter().map(|neighbours| scan(neighbours)),
+            ))
+            .await;
             let is_first = rest.len() == self.from(cursor).len() && from == cursor;
             width = (2 * width).min(WIDTH);
             for (neighbours, answer) in shard_ranges.iter().zip(answers) {
@@ -157,7 +164,8 @@ impl<'a> Listed<'a> {
                 found.extend(keys);
                 match next_cursor {
                     Some(next_cursor) => {
-                        (from, rest, width) = (next_cursor, self.from(next_cursor), width.div_ceil(4))
+                        (from, rest, width) =
+                            (next_cursor, self.from(next_cursor), width.div_ceil(4))
                     }
                     None => rest = &rest[neighbours.len()..],
                 }
@@ -249,7 +257,7 @@ async fn keys(
     pattern: &Bytes,
     memory: &mut Charge,
 ) -> Result<Vec<Bytes>, Reply> {
-    let permit = context.told(context.context().admit_search(KEYS_CLASS).await)?;
+    let permit = context.or_refusal(context.engine().admit_search(KEYS_CLASS).await)?;
     let mut all = pages(context, filter, pattern, 0, usize::MAX, 0, memory).await?;
     permit.finish(1);
     Ok(all.remove(&0).unwrap_or_default().0)
@@ -354,7 +362,7 @@ async fn random_key(context: &CommandContext, filter: ScanFilter) -> Result<Repl
         let place = (u64::from(first) + (drawn >> 32) % slots) << 32 | (drawn & 0xffff_ffff);
         let shards = vec![shard];
         let listed = Listed {
-            store: context,
+            context,
             shards,
             total,
             filter,
@@ -391,11 +399,13 @@ async fn flush(context: &CommandContext, database: Option<u8>) -> Result<Reply, 
     if let Some(first) = sizes.first() {
         context.check_writable(first.shard).await?;
     }
-    let has_dropped = has_indexes && super::search::drop_all(&context.everywhere()).await?;
+    let has_dropped =
+        has_indexes && super::search::drop_all(&context.as_proxy_same_deadline()).await?;
     let mut filled = sizes.iter().filter(|size| size.keys > 0);
     let has_keys = filled.any(|size| database.is_none_or(|only| only == size.database));
     let several = has_dropped || has_keys && shards.len() > 1;
-    let flushed = context.context().flush(shards, database, WIDTH).await;
-    context.told(flushed.map_err(|failure| if several { failure.in_part() } else { failure }))?;
+    let flushed = context.engine().flush(shards, database, WIDTH).await;
+    context
+        .or_refusal(flushed.map_err(|failure| if several { failure.in_part() } else { failure }))?;
     Ok(Reply::ok())
 }

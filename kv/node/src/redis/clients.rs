@@ -25,7 +25,7 @@ pub(super) struct Client {
     /// The server's end of the connection.
     local: String,
     since: Instant,
-    pub(super) shown: Mutex<ClientInfo>,
+    pub(super) info: Mutex<ClientInfo>,
     killed: Arc<Notify>,
     /// Its login holds no more.
     pub(super) logged_out: Arc<Notify>,
@@ -99,7 +99,7 @@ impl Clients {
     pub(super) fn tracking(&self) -> usize {
         lock(&self.open)
             .values()
-            .filter(|client| lock(&client.shown).tracks.is_some())
+            .filter(|client| lock(&client.info).tracks.is_some())
             .count()
     }
 
@@ -112,7 +112,7 @@ impl Clients {
             peer: text(peer),
             local: local.map(text).unwrap_or_default(),
             since: now(),
-            shown: Mutex::default(),
+            info: Mutex::default(),
             killed: Arc::default(),
             logged_out: Arc::default(),
             interrupt: Interrupt::default(),
@@ -131,7 +131,7 @@ impl Clients {
         loop {
             let changed = guard.next_change();
             for client in self.all() {
-                let info = lock(&client.shown);
+                let info = lock(&client.info);
                 let rights = |name| guard.rights(Caller::User(name, info.ticket));
                 if matches!(
                     info.user.as_deref().map(rights),
@@ -154,7 +154,7 @@ impl Clients {
 
     /// Number of those that have subscribed to something.
     pub(super) fn subscribers(&self) -> usize {
-        let listens = |client: &&Arc<Client>| lock(&client.shown).filters != [0; 3];
+        let listens = |client: &&Arc<Client>| lock(&client.info).filters != [0; 3];
         lock(&self.open).values().filter(listens).count()
     }
 
@@ -248,7 +248,8 @@ impl Clients {
     ) -> Result<Vec<Arc<Client>>, Reply> {
         let (mut id, mut peer, mut local, mut user) = (None, None, None, None);
         let users = guard.users().unwrap_or_default();
-        let is_user = |name: &Bytes| name == DEFAULT || users.by_name.keys().any(|known| known == name);
+        let is_user =
+            |name: &Bytes| name == DEFAULT || users.by_name.keys().any(|known| known == name);
         let (mut kind, mut skips, mut age) = (None, true, 0);
         let positive = |value: &[u8], name: &str| match number::integer(value) {
             Some(number @ 1..) => Ok(number as u64),
@@ -280,7 +281,7 @@ impl Clients {
                 && id.is_none_or(|id| id == client.id)
                 && peer.is_none_or(|peer| *peer == client.peer)
                 && local.is_none_or(|local| *local == client.local)
-                && user.is_none_or(|user| user == lock(&client.shown).user())
+                && user.is_none_or(|user| user == lock(&client.info).user())
                 && client.since.elapsed().as_secs() >= age
         });
         Ok(found)
@@ -289,7 +290,7 @@ impl Clients {
 
 impl Client {
     fn kind(&self) -> Type {
-        match lock(&self.shown).filters {
+        match lock(&self.info).filters {
             [0, 0, 0] => Type::Normal,
             _ => Type::Pubsub,
         }
@@ -297,7 +298,7 @@ impl Client {
 
     /// The name of its user.
     pub(super) fn user(&self) -> String {
-        lock(&self.shown).user().to_owned()
+        lock(&self.info).user().to_owned()
     }
 
     /// Its address.
@@ -312,7 +313,7 @@ impl Client {
 
     /// Its line in CLIENT LIST. `request`: the arguments of CLIENT, if it is the one that asks.
     pub(super) fn line(&self, request: Option<&[Bytes]>) -> String {
-        let info = lock(&self.shown).clone();
+        let info = lock(&self.info).clone();
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let age = self.since.elapsed().as_secs();
         let idle = info.active.map_or(age, |at| at.elapsed().as_secs());

@@ -68,7 +68,7 @@ pub(super) async fn answer(
 
 /// ROLE. The proxy port takes all writes, so it is a master without replicas.
 pub(super) async fn role(port: &Port) -> Reply {
-    let status = port.store.status();
+    let status = port.context.status();
     let master = |replicas| {
         let offset = Reply::Integer(status.commit as i64);
         Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(replicas)])
@@ -160,7 +160,8 @@ pub(super) async fn down_group(port: &Port) -> Option<u64> {
     let this_member = (port.topology.group(), port.topology.node());
     let is_named = |group: &u64| {
         let master = servers(&view, *group, this_member).into_iter().next();
-        *group != this_member.0 && master.is_some_and(|master| (master.group, master.node) == this_member)
+        *group != this_member.0
+            && master.is_some_and(|master| (master.group, master.node) == this_member)
     };
     view.ranges()
         .into_iter()

@@ -38,7 +38,7 @@ use world::clock::{Instant, now, sleep};
 pub(super) const NO_MEMORY: &str =
     "the server is overloaded: other commands have held the memory it needs";
 /// Time between two checks of how much memory unread replies take.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One command's access to the engine and to this server, with the time that it may wait.
 pub(super) struct CommandContext {
@@ -55,9 +55,9 @@ pub(super) struct PriorAttempt {
     /// When the burst was opened.
     pub(super) began: Instant,
     /// Why the command has to be retried. `None` if the burst has not attempted it.
-    pub(super) stop: Option<RetryReason>,
+    pub(super) retry_reason: Option<RetryReason>,
     /// The size of the reply in bytes, if the burst has ended at a read whose reply was too long.
-    pub(super) long: Option<usize>,
+    pub(super) long_reply_bytes: Option<usize>,
 }
 
 /// What all commands of a port share.
@@ -86,9 +86,9 @@ impl CommandContext {
                 Kind::Proxy => Port::Proxy,
             },
             time: CommandTime::PerStep(timeout),
-            doubts: Arc::default(),
+            in_doubt: Arc::default(),
             client: 0,
-            stopped: None,
+            retry_reason: None,
         };
         CommandContext {
             port: Arc::new(port),
@@ -109,7 +109,7 @@ impl CommandContext {
 
     /// Derives the context for a command that a connection begins now, with that connection's
     /// timeouts, in-doubt writes and rights.
-    pub(super) fn within(
+    pub(super) fn for_connection(
         &self,
         timeouts: &Arc<Timeouts>,
         in_doubt: Arc<InDoubtWrites>,
@@ -119,24 +119,24 @@ impl CommandContext {
             port: self.port.clone(),
             caller: Caller {
                 port: self.caller.port,
-                time: CommandTime::Begun {
+                time: CommandTime::OfConnection {
                     timeouts: timeouts.clone(),
                     at: world::clock::now(),
                     kept_waiting: None,
                 },
-                doubts: in_doubt,
+                in_doubt,
                 client: self.caller.client,
-                stopped: None,
+                retry_reason: None,
             },
             rights,
         }
     }
 
     /// If a burst has attempted the command, continues with that attempt's time and retry reason.
-    pub(super) fn after(mut self, prior_attempt: Option<PriorAttempt>) -> CommandContext {
-        if let Some(prior_attempt) = prior_attempt.filter(|prior| prior.stop.is_some()) {
+    pub(super) fn after_attempt(mut self, prior_attempt: Option<PriorAttempt>) -> CommandContext {
+        if let Some(prior_attempt) = prior_attempt.filter(|prior| prior.retry_reason.is_some()) {
             self.begin_at(prior_attempt.began);
-            self.caller.stopped = prior_attempt.stop;
+            self.caller.retry_reason = prior_attempt.retry_reason;
         }
         self
     }
@@ -152,7 +152,7 @@ impl CommandContext {
 
     /// Lets the command's time count from another moment.
     pub(super) fn begin_at(&mut self, at: Instant) {
-        if let CommandTime::Begun { at: began, .. } = &mut self.caller.time {
+        if let CommandTime::OfConnection { at: began, .. } = &mut self.caller.time {
             *began = at;
         }
     }
@@ -160,45 +160,45 @@ impl CommandContext {
     /// Lets the command's time count from `until`, because its client gets withheld replies until
     /// then. `None` removes that extension.
     pub(super) fn keep_waiting(&mut self, until: Option<Instant>) {
-        if let CommandTime::Begun { kept_waiting, .. } = &mut self.caller.time {
+        if let CommandTime::OfConnection { kept_waiting, .. } = &mut self.caller.time {
             *kept_waiting = until;
         }
     }
 
     /// Derives the context for a new attempt of this command. Its timeout starts now, and is at
     /// least `time`.
-    pub(super) fn anew(&self, time: Duration) -> CommandContext {
-        self.within(
+    pub(super) fn with_new_timeout(&self, time: Duration) -> CommandContext {
+        self.for_connection(
             &Timeouts::new(time.max(self.timeout())),
-            self.caller.doubts.clone(),
+            self.caller.in_doubt.clone(),
             self.rights.clone(),
         )
     }
 
     /// Derives a context for work outside the order of the connection's commands. It has a timeout
     /// of its own, and does not wait for the connection's in-doubt writes.
-    pub(super) fn apart(&self) -> CommandContext {
+    pub(super) fn detached(&self) -> CommandContext {
         let time = Timeouts::new(self.timeout());
-        self.within(&time, Arc::default(), self.rights.clone())
+        self.for_connection(&time, Arc::default(), self.rights.clone())
     }
 
     /// Derives a [detached](CommandContext::detached) context that reaches any group, as the proxy
     /// port does.
     pub(super) fn as_proxy(&self) -> CommandContext {
-        let mut context = self.apart();
+        let mut context = self.detached();
         context.caller.port = Port::Proxy;
         context
     }
 
     /// Like [`CommandContext::as_proxy`], for a part of this command that shares its time.
-    pub(super) fn everywhere(&self) -> CommandContext {
+    pub(super) fn as_proxy_same_deadline(&self) -> CommandContext {
         let mut context = self.as_proxy();
         context.caller.time = self.caller.time.clone();
         context
     }
 
     /// The engine, bound to this command's port, time and in-doubt writes.
-    pub(super) fn context(&self) -> Context<'_> {
+    pub(super) fn engine(&self) -> Context<'_> {
         self.port.engine.context(&self.caller)
     }
 
@@ -214,8 +214,8 @@ impl CommandContext {
 
     /// The deadline for the command's next wait for `target`, or the error reply if no time is
     /// left.
-    pub(super) fn allow(&self, target: WaitTarget) -> Result<StepDeadline, Reply> {
-        self.told(self.context().allow(target))
+    pub(super) fn step_deadline(&self, target: WaitTarget) -> Result<StepDeadline, Reply> {
+        self.or_refusal(self.engine().step_deadline(target))
     }
 
     /// The reply to a command that was not executed, and never will be.
@@ -235,13 +235,13 @@ impl CommandContext {
     }
 
     /// Replaces the failure in a result by its [error reply](CommandContext::refusal).
-    pub(super) fn told<T>(&self, result: Result<T, Failure>) -> Result<T, Reply> {
+    pub(super) fn or_refusal<T>(&self, result: Result<T, Failure>) -> Result<T, Reply> {
         result.map_err(|failure| self.refusal(failure))
     }
 
     /// Awaits work that may depend on any group, and fails if the command's time runs out first.
     pub(super) async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, Reply> {
-        let deadline = self.allow(WaitTarget::AllGroups)?;
+        let deadline = self.step_deadline(WaitTarget::AllGroups)?;
         world::clock::timeout(deadline.left(), work)
             .await
             .map_err(|_| {
@@ -252,7 +252,7 @@ impl CommandContext {
 
     /// Sends a request to the feeds of its shards, and gathers their replies.
     pub(super) async fn ask_feeds(&self, request: FeedRequest) -> Result<Vec<FeedReply>, Reply> {
-        self.told(self.context().ask_feeds(request).await)
+        self.or_refusal(self.engine().ask_feeds(request).await)
     }
 
     pub(super) fn rights(&self) -> &Rights {
@@ -264,7 +264,7 @@ impl CommandContext {
         let bound = ops
             .iter()
             .filter(|op| self.port.kind == Kind::Cluster && !is_slotless(op));
-        self.told(kv_engine::one_slot(bound.flat_map(Op::key_list)).map(drop))
+        self.or_refusal(kv_engine::one_slot(bound.flat_map(Op::key_list)).map(drop))
     }
 
     pub(super) fn kind(&self) -> Kind {
@@ -302,7 +302,7 @@ impl CommandContext {
 
     /// The sizes of shards anywhere, read linearizably.
     pub(super) async fn sizes(&self, shards: Vec<ShardId>) -> Result<Vec<ShardSize>, Reply> {
-        self.told(self.context().sizes(&shards).await)
+        self.or_refusal(self.engine().sizes(&shards).await)
     }
 
     pub(super) fn status(&self) -> raft_api::ReplicaStatus {
@@ -312,20 +312,20 @@ impl CommandContext {
     /// How many expired keys, expired fields and evicted keys this member has deleted, in that
     /// order.
     pub(super) fn deleted(&self) -> [u64; 3] {
-        let shared = &self.port.service.wakeup;
+        let shared = &self.port.service.shared;
         [&shared.expired, &shared.expired_fields, &shared.evicted].map(|count| count.get())
     }
 
     /// The newest `maxmemory` limit of a database that this member has seen.
     pub(super) fn limit(&self, database: u8) -> kv_redis::eviction::Limit {
-        self.port.service.wakeup.limits().of(database)
+        self.port.service.shared.limits().of(database)
     }
 
     /// Records a limit that some shard has reported. A group without shards would not learn it
     /// otherwise.
     pub(super) fn learn_limit(&self, database: u8, limit: kv_redis::eviction::Limit) {
         if limit > self.limit(database) {
-            self.port.service.wakeup.limits().raise(database, limit);
+            self.port.service.shared.limits().raise(database, limit);
         }
     }
 
@@ -346,7 +346,7 @@ impl CommandContext {
 
     /// Whether any database refuses writes at its limit.
     pub(super) fn has_binding_limits(&self) -> bool {
-        self.port.service.wakeup.limits().refuse()
+        self.port.service.shared.limits().refuse()
     }
 
     pub(super) fn leads(&self) -> bool {
@@ -355,7 +355,7 @@ impl CommandContext {
 
     /// Number of shards of the cluster.
     pub(super) async fn shards(&self) -> Result<u32, Reply> {
-        self.told(self.context().shards().await)
+        self.or_refusal(self.engine().shards().await)
     }
 
     /// Converts the outcome of an operation into its reply.
@@ -417,7 +417,7 @@ impl CommandContext {
             memory.set(2 * bytes);
             return Ok(());
         }
-        let deadline = self.allow(WaitTarget::Memory)?;
+        let deadline = self.step_deadline(WaitTarget::Memory)?;
         if !memory.grow(2 * bytes, now() + deadline.left() / 2).await {
             deadline.ran_out();
             return Err(self.no_memory());
@@ -428,18 +428,18 @@ impl CommandContext {
     /// Waits until the replies that clients have not taken leave room for a further long one.
     pub(super) async fn await_readers(&self, deadline: &StepDeadline) -> Result<(), Reply> {
         while self.account().has_many_replies() {
-            if deadline.left() <= LOOK {
+            if deadline.left() <= POLL_INTERVAL {
                 deadline.ran_out();
                 return Err(self.no_memory());
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// The budget for a reply that may have `free_bytes` without a charge, and more while the
     /// account has room.
-    pub(super) fn room(&self, free_bytes: usize) -> Arc<ReplyBudget> {
+    pub(super) fn reply_budget(&self, free_bytes: usize) -> Arc<ReplyBudget> {
         ReplyBudget::new(free_bytes, Some(self.account()))
     }
 }

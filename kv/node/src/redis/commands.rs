@@ -101,7 +101,11 @@ fn info(command: &Command) -> Reply {
                 .key_specs()
                 .into_iter()
                 .map(key_spec)
-                .chain(command.movable.map(|(flags, keys)| movable_spec(flags, keys)))
+                .chain(
+                    command
+                        .movable
+                        .map(|(flags, keys)| movable_spec(flags, keys)),
+                )
                 .collect(),
         ),
         match command.subcommands() {

@@ -33,7 +33,7 @@ mod replies;
 mod retry_queue;
 mod timers;
 
-use super::client_state::{ClientState, Completion, LongRead, Output, Phase, SHORT};
+use super::client_state::{ClientState, Completion, LongRead, Output, Phase, SHORT_REPLY};
 use super::port::Port;
 use super::stop::Running;
 use inbox::Inbox;
@@ -41,7 +41,7 @@ use intake::Intake;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use outbox::Outbox;
-use pending::{Pending, Work};
+use pending::{PendingCommands, Work};
 use retry_queue::RetryQueue;
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -58,7 +58,7 @@ use world::sync::{apart_while, seldom, uninterrupted};
 /// Bytes of memory that are counted for a command under way, besides its arguments and its reply.
 const COMMAND_BYTES: usize = 1 << 10;
 /// The capacity, in commands, that an idle connection keeps in its queues.
-const IDLE_ROOM: usize = 4;
+const IDLE_CAPACITY: usize = 4;
 /// The largest buffer that an idle connection keeps. Like the task, it is outside the memory
 /// budget.
 const IDLE_BYTES: usize = 512;
@@ -172,42 +172,42 @@ type LongReply = (Output, Option<Box<Charge>>);
 struct ConnectionTask<'a> {
     port: &'a Port,
     /// The state of the Redis protocol: the user, the open transaction, subscriptions, the burst.
-    session: ClientState,
+    client: ClientState,
     socket: &'a mut Stream,
     /// The connection's share of the server's memory budget.
     memory: &'a mut Memory,
     inbox: Inbox,
     outbox: Outbox,
-    watch: ConnectionTimers,
+    timers: ConnectionTimers,
     intake: Intake,
     /// The number of requests parsed since bytes last arrived at an idle connection. More than one
     /// shows that the client pipelines.
-    arrived: u32,
+    arrived_requests: u32,
     /// Bytes that are reserved for the replies to the scripts of the burst that is under way.
-    burst_replies: usize,
+    burst_reply_bytes: usize,
     /// How many of the next replies are dropped, because [`keep_alive`] has put them into the
     /// outbox in advance.
-    anticipated: usize,
+    anticipated_replies: usize,
     /// The commands that are being executed outside a burst, in request order.
-    pending: Pending,
+    pending: PendingCommands,
     /// Commands that have ended, and wait for room in the outbox. They precede those of `pending`.
-    done: VecDeque<Completion>,
+    completed: VecDeque<Completion>,
     /// The bytes counted for each command in `completed`, `pending` and `deferred`, in that order.
-    sizes: VecDeque<usize>,
+    command_sizes: VecDeque<usize>,
     /// The sum of `command_sizes`.
     pending_bytes: usize,
     /// The kind of the commands under way, which decides what may run beside them.
     phase: Phase,
     /// A dispatched command that does not fit `phase`, and waits until nothing is under way.
-    next: Option<(Phase, Work)>,
+    deferred: Option<(Phase, Work)>,
     /// Parsed requests that have not begun yet. They are taken before those of the inbox.
-    ahead: RetryQueue,
+    retry_queue: RetryQueue,
     /// Set on a server that has not learned who the users are yet. Requests whose replies depend on
     /// the users wait until it resolves.
-    hearing: Option<BoxFuture<()>>,
+    users_wait: Option<BoxFuture<()>>,
     /// The next reply, if it is long. It goes to the outbox only when that is empty, because a
     /// connection that waits for memory with replies unsent would block others.
-    long: Option<LongReply>,
+    long_reply: Option<LongReply>,
     /// The number of refused requests that have yet to get their error, after all other replies.
     refused: u64,
     /// The error for each refused request.
@@ -220,7 +220,7 @@ struct ConnectionTask<'a> {
     /// The last read in this turn has taken all bytes that the socket had.
     has_emptied: bool,
     /// The last attempt to read the next request found no memory.
-    starved: bool,
+    inbox_starved: bool,
     /// The last attempt to read was one into the backlog.
     reads_ahead: bool,
     /// The last attempt to read into the backlog had to wait for memory.
@@ -241,31 +241,31 @@ impl<'a> ConnectionTask<'a> {
     ) -> ConnectionTask<'a> {
         ConnectionTask {
             port,
-            hearing: client.hearing(),
-            session: client,
+            users_wait: client.wait_for_users(),
+            client,
             socket: &mut connection.stream,
             memory: &mut connection.memory,
             inbox: Inbox::default(),
             outbox: Outbox::default(),
-            watch: ConnectionTimers::new(stalls),
+            timers: ConnectionTimers::new(stalls),
             intake: Intake::Open,
-            arrived: 0,
-            burst_replies: 0,
-            anticipated: 0,
-            pending: Pending::default(),
-            done: VecDeque::new(),
-            sizes: VecDeque::new(),
+            arrived_requests: 0,
+            burst_reply_bytes: 0,
+            anticipated_replies: 0,
+            pending: PendingCommands::default(),
+            completed: VecDeque::new(),
+            command_sizes: VecDeque::new(),
             pending_bytes: 0,
             phase: Phase::Any,
-            next: None,
-            ahead: RetryQueue::default(),
-            long: None,
+            deferred: None,
+            retry_queue: RetryQueue::default(),
+            long_reply: None,
             refused: 0,
             refusal: Reply::Null,
             turn: Threshold::ConnectionTurn.get(),
             is_drained: false,
             has_emptied: false,
-            starved: false,
+            inbox_starved: false,
             reads_ahead: false,
             backlog_starved: false,
             transaction_starved: false,
@@ -279,32 +279,32 @@ impl<'a> ConnectionTask<'a> {
         let mut stops = pin!(seldom(running.stops()));
         let mut dismissed = pin!(seldom(self.port.shared.dismissal.next()));
         let mut stalled = pin!(seldom(self.port.shared.stalls.next_long()));
-        let user = self.session.logged_out();
+        let user = self.client.logged_out();
         let mut logged_out = pin!(seldom(user.notified()));
         loop {
             let poll = |cx: &mut Context<'_>| {
                 if self.is_open() && logged_out.as_mut().poll(cx).is_ready() {
                     self.close_intake();
-                    self.session.end_waits();
+                    self.client.end_waits();
                 }
-                if self.watch.stops.is_none() && stops.as_mut().poll(cx).is_ready() {
-                    self.watch.leave("the server is stopping");
-                    self.session.stop();
+                if self.timers.leaving_since.is_none() && stops.as_mut().poll(cx).is_ready() {
+                    self.timers.leave("the server is stopping");
+                    self.client.stop();
                 }
-                if self.watch.stops.is_none() && dismissed.as_mut().poll(cx).is_ready() {
-                    self.watch.leave("the server is cut off from the cluster");
-                    self.session.end_waits();
+                if self.timers.leaving_since.is_none() && dismissed.as_mut().poll(cx).is_ready() {
+                    self.timers.leave("the server is cut off from the cluster");
+                    self.client.end_waits();
                 }
                 // `stalled` only serves to wake an idle connection. `note_stalls` also asks for
                 // itself, since after a stall this task may run before the one that notices stalls.
-                if !self.watch.is_stale {
+                if !self.timers.is_stale {
                     let is_woken = stalled.as_mut().poll(cx).is_ready();
                     self.note_stalls(is_woken);
                 }
                 let polled = self.poll(cx);
                 // A connection that has become large stays on the blocking pool until its commands
                 // are answered.
-                let bytes = self.inbox.held() + self.pending_bytes + self.session.held();
+                let bytes = self.inbox.held() + self.pending_bytes + self.client.held();
                 let goes_on = is_large.load(Relaxed) && !self.is_answered();
                 is_large.store(bytes >= LARGE_BYTES || goes_on, Relaxed);
                 polled
@@ -325,16 +325,16 @@ impl<'a> ConnectionTask<'a> {
         // What the last turn has learned about the socket is out of date.
         (self.turn, self.is_drained, self.has_emptied) =
             (Threshold::ConnectionTurn.get(), false, false);
-        (self.hearing).take_if(|hearing| hearing.as_mut().poll(cx).is_ready());
+        (self.users_wait).take_if(|hearing| hearing.as_mut().poll(cx).is_ready());
         // Read before `collect` lets a blocked command pop an element, because its client may have
         // hung up. Half of the turn is left for the other stages.
-        while self.session.is_blocked()
+        while self.client.is_blocked()
             && self.turn > Threshold::ConnectionTurn.get() / 2
             && self.read(cx)?
         {
             self.turn = self.turn.saturating_sub(1);
         }
-        self.look_for_hang_up();
+        self.check_for_hang_up();
         loop {
             // Nothing is written until these stages stand still, so that all replies that are ready
             // leave in one write. With `|`, each stage runs even if an earlier one made progress.
@@ -348,12 +348,13 @@ impl<'a> ConnectionTask<'a> {
             }
             // After a timeout, the rest of a pipeline gets less time. If all is answered and
             // nothing more has arrived, that pipeline is over, and the next one gets the full time.
-            let is_silent = self.inbox.silent().is_some() && self.inbox.half().is_none();
-            if is_silent && self.sizes.is_empty() && !self.session.has_sent_burst() {
-                self.session.caught_up();
+            let is_silent =
+                self.inbox.silent_since().is_some() && self.inbox.incomplete_since().is_none();
+            if is_silent && self.command_sizes.is_empty() && !self.client.has_sent_burst() {
+                self.client.caught_up();
             }
             // Pushes come after the replies that are ready, and leave in the same write.
-            if !self.feed(cx) || !self.deliver(cx) {
+            if !self.deliver_monitor_lines(cx) || !self.deliver_pushes(cx) {
                 return Poll::Ready(Ok(None));
             }
             self.keep_alive(cx);
@@ -362,9 +363,9 @@ impl<'a> ConnectionTask<'a> {
             let quick_until = self.quick_until();
             // The fast path for most turns: the task only waits for a young burst or for the next
             // request, so none of the checks below is needed.
-            if !again && self.turn > 0 && self.is_calm(quick_until.is_some(), cx) {
-                quick_until.inspect(|until| self.watch.wake_by(*until, cx));
-                self.settle(0);
+            if !again && self.turn > 0 && self.has_nothing_to_check(quick_until.is_some(), cx) {
+                quick_until.inspect(|until| self.timers.wake_by(*until, cx));
+                self.settle_memory(0);
                 return Poll::Pending;
             }
             // This follows the write, because a long reply needs an empty outbox.
@@ -381,7 +382,7 @@ impl<'a> ConnectionTask<'a> {
             if self.is_reset() || self.has_left() {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             }
-            match self.judge() {
+            match self.check_timers() {
                 Verdict::Continue => {}
                 Verdict::Changed => again = true,
                 Verdict::Close(limited) => {
@@ -394,7 +395,7 @@ impl<'a> ConnectionTask<'a> {
                 cx.waker().wake_by_ref();
             }
             if self.turn == 0 || !again {
-                self.rest(cx);
+                self.prepare_to_sleep(cx);
                 return Poll::Pending;
             }
         }
@@ -402,25 +403,25 @@ impl<'a> ConnectionTask<'a> {
 
     /// Whether only the client's next request can give the connection something to do.
     fn is_at_rest(&self) -> bool {
-        let listens = self.session.has_invalidations()
-            || self.session.is_subscriber()
-            || self.session.feed().is_some();
+        let listens = self.client.has_invalidations()
+            || self.client.is_subscriber()
+            || self.client.feed().is_some();
         self.is_drained && self.is_idle() && self.inbox.is_dry() && !listens
     }
 
     /// Frees the memory that the task does not need while it sleeps, and sets its alarm.
-    fn rest(&mut self, cx: &mut Context<'_>) {
-        if self.sizes.is_empty() && self.sizes.capacity() > IDLE_ROOM {
-            self.pending = Pending::default();
-            (self.done, self.sizes) = Default::default();
+    fn prepare_to_sleep(&mut self, cx: &mut Context<'_>) {
+        if self.command_sizes.is_empty() && self.command_sizes.capacity() > IDLE_CAPACITY {
+            self.pending = PendingCommands::default();
+            (self.completed, self.command_sizes) = Default::default();
         }
-        self.settle(0);
+        self.settle_memory(0);
         self.set_alarm(cx);
     }
 
     /// Reports to the memory budget what the connection holds, plus `reply` bytes for a reply that
     /// is about to be made.
-    fn settle(&mut self, reply: usize) {
+    fn settle_memory(&mut self, reply: usize) {
         let (held, replies) = (self.held() + reply, self.outbox.held() + reply);
         self.memory.settle(held, replies, self.inbox.backlog());
         self.note_blocked_bytes(held - replies + self.inbox.backlog());
@@ -428,36 +429,32 @@ impl<'a> ConnectionTask<'a> {
 
     /// Bytes of memory that the connection takes, without its backlog.
     fn held(&self) -> usize {
-        let requests = self.inbox.held() + self.ahead.held();
-        requests
-            + self.burst_bytes()
-            + self.pending_bytes
-            + self.outbox.held()
-            + self.session.held()
+        let requests = self.inbox.held() + self.retry_queue.held();
+        requests + self.burst_bytes() + self.pending_bytes + self.outbox.held() + self.client.held()
     }
 
     /// Whether nothing is under way, and all replies are sent.
     fn is_idle(&self) -> bool {
         self.is_answered()
-            && self.ahead.is_empty()
+            && self.retry_queue.is_empty()
             && self.refused == 0
             && self.outbox.withheld().is_none()
     }
 
     /// Whether the replies to all commands that were begun are sent.
     fn is_answered(&self) -> bool {
-        self.sizes.is_empty()
-            && self.long.is_none()
+        self.command_sizes.is_empty()
+            && self.long_reply.is_none()
             && self.outbox.is_empty()
-            && !self.session.has_sent_burst()
+            && !self.client.has_sent_burst()
     }
 
     /// Whether a command or a burst is being executed, or waits for its reply to be collected or
     /// its read to be repeated. Replies in the outbox do not count.
     fn is_under_way(&self) -> bool {
         !self.pending.is_empty()
-            || !self.done.is_empty()
-            || self.repeats()
-            || self.session.has_sent_burst()
+            || !self.completed.is_empty()
+            || self.awaits_repeat()
+            || self.client.has_sent_burst()
     }
 }

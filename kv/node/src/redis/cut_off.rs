@@ -18,11 +18,11 @@ use world::clock::{now, sleep};
 /// Pause between two checks of which groups this server reaches.
 const PAUSE: Duration = Duration::from_secs(1);
 /// For how long a group must be missed: several times what an election takes.
-const PATIENCE: Duration = Duration::from_secs(3);
+const MISSED_FOR: Duration = Duration::from_secs(3);
 
 /// The result of one check: what this server reaches, and what other servers do.
 struct Reachability {
-    own: GroupId,
+    own_group: GroupId,
     /// Of the groups that were tried.
     reached: BTreeSet<GroupId>,
     missed: BTreeSet<GroupId>,
@@ -35,7 +35,7 @@ impl Reachability {
     /// Whether another server could serve more than this one. One that hears no working group at
     /// all cannot know, and must assume it.
     fn is_worse_off(&self) -> bool {
-        let misses_own = self.missed.contains(&self.own);
+        let misses_own = self.missed.contains(&self.own_group);
         // A controller has no clients, but what it reaches has.
         let is_better = |other: &Witness| {
             (other.group > 0 || misses_own)
@@ -55,11 +55,13 @@ pub(super) async fn watch(service: &KvService, dismissal: &Dismissal) -> Infalli
         if missed.is_empty() {
             since = now();
         }
-        let reachability = look(service, missed).await;
-        let is_worse_off = reachability.as_ref().is_some_and(Reachability::is_worse_off);
+        let reachability = check_reachability(service, missed).await;
+        let is_worse_off = reachability
+            .as_ref()
+            .is_some_and(Reachability::is_worse_off);
         missed = reachability.map(|found| found.missed).unwrap_or_default();
         // Twice, because a group may get its leader between the two halves of one check.
-        let is_cut_off = is_worse_off && was_worse_off && since.elapsed() >= PATIENCE;
+        let is_cut_off = is_worse_off && was_worse_off && since.elapsed() >= MISSED_FOR;
         was_worse_off = is_worse_off;
         match (dismissal.is_cut_off(), is_cut_off) {
             (false, true) => warn!(
@@ -70,13 +72,16 @@ pub(super) async fn watch(service: &KvService, dismissal: &Dismissal) -> Infalli
             _ => {}
         }
         dismissal.set_cut_off(is_cut_off);
-        world::sync::lock(&service.standing).turns_away = is_cut_off;
+        world::sync::lock(&service.sentinel_state).turns_away = is_cut_off;
     }
 }
 
 /// Probes this server's group and the groups that it suspects to be unreachable. `None` if it
 /// misses no group, or knows of no cluster yet. Nothing is sent while nothing fails.
-async fn look(service: &KvService, mut doubted: BTreeSet<GroupId>) -> Option<Reachability> {
+async fn check_reachability(
+    service: &KvService,
+    mut doubted: BTreeSet<GroupId>,
+) -> Option<Reachability> {
     let (finder, replica, own_group) = (&service.finder, &service.replica, service.group);
     doubted.extend(finder.take_suspects());
     let is_in_touch = replica.leader().0.is_some() && finder.has_partner();
@@ -98,7 +103,7 @@ async fn look(service: &KvService, mut doubted: BTreeSet<GroupId>) -> Option<Rea
         finder.hears_majority(own_group)
     );
     Some(Reachability {
-        own: own_group,
+        own_group,
         reached,
         missed,
         witnesses,
@@ -118,7 +123,7 @@ mod tests {
             reached: set(reached),
         };
         let reachability = Reachability {
-            own: 1,
+            own_group: 1,
             reached: set(reached),
             missed: &set(&[1, 2]) - &set(reached),
             witnesses: witnesses.iter().map(witness).collect(),

@@ -58,7 +58,7 @@ impl Fullness {
         let will_do = |(asked, until): (Instant, Instant)| asked > since || until > now() + FRESH;
         if !size.times.is_some_and(will_do) {
             let asked = now();
-            let found = eviction::size(&context.apart(), database).await;
+            let found = eviction::size(&context.detached(), database).await;
             size = Size {
                 bytes: found.unwrap_or(size.bytes),
                 added: 0,

@@ -42,7 +42,7 @@ const NEVER: [&str; 6] = [
 
 /// The settings that CONFIG SET cannot change.
 fn fixed(port: &Port) -> impl Iterator<Item = (&'static str, String)> {
-    let longest = port.store.longest_string().to_string();
+    let longest = port.context.longest_string().to_string();
     let all = SETTINGS
         .iter()
         .map(|(name, value)| (*name, value.to_string()));
@@ -122,7 +122,7 @@ pub(super) async fn info(
         false => Vec::new(),
     };
     let size = match wants("memory") {
-        true => eviction::size(&context.apart(), database).await,
+        true => eviction::size(&context.detached(), database).await,
         false => None,
     };
     let mut text = String::new();
@@ -138,25 +138,27 @@ pub(super) async fn info(
             }
         }
     };
-    let status = port.store.status();
+    let status = port.context.status();
     let is_cluster = port.kind == Kind::Cluster;
-    let leads = port.kind == Kind::Proxy || port.store.leads();
+    let leads = port.kind == Kind::Proxy || port.context.leads();
     let followers = if leads { port.topology.followers() } else { 0 };
     let stats = &port.instruments.stats;
     section("Server", &|| server(port));
     section("Clients", &|| clients(port));
-    section("Memory", &|| used_memory(port, context.limit(database), size));
+    section("Memory", &|| {
+        used_memory(port, context.limit(database), size)
+    });
     section("Persistence", &persistence);
 
     section("Stats", &|| {
         let Shared { tracking, acl, .. } = &*port.shared;
         [
             port.total_lines(),
-            overload::work_lines(port.store.gate()),
+            overload::work_lines(port.context.gate()),
             stats.lines(),
             channels(port),
             tracking.lines(),
-            acl.lines(port.store.guard()),
+            acl.lines(port.context.guard()),
             NEVER.map(|name| format!("{name}:0")).into(),
         ]
         .concat()
@@ -305,7 +307,7 @@ fn used_memory(port: &Port, limit: Limit, size: Option<u64>) -> Vec<String> {
             "lazyfree_pending_objects:0".into(),
             format!("number_of_cached_scripts:{}", port.shared.scripts.cached()),
         ])
-        .chain(overload::memory_lines(port.store.account()))
+        .chain(overload::memory_lines(port.context.account()))
         .chain(size.map(|bytes| format!("used_memory_dataset:{bytes}")))
         .collect()
 }
@@ -350,7 +352,7 @@ fn cpu() -> Vec<String> {
 /// Clients ask for this when they connect, so it does not wait long for a group. A part of the keys
 /// is not shown.
 async fn keyspace(port: &Port) -> Vec<String> {
-    let counts = try_join(all_keys::size(&port.store), timed_hashes(&port.store));
+    let counts = try_join(all_keys::size(&port.context), timed_hashes(&port.context));
     match timeout(KEYSPACE_WAIT, counts).await {
         Ok(Ok((sizes, timed))) => {
             let line = |(number, (keys, expires))| {

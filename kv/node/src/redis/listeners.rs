@@ -116,7 +116,7 @@ impl RedisPorts {
         let (asked, sentinel) = self.sentinel.unzip();
         let io_threads = self.options.io_threads;
         info!(redis, proxy, sentinel, io_threads, "Redis ports");
-        lock(&service.standing).port = sentinel;
+        lock(&service.sentinel_state).port = sentinel;
         let local = Arc::new(Local::new(service.clone()));
         let client = Cluster::new(local.settings(ctrlers, &limits));
         let asking = ctrler_client::Client::with_finder(&service.finder, Arc::new(Hello::server));
@@ -133,7 +133,7 @@ impl RedisPorts {
             &self.options,
             topology.clone(),
             proxy.clone(),
-            service.standing.clone(),
+            service.sentinel_state.clone(),
             hub.clone(),
             dismissal.clone(),
         );
@@ -194,7 +194,7 @@ impl RedisPorts {
             // Last, so that connections which the kernel has completed are accepted and not reset.
             () = running.stops() => {}
         }
-        lock(&service.standing).turns_away = true;
+        lock(&service.sentinel_state).turns_away = true;
         drop(running);
         match reading.await {}
     }

@@ -47,5 +47,5 @@ mod waits;
 
 pub(crate) use listeners::RedisPorts;
 pub use options::RedisOptions;
-pub(crate) use scripts::LightRuns;
+pub(crate) use scripts::LightRunner;
 pub(crate) use stop::Stop;

@@ -39,7 +39,7 @@ impl Replica {
         Target {
             slot,
             shard,
-            allowed: step_deadline,
+            step_deadline,
         }: Target,
     ) -> Attempts<'_> {
         Attempts {
@@ -47,7 +47,7 @@ impl Replica {
             topology: &self.topology,
             slot,
             shard,
-            allowed: step_deadline,
+            step_deadline,
         }
     }
 }
@@ -58,7 +58,7 @@ impl OwnGroup for Replica {
     }
 
     fn shards(&self) -> u32 {
-        self.service.wakeup.shards()
+        self.service.shared.shards()
     }
 
     fn leads(&self) -> bool {
@@ -114,7 +114,7 @@ struct Attempts<'a> {
     topology: &'a Arc<Topology>,
     slot: u32,
     shard: ShardId,
-    allowed: StepDeadline,
+    step_deadline: StepDeadline,
 }
 
 /// What follows an answer without a result.
@@ -127,7 +127,7 @@ enum Next {
 
 impl Attempts<'_> {
     async fn write(self, ops: Vec<Op>) -> Result<Vec<Outcome>, Failure> {
-        let (shard, step_deadline) = (self.shard, &self.allowed);
+        let (shard, step_deadline) = (self.shard, &self.step_deadline);
         let grows = ops.iter().any(Op::stores);
         let command = Command::Execute { shard, ops };
         let started = now();
@@ -160,20 +160,22 @@ impl Attempts<'_> {
                 false => self.service.not_the_leader(),
             };
             match self.next(refusal, started).await {
-                Next::Wait(_) if !gives_up(started, &self.allowed) => sleep(PAUSE).await,
+                Next::Wait(_) if !gives_up(started, &self.step_deadline) => sleep(PAUSE).await,
                 Next::Refuse(failure) | Next::Wait(failure) => return Err(failure),
             }
         }
     }
 
     async fn read(self, request: Request, read_only: bool) -> Result<Response, Failure> {
-        let step_deadline = &self.allowed;
+        let step_deadline = &self.step_deadline;
         let started = now();
         loop {
             let response = if read_only || self.service.replica.is_leader() {
                 // A read waits for locks for half of its time, and leaves the rest to a caller that
                 // repeats it. Nobody repeats this one.
-                let answer = self.service.answer(request.clone(), 2 * step_deadline.left());
+                let answer = self
+                    .service
+                    .answer(request.clone(), 2 * step_deadline.left());
                 let answer = timeout(step_deadline.left(), answer).await;
                 answer.unwrap_or(Response::Busy)
             } else {
@@ -199,7 +201,7 @@ impl Attempts<'_> {
     }
 
     async fn decide(&self, response: Response, started: Instant) -> Next {
-        let left = self.allowed.left();
+        let left = self.step_deadline.left();
         let next = match response {
             Response::WrongGroup { .. } => timeout(left, self.find_group(started)).await,
             Response::NotLeader(leader) => {
@@ -207,7 +209,7 @@ impl Attempts<'_> {
             }
             other => Ok(Next::Refuse(other.into())),
         };
-        self.allowed.failed();
+        self.step_deadline.failed();
         let late = "the slot's leader was not found in time";
         next.unwrap_or_else(|_| Next::Refuse(Failure::unavailable(late)))
     }

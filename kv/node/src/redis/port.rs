@@ -96,7 +96,7 @@ pub(super) struct Port {
     pub(super) is_sentinel: bool,
     /// Its subscribers.
     pub(super) hub: Arc<Hub>,
-    pub(super) store: CommandContext,
+    pub(super) context: CommandContext,
     /// For what any server takes on either port: the keys as the proxy port sees them.
     pub(super) relay: CommandContext,
     pub(super) shared: Arc<Shared>,
@@ -145,7 +145,7 @@ impl Port {
             } else {
                 shared.hub.clone()
             },
-            store: context(kind),
+            context: context(kind),
             relay: context(Kind::Proxy),
             shared,
             topology,
@@ -204,7 +204,7 @@ impl Port {
     /// The counts of INFO that others keep, and that cannot be cleared. The limits are those of all
     /// ports of the server.
     fn totals(&self) -> [(&'static str, u64); 13] {
-        let [keys, fields, evicted] = self.store.deleted();
+        let [keys, fields, evicted] = self.context.deleted();
         let met = |limited| self.pressure.count(limited);
         [
             ("total_connections_received", self.clients.accepted()),
@@ -225,7 +225,7 @@ impl Port {
 
     /// Begins to follow an operation of a client, if it is a pop.
     pub(super) fn follow_pop(&self, op: &mut kv_redis::Op) -> Option<kv_engine::pops::Pop> {
-        self.shared.returns.follow(op, self.store.level())
+        self.shared.returns.follow(op, self.context.level())
     }
 
     /// Their lines.

@@ -42,7 +42,7 @@ struct Address {
 }
 
 /// The result of one check of the servers.
-struct Found {
+struct CheckResult {
     at: Instant,
     master: Option<Address>,
     /// Since when that has not answered.
@@ -55,14 +55,14 @@ pub(super) struct Sentinel {
     names: Vec<String>,
     topology: Arc<Topology>,
     /// Where clients reach this server's proxy port, if it has one.
-    own: Option<String>,
-    standing: Arc<Mutex<SentinelState>>,
+    own_proxy: Option<String>,
+    sentinel_state: Arc<Mutex<SentinelState>>,
     /// The subscribers of the other ports, and those of the Sentinel port.
     hubs: [Arc<Hub>; 2],
     dismissal: Arc<Dismissal>,
     /// With the last master that subscribers know of. Locked during a check.
     chooser: tokio::sync::Mutex<(Chooser, Option<Address>)>,
-    found: Mutex<Option<Arc<Found>>>,
+    last_check: Mutex<Option<Arc<CheckResult>>>,
     /// Held by the task that repeats the check for the subscribers.
     watching: tokio::sync::Mutex<()>,
 }
@@ -82,13 +82,13 @@ impl Sentinel {
                 [] => vec![NAME.to_owned()],
                 names => names.to_vec(),
             },
-            own: own_proxy,
-            standing: sentinel_state,
+            own_proxy,
+            sentinel_state,
             topology,
             hubs: [hub.clone(), hub.of_events()],
             dismissal,
             chooser: Default::default(),
-            found: Mutex::default(),
+            last_check: Mutex::default(),
             watching: Default::default(),
         })
     }
@@ -104,11 +104,12 @@ impl Sentinel {
 
     /// Checks the servers, unless that has just been done, and announces a new master to
     /// subscribers.
-    async fn look(&self) -> Arc<Found> {
+    async fn check(&self) -> Arc<CheckResult> {
         let (chooser, announced) = &mut *self.chooser.lock().await;
-        let is_fresh =
-            |found: &Arc<Found>| found.at.elapsed() < found.missed.map_or(PERIOD, |_| DOUBTING);
-        if let Some(found) = lock(&self.found).clone().filter(is_fresh) {
+        let is_fresh = |found: &Arc<CheckResult>| {
+            found.at.elapsed() < found.missed.map_or(PERIOD, |_| DOUBTING)
+        };
+        if let Some(found) = lock(&self.last_check).clone().filter(is_fresh) {
             return found;
         }
         let (began, doubted) = (now(), chooser.choice.map(|choice| choice.master.0));
@@ -124,9 +125,11 @@ impl Sentinel {
                 .choose(&all, [began, now()])
                 .and_then(|one| at(one.place, one.proxy.as_ref())),
             // No controller has told it of a cluster with its group.
-            false => at(self.place(), self.own.as_ref()).filter(|_| !self.dismissal.is_cut_off()),
+            false => {
+                at(self.place(), self.own_proxy.as_ref()).filter(|_| !self.dismissal.is_cut_off())
+            }
         };
-        lock(&self.standing).choice = chooser.choice;
+        lock(&self.sentinel_state).choice = chooser.choice;
         if let Some(new) = &master
             && let Some(old) = announced
                 .replace(new.clone())
@@ -139,11 +142,15 @@ impl Sentinel {
                 .filter(|one| one.place != self.place() && works(one, &all)),
         );
         // A client would take a proxy port among Sentinel ports for a wrong answer.
-        if others.iter().any(|one| one.standing.port.is_some()) {
-            others.retain(|one| one.standing.port.is_some());
+        if others.iter().any(|one| one.sentinel_state.port.is_some()) {
+            others.retain(|one| one.sentinel_state.port.is_some());
         }
-        let sentinel =
-            |one: &Candidate| at(one.place, one.standing.port.as_ref().or(one.proxy.as_ref()));
+        let sentinel = |one: &Candidate| {
+            at(
+                one.place,
+                one.sentinel_state.port.as_ref().or(one.proxy.as_ref()),
+            )
+        };
         let is_unreached = |one: &Candidate| {
             master
                 .as_ref()
@@ -151,7 +158,7 @@ impl Sentinel {
                 && one.reach != Reach::Answers
         };
         let is_lost = self.dismissal.is_cut_off() && all.iter().any(is_unreached);
-        let found = Arc::new(Found {
+        let found = Arc::new(CheckResult {
             at: now(),
             master: master.filter(|_| !is_lost),
             missed: chooser.missed,
@@ -161,7 +168,7 @@ impl Sentinel {
                 .take(PEERS)
                 .collect(),
         });
-        lock(&self.found).insert(found).clone()
+        lock(&self.last_check).insert(found).clone()
     }
 
     fn tell(&self, old: &Address, new: &Address) {
@@ -182,18 +189,18 @@ impl Sentinel {
     }
 
     /// What clients are told. While the master may be failing, they wait for the outcome.
-    async fn present(self: &Arc<Self>) -> Arc<Found> {
+    async fn present(self: &Arc<Self>) -> Arc<CheckResult> {
         loop {
-            let (sentinel, last) = (self.clone(), lock(&self.found).clone());
+            let (sentinel, last) = (self.clone(), lock(&self.last_check).clone());
             // It goes on for the next caller.
-            let checking = spawn(async move { sentinel.look().await });
+            let checking = spawn(async move { sentinel.check().await });
             let found = match last.filter(|last| last.at.elapsed() < RECENT) {
                 Some(last) => timeout(QUICK, checking)
                     .await
                     .ok()
                     .and_then(Result::ok)
                     .unwrap_or(last),
-                None => self.look().await,
+                None => self.check().await,
             };
             if found.master.is_none()
                 || found
@@ -286,7 +293,7 @@ impl Sentinel {
                 .iter()
                 .any(|hub| hub.registry().has_listeners(SWITCH))
             {
-                let found = sentinel.look().await;
+                let found = sentinel.check().await;
                 sleep(found.missed.map_or(PERIOD, |_| PERIOD / 2)).await;
             }
         });

@@ -190,7 +190,7 @@ pub(crate) struct Topology {
 struct State {
     view: Arc<View>,
     looked_up: Option<Instant>,
-    told: Option<Arc<ControllerReport>>,
+    controller_report: Option<Arc<ControllerReport>>,
     /// Each look-up drops those to servers that it does not ask.
     links: BTreeMap<(GroupId, String), Link>,
 }
@@ -320,13 +320,13 @@ impl Topology {
         let mut state = lock(&self.state);
         if let (Ok(config), Ok(records)) = report {
             let at = now();
-            state.told = Some(Arc::new(ControllerReport {
+            state.controller_report = Some(Arc::new(ControllerReport {
                 config,
                 records,
                 at,
             }));
         }
-        state.told.clone()
+        state.controller_report.clone()
     }
 
     fn link(&self, group: GroupId, server: &str) -> Link {
@@ -352,8 +352,8 @@ impl Topology {
     }
 
     async fn ask(&self, group: GroupId, server: &str) -> Option<MemberClaims> {
-        match self.call(group, server, &Request::Doors).await? {
-            Response::Doors {
+        match self.call(group, server, &Request::RedisPorts).await? {
+            Response::RedisPorts {
                 node,
                 leader,
                 term,

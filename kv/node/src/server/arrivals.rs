@@ -12,7 +12,7 @@ use world::clock::{Duration, timeout};
 use world::sync::lock;
 
 /// After this long the earlier write is taken for lost.
-const PATIENCE: Duration = Duration::from_millis(25);
+const MAX_WAIT: Duration = Duration::from_millis(25);
 /// Most sessions that are remembered. The next write of a forgotten one does not wait.
 const SESSIONS: usize = 4096;
 
@@ -34,7 +34,7 @@ impl Arrivals {
         if let Some(turn) = self.arrive(shard, seq, true) {
             world::mark!("session: a write waits for one that it has overtaken");
             // Boxed, because few writes need it.
-            let _ = Box::pin(timeout(PATIENCE, turn)).await;
+            let _ = Box::pin(timeout(MAX_WAIT, turn)).await;
             self.arrive(shard, seq, false);
         }
     }

@@ -8,10 +8,10 @@ use kv_machine::backup::{BackupStepReply, Load, MAX_HOLD_MS, Step};
 use kv_machine::command::Command;
 use kv_machine::inspect::inspect;
 use kv_machine::member_shared::MemberShared;
-use kv_machine::pinned_states::KeptState;
+use kv_machine::pinned_states::PinnedState;
 use kv_machine::query::{PendingWork, Query};
 use kv_machine::reply::Reply;
-use kv_machine::wire::backups::{Request, Response, Standing};
+use kv_machine::wire::backups::{MemberStatus, Request, Response};
 use raft::Replica;
 use raft::replica::{Class, ProposeError};
 use raft::store::StoreError;
@@ -30,7 +30,7 @@ const MARGIN: Duration = Duration::from_millis(2);
 /// What a member needs for backups and restores.
 pub(super) struct BackupService {
     replica: Replica<KvMachine>,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
     disk: Disk,
     reads: Semaphore,
 }
@@ -39,7 +39,7 @@ impl BackupService {
     pub(super) fn new(replica: Replica<KvMachine>, shared: Arc<MemberShared>, disk: Disk) -> Self {
         BackupService {
             replica,
-            wakeup: shared,
+            shared,
             disk,
             reads: Semaphore::new(MAX_READS),
         }
@@ -51,15 +51,15 @@ impl BackupService {
         drop(body);
         let response = match request {
             None => Response::Failed("a request that this version does not know".to_owned()),
-            Some(Request::Look) => self.look().await.unwrap_or(Response::NotNow),
+            Some(Request::Status) => self.describe().await.unwrap_or(Response::NotNow),
             Some(Request::Step(step)) => self.take_step(step, deadline).await,
-            Some(Request::Keep { id, index }) => match self.wakeup.kept().get(id, index) {
+            Some(Request::Keep { id, index }) => match self.shared.pinned_states().get(id, index) {
                 Some(_) => Response::Kept,
-                None => self.not_kept(id, index),
+                None => self.not_pinned(id, index),
             },
             Some(Request::Unfinished { id, index, from }) => {
-                let read = move |state: &KeptState| state.unfinished(from);
-                self.read_kept(id, index, read, Response::Unfinished)
+                let read = move |state: &PinnedState| state.unfinished(from);
+                self.read_pinned(id, index, read, Response::Unfinished)
                     .await
             }
             Some(Request::Read {
@@ -68,8 +68,8 @@ impl BackupService {
                 shard,
                 after,
             }) => {
-                let read = move |state: &KeptState| state.batch(shard, after.as_ref());
-                self.read_kept(id, index, read, Response::Batch).await
+                let read = move |state: &PinnedState| state.batch(shard, after.as_ref());
+                self.read_pinned(id, index, read, Response::Batch).await
             }
             Some(Request::Edits(wanted)) => self.compare(wanted).await,
         };
@@ -83,20 +83,20 @@ impl BackupService {
             Some((_, index)) if index >= wanted.state.1 => {
                 return Response::Failed("expected an earlier state to compare with".to_owned());
             }
-            Some((id, index)) => match self.wakeup.kept().get(id, index) {
-                None => return self.not_kept(id, index),
+            Some((id, index)) => match self.shared.pinned_states().get(id, index) {
+                None => return self.not_pinned(id, index),
                 older => older,
             },
         };
         let (id, index) = wanted.state;
-        let read = move |state: &KeptState| state.compare(older.as_deref(), &wanted);
-        self.read_kept(id, index, read, Response::Compared).await
+        let read = move |state: &PinnedState| state.compare(older.as_deref(), &wanted);
+        self.read_pinned(id, index, read, Response::Compared).await
     }
 
-    async fn look(&self) -> Option<Response> {
+    async fn describe(&self) -> Option<Response> {
         let leads = self.replica.is_leader();
         let work: PendingWork = inspect(&self.replica, Query::PendingWork).await?;
-        Some(Response::Standing(Standing {
+        Some(Response::Status(MemberStatus {
             uid: work.uid,
             leads,
             history: inspect(&self.replica, Query::Backups).await?,
@@ -104,12 +104,12 @@ impl BackupService {
     }
 
     async fn take_step(&self, mut step: Step, deadline: Duration) -> Response {
-        let backup_pause = self.wakeup.backup_pause();
+        let backup_pause = self.shared.backup_pause();
         if !self.replica.is_leader() || self.replica.is_catching_up() {
             return Response::NotNow;
         }
-        if self.wakeup.level() < step.level().max(LOWEST_SERVED) {
-            return Response::Level(self.wakeup.level());
+        if self.shared.level() < step.level().max(LOWEST_SERVED) {
+            return Response::Level(self.shared.level());
         }
         if let Step::Hold { unix_ms, .. }
         | Step::Cut { unix_ms, .. }
@@ -123,17 +123,17 @@ impl BackupService {
         match step {
             Step::Hold { id, limit_ms, .. } | Step::Cut { id, limit_ms, .. } => {
                 let limit = Duration::from_millis(limit_ms.min(MAX_HOLD_MS)) + MARGIN;
-                if !backup_pause.close(id, limit).await || !backup_pause.keep_closed(id, limit) {
-                    return Response::Stepped(BackupStepReply::Busy);
+                if !backup_pause.begin(id, limit).await || !backup_pause.extend(id, limit) {
+                    return Response::StepReply(BackupStepReply::Busy);
                 }
                 let response = self.commit(step, Class::Own, deadline).await;
                 match response {
-                    Response::Stepped(BackupStepReply::Held(_)) => {
-                        backup_pause.keep_closed(id, limit);
+                    Response::StepReply(BackupStepReply::Held(_)) => {
+                        backup_pause.extend(id, limit);
                     }
                     // The hold may still come, and then lasts for its time.
                     Response::NotNow => {}
-                    _ => backup_pause.open(id),
+                    _ => backup_pause.end(id),
                 }
                 response
             }
@@ -146,8 +146,8 @@ impl BackupService {
                     info!(backup = format_args!("{id:032x}"), "backup finished");
                 }
                 let response = self.commit(step, Class::Own, deadline).await;
-                if matches!(response, Response::Stepped(_)) {
-                    backup_pause.open(id);
+                if matches!(response, Response::StepReply(_)) {
+                    backup_pause.end(id);
                 }
                 response
             }
@@ -156,7 +156,7 @@ impl BackupService {
             }
             Step::Prepare { .. } | Step::Load(_) => {
                 let Some((_pause_guard, left)) = backup_pause.enter(deadline).await else {
-                    return Response::Stepped(BackupStepReply::Busy);
+                    return Response::StepReply(BackupStepReply::Busy);
                 };
                 self.commit(step, Class::Growing, left).await
             }
@@ -166,8 +166,8 @@ impl BackupService {
     async fn commit(&self, step: Step, class: Class, deadline: Duration) -> Response {
         let command = Command::Backup(step).to_bytes();
         match self.replica.propose_typed(command, class, deadline).await {
-            Ok(Reply::Backup(step_reply)) => Response::Stepped(step_reply),
-            Ok(_) => Response::Level(self.wakeup.level()),
+            Ok(Reply::Backup(step_reply)) => Response::StepReply(step_reply),
+            Ok(_) => Response::Level(self.shared.level()),
             Err(ProposeError::Full(disk)) => Response::Failed(format!(
                 "the disk of node {} is nearly full: {} bytes are free",
                 disk.node, disk.free
@@ -178,24 +178,24 @@ impl BackupService {
     }
 
     /// The answer about a state that was not found.
-    fn not_kept(&self, id: u128, index: u64) -> Response {
+    fn not_pinned(&self, id: u128, index: u64) -> Response {
         // In this order: the hold may be applied between the two checks.
         let is_past = self.replica.status().applied >= index;
-        match is_past && self.wakeup.kept().get(id, index).is_none() {
+        match is_past && self.shared.pinned_states().get(id, index).is_none() {
             true => Response::Gone,
             false => Response::NotNow,
         }
     }
 
-    async fn read_kept<T: Send + 'static>(
+    async fn read_pinned<T: Send + 'static>(
         &self,
         id: u128,
         index: u64,
-        read: impl FnOnce(&KeptState) -> Option<Result<T, StoreError>> + Send + 'static,
+        read: impl FnOnce(&PinnedState) -> Option<Result<T, StoreError>> + Send + 'static,
         respond: fn(T) -> Response,
     ) -> Response {
-        let Some(state) = self.wakeup.kept().get(id, index) else {
-            return self.not_kept(id, index);
+        let Some(state) = self.shared.pinned_states().get(id, index) else {
+            return self.not_pinned(id, index);
         };
         let _turn = self.reads.acquire().await;
         match self.disk.job(move || read(&state)).await {

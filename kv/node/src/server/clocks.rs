@@ -13,7 +13,7 @@ use std::time::Duration;
 use world::clock::sleep;
 
 /// Time between two checks of the clocks by a leader.
-const LOOK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time limit for one command.
 const PROPOSE: Duration = Duration::from_secs(1);
 
@@ -47,7 +47,7 @@ pub(super) async fn run(replica: &Replica<KvMachine>, shared: &MemberShared) -> 
             biased;
             () = replica.next_election() => {}
             () = shared.until_level_rises() => {}
-            () = sleep(LOOK) => {}
+            () = sleep(CHECK_INTERVAL) => {}
         }
     }
 }

@@ -43,7 +43,7 @@ type Sizes = Mutex<[Option<u64>; COUNT as usize]>;
 /// Runs until the future is dropped.
 pub(super) async fn run(service: KvService, controllers: Vec<String>) {
     let (limits, local) = (
-        service.wakeup.limits(),
+        service.shared.limits(),
         Arc::new(Local::new(service.clone())),
     );
     limits.raised().await;
@@ -64,7 +64,7 @@ pub(super) async fn run(service: KvService, controllers: Vec<String>) {
 async fn keep_sizes(service: &KvService, elsewhere: &Sizes) {
     let KvService {
         replica,
-        wakeup: shared,
+        shared,
         headroom,
         ..
     } = service;
@@ -83,7 +83,7 @@ async fn keep_sizes(service: &KvService, elsewhere: &Sizes) {
                     false => None,
                 }
             };
-            chosen.lacking = headroom.look(usage, may_evict).await;
+            chosen.lacking = headroom.check_quota(usage, may_evict).await;
             chosen.elsewhere = *lock(elsewhere);
             let has_evicted = evict(replica, shared, &mut chosen).await;
             may_evict = has_evicted
@@ -111,7 +111,7 @@ async fn survey(service: &KvService, client: &Cluster, elsewhere: &Sizes) -> Inf
     loop {
         let mut groups = 1;
         for database in
-            (0..COUNT).filter(|number| service.wakeup.limits().of(*number).order().is_some())
+            (0..COUNT).filter(|number| service.shared.limits().of(*number).order().is_some())
         {
             if !service.replica.is_leader() {
                 *lock(elsewhere) = Default::default();
@@ -140,7 +140,7 @@ async fn survey(service: &KvService, client: &Cluster, elsewhere: &Sizes) -> Inf
 async fn tell_reads(service: &KvService) -> Infallible {
     let KvService {
         replica,
-        wakeup: shared,
+        shared,
         forwarder,
         ..
     } = service;
@@ -154,10 +154,7 @@ async fn tell_reads(service: &KvService) -> Infallible {
         if let Some(leader) = leader.filter(|_| !reads.is_empty())
             && let Some(address) = replica.address(leader)
         {
-            let (link, used) = (
-                forwarder.link(leader, address),
-                peers::Request::Used(reads),
-            );
+            let (link, used) = (forwarder.link(leader, address), peers::Request::Used(reads));
             let _ = link
                 .call(peers::CHANNEL, encode_versioned(&used), ANSWER)
                 .await;

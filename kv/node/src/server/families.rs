@@ -72,8 +72,9 @@ impl Families {
             let Some(key_stem) = stem(name) else {
                 continue;
             };
-            let is_its_family =
-                |count: &Count| count.name().starts_with(key_stem) && stem(count.name()) == Some(key_stem);
+            let is_its_family = |count: &Count| {
+                count.name().starts_with(key_stem) && stem(count.name()) == Some(key_stem)
+            };
             let place = counts.iter().position(is_its_family).unwrap_or_else(|| {
                 if counts.len() == FAMILIES {
                     counts.sort_by_key(|count| std::cmp::Reverse(count.transactions));

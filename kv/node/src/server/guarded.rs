@@ -63,7 +63,7 @@ impl Service for Guarded {
                 }
             }),
             backup::CHANNEL
-                if backup::Request::from_bytes(&body) == Some(backup::Request::Look) =>
+                if backup::Request::from_bytes(&body) == Some(backup::Request::Status) =>
             {
                 self.guard.check_user(peer).map(|()| pass(body))
             }
@@ -160,7 +160,7 @@ impl Guarded {
             return Ok(pass(body));
         };
         let change = match &request {
-            Request::Status | Request::Identify | Request::Doors | Request::Members => {
+            Request::Status | Request::Identify | Request::RedisPorts | Request::Members => {
                 return self.guard.check_user(peer).map(|()| pass(body));
             }
             Request::Transfer { to } => audit::transfer(self.inner.group, *to),

@@ -31,7 +31,7 @@ struct Account {
 pub(super) struct Headroom {
     account: Mutex<Account>,
     gate: FairGate,
-    looked: Notify,
+    checked: Notify,
 }
 
 /// A write's place in the account.
@@ -63,7 +63,7 @@ impl Headroom {
         };
         let fits = async {
             loop {
-                let checked = self.looked.notified();
+                let checked = self.checked.notified();
                 if self.has_room(bytes) {
                     return;
                 }
@@ -87,7 +87,7 @@ impl Headroom {
     /// Checks the quota, and returns the bytes that should be evicted. `may_evict` is false if the
     /// last eviction pass has found nothing to evict although it had to. Writes are then not held
     /// back.
-    pub(super) async fn look(
+    pub(super) async fn check_quota(
         &self,
         usage: impl Future<Output = Option<Usage>>,
         may_evict: bool,
@@ -100,7 +100,7 @@ impl Headroom {
         account.ended -= ended;
         let free = |(quota, used): (u64, u64)| (quota - quota / SPARE / 2).saturating_sub(used);
         account.free = found.filter(|_| may_evict).map(free);
-        self.looked.notify_waiters();
+        self.checked.notify_waiters();
         found.map_or(0, |(quota, used)| {
             (used + account.wanted + quota / SPARE).saturating_sub(quota)
         })

@@ -52,7 +52,7 @@ pub(super) async fn run(service: KvService, client: Cluster) {
         }
         for (chore, shards) in by_transaction(chores) {
             if begun.insert(chore) {
-                running.push(janitor.carry_out(chore, shards));
+                running.push(janitor.execute(chore, shards));
             }
         }
     }
@@ -115,7 +115,7 @@ impl BatchSender for Notices {
 impl Janitor {
     async fn next_chores(&self) -> Vec<Chore> {
         let KvService {
-            replica, wakeup: shared, ..
+            replica, shared, ..
         } = &self.service;
         if !replica.is_leader() {
             while !replica.is_leader() {
@@ -134,11 +134,13 @@ impl Janitor {
         let all = (self.service.replica).read_typed(Query::Chores(u64::MAX / 2), SHARED);
         let all = all.await.ok().and_then(|(all, _)| all.try_into().ok());
         let mut all: Vec<Chore> = all.unwrap_or_default();
-        all.retain(|chore| matches!(chore, Chore::Abort(id) if BatchLeaderQueue::is_round(*id)));
+        all.retain(
+            |chore| matches!(chore, Chore::Abort(id) if BatchLeaderQueue::is_txn_batch(*id)),
+        );
         all
     }
 
-    async fn carry_out(&self, chore: Chore, shards: Vec<ShardId>) -> Chore {
+    async fn execute(&self, chore: Chore, shards: Vec<ShardId>) -> Chore {
         let is_done = match chore {
             Chore::Finish(id) => self.finish_all(id).await,
             Chore::Abort(id) => self.tell(id.primary, id, Notice::Abort).await,

@@ -36,7 +36,7 @@ pub(super) fn begin<'a>(
         Request::Identify
         | Request::Feed(_)
         | Request::Status
-        | Request::Doors
+        | Request::RedisPorts
         | Request::Transfer { .. }
         | Request::Members
         | Request::ChangeMembers(_) => (Kind::Other, None),

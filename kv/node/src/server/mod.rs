@@ -19,7 +19,7 @@ mod served;
 pub(crate) mod service;
 
 use crate::mover::{Mover, Peers};
-use crate::redis::{LightRuns, RedisOptions, RedisPorts, Stop};
+use crate::redis::{LightRunner, RedisOptions, RedisPorts, Stop};
 use backup::BackupService;
 use ctrler::access::Guard;
 use ctrler::autopilot::spare::Spare;
@@ -180,7 +180,7 @@ async fn start(
         reporter: Arc::new(reporter),
         group,
         replica: replica.clone(),
-        wakeup: shared,
+        shared,
         guard,
         disk,
         limits,
@@ -225,7 +225,7 @@ struct Member {
     group: GroupId,
     replica: Replica<KvMachine>,
     reporter: Arc<Reporter<KvMachine>>,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
     guard: Guard,
     disk: Disk,
     limits: Limits,
@@ -263,7 +263,7 @@ impl Member {
         let mut beginning = Box::pin(rise_to_lowest_served(
             self.group,
             self.replica.clone(),
-            self.wakeup.clone(),
+            self.shared.clone(),
         ));
         let mut moving = Box::pin(mover.clone().run());
         let mut reporting = Box::pin(mover.report_addresses());
@@ -273,23 +273,23 @@ impl Member {
         let mut learning = Box::pin(level.follow(NEWEST));
         let mut sizing = Box::pin(mover.follow_disks());
         let mut cancelling = Box::pin(mover.follow_cancels());
-        let mut counting = Box::pin(count_uses(self.wakeup.clone()));
+        let mut counting = Box::pin(count_uses(self.shared.clone()));
         let mut guarding = Box::pin(follow_users(self.guard.clone(), ctrlers.clone()));
         let mut has_secret = false;
         let mut fetching = Box::pin(ctrler::access::secret::follow(&ctrlers, &self.disk));
         let mut finding = Box::pin(finding::as_member(finder.clone(), replica, flags));
         let mut expiring = Box::pin(expiry::run(
             self.replica.clone(),
-            self.wakeup.clone(),
+            self.shared.clone(),
             service.proposer.clone(),
         ));
-        let mut timing = Box::pin(clocks::run(&self.replica, &self.wakeup));
+        let mut timing = Box::pin(clocks::run(&self.replica, &self.shared));
         let local = Arc::new(Local::new(service.clone()));
         let (cluster, runner) = (
             Cluster::new(local.settings(controllers.clone(), &self.limits)),
             service.runner.clone(),
         );
-        (service.home)
+        (service.batch_leader)
             .get_or_init(|| BatchLeaderQueue::new(&cluster, move |program| runner.job(program)));
         let mut indexing = Box::pin(service::search::indexer::run(
             service.clone(),
@@ -299,7 +299,7 @@ impl Member {
         let mut trimming = Box::pin(service.clone().trim_feeds());
         let mut evicting = Box::pin(eviction::run(service.clone(), controllers.clone()));
         let mut listing = Box::pin(lists::run(self.replica.clone()));
-        let mut keeping = Box::pin(self.wakeup.kept().run(self.disk.clone()));
+        let mut keeping = Box::pin(self.shared.pinned_states().run(self.disk.clone()));
         let mut sampling = Box::pin(self.reporter.sample());
         let mut redis = Box::pin(redis.serve(service.clone(), controllers, self.limits.clone()));
         let mut serving = server.serve(Arc::new(Guarded::new(service)));
@@ -355,29 +355,29 @@ impl Member {
             ..Hello::server()
         });
         let forwarder = Forwarder::new(self.group, self.limits.clone(), as_client);
-        let (replica, shared) = (self.replica.clone(), self.wakeup.clone());
+        let (replica, shared) = (self.replica.clone(), self.shared.clone());
         let backups = BackupService::new(replica, shared, self.disk.clone());
         let capacity = kv_wire::capacity::Capacity::of(self.limits.large_memory);
         let ctrlers = Client::with_finder(&finder, Arc::new(Hello::server));
-        let own_group = self.wakeup.clone();
+        let own_group = self.shared.clone();
         KvService {
             group: self.group,
             replica: self.replica.clone(),
-            wakeup: self.wakeup.clone(),
-            proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
+            shared: self.shared.clone(),
+            proposer: Arc::new(Proposer::new(self.replica.clone(), self.shared.clone())),
             searcher: Arc::new(service::search::Searcher::new(capacity.read)),
             arrivals: Arc::default(),
             families: Arc::default(),
             headroom: Arc::default(),
-            standing: Arc::default(),
+            sentinel_state: Arc::default(),
             forwarder: Arc::new(forwarder),
             guard: self.guard.clone(),
             finder,
             backups: Arc::new(backups),
             reporter: self.reporter.clone(),
             ports: Arc::new(redis.addresses()),
-            runner: Arc::new(LightRuns::default()),
-            home: Arc::default(),
+            runner: Arc::new(LightRunner::default()),
+            batch_leader: Arc::default(),
             reads: self.reads,
             level: Arc::new(ClusterLevel::new(ctrlers, move || own_group.level())),
             capacity,
@@ -389,7 +389,7 @@ impl Member {
         Mover {
             group: self.group,
             replica: self.replica.clone(),
-            wakeup: self.wakeup.clone(),
+            shared: self.shared.clone(),
             ctrlers: ctrlers.clone(),
             peers: Peers::new(ctrlers, self.limits.clone(), hello),
             recorded: Default::default(),

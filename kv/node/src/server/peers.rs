@@ -12,7 +12,7 @@ pub(crate) enum Request {
     /// The hashes of keys that a follower has read. The answer is empty.
     Used(Vec<u64>),
     /// Answered with a [`SentinelState`].
-    Standing,
+    SentinelState,
 }
 
 /// The server that Sentinel clients are sent to. Of two choices, the greater one holds.

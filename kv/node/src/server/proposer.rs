@@ -27,7 +27,7 @@ pub(super) enum Unfit {
 /// Encodes the commands of one member.
 pub(super) struct Proposer {
     replica: Replica<KvMachine>,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
     /// Commands that wait for the beginning of a term keep their order.
     gate: FairGate,
 }
@@ -36,7 +36,7 @@ impl Proposer {
     pub(super) fn new(replica: Replica<KvMachine>, shared: Arc<MemberShared>) -> Proposer {
         Proposer {
             replica,
-            wakeup: shared,
+            shared,
             gate: FairGate::default(),
         }
     }
@@ -58,7 +58,7 @@ impl Proposer {
             });
         }
         match self.replica.time_of_day() {
-            None if command.names_time_of_day() => Err(Unfit::NotLeader),
+            None if command.names_unix_time() => Err(Unfit::NotLeader),
             None => Ok(Proposal::encode(command)),
             Some(unix_ms) => Ok(Proposal::encode(&command.dated(unix_ms))),
         }
@@ -71,7 +71,7 @@ impl Proposer {
             let waiting = Box::pin(timeout(deadline, self.gate.pass(self.until_begun())));
             waiting.await.map_err(|_| Unfit::NotLeader)?;
         }
-        match self.wakeup.level() {
+        match self.shared.level() {
             ..LOWEST_SERVED => Err(Unfit::NotLeader),
             level => Ok(level),
         }
@@ -90,8 +90,8 @@ impl Proposer {
     /// Whether this member was elected, and has yet to log the clocks. Below their level it has to
     /// apply the earlier entries, which may raise the level.
     fn is_beginning(&self) -> bool {
-        let is_ready = match self.wakeup.level() >= LOGGED_CLOCKS {
-            true => !clocks::are_awaited(&self.replica, &self.wakeup),
+        let is_ready = match self.shared.level() >= LOGGED_CLOCKS {
+            true => !clocks::are_awaited(&self.replica, &self.shared),
             false => self.replica.is_leader(),
         };
         !is_ready && self.replica.is_elected()

@@ -70,9 +70,9 @@ pub(crate) struct KvService {
     pub(crate) guard: Guard,
     pub(super) headroom: Arc<super::headroom::Headroom>,
     /// Without the members that it hears.
-    pub(crate) standing: Arc<std::sync::Mutex<super::peers::SentinelState>>,
+    pub(crate) sentinel_state: Arc<std::sync::Mutex<super::peers::SentinelState>>,
     pub(crate) finder: Finder,
-    pub(crate) wakeup: Arc<MemberShared>,
+    pub(crate) shared: Arc<MemberShared>,
     pub(super) proposer: Arc<Proposer>,
     pub(crate) searcher: Arc<search::Searcher>,
     pub(super) arrivals: Arc<Arrivals>,
@@ -83,7 +83,7 @@ pub(crate) struct KvService {
     pub(super) ports: Arc<PortAddresses>,
     pub(super) runner: Arc<dyn Runner>,
     /// It calls this service, so it is made after it.
-    pub(super) home: Arc<std::sync::OnceLock<kv_engine::BatchLeaderQueue>>,
+    pub(super) batch_leader: Arc<std::sync::OnceLock<kv_engine::BatchLeaderQueue>>,
     pub(crate) level: Arc<kv_engine::ClusterLevel>,
     /// The highest level that this member reads.
     pub(super) reads: u32,
@@ -124,7 +124,7 @@ impl Service for KvService {
                 let asked = MoveHandler {
                     group: service.group,
                     replica: &service.replica,
-                    wakeup: &service.wakeup,
+                    shared: &service.shared,
                 };
                 asked.answer(&body).await.to_bytes()
             }),
@@ -172,7 +172,11 @@ impl KvService {
                 let Some(address) = self.replica.address(leader) else {
                     return encode(&Response::NotLeader(None));
                 };
-                match self.forwarder.forward(leader, address, body, deadline, deposed).await {
+                match self
+                    .forwarder
+                    .forward(leader, address, body, deadline, deposed)
+                    .await
+                {
                     Ok(answer) => answer,
                     Err(response) => encode(&response),
                 }
@@ -285,7 +289,7 @@ impl KvService {
                     .await
             }
             // Boxed, or the future of every request would be as large as these.
-            Request::Doors => Box::pin(self.ports()).await.into(),
+            Request::RedisPorts => Box::pin(self.ports()).await.into(),
             Request::Identify => Box::pin(self.identify()).await.into(),
             Request::Status => Box::pin(self.status()).await.into(),
             Request::Transfer { to } => {

@@ -337,7 +337,9 @@ fn search_with(cx: &Cx, form: Form, may_repeat: bool) -> CommandResult<Reply> {
     }
     let found = search.find(cx, &set)?.into_iter();
     let Some(target) = target else {
-        return Ok(array(found.map(|(member, score, distance)| search.shown(member, score, distance))));
+        return Ok(array(found.map(|(member, score, distance)| {
+            search.shown(member, score, distance)
+        })));
     };
     let kept = found.map(|(member, score, distance)| {
         (

@@ -250,7 +250,8 @@ fn get_and_expire(cx: &Cx) -> CommandResult<Reply> {
     let (hash, mut given) = (cx.open(Hash)?, None);
     let fields = fields_among(
         &cx.args[1..],
-        1, "invalid number of fields",
+        1,
+        "invalid number of fields",
         |name, options| lifetime(cx, name, options, "PERSIST", &mut given),
     )?;
     let mut timing = Timing::new(cx, hash, given.flatten());
@@ -269,7 +270,8 @@ fn set_and_expire(cx: &Cx) -> CommandResult<Reply> {
     let (mut given, mut of_key, mut of_fields) = (None, None, None);
     let words = fields_among(
         &cx.args[1..],
-        2, "invalid number of fields",
+        2,
+        "invalid number of fields",
         |name, options| {
             let (condition, names) = match name {
                 b"nx" | b"xx" => (&mut of_key, "XX or NX"),

@@ -60,10 +60,12 @@ impl Parser<'_> {
     /// Returns the number of the field with this name and type. If there is no such field, dialect
     /// 1 gets `None`, which matches nothing, and the later dialects get an error.
     pub(super) fn field(&self, name: &[u8], type_name: &str) -> CommandResult<Option<usize>> {
-        let (definition, name) = (self.of.definition, unescaped(name));
-        match definition.named(&name) {
-            Some(number) if definition.fields[number].holds.name() == type_name => Ok(Some(number)),
-            _ if self.of.dialect == 1 => Ok(None),
+        let (definition, name) = (self.options.definition, unescaped(name));
+        match definition.field_number(&name) {
+            Some(number) if definition.fields[number].field_type.name() == type_name => {
+                Ok(Some(number))
+            }
+            _ if self.options.dialect == 1 => Ok(None),
             Some(_) => fail(format_args!("`{}` is no {type_name} field", shown(&name))),
             None => fail(format_args!("Unknown field `{}`", shown(&name))),
         }
@@ -75,8 +77,8 @@ impl Parser<'_> {
             return self.syntax_error();
         };
         self.expect(&Token::Mark(b')'))?;
-        let (definition, name) = (self.of.definition, unescaped(name));
-        match definition.named(&name) {
+        let (definition, name) = (self.options.definition, unescaped(name));
+        match definition.field_number(&name) {
             Some(number) if definition.fields[number].has(Flag::IndexMissing) => {
                 Ok(Node::Missing(number))
             }
@@ -91,7 +93,7 @@ impl Parser<'_> {
     /// in Redis.
     pub(super) fn tags(&mut self, name: &[u8]) -> CommandResult<Node> {
         let number = self.field(name, "TAG")?;
-        let field = number.map(|number| &self.of.definition.fields[number]);
+        let field = number.map(|number| &self.options.definition.fields[number]);
         let (mut exact, mut affixes) = (Vec::new(), Vec::new());
         loop {
             self.count_term()?;
@@ -180,7 +182,8 @@ impl Parser<'_> {
             };
         }
         let (field, low) = (self.field(name, "NUMERIC")?, self.bound()?);
-        let is_alone = self.lexer.peek() == Token::Mark(b']') && !low.is_excluded && self.of.dialect > 1;
+        let is_alone =
+            self.lexer.peek() == Token::Mark(b']') && !low.is_excluded && self.options.dialect > 1;
         let high = if is_alone { low } else { self.bound()? };
         self.expect(&Token::Mark(b']'))?;
         Ok(field.map_or(Node::NOTHING, |field| {
@@ -223,7 +226,7 @@ impl Parser<'_> {
             return self.syntax_error();
         };
         let (vector, field) = (self.parameter(parameter)?, self.field(name, "VECTOR")?);
-        let field_type = field.map(|field| &self.of.definition.fields[field].holds);
+        let field_type = field.map(|field| &self.options.definition.fields[field].field_type);
         let (Some(field), Some(Type::Vector(space))) = (field, field_type) else {
             return self.syntax_error();
         };

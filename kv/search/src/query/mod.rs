@@ -90,7 +90,9 @@ impl Affix {
         match self.open {
             [false, _] => term.starts_with(&self.text),
             [true, false] => term.ends_with(&self.text),
-            [true, true] => term.windows(self.text.len()).any(|window| window == self.text),
+            [true, true] => term
+                .windows(self.text.len())
+                .any(|window| window == self.text),
         }
     }
 }

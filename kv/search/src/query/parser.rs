@@ -17,7 +17,7 @@ use kv_redis::double;
 use std::collections::BTreeMap;
 
 /// The index and the options of a request, which determine what its query means.
-pub(crate) struct Setting<'a> {
+pub(crate) struct QueryOptions<'a> {
     pub(crate) definition: &'a Definition,
     pub(crate) parameters: &'a BTreeMap<Bytes, Bytes>,
     pub(crate) dialect: usize,
@@ -26,7 +26,7 @@ pub(crate) struct Setting<'a> {
 }
 
 pub(super) struct Parser<'a> {
-    pub(super) of: Setting<'a>,
+    pub(super) options: QueryOptions<'a>,
     pub(super) lexer: Lexer<'a>,
     pub(super) probes: Vec<Probe>,
     /// All text fields of the index.
@@ -38,7 +38,7 @@ pub(super) struct Parser<'a> {
 
 /// The operator whose operand is being parsed. It decides how far that operand extends.
 #[derive(Clone, Copy, PartialEq)]
-enum Open {
+enum OpenOperator {
     Bracket,
     And,
     Or,
@@ -49,7 +49,7 @@ enum Open {
 
 /// The result of parsing a part of a query. `None` means that the part has only stop words, and is
 /// ignored.
-pub(super) type Parsed = CommandResult<Option<Node>>;
+pub(super) type ParseResult = CommandResult<Option<Node>>;
 
 /// Parses the text of a query. `parameters` are those of the option `PARAMS`.
 pub(crate) fn parse(
@@ -60,11 +60,11 @@ pub(crate) fn parse(
     is_verbatim: bool,
 ) -> CommandResult<Query> {
     let fields = definition.fields.iter().enumerate();
-    let texts = fields.filter(|(_, field)| matches!(field.holds, Type::Text(_)));
+    let texts = fields.filter(|(_, field)| matches!(field.field_type, Type::Text(_)));
     let texts: Texts = texts.map(|(number, _)| number).collect();
     let mut parser = Parser {
         texts: texts.clone(),
-        of: Setting {
+        options: QueryOptions {
             definition,
             parameters,
             dialect,
@@ -78,7 +78,7 @@ pub(crate) fn parse(
     };
     let filter = match parser.lexer.peek() {
         Token::End => None,
-        _ => parser.expression(Open::Bracket, &texts)?,
+        _ => parser.expression(OpenOperator::Bracket, &texts)?,
     };
     let nearest = match parser.lexer.takes(&Token::Arrow) {
         true => Some(parser.nearest()?),
@@ -109,7 +109,11 @@ fn joined(left: Option<Node>, right: Option<Node>, is_or: bool) -> Option<Node> 
         (left, _) => vec![left],
     };
     operands.push(right);
-    Some(if is_or { Node::Or(operands) } else { Node::And(operands) })
+    Some(if is_or {
+        Node::Or(operands)
+    } else {
+        Node::And(operands)
+    })
 }
 
 impl<'a> Parser<'a> {
@@ -135,8 +139,8 @@ impl<'a> Parser<'a> {
     }
 
     pub(super) fn parameter(&self, name: &[u8]) -> CommandResult<&'a Bytes> {
-        match self.of.parameters.get(name) {
-            _ if self.of.dialect < 2 => fail("parameters need DIALECT 2"),
+        match self.options.parameters.get(name) {
+            _ if self.options.dialect < 2 => fail("parameters need DIALECT 2"),
             Some(value) => Ok(value),
             None => fail(format_args!("No such parameter `{}`", shown(name))),
         }
@@ -144,61 +148,71 @@ impl<'a> Parser<'a> {
 
     /// Whether the token `next` still belongs to the operand of `open`. These are the precedence
     /// rules of the dialects.
-    fn continues(&self, open: Open, next: &Token<'_>) -> bool {
+    fn continues(&self, open: OpenOperator, next: &Token<'_>) -> bool {
         let is_or = *next == Token::Mark(b'|');
         let is_word = matches!(next, Token::Word(_) | Token::Starred(..));
         let is_clinging = matches!(
             next,
             Token::Number(_) | Token::Starred(..) | Token::Parameter(_)
         );
-        match (open, self.of.dialect) {
+        match (open, self.options.dialect) {
             _ if matches!(next, Token::End | Token::Arrow | Token::Mark(b')')) => false,
-            (Open::Bracket, _) | (Open::Optional, 1) => true,
-            (Open::Not, 1) => !matches!(next, Token::Mark(b'-' | b'~') | Token::Quoted(_)),
-            (Open::And | Open::Field, 1) => is_or || open == Open::Field && is_word,
-            (Open::Or, 1) | (Open::And, _) => false,
-            (Open::Or, _) => !is_or,
-            (Open::Not | Open::Optional | Open::Field, _) => is_clinging,
+            (OpenOperator::Bracket, _) | (OpenOperator::Optional, 1) => true,
+            (OpenOperator::Not, 1) => !matches!(next, Token::Mark(b'-' | b'~') | Token::Quoted(_)),
+            (OpenOperator::And | OpenOperator::Field, 1) => {
+                is_or || open == OpenOperator::Field && is_word
+            }
+            (OpenOperator::Or, 1) | (OpenOperator::And, _) => false,
+            (OpenOperator::Or, _) => !is_or,
+            (OpenOperator::Not | OpenOperator::Optional | OpenOperator::Field, _) => is_clinging,
         }
     }
 
     /// Parses the operand of `open`. Its words are searched in the fields `texts`.
-    fn expression(&mut self, open: Open, texts: &Texts) -> Parsed {
+    fn expression(&mut self, open: OpenOperator, texts: &Texts) -> ParseResult {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return fail(format_args!("a query nests at most {MAX_DEPTH} deep"));
         }
         let mut left = self.operand(texts)?;
-        if open != Open::Field || self.of.dialect == 1 {
+        if open != OpenOperator::Field || self.options.dialect == 1 {
             left = self.with_attributes(left)?;
         }
         while self.continues(open, &self.lexer.peek()) {
             let is_or = self.lexer.takes(&Token::Mark(b'|'));
-            let right = self.expression(if is_or { Open::Or } else { Open::And }, texts)?;
+            let right = self.expression(
+                if is_or {
+                    OpenOperator::Or
+                } else {
+                    OpenOperator::And
+                },
+                texts,
+            )?;
             left = joined(left, right, is_or);
         }
         self.depth -= 1;
         Ok(left)
     }
 
-    fn operand(&mut self, texts: &Texts) -> Parsed {
+    fn operand(&mut self, texts: &Texts) -> ParseResult {
         self.count_term()?;
         let before = self.lexer.at;
         Ok(match self.lexer.next() {
             Token::Mark(b'*') => Some(Node::ALL),
             Token::Mark(b'(') => {
-                let inner = self.expression(Open::Bracket, texts)?;
+                let inner = self.expression(OpenOperator::Bracket, texts)?;
                 self.expect(&Token::Mark(b')')).map(|()| inner)?
             }
             Token::Mark(b'-') => {
-                (self.expression(Open::Not, texts)?).map(|inner| Node::Not(inner.into()))
+                (self.expression(OpenOperator::Not, texts)?).map(|inner| Node::Not(inner.into()))
             }
-            Token::Mark(b'~') => {
-                (self.expression(Open::Optional, texts)?).map(|inner| Node::Optional(inner.into()))
-            }
+            Token::Mark(b'~') => (self.expression(OpenOperator::Optional, texts)?)
+                .map(|inner| Node::Optional(inner.into())),
             Token::Mark(b'%') => return unsupported("a fuzzy match (%)"),
             Token::Field(name) => self.in_field(name, texts)?,
-            Token::Word(b"w") if self.of.dialect > 1 && self.lexer.rest().starts_with(b"'") => {
+            Token::Word(b"w")
+                if self.options.dialect > 1 && self.lexer.rest().starts_with(b"'") =>
+            {
                 return unsupported("a wildcard pattern (w'…')");
             }
             Token::Word(word) if self.is_missing(word) => Some(self.missing()?),
@@ -221,7 +235,7 @@ impl<'a> Parser<'a> {
 
     /// Whether `word` begins a call of `ismissing`. If so, this takes the opening bracket.
     fn is_missing(&mut self, word: &[u8]) -> bool {
-        self.of.dialect > 1
+        self.options.dialect > 1
             && word.eq_ignore_ascii_case(b"ismissing")
             && self.lexer.takes(&Token::Mark(b'('))
     }
@@ -236,15 +250,15 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a word. In dialect 1, the words directly after it belong to the same operand.
-    fn words(&mut self, first: &'a [u8], texts: &Texts) -> Parsed {
+    fn words(&mut self, first: &'a [u8], texts: &Texts) -> ParseResult {
         let (mut node, mut text) = (None, first);
         loop {
             let word = text::folded(&unescaped(text));
-            if !self.of.definition.is_stopword(&word) {
+            if !self.options.definition.is_stopword(&word) {
                 node = joined(node, Some(self.word(word, texts)), false);
             }
             match self.lexer.peek() {
-                Token::Word(next) | Token::Number(next) if self.of.dialect == 1 => text = next,
+                Token::Word(next) | Token::Number(next) if self.options.dialect == 1 => text = next,
                 _ => return Ok(node),
             }
             self.lexer.next();
@@ -259,7 +273,7 @@ impl<'a> Parser<'a> {
         // also searched as a plain word.
         let bare = Some(stem[1..].to_vec()).filter(|bare| *bare != word);
         self.words.push(word.into());
-        if !self.of.is_verbatim {
+        if !self.options.is_verbatim {
             (self.words).extend([stem].into_iter().chain(bare).map(Bytes::from));
         }
         let is_anywhere = Texts::ptr_eq(texts, &self.texts);
@@ -272,11 +286,11 @@ impl<'a> Parser<'a> {
 
     fn phrase(&mut self, phrase: &[u8], texts: &Texts) -> CommandResult<Node> {
         let mut words = Vec::new();
-        for word in text::words(phrase).filter(|word| !self.of.definition.is_stopword(word)) {
+        for word in text::words(phrase).filter(|word| !self.options.definition.is_stopword(word)) {
             self.count_term().map(|()| words.push(word))?;
         }
         if phrase.is_empty() {
-            let has_empty = |n: &usize| self.of.definition.fields[*n].has(Flag::IndexEmpty);
+            let has_empty = |n: &usize| self.options.definition.fields[*n].has(Flag::IndexEmpty);
             if !texts.iter().any(has_empty) {
                 return fail("Use `INDEXEMPTY` in field creation to query for empty strings");
             }
@@ -291,7 +305,7 @@ impl<'a> Parser<'a> {
 
     /// Parses what follows `@name`. `outer` are the text fields that the enclosing expression
     /// allows.
-    fn in_field(&mut self, name: &[u8], outer: &Texts) -> Parsed {
+    fn in_field(&mut self, name: &[u8], outer: &Texts) -> ParseResult {
         let mut names = vec![name];
         if let Some(comparison) = self.comparison(name)? {
             return Ok(Some(comparison));
@@ -314,11 +328,11 @@ impl<'a> Parser<'a> {
             named.extend(self.field(name, "TEXT")?);
         }
         let texts = outer.iter().copied().filter(|text| named.contains(text));
-        self.expression(Open::Field, &texts.collect())
+        self.expression(OpenOperator::Field, &texts.collect())
     }
 
     /// Applies the attributes `=> { $name: value; … }` to a node, if they follow.
-    fn with_attributes(&mut self, node: Option<Node>) -> Parsed {
+    fn with_attributes(&mut self, node: Option<Node>) -> ParseResult {
         let mut attributes = self.attributes()?;
         let weight = attributes.remove("weight");
         for (name, value) in attributes {
@@ -332,7 +346,9 @@ impl<'a> Parser<'a> {
         }
         match weight.map(|weight| double::parse(&weight)) {
             None => Ok(node),
-            Some(Some(weight @ 0.0..)) => Ok(node.map(|inner| Node::Weighted(weight, inner.into()))),
+            Some(Some(weight @ 0.0..)) => {
+                Ok(node.map(|inner| Node::Weighted(weight, inner.into())))
+            }
             Some(_) => fail("$weight needs a number from 0 on"),
         }
     }

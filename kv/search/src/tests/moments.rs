@@ -13,18 +13,18 @@ type Documents = BTreeMap<[u8; 2], u64>;
 struct Model {
     request: Arc<Request>,
     /// The state of the random number generator.
-    chance: u64,
+    random_state: u64,
 }
 
 /// A leader's state of the search: its matches, their version, and the writes that it has not
 /// applied to them yet. A write is a key with its new number, or with `None` if it was deleted.
-type Part = (Matches, ResultVersion, Vec<([u8; 2], Option<u64>)>);
+type LeaderState = (Matches, ResultVersion, Vec<([u8; 2], Option<u64>)>);
 
 impl Model {
     /// Returns a random number below `end`.
     fn below(&mut self, end: u64) -> u64 {
-        self.chance = Definition::id(&self.chance.to_le_bytes());
-        self.chance % end
+        self.random_state = Definition::id(&self.random_state.to_le_bytes());
+        self.random_state % end
     }
 
     fn hit(&self, key: [u8; 2], number: Option<u64>) -> Option<(Hit, Option<Deadline>)> {
@@ -39,26 +39,41 @@ impl Model {
         }
     }
 
-    fn scan(&mut self, documents: &Documents, group: usize) -> Part {
+    fn scan(&mut self, documents: &Documents, group: usize) -> LeaderState {
         let mut matches = Matches::new(self.request.clone(), Now::default(), 0);
-        for (key, number) in documents.iter().filter(|(key, _)| usize::from(key[0]) == group) {
+        for (key, number) in documents
+            .iter()
+            .filter(|(key, _)| usize::from(key[0]) == group)
+        {
             matches.put(key, self.hit(*key, Some(*number)));
         }
         let (written, aged) = (self.below(u64::MAX), 0);
-        (matches, ResultVersion { written, aged }, Vec::new())
+        (
+            matches,
+            ResultVersion {
+                written,
+                expired: aged,
+            },
+            Vec::new(),
+        )
     }
 
     /// Executes one search pass at the leader of a group.
-    fn look(&mut self, documents: &Documents, group: usize, part: &mut Option<Part>) -> PassResult {
+    fn search_pass(
+        &mut self,
+        documents: &Documents,
+        group: usize,
+        part: &mut Option<LeaderState>,
+    ) -> PassResult {
         if let Some((matches, version, changes)) = part {
             for (key, number) in changes.drain(..) {
                 version.written += u64::from(matches.put(&key, self.hit(key, number)));
             }
         }
-        part.take_if(|part| part.0.is_spent(Now::default()));
+        part.take_if(|part| part.0.needs_rescan(Now::default()));
         let (matches, version, _) = part.get_or_insert_with(|| self.scan(documents, group));
         PassResult {
-            edition: *version,
+            version: *version,
             summary: Some(matches.summary()),
             is_settled: true,
             loaded: Vec::new(),
@@ -91,11 +106,17 @@ fn a_reply_was_true_at_some_moment_of_its_search() {
             Counts::default(),
             0,
         );
-        let (mut model, mut documents) = (Model { request, chance }, Documents::new());
+        let (mut model, mut documents) = (
+            Model {
+                request,
+                random_state: chance,
+            },
+            Documents::new(),
+        );
         // With many keys, most matches are not among the best.
         let (keys, mut parts) = (
             [2, 2, 60][chance as usize % 3],
-            [const { None::<Part> }; GROUPS],
+            [const { None::<LeaderState> }; GROUPS],
         );
         for key in (0..keys).flat_map(|key| [[0, key], [1, key]]) {
             documents.insert(key, model.below(70));
@@ -113,9 +134,9 @@ fn a_reply_was_true_at_some_moment_of_its_search() {
                         .for_each(|(_, _, changes)| changes.push((key, number)));
                     truths.push(truth(&documents));
                 }
-                answers.push(model.look(&documents, group, &mut parts[group]));
+                answers.push(model.search_pass(&documents, group, &mut parts[group]));
             }
-            (is_over, count) = (search.take(answers, true), count + 1);
+            (is_over, count) = (search.add_pass(answers, true), count + 1);
         }
         assert!(truths.contains(&search.keys()), "schedule {chance}");
         longest = longest.max(count);
@@ -124,12 +145,16 @@ fn a_reply_was_true_at_some_moment_of_its_search() {
 }
 
 #[test]
-fn it_begins_anew_when_too_few_of_the_best_are_left() {
+fn a_rescan_is_needed_when_too_few_of_the_best_hits_are_left() {
     let sent = args("* SORTBY n LIMIT 0 2");
     let request = Request::parse(index("SCHEMA n NUMERIC"), Command::Search, &sent);
     let (request, chance) = (Arc::new(request.expect("valid")), 0);
     let documents = Documents::from_iter((0..40).map(|n| ([0, n], n.into())));
-    let (mut matches, ..) = Model { request, chance }.scan(&documents, 0);
-    let is_spent = |n: &u8| matches.put(&[0, *n], None) && matches.is_spent(Now::default());
+    let (mut matches, ..) = Model {
+        request,
+        random_state: chance,
+    }
+    .scan(&documents, 0);
+    let is_spent = |n: &u8| matches.put(&[0, *n], None) && matches.needs_rescan(Now::default());
     assert_eq!((0..40).find(is_spent), Some(16));
 }

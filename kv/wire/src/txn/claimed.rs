@@ -45,7 +45,10 @@ impl ClaimedKeys {
     }
 
     pub fn contains_key(&self, key: &[u8]) -> bool {
-        self.lowest.as_ref().is_some_and(|(lowest, _)| lowest == key) || self.others.contains_key(key)
+        self.lowest
+            .as_ref()
+            .is_some_and(|(lowest, _)| lowest == key)
+            || self.others.contains_key(key)
     }
 
     /// Adds a key, and returns whether it is new. A value that was needed before stays needed.

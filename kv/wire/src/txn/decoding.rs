@@ -10,9 +10,9 @@ use std::marker::PhantomData;
 /// Most items that are allocated in advance, since the length in a message is not to be trusted.
 const TRUSTED: usize = 1024;
 
-struct Few<T, const N: usize>(PhantomData<T>);
+struct FewVisitor<T, const N: usize>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for Few<T, N> {
+impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for FewVisitor<T, N> {
     type Value = SmallVec<T, N>;
 
     fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -32,5 +32,5 @@ impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for Few<T, N> {
 pub(crate) fn few<'de, D: Deserializer<'de>, T: Deserialize<'de>, const N: usize>(
     from: D,
 ) -> Result<SmallVec<T, N>, D::Error> {
-    from.deserialize_seq(Few(PhantomData))
+    from.deserialize_seq(FewVisitor(PhantomData))
 }

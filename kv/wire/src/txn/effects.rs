@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effects {
     /// Each key that was read or changed, sorted by key.
-    pub seen: Vec<ReadSetEntry>,
+    pub read_set: Vec<ReadSetEntry>,
     /// The write set. A new TTL counts from the log entry that commits it.
     pub parts: Parts,
     /// Whether the changes do more than move data or change deadlines.
@@ -28,7 +28,7 @@ pub struct ReadSetEntry {
     pub version: u64,
     /// The key's remaining TTL when it was read, unless the scripts have set a new one. A change
     /// with this same TTL leaves the stored deadline exactly as it is.
-    pub kept: Option<RemainingTtl>,
+    pub kept_ttl: Option<RemainingTtl>,
     /// The key's watchers and subscribers when it was read.
     pub audience: Audience,
     /// The keyspace notifications that were enabled in the key's shard.
@@ -38,12 +38,14 @@ pub struct ReadSetEntry {
 impl Effects {
     /// The keys of the read set.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
-        self.seen.iter().map(|entry| &entry.key)
+        self.read_set.iter().map(|entry| &entry.key)
     }
 
     /// The index of `key` in the read set, or `None` if it is not there.
-    pub fn place_of(&self, key: &Bytes) -> Option<usize> {
-        self.seen.binary_search_by(|entry| entry.key.cmp(key)).ok()
+    pub fn index_of(&self, key: &Bytes) -> Option<usize> {
+        self.read_set
+            .binary_search_by(|entry| entry.key.cmp(key))
+            .ok()
     }
 
     /// The bytes of all keys, values and notes.

@@ -8,7 +8,7 @@ use ctrler_client::config::ShardId;
 use std::time::Duration;
 
 /// A key, and the version at which a transaction has read it. `None` means that the key was absent.
-pub type Reading = (Bytes, Option<u64>);
+pub type ReadVersion = (Bytes, Option<u64>);
 
 /// An event in the life of a transaction or a key.
 #[derive(Clone, Debug)]
@@ -35,14 +35,14 @@ pub enum Fact {
     /// A shard has lost all its keys.
     Flushed(ShardId),
     /// Optimistically computed changes are accepted, and this was in their read set.
-    Compared(Reading),
+    Compared(ReadVersion),
     /// A coordinator has computed this write set from this read set, and will send the commit.
-    Computed(TxnId, Vec<Reading>, Parts),
+    Computed(TxnId, Vec<ReadVersion>, Parts),
     /// A coordinator holds its locks for about this long, until the clocks of its groups have
     /// passed the time that a script has read.
     AwaitsClocks(Duration),
     /// A coordinator reports that an attempt has committed (`true`), or never will (`false`).
-    Told(TxnId, bool),
+    OutcomeReported(TxnId, bool),
     /// The coordinator with this secret is gone, so none of its open attempts has an owner.
     CoordinatorEnded(u64),
     /// The owner of the lock queue places with this ticket name is gone.

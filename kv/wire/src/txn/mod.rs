@@ -20,7 +20,7 @@ pub mod workspace;
 
 pub use claimed::ClaimedKeys;
 pub(crate) use decoding::few;
-pub use fact::{Fact, Reading};
+pub use fact::{Fact, ReadVersion};
 pub use shard_read::{
     ABSENT, Audience, Claim, Claims, KeyState, RemainingTtl, ShardRead, ShardReads,
 };
@@ -29,7 +29,7 @@ use crate::capacity::Capacity;
 pub use crate::capacity::{MAX_KEYS, MAX_SHARDS};
 use crate::feed::TransactionId;
 use crate::limits::bounded;
-use crate::lock_queue::{NumberedQueue, QueueRequest};
+use crate::lock_queue::{NumberedQueueRequest, QueueRequest};
 use crate::op::{MAX_STRING, MAX_VALUE, Op};
 use crate::per_shard::PerShard;
 pub use crate::question::Presence;
@@ -341,7 +341,7 @@ pub enum Call {
     /// encoding. Level 5.
     Search(Bytes),
     /// Like `Queue`, with a sequence number. It replaces that call where the leader knows it.
-    NumberedQueue(NumberedQueue),
+    NumberedQueue(NumberedQueueRequest),
     /// Like `Jobs`, with the age of each job's command in microseconds, so that it keeps its
     /// priority. The last member is for how many more milliseconds the sender waits.
     AgedJobs(

@@ -40,7 +40,7 @@ pub struct ShardRead {
     pub unix_ms: u64,
     /// The state of each key, in the claim's order. The list is empty if the reply comes from a
     /// session that had no room for it.
-    pub found: Vec<KeyState>,
+    pub key_states: Vec<KeyState>,
     /// The keyspace notifications that somebody may listen to.
     pub classes: Classes,
 }

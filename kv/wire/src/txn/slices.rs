@@ -56,7 +56,7 @@ pub fn is_light(claim: &Claim) -> bool {
 /// at most [`MAX_BATCH`] items.
 pub fn packs<T>(items: impl IntoIterator<Item = T>, weigh: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let least = Threshold::SliceBytes.get().div_ceil(MAX_BATCH);
-    let mut packs = lists(items, |item| weigh(item).max(least));
+    let mut packs = split_by_weight(items, |item| weigh(item).max(least));
     packs.retain(|pack| !pack.is_empty());
     packs
 }
@@ -115,7 +115,10 @@ fn note_weight(note: &Note) -> usize {
 }
 
 /// Divides items into lists of a slice's weight. There is at least one list.
-fn lists<T>(items: impl IntoIterator<Item = T>, weigh: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+fn split_by_weight<T>(
+    items: impl IntoIterator<Item = T>,
+    weigh: impl Fn(&T) -> usize,
+) -> Vec<Vec<T>> {
     let (mut full_lists, mut list, mut sum) = (Vec::new(), Vec::new(), 0);
     for item in items {
         if sum >= Threshold::SliceBytes.get() {
@@ -153,7 +156,7 @@ fn fragments(change: Change) -> Vec<Change> {
                 let fresh = take(&mut fresh);
                 Change::Write(Overwrite { fresh, len, runs }, None)
             };
-            let run_lists = lists(runs, |(_, run)| run_weight(run));
+            let run_lists = split_by_weight(runs, |(_, run)| run_weight(run));
             run_lists.into_iter().map(write).collect()
         }
         Change::Patch(mut whole, _) => {
@@ -161,7 +164,7 @@ fn fragments(change: Change) -> Vec<Change> {
                 page.as_ref()
                     .map_or(super::DELETED_PAGE, |page| 128 + page.len())
             };
-            let pages = lists(take(&mut whole.pages), page);
+            let pages = split_by_weight(take(&mut whole.pages), page);
             let patch = |pages: Vec<_>| Patch {
                 fresh: take(&mut whole.fresh),
                 pages: pages.into_iter().collect(),
@@ -208,7 +211,7 @@ impl Cutter {
     }
 
     fn note(&mut self, note: Note) {
-        if place(&note) == ORDERED {
+        if sort_key(&note) == ORDERED {
             // Before the first ordered message, begin a new slice unless all of them fit into this
             // one. Each is counted by itself below, so the total is taken off again.
             let total = take(&mut self.messages);
@@ -221,7 +224,7 @@ impl Cutter {
 
 /// Whether a part must be staged even if it is small. That is so if it changes parts of a string,
 /// or cuts pages off a collection, which only a group that takes slices can free.
-pub fn needs_one(part: &Part) -> bool {
+pub fn needs_staging(part: &Part) -> bool {
     let cuts = |change: &Change| matches!(change, Change::Patch(patch, _) if patch.pages.contains_key(&CUT_PAGE));
     part.each()
         .any(|change| change.is_partial() || cuts(change))
@@ -229,7 +232,7 @@ pub fn needs_one(part: &Part) -> bool {
 
 /// The key under which a note is sorted among the changes. All messages of ordered channels have
 /// the same one, so a stable sort keeps them together and in their order.
-fn place(note: &Note) -> &[u8] {
+fn sort_key(note: &Note) -> &[u8] {
     match note {
         Note::Published(message) if is_ordered(&message.channel) => ORDERED,
         _ => note.subject(),
@@ -241,13 +244,13 @@ fn is_ordered(name: &[u8]) -> bool {
 }
 
 fn messages_weight(part: &Part) -> usize {
-    let messages = part.notes.iter().filter(|note| place(note) == ORDERED);
+    let messages = part.notes.iter().filter(|note| sort_key(note) == ORDERED);
     messages.map(note_weight).sum()
 }
 
 fn sorted(mut part: Part) -> Part {
     part.changes.sort_by(|a, b| a.0.cmp(&b.0));
-    part.notes.sort_by(|a, b| place(a).cmp(place(b)));
+    part.notes.sort_by(|a, b| sort_key(a).cmp(sort_key(b)));
     part
 }
 
@@ -282,7 +285,7 @@ pub fn whole(part: Part) -> Vec<Slice> {
 /// length of a key's stored value.
 pub fn of_part(part: Part, stored_len: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
     let messages = messages_weight(&part);
-    cut(sorted(part), place, messages, stored_len)
+    cut(sorted(part), sort_key, messages, stored_len)
 }
 
 /// Merges the sorted changes and notes of a part into slices. The notes are sorted by `note_key`.
@@ -469,7 +472,9 @@ mod tests {
             ..Part::default()
         };
         let slices = of_group((0..500).map(|shard| (shard, whole(part.clone()))).collect());
-        let alone = slices.chunk_by(|a, b| a.0 == b.0).filter(|in_shard| in_shard.len() == 1);
+        let alone = slices
+            .chunk_by(|a, b| a.0 == b.0)
+            .filter(|in_shard| in_shard.len() == 1);
         assert_eq!(alone.count(), MAX_BATCH_BYTES / part.bytes());
     }
 

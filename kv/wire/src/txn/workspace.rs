@@ -21,7 +21,7 @@ mod write_set;
 pub use missing_data::MissingData;
 pub use source::Source;
 
-use super::{ABSENT, Claim, KeyState, Part, Parts, Reading, RemainingTtl, ShardRead};
+use super::{ABSENT, Claim, KeyState, Part, Parts, ReadVersion, RemainingTtl, ShardRead};
 use crate::capacity::Capacity;
 use crate::execute;
 use crate::op::{MAX_FOUND_BYTES, Op, Outcome, check_key};
@@ -60,13 +60,13 @@ struct Key {
     /// The version that the key gets if it changes.
     next_version: u64,
     /// The current state, including the changes made in the workspace.
-    found: KeyState,
+    state: KeyState,
     /// The version that the key had when it was read.
-    seen: u64,
+    read_version: u64,
     /// The length that the value had when it was read.
-    stored: u32,
+    stored_len: u32,
     /// The TTL that the key had when it was read. It becomes `None` when a command sets a new one.
-    kept: Option<RemainingTtl>,
+    kept_ttl: Option<RemainingTtl>,
     /// The key has a change that is not in the write set yet.
     changed: bool,
     /// The key was absent when it was read, and no change in the write set creates it yet.
@@ -112,15 +112,15 @@ impl Key {
             }),
             patch: None,
             blocks,
-            stored: key_state.len as u32,
+            stored_len: key_state.len as u32,
             shard,
             next_version,
-            seen: key_state.version,
-            kept: key_state.expires,
+            read_version: key_state.version,
+            kept_ttl: key_state.expires,
             is_new: !key_state.exists(),
             is_popped: key_state.audience.has_pops(),
             removals: 0,
-            found: key_state,
+            state: key_state,
             changed: false,
             is_used: false,
             classes,
@@ -131,12 +131,12 @@ impl Key {
     fn size(&self) -> i64 {
         let KeyState {
             kind, len, value, ..
-        } = &self.found;
+        } = &self.state;
         let head = value.as_ref().filter(|_| *kind != Kind::String);
         let (paged, elements) = head.map_or((0, 0), |head| {
             (collection::paged(head), collection::len(head))
         });
-        (len + paged + ELEMENT_BYTES * (elements + u64::from(self.found.exists()))) as i64
+        (len + paged + ELEMENT_BYTES * (elements + u64::from(self.state.exists()))) as i64
     }
 
     /// The bytes of the stored pages that `next` changes, and that the pending patch has not
@@ -180,16 +180,16 @@ pub struct Workspace<'a> {
     pub heap: Option<usize>,
     /// The largest allocation that was refused for exceeding `heap`. Unless this is 0, the
     /// execution must be discarded, and repeated with more memory.
-    pub lacking_heap: usize,
+    pub missing_heap: usize,
     /// The read-ahead of other long strings has been triggered. It happens only once.
-    lacks_strings: bool,
+    has_read_strings_ahead: bool,
     /// A command has used a key whose popped elements may still be returned.
     has_popped_keys: bool,
     /// The first key that a command has used and the workspace did not have.
-    pub first_lacking: Option<Bytes>,
-    lacking_keys: BTreeSet<Bytes>,
+    pub first_missing_key: Option<Bytes>,
+    missing_keys: BTreeSet<Bytes>,
     /// For each key, the numbers of the pages or blocks that were needed and not fetched.
-    lacking_pages: BTreeMap<Bytes, BTreeSet<u64>>,
+    missing_pages: BTreeMap<Bytes, BTreeSet<u64>>,
     /// The key states from which missing keys are guessed. See [`Workspace::guess_keys`].
     models: Option<Arc<BTreeMap<Bytes, KeyState>>>,
     keys: IndexMap<Bytes, Key>,
@@ -249,11 +249,18 @@ impl Workspace<'_> {
         self.now.unix_ms = self.now.unix_ms.max(shard_read.unix_ms);
         let key = |((name, needed), key_state): ((&Bytes, &bool), KeyState)| {
             let may_fetch_blocks = *needed && !self.is_whole;
-            let key = Key::new(shard, shard_read.version, shard_read.classes, key_state, may_fetch_blocks);
+            let key = Key::new(
+                shard,
+                shard_read.version,
+                shard_read.classes,
+                key_state,
+                may_fetch_blocks,
+            );
             (name.clone(), key)
         };
         self.parts.insert(shard, Part::none());
-        self.keys.extend(claim.keys.iter().zip(shard_read.found).map(key));
+        self.keys
+            .extend(claim.keys.iter().zip(shard_read.key_states).map(key));
     }
 
     /// Adds the keys of another workspace. Neither may have changes.
@@ -263,13 +270,13 @@ impl Workspace<'_> {
     }
 
     /// All keys with their current states.
-    pub fn found(&self) -> impl Iterator<Item = (&Bytes, &KeyState)> {
-        self.keys.iter().map(|(name, key)| (name, &key.found))
+    pub fn key_states(&self) -> impl Iterator<Item = (&Bytes, &KeyState)> {
+        self.keys.iter().map(|(name, key)| (name, &key.state))
     }
 
     /// All keys with the versions at which they were read.
-    pub fn readings(&self) -> Vec<Reading> {
-        let version = |key: &Key| (key.seen < ABSENT).then_some(key.seen);
+    pub fn read_versions(&self) -> Vec<ReadVersion> {
+        let version = |key: &Key| (key.read_version < ABSENT).then_some(key.read_version);
         Vec::from_iter(
             self.keys
                 .iter()
@@ -280,20 +287,23 @@ impl Workspace<'_> {
     /// The current state of a key, or `None` if the workspace does not have it. This does not count
     /// as a use of the key.
     pub fn peek(&self, name: &Bytes) -> Option<&KeyState> {
-        self.keys.get(name).map(|key| &key.found)
+        self.keys.get(name).map(|key| &key.state)
     }
 
     /// The keys that exist, and have changed since they were read.
     pub fn written(&self) -> impl Iterator<Item = (&Bytes, &KeyState)> {
         let keys = self.keys.iter();
-        let changed = keys.filter(|(_, key)| key.found.exists() && key.found.version != key.seen);
-        changed.map(|(name, key)| (name, &key.found))
+        let changed =
+            keys.filter(|(_, key)| key.state.exists() && key.state.version != key.read_version);
+        changed.map(|(name, key)| (name, &key.state))
     }
 
     /// By how many keys the changes make the database with this number grow. It may be negative.
     pub fn added(&self, number: u8) -> i64 {
-        let in_database = (self.keys.iter()).filter(|(name, _)| kv_redis::database::of(name) == number);
-        let added = |key: &Key| i64::from(key.found.exists()) - i64::from(key.seen < ABSENT);
+        let in_database =
+            (self.keys.iter()).filter(|(name, _)| kv_redis::database::of(name) == number);
+        let added =
+            |key: &Key| i64::from(key.state.exists()) - i64::from(key.read_version < ABSENT);
         in_database.map(|(_, key)| added(key)).sum()
     }
 
@@ -338,7 +348,7 @@ impl Workspace<'_> {
     }
 
     /// How much of its limits the workspace has used so far, for [`Workspace::refund`].
-    pub fn spending(&self) -> LimitUsage {
+    pub fn limit_usage(&self) -> LimitUsage {
         LimitUsage {
             work: self.work,
             spent: self.spent,
@@ -364,7 +374,7 @@ impl Workspace<'_> {
         self.adds |= ops.iter().any(Op::adds);
         let Ok(outcomes) = execute::all(self, ops);
         if outcomes.iter().any(Outcome::fails) {
-            self.scout(ops);
+            self.find_missing_pages(ops);
             self.discard();
         }
         outcomes
@@ -390,9 +400,9 @@ impl Workspace<'_> {
 
     /// If an execution has missed a page, executes each operation alone to find the pages that the
     /// others will miss. One round trip then fetches them all.
-    fn scout<'a>(&mut self, ops: impl IntoIterator<Item = &'a Op>) {
+    fn find_missing_pages<'a>(&mut self, ops: impl IntoIterator<Item = &'a Op>) {
         let ops = Vec::from_iter(ops);
-        if self.lacks_pages() && ops.len() > 1 {
+        if self.has_missing_pages() && ops.len() > 1 {
             for op in ops {
                 let Ok(_) = execute::all(self, std::slice::from_ref(op));
             }
@@ -410,7 +420,7 @@ impl Workspace<'_> {
         };
         let all_outcomes: Option<_> = writes.iter().map(run).collect();
         if all_outcomes.is_none() {
-            self.scout(writes.iter().flat_map(|write| &write.0));
+            self.find_missing_pages(writes.iter().flat_map(|write| &write.0));
             self.discard();
         }
         all_outcomes
@@ -436,12 +446,12 @@ impl Workspace<'_> {
         if index >= most {
             return Err(format!("more than {most} keys in one transaction"));
         }
-        if !self.take_key(key)? {
-            self.first_lacking.get_or_insert_with(|| key.clone());
-            self.lacking_keys.insert(key.clone());
+        if !self.load_key(key)? {
+            self.first_missing_key.get_or_insert_with(|| key.clone());
+            self.missing_keys.insert(key.clone());
             let key_state = self.guess(key);
             let guess = Key {
-                found: key_state,
+                state: key_state,
                 ..Key::default()
             };
             self.keys.insert(key.clone(), guess);
@@ -452,13 +462,13 @@ impl Workspace<'_> {
     /// The value of a key, which is empty for an absent key. If the value was not read, this
     /// records the key as missing and fails.
     fn value(&mut self, key: &Bytes) -> Result<Bytes, String> {
-        let key_state = &self.key(key)?.found;
+        let key_state = &self.key(key)?.state;
         let value = key_state
             .value
             .clone()
             .or_else(|| (key_state.len == 0).then(Bytes::new));
         value.ok_or_else(|| {
-            self.lacking_keys.insert(key.clone());
+            self.missing_keys.insert(key.clone());
             too_many_values(self.spent, self.level)
         })
     }
@@ -484,12 +494,12 @@ impl Workspace<'_> {
         let expires = deadline.map(|at| RemainingTtl::of(at, self.now));
         self.resizing(key, |key| {
             (key.changed, key.patch, key.blocks) = (true, None, None);
-            key.found = KeyState {
+            key.state = KeyState {
                 version: key.next_version | if value.is_some() { 0 } else { ABSENT },
                 len: value.as_ref().map_or(0, |value| value.len() as u64),
                 expires,
                 value,
-                audience: key.found.audience,
+                audience: key.state.audience,
                 kind: Kind::String,
             };
         })

@@ -67,7 +67,11 @@ pub(super) fn usual(members: &Membership, syncs: &BTreeMap<NodeId, Duration>) ->
 
 /// Whether a disk is slow, given whether it `was`.
 pub(super) fn is_slow(own: Duration, usual: Duration, was: bool) -> bool {
-    let (times, more) = if was { (SLOW_FACTOR / 2, SLOW_MARGIN / 2) } else { (SLOW_FACTOR, SLOW_MARGIN) };
+    let (times, more) = if was {
+        (SLOW_FACTOR / 2, SLOW_MARGIN / 2)
+    } else {
+        (SLOW_FACTOR, SLOW_MARGIN)
+    };
     own >= usual.saturating_mul(times) && own >= usual.saturating_add(more)
 }
 

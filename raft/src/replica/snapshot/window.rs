@@ -115,7 +115,8 @@ impl Window<'_> {
         loop {
             let sent = (self.next - self.first) as usize;
             let bytes: usize = self.chunks.iter().take(sent).map(Bytes::len).sum();
-            let has_room = self.calls.len() < self.size && bytes < WINDOW_BYTES && self.next < total;
+            let has_room =
+                self.calls.len() < self.size && bytes < WINDOW_BYTES && self.next < total;
             if !has_room && !self.calls.is_empty() {
                 return None;
             }

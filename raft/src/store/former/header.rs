@@ -40,7 +40,8 @@ pub(super) fn check(file: &ChecksummedFile) -> Result<()> {
     }
     let primary = usize::from(header[FLAGS] & PRIMARY);
     let (primary, other) = (slots[primary], slots[1 - primary]);
-    if !intact(primary) || other[0] != VERSION || !header[GEOMETRY_OFFSET..].starts_with(&GEOMETRY) {
+    if !intact(primary) || other[0] != VERSION || !header[GEOMETRY_OFFSET..].starts_with(&GEOMETRY)
+    {
         return Err(Error::new(ErrorKind::InvalidData, "its header is damaged"));
     }
     Ok(())

@@ -321,7 +321,7 @@ impl Groups {
             let stored = open.shard_row(here.shard)?;
             live.extend([here.incarnation, stored.generation()].map(|n| (here.shard, n)));
             if stored.has_journal() {
-                let journal = keys::journal(page.config, stored.rounds.attempt);
+                let journal = keys::journal(page.config, stored.copy_passes.attempt);
                 live.push((here.shard, journal));
             }
             let row = |key: &[u8]| {

@@ -24,7 +24,7 @@ fn party(group: usize) -> GroupRef {
 /// freeze that drops the journal.
 fn endings(turn: Turn) -> Vec<Command> {
     let Turn { shard, num, .. } = turn;
-    let last = turn.round > 0;
+    let last = turn.pass > 0;
     vec![
         Command::Turn(turn),
         Command::Turn(Turn { last, ..turn }),

@@ -147,7 +147,7 @@ impl Model {
 }
 
 fn at(position: &Position) -> String {
-    let (attempt, round) = (position.attempt, position.round);
+    let (attempt, round) = (position.attempt, position.pass);
     let cursor = position.cursor.key.escape_ascii();
     format!("in attempt {attempt}, round {round}, from \"{cursor}\"")
 }

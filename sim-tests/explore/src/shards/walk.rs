@@ -222,7 +222,7 @@ impl Walk {
                 Command::Freeze { .. } => "freeze",
                 Command::Install { .. } => "install",
                 Command::Turn(turn) if turn.last => "last round",
-                Command::Turn(turn) if turn.round > 0 => "further round",
+                Command::Turn(turn) if turn.pass > 0 => "further round",
                 Command::Turn(_) => "first round",
                 Command::Update { delta, .. } if delta.rows.iter().any(|row| row.1.is_none()) => {
                     "deletion"

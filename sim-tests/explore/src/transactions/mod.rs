@@ -16,7 +16,7 @@ pub mod tickets;
 use crate::search::{self, Limits, Model, Report, Spent};
 use groups::{Groups, Message, SHARDS, Seen, StateId, key};
 use kv_client::api::{Op, Response};
-use kv_engine::locking::{Locking, Next};
+use kv_engine::locking::{LockingAction, LockingState};
 use kv_machine::command::Command;
 use kv_machine::query::Query;
 use kv_machine::txn::Chore;
@@ -107,7 +107,7 @@ fn letter(coordinator: usize) -> u8 {
 
 #[derive(Clone, Default, PartialEq, Hash)]
 struct Coordinator {
-    locking: Locking,
+    locking: LockingState,
     /// The last number of its session in each shard.
     numbers: [u64; SHARDS as usize],
     unanswered: BTreeSet<Message>,
@@ -175,15 +175,15 @@ impl Transactions {
             }
             let (claims, ops) = self.ops[n].clone();
             match world.coordinators[n].locking.next() {
-                Next::Begin(home) => {
+                LockingAction::Begin(home) => {
                     self.send(world, n, home, Step::Begin(0, claims[&home].clone()))
                 }
-                Next::Lock(id, shards) => {
+                LockingAction::Lock(id, shards) => {
                     for shard in shards {
                         self.send(world, n, shard, Step::Lock(id, claims[&shard].clone()));
                     }
                 }
-                Next::Wait(shards) => {
+                LockingAction::Wait(shards) => {
                     let is_free = |seen: &&Seen| matches!(seen, Seen::Value(_));
                     if !shards
                         .iter()
@@ -193,8 +193,8 @@ impl Transactions {
                     }
                     world.coordinators[n].locking.waited();
                 }
-                Next::Abort => self.restart(world, n),
-                Next::Compute(id) => {
+                LockingAction::Abort => self.restart(world, n),
+                LockingAction::Compute(id) => {
                     let mut scratch = Workspace::new(3);
                     for (shard, look) in std::mem::take(&mut world.coordinators[n].looks) {
                         scratch.add(shard, &claims[&shard], decode(&look).expect("a look"));
@@ -327,7 +327,7 @@ impl Transactions {
         }
         let awaits = |own: &Coordinator, other: &Coordinator| {
             own.unanswered.is_empty()
-                && matches!(own.locking.next(), Next::Wait(all) if all.iter().any(|one| other.looks.contains_key(one)))
+                && matches!(own.locking.next(), LockingAction::Wait(all) if all.iter().any(|one| other.looks.contains_key(one)))
         };
         let [a, b] = &world.coordinators;
         if awaits(a, b) && awaits(b, a) {
@@ -352,7 +352,7 @@ impl Model for Transactions {
             world.groups[n] =
                 self.groups
                     .start(n as u64 + 1, self.bound.moving, self.bound.level());
-            world.coordinators[n].locking = Locking::new(self.ops[n].0.keys().copied());
+            world.coordinators[n].locking = LockingState::new(self.ops[n].0.keys().copied());
             if self.bound.in_order[n] {
                 world.coordinators[n].locking.keep_order();
             }

@@ -87,7 +87,7 @@ fn append(server: usize) -> [Op; 1] {
 fn length_in(report: &txn_batch::JobsReport) -> u64 {
     let length = |len| [JobOutcome::Done(vec![Outcome::Written { len }])];
     (1..=2)
-        .find(|len| report.fates == length(*len))
+        .find(|len| report.outcomes == length(*len))
         .unwrap_or(0)
 }
 
@@ -100,7 +100,7 @@ impl Receipts {
     /// The entry of a batch on a state. A request with the number 0 is not in it.
     fn round(&mut self, state: StateId, numbers: [u64; 2]) -> Option<Message> {
         let claim = claims(&append(0), SHARDS)[&HOME].clone();
-        let query = Query::Look {
+        let query = Query::ReadKeys {
             shard: HOME,
             holder: None,
             claim: claim.clone().into(),
@@ -116,7 +116,7 @@ impl Receipts {
         let run = |(server, number)| Receipt {
             seq: seq(server, number),
             report: txn_batch::JobsReport {
-                fates: vec![JobOutcome::Done(keys.run_write(&append(server)))],
+                outcomes: vec![JobOutcome::Done(keys.run_write(&append(server)))],
                 ..Default::default()
             },
         };

@@ -11,7 +11,7 @@
 
 use super::groups::key;
 use crate::search::{self, Limits, Model, Report, Spent};
-use kv_engine::locking::{Locking, Next};
+use kv_engine::locking::{LockingAction, LockingState};
 use kv_machine::lock_queue::{Intent, Places, WaitRequest};
 use kv_wire::lock_queue::Ticket;
 use kv_wire::txn::{Claim, TxnId};
@@ -54,7 +54,7 @@ pub fn explore(bound: Bound, limits: Limits) -> (Report, BTreeSet<Vec<usize>>) {
 
 #[derive(Clone, Default, PartialEq, Hash)]
 struct Coordinator {
-    locking: Locking,
+    locking: LockingState,
     /// The groups in which it has had the turn, during its present wait.
     turns: BTreeSet<u32>,
     /// Those whose keys it has yet to free.
@@ -128,7 +128,7 @@ impl World {
                 place.expect("its newest poll gets a place")
             }
         };
-        let standing = line.standing(place, Duration::ZERO).expect("its place");
+        let standing = line.queue_status(place, Duration::ZERO).expect("its place");
         if standing.is_overtaken {
             own.turns.clear();
             own.locking.keep_order();
@@ -158,7 +158,11 @@ impl World {
             keys: [(key(group), false)].into(),
             ..Claim::default()
         };
-        if line.behind(place, [(group, &claim)].into_iter()).is_some() || holder.is_some() {
+        if line
+            .blocked_shard(place, [(group, &claim)].into_iter())
+            .is_some()
+            || holder.is_some()
+        {
             self.all[n].locking.refused(group);
         } else {
             let mut older = (0..n).filter(|other| line.named(id(*other).secret).is_some());
@@ -212,9 +216,9 @@ impl Tickets {
             return;
         }
         match world.all[n].locking.next() {
-            Next::Begin(group) => step(&|world| world.lock(n, group)),
-            Next::Lock(_, groups) => step(&|world| world.lock(n, groups[0])),
-            Next::Wait(groups) => {
+            LockingAction::Begin(group) => step(&|world| world.lock(n, group)),
+            LockingAction::Lock(_, groups) => step(&|world| world.lock(n, groups[0])),
+            LockingAction::Wait(groups) => {
                 for &group in &groups {
                     step(&|world| {
                         world.poll(n, group, self.bound.all[n].0, &groups);
@@ -222,8 +226,8 @@ impl Tickets {
                     });
                 }
             }
-            Next::Abort => step(&|world| world.end(n, false)),
-            Next::Compute(_) => step(&|world| world.end(n, true)),
+            LockingAction::Abort => step(&|world| world.end(n, false)),
+            LockingAction::Compute(_) => step(&|world| world.end(n, true)),
         }
     }
 }
@@ -238,7 +242,7 @@ impl Model for Tickets {
     fn start(&mut self) -> World {
         let mut world = World::default();
         for (own, (kind, groups)) in world.all.iter_mut().zip(self.bound.all) {
-            own.locking = Locking::new(groups.iter().copied());
+            own.locking = LockingState::new(groups.iter().copied());
             match kind {
                 Kind::Attempt => {}
                 Kind::Round => own.locking.refused(groups[0]),

@@ -249,7 +249,11 @@ mod tests {
 
     #[test]
     fn a_start_without_a_word_of_the_end() {
-        let lane = lane(&[(10, "start", TERM_4), (70, "sync", &[]), (400, "start", &[("term", 6)])]);
+        let lane = lane(&[
+            (10, "start", TERM_4),
+            (70, "sync", &[]),
+            (400, "start", &[("term", 6)]),
+        ]);
         assert_eq!(lane.down, [(70, 400, false)]);
         assert_eq!(lane.roles, [span(10, 70, 0, 4), span(400, 1000, 0, 6)]);
     }

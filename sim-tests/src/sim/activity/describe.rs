@@ -9,7 +9,7 @@ use kv_client::api::{Request, Response};
 use kv_engine::answer::Answer;
 use kv_redis::database;
 use kv_wire::activity::Activity;
-use kv_wire::lock_queue::NumberedQueue;
+use kv_wire::lock_queue::NumberedQueueRequest;
 use kv_wire::step::{BatchCommit, LockOwner, Step, StepReply};
 use kv_wire::txn::{Call, Notice};
 use std::any::Any;
@@ -136,7 +136,7 @@ fn fill_call(span: &mut Span, shard: u32, call: &Call) {
             ticket,
             locks,
         } => (span.owner, span.keys) = (locks.then_some(*ticket), names(keys)),
-        Call::Queue(queue) | Call::NumberedQueue(NumberedQueue { queue, .. }) => {
+        Call::Queue(queue) | Call::NumberedQueue(NumberedQueueRequest { queue, .. }) => {
             span.text = "Queue".into();
             (span.owner, span.keys) = (Some(queue.ticket.name), names(&queue.keys));
             if queue.keys.is_empty() {
@@ -157,7 +157,7 @@ fn fill_call(span: &mut Span, shard: u32, call: &Call) {
         Call::Pages(fetch) | Call::Blocks(fetch) => span.keys = names([&fetch.key]),
         Call::Await(key, _) => span.keys = names([key]),
         Call::Jobs(jobs) | Call::AgedJobs(jobs, ..) => {
-            span.text = format!("Jobs ({}) for shard {shard}", jobs.all.len())
+            span.text = format!("Jobs ({}) for shard {shard}", jobs.jobs.len())
         }
         _ => {}
     }
@@ -179,13 +179,15 @@ pub(super) fn outcome(outcome: &dyn Outcome) -> String {
 
 fn answer(response: &Response) -> String {
     match response {
-        Response::StepReply(StepReply::Standing(own) | StepReply::Waiting(own, _)) if own.is_turn => {
-            "its turn".into()
+        Response::StepReply(
+            StepReply::QueueStatus(own) | StepReply::NumberedQueueStatus(own, _),
+        ) if own.is_turn => "its turn".into(),
+        Response::StepReply(StepReply::QueueStatus(_) | StepReply::NumberedQueueStatus(..)) => {
+            "not its turn".into()
         }
-        Response::StepReply(StepReply::Standing(_) | StepReply::Waiting(..)) => "not its turn".into(),
         Response::StepReply(StepReply::Ran(_, Some(obstacle))) => format!("Stopped({obstacle:?})"),
         Response::StepReply(StepReply::Report(report)) => {
-            let fates = report.fates.iter().take(8).map(variant);
+            let fates = report.outcomes.iter().take(8).map(variant);
             Vec::from_iter(fates).join(", ")
         }
         Response::StepReply(

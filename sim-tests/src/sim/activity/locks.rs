@@ -48,7 +48,7 @@ impl Locks {
                     log.moment(span);
                 }
             }
-            Fact::Told(id, has_committed) => {
+            Fact::OutcomeReported(id, has_committed) => {
                 for (_, span) in log.open_of(Kind::Coordinator, id.secret) {
                     span.outcome =
                         ["it has aborted", "it has committed"][*has_committed as usize].into();
@@ -135,8 +135,10 @@ impl Locks {
             }
             QueueEvent::Lapsed(place) => self.leave(log, (member, *place), "it lapses"),
             QueueEvent::Left(place) => self.leave(log, (member, *place), ""),
-            QueueEvent::Unnumbered(_) | QueueEvent::Struck(..) | QueueEvent::Stuck(..) | QueueEvent::Passed(..) => {
-            }
+            QueueEvent::Unnumbered(_)
+            | QueueEvent::KeyLocked(..)
+            | QueueEvent::Stuck(..)
+            | QueueEvent::Passed(..) => {}
         }
     }
 

@@ -134,7 +134,15 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
             .expect("the liveness phase panicked");
     } else if !options.over_budget && !options.safety_only {
         let (machines, recorder) = (machines.clone(), observed.recorder.clone());
-        let converges = converge(machines, plan.clone(), recorder, orders, vault, stopped, troubles);
+        let converges = converge(
+            machines,
+            plan.clone(),
+            recorder,
+            orders,
+            vault,
+            stopped,
+            troubles,
+        );
         desk.launch(converges)
             .await
             .expect("the liveness phase panicked");

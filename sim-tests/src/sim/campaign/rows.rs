@@ -146,7 +146,7 @@ impl Belonging {
                 let lines = [
                     head.value.is_of_level_4().then_some(u8::MAX),
                     (head.value.kind() == kv_redis::Kind::Json).then_some(254),
-                    head.value.lifetimes().map(|_| 128 + database::of(name)),
+                    head.value.field_ttls().map(|_| 128 + database::of(name)),
                 ];
                 for line in lines.into_iter().flatten() {
                     *self.newer.entry((*shard, line)).or_default() += 1;

@@ -253,7 +253,14 @@ impl Closer<'_> {
     async fn line(&mut self) -> Option<&mut Line> {
         self.line.take_if(|line| !line.is_open());
         if self.line.is_none() {
-            self.line = Line::open(self.scene, RedisPort::Proxy, User::Writer, self.round.names.database, self.scene.well_server()).await;
+            self.line = Line::open(
+                self.scene,
+                RedisPort::Proxy,
+                User::Writer,
+                self.round.names.database,
+                self.scene.well_server(),
+            )
+            .await;
         }
         self.line.as_mut()
     }

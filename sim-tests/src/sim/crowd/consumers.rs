@@ -88,7 +88,14 @@ impl Stream {
     }
 
     async fn line(&self) -> Option<Line> {
-        Line::open(&self.scene, RedisPort::Proxy, User::Admin, ASIDE[0], self.scene.well_server()).await
+        Line::open(
+            &self.scene,
+            RedisPort::Proxy,
+            User::Admin,
+            ASIDE[0],
+            self.scene.well_server(),
+        )
+        .await
     }
 
     /// Each connection is a consumer of its own.

@@ -68,7 +68,9 @@ pub(super) async fn run(scene: Arc<Scene>) {
 async fn connect(scene: &Arc<Scene>, server: Server, count: u64) -> Vec<Line> {
     let open = |_| {
         let scene = scene.clone();
-        spawn(async move { Line::open(&scene, RedisPort::Proxy, User::Admin, DATABASE, server).await })
+        spawn(
+            async move { Line::open(&scene, RedisPort::Proxy, User::Admin, DATABASE, server).await },
+        )
     };
     let mut lines = Vec::new();
     for first in (0..count).step_by(AT_ONCE as usize) {

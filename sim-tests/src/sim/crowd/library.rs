@@ -112,7 +112,8 @@ impl Librarian {
     /// Loads four times what the cluster keeps. Each script gets in, and others make room.
     async fn overfill(&self, number: i64) -> Option<()> {
         let (scene, begun) = (&self.scene, now_us());
-        let mut line = Line::open(scene, RedisPort::Proxy, User::Admin, 0, scene.any_server()).await?;
+        let mut line =
+            Line::open(scene, RedisPort::Proxy, User::Admin, 0, scene.any_server()).await?;
         let padding = "-".repeat(Threshold::ScriptBytes.get() / 2);
         let source = |n| format!("return {n} {padding}{number}");
         for n in 0..8 {

@@ -163,7 +163,14 @@ async fn team(scene: Arc<Scene>, number: u64, alive: Arc<impl Send + Sync + 'sta
             }
             _ => (RedisPort::Proxy, User::Writer),
         };
-        world::sync::spawn(work(scene.clone(), client as usize, port, user, database, present.clone()));
+        world::sync::spawn(work(
+            scene.clone(),
+            client as usize,
+            port,
+            user,
+            database,
+            present.clone(),
+        ));
     }
     let client = scene.native_client();
     if scene.has(Habit::Native) && database == 0 {
@@ -206,7 +213,14 @@ async fn next_round(scene: &Scene, present: &Present) -> Option<Arc<Round>> {
 }
 
 /// One Redis client.
-async fn work(scene: Arc<Scene>, client: usize, port: RedisPort, user: User, database: u8, present: Arc<Present>) {
+async fn work(
+    scene: Arc<Scene>,
+    client: usize,
+    port: RedisPort,
+    user: User,
+    database: u8,
+    present: Arc<Present>,
+) {
     let mut line: Option<Line> = None;
     while let Some(round) = next_round(&scene, &present).await {
         match &mut line {
@@ -249,7 +263,15 @@ async fn flush(scene: Arc<Scene>) {
             60
         };
         sleep(between(0, pauses * scene.crowd.pause_ms.max(20))).await;
-        let Some(mut line) = Line::open(&scene, RedisPort::Proxy, User::Admin, database.unwrap_or(0), scene.any_server()).await else {
+        let Some(mut line) = Line::open(
+            &scene,
+            RedisPort::Proxy,
+            User::Admin,
+            database.unwrap_or(0),
+            scene.any_server(),
+        )
+        .await
+        else {
             continue;
         };
         let words = if database.is_some() {

@@ -69,7 +69,15 @@ async fn push(scene: &Scene) {
 
 async fn work(scene: &Arc<Scene>) {
     while scene.is_busy() {
-        match Line::open(scene, RedisPort::Proxy, User::Admin, DATABASE, scene.any_server()).await {
+        match Line::open(
+            scene,
+            RedisPort::Proxy,
+            User::Admin,
+            DATABASE,
+            scene.any_server(),
+        )
+        .await
+        {
             Some(line) => pop_until_silence(scene, line.connection, line.machine).await,
             None => sleep(Duration::from_millis(100)).await,
         }

@@ -9,12 +9,12 @@
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::TransactionId;
-use kv_wire::txn::{Fact, Reading};
+use kv_wire::txn::{Fact, ReadVersion};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 struct Transaction {
-    read: Vec<Reading>,
+    read: Vec<ReadVersion>,
     /// How many changes and notes are yet to be stored about each key.
     owed: BTreeMap<Bytes, usize>,
     /// It has any.
@@ -118,7 +118,7 @@ impl Ledger {
                     self.is_current(&reading)?;
                 }
             }
-            Fact::Told(id, has_committed) => {
+            Fact::OutcomeReported(id, has_committed) => {
                 let it = self.all.entry(id.into()).or_default();
                 it.is_denied = !has_committed;
                 // One that changes nothing may be given up although it has committed.
@@ -167,7 +167,7 @@ impl Ledger {
         Ok(())
     }
 
-    fn is_current(&self, reading: &Reading) -> Result<(), String> {
+    fn is_current(&self, reading: &ReadVersion) -> Result<(), String> {
         let (key, found) = reading;
         if let Some(&(_, version, lasts)) = self.keys.get(key) {
             ensure!(
@@ -206,7 +206,7 @@ fn each_rule_is_broken_by_a_story() {
         "store" => Fact::Stored(key()),
         "change" => Fact::Changed(0, key(), 2, false),
         "flush" => Fact::Flushed(0),
-        told => Fact::Told(id(2), told == "yes"),
+        told => Fact::OutcomeReported(id(2), told == "yes"),
     };
     for (story, broken) in [
         ("lock;compute;commit free own store change;yes;rival", ""),

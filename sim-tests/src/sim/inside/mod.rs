@@ -78,7 +78,7 @@ impl Inside {
                 (self.entry, self.facts, self.shards) = ((group, index), Vec::new(), Vec::new());
             }
             Fact::CoordinatorEnded(_) | Fact::WaiterEnded(_) => self.owners.take(fact, now_us()),
-            Fact::Computed(..) | Fact::Told(..) => {
+            Fact::Computed(..) | Fact::OutcomeReported(..) => {
                 self.owners.take(fact, now_us());
                 judge(self.ledger.take([fact.clone()], now_us()))
             }

@@ -63,7 +63,7 @@ impl Owners {
                 self.holdings.remove(id);
                 self.committed.insert(*id);
             }
-            Fact::Told(id, false) => _ = self.given_up.insert(*id, now),
+            Fact::OutcomeReported(id, false) => _ = self.given_up.insert(*id, now),
             Fact::CoordinatorEnded(secret) => _ = self.coordinators.insert(*secret, now),
             Fact::WaiterEnded(name) => _ = self.waiters.insert(*name, now),
             _ => {}
@@ -120,7 +120,7 @@ fn i64_a_lock_or_a_place_is_an_orphan_a_while_after_its_owner_has_ended() {
         "free" => Fact::Unlocked(id, vec!["a".into(), "b".into()]),
         "free-a" => Fact::Unlocked(id, vec!["a".into()]),
         "commit" => Fact::Decided(id),
-        "give-up" => Fact::Told(id, false),
+        "give-up" => Fact::OutcomeReported(id, false),
         "end" => Fact::CoordinatorEnded(7),
         _ => Fact::WaiterEnded(7),
     };

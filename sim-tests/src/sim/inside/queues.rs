@@ -51,7 +51,7 @@ impl LockQueue {
                 self.places.insert(*place, joined);
             }
             QueueEvent::Left(place) => _ = self.places.remove(place),
-            QueueEvent::Struck(place, key) => {
+            QueueEvent::KeyLocked(place, key) => {
                 (self.places.entry(*place)).and_modify(|it| _ = it.keys.remove(key));
             }
             QueueEvent::Stuck(place, is_stuck) => {

@@ -85,7 +85,14 @@ impl Group {
                     vote,
                     ..Write::default()
                 };
-                same_vote(group, me, node.memory.term, node.memory.vote, write.term, write.vote);
+                same_vote(
+                    group,
+                    me,
+                    node.memory.term,
+                    node.memory.vote,
+                    write.term,
+                    write.vote,
+                );
                 write.put(&mut node.memory);
                 node.pending.push(write);
             }
@@ -190,7 +197,14 @@ impl Group {
     pub(super) fn sync(&mut self, group: u64, me: u64, through: u64) {
         let node = self.nodes.entry(me).or_default();
         for write in node.pending.extract_if(.., |w| w.number <= through) {
-            same_vote(group, me, node.synced.term, node.synced.vote, write.term, write.vote);
+            same_vote(
+                group,
+                me,
+                node.synced.term,
+                node.synced.vote,
+                write.term,
+                write.vote,
+            );
             // The state was switched before its log began anew.
             node.stateless &= write.reset.is_none();
             let held = node.synced.clone();
@@ -212,7 +226,14 @@ impl Group {
         let (found, excuse) = node.found.take().expect("a start before it");
         let pending = std::mem::take(&mut node.pending);
         if excuse != Excuse::Full {
-            same_vote(group, me, node.synced.term, node.synced.vote, found.term, found.vote);
+            same_vote(
+                group,
+                me,
+                node.synced.term,
+                node.synced.vote,
+                found.term,
+                found.vote,
+            );
             let mut expected = node.synced.clone();
             let mut same = expected.same_behind_bases(&found);
             if same && !pending.is_empty() {

@@ -130,7 +130,9 @@ impl Connection {
             .remove(0)?;
         self.stream.limit_buffers(SMALL_BUFFERS);
         let text = |n| Bytes::from(vec![n as u8; LONG_PIPELINE_BYTES]);
-        let commands: Vec<Bytes> = (0..LONG_PIPELINE_COMMANDS).map(|n| command(&[b"ECHO", &text(n)])).collect();
+        let commands: Vec<Bytes> = (0..LONG_PIPELINE_COMMANDS)
+            .map(|n| command(&[b"ECHO", &text(n)]))
+            .collect();
         for (n, answer) in self
             .exchange(&commands, limit)
             .await

@@ -114,7 +114,9 @@ async fn way<'a>(
         match unrelated {
             None => return Ok(Way::Changes(reader)),
             Some(Unrelated::Moved) => {
-                return Ok(Way::Compared([whole(old.0, old.1), whole(new, part)].into()));
+                return Ok(Way::Compared(
+                    [whole(old.0, old.1), whole(new, part)].into(),
+                ));
             }
             Some(Unrelated::Flushed) => is_flushed = true,
         }

@@ -350,7 +350,8 @@ impl Pass<'_, '_> {
             };
             let ours = state::transact(
                 self.client,
-                Claims::new(), vec![libraries::key()],
+                Claims::new(),
+                vec![libraries::key()],
                 false,
                 read,
             )

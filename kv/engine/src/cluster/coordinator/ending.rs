@@ -59,10 +59,14 @@ impl Coordinator<'_> {
             );
             // A script has seen the wall-clock time. No later transaction may see an earlier one.
             if workspace.shows_time {
-                Box::pin(self.alive(self.await_clocks(workspace.now().unix_ms))).await;
+                Box::pin(self.while_renewing(self.await_clocks(workspace.now().unix_ms))).await;
             }
-            let parts = workspace.take_parts_after(|shard| self.moments.age_ms(shard));
-            world::show!(&Fact::Computed(id, workspace.readings(), parts.clone()));
+            let parts = workspace.take_parts_after(|shard| self.lock_times.age_ms(shard));
+            world::show!(&Fact::Computed(
+                id,
+                workspace.read_versions(),
+                parts.clone()
+            ));
             let has_changes = parts.values().any(|part| part.subjects().next().is_some());
             let (messages, receipts) = (
                 channels(&parts, id.primary),
@@ -74,8 +78,9 @@ impl Coordinator<'_> {
             // of the group need not wait for that entry.
             let is_long = |weight| weight > slices::AT_ONCE * Threshold::SliceBytes.get();
             let is_cut = workspace.weight_in_one_entry(&parts).is_none_or(is_long);
-            let is_staged = is_cut || parts.values().any(|part| slices::needs_one(part));
-            heavy_permit.take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
+            let is_staged = is_cut || parts.values().any(|part| slices::needs_staging(part));
+            heavy_permit
+                .take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
             let commit_parts = match is_staged {
                 true => Box::pin(self.stage(id, workspace, parts, is_cut)).await,
                 false => (check_recorded(parts.values()))
@@ -88,28 +93,31 @@ impl Coordinator<'_> {
                     if has_changes {
                         self.held.may_commit();
                     }
-                    self.alive(self.decide(id, parts, adds, receipts)).await
+                    self.while_renewing(self.decide(id, parts, adds, receipts))
+                        .await
                 }
                 // Staging has failed, so nothing is committed. The next attempt may reach the
                 // group.
-                Err(Failure::Unavailable(_)) if now() < self.patience.deadline() => {
+                Err(Failure::Unavailable(_)) if now() < self.txn_deadline.deadline() => {
                     Ok(StepReply::Over)
                 }
                 Err(error) => Err(error),
             };
             let result = match answer {
                 Ok(StepReply::Done) => {
-                    world::show!(&Fact::Told(id, true));
+                    world::show!(&Fact::OutcomeReported(id, true));
                     self.held.committed();
-                    self.pulse.take();
-                    if self.turn.is_some() {
+                    self.heartbeat.take();
+                    if self.admission_permit.is_some() {
                         self.cluster.inner.admission.note_commit();
                     }
-                    if self.patience.is_long() && (is_staged || self.way == LockingMode::Sliced) {
+                    if self.txn_deadline.is_long()
+                        && (is_staged || self.locking_mode == LockingMode::Sliced)
+                    {
                         Box::pin(self.until_applied()).await;
                     }
                     if awaits_messages {
-                        let cluster = self.cluster.until(self.patience.deadline());
+                        let cluster = self.cluster.until(self.txn_deadline.deadline());
                         Box::pin(cluster.until_sent(messages)).await;
                     }
                     return Ok(true);
@@ -134,7 +142,10 @@ impl Coordinator<'_> {
     /// The times of the locks do not tell when that is, because a group's time stands still after
     /// it has taken over a shard, or its leadership, from faster clocks. So the leaders are asked.
     async fn await_clocks(&self, unix_ms: u64) {
-        let (began, estimate) = (now(), self.moments.until_past(unix_ms, &self.looks));
+        let (began, estimate) = (
+            now(),
+            self.lock_times.until_past(unix_ms, &self.shard_reads),
+        );
         world::show!(&Fact::AwaitsClocks(estimate));
         let cluster = self.cluster.with_timeout(MAX_SKEW);
         let with_group = |shard: &ShardId| (cluster.group_of(*shard), *shard);
@@ -156,7 +167,7 @@ impl Coordinator<'_> {
         adds: bool,
         receipts: Vec<Receipt>,
     ) -> Result<StepReply, Failure> {
-        let cluster = self.cluster.until(self.patience.deadline());
+        let cluster = self.cluster.until(self.txn_deadline.deadline());
         world::mark!("txn: its commit is sent");
         let step = match receipts.is_empty() {
             true => Step::CommitAll { id, parts, adds },
@@ -168,9 +179,9 @@ impl Coordinator<'_> {
     /// Releases the locks of an attempt that will never commit, and resets the state for the next.
     pub(in crate::cluster) fn abandon(&mut self) -> Boxed<'_, ()> {
         Box::pin(async move {
-            self.looks.clear();
-            self.light = LockLayout::default();
-            (self.pulse, self.memory) = (OnceLock::new(), None);
+            self.shard_reads.clear();
+            self.lock_layout = LockLayout::default();
+            (self.heartbeat, self.key_permits) = (OnceLock::new(), None);
             self.locking.restart();
             self.held.release().await;
         })

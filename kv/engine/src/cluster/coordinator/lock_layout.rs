@@ -15,10 +15,10 @@ use kv_wire::txn::slices::{self, AT_ONCE, Slice};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The weight of the loose locks that a transaction may have in one group, in slices.
-pub(super) const LOOSE: usize = AT_ONCE;
+pub(super) const MAX_LOOSE_SLICES: usize = AT_ONCE;
 /// The higher limit of loose locks while a computation is still finding further keys. Each listed
 /// shard would need a log entry of its own for its new keys.
-pub(super) const LOOSE_IN_A_SEARCH: usize = 8 * LOOSE;
+pub(super) const MAX_LOOSE_SLICES_WHILE_WIDENING: usize = 8 * MAX_LOOSE_SLICES;
 
 /// How the shards of one attempt store their locks.
 #[derive(Default)]
@@ -50,7 +50,7 @@ impl Coordinator<'_> {
     /// Whether one step locks all keys of a shard.
     pub(super) fn takes_one_step(&self, shard: ShardId) -> bool {
         let claim = &self.claims[&shard];
-        self.way != LockingMode::Sliced
+        self.locking_mode != LockingMode::Sliced
             || claim.keys.len() == 1
             || !self.is_bulky && slices::is_light(claim)
     }
@@ -58,9 +58,9 @@ impl Coordinator<'_> {
     /// Counts the locks that a step has just taken in a shard, if it has locked a sliced
     /// transaction's whole claim there.
     pub(super) fn note_loose(&mut self, shard: ShardId) {
-        if self.way == LockingMode::Sliced && self.takes_one_step(shard) {
+        if self.locking_mode == LockingMode::Sliced && self.takes_one_step(shard) {
             let weight = slices::claim_weight(&self.claims[&shard]);
-            self.light.loose.insert(shard, weight);
+            self.lock_layout.loose.insert(shard, weight);
         }
     }
 
@@ -71,7 +71,7 @@ impl Coordinator<'_> {
             return Ok(());
         };
         let mut groups = BTreeMap::<_, (Vec<_>, usize)>::new();
-        for (shard, weight) in &self.light.loose {
+        for (shard, weight) in &self.lock_layout.loose {
             let (empty_slices, sum) = groups.entry(self.cluster.group_of(*shard)).or_default();
             empty_slices.push((*shard, Slice::default()));
             *sum += weight;
@@ -80,7 +80,7 @@ impl Coordinator<'_> {
         let groups = Vec::from_iter(groups.into_values().map(|(empty_slices, _)| empty_slices));
         for (shard, _) in groups.iter().flatten() {
             world::mark!("staged: the locks of a shard with few keys are listed");
-            self.light.listed(*shard);
+            self.lock_layout.listed(*shard);
         }
         match groups.is_empty() {
             true => Ok(()),

@@ -4,7 +4,7 @@
 //! packed into at most one step for each group, and those steps are sent in parallel. A step that
 //! is granted also returns the states of its keys.
 
-use super::lock_layout::LOOSE;
+use super::lock_layout::MAX_LOOSE_SLICES;
 use super::many_keys::FurtherKeys;
 use super::{Coordinator, LockingMode, SILENCE, refusal};
 use crate::cluster::lock_queue::WaitPolicy;
@@ -25,7 +25,7 @@ impl Coordinator<'_> {
         shards: &[ShardId],
         by: LockOwner,
     ) -> Result<bool, Failure> {
-        self.list_locks(LOOSE).await?;
+        self.list_locks(MAX_LOOSE_SLICES).await?;
         let (steps, first) = (self.steps(shards, self.locking.reach()), shards[0]);
         let is_granted = self.lock_all(steps, by).await?;
         if !is_granted || !self.locking.is_in_order() || self.takes_one_step(first) {
@@ -56,7 +56,7 @@ impl Coordinator<'_> {
         wanted: &[ShardId],
         missing: impl Iterator<Item = ShardId>,
     ) -> Vec<Vec<ShardId>> {
-        let weigh = |shard| match self.way {
+        let weigh = |shard| match self.locking_mode {
             LockingMode::Usual => 0,
             // The shard's slices must come before any higher shard, so it gets a step of its own.
             LockingMode::Sliced if self.locking.is_in_order() && !self.takes_one_step(shard) => {
@@ -65,7 +65,7 @@ impl Coordinator<'_> {
             LockingMode::Sliced => slices::claim_weight(&self.first_claim(shard)),
         };
         let missing = missing.map(|shard| (shard, self.cluster.group_of(shard)));
-        self.strides
+        self.step_packer
             .steps(wanted, missing, weigh, self.locking.is_in_order())
     }
 
@@ -77,7 +77,8 @@ impl Coordinator<'_> {
     ) -> Result<bool, Failure> {
         let sent = now();
         let locks = join_all(steps.iter().map(|shards| self.lock_step(shards, by)));
-        let (answers, mut result, mut all_granted) = (self.alive(locks).await, Ok(()), true);
+        let (answers, mut result, mut all_granted) =
+            (self.while_renewing(locks).await, Ok(()), true);
         let round_trip = sent.elapsed();
         // An error does not end the loop, so that the grants of the other steps are recorded.
         for (answer, shards) in answers.into_iter().zip(&steps) {
@@ -87,24 +88,24 @@ impl Coordinator<'_> {
                     world::mark!("txn: it hears that a shard is locked");
                     for &shard in shard_reads.keys() {
                         self.locking.granted(shard, id);
-                        self.moments.locked(shard, sent..sent + round_trip);
+                        self.lock_times.locked(shard, sent..sent + round_trip);
                         self.note_loose(shard);
                     }
-                    self.strides.granted(shard_reads.len());
-                    self.patience.progress();
-                    self.looks.extend(shard_reads);
+                    self.step_packer.granted(shard_reads.len());
+                    self.txn_deadline.progress();
+                    self.shard_reads.extend(shard_reads);
                 }
                 Ok(StepReply::Stopped(Obstacle::Locked(shard)))
                     if self.claims.contains_key(&shard) =>
                 {
                     self.locking.refused(shard)
                 }
-                Ok(StepReply::Stopped(Obstacle::Split)) => self.strides.split(),
+                Ok(StepReply::Stopped(Obstacle::Split)) => self.step_packer.split(),
                 Ok(other) => result = Err(refusal(other)),
                 // The step's session shard does not answer. A batch leaves out the jobs that need
                 // it.
                 Err(error @ (Failure::Unavailable(_) | Failure::Unknown(..)))
-                    if now() < self.patience.deadline() =>
+                    if now() < self.txn_deadline.deadline() =>
                 {
                     let keys = self.claims[&shards[0]].keys.keys().cloned().collect();
                     result = Err(self
@@ -120,12 +121,12 @@ impl Coordinator<'_> {
     /// Locks shards of one group with one step. Every grant is returned as
     /// [`StepReply::GrantedAll`], with the key states of all these shards.
     async fn lock_step(&self, shards: &[ShardId], by: LockOwner) -> Result<StepReply, Failure> {
-        let deadline = match (by, &self.waits) {
+        let deadline = match (by, &self.wait_policy) {
             // The transaction holds no locks and is not a batch, so nobody waits for it yet.
             (LockOwner::Begin(_), WaitPolicy::Always | WaitPolicy::Never) => {
-                self.patience.deadline()
+                self.txn_deadline.deadline()
             }
-            _ => self.patience.deadline().min(now() + SILENCE),
+            _ => self.txn_deadline.deadline().min(now() + SILENCE),
         };
         let (cluster, first) = (self.cluster.until(deadline), shards[0]);
         let claim = |shard: &ShardId| self.first_claim(*shard);
@@ -154,10 +155,14 @@ impl Coordinator<'_> {
         };
         // A session may not have kept the key states, so the reply to a retry may lack them.
         for shard in shards {
-            if shard_reads.get(shard).is_none_or(|shard_read| shard_read.found.is_empty()) {
-                let (cluster, value_bytes) = (self.cluster.until(deadline), Threshold::ShortValues.get());
+            if shard_reads
+                .get(shard)
+                .is_none_or(|shard_read| shard_read.key_states.is_empty())
+            {
+                let (cluster, value_bytes) =
+                    (self.cluster.until(deadline), Threshold::ShortValues.get());
                 match cluster
-                    .look(*shard, Some(id), &claim(shard), value_bytes as u64)
+                    .read_keys(*shard, Some(id), &claim(shard), value_bytes as u64)
                     .await?
                 {
                     Some(shard_read) => shard_reads.insert(*shard, shard_read),

@@ -17,7 +17,7 @@ use world::clock::{Duration, Instant, now, timeout};
 
 /// How long a slice waits in a lock queue before it tries again. The wait is bounded, because a
 /// waiter ahead of it may need keys that this transaction holds already.
-const BEHIND_OTHERS: Duration = Duration::from_millis(50);
+const MAX_QUEUE_WAIT: Duration = Duration::from_millis(50);
 
 /// Which keys [`Coordinator::lock_more`] locks, in addition to those of each shard's first step.
 #[derive(Clone, Copy)]
@@ -42,10 +42,10 @@ enum LockingFailure {
 type GrantTimes = BTreeMap<ShardId, Instant>;
 
 /// The state that the groups share while they lock their slices in parallel.
-struct Slicing {
+struct SliceLocking {
     id: TxnId,
     /// How often each slice may wait for a lock.
-    waits: u32,
+    max_waits: u32,
     /// Set by the first group that fails, so that the others stop too.
     has_failed: AtomicBool,
 }
@@ -68,23 +68,24 @@ impl Coordinator<'_> {
             let (group_claims, _) = groups.entry(self.cluster.group_of(*shard)).or_default();
             group_claims.push((*shard, claim));
             // Slices may take long. Only the first call starts the heartbeat task.
-            self.keep_alive();
+            self.start_heartbeat();
         }
-        let slicing = Slicing {
+        let slicing = SliceLocking {
             id: self.locking.id().expect("it has begun"),
-            waits: max_waits,
+            max_waits,
             has_failed: AtomicBool::new(false),
         };
         let each = groups.values_mut();
-        let each = each.map(|(group_claims, granted)| self.lock_in_turn(&slicing, group_claims, granted));
+        let each = each
+            .map(|(group_claims, granted)| self.lock_group_slices(&slicing, group_claims, granted));
         let results = join_all(Vec::from_iter(each)).await;
         let granted = Vec::from_iter(groups.into_values().map(|(_, granted)| granted));
         for (shard, sent) in granted.into_iter().flatten() {
             // Each slice gives all keys of its shard a new lock time, so earlier reads are void.
-            self.looks.remove(&shard);
-            self.light.listed(shard);
+            self.shard_reads.remove(&shard);
+            self.lock_layout.listed(shard);
             self.locking.granted(shard, slicing.id);
-            self.moments.locked(shard, sent..now());
+            self.lock_times.locked(shard, sent..now());
         }
         let mut has_all = true;
         for failure in results.into_iter().filter_map(Result::err) {
@@ -98,9 +99,9 @@ impl Coordinator<'_> {
     }
 
     /// Locks the slices of one group in their order, until it or another group fails.
-    async fn lock_in_turn(
+    async fn lock_group_slices(
         &self,
-        slicing: &Slicing,
+        slicing: &SliceLocking,
         claims: &[(ShardId, &Claim)],
         granted: &mut GrantTimes,
     ) -> Result<(), LockingFailure> {
@@ -120,23 +121,26 @@ impl Coordinator<'_> {
     /// [`SliceLocking::max_waits`] allows.
     async fn lock_slice(
         &self,
-        slicing: &Slicing,
+        slicing: &SliceLocking,
         shard: ShardId,
         slice: Claim,
         granted: &mut GrantTimes,
     ) -> Result<(), LockingFailure> {
-        let (step, mut waits_left) = (Arc::new(Step::LockMore(slicing.id, slice)), slicing.waits);
+        let (step, mut waits_left) = (
+            Arc::new(Step::LockMore(slicing.id, slice)),
+            slicing.max_waits,
+        );
         loop {
             let (sent, answer) = (now(), self.send_slice(shard, step.clone()).await);
             match answer.map_err(LockingFailure::Failed)? {
                 StepReply::Done => {
                     world::mark!("staged: a slice of keys is locked");
                     granted.insert(shard, sent);
-                    self.patience.progress();
+                    self.txn_deadline.progress();
                     return Ok(());
                 }
                 StepReply::Stopped(Obstacle::Locked(_)) => {
-                    self.patience.stands_in_line();
+                    self.txn_deadline.note_queued();
                     waits_left = waits_left.checked_sub(1).ok_or(LockingFailure::Refused)?;
                 }
                 other => return Err(LockingFailure::Failed(refusal(other))),
@@ -144,11 +148,11 @@ impl Coordinator<'_> {
             world::mark!("staged: a slice of keys waits for a lock");
             let keys = step.claims().flat_map(|claim| claim.keys.keys().cloned());
             let _ = timeout(
-                BEHIND_OTHERS,
+                MAX_QUEUE_WAIT,
                 self.await_turn_in_order(shard, keys.collect()),
             )
             .await;
-            if now() >= self.patience.deadline() {
+            if now() >= self.txn_deadline.deadline() {
                 return Err(LockingFailure::Failed(out_of_time()));
             }
         }

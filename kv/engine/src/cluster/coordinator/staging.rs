@@ -5,7 +5,9 @@
 //! it first *stages* them: the shards store them in slices, invisibly, and apply them after the
 //! commit. `kv/docs/internals.md` has the rules.
 
-use super::{Coordinator, LockingMode, RENEW, before_the_commit, refusal, tell};
+use super::{
+    Coordinator, HEARTBEAT_INTERVAL, LockingMode, before_the_commit, refusal, send_heartbeat,
+};
 use crate::cluster::lock_queue::WaitPolicy;
 use crate::cluster::txn_deadline::LONG_RUN;
 use crate::failure::Failure;
@@ -23,7 +25,7 @@ use tokio::task::JoinHandle;
 use world::clock::{now, sleep, timeout};
 
 /// Every so many heartbeats, one also extends the time that the transaction may last in all.
-const PROLONG: u32 = 20;
+const PROLONG_EVERY: u32 = 20;
 
 /// A task that renews a transaction's record until this is dropped, however long the coordinator
 /// computes.
@@ -42,12 +44,12 @@ impl Coordinator<'_> {
 
     /// Switches to sliced locking if the present claims are too large for one log entry, and then
     /// checks them against the coordinator's limits.
-    pub(super) async fn choose_way(&mut self) -> Result<(), Failure> {
+    pub(super) async fn choose_locking_mode(&mut self) -> Result<(), Failure> {
         if are_many(self.count_keys()) || check_claims(&self.claims).is_err() {
-            self.way = LockingMode::Sliced;
+            self.locking_mode = LockingMode::Sliced;
         }
-        if self.way == LockingMode::Sliced {
-            self.patience.lengthen().await;
+        if self.locking_mode == LockingMode::Sliced {
+            self.txn_deadline.lengthen().await;
             let checked = self.cluster.capacity().check_claims(&self.claims);
             checked.map_err(Failure::Invalid)?;
         }
@@ -56,71 +58,75 @@ impl Coordinator<'_> {
 
     /// Waits for admission, if the transaction has many keys and is not admitted yet. It must hold
     /// no locks. `false` means that it has waited in vain.
-    pub(super) async fn be_admitted(&mut self) -> bool {
+    pub(super) async fn await_admission(&mut self) -> bool {
         let keys = self.count_keys();
-        if keys <= UNADMITTED_KEYS || self.turn.is_some() {
+        if keys <= UNADMITTED_KEYS || self.admission_permit.is_some() {
             return true;
         }
-        self.patience.lengthen().await;
-        let period = match self.way {
+        self.txn_deadline.lengthen().await;
+        let period = match self.locking_mode {
             LockingMode::Sliced => LONG_RUN,
-            LockingMode::Usual => self.patience.step(),
+            LockingMode::Usual => self.txn_deadline.step(),
         };
-        self.turn = (self
-            .cluster
-            .inner
-            .admission
-            .turn(keys, period, &self.patience))
-        .await;
-        self.patience.progress();
-        self.turn.is_some()
+        self.admission_permit =
+            (self
+                .cluster
+                .inner
+                .admission
+                .admit(keys, period, &self.txn_deadline))
+            .await;
+        self.txn_deadline.progress();
+        self.admission_permit.is_some()
     }
 
     /// Whether the transaction needed admission, and is not a transaction batch.
     pub(super) fn is_large_and_alone(&self) -> bool {
-        self.turn.is_some() && !matches!(self.waits, WaitPolicy::AsRound(_))
+        self.admission_permit.is_some() && !matches!(self.wait_policy, WaitPolicy::AsBatch(_))
     }
 
     /// Reserves memory for the keys of a sliced transaction, and returns whether it has it.
     /// `may_wait` must be `false` while the transaction holds locks.
     pub(super) async fn reserve(&mut self, may_wait: bool) -> bool {
-        if self.way != LockingMode::Sliced {
+        if self.locking_mode != LockingMode::Sliced {
             return true;
         }
         // The old reservation is given back first, because the new one covers all keys.
-        self.memory = None;
-        let (semaphore, keys) = (self.cluster.inner.keys.clone(), self.count_keys() as u32);
+        self.key_permits = None;
+        let (semaphore, keys) = (
+            self.cluster.inner.key_permits.clone(),
+            self.count_keys() as u32,
+        );
         let left = self
-            .patience
+            .txn_deadline
             .long_deadline()
             .saturating_duration_since(now());
-        self.memory = match may_wait {
+        self.key_permits = match may_wait {
             true => timeout(left, semaphore.acquire_many_owned(keys))
                 .await
                 .ok()
                 .and_then(Result::ok),
             false => semaphore.try_acquire_many_owned(keys).ok(),
         };
-        self.memory.is_some()
+        self.key_permits.is_some()
     }
 
     /// Starts the [`Heartbeat`] of the present attempt, unless it runs already.
-    pub(in crate::cluster) fn keep_alive(&self) {
+    pub(in crate::cluster) fn start_heartbeat(&self) {
         let Some(id) = self.locking.id() else {
             return;
         };
-        let (cluster, txn_deadline) = (self.cluster.clone(), self.patience.clone());
+        let (cluster, txn_deadline) = (self.cluster.clone(), self.txn_deadline.clone());
         let beats = async move {
-            let send = |notice| world::sync::spawn(tell(cluster.clone(), id, notice));
-            for beat in (1..=PROLONG).cycle() {
+            let send = |notice| world::sync::spawn(send_heartbeat(cluster.clone(), id, notice));
+            for beat in (1..=PROLONG_EVERY).cycle() {
                 send(Notice::Renew);
-                if beat == PROLONG && txn_deadline.may_go_on() {
+                if beat == PROLONG_EVERY && txn_deadline.may_go_on() {
                     send(Notice::Prolong);
                 }
-                sleep(RENEW).await;
+                sleep(HEARTBEAT_INTERVAL).await;
             }
         };
-        self.pulse
+        self.heartbeat
             .get_or_init(|| Heartbeat(world::sync::spawn(beats)));
     }
 
@@ -130,7 +136,7 @@ impl Coordinator<'_> {
         shard: ShardId,
         step: Arc<Step>,
     ) -> Result<StepReply, Failure> {
-        let cluster = self.cluster.until(self.patience.deadline());
+        let cluster = self.cluster.until(self.txn_deadline.deadline());
         (self.held.step(&cluster, shard, step).await).map_err(before_the_commit)
     }
 
@@ -152,15 +158,15 @@ impl Coordinator<'_> {
             .and(kv_wire::capacity::Capacity::ENTRY.check_bytes(longest))
             .map_err(Failure::Invalid)?;
         if bytes > slices::AT_ONCE * kv_thresholds::Threshold::SliceBytes.get() {
-            self.patience.lengthen().await;
-            self.keep_alive();
+            self.txn_deadline.lengthen().await;
+            self.start_heartbeat();
         }
         // Only newer groups can stage messages in the order in which they were published. For older
         // ones they are sorted by channel.
         let lacks_level = is_cut && parts.values().any(|part| slices::needs_level_5(part)) && {
             let level = &self.cluster.inner.level;
             let has_it = level.has_reached(ORDERED_STAGED_MESSAGES, self.cluster.timeout() / 4);
-            !self.alive(has_it).await
+            !self.while_renewing(has_it).await
         };
         let (adds, empty) = (workspace.adds, Arc::<Part>::default());
         let empty_parts = parts.keys().map(|shard| (*shard, empty.clone())).collect();
@@ -188,12 +194,16 @@ impl Coordinator<'_> {
         adds: bool,
         groups: Vec<Vec<(ShardId, slices::Slice)>>,
     ) -> Result<(), Failure> {
-        let each = Vec::from_iter(groups.into_iter().map(|slices| self.stage_in(id, adds, slices)));
-        self.alive(try_join_all(each)).await.map(drop)
+        let each = Vec::from_iter(
+            groups
+                .into_iter()
+                .map(|slices| self.stage_in_group(id, adds, slices)),
+        );
+        self.while_renewing(try_join_all(each)).await.map(drop)
     }
 
     /// Stages the slices of one group in their order.
-    async fn stage_in(
+    async fn stage_in_group(
         &self,
         id: TxnId,
         adds: bool,
@@ -204,7 +214,7 @@ impl Coordinator<'_> {
             let session_shard = slices[0].0;
             let step = Arc::new(Step::Stage { id, slices, adds });
             match (self.send_slice(session_shard, step.clone()).await?, &*step) {
-                (StepReply::Done, _) => self.patience.progress(),
+                (StepReply::Done, _) => self.txn_deadline.progress(),
                 // The step's shards are no longer in one group, and it has staged nothing. Send it
                 // again shard by shard, since a session follows its own shard wherever that moves.
                 (StepReply::Stopped(Obstacle::Split), Step::Stage { slices, .. })
@@ -226,7 +236,7 @@ impl Coordinator<'_> {
     pub(super) async fn until_applied(&self) {
         let cluster = self
             .cluster
-            .with_timeout(RENEW + 2 * self.patience.elapsed());
+            .with_timeout(HEARTBEAT_INTERVAL + 2 * self.txn_deadline.elapsed());
         // A group finishes its light shards in their order, so the last stands for them all.
         let (mut awaited, mut light) = (Vec::new(), BTreeMap::new());
         for entry @ (shard, claim) in &self.claims {
@@ -244,7 +254,7 @@ impl Coordinator<'_> {
                 ..Claim::default()
             };
             let (cluster, shard) = (&cluster, *shard);
-            async move { cluster.look(shard, None, &last, 0).await }
+            async move { cluster.read_keys(shard, None, &last, 0).await }
         };
         awaited.extend(light.into_values());
         join_all(Vec::from_iter(awaited.into_iter().map(last))).await;

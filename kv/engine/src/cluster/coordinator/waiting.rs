@@ -24,7 +24,7 @@ use world::sync::lock;
 
 /// A sliced transaction waits in all its lock queues at once only if its keys fill at most this
 /// many slices.
-const SLICES: usize = 8;
+const MAX_POLLED_SLICES: usize = 8;
 
 /// Why a poll of all lock queues ends without waiting for the other groups.
 enum PollInterruption {
@@ -40,27 +40,27 @@ impl Coordinator<'_> {
     /// Waits for the transaction's turn in these shards, or else switches to locking in order. With
     /// [`WaitPolicy::Never`] it fails instead.
     pub(super) async fn wait(&mut self, shards: Vec<ShardId>) -> Result<(), Failure> {
-        if let WaitPolicy::Never = self.waits {
+        if let WaitPolicy::Never = self.wait_policy {
             return Err(RetryReason::Locked(shards[0]).into());
         }
         world::mark!("txn: it waits for a lock");
         let is_in_order = self.locking.is_in_order();
         let keys = || self.claims.values().flat_map(|claim| claim.keys.keys());
         // Whether one poll for each group can name all the keys there.
-        let has_place = self.way != LockingMode::Sliced
+        let has_place = self.locking_mode != LockingMode::Sliced
             || !is_in_order
-                && self.count_keys() <= SLICES * Threshold::SliceKeys.get()
+                && self.count_keys() <= MAX_POLLED_SLICES * Threshold::SliceKeys.get()
                 && check_keys(keys()).is_ok();
         // Each poll names all keys, which is too expensive when many large transactions are queued.
         // So a large one first waits for its lowest shard alone.
         if has_place && shards.len() > 1 && self.is_large_and_alone() {
-            self.wait_in_lines(&shards[..1]).await?;
+            self.wait_in_queues(&shards[..1]).await?;
         }
-        if has_place && self.wait_in_lines(&shards).await? {
+        if has_place && self.wait_in_queues(&shards).await? {
             self.locking.waited();
         } else if is_in_order {
             let keys = self.first_claim(shards[0]).keys.into_keys().collect();
-            self.alive(self.await_turn_in_order(shards[0], keys))
+            self.while_renewing(self.await_turn_in_order(shards[0], keys))
                 .await?;
             self.locking.waited();
         } else {
@@ -88,16 +88,16 @@ impl Coordinator<'_> {
                 is_patient: true,
                 ..PlaceRequest::new(keys.clone())
             };
-            if self.poll(shard, request).await?.standing.is_turn {
+            if self.poll(shard, request).await?.queue_status.is_turn {
                 return Ok(());
             }
         }
     }
 
     /// The waiter of a transaction batch, or `None` for any other transaction.
-    fn seat(&self) -> Option<&BatchWaiter> {
-        match &self.waits {
-            WaitPolicy::AsRound(waiter) => Some(waiter),
+    fn batch_waiter(&self) -> Option<&BatchWaiter> {
+        match &self.wait_policy {
+            WaitPolicy::AsBatch(waiter) => Some(waiter),
             WaitPolicy::Always | WaitPolicy::Never => None,
         }
     }
@@ -105,14 +105,14 @@ impl Coordinator<'_> {
     /// Records that a transaction batch's jobs on these keys have to wait, and returns the failure
     /// that ends the batch. `None` if the transaction is not a batch, or `keys` is empty.
     pub(super) fn blocked(&self, keys: BlockedKeys, is_silent: bool) -> Option<Failure> {
-        let (mut outcome, first) = (lock(&self.seat()?.heard), *keys.keys().next()?);
+        let (mut outcome, first) = (lock(&self.batch_waiter()?.outcome), *keys.keys().next()?);
         (outcome.blocked, outcome.is_silent) = (keys, is_silent);
         Some(RetryReason::Blocked(first).into())
     }
 
     /// Polls the lock queues of these shards' groups until all give the transaction its turn.
     /// `false` means that it is being overtaken, and has to lock in order.
-    async fn wait_in_lines(&self, shards: &[ShardId]) -> Result<bool, Failure> {
+    async fn wait_in_queues(&self, shards: &[ShardId]) -> Result<bool, Failure> {
         loop {
             let mut groups = BTreeMap::<_, (ShardId, Vec<Bytes>)>::new();
             for shard in shards {
@@ -121,15 +121,23 @@ impl Coordinator<'_> {
                 keys.extend(self.claims[shard].keys.keys().cloned());
             }
             let (mut queues, began) = (BTreeMap::from_iter(groups.into_values()), now());
-            let each = queues.iter().map(|(shard, keys)| self.news_of(*shard, keys));
-            let news = self.alive(try_join_all(Vec::from_iter(each))).await;
-            if let Some(waiter) = self.seat() {
-                lock(&waiter.heard).waited += began.elapsed();
+            let each = queues
+                .iter()
+                .map(|(shard, keys)| self.poll_group(*shard, keys));
+            let news = self
+                .while_renewing(try_join_all(Vec::from_iter(each)))
+                .await;
+            if let Some(waiter) = self.batch_waiter() {
+                lock(&waiter.outcome).waited += began.elapsed();
             }
             let (shard, lasting) = match news {
-                Ok(statuses) if statuses.iter().all(|status| status.standing.is_turn) => return Ok(true),
+                Ok(statuses) if statuses.iter().all(|status| status.queue_status.is_turn) => {
+                    return Ok(true);
+                }
                 Ok(statuses) => {
-                    let blocked = queues.into_keys().zip(statuses.into_iter().map(|status| status.blocked));
+                    let blocked = queues
+                        .into_keys()
+                        .zip(statuses.into_iter().map(|status| status.blocked));
                     self.split_at(blocked.filter(|(_, keys)| !keys.is_empty()).collect())?;
                     continue;
                 }
@@ -139,7 +147,10 @@ impl Coordinator<'_> {
             };
             // One group will not give the turn soon. A batch ends here. Any other transaction
             // leaves the other queues, so that it holds up nobody there, and waits for that group.
-            let (keys, is_silent) = (queues.remove(&shard).unwrap_or_default(), lasting.is_empty());
+            let (keys, is_silent) = (
+                queues.remove(&shard).unwrap_or_default(),
+                lasting.is_empty(),
+            );
             let blocked = if is_silent { keys.clone() } else { lasting };
             if let Some(failure) = self.blocked([(shard, blocked)].into(), is_silent) {
                 return Err(failure);
@@ -150,8 +161,8 @@ impl Coordinator<'_> {
                 is_patient: true,
                 ..PlaceRequest::new(keys.clone())
             };
-            while let status = self.alive(self.poll(shard, patiently())).await?
-                && !status.standing.lasting.is_empty()
+            while let status = self.while_renewing(self.poll(shard, patiently())).await?
+                && !status.queue_status.lasting_keys.is_empty()
             {}
         }
     }
@@ -161,13 +172,13 @@ impl Coordinator<'_> {
     fn split_at(&self, blocked: BlockedKeys) -> Result<(), Failure> {
         let should_split = |waiter: &BatchWaiter| {
             let stalled = {
-                let mut outcome = lock(&waiter.heard);
+                let mut outcome = lock(&waiter.outcome);
                 outcome.note_blocked(blocked.values().map(Vec::len).sum());
                 outcome.stalled().unwrap_or_default()
             };
             stalled >= waiter.brief_wait && (waiter.should_split)(&blocked, stalled)
         };
-        match self.seat().is_some_and(should_split) {
+        match self.batch_waiter().is_some_and(should_split) {
             true => self.blocked(blocked, false).map_or(Ok(()), Err),
             false => Ok(()),
         }
@@ -175,7 +186,7 @@ impl Coordinator<'_> {
 
     /// Polls the lock queue of one group once. What should end the polls of the other groups too is
     /// returned as an error.
-    async fn news_of(
+    async fn poll_group(
         &self,
         shard: ShardId,
         keys: &[Bytes],
@@ -184,36 +195,40 @@ impl Coordinator<'_> {
             is_in_order: self.locking.is_in_order(),
             ..PlaceRequest::new(keys.to_vec())
         };
-        if let Some(waiter) = self.seat() {
+        if let Some(waiter) = self.batch_waiter() {
             // Each poll is held for as long as the stall has lasted, so a long stall costs few
             // polls.
-            let stalled = lock(&waiter.heard).stalled();
+            let stalled = lock(&waiter.outcome).stalled();
             request.hold = stalled.map_or(waiter.first_wait, |time| time.max(waiter.brief_wait));
-            request.wants = WaitCondition::TurnOrBlockedKeys;
+            request.condition = WaitCondition::TurnOrBlockedKeys;
         }
         match timeout(2 * HOLD, self.poll(shard, request)).await {
             Err(_) => Err(PollInterruption::Blocked(shard, Vec::new())),
             Ok(Err(failure)) => Err(PollInterruption::Failed(failure)),
-            Ok(Ok(status)) if !status.standing.lasting.is_empty() => {
-                Err(PollInterruption::Blocked(shard, status.standing.lasting))
-            }
-            Ok(Ok(status)) if !status.standing.is_overtaken => Ok(status),
+            Ok(Ok(status)) if !status.queue_status.lasting_keys.is_empty() => Err(
+                PollInterruption::Blocked(shard, status.queue_status.lasting_keys),
+            ),
+            Ok(Ok(status)) if !status.queue_status.is_overtaken => Ok(status),
             Ok(Ok(_)) => Err(PollInterruption::Overtaken),
         }
     }
 
     /// Sends one poll within the transaction's deadline, and records its answer as progress.
     async fn poll(&self, shard: ShardId, request: PlaceRequest) -> Result<PlaceStatus, Failure> {
-        let cluster = self.cluster.until(self.patience.deadline());
+        let cluster = self.cluster.until(self.txn_deadline.deadline());
         let status = match self.places.poll(&cluster, shard, request).await {
             // A healthy leader may hold a poll for this long, so blame the lock and not the group.
             Err(Failure::Unavailable(_)) if cluster.timeout <= HOLD => Err(still_locked(shard)),
             other => other,
         }?;
-        self.patience.stands_in_line();
-        if let Some(waiter) = self.seat() {
-            let met = &mut lock(&waiter.heard).met;
-            *met = met.iter().copied().chain(status.standing.met).min();
+        self.txn_deadline.note_queued();
+        if let Some(waiter) = self.batch_waiter() {
+            let met = &mut lock(&waiter.outcome).lowest_holder_primary;
+            *met = met
+                .iter()
+                .copied()
+                .chain(status.queue_status.lowest_holder_primary)
+                .min();
         }
         Ok(status)
     }

@@ -1,7 +1,7 @@
 //! Tests the time slice of a transaction batch, on the simulated clock.
 
 use super::*;
-use crate::job::{Done, Job};
+use crate::job::{Job, JobResult};
 use crate::priority::TicketClock;
 use crate::route::Kind;
 use bytes::Bytes;
@@ -31,22 +31,22 @@ impl Job for Slow {
         false
     }
 
-    fn run_on(&self, _: &mut Workspace<'_>, _: &Allowance) -> Done {
+    fn run_on(&self, _: &mut Workspace<'_>, _: &Allowance) -> JobResult {
         madsim::time::advance(self.0);
         (Vec::new(), Vec::new())
     }
 
-    fn can_ship(&self) -> bool {
+    fn can_forward(&self) -> bool {
         false
     }
 
-    fn ship(&self, _: bool) -> Bytes {
+    fn encode(&self, _: bool) -> Bytes {
         unreachable!("it cannot be shipped")
     }
 }
 
 /// How many of ten jobs, each of this duration, are executed in one batch.
-fn jobs_in_a_round(each: Duration) -> usize {
+fn jobs_in_a_batch(each: Duration) -> usize {
     let client = Arc::new(());
     let bundle = Bundle {
         seq: None,
@@ -54,7 +54,7 @@ fn jobs_in_a_round(each: Duration) -> usize {
             plan: Plan::bare(Arc::new(Slow(each))).into(),
             priority: TicketClock::new().at(now()),
             follows: false,
-            fate: None,
+            outcome: None,
         }],
         wanted: Arc::downgrade(&client),
     };
@@ -62,7 +62,7 @@ fn jobs_in_a_round(each: Duration) -> usize {
         unix_us: 0,
         deadline: now() + Duration::from_secs(5),
         is_light: false,
-        room: usize::MAX,
+        max_reply_bytes: usize::MAX,
     };
     let workspace = &mut Workspace::new(kv_redis::level::NEWEST);
     let reports = run(&vec![bundle; 10], 0, workspace, allowance);
@@ -71,7 +71,7 @@ fn jobs_in_a_round(each: Duration) -> usize {
 
 #[madsim::test]
 async fn no_job_begins_after_the_time_slice() {
-    assert_eq!(jobs_in_a_round(TIME_SLICE / 100), 10);
-    assert_eq!(jobs_in_a_round(TIME_SLICE * 2 / 5), 3);
-    assert_eq!(jobs_in_a_round(TIME_SLICE * 2), 1);
+    assert_eq!(jobs_in_a_batch(TIME_SLICE / 100), 10);
+    assert_eq!(jobs_in_a_batch(TIME_SLICE * 2 / 5), 3);
+    assert_eq!(jobs_in_a_batch(TIME_SLICE * 2), 1);
 }

@@ -16,11 +16,11 @@ const HOT_KEYS: usize = 256;
 
 impl TxnBatch<'_> {
     /// Learns the access patterns of the jobs that are done, and which of their keys are hot.
-    pub(super) fn take_in(&self, bundle: &Bundle, report: &JobsReport) {
+    pub(super) fn learn_from(&self, bundle: &Bundle, report: &JobsReport) {
         let BatchQueues {
             transactor, hot, ..
-        } = &**self.rounds;
-        for (slot, outcome) in bundle.slots.iter().zip(&report.fates) {
+        } = &**self.queues;
+        for (slot, outcome) in bundle.slots.iter().zip(&report.outcomes) {
             let JobOutcome::Done(_) = outcome else {
                 continue;
             };
@@ -46,16 +46,16 @@ impl TxnBatch<'_> {
     /// Adds a leader hint for each job to a report, and adds the hashes of the keys that stay with
     /// this batch leader to `hot`. All forwarded requests of the batch get those: a server that
     /// learned only its own jobs' keys would keep making attempts on the others.
-    pub(super) fn name_homes(
+    pub(super) fn add_leader_hints(
         &self,
         bundle: &Bundle,
         report: &mut JobsReport,
         hot: &mut BTreeSet<u64>,
     ) {
-        for (Slot { plan, .. }, outcome) in bundle.slots.iter().zip(&report.fates) {
-            let hint = self.home_of(plan, outcome);
+        for (Slot { plan, .. }, outcome) in bundle.slots.iter().zip(&report.outcomes) {
+            let hint = self.leader_hint_for(plan, outcome);
             if matches!(outcome, JobOutcome::Done(_))
-                && hint == self.home().filter(|leader| leader.locks)
+                && hint == self.batch_leader().filter(|leader| leader.locks)
                 && hint.is_some()
             {
                 hot.extend(
@@ -65,7 +65,7 @@ impl TxnBatch<'_> {
                         .map(hash),
                 );
             }
-            report.homes.push(hint);
+            report.leader_hints.push(hint);
         }
     }
 
@@ -74,21 +74,21 @@ impl TxnBatch<'_> {
     ///
     /// A plain write that is done gets no hint unless others keep locking its keys. Otherwise it
     /// would keep the writes after it at the batch leader for ever.
-    fn home_of(&self, plan: &Plan, outcome: &JobOutcome) -> Option<BatchLeader> {
-        let (cluster, keys) = (&self.rounds.transactor.cluster, plan.known_keys());
+    fn leader_hint_for(&self, plan: &Plan, outcome: &JobOutcome) -> Option<BatchLeader> {
+        let (cluster, keys) = (&self.queues.transactor.cluster, plan.known_keys());
         let (first, is_across) = cluster.first_of(keys.iter(), self.shards);
         let (first, this_leader) = (
             first?,
-            self.home()
+            self.batch_leader()
                 .or(first.map(|shard| BatchLeader { shard, locks: true }))?,
         );
         // Batches that wait for each other are merged, by sending their jobs to the lower leader.
         let lower_shard = self
-            .met
+            .lowest_conflict
             .filter(|lower_shard| *lower_shard < this_leader.shard)
-            .map(|lower_shard| cluster.first_beside(lower_shard));
+            .map(|lower_shard| cluster.first_shard_of_group(lower_shard));
         let shard = lower_shard.unwrap_or(this_leader.shard).min(first);
-        if shard < this_leader.shard || self.rounds.hot.of(&keys).is_some() {
+        if shard < this_leader.shard || self.queues.hot.of(&keys).is_some() {
             return Some(BatchLeader { shard, locks: true });
         }
         match outcome {

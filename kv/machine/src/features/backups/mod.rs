@@ -25,7 +25,7 @@ use crate::formats::record::Moment;
 use crate::formats::reply::Reply;
 use crate::formats::row::Row;
 use crate::shared::member_shared::MemberShared;
-use crate::shared::pinned_states::{KeptState, Purpose};
+use crate::shared::pinned_states::{PinnedState, Purpose};
 use ctrler_client::config::ShardId;
 use kv_redis::Now;
 use kv_wire::api::ShardState;
@@ -37,7 +37,7 @@ use std::sync::Arc;
 pub(crate) struct Backups {
     row: BackupsRow,
     archiving: Archiving,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
 }
 
 /// What a backup or an archiver asks for when it begins a hold.
@@ -56,7 +56,7 @@ impl Backups {
         Backups {
             row: BackupsRow::default(),
             archiving: Archiving::default(),
-            wakeup: shared,
+            shared,
         }
     }
 
@@ -103,7 +103,7 @@ impl Backups {
             newest_ms,
         };
         rows.put(keys::ARCHIVE, &self.archiving.to_row())?;
-        self.wakeup.kept().end_cuts(keep);
+        self.shared.pinned_states().end_cuts(keep);
         Ok(BackupStepReply::Done)
     }
 
@@ -145,7 +145,12 @@ impl Backups {
         txns: &Transactions,
         rows: &mut Rows,
         at: LogPosition,
-        HoldRequest { id, unix_ms, limit_ms, purpose }: HoldRequest,
+        HoldRequest {
+            id,
+            unix_ms,
+            limit_ms,
+            purpose,
+        }: HoldRequest,
     ) -> BackupStepReply {
         if self.row.hold.is_some_and(|last| last.id == id) {
             return BackupStepReply::Invalid("this backup has had its hold".to_owned());
@@ -174,14 +179,16 @@ impl Backups {
             unix_ms: shards.unix_ms(),
         };
         let (unfinished, staged) = txns.unfinished(shards, at.time_ms, unix_ms);
-        let state = KeptState {
+        let state = PinnedState {
             pin: rows.pin(),
             unfinished,
             staged,
             moment: Moment { now, unix_ms },
             shards: complete.map(|copy| row(copy.shard)).collect(),
         };
-        self.wakeup.kept().add((id, at.index), purpose, state);
+        self.shared
+            .pinned_states()
+            .add((id, at.index), purpose, state);
         BackupStepReply::Held(Held {
             index: at.index,
             unix_ms,
@@ -212,7 +219,7 @@ impl Backups {
         }
         let last = &mut self.row.history.last_backup_ms;
         *last = finished_ms.max(*last);
-        self.wakeup.kept().end(id);
+        self.shared.pinned_states().end(id);
         BackupStepReply::Done
     }
 }

@@ -1,7 +1,7 @@
 //! Answers an [`FeedRequest`] for those of its shards that are served here.
 
 use super::Feeds;
-use super::queue::Room;
+use super::queue::PullBudget;
 use super::table::{Feed, Subscription};
 use super::trim::MAX_WEIGHT;
 use crate::features::shards::Shards;
@@ -69,7 +69,9 @@ impl Feeds {
             let row = &shards[shard];
             let (now_ms, version) = (row.time(at.time_ms), row.change(at.index));
             let reply = match &request.call {
-                Call::Join(topic) => self.join(shards, rows, shard, now_ms, version, topic, from)?,
+                Call::Join(topic) => {
+                    self.join(shards, rows, shard, now_ms, version, topic, from)?
+                }
                 Call::Listen {
                     server,
                     number,
@@ -82,13 +84,13 @@ impl Feeds {
                 Call::SetLimit(database, limit) => {
                     self.open_feed(shards, shard)
                         .raise_limit(rows, *database, *limit)?;
-                    self.wakeup.limits().raise(*database, *limit);
+                    self.shared.limits().raise(*database, *limit);
                     FeedReply::Done
                 }
                 Call::SetPause(pause) => {
                     self.open_feed(shards, shard).raise_pause(rows, *pause)?;
                     shards.set_paused(shard, self.pause(shard).lasts());
-                    self.wakeup.expires();
+                    self.shared.expires();
                     FeedReply::Done
                 }
                 Call::Pull(_)
@@ -159,7 +161,7 @@ impl Feeds {
                 let feed = self.copies.entry(shard).or_insert_with(new);
                 feed.insert(version, &lease, &mut self.topics);
                 // Its reader replaces the pull that it has here.
-                self.wakeup.bells().ring(topic);
+                self.shared.topic_notifier().notify(topic);
                 (version, 0)
             }
         };
@@ -218,10 +220,11 @@ impl Feeds {
             Err(refusal) => return Ok(refusal),
         };
         if let Call::Follow(topic, Some(mark)) = &request.call {
-            let reply = self.behind(rows, topic, *mark)?;
+            let reply = self.entries_after(rows, topic, *mark)?;
             return Ok(Response::Feed(vec![(asked[0].0, reply)]));
         }
-        let (mut all, mut budget, mut names) = (Vec::with_capacity(asked.len()), Room::default(), 0);
+        let (mut all, mut budget, mut names) =
+            (Vec::with_capacity(asked.len()), PullBudget::default(), 0);
         for (shard, from) in asked {
             let feed = self.copies.get(&shard);
             let reply = match (&request.call, from) {

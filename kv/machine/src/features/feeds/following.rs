@@ -4,7 +4,7 @@
 //! positions.
 
 use super::Feeds;
-use super::queue::Room;
+use super::queue::PullBudget;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_wire::feed::{FeedReply, FeedRequest, Mark, Topic};
@@ -35,7 +35,7 @@ impl Feeds {
     }
 
     /// The entries after a mark. Neither they nor a new mark: the reader must name its positions.
-    pub(super) fn behind(
+    pub(super) fn entries_after(
         &self,
         rows: &Rows,
         topic: &Topic,
@@ -49,7 +49,7 @@ impl Feeds {
             world::mark!("feed: a mark is void");
             return Ok(void);
         };
-        let (mut found, mut has_all, mut budget) = (Vec::new(), true, Room::default());
+        let (mut found, mut has_all, mut budget) = (Vec::new(), true, PullBudget::default());
         for (shard, from) in firsts {
             let open = self.subscription(shard, topic);
             let Some((_, open)) = open.filter(|(_, open)| open.queue.reaches(from)) else {

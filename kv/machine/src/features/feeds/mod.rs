@@ -42,7 +42,7 @@ pub(crate) struct Feeds {
     totals: Totals,
     /// Rows that the present command has appended.
     appended: usize,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
 }
 
 /// The sizes of all queues.
@@ -92,13 +92,13 @@ impl Feeds {
             topics: Topics::default(),
             totals: Totals::default(),
             appended: 0,
-            wakeup: shared,
+            shared,
         }
     }
 
     /// Forgets all feeds, before they are read anew.
     pub(crate) fn clear(&mut self) {
-        *self = Feeds::new(self.wakeup.clone());
+        *self = Feeds::new(self.shared.clone());
     }
 
     /// Whether the totals are those of the queues, and only served shards have feeds here.
@@ -114,7 +114,7 @@ impl Feeds {
     /// An empty report about a shard.
     pub(crate) fn report(&self, shard: ShardId) -> Report<'_> {
         Report {
-            heat: Some(&self.wakeup.heat),
+            heat: Some(&self.shared.heat),
             ..Report::new(self.copies.get(&shard), &self.topics)
         }
     }
@@ -160,7 +160,7 @@ impl Feeds {
             {
                 totals.remove((shard, gone.since()), &gone);
                 topics.release(&gone.held);
-                self.wakeup.bells().ring(gone.topic());
+                self.shared.topic_notifier().notify(gone.topic());
             }
         } else if shards.level() >= FEEDS
             && !copies.contains_key(&shard)
@@ -169,10 +169,10 @@ impl Feeds {
             for subscription in &feed.subscriptions {
                 world::mark!("feed: a subscription is read from its rows");
                 totals.add((shard, subscription.since()), subscription);
-                self.wakeup.bells().ring(subscription.topic());
+                self.shared.topic_notifier().notify(subscription.topic());
             }
             for (database, limit) in &feed.limits {
-                self.wakeup.limits().raise(*database, *limit);
+                self.shared.limits().raise(*database, *limit);
             }
             copies.insert(shard, feed);
         }
@@ -195,7 +195,7 @@ impl Feeds {
                 self.appended += pieces.len();
                 self.totals
                     .change(&mut self.copies, (shard, since), |subscription| {
-                        self.wakeup.bells().ring(subscription.topic());
+                        self.shared.topic_notifier().notify(subscription.topic());
                         subscription.held.append(shard, subscription.queue.end());
                         subscription
                             .queue

@@ -24,15 +24,15 @@ fn missing(rows: &Rows) -> StoreError {
 }
 
 /// What the answer to a pull may still take. Its first entry fits in any case.
-pub(super) struct Room {
+pub(super) struct PullBudget {
     rows: u64,
     bytes: usize,
     is_empty: bool,
 }
 
-impl Default for Room {
-    fn default() -> Room {
-        Room {
+impl Default for PullBudget {
+    fn default() -> PullBudget {
+        PullBudget {
             rows: 4096,
             bytes: Threshold::PullBytes.get(),
             is_empty: true,
@@ -199,7 +199,7 @@ impl Queue {
         &self,
         rows: &Rows,
         from: u64,
-        budget: &mut Room,
+        budget: &mut PullBudget,
     ) -> Result<Vec<(Bytes, u64)>, StoreError> {
         let end = self.extent.end.min(from + budget.rows);
         let mut ahead = match end - from <= Threshold::FeedLookups.get() as u64 {

@@ -20,7 +20,7 @@ pub(crate) type Addressed = (Vec<u64>, Entry, Option<Grown>);
 /// The entries of a command in one shard. Without a feed there, every method returns at once.
 #[derive(Default)]
 pub struct Report<'a> {
-    pub(crate) hearers: Subscribers<'a>,
+    pub(crate) subscribers: Subscribers<'a>,
     /// Counts the keys that clients change.
     pub(crate) heat: Option<&'a Heat>,
     pub(crate) transaction: Option<TransactionId>,
@@ -76,7 +76,7 @@ impl Subscribers<'_> {
 impl<'a> Report<'a> {
     pub(super) fn new(feed: Option<&'a Feed>, topics: &'a Topics) -> Report<'a> {
         Report {
-            hearers: Subscribers(feed, Some(topics)),
+            subscribers: Subscribers(feed, Some(topics)),
             ..Report::default()
         }
     }
@@ -100,7 +100,7 @@ impl<'a> Report<'a> {
     /// Whether anybody may want to know of a change.
     pub(crate) fn is_heard(&self) -> bool {
         let weighs = |feed: &Feed| feed.limits.values().any(|limit| limit.needs_size());
-        self.hearers
+        self.subscribers
             .0
             .is_some_and(|feed| !feed.is_silent() || weighs(feed))
     }
@@ -108,7 +108,7 @@ impl<'a> Report<'a> {
     /// A key has these sizes, before its change and after.
     pub(crate) fn resized(&mut self, key: &[u8], sizes: impl FnOnce() -> [u64; 2]) {
         let limit = self
-            .hearers
+            .subscribers
             .0
             .and_then(|feed| feed.limits.get(&database::of(key)));
         if limit.is_some_and(|limit| limit.needs_size()) {
@@ -118,7 +118,7 @@ impl<'a> Report<'a> {
 
     /// Tells the servers whose clients cache of a name, or that any may have changed.
     pub(crate) fn touched(&mut self, name: Option<&[u8]>) {
-        let reader = self.hearers.0.and_then(|feed| feed.names);
+        let reader = self.subscribers.0.and_then(|feed| feed.names);
         self.add(reader.map(|since| vec![since]), || {
             Entry::Touched(name.map(Bytes::copy_from_slice))
         });
@@ -126,7 +126,7 @@ impl<'a> Report<'a> {
 
     /// A key has changed. `event` gets the key.
     pub(crate) fn changed(&mut self, key: &[u8], event: impl FnOnce(Bytes) -> Event) {
-        let readers = self.hearers.watchers(key);
+        let readers = self.subscribers.watchers(key);
         self.add(readers, || {
             Entry::Changed(event(Bytes::copy_from_slice(key)))
         });
@@ -154,7 +154,7 @@ impl<'a> Report<'a> {
         let version = head.change;
         self.resized(key, || [head.size(key), 0]);
         self.changed(key, |key| Event::Expire { key, version });
-        if head.has_expired(now) || head.value.lifetimes().is_none() {
+        if head.has_expired(now) || head.value.field_ttls().is_none() {
             self.happened(Classes::EXPIRED, "expired", key);
         } else {
             self.happened(Classes::of(Kind::Hash), "hexpired", key);
@@ -170,13 +170,13 @@ impl<'a> Report<'a> {
                 .copied()
                 .collect()
         };
-        self.add(self.hearers.0.map(all), || {
+        self.add(self.subscribers.0.map(all), || {
             Entry::Changed(Event::Flush { slots, version })
         });
     }
 
     pub(crate) fn happened(&mut self, class: Classes, event: &str, key: &[u8]) {
-        for message in self.hearers.classes().messages(class, event, key) {
+        for message in self.subscribers.classes().messages(class, event, key) {
             self.published(&message, database::name(key));
         }
     }
@@ -191,7 +191,7 @@ impl<'a> Report<'a> {
 
     fn published(&mut self, message: &Message, subject: &[u8]) {
         let servers = self
-            .hearers
+            .subscribers
             .0
             .map(|feed| feed.listeners(&message.channel, message.sharded));
         let readers = servers.map(|servers| servers.map(|(since, _)| since).collect());

@@ -289,7 +289,9 @@ impl Feed {
 
     /// The open subscription of a topic.
     pub(super) fn find(&self, held: &Held) -> Option<&Subscription> {
-        let is_it = |subscription: &Subscription| std::ptr::eq(&*subscription.held, held) && subscription.renewed_ms.is_some();
+        let is_it = |subscription: &Subscription| {
+            std::ptr::eq(&*subscription.held, held) && subscription.renewed_ms.is_some()
+        };
         let mut place = held.place.load(Relaxed);
         if !self.subscriptions.get(place).is_some_and(is_it) {
             place = self.place(self.since_of(&held.topic)?).ok()?;

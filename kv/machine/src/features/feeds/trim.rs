@@ -57,7 +57,9 @@ impl Feeds {
         {
             world::mark!("feed: the longest queue loses its oldest events");
             let max_bytes = bytes - excess.min(bytes.div_ceil(2));
-            self.change(id, |longest| longest.queue.trim(rows, 0, max_bytes, &mut budget))?;
+            self.change(id, |longest| {
+                longest.queue.trim(rows, 0, max_bytes, &mut budget)
+            })?;
         }
         Ok(())
     }
@@ -67,7 +69,9 @@ impl Feeds {
         self.copies.iter().flat_map(move |(shard, feed)| {
             let (now_ms, uptime) = (shards[*shard].time(log_ms), shards.uptime(log_ms));
             let all = feed.subscriptions.iter();
-            all.filter_map(move |of| Some(((*shard, of.since()), due(of, now_ms, uptime, is_crowded)?)))
+            all.filter_map(move |of| {
+                Some(((*shard, of.since()), due(of, now_ms, uptime, is_crowded)?))
+            })
         })
     }
 
@@ -97,7 +101,9 @@ impl Feeds {
             match due {
                 Due::All => self.wind_up(rows, id, &mut budget)?,
                 Due::Before(time_ms) => {
-                    self.change(id, |old| old.queue.trim(rows, time_ms, u64::MAX, &mut budget))?;
+                    self.change(id, |old| {
+                        old.queue.trim(rows, time_ms, u64::MAX, &mut budget)
+                    })?;
                 }
             }
         }
@@ -144,12 +150,8 @@ impl Feeds {
 }
 
 fn due(subscription: &Subscription, now_ms: u64, uptime: u64, is_crowded: bool) -> Option<Due> {
-    let ttl = subscription.topic().lifetime().as_millis() as u64;
-    let leased = if is_crowded {
-        ttl.min(CROWDED_MS)
-    } else {
-        ttl
-    };
+    let ttl = subscription.topic().ttl().as_millis() as u64;
+    let leased = if is_crowded { ttl.min(CROWDED_MS) } else { ttl };
     let age = |time_ms| now_ms.saturating_sub(time_ms).min(uptime);
     if subscription
         .renewed_ms
@@ -158,6 +160,5 @@ fn due(subscription: &Subscription, now_ms: u64, uptime: u64, is_crowded: bool) 
         return Some(Due::All);
     }
     // Later than needed, so that one command trims many rows.
-    (age(subscription.queue.oldest_ms()?) > ttl + ttl / 8)
-        .then(|| Due::Before(now_ms - ttl))
+    (age(subscription.queue.oldest_ms()?) > ttl + ttl / 8).then(|| Due::Before(now_ms - ttl))
 }

@@ -21,7 +21,10 @@ impl Indexes {
     ) -> Result<Chores, StoreError> {
         let mut chores = Chores::default();
         if after.is_none() {
-            let all = self.copies.iter().flat_map(|(_, shard_indexes)| &shard_indexes.indexes);
+            let all = self
+                .copies
+                .iter()
+                .flat_map(|(_, shard_indexes)| &shard_indexes.indexes);
             let kept = all
                 .filter(|(_, index)| !index.is_dropped())
                 .map(|(id, _)| *id);
@@ -75,7 +78,7 @@ impl Indexes {
             source,
             is_timed: head
                 .as_ref()
-                .is_some_and(|head| head.value.lifetimes().is_some()),
+                .is_some_and(|head| head.value.field_ttls().is_some()),
             postings,
         };
         let (before, mut postings) = (jobs.len(), 0);
@@ -88,7 +91,8 @@ impl Indexes {
             let document_head = head
                 .as_ref()
                 .filter(|head| head.value.kind() == index.definition.kind);
-            if document_head.is_some_and(|head| label.is_none_or(|label| label.version != head.change))
+            if document_head
+                .is_some_and(|head| label.is_none_or(|label| label.version != head.change))
                 && (*room > 0 || jobs.len() == before)
             {
                 let wanted = WantedFields::Indexed(Vec::new());

@@ -76,7 +76,7 @@ impl Reader<'_> {
         batch: &mut Batch,
         room: &mut usize,
     ) -> Result<(), StoreError> {
-        for key in &self.shelf.due {
+        for key in &self.shard_indexes.due {
             if *room == 0 {
                 break;
             }
@@ -84,8 +84,8 @@ impl Reader<'_> {
             if !self.index.definition.covers(key) {
                 continue;
             }
-            if let Some((label, first)) = self.own.label(self.state.rows, key)? {
-                let old = self.own.entry(self.state.rows, key, label, first)?;
+            if let Some((label, first)) = self.index_rows.label(self.state.rows, key)? {
+                let old = self.index_rows.entry(self.state.rows, key, label, first)?;
                 counts.documents = counts.documents.saturating_sub((!old.is_empty()).into());
                 counts.words = counts.words.saturating_sub(Entry(&old).words());
                 for (count, word) in counts.with_word.iter_mut().zip(words) {
@@ -95,7 +95,7 @@ impl Reader<'_> {
             }
             let state = self.find(key, None)?;
             *room = room.saturating_sub(state.size());
-            batch.found.push((key.clone(), state));
+            batch.states.push((key.clone(), state));
         }
         Ok(())
     }

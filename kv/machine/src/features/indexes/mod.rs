@@ -45,7 +45,7 @@ pub(crate) struct Indexes {
     due: usize,
     /// The number of the last change that was reported to a search.
     changes: u64,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
 }
 
 /// What one shard has.
@@ -86,13 +86,13 @@ impl Indexes {
             definitions: BTreeMap::new(),
             due: 0,
             changes: 0,
-            wakeup: shared,
+            shared,
         }
     }
 
     /// Forgets all, before they are read anew.
     pub(crate) fn clear(&mut self) {
-        *self = Indexes::new(self.wakeup.clone());
+        *self = Indexes::new(self.shared.clone());
     }
 
     /// Takes in that a shard may have begun or ceased to be served, or was emptied.
@@ -104,10 +104,15 @@ impl Indexes {
     ) -> Result<(), StoreError> {
         let served = shards.get(shard).filter(|here| here.accepts());
         let generation = served.map(|here| here.generation());
-        if generation == self.copies.get(&shard).map(|shard_indexes| shard_indexes.generation) {
+        if generation
+            == self
+                .copies
+                .get(&shard)
+                .map(|shard_indexes| shard_indexes.generation)
+        {
             return Ok(());
         }
-        self.wakeup.searches().lose(None);
+        self.shared.searches().lose(None);
         if let Some(old) = self.copies.remove(&shard) {
             self.due -= old.due.len();
             old.indexes.keys().for_each(|id| self.release(*id));
@@ -124,7 +129,7 @@ impl Indexes {
             self.due += shard_indexes.due.len();
             self.copies.insert(shard, shard_indexes);
         }
-        self.wakeup.searches().set_due(self.due);
+        self.shared.searches().set_due(self.due);
         Ok(())
     }
 
@@ -143,7 +148,9 @@ impl Indexes {
             };
             let (id, definition) = self.acquire(encoded).ok_or_else(damaged)?;
             let tally = Tally::from_row(tally)?;
-            shard_indexes.indexes.insert(id, Index { definition, tally });
+            shard_indexes
+                .indexes
+                .insert(id, Index { definition, tally });
         }
         let marks = scan(rows, &start(DUE), &start(DUE + 1))?;
         let key = |(row, _): &(Bytes, _)| Bytes::copy_from_slice(&row[COPY_LEN + 1..]);
@@ -177,8 +184,11 @@ impl Indexes {
     }
 
     fn publish_definitions(&self) {
-        let all = self.definitions.values().map(|(definition, ..)| definition.clone());
-        self.wakeup.searches().set_definitions(all.collect());
+        let all = self
+            .definitions
+            .values()
+            .map(|(definition, ..)| definition.clone());
+        self.shared.searches().set_definitions(all.collect());
     }
 
     /// Whether any served shard has one.
@@ -204,24 +214,32 @@ impl Indexes {
     pub(crate) fn mark_all(&mut self, rows: &mut Rows, all: &mut Vec<Rewritten>) {
         all.retain(|rewritten| {
             let shard_indexes = self.copies.get(&rewritten.shard);
-            shard_indexes.is_some_and(|shard_indexes| shard_indexes.covering(&rewritten.key).next().is_some())
+            shard_indexes.is_some_and(|shard_indexes| {
+                shard_indexes.covering(&rewritten.key).next().is_some()
+            })
         });
         for rewritten in &*all {
             self.mark(rows, rewritten.shard, rewritten.key.clone());
         }
         if !all.is_empty() {
-            self.wakeup.searches().set_due(self.due);
+            self.shared.searches().set_due(self.due);
         }
     }
 
     /// Tells the searches under way what these keys hold now. Keys that have only expired are left
     /// out, because a search knows the deadlines of its matches.
-    pub(crate) fn tell(&mut self, state: State<'_>, all: Vec<Rewritten>) -> Result<(), StoreError> {
+    pub(crate) fn notify_searches(
+        &mut self,
+        state: State<'_>,
+        all: Vec<Rewritten>,
+    ) -> Result<(), StoreError> {
         let mut watched = BTreeMap::new();
-        for Rewritten { shard, key, .. } in all.into_iter().filter(|rewritten| !rewritten.has_expired) {
+        for Rewritten { shard, key, .. } in
+            all.into_iter().filter(|rewritten| !rewritten.has_expired)
+        {
             for (id, _) in self.copies[&shard].covering(&key) {
                 let watches =
-                    (watched.entry(id)).or_insert_with(|| self.wakeup.searches().watches(id));
+                    (watched.entry(id)).or_insert_with(|| self.shared.searches().watches(id));
                 if watches.is_empty() {
                     continue;
                 }

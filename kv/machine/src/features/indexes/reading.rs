@@ -35,9 +35,9 @@ pub(crate) struct State<'a> {
 /// One index of a served shard.
 pub(super) struct Reader<'a> {
     pub(super) state: State<'a>,
-    pub(super) shelf: &'a ShardIndexes,
+    pub(super) shard_indexes: &'a ShardIndexes,
     pub(super) index: &'a Index,
-    pub(super) own: IndexRows,
+    pub(super) index_rows: IndexRows,
     target: Target,
 }
 
@@ -90,13 +90,13 @@ impl Reader<'_> {
         key: &Bytes,
         row: Option<&Bytes>,
     ) -> Result<DocumentState, StoreError> {
-        if self.shelf.due.contains(key) {
+        if self.shard_indexes.due.contains(key) {
             world::mark!("search: it meets a due key");
             return self.fetch(key, None, usize::MAX);
         }
         let label = match row {
             Some(row) => Some(Label::from_row(row)?),
-            None => self.own.label(self.state.rows, key)?,
+            None => self.index_rows.label(self.state.rows, key)?,
         };
         let now = self.target.now;
         Ok(match label {
@@ -110,7 +110,7 @@ impl Reader<'_> {
                 version: label.version,
                 deadline: self.in_group(label.expires()),
                 until: label.until.filter(|_| !now.is_paused()),
-                entry: Some(self.own.entry(self.state.rows, key, label, first)?),
+                entry: Some(self.index_rows.entry(self.state.rows, key, label, first)?),
                 content: None,
             }),
         })
@@ -155,14 +155,14 @@ impl Reader<'_> {
         }
         let is_current =
             |(label, _): &(Label, _)| label.version == head.change && !self.says_too_much(*label);
-        let label = self.own.label(state.rows, key)?.filter(is_current);
+        let label = self.index_rows.label(state.rows, key)?.filter(is_current);
         let entry = label
-            .map(|(label, first)| self.own.entry(state.rows, key, label, first))
+            .map(|(label, first)| self.index_rows.entry(state.rows, key, label, first))
             .transpose()?;
         let indexed = WantedFields::Indexed(Vec::new());
         let wanted = wanted.or(entry.is_none().then_some(&indexed));
         let content = wanted.map(|wanted| state.document(target, definition, wanted, key));
-        let until = head.value.lifetimes().map(|of| of.first);
+        let until = head.value.field_ttls().map(|of| of.first);
         Ok(DocumentState::Document(StoredDocument {
             version: head.change,
             deadline: self.in_group(head.expires()),
@@ -184,9 +184,12 @@ impl Indexes {
         let shard_indexes = self.copies.get(&shard)?;
         Some(Reader {
             state,
-            shelf: shard_indexes,
-            index: shard_indexes.indexes.get(&id).filter(|index| !index.is_dropped())?,
-            own: self.rows_of(shard, id),
+            shard_indexes,
+            index: shard_indexes
+                .indexes
+                .get(&id)
+                .filter(|index| !index.is_dropped())?,
+            index_rows: self.rows_of(shard, id),
             target: state.target(shard),
         })
     }
@@ -228,11 +231,11 @@ impl Indexes {
             let reader = reader.filter(|reader| reader.index.definition.covers(key));
             let key_state = reader.map(|reader| reader.fetch(key, Some(wanted), usize::MAX));
             let key_state = match key_state.unwrap_or(Ok(DocumentState::Nothing)) {
-                Err(error) if error.is_cold() && !batch.found.is_empty() => break,
+                Err(error) if error.is_cold() && !batch.states.is_empty() => break,
                 key_state => key_state?,
             };
             room = room.saturating_sub(key_state.size());
-            batch.found.push((key.clone(), key_state));
+            batch.states.push((key.clone(), key_state));
             if room == 0 {
                 break;
             }
@@ -289,7 +292,10 @@ fn status(state: State<'_>, shard: ShardId, index: Option<&Index>) -> Status {
         shards: 1,
         ..Status::default()
     };
-    let Some(tally) = index.filter(|index| !index.is_dropped()).map(|index| &index.tally) else {
+    let Some(tally) = index
+        .filter(|index| !index.is_dropped())
+        .map(|index| &index.tally)
+    else {
         return none;
     };
     let (first, last) = slot::slots(shard, state.shards.total());

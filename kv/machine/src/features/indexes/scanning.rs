@@ -17,7 +17,7 @@ const RANGE_WORK: usize = 8;
 
 /// One step.
 struct Scan {
-    found: Vec<(Bytes, DocumentState)>,
+    states: Vec<(Bytes, DocumentState)>,
     /// Rows and bytes that it may still read.
     rows: usize,
     bytes: usize,
@@ -36,7 +36,7 @@ impl Scan {
         self.spend(1);
         self.bytes = self.bytes.saturating_sub(key.len() + state.size());
         if !matches!(state, DocumentState::Nothing) {
-            self.found.push((key, state));
+            self.states.push((key, state));
         }
     }
 }
@@ -50,7 +50,7 @@ impl Indexes {
         mut at: Cursor,
     ) -> Result<Batch, StoreError> {
         let mut scan = Scan {
-            found: Vec::new(),
+            states: Vec::new(),
             rows: Threshold::ScanKeys.get(),
             bytes: Threshold::SearchBytes.get(),
         };
@@ -65,16 +65,18 @@ impl Indexes {
             }
             at.shard = shard;
             let reader = self.reader(state, shard, id);
-            match reader.map_or(Ok(true), |reader| reader.advance(plan, &mut at.stage, &mut scan)) {
+            match reader.map_or(Ok(true), |reader| {
+                reader.advance(plan, &mut at.stage, &mut scan)
+            }) {
                 Ok(true) => (at.shard, at.stage) = (shard + 1, Stage::default()),
                 Ok(false) => {}
                 // The next step waits for the disk, and no write does.
-                Err(error) if error.is_cold() && !scan.found.is_empty() => break,
+                Err(error) if error.is_cold() && !scan.states.is_empty() => break,
                 Err(error) => return Err(error),
             }
         }
         Ok(Batch {
-            found: scan.found,
+            states: scan.states,
             next: (!is_over).then_some(at),
             ..Batch::default()
         })
@@ -93,7 +95,7 @@ impl Reader<'_> {
         match stage {
             Stage::Due(after) => {
                 let rest = (after.clone().map_or(Unbounded, Excluded), Unbounded);
-                for key in self.shelf.due.range(rest) {
+                for key in self.shard_indexes.due.range(rest) {
                     match self.index.definition.covers(key) {
                         true => scan.add(key.clone(), self.find(key, None)?),
                         false => scan.bytes = scan.bytes.saturating_sub(size_of::<Bytes>()),
@@ -111,7 +113,10 @@ impl Reader<'_> {
                 Ok(false)
             }
             Stage::Entries(from) => {
-                let (start, end) = (self.own.row(ENTRIES, from), self.own.end(ENTRIES));
+                let (start, end) = (
+                    self.index_rows.row(ENTRIES, from),
+                    self.index_rows.end(ENTRIES),
+                );
                 let found = self.state.rows.range(&start, &end, scan.rows, scan.bytes)?;
                 scan.spend(RANGE_WORK);
                 for (row, value) in &found {
@@ -157,7 +162,7 @@ impl Reader<'_> {
         range: &Range,
         limit: usize,
     ) -> Result<(Vec<Bytes>, bool), StoreError> {
-        let [from, to] = [&range.0, &range.1].map(|end| self.own.row(POSTINGS, end));
+        let [from, to] = [&range.0, &range.1].map(|end| self.index_rows.row(POSTINGS, end));
         let most = Threshold::SearchBytes.get();
         let found = self
             .state

@@ -37,8 +37,8 @@ impl Indexes {
             Step::Drop(id) => self.give_up(rows, *id)?,
             Step::Update(all) => self.update_all(shards, rows, all)?,
         };
-        self.wakeup.searches().set_due(self.due);
-        self.wakeup.searches().progressed();
+        self.shared.searches().set_due(self.due);
+        self.shared.searches().progressed();
         Ok(ack)
     }
 
@@ -49,7 +49,8 @@ impl Indexes {
         encoded: &[u8],
     ) -> Result<Ack, StoreError> {
         let id = Definition::id(encoded);
-        let lacking = (self.copies.iter()).filter(|(_, shard_indexes)| !shard_indexes.indexes.contains_key(&id));
+        let lacking = (self.copies.iter())
+            .filter(|(_, shard_indexes)| !shard_indexes.indexes.contains_key(&id));
         for shard in Vec::from_iter(lacking.map(|(shard, _)| *shard).take(SHARDS)) {
             let Some((_, definition)) = self.acquire(encoded) else {
                 return refused("no definition of this version, or its id is taken");
@@ -67,16 +68,19 @@ impl Indexes {
             rows.put(&index_rows.definition(), encoded)?;
             rows.put(&index_rows.tally(), &tally.to_row())?;
             let shard_indexes = self.copies.get_mut(&shard).expect("it is served");
-            shard_indexes.indexes.insert(id, Index { definition, tally });
+            shard_indexes
+                .indexes
+                .insert(id, Index { definition, tally });
         }
         Ok(Ack::Done)
     }
 
     fn give_up(&mut self, rows: &mut Rows, id: IndexId) -> Result<Ack, StoreError> {
         world::mark!("index: it is dropped");
-        self.wakeup.searches().lose(Some(id));
+        self.shared.searches().lose(Some(id));
         let has_it = |index: Option<&Index>| index.is_some_and(|index| !index.is_dropped());
-        let having = (self.copies.iter()).filter(|(_, shard_indexes)| has_it(shard_indexes.indexes.get(&id)));
+        let having = (self.copies.iter())
+            .filter(|(_, shard_indexes)| has_it(shard_indexes.indexes.get(&id)));
         for shard in Vec::from_iter(having.map(|(shard, _)| *shard).take(SHARDS)) {
             self.set_phase(rows, shard, id, Phase::Dropped(Bytes::new()))?;
         }
@@ -85,7 +89,10 @@ impl Indexes {
 
     pub(super) fn index_mut(&mut self, shard: ShardId, id: IndexId) -> &mut Index {
         let shard_indexes = self.copies.get_mut(&shard).expect("it is served");
-        shard_indexes.indexes.get_mut(&id).expect("the shard has it")
+        shard_indexes
+            .indexes
+            .get_mut(&id)
+            .expect("the shard has it")
     }
 
     fn set_phase(
@@ -172,7 +179,12 @@ impl Indexes {
         let swept = [&keys::copy(shard, index_rows.1)[..], swept].concat();
         for kind in [ENTRIES, POSTINGS] {
             let (start, count) = (index_rows.row(kind, &[]), Threshold::ScanKeys.get());
-            let found = rows.range((&start[..]).max(&swept), &index_rows.end(kind), count, SWEPT_BYTES)?;
+            let found = rows.range(
+                (&start[..]).max(&swept),
+                &index_rows.end(kind),
+                count,
+                SWEPT_BYTES,
+            )?;
             let Some((last, _)) = found.last() else {
                 continue;
             };

@@ -28,7 +28,9 @@ impl Indexes {
         let mut changed = BTreeSet::new();
         for update in all {
             let shard = slot::shard(&update.key, shards.total().max(1));
-            if (self.copies.get(&shard)).is_some_and(|shard_indexes| shard_indexes.due.contains(&update.key)) {
+            if (self.copies.get(&shard))
+                .is_some_and(|shard_indexes| shard_indexes.due.contains(&update.key))
+            {
                 self.update(rows, shard, update, &mut changed)?;
             }
         }
@@ -107,7 +109,9 @@ fn replace(
     let stored = rows.get(&row)?;
     let label = stored.as_ref().map(Label::from_row).transpose()?;
     let pieces = label.as_ref().map_or(0, |(label, _)| label.pieces);
-    let old = label.map(|(label, first)| index_rows.entry(rows, key, label, first)).transpose()?;
+    let old = label
+        .map(|(label, first)| index_rows.entry(rows, key, label, first))
+        .transpose()?;
     let entries = [old.as_deref(), new.map(|(_, entry)| entry)];
     let [before, after] = entries.map(|entry| Entry(entry.unwrap_or_default()).postings(key));
     for posting in before
@@ -135,7 +139,7 @@ fn replace(
         let label = Label {
             version: head.change,
             deadline: head.expires().map(|at| (at.log_ms, at.unix_ms)),
-            until: head.value.lifetimes().map(|of| of.first),
+            until: head.value.field_ttls().map(|of| of.first),
             pieces: further,
             postings: after.len() as u32,
         };
@@ -146,7 +150,8 @@ fn replace(
     for number in further..pieces {
         rows.delete(&index_rows.piece(key, number))?;
     }
-    let sums =
-        |entry: Option<_>, postings| entry.map_or(Sums::default(), |entry| Sums::of(entry, postings));
+    let sums = |entry: Option<_>, postings| {
+        entry.map_or(Sums::default(), |entry| Sums::of(entry, postings))
+    };
     Ok((sums(entries[0], &before), sums(entries[1], &after)))
 }

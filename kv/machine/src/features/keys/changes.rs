@@ -27,7 +27,7 @@ pub struct Changes<'a> {
     pub(super) touched: SmallVec<Touched, 1>,
     /// Where each key but the first is in `touched`. Most writes have one, and allocate nothing.
     positions: BTreeMap<Bytes, usize>,
-    hearers: Subscribers<'a>,
+    subscribers: Subscribers<'a>,
     pub(super) notes: Vec<Note>,
 }
 
@@ -40,14 +40,14 @@ impl<'a> Changes<'a> {
             budget: Budget::new(target.level),
             touched: SmallVec::new(),
             positions: BTreeMap::new(),
-            hearers: Subscribers::default(),
+            subscribers: Subscribers::default(),
             notes: Vec::new(),
         }
     }
 
     /// Commands reach these subscribers.
     pub(crate) fn heard_by(mut self, subscribers: Subscribers<'a>) -> Changes<'a> {
-        self.hearers = subscribers;
+        self.subscribers = subscribers;
         self
     }
 
@@ -345,7 +345,7 @@ impl KeyspaceMut for Changes<'_> {
     }
 
     fn notify(&mut self, class: Classes, event: &'static str, key: &Bytes) {
-        if self.hearers.classes().has(class) {
+        if self.subscribers.classes().has(class) {
             self.notes
                 .push(Note::Happened(class, event.into(), key.clone()));
         }
@@ -353,7 +353,8 @@ impl KeyspaceMut for Changes<'_> {
 
     fn publish(&mut self, message: &Message) -> u64 {
         self.notes.push(Note::Published(message.clone()));
-        self.hearers.subscribers(&message.channel, message.sharded)
+        self.subscribers
+            .subscribers(&message.channel, message.sharded)
     }
 }
 

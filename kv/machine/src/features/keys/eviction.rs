@@ -78,7 +78,7 @@ impl Keys {
     pub(crate) fn drop_unlimited_weights(&mut self, feeds: &Feeds, database: u8) {
         for shard in Vec::from_iter(self.copies.iter().map(|(shard, _)| *shard)) {
             if !feeds.limit(shard, database).needs_size() {
-                self.stock(shard).weights.get_mut().remove(&database);
+                self.summary_mut(shard).weights.get_mut().remove(&database);
             }
         }
     }
@@ -89,7 +89,7 @@ impl Keys {
                 self.usage.get_mut().touch(key);
             }
             if let Some(weight) = self
-                .stock(shard)
+                .summary_mut(shard)
                 .weights
                 .get_mut()
                 .get_mut(&database::of(key))
@@ -104,9 +104,9 @@ impl Keys {
         let mut usage = self.usage.borrow_mut();
         let databases = u32::from(usage.of_reads);
         for key in keys {
-            self.wakeup.heat.note(key, false);
+            self.shared.heat.note(key, false);
             if databases > 0 && databases >> database::of(key) & 1 == 1 {
-                self.wakeup.limits().own_reads.add([usage.touch(key)]);
+                self.shared.limits().own_reads.add([usage.touch(key)]);
             }
         }
     }
@@ -198,7 +198,7 @@ impl Keys {
             victims: Vec::new(),
             ..*chosen
         };
-        for hash in self.wakeup.limits().other_reads.take() {
+        for hash in self.shared.limits().other_reads.take() {
             self.usage.borrow_mut().touch_hash(hash);
         }
         let evicting = |database| {
@@ -247,7 +247,8 @@ impl Keys {
                     continue;
                 };
                 let of_shard = (count * bytes).div_ceil(sampled);
-                let (found, next) = self.step(shards, rows, shard, database, weight.hand, of_shard)?;
+                let (found, next) =
+                    self.step(shards, rows, shard, database, weight.hand, of_shard)?;
                 weight.hand = next.unwrap_or_default();
                 let now = shards
                     .target(shard, &shards[shard], shards[shard].time(now_ms), 0)
@@ -318,13 +319,13 @@ impl Keys {
             Ok(may_go && changes.delete(key)?)
         };
         let is_evicted = self.changing(feeds, rows, target, |rows, counters, report| {
-            let mut changes = Changes::new(rows, target).heard_by(report.hearers);
+            let mut changes = Changes::new(rows, target).heard_by(report.subscribers);
             match delete(&mut changes) {
                 Ok(is_evicted) => Ok((is_evicted, changes.store(counters, report)?)),
                 Err(failure) => failure.limit().map(|_| (false, false)),
             }
         })?;
-        self.wakeup.evicted.add(is_evicted.into());
+        self.shared.evicted.add(is_evicted.into());
         Ok(())
     }
 }

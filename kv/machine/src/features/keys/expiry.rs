@@ -75,7 +75,7 @@ impl Keys {
         let first_grave = &self.copies[&shard].first_grave;
         target.pages().reap(rows, first_grave, &mut counters)?;
         let is_unchanged = expired.is_empty() && counters == self.counters(shard);
-        self.stock(shard).reaped_ms = at.time_ms;
+        self.summary_mut(shard).reaped_ms = at.time_ms;
         if is_unchanged {
             return Ok(Ack::Done);
         }
@@ -92,7 +92,7 @@ impl Keys {
                 world::mark!("expiry: fields that have expired are removed");
                 self.note_rewritten(true, shard, key, false);
                 dropped += fields.div_ceil(PIECE_FIELDS);
-                self.wakeup.expired_fields.add(fields.into());
+                self.shared.expired_fields.add(fields.into());
                 continue;
             }
             world::mark!("expiry: rows of keys that have expired are deleted");
@@ -102,16 +102,16 @@ impl Keys {
             dropped += head.value.pieces();
             match &head.value {
                 Stored::Collection(.., hash_head) if !head.has_expired(target.now) => {
-                    self.wakeup.expired_fields.add(collection::len(hash_head))
+                    self.shared.expired_fields.add(collection::len(hash_head))
                 }
-                _ => self.wakeup.expired.add(1),
+                _ => self.shared.expired.add(1),
             }
         }
-        self.stock(shard).admit_graves(&report);
+        self.summary_mut(shard).admit_graves(&report);
         self.weigh_changes(shard, &report);
         feeds.announce(rows, shard, at.time_ms, report.entries)?;
         rows.put(&keys::counters(shard), &counters.to_row())?;
-        self.stock(shard).counters = counters;
+        self.summary_mut(shard).counters = counters;
         Ok(Ack::Done)
     }
 
@@ -149,7 +149,9 @@ impl Keys {
             let (from, to) = keys::deadlines(*shard, here.generation(), index, u64::MAX);
             let front = summary.front(index);
             let locks = locked(*shard);
-            let first = front.free_deadlines(rows, locks, PASSED_LOCKS, &from, &to, 1)?.pop();
+            let first = front
+                .free_deadlines(rows, locks, PASSED_LOCKS, &from, &to, 1)?
+                .pop();
             // Every key that expires is in this index, except hashes of which only fields do.
             if index == DEADLINES {
                 let may_be_dated = || Ledger(*shard, here.incarnation).has_newer(rows);
@@ -192,7 +194,7 @@ fn trim(
         return Ok(None);
     }
     let mut changes = Changes::new(rows, target)
-        .heard_by(report.hearers)
+        .heard_by(report.subscribers)
         .without_limit_of_work();
     match collection::expire_fields(&mut changes, &Bytes::copy_from_slice(key), most.into()) {
         Ok(count) => changes.store(counters, report).map(|_| Some(count as u32)),
@@ -225,7 +227,13 @@ fn delete(
     }
     counters.remove((key.len() + head.value.counted()) as u64, expires);
     if target.level >= ABSENT_VERSIONS {
-        absence::deleted(rows, target.shard, target.incarnation, absence::bucket(key), head.change)?;
+        absence::deleted(
+            rows,
+            target.shard,
+            target.incarnation,
+            absence::bucket(key),
+            head.change,
+        )?;
         target.count(rows, key, counters.keys, [Some(expires), None])?;
         (target.ledger()).count_newer(rows, key, [head.value.newer(), None])?;
     }

@@ -79,15 +79,21 @@ impl Keys {
         let ledger = Ledger(shard, here.incarnation);
         ledger.clear(rows)?;
         keep_libraries(rows, level, ledger, [old, here.generation()], counters)?;
-        self.wakeup.awaited().ring_all();
+        self.shared.awaited().notify_all_changed();
         shards.put_again(rows, shard)?;
         self.put_counters(rows, shard)?;
         // A key that was absent when it was watched, and is deleted here, was created since.
         let incarnation = shards[shard].incarnation;
-        absence::deleted(rows, shard, incarnation, absence::ALL_KEYS, before.more.created)?;
+        absence::deleted(
+            rows,
+            shard,
+            incarnation,
+            absence::ALL_KEYS,
+            before.more.created,
+        )?;
         tombstones.bury(rows, shard, old, before.bytes)?;
         tombstones.sweep(shards, rows, shard, old)?;
-        self.wakeup.changed();
+        self.shared.changed();
         let ((first, last), mut report) = (slot::slots(shard, shards.total()), feeds.report(shard));
         report.touched(None);
         if is_seen {

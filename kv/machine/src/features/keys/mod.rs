@@ -56,7 +56,7 @@ pub(crate) struct Keys {
     pub(crate) returns: Returns,
     /// No result depends on it, so members may differ.
     usage: RefCell<Usage>,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
 }
 
 /// A key that has held a hash or a JSON document before its change, or does so now.
@@ -105,13 +105,13 @@ impl Keys {
             rewritten: Vec::new(),
             returns: Returns::default(),
             usage: RefCell::default(),
-            wakeup: shared,
+            shared,
         }
     }
 
     /// Forgets all copies, before they are read anew. Blocked commands check their keys again.
     pub(crate) fn clear(&mut self) {
-        self.wakeup.awaited().ring_all();
+        self.shared.awaited().notify_all_changed();
         self.copies.clear();
         self.returns = Returns::default();
     }
@@ -156,7 +156,7 @@ impl Keys {
 
     /// The size of a shard that is here, for those who write its rows themselves. They store it.
     pub(crate) fn counters_mut(&mut self, shard: ShardId) -> &mut Counters {
-        let summary = self.stock(shard);
+        let summary = self.summary_mut(shard);
         (summary.fronts, summary.first_grave, summary.weights) = Default::default();
         &mut summary.counters
     }
@@ -166,7 +166,7 @@ impl Keys {
         rows.put(&keys::counters(shard), &self.counters(shard).to_row())
     }
 
-    fn stock(&mut self, shard: ShardId) -> &mut KeySummary {
+    fn summary_mut(&mut self, shard: ShardId) -> &mut KeySummary {
         self.copies.get_mut(&shard).expect("ownership was judged")
     }
 
@@ -190,7 +190,7 @@ impl Keys {
         Target { shard, now, .. }: Target,
         change: impl FnOnce(&mut Rows, &mut Counters, &mut Report) -> Result<(T, bool), StoreError>,
     ) -> Result<T, StoreError> {
-        let here = self.stock(shard);
+        let here = self.summary_mut(shard);
         let (before, mut report) = (here.counters, feeds.report(shard));
         let (changed, expires) = change(rows, &mut here.counters, &mut report)?;
         *here.may_expire.get_mut() |= expires;
@@ -204,11 +204,11 @@ impl Keys {
         }
         self.weigh_changes(shard, &report);
         if expires && is_news {
-            self.wakeup.expires();
+            self.shared.expires();
         }
         for (key, is_document) in report.collections {
             self.note_rewritten(is_document, shard, &key, false);
-            self.wakeup.awaited().ring(&key);
+            self.shared.awaited().notify_changed(&key);
         }
         feeds.announce(rows, shard, now.log_ms, report.entries)?;
         Ok(changed)

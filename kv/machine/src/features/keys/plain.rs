@@ -57,7 +57,7 @@ impl Keys {
         let counters = &mut summary.expect("ownership was judged").counters;
         let has_resized = set_plainly(rows, target, counters, &mut self.row, set)?;
         if has_resized.is_some() {
-            self.wakeup.heat.note(set.key, true);
+            self.shared.heat.note(set.key, true);
         }
         if has_resized == Some(true) {
             self.unstored.insert(target.shard);

@@ -230,14 +230,14 @@ pub(crate) fn presence(
     }
     let head = Pages(shard, shards[shard].generation()).head(rows, key)?;
     let seen = head.map(|head| (head.change, head.value.kind()));
-    Ok(Response::StepReply(StepReply::Seen(
+    Ok(Response::StepReply(StepReply::Presence(
         seen.filter(|(_, kind)| *kind != Kind::String),
     )))
 }
 
 /// The version, kind and number of elements of the collection that an awaited key holds, for
 /// [`kv_wire::txn::Call::Poll`]. It is a hint, and may be of an older state.
-pub(crate) fn stock(
+pub(crate) fn awaited_key_state(
     shards: &Shards,
     rows: &Rows,
     key: &[u8],

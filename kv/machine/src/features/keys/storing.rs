@@ -18,7 +18,7 @@ use std::ops::Range;
 
 /// A key that expires at a wall-clock time has a deadline in log time too, in case the clocks stop.
 /// From level 4 on that is this much later, so that keys with one wall-clock time vanish together.
-const BEHIND_THE_DATE_MS: u64 = 250;
+const AFTER_THE_DATE_MS: u64 = 250;
 
 impl Changes<'_> {
     /// Stores and reports all changes, and updates the size of the shard. Returns whether a key now
@@ -42,7 +42,7 @@ impl Changes<'_> {
                     && Some(*new) != before
                     && self.target.level >= REFINED_EXPIRY
                 {
-                    new.log_ms = new.log_ms.saturating_add(BEHIND_THE_DATE_MS);
+                    new.log_ms = new.log_ms.saturating_add(AFTER_THE_DATE_MS);
                 }
                 let (old, new) = touched.dues();
                 let lasts = touched.now.is_some() && new == Due::default();
@@ -104,7 +104,7 @@ impl Changes<'_> {
             .count(self.rows, key, counters.keys, deadlines)?;
         let was_newer = before.and_then(|before| before.value.newer());
         let is_paged = touched.now.as_ref().is_some_and(|now| now.is_paged);
-        let is_timed = touched.now.as_ref().and_then(Value::lifetimes).is_some();
+        let is_timed = touched.now.as_ref().and_then(Value::field_ttls).is_some();
         let is_newer =
             (touched.now.as_ref()).and_then(|now| Newer::of(now.kind, is_paged, is_timed));
         ledger.count_newer(self.rows, key, [was_newer, is_newer])?;

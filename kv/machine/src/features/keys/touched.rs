@@ -75,7 +75,7 @@ impl Value {
     }
 
     /// When the fields of a hash expire, if any do.
-    pub(super) fn lifetimes(&self) -> Option<Lifetimes> {
+    pub(super) fn field_ttls(&self) -> Option<Lifetimes> {
         Lifetimes::of(self.kind, &self.pieces.first()?.1)
     }
 
@@ -89,7 +89,7 @@ impl Value {
     }
 
     pub(super) fn due(&self) -> Due {
-        Due::of(self.deadline, self.lifetimes())
+        Due::of(self.deadline, self.field_ttls())
     }
 
     /// Where a piece is in `pieces`, or where it belongs.

@@ -121,7 +121,7 @@ impl<'a> View<'a> {
             };
             let living = head.as_ref().filter(|head| head.lives(self.target.now));
             let fields = living
-                .and_then(|head| head.value.lifetimes())
+                .and_then(|head| head.value.field_ttls())
                 .map(|of| of.first);
             let field = fields
                 .filter(|at| *at > self.target.now.unix_ms)

@@ -87,7 +87,7 @@ pub fn execute(
     ops: &[Op],
     allowance: &mut Allowance,
 ) -> Result<Executed, StoreError> {
-    let mut changes = Changes::new(rows, target).heard_by(report.hearers);
+    let mut changes = Changes::new(rows, target).heard_by(report.subscribers);
     *changes.work() = allowance.work;
     let outcomes = allowance.judge(execute::all(&mut changes, ops)?);
     allowance.work = *changes.work();

@@ -107,7 +107,14 @@ pub(crate) fn convert_some(
             // No lookups: beside a value of megabytes, each would read that again.
             rows.known(&row, Some(value.clone())).remove();
             match action {
-                Action::Stage => stage(rows, shard, incarnation, &row[COPY_LEN + 1..], value, at.index),
+                Action::Stage => stage(
+                    rows,
+                    shard,
+                    incarnation,
+                    &row[COPY_LEN + 1..],
+                    value,
+                    at.index,
+                ),
                 Action::Unstage => {
                     let row = [&row[..COPY_LEN], &[DATA], &row[COPY_LEN + 1..]].concat();
                     rows.known(&row, None).set(value);

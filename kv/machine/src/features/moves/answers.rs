@@ -17,13 +17,17 @@ impl Moves {
     pub(crate) fn pending_work(&self, shards: &Shards, tombstones: &Tombstones) -> PendingWork {
         let row = |shard| shards.get(shard);
         let arriving = self.moving.first(true).filter_map(|(shard, from)| {
-            let ShardRow { cursor, rounds: copy_passes, .. } = row(shard)?;
+            let ShardRow {
+                cursor,
+                copy_passes,
+                ..
+            } = row(shard)?;
             Some(Arrival {
                 shard,
                 from,
                 cursor: cursor.clone(),
                 attempt: copy_passes.attempt,
-                round: copy_passes.round,
+                pass: copy_passes.pass,
             })
         });
         let leaving = self.moving.first(false).filter_map(|(shard, to)| {
@@ -58,7 +62,7 @@ impl Moves {
             Ok(row) => row,
             Err(refusal) => return Ok(refusal),
         };
-        if needs_rounds(txns, rows, shard, row)? {
+        if needs_copy_passes(txns, rows, shard, row)? {
             return Ok(PullReply::NotYet);
         }
         if !row.frozen {
@@ -69,7 +73,7 @@ impl Moves {
 }
 
 /// Whether a shard has transactions, collections or databases. Only copy passes transfer those.
-pub(crate) fn needs_rounds(
+pub(crate) fn needs_copy_passes(
     txns: &Transactions,
     rows: &Rows,
     shard: ShardId,
@@ -121,10 +125,10 @@ pub(crate) fn asked_for(
 /// The shards that arrive in copy passes, at a log time.
 pub(crate) fn arrivals(shards: &Shards, now_ms: u64) -> Vec<Arriving> {
     let arriving = |(shard, here): (&ShardId, &ShardRow)| {
-        let copy_passes = here.rounds;
+        let copy_passes = here.copy_passes;
         (here.state == ShardState::Arriving && copy_passes.attempt > 0).then(|| Arriving {
             shard: *shard,
-            round: copy_passes.round,
+            round: copy_passes.pass,
             received: copy_passes.received,
             elapsed_ms: now_ms.saturating_sub(copy_passes.began_ms),
         })

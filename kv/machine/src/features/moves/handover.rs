@@ -46,7 +46,7 @@ pub(crate) fn install(
         world::mark!("move: rows of a shard that is not arriving");
         return refused("not arriving in this configuration");
     };
-    if here.cursor != *from || here.rounds.attempt > 0 {
+    if here.cursor != *from || here.copy_passes.attempt > 0 {
         world::mark!("move: rows at a wrong cursor");
         return refused("not at the cursor of the shard");
     }

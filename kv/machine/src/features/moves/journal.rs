@@ -5,7 +5,7 @@ use crate::features::keys::Keys;
 use crate::features::shards::Shards;
 use crate::features::tombstones::Tombstones;
 use crate::formats::command::{Ack, refused};
-use crate::formats::copy_passes::{MAX_ATTEMPTS, MAX_ROUNDS, Turn};
+use crate::formats::copy_passes::{MAX_ATTEMPTS, MAX_PASSES, Turn};
 use crate::formats::keys;
 use crate::formats::row::{Row, number};
 use crate::formats::state::ShardRow;
@@ -22,18 +22,18 @@ pub(crate) fn turn(shards: &mut Shards, at: LogPosition, turn: Turn) -> Result<A
     let Some(here) = shards.fenced(turn.shard, turn.num, ShardState::Leaving) else {
         return refused("not leaving in this configuration");
     };
-    let copy_passes = &mut here.rounds;
-    if here.frozen || (copy_passes.attempt, copy_passes.round) != (turn.attempt, turn.round) {
+    let copy_passes = &mut here.copy_passes;
+    if here.frozen || (copy_passes.attempt, copy_passes.pass) != (turn.attempt, turn.pass) {
         return refused("the round has ended");
     }
-    match (turn.round, turn.last) {
+    match (turn.pass, turn.last) {
         (0, false) if copy_passes.attempt < MAX_ATTEMPTS => {
             copy_passes.attempt += 1;
-            copy_passes.round = 1;
+            copy_passes.pass = 1;
         }
-        (1..MAX_ROUNDS, false) => {
+        (1..MAX_PASSES, false) => {
             world::mark!("round: a further one");
-            copy_passes.round += 1;
+            copy_passes.pass += 1;
         }
         (1.., true) => {
             world::mark!("round: frozen for the last");
@@ -79,13 +79,13 @@ impl Moves {
         changed: &BTreeSet<Key>,
     ) -> Result<(), StoreError> {
         let here = &shards[shard];
-        let journal = keys::journal(shards.config(), here.rounds.attempt);
+        let journal = keys::journal(shards.config(), here.copy_passes.attempt);
         let size = keys::journal_bytes(shard, journal);
         let before = number(rows, &size)?;
         let mut bytes = before;
         for (prefix, row) in changed.iter().filter_map(|key| key.split_first_chunk()) {
             if here.prefix_of(shard, row) == Some(*prefix) {
-                let note = keys::changed(shard, journal, here.rounds.round, row);
+                let note = keys::changed(shard, journal, here.copy_passes.pass, row);
                 let entry = rows.entry(&note)?;
                 if entry.get().is_none() {
                     entry.set(Bytes::new());
@@ -101,7 +101,7 @@ impl Moves {
         if is_flushed || bytes > keys.counters(shard).bytes.max(least) {
             drop_journal(shards, tombstones, rows, shard)?;
             shards.put_again(rows, shard)?;
-            self.wakeup.changed();
+            self.shared.changed();
         }
         Ok(())
     }
@@ -118,7 +118,7 @@ pub(crate) fn drop_journal(
         return Ok(());
     }
     let (config, here) = (shards.config(), shards.row_mut(shard));
-    here.rounds.round = 0;
-    let journal = keys::journal(config, here.rounds.attempt);
+    here.copy_passes.pass = 0;
+    let journal = keys::journal(config, here.copy_passes.attempt);
     tombstones.bury(rows, shard, journal, 0)
 }

@@ -32,7 +32,7 @@ pub(crate) struct Moves {
     moving: Moving,
     /// Limit for the chunks that this member sends. Members may have different ones.
     chunk_bytes: usize,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
 }
 
 impl Moves {
@@ -40,7 +40,7 @@ impl Moves {
         Moves {
             moving: Moving::default(),
             chunk_bytes: CHUNK_BYTES,
-            wakeup: shared,
+            shared,
         }
     }
 
@@ -55,7 +55,7 @@ impl Moves {
         for (shard, row) in shards.iter() {
             self.moving.update(*shard, Some(row));
         }
-        self.wakeup.changed();
+        self.shared.changed();
     }
 
     /// Whether all migrations for the present configuration are complete: no shard is still to be
@@ -76,7 +76,7 @@ impl Moves {
         let row = shards.get(shard);
         self.moving.update(shard, row);
         if row.is_none_or(|row| row.frozen) {
-            self.wakeup.awaited().ring_all();
+            self.shared.awaited().notify_all_changed();
         }
         let event = Ownership {
             shard: u64::from(shard),
@@ -88,6 +88,6 @@ impl Moves {
             bytes: keys.counters(shard).bytes,
         };
         observe(shards.site(), Event::Ownership(event));
-        self.wakeup.changed();
+        self.shared.changed();
     }
 }

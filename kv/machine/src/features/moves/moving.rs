@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The shards that arrive from one group, or leave to one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Lane {
+struct QueueKey {
     arrives: bool,
     peer: GroupId,
 }
@@ -18,13 +18,13 @@ struct Lane {
 #[derive(Default)]
 pub(super) struct Moving {
     /// Frozen shards come first: no other can have arrived, and be released.
-    lanes: BTreeMap<Lane, BTreeSet<(bool, ShardId)>>,
+    queues: BTreeMap<QueueKey, BTreeSet<(bool, ShardId)>>,
 }
 
 impl Moving {
     /// Takes in the row of a shard. `None`: the shard is not here.
     pub(super) fn update(&mut self, shard: ShardId, row: Option<&ShardRow>) {
-        self.lanes.retain(|_, shards| {
+        self.queues.retain(|_, shards| {
             shards.remove(&(false, shard));
             shards.remove(&(true, shard));
             !shards.is_empty()
@@ -33,14 +33,14 @@ impl Moving {
             && let (ShardState::Arriving | ShardState::Leaving, Some(peer)) = (row.state, row.peer)
         {
             let arrives = row.state == ShardState::Arriving;
-            let queue = self.lanes.entry(Lane { arrives, peer }).or_default();
+            let queue = self.queues.entry(QueueKey { arrives, peer }).or_default();
             queue.insert((!row.frozen, shard));
         }
     }
 
     /// Whether no shard arrives or leaves.
     pub(super) fn is_empty(&self) -> bool {
-        self.lanes.is_empty()
+        self.queues.is_empty()
     }
 
     /// The first [`PENDING_WORK_ENTRIES`] shards that arrive from each group, or leave to each,
@@ -48,7 +48,7 @@ impl Moving {
     pub(super) fn first(&self, arrives: bool) -> impl Iterator<Item = (ShardId, GroupId)> {
         let mut first = Vec::new();
         for (queue_key, shards) in self
-            .lanes
+            .queues
             .iter()
             .filter(|(queue_key, _)| queue_key.arrives == arrives)
         {

@@ -136,12 +136,15 @@ pub fn cancelling(
 ) -> Vec<Command> {
     let command = |copy: &ShardStatus| {
         let (shard, source) = (copy.shard, outcomes.sources.get(&copy.shard).copied());
-        let cancel = outcomes.cancels.get(&shard).filter(|cancel| match copy.state {
-            ShardState::Leaving if cancel.keeper != group || copy.frozen => false,
-            ShardState::Leaving => cancel.is_kept || !is_catching_up,
-            ShardState::Arriving => cancel.is_kept,
-            _ => false,
-        });
+        let cancel = outcomes
+            .cancels
+            .get(&shard)
+            .filter(|cancel| match copy.state {
+                ShardState::Leaving if cancel.keeper != group || copy.frozen => false,
+                ShardState::Leaving => cancel.is_kept || !is_catching_up,
+                ShardState::Arriving => cancel.is_kept,
+                _ => false,
+            });
         match (cancel, source) {
             (Some(&Cancel { keeper, .. }), _) => Some(Command::Cancel { shard, num, keeper }),
             (None, Some(from)) if copy.state == ShardState::Arriving && copy.peer != source => {
@@ -203,7 +206,7 @@ pub fn position(pending_work: &PendingWork, shard: ShardId, num: ConfigNum) -> O
     let arrival = pending_work.arriving.iter().find(|a| a.shard == shard)?;
     (pending_work.config == num).then(|| Position {
         attempt: arrival.attempt,
-        round: arrival.round,
+        pass: arrival.pass,
         cursor: arrival.cursor.clone(),
     })
 }
@@ -330,7 +333,7 @@ pub fn pulled(reply: PullReply, shard: ShardId, num: ConfigNum) -> Result<MoveRe
         PullReply::Chunk(chunk) => MoveReply::Rows(chunk),
         PullReply::Turn(turn) => return Err(Command::Turn(turn)),
         PullReply::Delta(delta) => MoveReply::Delta(delta),
-        PullReply::NoRounds => MoveReply::Malformed,
+        PullReply::NoCopyPasses => MoveReply::Malformed,
         PullReply::Gone => {
             world::mark!("mover: asked for a shard that is gone");
             MoveReply::Gone
@@ -380,7 +383,7 @@ pub fn recorded(record: &Record, num: ConfigNum) -> bool {
 
 /// The notification that the new owner sends to the old one after a command. If it is lost, the old
 /// owner learns the same from its next question.
-pub fn wakeup(command: &Command) -> Option<MoveRequest> {
+pub fn arrival_notice(command: &Command) -> Option<MoveRequest> {
     match command {
         Command::Install { shard, .. } | Command::Update { shard, .. }
             if next_position(command).is_none() =>

@@ -49,10 +49,10 @@ pub(crate) fn update(
         replace(apply.rows, &key, value, apply.keys.counters_mut(shard))?;
     }
     here.clock = delta.time_ms as i64 - apply.at.time_ms as i64;
-    here.rounds.received += delta.bytes() as u64;
+    here.copy_passes.received += delta.bytes() as u64;
     match delta.next {
         Next::At(ref next) => {
-            (here.rounds.round, here.cursor) = (next.round, next.cursor.clone());
+            (here.copy_passes.pass, here.cursor) = (next.pass, next.cursor.clone());
             apply.keys.put_counters(apply.rows, shard)?;
         }
         Next::End { changes, unix_ms } => {
@@ -67,7 +67,7 @@ pub(crate) fn update(
 fn begin_attempt(apply: &mut Apply<'_>, shard: ShardId, attempt: u8) -> Result<(), StoreError> {
     let empty = Counters::empty(apply.shards.level());
     let here = apply.shards.row_mut(shard);
-    here.rounds = CopyPasses {
+    here.copy_passes = CopyPasses {
         attempt,
         began_ms: apply.at.time_ms,
         ..CopyPasses::default()

@@ -4,7 +4,7 @@ use super::Moves;
 use crate::features::shards::Shards;
 use crate::formats::chunk::{self, sent_rows};
 use crate::formats::copy_passes::{
-    Delta, FROZEN_FIRST, MAX_ATTEMPTS, MAX_ROUNDS, Next, Position, Turn, row_bytes,
+    Delta, FROZEN_FIRST, MAX_ATTEMPTS, MAX_PASSES, Next, Position, Turn, row_bytes,
 };
 use crate::formats::feed;
 use crate::formats::keys::{self, COPY_LEN};
@@ -21,7 +21,7 @@ use raft::store::{Rows, StoreError};
 /// of the pass, if there is any.
 type Found = (Vec<(Bytes, Option<Bytes>)>, Option<Cursor>);
 
-fn behind(row: &[u8]) -> Cursor {
+fn cursor_after(row: &[u8]) -> Cursor {
     let key = [row, &[0]].concat().into();
     Cursor { key }
 }
@@ -44,11 +44,11 @@ impl Moves {
         level: u32,
     ) -> Result<PullReply, StoreError> {
         if shards.level() < COPY_PASSES {
-            return Ok(PullReply::NoRounds);
+            return Ok(PullReply::NoCopyPasses);
         }
         let CopyPasses {
-            attempt, round: mut pass, ..
-        } = row.rounds;
+            attempt, mut pass, ..
+        } = row.copy_passes;
         let is_beyond = feed::is_beyond(rows, shard, row.incarnation, level)?;
         if is_beyond && !row.frozen || chunk::is_beyond(rows, shard, row, shards.level(), level)? {
             return Ok(PullReply::NotYet);
@@ -61,15 +61,15 @@ impl Moves {
             (0, false) => None,
             _ => Some(attempt),
         };
-        let from = match present == Some(asked.attempt) && asked.round <= pass {
+        let from = match present == Some(asked.attempt) && asked.pass <= pass {
             true => asked.clone(),
             false => Position::start(present.unwrap_or(attempt), 0),
         };
-        let (found, rest) = match from.round {
+        let (found, rest) = match from.pass {
             0 => self.all_rows(rows, shard, row, level, &from.cursor)?,
             _ => self.changed_rows(shards, rows, shard, row, &from)?,
         };
-        if from.round == pass && !row.frozen {
+        if from.pass == pass && !row.frozen {
             // The shard is frozen when one delta has all that is missing.
             let is_short = rest.is_none();
             return Ok(match pass {
@@ -78,14 +78,14 @@ impl Moves {
                     shard,
                     num: shards.config(),
                     attempt,
-                    round: pass,
-                    last: is_short || pass >= MAX_ROUNDS,
+                    pass,
+                    last: is_short || pass >= MAX_PASSES,
                 }),
             });
         }
         let next = match rest {
             Some(cursor) => Next::At(Position { cursor, ..from }),
-            None if from.round < pass => Next::At(Position::start(from.attempt, from.round + 1)),
+            None if from.pass < pass => Next::At(Position::start(from.attempt, from.pass + 1)),
             None => Next::End {
                 changes: row.changes,
                 // A script that holds keys may have shown any moment of that millisecond.
@@ -121,7 +121,7 @@ impl Moves {
             Threshold::ChunkRows.get(),
             self.chunk_bytes,
         )?;
-        let mut rest = found.last().map(|(key, _)| behind(&key[COPY_LEN..]));
+        let mut rest = found.last().map(|(key, _)| cursor_after(&key[COPY_LEN..]));
         if let Some(next) = &rest
             && sent_rows(rows, shard, row, level, &next.key, 1, 1)?.is_empty()
         {
@@ -143,8 +143,8 @@ impl Moves {
         from: &Position,
     ) -> Result<Found, StoreError> {
         let journal = keys::journal(shards.config(), from.attempt);
-        let note = |cursor: &Cursor| keys::changed(shard, journal, from.round, &cursor.key);
-        let end = keys::changed(shard, journal, from.round + 1, &[]);
+        let note = |cursor: &Cursor| keys::changed(shard, journal, from.pass, &cursor.key);
+        let end = keys::changed(shard, journal, from.pass + 1, &[]);
         let notes = rows.range(
             &note(&from.cursor),
             &end,
@@ -164,7 +164,7 @@ impl Moves {
             }
             found.push((key, value));
         }
-        let mut rest = found.last().map(|(key, _)| behind(key));
+        let mut rest = found.last().map(|(key, _)| cursor_after(key));
         if let Some(next) = &rest
             && rows.range(&note(next), &end, 1, 1)?.is_empty()
         {

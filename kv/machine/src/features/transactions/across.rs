@@ -1,6 +1,6 @@
 //! A write whose keys are in several shards of this group. It is one entry, and takes no locks.
 
-use super::values::{look_to_change, store_changes};
+use super::values::{read_keys_to_change, store_changes};
 use crate::features::apply::Apply;
 use crate::features::keys::budget::Failure;
 use crate::features::keys::view::View;
@@ -53,7 +53,7 @@ fn compute(
     let block = Threshold::StringBlock.get();
     for (shard, claim) in claims {
         let target = apply.target(*shard);
-        let mut shard_read = look_to_change(
+        let mut shard_read = read_keys_to_change(
             apply,
             target,
             claim,
@@ -61,9 +61,10 @@ fn compute(
             &mut left,
         )?;
         // A long string is read in blocks.
-        for ((key, needed), state) in claim.keys.iter().zip(&mut shard_read.found) {
+        for ((key, needed), state) in claim.keys.iter().zip(&mut shard_read.key_states) {
             let is_short = state.kind != Kind::String || state.len <= block as u64;
-            if *needed && is_short && state.exists() && state.value.is_none() && !workspace.is_whole {
+            if *needed && is_short && state.exists() && state.value.is_none() && !workspace.is_whole
+            {
                 state.value = View::of(apply.rows, target).get(key)?;
             }
         }
@@ -75,9 +76,9 @@ fn compute(
         execution.work = light.saturating_sub(allowance.work).max(1);
         let outcomes = execution.run(ops);
         allowance.work = light - execution.work;
-        let missing = match execution.lack() {
+        let missing = match execution.missing_data() {
             Some(MissingData::Pages(pages))
-                if execution.work > ROW_WORK * execution.count_lacking_pages() as u64 =>
+                if execution.work > ROW_WORK * execution.count_missing_pages() as u64 =>
             {
                 pages
             }
@@ -93,7 +94,8 @@ fn compute(
             Some(_) => return Err(Failure::heavy()),
         };
         // Commands on strings count no work of their own, and run again too.
-        allowance.work += RERUN_WORK + 256 * (workspace.found().count() + 4 * execution.spent) as u64;
+        allowance.work +=
+            RERUN_WORK + 256 * (workspace.key_states().count() + 4 * execution.spent) as u64;
         for (shard, asked) in missing {
             let (mut view, mut pages) = (View::of(apply.rows, apply.target(shard)), Vec::new());
             for &number in &asked.numbers {

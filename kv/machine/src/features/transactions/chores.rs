@@ -5,7 +5,7 @@ use super::table::Table;
 use crate::features::shards::Shards;
 use crate::formats::record::BATCH_BYTES;
 use crate::formats::txn::{Backlog, Chore, KnownOutcome, Lock, Unfinished};
-use crate::shared::pinned_states::KeptSlices;
+use crate::shared::pinned_states::PinnedSlices;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use ctrler_client::report::OldLock;
@@ -58,7 +58,7 @@ impl Transactions {
             let decided = table
                 .stagings
                 .iter()
-                .filter(|(_, of)| of.fate != KnownOutcome::Open);
+                .filter(|(_, of)| of.outcome != KnownOutcome::Open);
             chores.extend(decided.map(|(id, _)| Chore::Proceed(*id, *shard)));
         }
         for (shard, Lock { id, since, .. }) in self.locks() {
@@ -67,7 +67,7 @@ impl Transactions {
             if (is_old || world::perhaps!("txn: a lock counts as old"))
                 && shards.serves(shard)
                 && self
-                    .fate(shard, id)
+                    .outcome(shard, id)
                     .is_none_or(|outcome| outcome == KnownOutcome::Open)
                 && !self.tables.get(&shard).is_some_and(has_record)
             {
@@ -87,7 +87,7 @@ impl Transactions {
             let decided = table
                 .stagings
                 .get(&id)
-                .filter(|of| of.fate != KnownOutcome::Open);
+                .filter(|of| of.outcome != KnownOutcome::Open);
             let Some(staging) = decided.filter(|_| shards[*shard].accepts()) else {
                 continue;
             };
@@ -134,7 +134,7 @@ impl Transactions {
         shards: &Shards,
         log_ms: u64,
         unix_ms: u64,
-    ) -> (Vec<Unfinished>, Vec<KeptSlices>) {
+    ) -> (Vec<Unfinished>, Vec<PinnedSlices>) {
         let (mut all, mut staged) = (Vec::new(), Vec::new());
         let mut locks = BTreeMap::<_, BTreeMap<_, _>>::new();
         locks.extend((self.tables.iter()).map(|(shard, _)| (*shard, BTreeMap::new())));
@@ -168,9 +168,9 @@ impl Transactions {
                 if let Some(staging) = table
                     .stagings
                     .get(id)
-                    .filter(|of| of.fate != KnownOutcome::Dropped)
+                    .filter(|of| of.outcome != KnownOutcome::Dropped)
                 {
-                    staged.push(KeptSlices {
+                    staged.push(PinnedSlices {
                         shard: *shard,
                         stage: table.stage(*id),
                         staging: staging.clone(),

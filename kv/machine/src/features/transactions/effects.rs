@@ -2,7 +2,7 @@
 //! their read set has changed since. It takes no locks.
 
 use super::Transactions;
-use super::values::{Audiences, look_at_key, replaced_bytes, store_part};
+use super::values::{Audiences, read_key, replaced_bytes, store_part};
 use crate::features::apply::Apply;
 use crate::features::keys::view::View;
 use bytes::Bytes;
@@ -61,7 +61,7 @@ impl Transactions {
         if bytes.and_then(lacks).is_some() || effects.parts.iter().any(is_refused) {
             return stopped(Obstacle::Crowded);
         }
-        for seen in effects.seen.iter().filter(|_| is_looking()) {
+        for seen in effects.read_set.iter().filter(|_| is_looking()) {
             let version = Some(seen.version).filter(|version| version & ABSENT == 0);
             world::show!(&Fact::Compared((seen.key.clone(), version)));
         }
@@ -73,7 +73,7 @@ impl Transactions {
             let part = with_exact_deadlines(part, effects, &states);
             let total = apply.shards.total();
             let holds =
-                |key: &Bytes| effects.place_of(key).is_some() && slot::shard(key, total) == shard;
+                |key: &Bytes| effects.index_of(key).is_some() && slot::shard(key, total) == shard;
             store_part(apply, target, id, &part, false, holds)?;
             apply.shards.observe_execute(apply.at, shard);
         }
@@ -86,16 +86,16 @@ impl Transactions {
         apply: &Apply<'_>,
         effects: &Effects,
     ) -> Result<Result<Vec<KeyState>, Obstacle>, StoreError> {
-        let (mut all, mut bytes) = (Vec::with_capacity(effects.seen.len()), 0);
-        for seen in &effects.seen {
+        let (mut all, mut bytes) = (Vec::with_capacity(effects.read_set.len()), 0);
+        for seen in &effects.read_set {
             let shard = slot::shard(&seen.key, apply.shards.total());
             if let Some(obstacle) = self.obstacle(apply.shards, shard, [&seen.key].into_iter()) {
                 return Ok(Err(obstacle));
             }
             let audiences = Audiences::new(apply.feeds, &apply.keys.returns, shard);
-            let (subscribers, target) = (audiences.hearers, apply.target(shard));
+            let (subscribers, target) = (audiences.subscribers, apply.target(shard));
             let mut view = View::of(apply.rows, target);
-            let key_read = look_at_key(&mut view, audiences, &seen.key, None)
+            let key_read = read_key(&mut view, audiences, &seen.key, None)
                 .and_then(|state| Ok((state, view.has_expired_fields(&seen.key)?)));
             let state = match key_read {
                 Ok((_, true)) => return Ok(Err(Obstacle::Changed)),
@@ -127,8 +127,8 @@ fn with_exact_deadlines<'a>(
 ) -> Cow<'a, Part> {
     let mut exact = Cow::Borrowed(part);
     for (number, (key, change)) in part.changes.iter().enumerate() {
-        if let Some(place) = effects.place_of(key)
-            && change.expires() == effects.seen[place].kept
+        if let Some(place) = effects.index_of(key)
+            && change.expires() == effects.read_set[place].kept_ttl
             && let Some(left) = states[place].expires
             && let Some(expires) = exact.to_mut().changes[number].1.expires_mut()
         {

@@ -45,7 +45,7 @@ pub(crate) struct Transactions {
     /// The sums of [`Table::counts`].
     totals: Counts,
     grants: Grants,
-    wakeup: Arc<MemberShared>,
+    shared: Arc<MemberShared>,
 }
 
 impl Transactions {
@@ -54,7 +54,7 @@ impl Transactions {
             tables: ByShard::default(),
             totals: Counts::default(),
             grants: Grants::default(),
-            wakeup: shared,
+            shared,
         }
     }
 
@@ -75,16 +75,16 @@ impl Transactions {
     ) -> Result<(), StoreError> {
         let small = self.with_table(shards, shard, |table| table.load(rows))?;
         for (key, lock) in small {
-            self.wakeup.lock_queue().lock(lock.id, [&key].into_iter());
+            self.shared.lock_queue().lock(lock.id, [&key].into_iter());
             self.grants.add(shard, lock, key);
         }
         for (id, list) in self.locked(shard).large.iter().flat_map(|all| all.lists()) {
-            self.wakeup.lock_queue().list((shard, *id), list.iter());
+            self.shared.lock_queue().list((shard, *id), list.iter());
         }
         if self.has(shard) {
             world::mark!("txn: locks or records are read from their rows");
         }
-        self.wakeup.has_chores();
+        self.shared.has_chores();
         Ok(())
     }
 
@@ -93,12 +93,12 @@ impl Transactions {
         if let Some(table) = self.tables.remove(&shard) {
             self.totals.replace(table.counts(), Counts::default());
             for id in table.keys.lists().keys() {
-                self.wakeup.lock_queue().unlist((shard, *id), usize::MAX);
+                self.shared.lock_queue().unlist((shard, *id), usize::MAX);
             }
         }
         for id in Vec::from_iter(self.grants.of(shard).map(|grant| grant.lock.id)) {
             let grant = self.grants.remove(shard, id);
-            (self.wakeup.lock_queue()).unlock(grant.iter().flat_map(|grant| &grant.keys));
+            (self.shared.lock_queue()).unlock(grant.iter().flat_map(|grant| &grant.keys));
         }
     }
 
@@ -111,7 +111,7 @@ impl Transactions {
             && self.totals.bytes == sum(|table| table.bytes)
             && self.totals.staged_bytes == sum(|table| table.staged_bytes)
             && self.grants.bytes == grants::weight(small())
-            && self.wakeup.lock_queue().locked() == small().count() + sum(|table| table.keys.len())
+            && self.shared.lock_queue().locked() == small().count() + sum(|table| table.keys.len())
     }
 
     /// Whether a shard has locks or records.
@@ -205,7 +205,7 @@ impl Transactions {
             .tables
             .get(&shard)
             .and_then(|table| table.keys.get(key));
-        holder.is_some_and(|id| self.fate(shard, id) == Some(KnownOutcome::Committed))
+        holder.is_some_and(|id| self.outcome(shard, id) == Some(KnownOutcome::Committed))
     }
 
     /// Keys that are free only when all present locks of these shards are gone, or those in one

@@ -4,7 +4,7 @@
 use super::Transactions;
 use super::grants::weight;
 use super::table::lock_row;
-use super::values::{check_claim, look_to_change, store_part};
+use super::values::{check_claim, read_keys_to_change, store_part};
 use crate::features::apply::Apply;
 use crate::features::shards::Shards;
 use crate::formats::row::Row;
@@ -16,9 +16,7 @@ use kv_wire::api::{MAX_FOUND_BYTES, Response};
 use kv_wire::read_only::{READ_ONLY, refuses_part};
 use kv_wire::step::{LockOwner, Obstacle, StepReply};
 use kv_wire::txn::slices::AT_ONCE;
-use kv_wire::txn::{
-    Claim, Claims, Fact, Notice, Part, Parts, TxnId, check_recorded,
-};
+use kv_wire::txn::{Claim, Claims, Fact, Notice, Part, Parts, TxnId, check_recorded};
 use raft::store::{Rows, StoreError};
 
 /// Most records of a group. Shards that arrive may bring more.
@@ -34,7 +32,7 @@ const ROOM_OF_ALL: usize = 16;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Commit {
     /// Only in the primary shard.
-    AtHome,
+    AtPrimary,
     /// In all shards that are served here. Unless it `adds` data, it may exceed the quota a little.
     InGroup { adds: bool },
 }
@@ -117,7 +115,9 @@ impl Transactions {
         claims: &Claims,
     ) -> Result<StepReply, StoreError> {
         if !claims.contains_key(&session_shard) {
-            return Ok(StepReply::Invalid(format!("expected keys of shard {session_shard}")));
+            return Ok(StepReply::Invalid(format!(
+                "expected keys of shard {session_shard}"
+            )));
         } else if !claims.keys().all(|shard| apply.shards.serves(*shard)) {
             return Ok(StepReply::Stopped(Obstacle::Split));
         }
@@ -183,7 +183,7 @@ impl Transactions {
         if let Err(reason) = check_claim(apply.shards, shard, claim) {
             return Ok(StepReply::Invalid(reason));
         }
-        if self.fate(shard, id).is_some() {
+        if self.outcome(shard, id).is_some() {
             return Ok(StepReply::Invalid(
                 "its locks here are taken in slices".to_owned(),
             ));
@@ -208,7 +208,7 @@ impl Transactions {
             return Ok(StepReply::Full(reason));
         }
         let mut left = MAX_FOUND_BYTES as u64;
-        match look_to_change(apply, target, claim, room as u64, &mut left) {
+        match read_keys_to_change(apply, target, claim, room as u64, &mut left) {
             Ok(shard_read) => Ok(StepReply::Granted(id, shard_read)),
             Err(failure) => failure.limit().map(StepReply::Invalid),
         }
@@ -227,7 +227,7 @@ impl Transactions {
         let held = self.unlock(apply.shards, apply.rows, shard, id)?;
         if !held.is_empty() {
             let freed = held.iter().filter(|key| !claim.keys.contains_key(key));
-            self.wakeup.lock_queue().unlock(freed);
+            self.shared.lock_queue().unlock(freed);
         }
         let row = lock.to_row();
         for key in claim.keys.keys() {
@@ -237,7 +237,7 @@ impl Transactions {
         }
         world::mark!("txn: keys are locked");
         world::show!(&Fact::Locked(id, claim.keys.keys().cloned().collect()));
-        self.wakeup.lock_queue().lock(id, claim.keys.keys());
+        self.shared.lock_queue().lock(id, claim.keys.keys());
         Ok(())
     }
 
@@ -260,7 +260,8 @@ impl Transactions {
             ));
         }
         // The other shards may be of other groups, and get their pauses at about the same time.
-        if apply.shards.is_read_only(primary) && parts.values().any(|of| refuses_part(of, Some(id))) {
+        if apply.shards.is_read_only(primary) && parts.values().any(|of| refuses_part(of, Some(id)))
+        {
             return Ok(StepReply::Full(READ_ONLY.to_owned()));
         }
         let adds = commit != Commit::InGroup { adds: false };
@@ -278,7 +279,7 @@ impl Transactions {
         let (nothing, mut others) = (Part::default(), Vec::new());
         let mut local_parts = vec![(primary, parts.get(&primary).map_or(&nothing, |part| part))];
         for (shard, part) in parts.iter().filter(|(shard, _)| **shard != primary) {
-            match commit != Commit::AtHome && apply.shards.serves(*shard) {
+            match commit != Commit::AtPrimary && apply.shards.serves(*shard) {
                 true => local_parts.push((*shard, part)),
                 false => others.push((*shard, part.clone())),
             }
@@ -294,13 +295,13 @@ impl Transactions {
             self.hasten(apply, shard, id, &mut left)?;
         }
         world::mark!("txn: it is decided");
-        if commit != Commit::AtHome && others.is_empty() {
+        if commit != Commit::AtPrimary && others.is_empty() {
             self.with_table(apply.shards, primary, |table| table.remove(apply.rows, id))?;
         } else {
             self.with_table(apply.shards, primary, |table| {
                 table.decide(apply.rows, id, others)
             });
-            self.wakeup.has_chores();
+            self.shared.has_chores();
         }
         Ok(StepReply::Done)
     }
@@ -322,7 +323,7 @@ impl Transactions {
             return Ok(());
         };
         if let Some(staging) = self.staging(shard, id) {
-            if let Some(part) = part.filter(|_| staging.fate == KnownOutcome::Open) {
+            if let Some(part) = part.filter(|_| staging.outcome == KnownOutcome::Open) {
                 let holds = |key: &Bytes| self.tables[&shard].keys.get(key) == Some(id);
                 store_part(apply, target, id.into(), part, false, holds)?;
             }
@@ -335,7 +336,7 @@ impl Transactions {
         if let Some(part) = part {
             store_part(apply, target, id.into(), part, false, holds)?;
         }
-        self.wakeup.lock_queue().unlock(held.iter());
+        self.shared.lock_queue().unlock(held.iter());
         Ok(())
     }
 
@@ -354,7 +355,7 @@ impl Transactions {
             return Ok(refusal);
         }
         world::show!(&kv_wire::activity::AppliedNotice(shard, id, notice.clone()));
-        let was_open = self.fate(shard, id) == Some(KnownOutcome::Open);
+        let was_open = self.outcome(shard, id) == Some(KnownOutcome::Open);
         match (notice, self.open_record(shard, id).cloned()) {
             (Notice::Renew, Some(mut record)) => {
                 record.renewed_ms = now_ms;
@@ -390,7 +391,7 @@ impl Transactions {
             },
             _ => {}
         }
-        if was_open && self.fate(shard, id) != Some(KnownOutcome::Open) {
+        if was_open && self.outcome(shard, id) != Some(KnownOutcome::Open) {
             self.hasten(apply, shard, id, left)?;
         }
         Ok(Response::StepReply(StepReply::Done))

@@ -1,7 +1,7 @@
 //! Runs programs beside the rows of this group. That is a read: their changes are only returned.
 
 use super::Transactions;
-use super::values::{Audiences, look_at_key};
+use super::values::{Audiences, read_key};
 use crate::features::feeds::Feeds;
 use crate::features::keys::Keys;
 use crate::features::keys::budget::Failure;
@@ -67,14 +67,14 @@ impl Here<'_> {
             true => Threshold::StringBlock.get(),
             false => MAX_PAGE,
         };
-        let key_state = look_at_key(&mut view, audiences, key, Some(room as u64))?;
+        let key_state = read_key(&mut view, audiences, key, Some(room as u64))?;
         let here = &self.shards[shard];
         let state = self.shards.target(shard, here, here.time(self.state_ms), 0);
         if !key_state.exists() && view.lives_at(key, state.now)? || view.has_expired_fields(key)? {
             world::mark!("script: a key has expired since the last command");
             lock(&self.trouble).is_ahead = true;
         }
-        Ok((audiences.hearers.classes(), key_state))
+        Ok((audiences.subscribers.classes(), key_state))
     }
 
     fn noting<T>(&self, result: Result<T, Failure>) -> Option<T> {
@@ -140,7 +140,7 @@ impl Transactions {
             now,
             trouble,
         };
-        let mut workspace = Workspace::of(&here, shards.level(), now.unix_ms);
+        let mut workspace = Workspace::with_source(&here, shards.level(), now.unix_ms);
         let outcomes = (programs.0)(&mut workspace);
         let effects = workspace.into_effects();
         keys.note_reads(effects.keys());

@@ -37,21 +37,21 @@ impl Transactions {
     }
 
     /// What a shard knows of the outcome of a transaction, if that is a large one there.
-    pub(super) fn fate(&self, shard: ShardId, id: TxnId) -> Option<KnownOutcome> {
-        Some(self.staging(shard, id)?.fate)
+    pub(super) fn outcome(&self, shard: ShardId, id: TxnId) -> Option<KnownOutcome> {
+        Some(self.staging(shard, id)?.outcome)
     }
 
     /// The staging of a transaction that may go on, with `lock` as its lock. It is a new one if the
     /// shard has none. `None`: the shard already knows the transaction's outcome.
     fn open_staging(&self, shard: ShardId, lock: Lock) -> Option<Staging> {
         match self.staging(shard, lock.id) {
-            Some(known) => (known.fate == KnownOutcome::Open).then(|| Staging {
+            Some(known) => (known.outcome == KnownOutcome::Open).then(|| Staging {
                 lock,
                 ..known.clone()
             }),
             None => Some(Staging {
                 lock,
-                fate: KnownOutcome::Open,
+                outcome: KnownOutcome::Open,
                 slices: 0..0,
                 bytes: 0,
                 lists: 0,
@@ -115,7 +115,7 @@ impl Transactions {
         self.with_table(shards, shard, |table| {
             table.put_staging(rows, staging, &[&earlier, further])
         })?;
-        let lock_queue = self.wakeup.lock_queue();
+        let lock_queue = self.shared.lock_queue();
         lock_queue.list(of, earlier.iter());
         lock_queue.list(of, further.iter());
         lock_queue.unlock(earlier.iter());
@@ -185,9 +185,9 @@ impl Transactions {
     ) -> Result<(), StoreError> {
         let open = self
             .staging(shard, id)
-            .filter(|staging| staging.fate == KnownOutcome::Open);
+            .filter(|staging| staging.outcome == KnownOutcome::Open);
         let Some(staging) = open.map(|open| Staging {
-            fate: outcome,
+            outcome,
             ..open.clone()
         }) else {
             return Ok(());
@@ -225,7 +225,7 @@ impl Transactions {
                 }
             }
         }
-        self.wakeup.has_chores();
+        self.shared.has_chores();
         Ok(())
     }
 
@@ -238,14 +238,14 @@ impl Transactions {
     ) -> Result<bool, StoreError> {
         let decided = self
             .staging(shard, id)
-            .filter(|staging| staging.fate != KnownOutcome::Open);
+            .filter(|staging| staging.outcome != KnownOutcome::Open);
         let Some(mut staging) = decided.cloned() else {
             return Ok(true);
         };
         let (table, mut below) = (&self.tables[&shard], None);
         if let Some(number) = staging.slices.next() {
             let encoded = table.stage(id).take(apply.rows, number)?;
-            if staging.fate == KnownOutcome::Dropped {
+            if staging.outcome == KnownOutcome::Dropped {
                 world::mark!("staged: a slice is deleted");
             } else if let Some(target) = self.target_of(apply.shards, shard, id) {
                 world::mark!("staged: a slice is applied");
@@ -280,7 +280,7 @@ impl Transactions {
             };
             Ok::<_, StoreError>((freed, is_over))
         })?;
-        self.wakeup.lock_queue().unlist((shard, id), freed);
+        self.shared.lock_queue().unlist((shard, id), freed);
         Ok(is_over)
     }
 }

@@ -47,18 +47,21 @@ pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Res
 /// Who must hear of changes to the keys of a shard: subscribers, and the returns of pops.
 #[derive(Clone, Copy)]
 pub(crate) struct Audiences<'a> {
-    pub(super) hearers: Subscribers<'a>,
+    pub(super) subscribers: Subscribers<'a>,
     returns: &'a Returns,
 }
 
 impl<'a> Audiences<'a> {
     pub(crate) fn new(feeds: &'a Feeds, returns: &'a Returns, shard: ShardId) -> Audiences<'a> {
-        let subscribers = feeds.report(shard).hearers;
-        Audiences { hearers: subscribers, returns }
+        let subscribers = feeds.report(shard).subscribers;
+        Audiences {
+            subscribers,
+            returns,
+        }
     }
 
     fn of(self, target: &Target, key: &Bytes) -> Audience {
-        let audience = self.hearers.of(key);
+        let audience = self.subscribers.of(key);
         if target.level < POP_RETURNS {
             return audience;
         }
@@ -71,7 +74,7 @@ impl<'a> Audiences<'a> {
 
 /// Reads the state of a key. The state includes the value if that has at most `room` bytes. With
 /// `None` it never does.
-pub(super) fn look_at_key(
+pub(super) fn read_key(
     view: &mut View<'_>,
     audiences: Audiences<'_>,
     key: &Bytes,
@@ -98,7 +101,7 @@ pub(super) fn look_at_key(
 }
 
 /// Reads the keys of a claim, with up to `room` bytes of their values. Changes will get `version`.
-fn look(
+fn read_keys(
     view: &mut View<'_>,
     audiences: Audiences<'_>,
     claim: &Claim,
@@ -107,7 +110,7 @@ fn look(
 ) -> Result<ShardRead, Failure> {
     let (now, mut states) = (view.now(), Vec::with_capacity(claim.keys.len()));
     for (key, needed) in claim.keys.iter() {
-        let state = look_at_key(view, audiences, key, needed.then_some(room))?;
+        let state = read_key(view, audiences, key, needed.then_some(room))?;
         room -= state.value.as_ref().map_or(0, |_| state.len);
         states.push(state);
     }
@@ -115,8 +118,8 @@ fn look(
     Ok(ShardRead {
         version,
         unix_ms,
-        found: states,
-        classes: audiences.hearers.classes(),
+        key_states: states,
+        classes: audiences.subscribers.classes(),
     })
 }
 
@@ -131,21 +134,21 @@ pub(super) fn replaced_bytes(state: &KeyState) -> u64 {
 
 /// Reads keys that may be changed. A change reads the old value, so their lengths are subtracted
 /// from `left`, the bytes of values that the log entry may still read.
-pub(super) fn look_to_change(
+pub(super) fn read_keys_to_change(
     apply: &Apply<'_>,
     target: Target,
     claim: &Claim,
     room: u64,
     left: &mut u64,
 ) -> Result<ShardRead, Failure> {
-    let shard_read = look(
+    let shard_read = read_keys(
         &mut View::of(apply.rows, target),
         Audiences::new(apply.feeds, &apply.keys.returns, target.shard),
         claim,
         target.change,
         room,
     )?;
-    let bytes: u64 = shard_read.found.iter().map(replaced_bytes).sum();
+    let bytes: u64 = shard_read.key_states.iter().map(replaced_bytes).sum();
     let all = MAX_FOUND_BYTES - *left as usize + bytes as usize;
     let too_many = || Failure::TooLarge(too_many_values(all, target.level));
     *left = left.checked_sub(bytes).ok_or_else(too_many)?;
@@ -259,7 +262,7 @@ pub(super) fn store_changes(
 
 impl Transactions {
     /// The answer to [`kv_wire::txn::Call::ReadKeys`].
-    pub(crate) fn look_at(
+    pub(crate) fn answer_shard_read(
         &self,
         shards: &Shards,
         audiences: Audiences<'_>,
@@ -287,7 +290,7 @@ impl Transactions {
             None => shards.target(shard, here, here.time(now_ms), 0),
         };
         let mut view = View::of(rows, target);
-        match look(
+        match read_keys(
             &mut view,
             audiences,
             claim,
@@ -296,7 +299,11 @@ impl Transactions {
         ) {
             Ok(shard_read) => {
                 // Who asks for all that an answer can have would ask again and again.
-                let mut needed = claim.keys.values().zip(&shard_read.found).filter(|one| *one.0);
+                let mut needed = claim
+                    .keys
+                    .values()
+                    .zip(&shard_read.key_states)
+                    .filter(|one| *one.0);
                 if room >= MAX_VALUE as u64
                     && let Some((_, long)) = needed.find(|one| one.1.len > MAX_VALUE as u64)
                 {

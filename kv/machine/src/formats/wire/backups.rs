@@ -18,7 +18,7 @@ pub const CHANNEL: u8 = 7;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     /// Asks any member for its [`MemberStatus`].
-    Look,
+    Status,
     /// Asks the leader to commit a step. It sets the wall-clock time in it.
     Step(Step),
     /// Asks any member to go on keeping the state of a hold.
@@ -57,9 +57,9 @@ pub enum Request {
 #[non_exhaustive]
 pub enum Response {
     /// To Status.
-    Standing(Standing),
+    Status(MemberStatus),
     /// To Step.
-    Stepped(BackupStepReply),
+    StepReply(BackupStepReply),
     /// To Keep.
     Kept,
     /// To Read.
@@ -80,7 +80,7 @@ pub enum Response {
 
 /// What a member says about itself. It may lag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct MemberStatus {
     /// The bootstrap id of its group.
     pub uid: Option<u128>,
     /// It takes itself for the leader.

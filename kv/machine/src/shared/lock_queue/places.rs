@@ -52,12 +52,12 @@ pub struct WaitRequest {
 
 #[derive(Clone, Debug, PartialEq, Hash)]
 struct Waiter {
-    wish: WaitRequest,
+    request: WaitRequest,
     /// When it lapses, if its owner is away.
     lapses: Option<Duration>,
     /// A lasting lock stops it, so it holds up nobody.
     is_stuck: bool,
-    met: Option<ShardId>,
+    lowest_conflict: Option<ShardId>,
 }
 
 impl Waiter {
@@ -137,7 +137,7 @@ impl Places {
     /// last, unless it comes back for the same keys.
     pub fn join(&mut self, name: Option<Name>, time: Option<u64>, request: WaitRequest) -> Number {
         let before = name.and_then(|name| self.names.get(&name).copied());
-        let same = before.filter(|place| self.waiters[place].wish == request);
+        let same = before.filter(|place| self.waiters[place].request == request);
         let time = time.or(same.map(|(ticket, _)| ticket.time));
         let time = time.unwrap_or(self.highest.saturating_add(1));
         let woken = self.woken.len();
@@ -167,10 +167,10 @@ impl Places {
             .extend((request.intent == Intent::Flush).then_some(place));
         self.names.extend(name.map(|name| (name, place)));
         let waiter = Waiter {
-            wish: request,
+            request,
             lapses: None,
             is_stuck: false,
-            met: None,
+            lowest_conflict: None,
         };
         self.waiters.insert(place, waiter);
         place
@@ -181,7 +181,12 @@ impl Places {
     ///
     /// A request that is late, or a second copy of one whose place is gone, changes nothing: its
     /// owner may have locked or left, and would never free that place.
-    pub fn poll(&mut self, ticket: Ticket, request_number: u32, request: WaitRequest) -> Option<Number> {
+    pub fn poll(
+        &mut self,
+        ticket: Ticket,
+        request_number: u32,
+        request: WaitRequest,
+    ) -> Option<Number> {
         let Ticket { time, name } = ticket;
         let before = self.names.get(&name).copied();
         match self.requests.note(name, request_number) {
@@ -201,7 +206,7 @@ impl Places {
     /// The place of a transaction.
     pub fn named(&self, name: Name) -> Option<(Number, Intent)> {
         let place = *self.names.get(&name)?;
-        Some((place, self.waiters[&place].wish.intent))
+        Some((place, self.waiters[&place].request.intent))
     }
 
     /// Lets a place lapse at some time, or never.
@@ -229,14 +234,14 @@ impl Places {
             return;
         };
         world::show!(&QueueEvent::Left(place.1));
-        self.lock_holders -= usize::from(waiter.wish.intent.may_hold_locks());
+        self.lock_holders -= usize::from(waiter.request.intent.may_hold_locks());
         if self.flushes.remove(&place) {
             self.woken.extend(self.waiters.keys());
         }
         if self.names.get(&place.0.name) == Some(&place) {
             self.names.remove(&place.0.name);
         }
-        for key in &waiter.wish.keys {
+        for key in &waiter.request.keys {
             self.dequeue(key, place);
             self.wake(key);
         }
@@ -244,20 +249,24 @@ impl Places {
 
     /// The queue status of a place: whether it is its turn, and what it waits for. `None`: the
     /// place is gone.
-    pub fn standing(&mut self, place: Number, now: Duration) -> Option<QueueStatus> {
+    pub fn queue_status(&mut self, place: Number, now: Duration) -> Option<QueueStatus> {
         let waiter = self.waiters.get_mut(&place)?;
         let (mut is_free, mut lasting) = (true, Vec::new());
-        for key in &waiter.wish.keys {
+        for key in &waiter.request.keys {
             let small = self.locked.get(key).copied();
             if small.is_some() || self.listed.get(key).is_some() {
                 let since = *self.noticed.entry(key.clone()).or_insert(now);
                 lasting.extend((now >= since + LASTING).then(|| key.clone()));
-                waiter.met = waiter.met.into_iter().chain(small).min();
+                waiter.lowest_conflict = waiter.lowest_conflict.into_iter().chain(small).min();
                 is_free = false;
             }
         }
         waiter.set_stuck(place, !lasting.is_empty());
-        let Waiter { wish: request, met, .. } = &self.waiters[&place];
+        let Waiter {
+            request,
+            lowest_conflict: met,
+            ..
+        } = &self.waiters[&place];
         let is_first = || {
             !request.shards.iter().any(|shard| self.is_flushed(*shard))
                 && request
@@ -270,10 +279,11 @@ impl Places {
                 .any(|(other, intent)| intent == Intent::Lock || other > place)
         };
         Some(QueueStatus {
-            is_turn: is_free && (matches!(request.intent, Intent::Use | Intent::Flush) || is_first()),
-            highest: self.highest,
-            lasting,
-            met: *met,
+            is_turn: is_free
+                && (matches!(request.intent, Intent::Use | Intent::Flush) || is_first()),
+            highest_ticket_time: self.highest,
+            lasting_keys: lasting,
+            lowest_holder_primary: *met,
             is_overtaken: self.lock_holders > 0
                 && request.intent == Intent::LockAll
                 && request.keys.iter().any(is_overtaken),
@@ -282,7 +292,7 @@ impl Places {
 
     /// The keys of a place that are locked, or at which another waiter is ahead of it.
     pub fn blocked(&self, place: Number) -> Vec<Bytes> {
-        let Some(Waiter { wish: request, .. }) = self.waiters.get(&place) else {
+        let Some(Waiter { request, .. }) = self.waiters.get(&place) else {
             return Vec::new();
         };
         let is_flushed = request.shards.iter().any(|shard| self.is_flushed(*shard));
@@ -296,12 +306,12 @@ impl Places {
 
     /// The lowest shard of a step in which somebody is ahead of its place. Only the keys of the
     /// place count: two that pass shard by shard might never have all their turns at once.
-    pub fn behind<'a>(
+    pub fn blocked_shard<'a>(
         &self,
         place: Number,
         mut claims: impl Iterator<Item = (ShardId, &'a Claim)>,
     ) -> Option<ShardId> {
-        let WaitRequest { intent, keys, .. } = &self.waiters.get(&place)?.wish;
+        let WaitRequest { intent, keys, .. } = &self.waiters.get(&place)?.request;
         let is_blocked =
             |key| keys.contains(key) && self.ahead(key, place, *intent).next().is_some();
         let found = claims
@@ -315,7 +325,7 @@ impl Places {
         place: Number,
         mut keys: impl Iterator<Item = &'a Bytes>,
     ) -> bool {
-        keys.any(|key| self.waiters[&place].wish.keys.contains(key))
+        keys.any(|key| self.waiters[&place].request.keys.contains(key))
     }
 
     /// The waiters that go before a place that is to lock a key, each with its intent. A waiter
@@ -343,15 +353,15 @@ impl Places {
 
     fn is_flushed(&self, shard: ShardId) -> bool {
         let mut flushes = self.flushes.iter().map(|place| &self.waiters[place]);
-        flushes.any(|flush| !flush.is_stuck && flush.wish.shards.contains(&shard))
+        flushes.any(|flush| !flush.is_stuck && flush.request.shards.contains(&shard))
     }
 
     fn strike(&mut self, name: Name, key: &Bytes) {
         if let Some(place) = self.names.get(&name).copied()
-            && let Some(Waiter { wish: request, .. }) = self.waiters.get_mut(&place)
+            && let Some(Waiter { request, .. }) = self.waiters.get_mut(&place)
             && request.keys.remove(key)
         {
-            world::show!(&QueueEvent::Struck(place.1, key.clone()));
+            world::show!(&QueueEvent::KeyLocked(place.1, key.clone()));
             let is_served = request.keys.is_empty();
             self.dequeue(key, place);
             if is_served {
@@ -389,7 +399,9 @@ impl Places {
         for (place, intent) in queue {
             let is_kind_woken = &mut is_woken[usize::from(intent.may_hold_locks())];
             let is_due = matches!(intent, Intent::Use | Intent::Flush)
-                || !*is_kind_woken && !self.waiters[place].is_stuck && !std::mem::replace(is_kind_woken, true);
+                || !*is_kind_woken
+                    && !self.waiters[place].is_stuck
+                    && !std::mem::replace(is_kind_woken, true);
             self.woken.extend(is_due.then_some(*place));
         }
     }

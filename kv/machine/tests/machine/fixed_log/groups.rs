@@ -29,15 +29,15 @@ pub struct Member {
     group: GroupId,
     index: u64,
     pub machine: KvMachine,
-    pub wakeup: Arc<MemberShared>,
+    pub shared: Arc<MemberShared>,
     pub rows: Rows,
 }
 
 impl Member {
     /// Rebuilds the machine from the rows.
     pub fn restart(&mut self) {
-        self.wakeup = Arc::default();
-        self.machine = machine(self.group, &self.wakeup);
+        self.shared = Arc::default();
+        self.machine = machine(self.group, &self.shared);
         self.machine.load(&self.rows).expect("rows in memory");
     }
 }
@@ -78,7 +78,7 @@ impl Groups {
                 group,
                 index: 0,
                 machine: machine(group, &shared),
-                wakeup: shared,
+                shared,
                 rows: Rows::in_memory(),
             }
         })

@@ -194,7 +194,9 @@ fn is_granted(user: &User, kind: Kind, name: &[u8]) -> bool {
 fn listens(user: Option<&User>, line: Line<'_>, kind: Kind, name: &[u8]) -> bool {
     user.is_some_and(|user| is_granted(user, kind, name))
         || match kind {
-            Kind::Pattern => line.channels().any(|pattern| pattern == b"*" || pattern == name),
+            Kind::Pattern => line
+                .channels()
+                .any(|pattern| pattern == b"*" || pattern == name),
             _ => is_servers_own(kind, name) || has_channel(line, name),
         }
 }

@@ -97,7 +97,11 @@ pub(in crate::redis) fn list(users: &Users) -> Reply {
                     .filter(|part| !part.is_empty()),
             )
             .join(" ");
-            words.push(if at == 0 { selector } else { format!("({selector})") });
+            words.push(if at == 0 {
+                selector
+            } else {
+                format!("({selector})")
+            });
         }
         Reply::bulk(words.join(" "))
     };
@@ -144,7 +148,8 @@ pub(in crate::redis) fn categories(args: &[Bytes]) -> Reply {
             name[..name.len().min(128)].escape_ascii()
         ));
     };
-    let rows = table::rows().filter(|row| row.categories.split(' ').any(|category| category == name));
+    let rows =
+        table::rows().filter(|row| row.categories.split(' ').any(|category| category == name));
     Reply::Array(rows.map(|row| Reply::bulk(row.name)).collect())
 }
 

@@ -90,7 +90,7 @@ impl ClientState {
     pub(super) fn change_users(&self, subcommand: Acl, args: &[Bytes]) -> Dispatched {
         let (port, context, args, user_name) = (
             self.port.clone(),
-            self.store(),
+            self.context(),
             args.to_vec(),
             self.user().to_owned(),
         );
@@ -99,20 +99,28 @@ impl ClientState {
             let mut change = None;
             let result = match subcommand {
                 Acl::DelUser => port.shared.acl.delete_users(&context, &args).await,
-                _ => port.shared.acl.set_user(&context, &args).await.map(|users| {
-                    // A user who changes their own password stays logged in.
-                    let user = users.by_name.get(&user_name).filter(|_| args[0] == user_name);
-                    change = user.map(|user| {
-                        Box::new(Change::Login(
-                            Login {
-                                name: user_name,
-                                ticket: Some(ticket(user)),
-                            },
-                            None,
-                        ))
-                    });
-                    Reply::ok()
-                }),
+                _ => port
+                    .shared
+                    .acl
+                    .set_user(&context, &args)
+                    .await
+                    .map(|users| {
+                        // A user who changes their own password stays logged in.
+                        let user = users
+                            .by_name
+                            .get(&user_name)
+                            .filter(|_| args[0] == user_name);
+                        change = user.map(|user| {
+                            Box::new(Change::Login(
+                                Login {
+                                    name: user_name,
+                                    ticket: Some(ticket(user)),
+                                },
+                                None,
+                            ))
+                        });
+                        Reply::ok()
+                    }),
             };
             if result.is_ok() {
                 let user = String::from_utf8_lossy(&args[0]);

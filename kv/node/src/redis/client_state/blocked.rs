@@ -41,13 +41,13 @@ const RQ_QUEUE: &[u8] = b"rq:queue:";
 const FOREVER: Duration = Duration::from_secs(1 << 30);
 
 /// A blocking command in progress, with copies of what it needs of its connection.
-struct Blocked {
+struct BlockingCall {
     command: Blocking,
     port: Arc<Port>,
     client: Arc<Client>,
     login: Option<Login>,
     from: std::net::IpAddr,
-    store: CommandContext,
+    context: CommandContext,
     /// The context for pops, on both ports. It sends them in a write session, because after a
     /// change of leader only a session can tell their outcome.
     relay: CommandContext,
@@ -64,48 +64,48 @@ struct Blocked {
 }
 
 /// The error of an attempt.
-enum Failed {
+enum AttemptError {
     /// The group was not reached in time. A command that is waiting keeps waiting.
     Outage(Reply),
     /// Any other error, which ends the command.
     Otherwise(Reply),
 }
 
-impl Failed {
-    fn new(context: &CommandContext, failure: Failure) -> Failed {
+impl AttemptError {
+    fn new(context: &CommandContext, failure: Failure) -> AttemptError {
         // A client of the cluster port gets the error, and looks for the group by itself.
         let is_late = matches!(failure, Failure::Unavailable(_) | Failure::Overdue);
         match is_late && context.kind() == PortKind::Proxy {
-            true => Failed::Outage(context.refusal(failure)),
-            false => Failed::Otherwise(context.refusal(failure)),
+            true => AttemptError::Outage(context.refusal(failure)),
+            false => AttemptError::Otherwise(context.refusal(failure)),
         }
     }
 }
 
-impl From<Reply> for Failed {
-    fn from(error: Reply) -> Failed {
-        Failed::Otherwise(error)
+impl From<Reply> for AttemptError {
+    fn from(error: Reply) -> AttemptError {
+        AttemptError::Otherwise(error)
     }
 }
 
-impl From<Failed> for Reply {
-    fn from(failed: Failed) -> Reply {
-        let (Failed::Outage(error) | Failed::Otherwise(error)) = failed;
+impl From<AttemptError> for Reply {
+    fn from(failed: AttemptError) -> Reply {
+        let (AttemptError::Outage(error) | AttemptError::Otherwise(error)) = failed;
         error
     }
 }
 
 /// Counts a command as blocked in the metrics, until it is dropped.
-struct Counted<'a>(&'a Measures);
+struct BlockedCountGuard<'a>(&'a Measures);
 
-impl Counted<'_> {
-    fn new(measures: &Measures) -> Counted<'_> {
+impl BlockedCountGuard<'_> {
+    fn new(measures: &Measures) -> BlockedCountGuard<'_> {
         measures.blocks.add(1);
-        Counted(measures)
+        BlockedCountGuard(measures)
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for BlockedCountGuard<'_> {
     fn drop(&mut self) {
         self.0.unblocks.add(1);
     }
@@ -118,14 +118,14 @@ impl ClientState {
         if self.port.kind == PortKind::Proxy && command.keys.iter().all(is_rq) {
             self.timeouts.extend();
         }
-        let mut blocked = Blocked {
+        let mut blocked = BlockingCall {
             command,
             port: self.port.clone(),
             client: self.client.clone(),
             login: self.login.clone(),
             from: self.from,
-            store: self.store(),
-            relay: self.relay(),
+            context: self.context(),
+            relay: self.relay_context(),
             timeouts: self.timeouts.clone(),
             is_pipelined: self.is_pipelined,
             read_only: self.read_only,
@@ -170,12 +170,12 @@ impl ClientState {
     }
 }
 
-impl Blocked {
+impl BlockingCall {
     /// Alternates between attempts and waits until the command has a reply. `Err` is a reply too:
     /// an error, or the one with which the wait was interrupted.
     async fn try_and_wait(&mut self) -> Result<Reply, Reply> {
         let op = kv_wire::Op::Redis(self.command.op(false));
-        self.store.check_slots(&[op])?;
+        self.context.check_slots(&[op])?;
 
         // Drawn before the first attempt, so that waiters are served in the order of their arrival.
         let ticket = self.port.shared.waits.ticket();
@@ -187,15 +187,15 @@ impl Blocked {
         if let Some(reply) = self.first_try().await? {
             return Ok(reply);
         }
-        let shards = self.store.shards().await?;
+        let shards = self.context.shards().await?;
         let (place, interrupt) = (
             self.port
                 .shared
                 .waits
-                .line_up(&self.command, ticket, shards),
+                .enqueue(&self.command, ticket, shards),
             &self.client.interrupt,
         );
-        let _counted = Counted::new(self.port.instruments.measures());
+        let _counted = BlockedCountGuard::new(self.port.instruments.measures());
         world::mark!("blocked: a command begins to wait");
         interrupt.set_blocked(true);
         loop {
@@ -216,7 +216,7 @@ impl Blocked {
                 None if until < end => self.command.keys.len(),
                 None => match Box::pin(self.time_out(&place, end)).await {
                     // Nothing shows yet that all keys were empty, so the command stays blocked.
-                    Err(Failed::Outage(_)) => {
+                    Err(AttemptError::Outage(_)) => {
                         place.let_pass();
                         sleep(PAUSE).await;
                         continue;
@@ -231,7 +231,7 @@ impl Blocked {
                     place.found_nothing();
                     self.was_empty |= keys >= self.command.keys.len();
                 }
-                Err(Failed::Outage(_)) => {
+                Err(AttemptError::Outage(_)) => {
                     place.let_pass();
                     sleep(PAUSE).await;
                     place.failed();
@@ -248,12 +248,12 @@ impl Blocked {
         let may_wait = !self.is_pipelined;
         loop {
             match self.try_at_once().await {
-                Err(Failed::Outage(_)) if may_wait && self.client.interrupt.may_wait() => {
+                Err(AttemptError::Outage(_)) if may_wait && self.client.interrupt.may_wait() => {
                     world::mark!("blocked: a command has arrived in an outage");
                     sleep(PAUSE).await;
                     // The later commands must not suffer for this one's timeout.
                     self.timeouts.caught_up();
-                    self.store = self.store.anew(Duration::ZERO);
+                    self.context = self.context.with_new_timeout(Duration::ZERO);
                 }
                 reply => return Ok(reply?),
             }
@@ -261,9 +261,9 @@ impl Blocked {
     }
 
     /// Whether a key may exist. A locked key may count as existing.
-    async fn probe(&self, key: &Bytes) -> Result<bool, Failed> {
-        let probed = self.store.context().probe(key, self.read_only).await;
-        match probed.map_err(|failure| Failed::new(&self.store, failure))? {
+    async fn probe(&self, key: &Bytes) -> Result<bool, AttemptError> {
+        let probed = self.context.engine().probe(key, self.read_only).await;
+        match probed.map_err(|failure| AttemptError::new(&self.context, failure))? {
             error @ Reply::Error(_) => Err(error.into()),
             probed => Ok(probed != Reply::Integer(0)),
         }
@@ -272,10 +272,11 @@ impl Blocked {
     /// Returns the reply, or `None` if the command has to wait. It probes the keys first, so that a
     /// worker at an empty queue costs no log entry. A pop then leaves out the keys after the first
     /// that may have an element: they may belong to other groups, and would need locks.
-    async fn try_at_once(&mut self) -> Result<Option<Reply>, Failed> {
+    async fn try_at_once(&mut self) -> Result<Option<Reply>, AttemptError> {
         // Each entry of `tries` is a number of first keys at which a pop could succeed.
         let (mut tries, keys) = (Vec::new(), Vec::from_iter(&self.command.keys));
-        if self.command.kind != Kind::Stream && self.store.context().is_noted(keys.iter().copied())
+        if self.command.kind != Kind::Stream
+            && self.context.engine().has_leader_hint(keys.iter().copied())
         {
             // The keys are contended, so locks would make every probe report an element.
             tries.push(keys.len());
@@ -288,7 +289,7 @@ impl Blocked {
                     .filter_map(|(keys, exists)| exists.then_some(keys)),
             );
         } else if let Some(probe) = self.command.first_probe_at(unix_ms()) {
-            let reply = self.perform(&self.store, Op::Read(probe)).await?;
+            let reply = self.perform(&self.context, Op::Read(probe)).await?;
             tries.extend(self.command.probed(reply)?.then_some(usize::MAX));
         } else {
             tries.push(usize::MAX);
@@ -297,7 +298,7 @@ impl Blocked {
         let last = tries.last().filter(|_| tries.len() > 1);
         for keys in tries.first().into_iter().chain(last) {
             let op = self.command.op_of_first(*keys, false);
-            let reply = self.perform(&self.store, op).await?;
+            let reply = self.perform(&self.context, op).await?;
             if !Blocking::is_nothing(&reply) {
                 return Ok(Some(reply));
             }
@@ -308,12 +309,15 @@ impl Blocked {
 
     /// The reply of a command whose time is over. To be linearizable, it may report a timeout only
     /// if all its keys were empty at one moment.
-    async fn time_out(&self, place: &Place<'_>, end: Instant) -> Result<Reply, Failed> {
+    async fn time_out(&self, place: &Place<'_>, end: Instant) -> Result<Reply, AttemptError> {
         let keys = &self.command.keys;
         if self.was_empty || keys.len() == 1 || self.command.kind == Kind::Stream {
             return Ok(Reply::NullArray);
         }
-        let (context, exist) = (self.store.anew(Duration::ZERO), Read::Exists(keys.clone()));
+        let (context, exist) = (
+            self.context.with_new_timeout(Duration::ZERO),
+            Read::Exists(keys.clone()),
+        );
         match self.perform(&context, Op::Read(exist)).await? {
             Reply::Integer(0) => Ok(Reply::NullArray),
             Reply::Integer(_) => self.try_again(place, keys.len(), end).await,
@@ -328,11 +332,11 @@ impl Blocked {
         place: &Place<'_>,
         keys: usize,
         end: Instant,
-    ) -> Result<Reply, Failed> {
+    ) -> Result<Reply, AttemptError> {
         // The user's rights may have changed during the wait.
         let (op, rights) = (
             self.command.op(true),
-            rights_of(self.store.guard(), self.login.as_ref(), self.from),
+            rights_of(self.context.guard(), self.login.as_ref(), self.from),
         );
         let rights = rights.map_err(|denied| Reply::Error(format!("NOAUTH {denied}")))?;
         access::check_redis(&rights, &op).map_err(noperm)?;
@@ -343,8 +347,8 @@ impl Blocked {
         }
         let op = self.command.op_of_first(keys, true);
         let context = self
-            .store
-            .anew(end.saturating_duration_since(now()).min(LONGEST_READ));
+            .context
+            .with_new_timeout(end.saturating_duration_since(now()).min(LONGEST_READ));
         // Most changes of a stream bring a consumer group nothing, and a probe costs no log entry.
         if self.command.kind == Kind::Stream
             && let Some(probe) = self.command.probe_at(unix_ms())
@@ -362,19 +366,19 @@ impl Blocked {
 
     /// Executes a pop, and waits for its outcome as long as the connection lives. If the connection
     /// ends first, the popped elements go back.
-    async fn pop(&self, write: Write) -> Result<Reply, Failed> {
+    async fn pop(&self, write: Write) -> Result<Reply, AttemptError> {
         // The end of the stream has waited through the stall too, so its grace may be long over.
         if self.client.interrupt.has_hung_up() && self.port.shared.stalls.is_recent() {
             let error = "not executed: the client has hung up while the server stood still";
             return Err(Reply::error(error).into());
         }
         world::mark!("blocked: a pop begins");
-        let context = self.relay.anew(pops::LONGEST);
+        let context = self.relay.with_new_timeout(pops::LONGEST);
         let gone = async {
             let interrupt = &self.client.interrupt;
             interrupt.gone().await;
             let grace = match interrupt.is_stopped() {
-                true => self.store.timeout(),
+                true => self.context.timeout(),
                 false => GRACE,
             };
             sleep(grace).await;
@@ -391,27 +395,28 @@ impl Blocked {
         };
         outcomes
             .map(only_reply)
-            .map_err(|failure| Failed::new(&context, failure))
+            .map_err(|failure| AttemptError::new(&context, failure))
     }
 
     /// Executes the operation of an attempt or a probe.
-    async fn perform(&self, context: &CommandContext, op: Op) -> Result<Reply, Failed> {
+    async fn perform(&self, context: &CommandContext, op: Op) -> Result<Reply, AttemptError> {
         // Boxed, so that a connection that waits is small.
         match op {
             Op::Write(write) => Box::pin(self.pop(write)).await,
             Op::Read(read) => {
-                let (read_only, budget) = (self.read_only, &ReplyBudget::new(MAX_FOUND_BYTES, None));
+                let (read_only, budget) =
+                    (self.read_only, &ReplyBudget::new(MAX_FOUND_BYTES, None));
                 match Box::pin(context.execute(kv_engine::Read {
                     read,
                     read_only,
-                    room: budget,
+                    budget,
                 }))
                 .await
                 {
                     Err(Failure::ReplyTooLong(bytes)) => Ok(Reply::error(format_args!(
                         "the reply has {bytes} bytes, and the limit is {MAX_FOUND_BYTES}: give a COUNT"
                     ))),
-                    reply => reply.map_err(|failure| Failed::new(context, failure)),
+                    reply => reply.map_err(|failure| AttemptError::new(context, failure)),
                 }
             }
         }

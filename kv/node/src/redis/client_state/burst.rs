@@ -9,7 +9,7 @@
 use super::dispatch::ParseContext;
 use super::login::check_command;
 use super::requests::{Requests, Unexecuted};
-use super::{ClientState, SPACED, TINY};
+use super::{ClientState, SPACED_REPLIES, TINY_REPLY};
 use crate::access;
 use crate::redis::command_context::{CommandContext, Kind, PriorAttempt};
 use crate::redis::scripts::Task;
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use ctrler::access::Rights;
 use kv_engine::pops::Pop;
 use kv_engine::route::RetryReason;
-use kv_engine::{BurstResult, BurstResults, Joined, SentBurst};
+use kv_engine::{BurstResult, BurstResults, JoinResult, SentBurst};
 use kv_redis::blocking::Blocking;
 use kv_redis::table::{self, Action, Command, Control, InTransaction};
 use kv_redis::{Reply, Words};
@@ -41,7 +41,7 @@ const IDLE_POPS: usize = 4;
 /// A connection's burst. There is at most one at a time, and its allocations are reused.
 pub(super) struct Burst {
     /// The context that all commands of the burst share.
-    store: CommandContext,
+    context: CommandContext,
     /// The context for scripts on the cluster port, which may reach any group.
     relay: Option<Box<CommandContext>>,
     /// Draws the random seeds of scripts, so that one system call is enough for all.
@@ -58,14 +58,14 @@ pub(super) struct Burst {
 
 enum State {
     Idle,
-    Open(Open),
+    Open(OpenBurst),
     Sent(SentBurst),
 }
 
 /// A burst that takes further requests.
-struct Open {
+struct OpenBurst {
     burst: kv_engine::Burst,
-    moment: ParseContext,
+    parse_context: ParseContext,
     /// The operations since a `MULTI`. They join as one atomic write at `EXEC`.
     queued: Option<Vec<Op>>,
 }
@@ -74,7 +74,7 @@ impl Burst {
     /// `context` must have the connection's timeouts and in-doubt writes.
     pub(super) fn new(context: CommandContext) -> Burst {
         Burst {
-            store: context,
+            context,
             relay: None,
             seeds: None,
             state: State::Idle,
@@ -98,7 +98,11 @@ impl Burst {
         let began = self.began;
         let unexecuted = self.requests.split_off(first, |index| {
             let reason = reason.filter(|_| index <= last);
-            Some(PriorAttempt { began, stop: reason, long: long_reply_bytes })
+            Some(PriorAttempt {
+                began,
+                retry_reason: reason,
+                long_reply_bytes,
+            })
         });
         self.requests.clear();
         self.pops.clear();
@@ -148,7 +152,7 @@ impl ClientState {
 
     /// Offers a request to the burst, and opens one if necessary. If the request joins, its words
     /// are moved out of `request`. No command may be under way.
-    pub(in crate::redis) fn join(&mut self, request: &mut Vec<Bytes>) -> Joined {
+    pub(in crate::redis) fn join(&mut self, request: &mut Vec<Bytes>) -> JoinResult {
         let may_join = |command: &&Command| {
             matches!(
                 command.action,
@@ -158,19 +162,21 @@ impl ClientState {
             ) && command.takes(request.len())
         };
         let Some(command) = table::named(request).filter(may_join) else {
-            return Joined::No;
+            return JoinResult::No;
         };
         let bytes: usize = request
             .iter()
             .map(|word| word.len() + size_of::<Bytes>())
             .sum();
         if bytes > Threshold::RunBytes.get() || !self.is_gathering() && !self.open_burst() {
-            return Joined::No;
+            return JoinResult::No;
         } else if self.burst_size().0 >= Threshold::PendingCommands.get() {
-            return Joined::Next;
+            return JoinResult::Next;
         }
-        let joined = self.add_to_burst(command, request).unwrap_or(Joined::No);
-        if joined == Joined::Yes {
+        let joined = self
+            .add_to_burst(command, request)
+            .unwrap_or(JoinResult::No);
+        if joined == JoinResult::Yes {
             let Burst {
                 requests,
                 state,
@@ -178,7 +184,7 @@ impl ClientState {
                 ..
             } = &mut self.burst;
             requests.push(command, request, bytes);
-            if matches!(state, State::Open(Open { queued: None, .. })) {
+            if matches!(state, State::Open(OpenBurst { queued: None, .. })) {
                 *joined = requests.len();
             }
         }
@@ -189,27 +195,32 @@ impl ClientState {
     /// each command to be handled singly, or if somebody monitors the port.
     fn open_burst(&mut self) -> bool {
         let is_plain = self.transaction.is_none()
-            && (self.tracked.is_none() && self.subscriber.is_none() && self.feed.is_none())
+            && (self.tracking_state.is_none() && self.subscriber.is_none() && self.feed.is_none())
             && (!self.mute && self.skip == 0 && !self.closing)
             && (!self.port.is_sentinel && !self.port.instruments.monitors.any());
         let Some(rights) = is_plain.then(|| self.present_rights().ok()).flatten() else {
             return false;
         };
         (self.rights, self.burst.began) = (rights, now());
-        self.burst.store.begin_at(self.burst.began);
-        self.burst.store.keep_waiting(None);
-        self.burst.state = State::Open(Open {
+        self.burst.context.begin_at(self.burst.began);
+        self.burst.context.keep_waiting(None);
+        self.burst.state = State::Open(OpenBurst {
             burst: Default::default(),
-            moment: self.moment(),
+            parse_context: self.parse_context(),
             queued: None,
         });
         true
     }
 
     /// Checks and parses a request, and offers it to the engine's burst. `None` means
-    /// [`Joined::No`].
-    fn add_to_burst(&mut self, command: &Command, request: &[Bytes]) -> Option<Joined> {
-        let State::Open(Open { moment, burst, .. }) = &self.burst.state else {
+    /// [`JoinResult::No`].
+    fn add_to_burst(&mut self, command: &Command, request: &[Bytes]) -> Option<JoinResult> {
+        let State::Open(OpenBurst {
+            parse_context: moment,
+            burst,
+            ..
+        }) = &self.burst.state
+        else {
             return None;
         };
         check_command(&self.rights, command, request).ok()?;
@@ -235,11 +246,11 @@ impl ClientState {
         // The connection will withhold this transaction's first replies, and so keep the client
         // waiting. The transaction gets that much more time.
         if is_multi && self.burst.requests.len() == 0 && self.port.kind == Kind::Proxy {
-            let until = self.burst.began + SPACED * self.port.store.timeout();
-            self.burst.store.keep_waiting(Some(until));
+            let until = self.burst.began + SPACED_REPLIES * self.port.context.timeout();
+            self.burst.context.keep_waiting(Some(until));
         }
-        let (context, State::Open(Open { burst, queued, .. })) =
-            (self.burst.store.context(), &mut self.burst.state)
+        let (context, State::Open(OpenBurst { burst, queued, .. })) =
+            (self.burst.context.engine(), &mut self.burst.state)
         else {
             return None;
         };
@@ -250,7 +261,7 @@ impl ClientState {
             (Some(mut op), _, None) => {
                 let pop = self.port.follow_pop(&mut op);
                 let joined = context.join_write(burst, vec![Op::Redis(op)]);
-                let index = (joined == Joined::Yes).then_some(self.burst.requests.len());
+                let index = (joined == JoinResult::Yes).then_some(self.burst.requests.len());
                 self.burst.pops.extend(index.zip(pop));
                 joined
             }
@@ -258,23 +269,23 @@ impl ClientState {
                 if command.in_transaction == InTransaction::Queued =>
             {
                 ops.push(Op::Redis(op));
-                Joined::Yes
+                JoinResult::Yes
             }
             (None, Action::Control(Control::Multi), None) if self.watched.is_empty() => {
                 *queued = Some(Vec::with_capacity(2));
-                Joined::Yes
+                JoinResult::Yes
             }
             (None, Action::Control(Control::Exec), Some(_)) => {
                 context.join_write(burst, queued.take()?)
             }
-            _ => Joined::No,
+            _ => JoinResult::No,
         })
     }
 
     /// Offers a script to the engine's burst, if this server has its code at hand. `None` means
-    /// [`Joined::No`].
-    fn add_script(&mut self, task: Task) -> Option<Joined> {
-        let (Task::Script(request), State::Open(open @ Open { queued: None, .. })) =
+    /// [`JoinResult::No`].
+    fn add_script(&mut self, task: Task) -> Option<JoinResult> {
+        let (Task::Script(request), State::Open(open @ OpenBurst { queued: None, .. })) =
             (task, &mut self.burst.state)
         else {
             return None;
@@ -284,20 +295,28 @@ impl ClientState {
             .seeds
             .get_or_insert_with(|| Rng::new(random_u64()));
         let (port, began, seed) = (&self.port, self.burst.began, seeds.next_u64());
-        (!port.store.has_binding_limits()).then_some(())?;
-        let (script, keys) =
-            port.shared
-                .scripts
-                .at_once(request, port.kind, &self.rights, open.moment.level, began, seed)?;
+        (!port.context.has_binding_limits()).then_some(())?;
+        let (script, keys) = port.shared.scripts.at_once(
+            request,
+            port.kind,
+            &self.rights,
+            open.parse_context.level,
+            began,
+            seed,
+        )?;
         // Any server takes a script, on either port.
         if port.kind == Kind::Cluster && open.burst.is_empty() {
-            let relay = port
-                .relay
-                .within(&self.timeouts, self.doubts.clone(), Rights::none());
+            let relay =
+                port.relay
+                    .for_connection(&self.timeouts, self.in_doubt.clone(), Rights::none());
             self.burst.relay = Some(relay.into());
         }
-        let context = self.burst.relay.as_deref().unwrap_or(&self.burst.store);
-        Some(context.context().join_script(&mut open.burst, &script, &keys))
+        let context = self.burst.relay.as_deref().unwrap_or(&self.burst.context);
+        Some(
+            context
+                .engine()
+                .join_script(&mut open.burst, &script, &keys),
+        )
     }
 
     /// Whether an operation may join a burst: the user may send it, and it neither blocks, reads
@@ -306,7 +325,7 @@ impl ClientState {
         access::check_redis(&self.rights, op).is_ok()
             && (Blocking::of(op).is_none() && !op.words().is_some_and(Words::roams))
             && (self.port.kind == Kind::Proxy || op.message().is_none())
-            && self.doubtful_bytes(command, request).is_none()
+            && self.bytes_that_may_not_fit(command, request).is_none()
     }
 
     /// Gives up the open burst, and returns its requests so that they can begin one by one.
@@ -318,7 +337,7 @@ impl ClientState {
     /// without its `EXEC`, or all if there was nothing to send.
     pub(in crate::redis) fn send_burst(&mut self) -> Vec<Unexecuted> {
         let Burst {
-            store: context,
+            context,
             state,
             requests,
             joined,
@@ -326,7 +345,7 @@ impl ClientState {
             ..
         } = &mut self.burst;
         let sent = match std::mem::replace(state, State::Idle) {
-            State::Open(open) if *joined > 0 => context.context().send(open.burst),
+            State::Open(open) if *joined > 0 => context.engine().send(open.burst),
             _ => None,
         };
         let Some(sent) = sent else {
@@ -334,7 +353,7 @@ impl ClientState {
         };
         world::mark!("burst: it is sent");
         *state = State::Sent(sent);
-        let mut info = lock(&self.client.shown);
+        let mut info = lock(&self.client.info);
         (info.last_command, info.active) =
             (Some(requests.get(*joined - 1).command.name), Some(*began));
         requests.split_off(*joined, |_| None)
@@ -344,7 +363,7 @@ impl ClientState {
     /// [`ClientState::answer_burst`].
     pub(in crate::redis) fn poll_burst(&mut self, cx: &mut Context<'_>) -> Poll<BurstResults> {
         match &mut self.burst.state {
-            State::Sent(sent) => self.burst.store.context().poll_burst(sent, cx),
+            State::Sent(sent) => self.burst.context.engine().poll_burst(sent, cx),
             _ => Poll::Pending,
         }
     }
@@ -362,7 +381,7 @@ impl ClientState {
         mut put: impl FnMut(Cow<'static, Reply>, Option<Pop>),
     ) -> Vec<Unexecuted> {
         let Burst {
-            store: context,
+            context,
             relay,
             requests,
             began,
@@ -379,7 +398,7 @@ impl ClientState {
             let reply = match result {
                 // The first reply is always kept, so that the connection makes progress.
                 BurstResult::Reply(reply) => match if first > 0 { reply.size() } else { 0 } {
-                    bytes if bytes > TINY && !has_room(bytes) => {
+                    bytes if bytes > TINY_REPLY && !has_room(bytes) => {
                         (reason, long) = (Some(RetryReason::Long), Some(bytes));
                         break;
                     }
@@ -389,7 +408,7 @@ impl ClientState {
                 BurstResult::Failed(failure) => {
                     Cow::Owned(relay.as_deref().unwrap_or(context).refusal(failure))
                 }
-                BurstResult::Stopped(why) => {
+                BurstResult::Retry(why) => {
                     reason = Some(why);
                     break;
                 }

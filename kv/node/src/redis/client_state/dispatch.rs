@@ -8,7 +8,7 @@ use crate::access;
 use crate::redis::acl::Denial;
 use crate::redis::command_context::only_reply;
 use crate::redis::errors::wrong_number;
-use crate::redis::scripts::{Inquiry, Task};
+use crate::redis::scripts::{KeylessCommand, Task};
 use crate::redis::{remote, search};
 use bytes::Bytes;
 use kv_engine::are_spread;
@@ -33,7 +33,7 @@ pub(super) struct ParseContext {
 impl ClientState {
     /// Checks a request, and then queues it in the open transaction or dispatches it. `named` is
     /// the command that the request names, if that exists.
-    pub(super) fn take(
+    pub(super) fn check_and_dispatch(
         &mut self,
         named: Option<&'static Command>,
         arguments: &[Bytes],
@@ -59,7 +59,7 @@ impl ClientState {
             Err(reply) => return self.refuse(reply),
         };
         {
-            let mut info = lock(&self.client.shown);
+            let mut info = lock(&self.client.info);
             info.last_command = Some(command.name);
             info.active = Some(at);
         }
@@ -73,9 +73,9 @@ impl ClientState {
             return Dispatched::Now(Completion::reply(self.enqueue(command, arguments)));
         }
         // Asked before the dispatch, in which `EXEC` takes the transaction away.
-        let added_bytes = self.doubtful_bytes(command, arguments);
+        let added_bytes = self.bytes_that_may_not_fit(command, arguments);
         let dispatched = self.dispatch(command, arguments);
-        let dispatched = self.behind_subscribers(command, dispatched);
+        let dispatched = self.after_subscription_changes(command, dispatched);
         match added_bytes {
             Some(bytes) => self.unless_full(command, bytes, dispatched),
             None => dispatched,
@@ -95,7 +95,7 @@ impl ClientState {
         let reply = match command.action {
             Action::Parse(parser) => {
                 match self.parse(parser, &command.in_database(self.database, arguments)) {
-                    Ok(op) => return self.run(op),
+                    Ok(op) => return self.dispatch_op(op),
                     Err(reply) => reply,
                 }
             }
@@ -111,13 +111,13 @@ impl ClientState {
                 None => self.answer(local, command, arguments),
             },
             Action::Remote(remote) => {
-                return self.ask_others(remote, command.args(arguments).to_vec());
+                return self.dispatch_remote(remote, command.args(arguments).to_vec());
             }
             Action::Search(action) => {
                 let call = search::Call {
-                    store: self.relay(),
+                    context: self.relay_context(),
                     command,
-                    asked: action,
+                    kind: action,
                     database: self.database,
                     protocol: self.protocol,
                 };
@@ -136,15 +136,19 @@ impl ClientState {
     }
 
     /// Parses a request into an operation on keys, at the present time and feature level.
-    pub(super) fn parse(&self, parser: table::Parser, request: &[Bytes]) -> Result<kv_redis::Op, Reply> {
-        self.parse_at(parser, request, self.moment())
+    pub(super) fn parse(
+        &self,
+        parser: table::Parser,
+        request: &[Bytes],
+    ) -> Result<kv_redis::Op, Reply> {
+        self.parse_at(parser, request, self.parse_context())
     }
 
     /// The present wall-clock time and feature level.
-    pub(super) fn moment(&self) -> ParseContext {
+    pub(super) fn parse_context(&self) -> ParseContext {
         ParseContext {
             clock: Clock { unix_ms: unix_ms() },
-            level: self.port.store.level(),
+            level: self.port.context.level(),
         }
     }
 
@@ -155,7 +159,9 @@ impl ClientState {
         request: &[Bytes],
         context: ParseContext,
     ) -> Result<kv_redis::Op, Reply> {
-        let op = parser.parse(request, context.clock)?.corrected(context.level);
+        let op = parser
+            .parse(request, context.clock)?
+            .corrected(context.level);
         Ok(op.for_client(self.protocol, random_u64))
     }
 
@@ -184,11 +190,11 @@ impl ClientState {
     }
 
     /// Dispatches a command that is not an operation on named keys, but may need other servers.
-    fn ask_others(&mut self, remote: Remote, args: Vec<Bytes>) -> Dispatched {
-        let (port, context, database) = (self.port.clone(), self.store(), self.database);
+    fn dispatch_remote(&mut self, remote: Remote, args: Vec<Bytes>) -> Dispatched {
+        let (port, context, database) = (self.port.clone(), self.context(), self.database);
         match remote {
             Remote::Library(subcommand) => self.compute_one(Task::Library(subcommand, args)),
-            Remote::AllKeys(AllKeys::Swap) => self.compute_one(Task::Keyless(Inquiry {
+            Remote::AllKeys(AllKeys::Swap) => self.compute_one(Task::Keyless(KeylessCommand {
                 remote,
                 database,
                 args,
@@ -226,7 +232,7 @@ impl ClientState {
 
     /// Dispatches an operation on keys. Plain reads and writes are returned as data, so that the
     /// connection can execute consecutive ones together.
-    fn run(&mut self, mut op: kv_redis::Op) -> Dispatched {
+    fn dispatch_op(&mut self, mut op: kv_redis::Op) -> Dispatched {
         if let Err(why) = access::check_redis(&self.rights, &op) {
             return self.now(self.deny(&Denial::Grant(why)));
         }
@@ -238,7 +244,7 @@ impl ClientState {
         }
         let pop = self.port.follow_pop(&mut op);
         match op {
-            kv_redis::Op::Read(read) => Dispatched::Read(read, self.tried),
+            kv_redis::Op::Read(read) => Dispatched::Read(read, self.prior_attempt),
             kv_redis::Op::Write(write) if write.returns_value() => {
                 let op = kv_wire::Op::Redis(kv_redis::Op::Write(write));
                 self.write_with_value(vec![op], only_reply)
@@ -246,7 +252,7 @@ impl ClientState {
             // A write to several slots may take several log entries, and later commands must not
             // come in between.
             kv_redis::Op::Write(write) if are_spread(write.key_list()) => {
-                let context = self.store();
+                let context = self.context();
                 let command =
                     async move { Completion::counted(context.write_one(write).await).of_pop(pop) };
                 Dispatched::Later(Phase::Alone, Box::pin(command))
@@ -254,7 +260,7 @@ impl ClientState {
             op => Dispatched::Write(PipelinedWrite {
                 ops: vec![kv_wire::Op::Redis(op)],
                 queued: None,
-                tried: self.tried,
+                prior_attempt: self.prior_attempt,
                 pop,
             }),
         }

@@ -32,7 +32,7 @@ pub(super) enum Mode {
 }
 
 /// The state of a connection that tracks.
-pub(super) struct Tracked {
+pub(super) struct TrackingState {
     pub(super) tracker: Tracker,
     pub(super) mode: Mode,
     pub(super) prefixes: BTreeSet<Bytes>,
@@ -43,25 +43,25 @@ pub(super) struct Tracked {
     /// The target of `redirect` was found to have closed.
     pub(super) is_broken: bool,
     /// `NOLOOP`: the client wants no invalidations for its own writes.
-    pub(super) is_quiet: bool,
+    pub(super) no_loop: bool,
     /// `CLIENT CACHING` was sent for the next command.
-    pub(super) is_excepted: bool,
+    pub(super) has_caching_override: bool,
     /// The commands under way whose replies matter for tracking, in order.
-    pub(super) awaited: VecDeque<Awaited>,
+    pub(super) awaited: VecDeque<AwaitedCommand>,
 }
 
 /// The keys that a command or a transaction uses, as far as tracking needs to know.
 #[derive(Default)]
-pub(super) struct Concern {
+pub(super) struct CommandKeys {
     /// The keys whose values it may return, if they are to be tracked. Those of scripts are in
     /// `footprint` instead.
     read: Vec<Bytes>,
     /// Replaces `read` in `BCAST` mode, where the keys need no tracking.
-    heard: Vec<Bytes>,
+    broadcast_read: Vec<Bytes>,
     written: Vec<Bytes>,
     has_scripts: bool,
     /// The command may write keys that it does not name.
-    is_open: bool,
+    writes_unnamed: bool,
     /// The command writes all keys of a database.
     flushes: bool,
     /// Records the keys that the command's scripts use, if the connection needs to know them.
@@ -69,23 +69,23 @@ pub(super) struct Concern {
 }
 
 /// A command whose reply matters to a connection that tracks.
-pub(super) struct Awaited {
+pub(super) struct AwaitedCommand {
     /// The connection's `begun_count` at this command.
     number: u64,
     /// The footprint of the command's scripts, if their reads are tracked.
     read: Option<Arc<Footprint>>,
-    hidden: Option<Hidden>,
+    hidden: Option<HiddenChanges>,
 }
 
 /// The changes that a connection with `NOLOOP` does not hear of.
-enum Hidden {
+enum HiddenChanges {
     /// The names in a write, and how its reply shows that it has changed them all.
     Named(Vec<Bytes>, Proof),
     /// The keys that a script turns out to have changed.
     Script(Arc<Footprint>),
 }
 
-impl Concern {
+impl CommandKeys {
     /// Adds the keys of one request.
     fn add(&mut self, database: u8, command: &Command, request: &[Bytes]) {
         let keys = names(command, request)
@@ -94,7 +94,7 @@ impl Concern {
         match command.action {
             Action::Script(_, true) => self.has_scripts = true,
             Action::Script(_, false) => {
-                (self.has_scripts, self.is_open) = (true, true);
+                (self.has_scripts, self.writes_unnamed) = (true, true);
                 self.written.extend(keys);
             }
             Action::Remote(Remote::AllKeys(
@@ -106,23 +106,23 @@ impl Concern {
     }
 }
 
-impl Tracked {
+impl TrackingState {
     /// Whether what the next command reads is tracked.
     fn tracks_next(&self) -> bool {
         match self.mode {
             Mode::Reads => true,
-            Mode::OptIn => self.is_excepted,
-            Mode::OptOut => !self.is_excepted,
+            Mode::OptIn => self.has_caching_override,
+            Mode::OptOut => !self.has_caching_override,
             Mode::Broadcast => false,
         }
     }
 
     /// Keeps `NOLOOP` from withdrawing the invalidations of these keys, which are about to be read.
     /// The echo of an earlier write may use up their tracking, and the client must hear of that.
-    fn spare(&mut self, keys: &[Bytes]) {
+    fn keep_invalidations(&mut self, keys: &[Bytes]) {
         for awaited in &mut self.awaited {
             match &mut awaited.hidden {
-                Some(Hidden::Named(names, _)) => {
+                Some(HiddenChanges::Named(names, _)) => {
                     names.retain(|name| keys.iter().all(|key| database::name(key) != &name[..]))
                 }
                 other => *other = None,
@@ -134,9 +134,13 @@ impl Tracked {
 impl ClientState {
     /// The keys of a request that is about to begin. `None` if no connection of this server tracks,
     /// or the command is unknown.
-    pub(super) fn concern(&self, command: Option<&Command>, request: &[Bytes]) -> Option<Concern> {
+    pub(super) fn command_keys(
+        &self,
+        command: Option<&Command>,
+        request: &[Bytes],
+    ) -> Option<CommandKeys> {
         let command = command.filter(|_| self.port.shared.tracking.is_used())?;
-        let mut command_keys = Concern::default();
+        let mut command_keys = CommandKeys::default();
         match (&self.transaction, command.action) {
             (Some(queued), Action::Control(Control::Exec)) => {
                 for request in queued.requests() {
@@ -150,18 +154,21 @@ impl ClientState {
             }
             _ => {}
         }
-        let state = self.tracked.as_deref();
+        let state = self.tracking_state.as_deref();
         if state.is_some_and(|state| state.mode == Mode::Broadcast) {
-            command_keys.heard = std::mem::take(&mut command_keys.read);
-        } else if !state.is_some_and(Tracked::tracks_next) {
+            command_keys.broadcast_read = std::mem::take(&mut command_keys.read);
+        } else if !state.is_some_and(TrackingState::tracks_next) {
             command_keys.read.clear();
         }
-        let follows = |state: &&Tracked| command_keys.has_scripts && (state.tracks_next() || state.is_quiet);
+        let follows = |state: &&TrackingState| {
+            command_keys.has_scripts && (state.tracks_next() || state.no_loop)
+        };
         command_keys.footprint = state
             .filter(follows)
             .map(|_| self.port.shared.tracking.footprint().into());
         // Only a connection that caches pays for asking all shards after each script.
-        command_keys.is_open = command_keys.is_open && state.is_some() || command_keys.flushes;
+        command_keys.writes_unnamed =
+            command_keys.writes_unnamed && state.is_some() || command_keys.flushes;
         Some(command_keys)
     }
 
@@ -169,48 +176,57 @@ impl ClientState {
     /// of those that it writes. The command must not have run yet.
     pub(super) fn track(
         &mut self,
-        command_keys: Concern,
+        command_keys: CommandKeys,
         command: &Command,
         request: &[Bytes],
         mut dispatched: Dispatched,
     ) -> Dispatched {
         let is_done = matches!(dispatched, Dispatched::Now(_) | Dispatched::Quit(_));
-        if let Some(state) = &mut self.tracked {
-            let read = command_keys.footprint.clone().filter(|_| state.tracks_next());
+        if let Some(state) = &mut self.tracking_state {
+            let read = command_keys
+                .footprint
+                .clone()
+                .filter(|_| state.tracks_next());
             // `CLIENT CACHING` holds for the next command, or for a whole transaction.
-            state.is_excepted &= self.transaction.is_some() || command.name.starts_with("client|");
+            state.has_caching_override &=
+                self.transaction.is_some() || command.name.starts_with("client|");
             if is_done {
                 return dispatched;
             }
-            let keys = [&command_keys.read, &command_keys.heard, &command_keys.written];
+            let keys = [
+                &command_keys.read,
+                &command_keys.broadcast_read,
+                &command_keys.written,
+            ];
             let named = (keys.into_iter().flatten()).map(|key| key.slice_ref(database::name(key)));
             // With `BCAST` nothing records what a script reads.
-            let is_open = command_keys.is_open || command_keys.has_scripts && state.mode == Mode::Broadcast;
+            let is_open = command_keys.writes_unnamed
+                || command_keys.has_scripts && state.mode == Mode::Broadcast;
             // Invalidations of these names must follow the reply, which the client may cache.
-            (self.client.invalidations).begin(self.begun, named, is_open);
+            (self.client.invalidations).begin(self.begun_count, named, is_open);
             if !command_keys.read.is_empty() {
-                state.spare(&command_keys.read);
+                state.keep_invalidations(&command_keys.read);
             }
-            let hidden = match (state.is_quiet, command.action) {
+            let hidden = match (state.no_loop, command.action) {
                 (false, _) => None,
-                (true, Action::Script(..)) => command_keys.footprint.map(Hidden::Script),
+                (true, Action::Script(..)) => command_keys.footprint.map(HiddenChanges::Script),
                 (true, _) => Proof::of(command, request).map(|proof| {
-                    Hidden::Named(
+                    HiddenChanges::Named(
                         names(command, request).into_iter().cloned().collect(),
                         proof,
                     )
                 }),
             };
             if read.is_some() || hidden.is_some() {
-                state.awaited.push_back(Awaited {
-                    number: self.begun,
+                state.awaited.push_back(AwaitedCommand {
+                    number: self.begun_count,
                     read,
                     hidden,
                 });
             }
             let most = self.port.instruments.most_tracked();
             if let Some(first) = state.tracker.track(command_keys.read, most) {
-                dispatched = self.behind(first, dispatched);
+                dispatched = self.delay_until(first, dispatched);
             }
         }
         // As in Redis, also if the shards are empty, or a transaction deletes the keys one by one.
@@ -220,7 +236,7 @@ impl ClientState {
         match dispatched {
             Dispatched::Later(phase, command) => Dispatched::Later(
                 phase,
-                self.echoed(command_keys.written, command_keys.is_open, command),
+                self.echoed(command_keys.written, command_keys.writes_unnamed, command),
             ),
             dispatched => dispatched,
         }
@@ -250,15 +266,16 @@ impl ClientState {
     /// Tracks the keys in a footprint from [`ClientState::footprint_of`], once the transaction's
     /// commands about the connection have been executed.
     pub(super) fn track_after(&mut self, footprint: &Footprint) {
-        if let Some(state) = &mut self.tracked {
-            state.is_excepted = false;
-            state.tracker
+        if let Some(state) = &mut self.tracking_state {
+            state.has_caching_override = false;
+            state
+                .tracker
                 .track_scripts(footprint, self.port.instruments.most_tracked());
         }
     }
 
     /// Delays a dispatched command until `first` has ended.
-    fn behind(
+    fn delay_until(
         &self,
         first: impl Future<Output = ()> + Send + 'static,
         dispatched: Dispatched,
@@ -270,7 +287,7 @@ impl ClientState {
                 let reading = self.read_some(self.reads(read, prior_attempt));
                 Box::pin(async { reading.await.0.remove(0) })
             }
-            Dispatched::Script(_) => return self.behind(first, self.alone(dispatched)),
+            Dispatched::Script(_) => return self.delay_until(first, self.alone(dispatched)),
             Dispatched::Now(_) | Dispatched::Quit(_) => return dispatched,
         };
         let both = async {
@@ -311,21 +328,23 @@ impl ClientState {
     /// Records the reply to the oldest command under way. That releases the invalidations which
     /// waited for it, withdraws those that `NOLOOP` hides, and tracks what its scripts have read.
     pub(super) fn finish_tracked(&mut self, reply: Option<&Reply>) {
-        self.finished += 1;
-        let Some(state) = &mut self.tracked else {
+        self.finished_count += 1;
+        let Some(state) = &mut self.tracking_state else {
             return;
         };
-        self.client.invalidations.end(self.finished);
+        self.client.invalidations.end(self.finished_count);
         let is_due = state
             .awaited
             .front()
-            .is_some_and(|awaited| awaited.number <= self.finished);
+            .is_some_and(|awaited| awaited.number <= self.finished_count);
         let Some(ended) = is_due.then(|| state.awaited.pop_front()).flatten() else {
             return;
         };
         let changed = match (ended.hidden, reply) {
-            (Some(Hidden::Named(names, proof)), Some(reply)) if proof.holds(reply) => names,
-            (Some(Hidden::Script(footprint)), Some(reply)) if Proof::Success.holds(reply) => {
+            (Some(HiddenChanges::Named(names, proof)), Some(reply)) if proof.holds(reply) => names,
+            (Some(HiddenChanges::Script(footprint)), Some(reply))
+                if Proof::Success.holds(reply) =>
+            {
                 footprint.take_changed()
             }
             _ => Vec::new(),

@@ -91,16 +91,16 @@ async fn close_if_abandoned(port: &Port, client: &Client) -> Infallible {
 
 impl ClientState {
     pub(super) fn guard(&self) -> &Guard {
-        self.port.store.guard()
+        self.port.context.guard()
     }
 
     /// A future that resolves when the server knows who the users are, or after a command's
     /// timeout. `None` if it knows them already.
-    pub(in crate::redis) fn hearing(&self) -> Option<BoxFuture<()>> {
+    pub(in crate::redis) fn wait_for_users(&self) -> Option<BoxFuture<()>> {
         if self.guard().change().is_some() {
             return None;
         }
-        let (guard, limit) = (self.guard().clone(), self.port.store.timeout());
+        let (guard, limit) = (self.guard().clone(), self.port.context.timeout());
         Some(Box::pin(async move { guard.heard(limit).await }))
     }
 
@@ -150,7 +150,7 @@ impl ClientState {
                 let reply = Reply::Error(format!("DENIED {denied}"));
                 return Some(Dispatched::Quit(Completion::reply(reply)));
             }
-            Err(denied @ Denied::NotYet) => self.port.store.unavailable(&denied.to_string()),
+            Err(denied @ Denied::NotYet) => self.port.context.unavailable(&denied.to_string()),
             Err(_) if is_hello => Reply::Error(HELLO_NOAUTH.into()),
             Err(_) if command.has("no_auth") => return None,
             Err(Denied::NoLogin) => Reply::Error("NOAUTH Authentication required.".into()),
@@ -216,7 +216,7 @@ impl ClientState {
             }
             None => {
                 let reason = Denied::NotYet.to_string();
-                return Some(self.refuse(self.port.store.unavailable(&reason)));
+                return Some(self.refuse(self.port.context.unavailable(&reason)));
             }
         }
         let name = String::from_utf8_lossy(name).into_owned();
@@ -265,7 +265,7 @@ impl ClientState {
     /// Makes this the connection's user. `None` logs it out.
     pub(super) fn set_login(&mut self, login: Option<Login>) {
         self.login = login;
-        let mut info = lock(&self.client.shown);
+        let mut info = lock(&self.client.info);
         info.user = self.login.as_ref().map(|login| login.name.clone());
         info.ticket = self.login.as_ref().and_then(|login| login.ticket);
     }

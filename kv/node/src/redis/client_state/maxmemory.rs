@@ -9,7 +9,7 @@ use kv_redis::Reply;
 use kv_redis::table::{Action, Command, Control};
 
 /// Estimates the bytes that a request adds. `None` if the command is not refused at the limit.
-fn bytes(command: &Command, request: &[Bytes]) -> Option<u64> {
+fn added_bytes(command: &Command, request: &[Bytes]) -> Option<u64> {
     let words = || {
         request
             .iter()
@@ -22,17 +22,21 @@ fn bytes(command: &Command, request: &[Bytes]) -> Option<u64> {
 impl ClientState {
     /// Estimates the bytes that a request would add, if they might not fit into its database.
     /// `None` means that the request needs no further check.
-    pub(super) fn doubtful_bytes(&self, command: &Command, request: &[Bytes]) -> Option<u64> {
-        let context = Some(&self.port.store).filter(|context| context.has_binding_limits())?;
+    pub(super) fn bytes_that_may_not_fit(
+        &self,
+        command: &Command,
+        request: &[Bytes],
+    ) -> Option<u64> {
+        let context = Some(&self.port.context).filter(|context| context.has_binding_limits())?;
         let added = match (&self.transaction, command.action) {
             (Some(queued), Action::Control(Control::Exec)) => {
                 let each = queued
                     .requests()
                     .iter()
-                    .filter_map(|queued| bytes(queued.command, &queued.words));
+                    .filter_map(|queued| added_bytes(queued.command, &queued.words));
                 each.reduce(|sum, more| sum + more)
             }
-            (_, Action::Parse(_)) => bytes(command, request),
+            (_, Action::Parse(_)) => added_bytes(command, request),
             _ => None,
         };
         added.filter(|bytes| {
@@ -63,7 +67,11 @@ impl ClientState {
             Dispatched::Later(_, command) => command,
             other => return other,
         };
-        let (shared, context, database) = (self.port.shared.clone(), self.relay(), self.database);
+        let (shared, context, database) = (
+            self.port.shared.clone(),
+            self.relay_context(),
+            self.database,
+        );
         let command = async move {
             match shared.fullness.is_full(&context, database, bytes).await {
                 false => command.await,

@@ -29,12 +29,12 @@ mod transaction;
 mod user;
 mod values;
 
-pub(super) use piped::Slot;
+pub(super) use piped::WriteSlot;
 pub(super) use reads::Reads;
 pub(super) use requests::Unexecuted;
 
 pub(super) use stages::{
-    Completion, Dispatched, LongRead, Output, Phase, PipelinedWrite, Script, TINY,
+    Completion, Dispatched, LongRead, Output, Phase, PipelinedWrite, Script, TINY_REPLY,
 };
 
 use super::clients::Client;
@@ -45,25 +45,25 @@ use super::pubsub::Announced;
 use burst::Burst;
 use bytes::Bytes;
 use ctrler::access::{Denied, Rights};
-use kv_engine::timeouts::Timeouts;
 use kv_engine::InDoubtWrites;
+use kv_engine::timeouts::Timeouts;
 use kv_redis::{Protocol, Reply, table};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use subscriber::Subscriber;
 use tokio::sync::Notify;
-use transaction::{Transaction, Watch};
+use transaction::{Transaction, WatchedKeys};
 use user::Login;
 use world::account::{Account, Charge};
 use world::clock::{Instant, now, unix_ms};
 use world::sync::lock;
 
 /// The usual limit of a short reply, in bytes. A read makes one without reserving memory first.
-pub(super) const SHORT: usize = kv_thresholds::Threshold::LongReply.usual();
+pub(super) const SHORT_REPLY: usize = kv_thresholds::Threshold::LongReply.usual();
 
 /// The last this many withheld replies of a transaction each keep its client waiting for a whole
 /// timeout. See `connection/keep_alive.rs`.
-pub(super) const SPACED: u32 = 2;
+pub(super) const SPACED_REPLIES: u32 = 2;
 
 /// What a connection remembers from one request to the next.
 pub(super) struct ClientState {
@@ -86,11 +86,11 @@ pub(super) struct ClientState {
     /// CLIENT KILL has named this connection itself: it ends after the reply.
     closing: bool,
     transaction: Option<Transaction>,
-    watched: Watch,
+    watched: WatchedKeys,
     /// The time that the commands of this connection may wait for other servers.
     timeouts: Arc<Timeouts>,
     /// Earlier writes of this connection whose outcome is unknown. Later writes wait for them.
-    doubts: Arc<InDoubtWrites>,
+    in_doubt: Arc<InDoubtWrites>,
     /// Reports the commands to the statistics, the slow log and monitors.
     calls: Calls,
     burst: Burst,
@@ -101,7 +101,7 @@ pub(super) struct ClientState {
     /// Set during `begin` if the request is a `SUBSCRIBE` that publishers know of already.
     announced: Option<Announced>,
     /// Set during `begin` if a burst has already tried this request.
-    tried: Option<PriorAttempt>,
+    prior_attempt: Option<PriorAttempt>,
     /// Set during `begin` if tracking needs to know which keys the request's scripts use.
     footprint: Option<Arc<super::tracking::Footprint>>,
     /// Until when withheld replies keep the client waiting for the `EXEC` that is being begun. The
@@ -110,12 +110,12 @@ pub(super) struct ClientState {
     /// The request that is being begun has arrived together with others.
     pub(super) is_pipelined: bool,
     /// Set while `CLIENT TRACKING` is on.
-    tracked: Option<Box<echoes::Tracked>>,
+    tracking_state: Option<Box<echoes::TrackingState>>,
     /// The number of commands so far that were not answered at once. Tracking identifies a command
     /// by its value of this count.
-    begun: u64,
+    begun_count: u64,
     /// How many of the commands in `begun_count` have their reply.
-    finished: u64,
+    finished_count: u64,
 }
 
 impl Drop for ClientState {
@@ -129,12 +129,16 @@ impl Drop for ClientState {
 impl ClientState {
     pub(super) fn new(port: Arc<Port>, peer: SocketAddr, local: Option<SocketAddr>) -> ClientState {
         let client = port.clients.add(peer, local);
-        let (timeouts, in_doubt) = (port.store.timeouts(), Arc::<InDoubtWrites>::default());
+        let (timeouts, in_doubt) = (port.context.timeouts(), Arc::<InDoubtWrites>::default());
         ClientState {
-            burst: Burst::new(port.store.within(&timeouts, in_doubt.clone(), Rights::none())),
+            burst: Burst::new(port.context.for_connection(
+                &timeouts,
+                in_doubt.clone(),
+                Rights::none(),
+            )),
             timeouts,
-            doubts: in_doubt,
-            tried: None,
+            in_doubt,
+            prior_attempt: None,
             kept_waiting: None,
             is_pipelined: false,
             calls: Calls::new(port.instruments.clone(), client.clone()),
@@ -142,9 +146,9 @@ impl ClientState {
             subscriber: None,
             announced: None,
             footprint: None,
-            tracked: None,
-            begun: 0,
-            finished: 0,
+            tracking_state: None,
+            begun_count: 0,
+            finished_count: 0,
             port,
             client,
             from: peer.ip(),
@@ -157,7 +161,7 @@ impl ClientState {
             read_only: false,
             closing: false,
             transaction: None,
-            watched: Watch::default(),
+            watched: WatchedKeys::default(),
         }
     }
 
@@ -205,34 +209,36 @@ impl ClientState {
     /// Records until when withheld replies keep the client waiting during the next request. That
     /// extends the time of an `EXEC` on the proxy port, unless a push could release them early.
     pub(super) fn keep_waiting(&mut self, until: Option<Instant>) {
-        let is_plain = self.tracked.is_none() && self.subscriber.is_none() && self.feed.is_none();
+        let is_plain =
+            self.tracking_state.is_none() && self.subscriber.is_none() && self.feed.is_none();
         let counts = is_plain && self.is_in_transaction() && self.port.kind == Kind::Proxy;
         self.kept_waiting = until.filter(|_| counts);
     }
 
     /// The context for a command that begins now.
-    fn store(&self) -> CommandContext {
-        self.for_command(&self.port.store)
+    fn context(&self) -> CommandContext {
+        self.for_command(&self.port.context)
     }
 
     /// The context for a command that begins now, and may reach any group, as on the proxy port.
-    fn relay(&self) -> CommandContext {
+    fn relay_context(&self) -> CommandContext {
         self.for_command(&self.port.relay)
     }
 
     /// Derives a command's context from one of the port's, with this connection's time and rights.
     fn for_command(&self, base: &CommandContext) -> CommandContext {
-        let (in_doubt, rights) = (self.doubts.clone(), self.rights.clone());
-        let mut context = (base.within(&self.timeouts, in_doubt, rights)).after(self.tried);
+        let (in_doubt, rights) = (self.in_doubt.clone(), self.rights.clone());
+        let mut context = (base.for_connection(&self.timeouts, in_doubt, rights))
+            .after_attempt(self.prior_attempt);
         context.keep_waiting(self.kept_waiting);
         context.for_client(self.from)
     }
 
     /// The context for a write that begins now. A `PUBLISH` may reach any group on either port.
-    fn store_for(&self, ops: &[kv_wire::Op]) -> CommandContext {
+    fn context_for_write(&self, ops: &[kv_wire::Op]) -> CommandContext {
         match self.phase_of(ops) {
-            Phase::Relay => self.relay(),
-            _ => self.store(),
+            Phase::Relay => self.relay_context(),
+            _ => self.context(),
         }
     }
 
@@ -270,8 +276,10 @@ impl ClientState {
         };
         if completion.counted {
             self.finish_tracked(output.reply());
-            self.calls
-                .end(output.reply(), completion.ready.unwrap_or(at) - completion.waited);
+            self.calls.end(
+                output.reply(),
+                completion.ready.unwrap_or(at) - completion.waited,
+            );
         }
         if let Some(reply) = output.reply() {
             self.calls.count_errors(reply);
@@ -285,7 +293,7 @@ impl ClientState {
 
     /// The server's memory account.
     pub(super) fn account(&self) -> &Account {
-        self.port.store.account()
+        self.port.context.account()
     }
 
     /// Whether a request must wait for all earlier commands to end, for example because it changes
@@ -307,21 +315,24 @@ impl ClientState {
             is_special(self),
         );
         // These fields carry the values to the handlers, and are cleared after the dispatch.
-        (self.announced, self.tried) = (announced, prior_attempt);
+        (self.announced, self.prior_attempt) = (announced, prior_attempt);
         let named = table::named(&arguments);
-        let keys = self.concern(named, &arguments);
+        let keys = self.command_keys(named, &arguments);
         self.footprint = keys.as_ref().and_then(|keys| keys.footprint.clone());
-        let mut dispatched = self.take(named, &arguments, began);
+        let mut dispatched = self.check_and_dispatch(named, &arguments, began);
         // `track` can wrap only a future with what must happen before and after a script.
         if keys.is_some() {
             dispatched = self.alone(dispatched);
         }
-        (self.announced, self.tried, self.footprint) = (None, None, None);
-        self.begun += u64::from(!matches!(dispatched, Dispatched::Now(_) | Dispatched::Quit(_)));
+        (self.announced, self.prior_attempt, self.footprint) = (None, None, None);
+        self.begun_count += u64::from(!matches!(
+            dispatched,
+            Dispatched::Now(_) | Dispatched::Quit(_)
+        ));
         if let (Some(keys), Some(command)) = (keys, named) {
             dispatched = self.track(keys, command, &arguments, dispatched);
-        } else if let Some(state) = &mut self.tracked {
-            state.is_excepted &= self.transaction.is_some();
+        } else if let Some(state) = &mut self.tracking_state {
+            state.has_caching_override &= self.transaction.is_some();
         }
         let reply = match &dispatched {
             Dispatched::Now(completion) | Dispatched::Quit(completion) => completion.reply.reply(),
@@ -333,7 +344,7 @@ impl ClientState {
         self.calls.begin(named, arguments, began, reply);
         // Update what CLIENT LIST shows. Most requests cannot have changed it, and skip the lock.
         if was_special || is_special(self) {
-            let mut info = lock(&self.client.shown);
+            let mut info = lock(&self.client.info);
             info.read_only = self.read_only;
             info.queued = self.transaction.as_ref().map(|t| (t.commands(), t.bytes));
         }

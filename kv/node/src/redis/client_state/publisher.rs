@@ -89,7 +89,11 @@ impl PossibleMessages {
 
 impl ClientState {
     /// Delays a dispatched command if its messages could overtake a change of the subscribers.
-    pub(super) fn behind_subscribers(&self, command: &Command, dispatched: Dispatched) -> Dispatched {
+    pub(super) fn after_subscription_changes(
+        &self,
+        command: &Command,
+        dispatched: Dispatched,
+    ) -> Dispatched {
         let any = matches!(
             command.action,
             Action::Script(..) | Action::Control(Control::Exec)
@@ -128,7 +132,7 @@ impl ClientState {
             Dispatched::Later(_, command) => command,
             other => return other,
         };
-        let (hub, context) = (hub.clone(), self.store());
+        let (hub, context) = (hub.clone(), self.context());
         let command = async move {
             match sends.wait(&hub, &context).await {
                 Ok(()) => command.await,

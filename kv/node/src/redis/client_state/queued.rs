@@ -5,14 +5,14 @@ use kv_redis::Reply;
 use kv_wire::api::Outcome;
 
 /// The parts of the reply to `EXEC` that are known before the transaction is executed.
-pub(super) struct Queued {
+pub(super) struct QueuedReplies {
     /// One entry for each command. The outcomes fill those that are `None`, in order.
     pub(super) replies: Vec<Option<Reply>>,
     /// The number of watched keys. Their outcomes come first, and are not part of the reply.
     pub(super) expectations: usize,
 }
 
-impl Queued {
+impl QueuedReplies {
     /// The reply to `EXEC`. It is a null array if a watched key has changed.
     pub(super) fn reply(self, outcomes: Vec<Outcome>) -> Reply {
         if outcomes.contains(&Outcome::Changed) {

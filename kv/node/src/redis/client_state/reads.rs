@@ -12,28 +12,32 @@ use world::net::BoxFuture;
 
 /// Reads that were begun one after the other. There is at least one.
 pub(in crate::redis) struct Reads {
-    all: VecDeque<Read>,
+    queue: VecDeque<Read>,
     read_only: bool,
     /// An attempt to serve the reads together has achieved little, and so would the next.
     has_failed: bool,
     /// Set if a burst has already tried the first read.
-    tried: Option<PriorAttempt>,
+    prior_attempt: Option<PriorAttempt>,
 }
 
 impl Reads {
     pub(in crate::redis) fn push(&mut self, read: Read) {
-        self.all.push_back(read);
+        self.queue.push_back(read);
     }
 }
 
 impl ClientState {
     /// Starts a series of reads with its first.
-    pub(in crate::redis) fn reads(&self, first: Read, prior_attempt: Option<PriorAttempt>) -> Reads {
+    pub(in crate::redis) fn reads(
+        &self,
+        first: Read,
+        prior_attempt: Option<PriorAttempt>,
+    ) -> Reads {
         Reads {
-            all: [first].into(),
+            queue: [first].into(),
             read_only: self.read_only,
             has_failed: false,
-            tried: prior_attempt,
+            prior_attempt,
         }
     }
 
@@ -43,40 +47,45 @@ impl ClientState {
         &self,
         mut reads: Reads,
     ) -> BoxFuture<(Vec<Completion>, Option<Reads>)> {
-        let prior_attempt = reads.tried.take().filter(|prior| prior.stop.is_some());
-        let (context, read_only) = (self.store().after(prior_attempt), reads.read_only);
+        let prior_attempt = reads
+            .prior_attempt
+            .take()
+            .filter(|prior| prior.retry_reason.is_some());
+        let (context, read_only) = (self.context().after_attempt(prior_attempt), reads.read_only);
         Box::pin(async move {
             let together = kv_engine::Reads {
-                reads: reads.all.make_contiguous(),
+                reads: reads.queue.make_contiguous(),
                 read_only,
                 has_failed: &mut reads.has_failed,
             };
             // What has failed in a burst is not tried together with others again: either the size
             // of its long reply is known, or it goes alone.
             let results = match prior_attempt {
-                Some(prior) => Vec::from_iter(prior.long.map(ReadFailure::Long).map(Err)),
+                Some(prior) => {
+                    Vec::from_iter(prior.long_reply_bytes.map(ReadFailure::Long).map(Err))
+                }
                 None => context.read_some(together).await,
             };
             if results.is_empty() {
-                let first = reads.all.pop_front().expect("there is at least one");
+                let first = reads.queue.pop_front().expect("there is at least one");
                 // Boxed, or the future of every GET would be larger.
                 let completion = Box::pin(read_alone(&context, first, read_only)).await;
-                return (vec![completion], (!reads.all.is_empty()).then_some(reads));
+                return (vec![completion], (!reads.queue.is_empty()).then_some(reads));
             }
             let mut completions = Vec::<Completion>::with_capacity(results.len());
             for result in results {
                 // A long read takes effect when it is repeated, so no short one may follow it.
-                let is_after_long = completions.last().is_some_and(Completion::is_unread);
+                let is_after_long = completions.last().is_some_and(Completion::awaits_repeat);
                 if is_after_long && !matches!(result, Err(ReadFailure::Long(_))) {
                     break;
                 }
-                let read = reads.all.pop_front().expect("one answer for each read");
+                let read = reads.queue.pop_front().expect("one answer for each read");
                 completions.push(match completions.is_empty() {
                     true => Completion::read(result, read, read_only),
                     false => Completion::read_if_room(result, read, read_only, context.account()),
                 });
             }
-            (completions, (!reads.all.is_empty()).then_some(reads))
+            (completions, (!reads.queue.is_empty()).then_some(reads))
         })
     }
 
@@ -87,11 +96,11 @@ impl ClientState {
         long: &LongRead,
     ) -> Result<(Reply, Option<Box<Charge>>), usize> {
         world::mark!("read: a long one is repeated");
-        let (read, mut context) = (long.read.clone(), self.store());
+        let (read, mut context) = (long.read.clone(), self.context());
         if long.is_of_collection() || long.bytes > kv_redis::MAX_VALUE {
-            context = context.anew(std::time::Duration::ZERO);
+            context = context.with_new_timeout(std::time::Duration::ZERO);
         }
-        let budget = context.room(long.room());
+        let budget = context.reply_budget(long.bytes_with_slack());
         match context.read(read, long.read_only, &budget).await {
             Ok(reply) | Err(ReadFailure::Error(reply)) => {
                 self.calls.count_long(&long.read, &reply);
@@ -104,7 +113,7 @@ impl ClientState {
 
 /// Executes a read by itself. A long reply is kept if the server has memory for it at once.
 async fn read_alone(context: &CommandContext, read: Read, read_only: bool) -> Completion {
-    let budget = context.room(Threshold::LongReply.get());
+    let budget = context.reply_budget(Threshold::LongReply.get());
     let result = context.read(read.clone(), read_only, &budget).await;
     Completion {
         memory: result.is_ok().then(|| budget.take()).flatten(),

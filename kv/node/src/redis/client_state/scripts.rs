@@ -6,7 +6,7 @@ use super::{ClientState, Completion, Dispatched, Phase, Script};
 use crate::redis::command_context::{Outcomes, only_reply};
 use crate::redis::port::Port;
 use crate::redis::remote;
-use crate::redis::scripts::{Caller, Inquiry, Pipeline, Task};
+use crate::redis::scripts::{Caller, KeylessCommand, Pipeline, Task};
 use kv_redis::Reply;
 use kv_wire::api::Outcome;
 use kv_wire::capacity::are_many;
@@ -28,10 +28,10 @@ fn count_limits(port: &Port, outcomes: &Outcomes) {
 impl ClientState {
     /// What the script runner needs of this connection, for tasks that begin now.
     fn caller(&self) -> Caller {
-        let (port, context) = (self.port.clone(), self.relay());
-        let base = context.apart();
-        let ask = move |inquiry: Inquiry| -> BoxFuture<Reply> {
-            let (port, context) = (port.clone(), base.apart());
+        let (port, context) = (self.port.clone(), self.relay_context());
+        let base = context.detached();
+        let ask = move |inquiry: KeylessCommand| -> BoxFuture<Reply> {
+            let (port, context) = (port.clone(), base.detached());
             Box::pin(async move {
                 let memory = &mut context.account().charge(Use::Listings);
                 remote::answer(
@@ -47,14 +47,14 @@ impl ClientState {
         };
         let instruments = &self.port.instruments;
         Caller {
-            store: context,
+            context,
             rights: self.rights.clone(),
             from: self.from,
             denied: Box::new(self.denials("lua")),
             port: self.port.kind,
             footprint: self.footprint.clone(),
             is_full: false,
-            ask: Box::new(ask),
+            execute_keyless: Box::new(ask),
             monitored: instruments.monitors.any().then(|| instruments.clone()),
         }
     }
@@ -63,10 +63,10 @@ impl ClientState {
     pub(super) fn compute(&self, tasks: Vec<Task>) -> impl Future<Output = Outcomes> + use<> {
         let (port, mut caller, is_long) = (self.port.clone(), self.caller(), are_many(tasks.len()));
         let has_scripts = tasks.iter().any(|task| matches!(task, Task::Script(_)));
-        let limited = (has_scripts && caller.store.has_binding_limits()).then_some(self.database);
+        let limited = (has_scripts && caller.context.has_binding_limits()).then_some(self.database);
         let computing = async move {
             if let Some(database) = limited {
-                let is_full = port.shared.fullness.is_full(&caller.store, database, 0);
+                let is_full = port.shared.fullness.is_full(&caller.context, database, 0);
                 caller.is_full = Box::pin(is_full).await;
             }
             let outcomes = port.shared.scripts.perform(caller, tasks).await;
@@ -87,7 +87,7 @@ impl ClientState {
     /// Dispatches a script. It may be executed together with consecutive scripts, unless a monitor
     /// or a `maxmemory` limit needs something done right before or after it.
     pub(super) fn script(&self, task: Task) -> Dispatched {
-        match self.port.instruments.monitors.any() || self.port.store.has_binding_limits() {
+        match self.port.instruments.monitors.any() || self.port.context.has_binding_limits() {
             true => self.compute_one(task),
             false => Dispatched::Script(Script(self.caller(), task).into()),
         }

@@ -41,11 +41,14 @@ impl ClientState {
             }
             Local::Client(subcommand) => self.client_command(subcommand, &request[1..]),
             Local::Command(query) => commands::answer(query, args),
-            Local::ConfigGet => {
-                info::config(&self.port, args, self.port.store.limit(self.database), None)
-            }
+            Local::ConfigGet => info::config(
+                &self.port,
+                args,
+                self.port.context.limit(self.database),
+                None,
+            ),
             Local::Instrument(set @ Instrument::ConfigSet) => {
-                let limit = eviction::shown(self.port.store.limit(self.database));
+                let limit = eviction::shown(self.port.context.limit(self.database));
                 let reply =
                     (self.port.instruments).answer(set, &info::changes(&self.port, args, &limit));
                 self.port
@@ -123,8 +126,9 @@ impl ClientState {
         let (of_limit, of_classes) = (eviction::NAMES.iter().any(names), names(&setting::NAME));
         let (port, args, database) = (self.port.clone(), args.to_vec(), self.database);
         let get = async move {
-            let limit = OptionFuture::from(of_limit.then(|| eviction::get(&port.store, database)));
-            let classes = OptionFuture::from(of_classes.then(|| setting::get(&port.store)));
+            let limit =
+                OptionFuture::from(of_limit.then(|| eviction::get(&port.context, database)));
+            let classes = OptionFuture::from(of_classes.then(|| setting::get(&port.context)));
             let (limit, classes) = join(limit, classes).await;
             info::config(&port, &args, limit.unwrap_or_default(), classes.flatten())
         };
@@ -135,16 +139,21 @@ impl ClientState {
     /// Otherwise its other settings are applied to this server first.
     fn set_settings(&self, args: &[Bytes]) -> Result<Option<Dispatched>, Reply> {
         let mut changes = info::changes(&self.port, args, &[]);
-        let (classes, limit) = (setting::take(&mut changes)?, eviction::Change::take(&mut changes)?);
+        let (classes, limit) = (
+            setting::take(&mut changes)?,
+            eviction::Change::take(&mut changes)?,
+        );
         let limit = Some(limit).filter(|limit| *limit != Default::default());
         if classes.is_none() && limit.is_none() {
             return Ok(None);
-        } else if let error @ Reply::Error(_) =
-            self.port.instruments.answer(Instrument::ConfigSet, &changes)
+        } else if let error @ Reply::Error(_) = self
+            .port
+            .instruments
+            .answer(Instrument::ConfigSet, &changes)
         {
             return Err(error);
         }
-        let (context, database) = (self.store(), self.database);
+        let (context, database) = (self.context(), self.database);
         let set = async move {
             if let Some(limit) = limit {
                 limit.make(&context, database).await?;
@@ -169,15 +178,15 @@ impl ClientState {
         self.stop_monitoring();
         self.subscriber = None;
         self.stop_tracking();
-        lock(&self.client.shown).filters = [0; 3];
+        lock(&self.client.info).filters = [0; 3];
         (self.mute, self.skip) = (false, 0);
         self.set_protocol(Protocol::V2);
-        lock(&self.client.shown).name = Bytes::new();
+        lock(&self.client.info).name = Bytes::new();
         Reply::Simple("RESET".into())
     }
 
     fn select(&mut self, database: u8) -> Reply {
-        (self.database, lock(&self.client.shown).database) = (database, database);
+        (self.database, lock(&self.client.info).database) = (database, database);
         Reply::ok()
     }
 
@@ -190,20 +199,20 @@ impl ClientState {
                 return Reply::error(reason);
             }
         }
-        lock(&self.client.shown).monitors = true;
+        lock(&self.client.info).monitors = true;
         Reply::ok()
     }
 
     pub(super) fn stop_monitoring(&mut self) {
         if self.feed.take().is_some() {
             self.port.instruments.monitors.remove(self.client.id);
-            lock(&self.client.shown).monitors = false;
+            lock(&self.client.info).monitors = false;
         }
     }
 
     fn set_protocol(&mut self, protocol: Protocol) {
         self.protocol = protocol;
-        lock(&self.client.shown).protocol = protocol;
+        lock(&self.client.info).protocol = protocol;
     }
 
     /// Answers `HELLO`. If the request has logged in, `args` comes without its option `AUTH`.
@@ -243,7 +252,7 @@ impl ClientState {
         }
         self.set_protocol(protocol);
         let version = if protocol == Protocol::V3 { 3 } else { 2 };
-        let role = match self.port.kind == Kind::Proxy || self.port.store.leads() {
+        let role = match self.port.kind == Kind::Proxy || self.port.context.leads() {
             true => "master",
             false => "replica",
         };
@@ -270,7 +279,7 @@ impl ClientState {
                 "Client names cannot contain spaces, newlines or special characters.",
             ));
         }
-        lock(&self.client.shown).name = Bytes::copy_from_slice(name);
+        lock(&self.client.info).name = Bytes::copy_from_slice(name);
         Ok(())
     }
 
@@ -279,7 +288,7 @@ impl ClientState {
         let rest = &args[1..];
         match subcommand {
             Client::Id => Reply::Integer(self.client.id as i64),
-            Client::GetName => match lock(&self.client.shown).name.clone() {
+            Client::GetName => match lock(&self.client.info).name.clone() {
                 name if name.is_empty() => Reply::Null,
                 name => Reply::Bulk(name),
             },
@@ -296,7 +305,7 @@ impl ClientState {
                     ));
                 }
                 let value = Bytes::copy_from_slice(value);
-                let mut info = lock(&self.client.shown);
+                let mut info = lock(&self.client.info);
                 match &attribute.to_ascii_lowercase()[..] {
                     b"lib-name" => info.library = value,
                     b"lib-ver" => info.library_version = value,
@@ -311,7 +320,7 @@ impl ClientState {
                 .set_tracking(rest)
                 .map_or_else(|error| error, |()| self.confirm_tracking()),
             Client::Caching => self.set_caching(&rest[0]),
-            Client::GetRedir => Reply::Integer(lock(&self.client.shown).redirect()),
+            Client::GetRedir => Reply::Integer(lock(&self.client.info).redirect()),
             Client::TrackingInfo => self.describe_tracking(),
             Client::Unblock => self.port.clients.unblock(rest),
             Client::Info => Reply::Text(self.client.line(Some(args))),

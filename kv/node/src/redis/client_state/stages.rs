@@ -4,7 +4,7 @@
 //! turns this into the [`Output`] for the socket.
 
 use super::change::Change;
-use super::queued::Queued;
+use super::queued::QueuedReplies;
 use crate::redis::command_context::{PriorAttempt, ReadFailure};
 use crate::redis::scripts::{Caller, Task};
 use kv_engine::pops::Pop;
@@ -17,7 +17,7 @@ use world::net::BoxFuture;
 
 /// A reply of up to this many bytes needs no charge: the memory that the connection counts for each
 /// command covers it.
-pub(in crate::redis) const TINY: usize = 512;
+pub(in crate::redis) const TINY_REPLY: usize = 512;
 /// The most bytes reserved for the growth of a long reply, besides a 32nd of its size.
 const MAX_SLACK: usize = 2 << 20;
 
@@ -69,9 +69,9 @@ pub(in crate::redis) struct Script(pub(in crate::redis) Caller, pub(in crate::re
 pub(in crate::redis) struct PipelinedWrite {
     pub(in crate::redis) ops: Vec<Op>,
     /// Set if the write is a transaction.
-    pub(super) queued: Option<Box<Queued>>,
+    pub(super) queued: Option<Box<QueuedReplies>>,
     /// Set if a burst has already tried the write.
-    pub(super) tried: Option<PriorAttempt>,
+    pub(super) prior_attempt: Option<PriorAttempt>,
     /// Set if the write pops elements, which go back unless its reply is sent.
     pub(super) pop: Option<Pop>,
 }
@@ -102,7 +102,7 @@ impl LongRead {
 
     /// Bytes to reserve for the repeated read. Without slack, keys that grow all the time would
     /// never be read.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn bytes_with_slack(&self) -> usize {
         self.bytes + self.slack
     }
 
@@ -141,7 +141,7 @@ impl Output {
     pub(in crate::redis) fn size(&self) -> usize {
         match self {
             Output::Reply(reply) => reply.size(),
-            Output::Long(read) => read.room(),
+            Output::Long(read) => read.bytes_with_slack(),
             Output::Pushes(lists) => lists.iter().flatten().map(Reply::size).sum(),
         }
     }
@@ -175,7 +175,7 @@ impl Completion {
     pub(in crate::redis) fn charge(&mut self, account: &Account) {
         if self.memory.is_none()
             && let bytes = self.size()
-            && bytes > TINY
+            && bytes > TINY_REPLY
         {
             let memory = self.memory.insert(account.charge(Use::Replies).into());
             memory.set(bytes);
@@ -191,7 +191,7 @@ impl Completion {
         account: &Account,
     ) -> Completion {
         let bytes = result.as_ref().map_or(0, Reply::size);
-        if bytes <= TINY {
+        if bytes <= TINY_REPLY {
             return Completion::read(result, read, read_only);
         }
         let mut memory = account.charge(Use::Replies);
@@ -205,7 +205,7 @@ impl Completion {
     }
 
     /// Whether the command is a read that has yet to be repeated.
-    pub(in crate::redis) fn is_unread(&self) -> bool {
+    pub(in crate::redis) fn awaits_repeat(&self) -> bool {
         matches!(self.reply, Output::Long(_))
     }
 

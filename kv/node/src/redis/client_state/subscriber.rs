@@ -65,7 +65,7 @@ fn confirmation(word: String, name: Option<Bytes>, count: usize) -> Vec<Reply> {
 }
 
 /// The completion of a command with this output, after which the connection drops these filters.
-fn done(reply: Output, dropped: Vec<Filter>) -> Completion {
+fn subscription_completion(reply: Output, dropped: Vec<Filter>) -> Completion {
     Completion {
         reply,
         change: Some(Box::new(Change::Channels(dropped))),
@@ -88,7 +88,7 @@ fn check_filter(port: &Port, rights: &Rights, kind: Kind, name: &[u8]) -> Result
     }
 }
 
-fn asked(request: &[Bytes]) -> Option<Pubsub> {
+fn pubsub_action(request: &[Bytes]) -> Option<Pubsub> {
     match table::named(request)?.action {
         Action::Remote(Remote::Pubsub(action)) => Some(action),
         _ => None,
@@ -99,14 +99,14 @@ impl ClientState {
     /// Whether a request subscribes or unsubscribes.
     pub(in crate::redis) fn changes_subscriptions(request: &[Bytes]) -> bool {
         matches!(
-            asked(request),
+            pubsub_action(request),
             Some(Pubsub::Subscribe(_) | Pubsub::Unsubscribe(_))
         )
     }
 
     /// Lets publishers know of a request that subscribes, and cannot begin yet.
     pub(in crate::redis) fn announce(&self, request: &[Bytes]) -> Option<Announced> {
-        let Pubsub::Subscribe(kind) = asked(request)? else {
+        let Pubsub::Subscribe(kind) = pubsub_action(request)? else {
             return None;
         };
         let names = request[1..].iter().cloned();
@@ -143,7 +143,7 @@ impl ClientState {
         let hears_sentinel =
             is_sentinel || kind == Kind::Channel && names.iter().any(|name| name == SWITCH);
         let sentinel = hears_sentinel.then(|| self.port.shared.sentinel.clone());
-        let (context, subscriber) = (self.store(), self.subscriber());
+        let (context, subscriber) = (self.context(), self.subscriber());
         let (mut new, mut confirmations) = (Vec::new(), Vec::new());
         for name in names {
             // A copy: the request's buffer is not kept.
@@ -174,7 +174,8 @@ impl ClientState {
                 } else {
                     context.shards().await?
                 };
-                let registered = hub.change(|registry| registry.join(&mailbox, new.clone(), shards));
+                let registered =
+                    hub.change(|registry| registry.join(&mailbox, new.clone(), shards));
                 drop(announced);
                 sentinel.inspect(|sentinel| sentinel.watch());
                 let (mut registered, mut later) = (registered.map_err(Reply::error)?, None);
@@ -188,7 +189,7 @@ impl ClientState {
                         .await
                     {
                         Err(_) if before.is_some() && before != hub.registry().backlog() => {
-                            later = Some(context.anew(context.timeout()));
+                            later = Some(context.with_new_timeout(context.timeout()));
                         }
                         outcome => break outcome?,
                     }
@@ -199,9 +200,9 @@ impl ClientState {
                 Ok(()) => {
                     // Earlier messages precede the confirmation.
                     mailbox.drained().await;
-                    done(Output::Pushes(confirmations), Vec::new())
+                    subscription_completion(Output::Pushes(confirmations), Vec::new())
                 }
-                Err(error) => done(Output::Reply(error), new),
+                Err(error) => subscription_completion(Output::Reply(error), new),
             }
         };
         Dispatched::Later(Phase::Alone, Box::pin(command))
@@ -210,16 +211,20 @@ impl ClientState {
     /// Dispatches a command that unsubscribes from these names, or without names from all of its
     /// kind.
     pub(super) fn unsubscribe(&mut self, kind: Kind, mut names: Vec<Bytes>) -> Dispatched {
-        let (context, subscriber) = (self.store(), self.subscriber());
+        let (context, subscriber) = (self.context(), self.subscriber());
         if names.is_empty() {
-            let of_kind = subscriber.filters.iter().filter(|filter| filter.kind == kind);
+            let of_kind = subscriber
+                .filters
+                .iter()
+                .filter(|filter| filter.kind == kind);
             names.extend(of_kind.map(|filter| filter.name.clone()));
         }
         let (word, mut dropped) = (kind.word("unsubscribe"), BTreeSet::new());
         let mut confirmations = Vec::new();
         for name in names {
             dropped.extend(
-                subscriber.filters
+                subscriber
+                    .filters
                     .get(&Filter {
                         kind,
                         name: name.clone(),
@@ -236,13 +241,15 @@ impl ClientState {
             confirmations.push(confirmation(word, None, subscriber.count(kind)));
         }
         let (dropped, mailbox) = (Vec::from_iter(dropped), subscriber.mailbox.clone());
-        let registered = subscriber.hub.change(|registry| registry.leave(&mailbox, dropped.clone()));
+        let registered = subscriber
+            .hub
+            .change(|registry| registry.leave(&mailbox, dropped.clone()));
         let command = async move {
             // The command succeeds for the client in any case. A group that is down hears of it
             // later.
             let _ = context.in_time(registered).await;
             mailbox.drained().await;
-            done(Output::Pushes(confirmations), dropped)
+            subscription_completion(Output::Pushes(confirmations), dropped)
         };
         Dispatched::Later(Phase::Alone, Box::pin(command))
     }
@@ -254,8 +261,9 @@ impl ClientState {
         subscriber.give_up(dropped);
         subscriber.mailbox.resume();
         let counts = subscriber.counts;
-        lock(&self.client.shown).filters = counts;
-        self.subscriber.take_if(|subscriber| subscriber.filters.is_empty());
+        lock(&self.client.info).filters = counts;
+        self.subscriber
+            .take_if(|subscriber| subscriber.filters.is_empty());
     }
 
     /// Restricts a RESP2 subscriber, which could not tell ordinary replies from messages. Returns
@@ -302,9 +310,9 @@ impl ClientState {
             let Some(rights) = self.present_rights().ok().filter(may_listen) else {
                 return Some(Err(()));
             };
-            if (delivery.letter.subject.iter())
-                .all(|subject| acl::may_hear(&rights, &delivery.letter.message.channel, subject))
-            {
+            if (delivery.shared_message.subject.iter()).all(|subject| {
+                acl::may_hear(&rights, &delivery.shared_message.message.channel, subject)
+            }) {
                 return Some(Ok(Output::Pushes(vec![delivery.to_push()])));
             }
         }

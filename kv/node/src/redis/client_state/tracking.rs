@@ -3,7 +3,7 @@
 //! [`echoes`](super::echoes).
 
 use super::change::Change;
-use super::echoes::{Mode, Tracked};
+use super::echoes::{Mode, TrackingState};
 use super::{ClientState, Completion, Dispatched, Output, Phase};
 use crate::redis::acl::INVALIDATE;
 use crate::redis::errors::not_an_integer;
@@ -31,7 +31,7 @@ struct TrackingOptions {
     opt_in: bool,
     opt_out: bool,
     /// `NOLOOP`.
-    is_quiet: bool,
+    no_loop: bool,
 }
 
 fn refuse<T>(why: impl std::fmt::Display) -> Result<T, Reply> {
@@ -55,7 +55,7 @@ impl TrackingOptions {
                 b"bcast" => options.broadcast = true,
                 b"optin" => options.opt_in = true,
                 b"optout" => options.opt_out = true,
-                b"noloop" => options.is_quiet = true,
+                b"noloop" => options.no_loop = true,
                 _ => return refuse("syntax error"),
             }
         }
@@ -125,7 +125,7 @@ impl TrackingOptions {
 }
 
 /// The names of an invalidation as a reply. Null stands for all keys.
-fn shown(names: Names) -> Reply {
+fn names_reply(names: Names) -> Reply {
     names.map_or(Reply::Null, |names| {
         Reply::Array(names.into_iter().map(Reply::Bulk).collect())
     })
@@ -137,7 +137,7 @@ impl ClientState {
     pub(super) fn begin_tracking(&mut self, args: &[Bytes]) -> Dispatched {
         if let Err(error) = self.set_tracking(args) {
             return self.now(error);
-        } else if self.tracked.is_none() {
+        } else if self.tracking_state.is_none() {
             return self.now(Reply::ok());
         }
         let tracking = self.port.shared.tracking.clone();
@@ -170,11 +170,17 @@ impl ClientState {
             }
             _ => return refuse("syntax error"),
         }
-        let before = self.tracked.as_ref();
+        let before = self.tracking_state.as_ref();
         let mode = options.mode(before.map(|state| state.mode))?;
-        let prefixes =
-            options.prefixes(before.map(|state| state.prefixes.clone()).unwrap_or_default())?;
-        let held: usize = prefixes.iter().map(|prefix| prefix.len() + PREFIX_BYTES).sum();
+        let prefixes = options.prefixes(
+            before
+                .map(|state| state.prefixes.clone())
+                .unwrap_or_default(),
+        )?;
+        let held: usize = prefixes
+            .iter()
+            .map(|prefix| prefix.len() + PREFIX_BYTES)
+            .sum();
         let (bytes, had) = (
             held.saturating_sub(FLOOR),
             before.map_or(0, |state| state.memory.bytes()),
@@ -192,32 +198,35 @@ impl ClientState {
                 .tracking
                 .add(self.client.invalidations.clone())
         };
-        let (tracker, awaited, is_excepted) = match self.tracked.take() {
-            Some(state) => (state.tracker, state.awaited, state.is_excepted),
+        let (tracker, awaited, is_excepted) = match self.tracking_state.take() {
+            Some(state) => (state.tracker, state.awaited, state.has_caching_override),
             None => (add(), VecDeque::new(), false),
         };
         let TrackingOptions {
-            redirect, is_quiet, ..
+            redirect,
+            no_loop: is_quiet,
+            ..
         } = options;
-        self.tracked = Some(Box::new(Tracked {
+        self.tracking_state = Some(Box::new(TrackingState {
             tracker,
             mode,
             prefixes,
             memory,
             redirect,
             is_broken: false,
-            is_quiet,
-            is_excepted,
+            no_loop: is_quiet,
+            has_caching_override: is_excepted,
             awaited,
         }));
-        lock(&self.client.shown).tracks = Some((redirect, mode == Mode::Broadcast));
+        lock(&self.client.info).tracks = Some((redirect, mode == Mode::Broadcast));
         Ok(())
     }
 
     /// Makes the connection's prefixes take effect, and returns the reply to `CLIENT TRACKING`.
     pub(super) fn confirm_tracking(&self) -> Reply {
-        if let Some(state) = &self.tracked {
-            state.prefixes
+        if let Some(state) = &self.tracking_state {
+            state
+                .prefixes
                 .iter()
                 .for_each(|prefix| state.tracker.follow(prefix));
         }
@@ -225,19 +234,19 @@ impl ClientState {
     }
 
     pub(super) fn stop_tracking(&mut self) {
-        (self.tracked, lock(&self.client.shown).tracks) = (None, None);
+        (self.tracking_state, lock(&self.client.info).tracks) = (None, None);
     }
 
     /// Answers `CLIENT CACHING`.
     pub(super) fn set_caching(&mut self, choice: &[u8]) -> Reply {
-        let state = self.tracked.as_mut();
+        let state = self.tracking_state.as_mut();
         let Some(state) = state else {
             return Reply::error(
                 "CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
             );
         };
         match (&choice.to_ascii_lowercase()[..], state.mode) {
-            (b"yes", Mode::OptIn) | (b"no", Mode::OptOut) => state.is_excepted = true,
+            (b"yes", Mode::OptIn) | (b"no", Mode::OptOut) => state.has_caching_override = true,
             (b"yes", _) => {
                 return Reply::error(
                     "CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.",
@@ -255,23 +264,30 @@ impl ClientState {
 
     /// Answers `CLIENT TRACKINGINFO`.
     pub(super) fn describe_tracking(&self) -> Reply {
-        let flags = self.tracked.as_ref().map_or(vec!["off"], |state| {
+        let flags = self.tracking_state.as_ref().map_or(vec!["off"], |state| {
             let candidates = [
                 (true, "on"),
                 (state.mode == Mode::Broadcast, "bcast"),
                 (state.mode == Mode::OptIn, "optin"),
-                (state.mode == Mode::OptIn && state.is_excepted, "caching-yes"),
+                (
+                    state.mode == Mode::OptIn && state.has_caching_override,
+                    "caching-yes",
+                ),
                 (state.mode == Mode::OptOut, "optout"),
-                (state.mode == Mode::OptOut && state.is_excepted, "caching-no"),
-                (state.is_quiet, "noloop"),
+                (
+                    state.mode == Mode::OptOut && state.has_caching_override,
+                    "caching-no",
+                ),
+                (state.no_loop, "noloop"),
                 (state.is_broken, "broken_redirect"),
             ];
-            candidates.into_iter()
+            candidates
+                .into_iter()
                 .filter_map(|(has, flag)| has.then_some(flag))
                 .collect()
         });
         let prefixes = self
-            .tracked
+            .tracking_state
             .iter()
             .flat_map(|state| state.prefixes.iter().cloned());
         let pairs = [
@@ -281,9 +297,9 @@ impl ClientState {
             ),
             (
                 "redirect",
-                Reply::Integer(lock(&self.client.shown).redirect()),
+                Reply::Integer(lock(&self.client.info).redirect()),
             ),
-            ("prefixes", shown(Some(prefixes.collect()))),
+            ("prefixes", names_reply(Some(prefixes.collect()))),
         ];
         Reply::Map(pairs.map(|(name, value)| (Reply::bulk(name), value)).into())
     }
@@ -305,7 +321,7 @@ impl ClientState {
         let finished = if self.is_blocked() {
             u64::MAX
         } else {
-            self.finished
+            self.finished_count
         };
         let inbox = self.client.invalidations.clone();
         while let Some(names) = inbox.take(Origin::Own, finished) {
@@ -325,7 +341,7 @@ impl ClientState {
     /// if the user may read none of its keys, or if the client cannot take pushes.
     fn own_invalidation(&mut self, mut names: Names) -> Option<Vec<Reply>> {
         let rights = self.present_rights();
-        let state = self.tracked.as_mut()?;
+        let state = self.tracking_state.as_mut()?;
         if let Some(names) = names.as_mut().filter(|_| state.mode == Mode::Broadcast) {
             names.retain(|name| {
                 rights
@@ -356,12 +372,12 @@ impl ClientState {
     /// which could not tell it from a reply.
     fn push_of(&self, names: Names) -> Option<Vec<Reply>> {
         match self.protocol {
-            Protocol::V3 => Some(vec![Reply::bulk("invalidate"), shown(names)]),
+            Protocol::V3 => Some(vec![Reply::bulk("invalidate"), names_reply(names)]),
             Protocol::V2 => self.is_subscriber().then(|| {
                 vec![
                     Reply::bulk("message"),
                     Reply::bulk(INVALIDATE),
-                    shown(names),
+                    names_reply(names),
                 ]
             }),
         }

@@ -8,13 +8,13 @@
 
 use super::change::{Change, Local};
 use super::login::check_command;
-use super::queued::Queued;
+use super::queued::QueuedReplies;
 use super::{ClientState, Completion, Dispatched, Phase, PipelinedWrite};
 use crate::access;
 use crate::redis::acl::Denial;
 use crate::redis::command_context::ReadFailure;
 use crate::redis::instruments::Request;
-use crate::redis::scripts::{Inquiry, Task};
+use crate::redis::scripts::{KeylessCommand, Task};
 use bytes::Bytes;
 use kv_engine::are_spread;
 
@@ -34,7 +34,7 @@ const STEP_BYTES: usize = (size_of::<Step>() + size_of::<Request>()) * 3 / 2;
 
 /// The keys that a connection watches for its next transaction.
 #[derive(Default)]
-pub(super) struct Watch {
+pub(super) struct WatchedKeys {
     /// Each key with the version that it had when it was first watched.
     versions: BTreeMap<Bytes, Option<u64>>,
     /// A `WATCH` was refused, so the next `EXEC` must fail: a client that pipelines has not seen
@@ -42,9 +42,9 @@ pub(super) struct Watch {
     pub(super) refused: bool,
 }
 
-impl Watch {
+impl WatchedKeys {
     pub(super) fn clear(&mut self) {
-        *self = Watch::default();
+        *self = WatchedKeys::default();
     }
 
     /// Whether the next transaction depends on nothing.
@@ -152,7 +152,7 @@ impl ClientState {
                 )
             }
             (InTransaction::Queued, Action::Remote(remote)) => {
-                Ok(Step::Task(Task::Keyless(Inquiry {
+                Ok(Step::Task(Task::Keyless(KeylessCommand {
                     remote,
                     database: selected,
                     args: command.args(&copies).to_vec(),
@@ -285,7 +285,7 @@ impl ClientState {
                 Step::Reply(reply) => Some(reply),
             });
         }
-        let queued = Queued {
+        let queued = QueuedReplies {
             replies,
             expectations,
         };
@@ -326,7 +326,7 @@ impl ClientState {
 
     /// Dispatches a transaction that is one atomic write. `may_share` says whether it may share a
     /// log entry with its neighbours in the pipeline.
-    fn write_queued(&self, ops: Vec<Op>, queued: Queued, may_share: bool) -> Dispatched {
+    fn write_queued(&self, ops: Vec<Op>, queued: QueuedReplies, may_share: bool) -> Dispatched {
         let returns_value = ops.iter().any(|op| match op {
             Op::Redis(kv_redis::Op::Write(write)) => write.returns_value(),
             Op::Redis(kv_redis::Op::Read(read)) => !read.is_short(),
@@ -340,16 +340,16 @@ impl ClientState {
                 pop: None,
                 ops,
                 queued,
-                tried: self.tried,
+                prior_attempt: self.prior_attempt,
             });
         }
-        if let Err(refusal) = self.port.store.check_slots(&ops) {
+        if let Err(refusal) = self.port.context.check_slots(&ops) {
             return self.now(refusal);
         }
         if returns_value {
             return self.write_with_value(ops, |outcomes| queued.reply(outcomes));
         }
-        let context = self.store_for(&ops);
+        let context = self.context_for_write(&ops);
         self.later(Phase::Alone, async move {
             if ops.is_empty() {
                 return queued.reply(Vec::new());
@@ -384,9 +384,12 @@ impl ClientState {
             let text = format!("a connection may watch {MAX_WATCHED} keys, not {count}");
             return self.now(Reply::error(text));
         }
-        let (context, read_only) = (self.store(), self.read_only);
+        let (context, read_only) = (self.context(), self.read_only);
         let command = async move {
-            let (read, budget) = (kv_redis::Read::Watch(keys.clone()), context.room(usize::MAX));
+            let (read, budget) = (
+                kv_redis::Read::Watch(keys.clone()),
+                context.reply_budget(usize::MAX),
+            );
             let reply = match context.read(read, read_only, &budget).await {
                 Ok(reply) | Err(ReadFailure::Error(reply)) => reply,
                 Err(ReadFailure::Long(_)) => Reply::error("too many keys"),

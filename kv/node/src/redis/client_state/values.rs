@@ -19,7 +19,7 @@ use world::net::Limited;
 
 /// How long a write within one group waits for a permit before it takes locks, which cost more. The
 /// holders of the permits may be waiting for a lock, or for a group that is down.
-const PATIENCE: Duration = Duration::from_millis(250);
+const PERMIT_WAIT: Duration = Duration::from_millis(250);
 
 impl ClientState {
     /// Dispatches a write that may return a long value. `reply` makes the reply from its outcomes.
@@ -28,9 +28,9 @@ impl ClientState {
         ops: Vec<Op>,
         reply: impl FnOnce(Vec<Outcome>) -> Reply + Send + 'static,
     ) -> Dispatched {
-        let (port, context) = (self.port.clone(), self.store_for(&ops));
+        let (port, context) = (self.port.clone(), self.context_for_write(&ops));
         let command = async move {
-            let (reply, memory) = match carry_out(&port, &context, ops).await {
+            let (reply, memory) = match execute_write(&port, &context, ops).await {
                 Ok((outcomes, memory)) => (reply(outcomes), memory),
                 Err(error) => (error, None),
             };
@@ -46,22 +46,22 @@ impl ClientState {
 
 /// Executes the write, with a permit or under locks. Returns its outcomes, and their memory charge
 /// if it has one.
-async fn carry_out(
+async fn execute_write(
     port: &Port,
     context: &CommandContext,
     ops: Vec<Op>,
 ) -> Result<(Vec<Outcome>, Option<Box<Charge>>), Reply> {
     let has_room = || !context.account().has_many_replies();
     let mut permit = port.values.try_acquire().ok().filter(|_| has_room());
-    if permit.is_none() && context.context().has_sessions() {
+    if permit.is_none() && context.engine().has_sessions() {
         // A write across groups takes locks anyway, so it gains nothing by waiting here.
-        if has_room() && !context.told(context.context().spans_groups(&ops).await)? {
-            permit = await_permit(port, PATIENCE.min(context.timeout() / 4)).await;
+        if has_room() && !context.or_refusal(context.engine().spans_groups(&ops).await)? {
+            permit = await_permit(port, PERMIT_WAIT.min(context.timeout() / 4)).await;
             permit.take_if(|_| !has_room());
         }
         if permit.is_none() {
             world::mark!("write: it has no memory for a long reply, and tries without");
-            let budget = context.room(Threshold::LongReply.get());
+            let budget = context.reply_budget(Threshold::LongReply.get());
             if let Some(outcomes) = Box::pin(context.write_within(&ops, &budget)).await? {
                 return Ok((outcomes, budget.take()));
             }
@@ -69,10 +69,11 @@ async fn carry_out(
     }
     // Locks were no option, or the reply did not fit. Only a permit is left.
     if permit.is_none() {
-        let deadline = context.allow(WaitTarget::Memory)?;
+        let deadline = context.step_deadline(WaitTarget::Memory)?;
         permit = Some(await_permit(port, deadline.left()).await.ok_or_else(|| {
             deadline.ran_out();
-            context.unavailable("too many commands that change keys and return values are under way")
+            context
+                .unavailable("too many commands that change keys and return values are under way")
         })?);
         context.await_readers(&deadline).await?;
     }

@@ -5,7 +5,9 @@ use super::CommandContext;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use ctrler_client::users::Right;
-use kv_engine::{Failure, Job, Programs, Read, Reads, ReplyBudget, Tentative, Work, Write, Writes};
+use kv_engine::{
+    Failure, Job, Programs, Read, Reads, ReplyBudget, TentativeWrite, Work, Write, Writes,
+};
 use kv_redis::{Reply, database};
 use kv_wire::api::{Op, Outcome, ScanFilter};
 use kv_wire::step::AtomicWrite;
@@ -15,7 +17,7 @@ use std::sync::Arc;
 pub(in crate::redis) type Outcomes = Result<Vec<Outcome>, Reply>;
 
 /// The keys from one step of a scan, and the next cursor unless they are the last.
-type Scanned = (Vec<Bytes>, Option<u64>);
+type ScanPage = (Vec<Bytes>, Option<u64>);
 
 /// Why a read has no ordinary reply.
 pub(in crate::redis) enum ReadFailure {
@@ -34,7 +36,7 @@ impl CommandContext {
         self.port.engine.execute(work, &self.caller)
     }
 
-    fn unread(&self, failure: Failure) -> ReadFailure {
+    fn read_failure(&self, failure: Failure) -> ReadFailure {
         match failure {
             Failure::ReplyTooLong(bytes) => ReadFailure::Long(bytes as usize),
             failure => ReadFailure::Error(self.refusal(failure)),
@@ -52,10 +54,10 @@ impl CommandContext {
             .execute(Read {
                 read,
                 read_only,
-                room: budget,
+                budget,
             })
             .await;
-        reply.map_err(|failure| self.unread(failure))
+        reply.map_err(|failure| self.read_failure(failure))
     }
 
     /// Executes the first of several consecutive reads, and returns a result for each that it has
@@ -65,13 +67,14 @@ impl CommandContext {
         reads: Reads<'_>,
     ) -> Vec<Result<Reply, ReadFailure>> {
         let results = self.execute(reads).await.into_iter();
-        results.map(|reply| reply.map_err(|failure| self.unread(failure)))
+        results
+            .map(|reply| reply.map_err(|failure| self.read_failure(failure)))
             .collect()
     }
 
     /// Executes operations as one atomic write.
     pub(in crate::redis) async fn write(&self, ops: Vec<Op>) -> Outcomes {
-        self.told(self.execute(Write(ops)).await)
+        self.or_refusal(self.execute(Write(ops)).await)
     }
 
     /// Executes one command that writes, and returns its reply or its error.
@@ -86,17 +89,22 @@ impl CommandContext {
         writes: Vec<AtomicWrite>,
     ) -> impl Iterator<Item = Outcomes> {
         let results = self.execute(Writes(writes)).await;
-        results.into_iter().map(|outcomes| self.told(outcomes))
+        results
+            .into_iter()
+            .map(|outcomes| self.or_refusal(outcomes))
     }
 
     /// Executes a write only if its reply fits into `budget`. `Ok(None)` means that it has had no
-    /// effect. See [`Tentative`].
+    /// effect. See [`TentativeWrite`].
     pub(in crate::redis) async fn write_within(
         &self,
         ops: &[Op],
         budget: &Arc<ReplyBudget>,
     ) -> Result<Option<Vec<Outcome>>, Reply> {
-        self.told(self.execute(Tentative(ops.to_vec(), budget.clone())).await)
+        self.or_refusal(
+            self.execute(TentativeWrite(ops.to_vec(), budget.clone()))
+                .await,
+        )
     }
 
     /// Executes the first of several consecutive jobs, at least one. See [`Programs`].
@@ -105,7 +113,7 @@ impl CommandContext {
         jobs: impl Iterator<Item = Arc<dyn Job>> + Send,
     ) -> Vec<Outcomes> {
         let results = self.execute(Programs(jobs)).await.into_iter();
-        results.map(|outcomes| self.told(outcomes)).collect()
+        results.map(|outcomes| self.or_refusal(outcomes)).collect()
     }
 
     /// Executes one job.
@@ -120,9 +128,9 @@ impl CommandContext {
         from: u64,
         count: u32,
         filter: ScanFilter,
-    ) -> Result<Scanned, Reply> {
-        let scanned = self.context().scan(shard, from, count, filter).await;
-        Ok(self.visible(self.told(scanned)?))
+    ) -> Result<ScanPage, Reply> {
+        let scanned = self.engine().scan(shard, from, count, filter).await;
+        Ok(self.visible(self.or_refusal(scanned)?))
     }
 
     /// Takes one step of a scan through neighbouring shards. `None` means that they have to be
@@ -133,12 +141,12 @@ impl CommandContext {
         from: u64,
         count: u32,
         filter: ScanFilter,
-    ) -> Option<Scanned> {
-        Some(self.visible(self.context().scan_on(shards, from, count, filter).await?))
+    ) -> Option<ScanPage> {
+        Some(self.visible(self.engine().scan_on(shards, from, count, filter).await?))
     }
 
     /// Strips the database from the keys, and drops those that the user may not read.
-    fn visible(&self, page: Scanned) -> Scanned {
+    fn visible(&self, page: ScanPage) -> ScanPage {
         let (mut keys, next) = page;
         keys.iter_mut()
             .for_each(|key| *key = key.slice_ref(database::name(key)));

@@ -8,7 +8,7 @@ use kv_engine::Failure;
 use kv_redis::Reply;
 use kv_wire::read_only::READ_ONLY;
 
-const NOT_CARRIED_OUT: &str = "UNAVAILABLE the command was not carried out: ";
+const NOT_EXECUTED: &str = "UNAVAILABLE the command was not carried out: ";
 
 /// The error that a client of a port gets.
 pub(super) fn reply(failure: Failure, kind: Kind) -> Reply {
@@ -16,7 +16,7 @@ pub(super) fn reply(failure: Failure, kind: Kind) -> Reply {
         Failure::CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot".into(),
         Failure::Full(reason) | Failure::Invalid(reason) if reason == READ_ONLY => reason,
         Failure::Full(reason) => format!("MISCONF {reason}"),
-        Failure::Busy | Failure::Stopped(_) => "TRYAGAIN The server is busy".into(),
+        Failure::Busy | Failure::Retry(_) => "TRYAGAIN The server is busy".into(),
         Failure::Arriving => "TRYAGAIN The slot is being moved to this server".into(),
         // Clients split the address at its last colon, and take brackets for a part of the host's
         // name.
@@ -27,7 +27,7 @@ pub(super) fn reply(failure: Failure, kind: Kind) -> Reply {
             Kind::Cluster => format!("CLUSTERDOWN {reason}"),
             // After an error of Redis Cluster, clients send a whole pipeline again, including the
             // commands that were executed.
-            Kind::Proxy => format!("{NOT_CARRIED_OUT}{reason}"),
+            Kind::Proxy => format!("{NOT_EXECUTED}{reason}"),
         },
         Failure::Overdue => return reply(Failure::unavailable(failure), kind),
         Failure::Unknown(reason, _) => {
@@ -53,7 +53,7 @@ pub(in crate::redis) fn is_temporary(reply: &Reply) -> bool {
 
 /// The error reply for a command that had changed keys before one of its steps got `error`.
 pub(in crate::redis) fn in_part(error: &str) -> Reply {
-    let cause = error.strip_prefix(NOT_CARRIED_OUT).unwrap_or(error);
+    let cause = error.strip_prefix(NOT_EXECUTED).unwrap_or(error);
     reply(Failure::Invalid(cause.into()).in_part(), Kind::Proxy)
 }
 

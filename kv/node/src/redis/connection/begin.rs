@@ -6,7 +6,7 @@ use super::intake::Intake;
 use super::pending::Work;
 use super::retry_queue::Request;
 use super::{COMMAND_BYTES, ConnectionTask};
-use crate::redis::client_state::{ClientState, Completion, Dispatched, Phase, SHORT};
+use crate::redis::client_state::{ClientState, Completion, Dispatched, Phase, SHORT_REPLY};
 use crate::redis::command_context::PriorAttempt;
 use crate::redis::pubsub::Announced;
 use bytes::Bytes;
@@ -19,16 +19,18 @@ impl ConnectionTask<'_> {
     /// Whether another command may begin. If all earlier commands are answered, it needs no memory
     /// from the budget, so every connection makes progress. Only a growing transaction has to wait
     /// for memory even then.
-    fn has_room(&mut self, cx: &mut Context<'_>) -> bool {
+    fn may_begin(&mut self, cx: &mut Context<'_>) -> bool {
         // A burst asks for its own memory.
-        if self.session.is_gathering() {
+        if self.client.is_gathering() {
             return true;
         }
         let is_free =
-            self.next.is_none() && self.phase != Phase::Alone && !self.session.has_sent_burst();
-        (is_free && self.sizes.len() < Threshold::PendingCommands.get() && self.takes_reply())
+            self.deferred.is_none() && self.phase != Phase::Alone && !self.client.has_sent_burst();
+        (is_free
+            && self.command_sizes.len() < Threshold::PendingCommands.get()
+            && self.takes_reply())
             && match self.is_answered() {
-                true => self.session.held() <= FLOOR || self.transaction_may_grow(cx),
+                true => self.client.held() <= FLOOR || self.transaction_may_grow(cx),
                 false => self.memory.try_hold(self.held() + COMMAND_BYTES),
             }
     }
@@ -50,7 +52,7 @@ impl ConnectionTask<'_> {
         // The last phase is over, so the deferred command can start the next one.
         if !self.is_under_way() {
             self.phase = Phase::Any;
-            if let Some((phase, command)) = self.next.take() {
+            if let Some((phase, command)) = self.deferred.take() {
                 self.push(phase, command);
                 began = true;
             }
@@ -59,7 +61,7 @@ impl ConnectionTask<'_> {
             && let Some(request) = self.next_request(cx)
         {
             (self.turn, began) = (self.turn - 1, true);
-            let Some(request) = self.gather(request) else {
+            let Some(request) = self.offer_to_burst(request) else {
                 continue;
             };
             if let Ok(words) = &request.words {
@@ -67,25 +69,25 @@ impl ConnectionTask<'_> {
             }
             match (request.words, &self.intake) {
                 (Ok(words), Intake::Open) => {
-                    self.begin_one(words, request.announced, request.tried)
+                    self.begin_one(words, request.announced, request.prior_attempt)
                 }
                 (Ok(_), _) => self.refused += 1,
                 // The parser skips a request that is too large, so the connection can go on.
                 (Err(error), Intake::Open) if request.is_too_large => {
-                    if let Dispatched::Now(completion) = self.session.refuse(error) {
-                        self.push_done(completion);
+                    if let Dispatched::Now(completion) = self.client.refuse(error) {
+                        self.push_completion(completion);
                     }
                 }
                 (Err(_), _) if request.is_too_large => self.refused += 1,
                 // After any other protocol error, nobody knows where the next request begins.
                 (Err(error), Intake::Open) => {
                     self.close_intake();
-                    self.push_done(Completion::reply(error));
+                    self.push_completion(Completion::reply(error));
                 }
                 (Err(_), _) => self.close_intake(),
             }
         }
-        self.look_ahead();
+        self.parse_ahead();
         began
     }
 
@@ -98,19 +100,19 @@ impl ConnectionTask<'_> {
         };
         // If no bytes have arrived, the parser is called even without room: it marks the inbox as
         // dry, which makes the connection read.
-        let arrived = !self.ahead.is_empty() || self.inbox.has_bytes();
-        if open && arrived && !self.has_room(cx) {
+        let arrived = !self.retry_queue.is_empty() || self.inbox.has_bytes();
+        if open && arrived && !self.may_begin(cx) {
             return None;
         }
-        if let Some(first) = self.ahead.first() {
-            return match open && self.is_early(first) {
+        if let Some(first) = self.retry_queue.first() {
+            return match open && self.must_wait(first) {
                 true => None,
-                false => self.ahead.pop(),
+                false => self.retry_queue.pop(),
             };
         }
         let request = self.parse()?;
-        if open && self.is_early(&request) {
-            self.ahead.push(request, &self.session);
+        if open && self.must_wait(&request) {
+            self.retry_queue.push(request, &self.client);
             return None;
         }
         Some(request)
@@ -118,9 +120,9 @@ impl ConnectionTask<'_> {
 
     /// Whether a request must wait before it begins: until the server knows the users, or, if it
     /// changes how replies are sent, until the earlier commands have ended.
-    fn is_early(&self, request: &Request) -> bool {
+    fn must_wait(&self, request: &Request) -> bool {
         request.words.as_ref().is_ok_and(|words| {
-            self.hearing.is_some() && ClientState::needs_users(words)
+            self.users_wait.is_some() && ClientState::needs_users(words)
                 || self.is_under_way() && ClientState::changes_replies(words)
         })
     }
@@ -134,27 +136,29 @@ impl ConnectionTask<'_> {
     ) {
         let argument = |argument: &Bytes| argument.len() + size_of::<Bytes>();
         let size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
-        let held = self.session.held();
-        self.session.keep_waiting(self.last_sign_of_life());
-        self.session.is_pipelined = self.arrived > 1;
-        let dispatched = self.session.begin(request, announced, prior_attempt);
+        let held = self.client.held();
+        self.client.keep_waiting(self.kept_waiting_until());
+        self.client.is_pipelined = self.arrived_requests > 1;
+        let dispatched = self.client.begin(request, announced, prior_attempt);
         // `EXEC` takes the transaction out of the client state, so its memory counts here now.
-        let size = size + held.saturating_sub(self.session.held());
+        let size = size + held.saturating_sub(self.client.held());
         match dispatched {
-            Dispatched::Now(completion) => self.push_done(completion),
+            Dispatched::Now(completion) => self.push_completion(completion),
             Dispatched::Quit(completion) => {
                 self.close_intake();
-                self.push_done(completion);
+                self.push_completion(completion);
             }
             Dispatched::Later(phase, command) => self.queue(phase, Work::Future(command), size),
             Dispatched::Write(write) => {
-                self.queue(self.session.phase_of(&write.ops), Work::Write(write), size)
+                self.queue(self.client.phase_of(&write.ops), Work::Write(write), size)
             }
-            Dispatched::Read(read, prior_attempt) => self.queue(Phase::Read, Work::Read(read, prior_attempt), size),
+            Dispatched::Read(read, prior_attempt) => {
+                self.queue(Phase::Read, Work::Read(read, prior_attempt), size)
+            }
             Dispatched::Script(script) => self.queue(Phase::Script, Work::Script(script), size),
         }
-        let hoards = self.session.held() > FLOOR;
-        self.watch.hoards = hoards.then(|| self.watch.hoards.unwrap_or_else(now));
+        let hoards = self.client.held() > FLOOR;
+        self.timers.hoarding_since = hoards.then(|| self.timers.hoarding_since.unwrap_or_else(now));
     }
 
     /// Lets a command that holds `size` bytes run now if its phase allows, or else defers it until
@@ -163,33 +167,33 @@ impl ConnectionTask<'_> {
         let may_run = self.phase.goes_with(phase) || !self.is_under_way();
         // The replies to pipelined scripts arrive together, and cannot be dropped and made again
         // like those of reads. So memory is counted for them in advance.
-        let is_piped_script = matches!(command, Work::Script(_)) && !self.sizes.is_empty();
-        self.count(size + if is_piped_script { SHORT } else { 0 });
+        let is_piped_script = matches!(command, Work::Script(_)) && !self.command_sizes.is_empty();
+        self.count(size + if is_piped_script { SHORT_REPLY } else { 0 });
         match may_run {
             true => self.push(phase, command),
-            false => self.next = Some((phase, command)),
+            false => self.deferred = Some((phase, command)),
         }
     }
 
     /// Counts the memory of one more command, until its reply is collected.
     fn count(&mut self, size: usize) {
         self.pending_bytes += size;
-        self.sizes.push_back(size);
+        self.command_sizes.push_back(size);
     }
 
     /// Adds a command to those under way, and enters its phase.
     fn push(&mut self, phase: Phase, command: Work) {
         self.phase = phase;
-        self.pending.push(command, &self.session);
+        self.pending.push(command, &self.client);
     }
 
     /// Queues a reply that is known already, after the replies of all earlier commands.
-    pub(super) fn push_done(&mut self, mut completion: Completion) {
-        if self.sizes.is_empty() && self.takes_reply() {
+    pub(super) fn push_completion(&mut self, mut completion: Completion) {
+        if self.command_sizes.is_empty() && self.takes_reply() {
             return self.finish(completion, now());
         }
-        completion.charge(self.session.account());
+        completion.charge(self.client.account());
         self.count(COMMAND_BYTES);
-        self.pending.push(Work::Ready(completion), &self.session);
+        self.pending.push(Work::Ready(completion), &self.client);
     }
 }

@@ -7,11 +7,11 @@
 //! under way, and nothing else begins until it has ended. So no command can overtake one that the
 //! burst gives back for a retry.
 
-use super::departure::LOOK;
+use super::departure::CHECK_INTERVAL;
 use super::retry_queue::Request;
-use super::{COMMAND_BYTES, ConnectionTask, IDLE_ROOM, Intake};
-use crate::redis::client_state::{Completion, SHORT, Unexecuted};
-use kv_engine::Joined;
+use super::{COMMAND_BYTES, ConnectionTask, IDLE_CAPACITY, Intake};
+use crate::redis::client_state::{Completion, SHORT_REPLY, Unexecuted};
+use kv_engine::JoinResult;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use std::borrow::Cow;
@@ -26,39 +26,39 @@ const CHARGED_AHEAD: usize = 16;
 impl ConnectionTask<'_> {
     /// Offers a request to the burst. Returns the request if the caller is to begin it by itself,
     /// now. `None` means that it has joined, or waits in the retry queue.
-    pub(super) fn gather(&mut self, mut request: Request) -> Option<Request> {
-        let may_join = request.tried.is_none()
-            && (self.sizes.is_empty() && self.long.is_none())
-            && (self.is_open() && self.watch.stops.is_none() && !self.watch.is_stale)
+    pub(super) fn offer_to_burst(&mut self, mut request: Request) -> Option<Request> {
+        let may_join = request.prior_attempt.is_none()
+            && (self.command_sizes.is_empty() && self.long_reply.is_none())
+            && (self.is_open() && self.timers.leaving_since.is_none() && !self.timers.is_stale)
             && !world::perhaps!("connection: a command stays out of its burst");
         let joined = match &mut request.words {
-            Ok(words) if may_join => self.session.join(words),
-            _ => Joined::No,
+            Ok(words) if may_join => self.client.join(words),
+            _ => JoinResult::No,
         };
         match joined {
-            Joined::Yes => {
+            JoinResult::Yes => {
                 self.inbox.reuse(request.words.unwrap_or_default());
-                if self.session.burst_size().0.is_multiple_of(CHARGED_AHEAD)
+                if self.client.burst_size().0.is_multiple_of(CHARGED_AHEAD)
                     && !(self.memory).try_hold(self.held() + CHARGED_AHEAD * COMMAND_BYTES)
                 {
                     self.send_burst();
                 }
             }
             // The request cannot join this burst, but may open the next one.
-            Joined::Next => {
-                self.ahead.put_back(request, &self.session);
+            JoinResult::Next => {
+                self.retry_queue.put_back(request, &self.client);
                 self.send_burst();
             }
-            Joined::No if !self.session.is_gathering() => return Some(request),
+            JoinResult::No if !self.client.is_gathering() => return Some(request),
             // Outside a burst, the request may still share a log entry or a query with the earlier
             // ones. So those are taken out of the burst again, and all begin one by one.
-            Joined::No => {
-                let dissolved = self.session.dissolve_burst();
+            JoinResult::No => {
+                let dissolved = self.client.dissolve_burst();
                 if dissolved.is_empty() {
                     return Some(request);
                 }
                 world::mark!("burst: its commands are begun one by one");
-                self.ahead.put_back(request, &self.session);
+                self.retry_queue.put_back(request, &self.client);
                 self.put_back(dissolved);
             }
         }
@@ -68,16 +68,16 @@ impl ConnectionTask<'_> {
     /// Sends the open burst if there is memory for its replies, and otherwise dissolves it into
     /// single requests. Returns whether a burst was open.
     pub(super) fn send_burst(&mut self) -> bool {
-        if !self.session.is_gathering() {
+        if !self.client.is_gathering() {
             return false;
         }
-        let replies = SHORT * self.session.gathered_scripts().saturating_sub(1);
-        let is_alone = self.session.burst_size().0 == 1 && self.outbox.is_empty();
+        let replies = SHORT_REPLY * self.client.gathered_scripts().saturating_sub(1);
+        let is_alone = self.client.burst_size().0 == 1 && self.outbox.is_empty();
         let unexecuted = match is_alone || self.memory.try_hold(self.held() + replies) {
-            true => self.session.send_burst(),
-            false => self.session.dissolve_burst(),
+            true => self.client.send_burst(),
+            false => self.client.dissolve_burst(),
         };
-        self.burst_replies = if self.session.has_sent_burst() {
+        self.burst_reply_bytes = if self.client.has_sent_burst() {
             replies
         } else {
             0
@@ -90,7 +90,7 @@ impl ConnectionTask<'_> {
     /// Queues the replies of the sent burst if it has ended, and puts the requests that it has not
     /// executed into the retry queue. Returns whether it has ended.
     pub(super) fn collect_burst(&mut self, cx: &mut Context<'_>) -> bool {
-        let Poll::Ready(results) = self.session.poll_burst(cx) else {
+        let Poll::Ready(results) = self.client.poll_burst(cx) else {
             return false;
         };
         let (mut held, memory) = (self.held(), &mut self.memory);
@@ -98,11 +98,10 @@ impl ConnectionTask<'_> {
             held += bytes;
             memory.try_hold(held)
         };
-        let (outbox, protocol, mut others) =
-            (&mut self.outbox, self.session.protocol(), Vec::new());
-        let anticipated = &mut self.anticipated;
+        let (outbox, protocol, mut others) = (&mut self.outbox, self.client.protocol(), Vec::new());
+        let anticipated = &mut self.anticipated_replies;
         // Short, simple replies go straight into the outbox. The first reply that cannot, and all
-        // later ones, take the general way through `push_done`, which keeps their order.
+        // later ones, take the general way through `push_completion`, which keeps their order.
         let put = |reply: Cow<'static, Reply>, pop| {
             if *anticipated > 0 {
                 return *anticipated -= 1;
@@ -114,24 +113,24 @@ impl ConnectionTask<'_> {
             let is_short = is_final && reply.size() <= Threshold::LongReply.get();
             match is_short && others.is_empty() && outbox.has_room() {
                 true => {
-                    outbox.expect(pop);
+                    outbox.attach_pop(pop);
                     outbox.put(&reply, protocol)
                 }
                 false => others.push((reply.into_owned(), pop)),
             }
         };
-        let unexecuted = self.session.answer_burst(results, now(), has_room, put);
-        self.burst_replies = 0;
+        let unexecuted = self.client.answer_burst(results, now(), has_room, put);
+        self.burst_reply_bytes = 0;
         (others.into_iter())
-            .for_each(|(reply, pop)| self.push_done(Completion::reply(reply).of_pop(pop)));
+            .for_each(|(reply, pop)| self.push_completion(Completion::reply(reply).of_pop(pop)));
         self.put_back(unexecuted);
         true
     }
 
     /// Bytes of memory that are counted for the open or sent burst.
     pub(super) fn burst_bytes(&self) -> usize {
-        let (requests, bytes) = self.session.burst_size();
-        requests * COMMAND_BYTES + bytes + self.burst_replies
+        let (requests, bytes) = self.client.burst_size();
+        requests * COMMAND_BYTES + bytes + self.burst_reply_bytes
     }
 
     /// Puts requests that a burst has not executed at the front of the retry queue, in their order.
@@ -142,25 +141,27 @@ impl ConnectionTask<'_> {
         }
         for (words, prior_attempt) in unexecuted.into_iter().rev() {
             let mut request = Request::new(Ok(words));
-            request.tried = prior_attempt;
-            self.ahead.put_back(request, &self.session);
+            request.prior_attempt = prior_attempt;
+            self.retry_queue.put_back(request, &self.client);
         }
     }
 
     /// Until when the sent burst counts as *quick*. After that, the connection watches for the
     /// [departure](super::departure) of its client. `None` if no burst is sent, or it is older.
     pub(super) fn quick_until(&self) -> Option<Instant> {
-        let until = self.session.burst_began()? + LOOK;
+        let until = self.client.burst_began()? + CHECK_INTERVAL;
         (now() < until).then_some(until)
     }
 
     /// Whether the connection only waits for a quick burst to end, or for the next request. It then
     /// has nothing to deliver and no timer to check.
-    pub(super) fn is_calm(&self, has_quick_burst: bool, cx: &Context<'_>) -> bool {
+    pub(super) fn has_nothing_to_check(&self, has_quick_burst: bool, cx: &Context<'_>) -> bool {
         let waits = has_quick_burst
             || self.is_at_rest() && self.held() <= FLOOR && self.idle_timeout().is_none();
-        (waits && self.outbox.is_empty() && self.sizes.capacity() <= IDLE_ROOM)
-            && (self.is_open() && self.watch.stops.is_none() && self.outbox.withheld().is_none())
-            && !self.session.gets_invalidations(cx)
+        (waits && self.outbox.is_empty() && self.command_sizes.capacity() <= IDLE_CAPACITY)
+            && (self.is_open()
+                && self.timers.leaving_since.is_none()
+                && self.outbox.withheld().is_none())
+            && !self.client.gets_invalidations(cx)
     }
 }

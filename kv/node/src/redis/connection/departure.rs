@@ -9,16 +9,16 @@
 use world::clock::{Duration, Instant};
 
 /// A client whose stream is still open this long after its last byte is waiting for replies.
-pub(super) const WAITS: Duration = Duration::from_secs(1);
+pub(super) const WAITING_AFTER: Duration = Duration::from_secs(1);
 /// Time between two checks of the socket while a command is under way.
-pub(super) const LOOK: Duration = Duration::from_millis(250);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What is known about a client's stream since its last byte arrived.
 pub(super) struct Departure {
     /// When the last byte is known to have arrived.
     arrived: Instant,
     /// When the socket was last checked.
-    looked: Instant,
+    checked: Instant,
     /// The bytes that were waiting in the socket at the last check.
     unread: u64,
     /// The stream has stayed open for [`WAITING_AFTER`] after its last byte.
@@ -30,7 +30,7 @@ impl Departure {
     pub(super) fn new(now: Instant) -> Departure {
         Departure {
             arrived: now,
-            looked: now,
+            checked: now,
             unread: 0,
             has_waited: false,
         }
@@ -38,12 +38,12 @@ impl Departure {
 
     /// Whether it is time to check the socket again.
     pub(super) fn is_due(&self, now: Instant) -> bool {
-        now >= self.looked + LOOK
+        now >= self.checked + CHECK_INTERVAL
     }
 
     /// Records that a read has found the end of a stream which had been silent from `since` on.
     pub(super) fn ended_after_silence(&mut self, since: Instant, now: Instant) {
-        self.has_waited |= now >= since + WAITS;
+        self.has_waited |= now >= since + WAITING_AFTER;
     }
 
     /// Whether the end of the stream means that the client has given up.
@@ -64,8 +64,8 @@ impl Departure {
         if unread > self.unread + if has_ended { closing } else { 0 } {
             *self = Departure::new(now);
         }
-        (self.looked, self.unread) = (now, unread);
-        self.has_waited |= !has_ended && now >= self.arrived + WAITS;
+        (self.checked, self.unread) = (now, unread);
+        self.has_waited |= !has_ended && now >= self.arrived + WAITING_AFTER;
         has_ended && self.has_waited
     }
 }

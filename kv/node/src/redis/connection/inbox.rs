@@ -31,7 +31,7 @@ const ARGUMENTS: usize = 4;
 const PROGRESS: usize = 1 << 20;
 
 /// The result of an attempt to read.
-pub(super) enum Filled {
+pub(super) enum FillResult {
     /// This many bytes have arrived. 0 means the end of the stream.
     Bytes(usize),
     /// The client has sent nothing more.
@@ -57,7 +57,7 @@ pub(super) struct Inbox {
     backlog: VecDeque<Bytes>,
     backlog_bytes: usize,
     /// The last read brought at least [`SMALL_READ`].
-    much: bool,
+    was_large_read: bool,
     /// The last read left nothing in the socket.
     emptied: bool,
     /// The client has closed its direction.
@@ -65,9 +65,9 @@ pub(super) struct Inbox {
     /// The buffer has no complete request.
     dry: bool,
     /// Since when the socket has had nothing to read.
-    silent: Option<Instant>,
+    silent_since: Option<Instant>,
     /// Since when the buffer or the parser has held an incomplete request.
-    half: Option<Instant>,
+    incomplete_since: Option<Instant>,
     /// Bytes that have arrived towards the next [`PROGRESS`].
     arrived: usize,
 }
@@ -104,24 +104,25 @@ impl Inbox {
     }
 
     /// Since when a request has been incomplete. `None` if no request has partly arrived.
-    pub(super) fn half(&self) -> Option<Instant> {
-        self.half
+    pub(super) fn incomplete_since(&self) -> Option<Instant> {
+        self.incomplete_since
     }
 
     /// Since when all complete requests are taken and nothing more has arrived. `None` if there are
     /// more, or if that is not known.
-    pub(super) fn silent(&self) -> Option<Instant> {
-        self.silent.filter(|_| self.dry && self.backlog.is_empty())
+    pub(super) fn silent_since(&self) -> Option<Instant> {
+        self.silent_since
+            .filter(|_| self.dry && self.backlog.is_empty())
     }
 
     /// Forgets that the socket was empty: it is not being read, so something may have arrived.
     pub(super) fn forget_silence(&mut self) {
-        self.silent = None;
+        self.silent_since = None;
     }
 
     /// Whether the last read has brought at least [`SMALL_READ`] bytes, which suggests a pipeline.
-    pub(super) fn was_much(&self) -> bool {
-        self.much
+    pub(super) fn was_large_read(&self) -> bool {
+        self.was_large_read
     }
 
     /// Whether the last read has left nothing to read.
@@ -131,11 +132,11 @@ impl Inbox {
 
     /// Whether the connection keeps up with its client.
     pub(super) fn is_caught_up(&self) -> bool {
-        self.emptied && self.silent().is_some()
+        self.emptied && self.silent_since().is_some()
     }
 
     /// Whether the parser can find the next request after this error.
-    pub(super) fn goes_on(&self, error: ProtocolError) -> bool {
+    pub(super) fn can_continue_after(&self, error: ProtocolError) -> bool {
         self.parser.goes_on(error)
     }
 
@@ -154,11 +155,12 @@ impl Inbox {
         };
         let request = self.parser.next(&mut self.buffer, limits)?;
         if self.arrived >= PROGRESS {
-            (self.half, self.arrived) = (None, 0);
+            (self.incomplete_since, self.arrived) = (None, 0);
         }
         self.dry = request.is_none();
         let within = self.parser.is_within_request() || !self.buffer.is_empty();
-        self.half = (self.dry && within).then(|| self.half.unwrap_or_else(now));
+        self.incomplete_since =
+            (self.dry && within).then(|| self.incomplete_since.unwrap_or_else(now));
         // Between requests, only a small buffer is kept.
         if !within {
             let (spent, block) = (
@@ -200,30 +202,30 @@ impl Inbox {
         held: usize,
         need: Need,
         cx: &mut Context<'_>,
-    ) -> io::Result<Filled> {
+    ) -> io::Result<FillResult> {
         let wanted = self.parser.wanted(&self.buffer).max(SMALL_READ);
         if need == Need::Spare && self.spare() == 0 && !memory.try_hold(held + wanted) {
-            return Ok(Filled::Starved);
+            return Ok(FillResult::Starved);
         }
         let most = match self.poll_room(memory, held, cx) {
             Poll::Ready(Some(most)) => most,
-            Poll::Ready(None) => return Ok(Filled::Full),
-            Poll::Pending => return Ok(Filled::Starved),
+            Poll::Ready(None) => return Ok(FillResult::Full),
+            Poll::Pending => return Ok(FillResult::Starved),
         };
         let filled = if let Some(piece) = self.next_piece(most) {
             self.append(&piece);
-            self.silent = None;
-            Filled::Bytes(piece.len())
+            self.silent_since = None;
+            FillResult::Bytes(piece.len())
         } else if self.spare() > 0 {
             // The buffer has spare capacity, as for a long argument, so no copy is needed.
             let read = pin!(socket.read_buf(&mut self.buffer)).poll(cx)?;
-            self.note(read, most)
+            self.record_read(read, most)
         } else {
             let read = poll_read(socket, most, cx, |bytes| self.append(bytes))?;
-            self.note(read, most)
+            self.record_read(read, most)
         };
-        if let Filled::Bytes(bytes @ 1..) = filled {
-            (self.dry, self.much) = (false, bytes >= SMALL_READ);
+        if let FillResult::Bytes(bytes @ 1..) = filled {
+            (self.dry, self.was_large_read) = (false, bytes >= SMALL_READ);
             self.arrived += bytes;
         }
         Ok(filled)
@@ -236,15 +238,15 @@ impl Inbox {
         socket: &mut Stream,
         memory: &mut Memory,
         cx: &mut Context<'_>,
-    ) -> io::Result<Filled> {
+    ) -> io::Result<FillResult> {
         let (next, most) = match self.backlog_bytes < SMALL_READ {
             true => (0, SMALL_READ),
             false => (READ_BYTES, READ_BYTES),
         };
         match memory.poll_backlog(self.backlog_bytes + next, cx) {
             Poll::Ready(true) => {}
-            Poll::Ready(false) => return Ok(Filled::Full),
-            Poll::Pending => return Ok(Filled::Starved),
+            Poll::Ready(false) => return Ok(FillResult::Full),
+            Poll::Pending => return Ok(FillResult::Starved),
         }
         let keep = |bytes: &[u8]| {
             if !bytes.is_empty() {
@@ -254,7 +256,7 @@ impl Inbox {
             bytes.len()
         };
         let read = poll_read(socket, most, cx, keep)?;
-        Ok(self.note(read, most))
+        Ok(self.record_read(read, most))
     }
 
     /// Reads bytes and drops them, for a closed intake. A client may not read its last replies
@@ -263,9 +265,9 @@ impl Inbox {
         &mut self,
         socket: &mut Stream,
         cx: &mut Context<'_>,
-    ) -> io::Result<Filled> {
+    ) -> io::Result<FillResult> {
         let read = poll_read(socket, READ_BYTES, cx, <[u8]>::len)?;
-        Ok(self.note(read, READ_BYTES))
+        Ok(self.record_read(read, READ_BYTES))
     }
 
     fn spare(&self) -> usize {
@@ -289,7 +291,7 @@ impl Inbox {
             self.grow(wanted);
         }
         Poll::Ready(match self.spare() {
-            0 if self.much && memory.try_hold(held + READ_BYTES) => Some(READ_BYTES),
+            0 if self.was_large_read && memory.try_hold(held + READ_BYTES) => Some(READ_BYTES),
             0 => ready!(memory.poll_hold(held, SMALL_READ, cx)).then_some(SMALL_READ),
             spare => Some(spare),
         })
@@ -329,12 +331,12 @@ impl Inbox {
     }
 
     /// Records the result of reading at most `most` bytes from the socket.
-    fn note(&mut self, read: Poll<usize>, most: usize) -> Filled {
+    fn record_read(&mut self, read: Poll<usize>, most: usize) -> FillResult {
         let Poll::Ready(bytes) = read else {
-            self.silent.get_or_insert_with(now);
-            return Filled::Nothing;
+            self.silent_since.get_or_insert_with(now);
+            return FillResult::Nothing;
         };
-        (self.silent, self.emptied, self.closed) = (None, bytes < most, bytes == 0);
-        Filled::Bytes(bytes)
+        (self.silent_since, self.emptied, self.closed) = (None, bytes < most, bytes == 0);
+        FillResult::Bytes(bytes)
     }
 }

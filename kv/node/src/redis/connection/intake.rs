@@ -5,7 +5,7 @@
 
 use super::ConnectionTask;
 use super::departure::Departure;
-use super::inbox::Filled;
+use super::inbox::FillResult;
 use super::retry_queue::Request;
 use crate::redis::command_context::NO_MEMORY;
 use kv_redis::Reply;
@@ -44,9 +44,9 @@ impl ConnectionTask<'_> {
         if self.inbox.is_dry() {
             return None;
         }
-        let error = match self.inbox.next(self.port.store.capacity()).transpose()? {
+        let error = match self.inbox.next(self.port.context.capacity()).transpose()? {
             Ok(words) => {
-                self.arrived = self.arrived.saturating_add(1);
+                self.arrived_requests = self.arrived_requests.saturating_add(1);
                 return Some(Request::new(Ok(words)));
             }
             Err(error) => error,
@@ -54,7 +54,7 @@ impl ConnectionTask<'_> {
         if matches!(error, ManyArguments(..) | LongArgument(..) | LongInline) {
             self.port.instruments.measures().hit(Limit::RequestSize);
         }
-        Some(match self.inbox.goes_on(error) {
+        Some(match self.inbox.can_continue_after(error) {
             true => Request::too_large(Reply::error(error)),
             false => Request::new(Err(Reply::error(error))),
         })
@@ -63,7 +63,7 @@ impl ConnectionTask<'_> {
     /// Raises the connection's memory limit for one large request or transaction. If the limit is
     /// raised already, or the client lacks a login, that request or transaction is refused.
     fn enlarge(&mut self, held: usize) {
-        if self.session.is_known() && self.memory.enlarge() {
+        if self.client.is_known() && self.memory.enlarge() {
             return;
         }
         let most = self.memory.most();
@@ -72,8 +72,8 @@ impl ConnectionTask<'_> {
         );
         if self.inbox.drop_request() {
             self.port.instruments.measures().hit(Limit::RequestSize);
-            self.ahead
-                .push(Request::too_large(Reply::error(why)), &self.session);
+            self.retry_queue
+                .push(Request::too_large(Reply::error(why)), &self.client);
         } else {
             self.refuse(why);
         }
@@ -83,21 +83,22 @@ impl ConnectionTask<'_> {
     /// for an open transaction, of which nothing more may be executed, so all further requests are
     /// refused.
     pub(super) fn refuse_for_lack_of_memory(&mut self) {
-        let refusal = self.port.store.no_memory();
+        let refusal = self.port.context.no_memory();
         if self.inbox.drop_request() {
-            self.ahead.push(Request::too_large(refusal), &self.session);
+            self.retry_queue
+                .push(Request::too_large(refusal), &self.client);
         } else {
             self.refuse(NO_MEMORY);
         }
-        self.starved = false;
+        self.inbox_starved = false;
     }
 
     /// Asks the socket whether a blocked client has hung up, if there is no memory to read up to
     /// the end of its stream.
-    pub(super) fn look_for_hang_up(&mut self) {
-        let is_unread = self.starved || self.backlog_starved || self.backlog_full;
-        if is_unread && self.session.is_blocked() && self.socket.unread().1 {
-            self.session.hang_up();
+    pub(super) fn check_for_hang_up(&mut self) {
+        let is_unread = self.inbox_starved || self.backlog_starved || self.backlog_full;
+        if is_unread && self.client.is_blocked() && self.socket.unread().1 {
+            self.client.hang_up();
         }
     }
 
@@ -106,27 +107,27 @@ impl ConnectionTask<'_> {
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         // Save the system call if the socket is known to be empty, or if the bytes could only wait
         // for a quick burst.
-        let may_wait = self.quick_until().is_some() && self.watch.stops.is_none()
-            || self.session.is_gathering() && self.has_emptied;
+        let may_wait = self.quick_until().is_some() && self.timers.leaving_since.is_none()
+            || self.client.is_gathering() && self.has_emptied;
         if (may_wait || self.is_drained && self.inbox.is_dry())
-            && (self.is_open() && self.outbox.blocked().is_none())
+            && (self.is_open() && self.outbox.blocked_since().is_none())
         {
             return Ok(false);
         }
-        let (held, need) = match self.is_answered() && !self.session.is_gathering() {
+        let (held, need) = match self.is_answered() && !self.client.is_gathering() {
             true => (self.held(), Need::Necessary),
             // Only the inbox counts, so that a blocked client's hang-up can be read within the
             // bytes that every connection may hold.
-            false if self.session.is_blocked() => (self.inbox.held(), Need::Necessary),
+            false if self.client.is_blocked() => (self.inbox.held(), Need::Necessary),
             // The next requests can wait in the socket until those before them are answered.
             false => (self.held(), Need::Spare),
         };
         let open = self.is_open();
         // The end of the stream may come after the requests that follow a waiting command.
-        let waits = self.session.is_blocked() || self.session.is_logging_in();
+        let waits = self.client.is_blocked() || self.client.is_logging_in();
         let hides_end = waits && !self.inbox.is_dry();
         self.reads_ahead = self.may_read_ahead() && (self.is_stalled() || hides_end);
-        let silent = self.inbox.silent();
+        let silent = self.inbox.silent_since();
         // `None` means that no read was attempted.
         let filled = match self.intake {
             Intake::Closed if self.inbox.is_closed() => None,
@@ -135,7 +136,7 @@ impl ConnectionTask<'_> {
             // The stream has ended, but closing the intake now would drop requests that still have
             // to be executed.
             _ if self.inbox.is_over()
-                && (!self.ahead.is_empty() || self.session.burst_size().0 > 0) =>
+                && (!self.retry_queue.is_empty() || self.client.burst_size().0 > 0) =>
             {
                 None
             }
@@ -145,8 +146,8 @@ impl ConnectionTask<'_> {
                 return Ok(true);
             }
             // A long reply asks for memory first.
-            Intake::Open if self.long.is_some() => None,
-            _ if self.transaction_starved => Some(Filled::Starved),
+            Intake::Open if self.long_reply.is_some() => None,
+            _ if self.transaction_starved => Some(FillResult::Starved),
             // Backpressure: the requests in the buffer have to be taken first.
             _ if !self.inbox.is_dry() => None,
             Intake::Open => Some(self.inbox.fill(self.socket, self.memory, held, need, cx)?),
@@ -158,40 +159,43 @@ impl ConnectionTask<'_> {
             }
         };
         if self.inbox.is_closed() {
-            self.session.hang_up();
+            self.client.hang_up();
             if let Some(since) = silent {
-                self.watch.departure.ended_after_silence(since, now());
+                self.timers.departure.ended_after_silence(since, now());
             }
         }
         let (starved, full) = (
-            matches!(filled, Some(Filled::Starved)),
-            matches!(filled, Some(Filled::Full)),
+            matches!(filled, Some(FillResult::Starved)),
+            matches!(filled, Some(FillResult::Full)),
         );
-        self.starved = (starved || full) && !self.reads_ahead;
+        self.inbox_starved = (starved || full) && !self.reads_ahead;
         (self.backlog_starved, self.backlog_full) =
             (starved && self.reads_ahead, full && self.reads_ahead);
-        self.is_drained = matches!(filled, Some(Filled::Nothing)) && !self.reads_ahead;
-        let has_read = matches!(filled, Some(Filled::Bytes(_) | Filled::Nothing));
+        self.is_drained = matches!(filled, Some(FillResult::Nothing)) && !self.reads_ahead;
+        let has_read = matches!(filled, Some(FillResult::Bytes(_) | FillResult::Nothing));
         if !has_read {
             self.inbox.forget_silence();
         }
         // While the server does not read for the parser, an incomplete request is not the client's
         // fault.
         if !has_read || self.reads_ahead {
-            self.watch.held_back = now();
+            self.timers.last_read_pause = now();
         }
         match filled {
-            Some(Filled::Bytes(bytes)) => {
+            Some(FillResult::Bytes(bytes)) => {
                 self.has_emptied = self.inbox.has_emptied();
                 if bytes > 0 {
-                    self.watch.active = now();
-                    self.watch.departure = Departure::new(self.watch.active);
+                    self.timers.last_active = now();
+                    self.timers.departure = Departure::new(self.timers.last_active);
                 }
-                if self.inbox.half().is_none() && self.is_idle() && !self.session.is_gathering() {
-                    self.arrived = 0;
+                if self.inbox.incomplete_since().is_none()
+                    && self.is_idle()
+                    && !self.client.is_gathering()
+                {
+                    self.arrived_requests = 0;
                 }
                 let stats = &self.port.instruments.stats;
-                stats.tick(self.watch.active);
+                stats.tick(self.timers.last_active);
                 stats.received.add(bytes as u64);
                 stats.note_buffers([self.inbox.held() + self.inbox.backlog(), 0]);
                 self.turn = self.turn.saturating_sub(bytes >> 10);
@@ -203,12 +207,12 @@ impl ConnectionTask<'_> {
                 Ok(true)
             }
             // The server keeps the client from finishing its pipeline, so the client is not slow.
-            Some(Filled::Starved | Filled::Full) if self.reads_ahead => {
-                self.outbox.excuse();
+            Some(FillResult::Starved | FillResult::Full) if self.reads_ahead => {
+                self.outbox.restart_progress_timer();
                 Ok(false)
             }
             // Nothing is under way that would give memory back.
-            Some(Filled::Full) if open && self.is_answered() && !self.session.is_gathering() => {
+            Some(FillResult::Full) if open && self.is_answered() && !self.client.is_gathering() => {
                 self.enlarge(held);
                 Ok(true)
             }
@@ -220,15 +224,15 @@ impl ConnectionTask<'_> {
     pub(super) fn refuse(&mut self, why: impl Display) {
         self.refusal = Reply::error(format_args!("not executed: {why}"));
         self.intake = Intake::Refusing;
-        self.refused = self.ahead.clear() as u64;
+        self.refused = self.retry_queue.clear() as u64;
         self.inbox.skip_requests();
-        self.outbox.excuse();
+        self.outbox.restart_progress_timer();
     }
 
     /// Enters [`Intake::Closed`], and drops the requests that have not begun.
     pub(super) fn close_intake(&mut self) {
         self.intake = Intake::Closed;
-        self.ahead.clear();
+        self.retry_queue.clear();
         self.inbox.clear();
     }
 }

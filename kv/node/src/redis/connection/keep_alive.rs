@@ -10,7 +10,7 @@
 //! cannot record the job which it has just popped drops that job.
 
 use super::ConnectionTask;
-use crate::redis::client_state::SPACED;
+use crate::redis::client_state::SPACED_REPLIES;
 use std::task::Context;
 use world::clock::{Duration, Instant, now};
 
@@ -25,19 +25,20 @@ impl ConnectionTask<'_> {
     /// If the burst that was just sent begins with a transaction, withholds the replies before that
     /// of `EXEC` in the outbox. They are known in advance: `OK`, and then `QUEUED`.
     pub(super) fn anticipate_replies(&mut self) {
-        for index in 0..self.session.known_replies() {
+        for index in 0..self.client.known_replies() {
             self.outbox.withhold(index == 0);
-            self.anticipated += 1;
+            self.anticipated_replies += 1;
         }
     }
 
     /// Until when the withheld replies keep the client waiting during the request that begins now.
     /// `None` if no reply is withheld, or if other requests are waiting too.
-    pub(super) fn last_sign_of_life(&self) -> Option<Instant> {
+    pub(super) fn kept_waiting_until(&self) -> Option<Instant> {
         let withheld = self.outbox.withheld()?;
-        let is_alone = !self.is_under_way() && self.ahead.is_empty() && !self.inbox.has_bytes();
-        let spaced = u32::from(withheld.count).min(SPACED);
-        is_alone.then(|| withheld.since + spaced * self.port.store.timeout())
+        let is_alone =
+            !self.is_under_way() && self.retry_queue.is_empty() && !self.inbox.has_bytes();
+        let spaced = u32::from(withheld.count).min(SPACED_REPLIES);
+        is_alone.then(|| withheld.since + spaced * self.port.context.timeout())
     }
 
     /// Releases the withheld replies that are due, or sets the alarm for the next.
@@ -45,27 +46,30 @@ impl ConnectionTask<'_> {
         let Some(withheld) = self.outbox.withheld() else {
             return;
         };
-        let beat = match u32::from(withheld.count) > SPACED {
+        let beat = match u32::from(withheld.count) > SPACED_REPLIES {
             true => BEAT,
-            false => self.port.store.timeout(),
+            false => self.port.context.timeout(),
         };
         let has_work = self.is_under_way()
-            || self.next.is_some()
-            || self.long.is_some()
-            || !self.ahead.is_empty()
-            || self.inbox.silent().is_none();
-        let is_arriving = self.session.queued() >= MANY && self.inbox.was_much();
+            || self.deferred.is_some()
+            || self.long_reply.is_some()
+            || !self.retry_queue.is_empty()
+            || self.inbox.silent_since().is_none();
+        let is_arriving = self.client.queued() >= MANY && self.inbox.was_large_read();
         // While the server has work, the replies trickle out. Otherwise the client may be waiting
         // for them before it sends more, so all are released.
         let (most, due) = match (has_work, is_arriving) {
             _ if !self.is_open() => (usize::MAX, now()),
             (true, _) => (1, withheld.since + beat),
-            (_, true) => (usize::MAX, self.inbox.silent().unwrap_or_else(now) + PAUSE),
+            (_, true) => (
+                usize::MAX,
+                self.inbox.silent_since().unwrap_or_else(now) + PAUSE,
+            ),
             _ => (usize::MAX, now()),
         };
         match now() >= due {
             true => self.outbox.release(most),
-            false => self.watch.wake_by(due, cx),
+            false => self.timers.wake_by(due, cx),
         }
     }
 }

@@ -2,7 +2,7 @@
 //! The outbox also records for how long the client has not been reading, which the
 //! [timers](super::timers) act on, and tells each pop when its reply has begun to leave.
 
-use super::{IDLE_BYTES, IDLE_ROOM};
+use super::{IDLE_BYTES, IDLE_CAPACITY};
 use bytes::{Buf, BytesMut};
 use kv_engine::pops::Pop;
 use kv_redis::{Protocol, Reply};
@@ -45,7 +45,7 @@ pub(super) async fn encode(reply: Reply, size: usize, protocol: Protocol) -> Byt
 
 /// Replies of a transaction that are held back.
 #[derive(Clone, Copy)]
-pub(super) struct Withheld {
+pub(super) struct WithheldReplies {
     pub(super) count: u16,
     /// Whether the first reply is the `OK` of `MULTI`. All others are [`QUEUED`].
     has_ok: bool,
@@ -60,16 +60,16 @@ pub(super) struct Outbox {
     /// Size of the allocation of `out`.
     held: usize,
     /// Since when the socket has taken nothing.
-    blocked: Option<Instant>,
+    blocked_since: Option<Instant>,
     /// Since when replies wait for the client, and the bytes that have passed since.
     unsent: Option<(Instant, usize)>,
     /// The replies that follow `out`, and are held back.
-    withheld: Option<Withheld>,
+    withheld: Option<WithheldReplies>,
     /// The pops whose replies have not begun to leave, each with the offset of its reply in `out`.
     /// Dropping a pop puts its elements back.
     pops: VecDeque<(usize, Pop)>,
     /// The [turn](world::account::Charge::into_turn) of a listing in `out`.
-    turn: Option<OwnedSemaphorePermit>,
+    listing_turn: Option<OwnedSemaphorePermit>,
 }
 
 impl Outbox {
@@ -88,22 +88,25 @@ impl Outbox {
     }
 
     /// Since when the socket has taken nothing. `None` if no bytes are waiting for it.
-    pub(super) fn blocked(&self) -> Option<Instant> {
-        self.blocked
+    pub(super) fn blocked_since(&self) -> Option<Instant> {
+        self.blocked_since
     }
 
     /// Since when replies have been waiting while fewer than [`LEAST_MOVED`] bytes have passed.
-    pub(super) fn unmoved(&self) -> Option<Instant> {
+    pub(super) fn unmoved_since(&self) -> Option<Instant> {
         self.unsent.map(|(since, _)| since)
     }
 
     /// Adds a [`QUEUED`] reply, or with `is_ok` the `OK` of `MULTI`, without sending it. It is held
     /// back until it is released, or another kind of reply follows.
     pub(super) fn withhold(&mut self, is_ok: bool) {
-        if self.withheld.is_some_and(|withheld| withheld.count == MOST_WITHHELD) {
+        if self
+            .withheld
+            .is_some_and(|withheld| withheld.count == MOST_WITHHELD)
+        {
             self.release(1);
         }
-        let empty = || Withheld {
+        let empty = || WithheldReplies {
             count: 0,
             has_ok: is_ok,
             since: now(),
@@ -111,13 +114,13 @@ impl Outbox {
         self.withheld.get_or_insert_with(empty).count += 1;
     }
 
-    pub(super) fn withheld(&self) -> Option<Withheld> {
+    pub(super) fn withheld(&self) -> Option<WithheldReplies> {
         self.withheld
     }
 
     /// Moves up to `most` withheld replies into the buffer that is sent.
     pub(super) fn release(&mut self, most: usize) {
-        let Some(Withheld { count, has_ok, .. }) = self.withheld.take() else {
+        let Some(WithheldReplies { count, has_ok, .. }) = self.withheld.take() else {
             return;
         };
         let released = most.min(count.into());
@@ -128,7 +131,7 @@ impl Outbox {
             });
         }
         self.held = self.held.max(self.out.capacity());
-        self.withheld = (released < count.into()).then(|| Withheld {
+        self.withheld = (released < count.into()).then(|| WithheldReplies {
             count: count - released as u16,
             has_ok: false,
             since: now(),
@@ -136,13 +139,13 @@ impl Outbox {
     }
 
     /// Records the pop, if any, whose reply is added next.
-    pub(super) fn expect(&mut self, pop: Option<Pop>) {
+    pub(super) fn attach_pop(&mut self, pop: Option<Pop>) {
         self.pops.extend(pop.map(|pop| (self.out.len(), pop)));
     }
 
     /// Keeps the listing turn of the next reply until the outbox is empty again.
     pub(super) fn keep_until_sent(&mut self, turn: Option<OwnedSemaphorePermit>) {
-        self.turn = turn;
+        self.listing_turn = turn;
     }
 
     pub(super) fn has_pops(&self) -> bool {
@@ -188,12 +191,12 @@ impl Outbox {
     pub(super) fn moved(&mut self, bytes: usize) {
         match &mut self.unsent {
             Some((_, moved)) if *moved + bytes < LEAST_MOVED => *moved += bytes,
-            _ => self.excuse(),
+            _ => self.restart_progress_timer(),
         }
     }
 
     /// Restarts the time within which the client must make progress.
-    pub(super) fn excuse(&mut self) {
+    pub(super) fn restart_progress_timer(&mut self) {
         self.unsent = self.unsent.map(|_| (now(), 0));
     }
 
@@ -215,7 +218,7 @@ impl Outbox {
                 return Err(io::ErrorKind::WriteZero.into());
             }
             self.advance(written);
-            self.blocked = None;
+            self.blocked_since = None;
             self.moved(written);
         }
         let written = before - self.out.len();
@@ -227,15 +230,15 @@ impl Outbox {
             // Start afresh, so that one long reply does not leave a large buffer allocated.
             let spent = std::mem::take(self);
             (self.withheld, self.pops) = (spent.withheld, spent.pops);
-            self.pops.shrink_to(IDLE_ROOM);
+            self.pops.shrink_to(IDLE_CAPACITY);
             if spent.held <= IDLE_BYTES {
                 self.out = spent.out;
             }
         } else if self.out.len() <= keep {
             // The server holds the rest back, so the client is not to blame.
-            (self.blocked, self.unsent) = (None, None);
+            (self.blocked_since, self.unsent) = (None, None);
         } else {
-            self.blocked.get_or_insert_with(now);
+            self.blocked_since.get_or_insert_with(now);
             self.unsent.get_or_insert_with(|| (now(), 0));
         }
         Ok(written)

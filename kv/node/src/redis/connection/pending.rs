@@ -7,7 +7,9 @@
 //! time.
 
 use super::in_order::InOrder;
-use crate::redis::client_state::{ClientState, Completion, PipelinedWrite, Reads, Script, Slot};
+use crate::redis::client_state::{
+    ClientState, Completion, PipelinedWrite, Reads, Script, WriteSlot,
+};
 use crate::redis::command_context::PriorAttempt;
 use crate::redis::scripts::Pipeline;
 use futures_util::FutureExt;
@@ -33,15 +35,15 @@ pub(super) enum Work {
 
 /// The commands of a connection that are running or wait to run, in request order.
 #[derive(Default)]
-pub(super) struct Pending {
-    running: InOrder<Running>,
+pub(super) struct PendingCommands {
+    running: InOrder<RunningWork>,
     /// Reads or scripts that follow `running`. They begin only when nothing runs, so that none
     /// overtakes another.
     series: VecDeque<Series>,
     /// Whether there may be reads or scripts in `series` or in `running`.
     has_series: bool,
     /// Writes that follow `running`. They too begin only when nothing runs.
-    writes: VecDeque<Slot>,
+    writes: VecDeque<WriteSlot>,
 }
 
 /// Consecutive reads or scripts, or the reply to a command between them.
@@ -53,7 +55,7 @@ enum Series {
 
 /// The future of one command, or of several that are executed together. Reads and scripts may
 /// execute only their first commands, and then return the rest.
-enum Running {
+enum RunningWork {
     One(BoxFuture<Completion>),
     Many(BoxFuture<Vec<Completion>>),
     Reads(BoxFuture<(Vec<Completion>, Option<Reads>)>),
@@ -61,32 +63,34 @@ enum Running {
 }
 
 /// The output of a [`RunningWork`].
-enum Ended {
+enum FinishedWork {
     One(Completion),
     /// The commands that have ended, and the rest of their series if some are left.
     Many(Vec<Completion>, Option<Series>),
 }
 
-impl Future for Running {
-    type Output = Ended;
+impl Future for RunningWork {
+    type Output = FinishedWork;
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Ended> {
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<FinishedWork> {
         match self.get_mut() {
-            Running::One(future) => future.poll_unpin(cx).map(Ended::One),
-            Running::Many(future) => future.poll_unpin(cx).map(|completions| Ended::Many(completions, None)),
-            Running::Reads(future) => {
+            RunningWork::One(future) => future.poll_unpin(cx).map(FinishedWork::One),
+            RunningWork::Many(future) => future
+                .poll_unpin(cx)
+                .map(|completions| FinishedWork::Many(completions, None)),
+            RunningWork::Reads(future) => {
                 let ended = future.poll_unpin(cx);
-                ended.map(|(first, rest)| Ended::Many(first, rest.map(Series::Reads)))
+                ended.map(|(first, rest)| FinishedWork::Many(first, rest.map(Series::Reads)))
             }
-            Running::Scripts(future) => {
+            RunningWork::Scripts(future) => {
                 let ended = future.poll_unpin(cx);
-                ended.map(|(first, rest)| Ended::Many(first, rest.map(Series::Scripts)))
+                ended.map(|(first, rest)| FinishedWork::Many(first, rest.map(Series::Scripts)))
             }
         }
     }
 }
 
-impl Pending {
+impl PendingCommands {
     pub(super) fn is_empty(&self) -> bool {
         self.running.is_empty() && self.series.is_empty() && self.writes.is_empty()
     }
@@ -99,7 +103,7 @@ impl Pending {
     /// Adds a command after all others. It makes no progress before [`PendingCommands::drive`].
     pub(super) fn push(&mut self, work: Work, client: &ClientState) {
         match work {
-            Work::Future(future) => self.running.push_back(Running::One(future)),
+            Work::Future(future) => self.running.push_back(RunningWork::One(future)),
             Work::Read(read, prior_attempt) => {
                 self.has_series = true;
                 match self.series.back_mut() {
@@ -118,9 +122,9 @@ impl Pending {
                     pipeline.push(script.0, script.1);
                 }
             }
-            Work::Write(write) => self.writes.push_back(Slot::Write(write)),
+            Work::Write(write) => self.writes.push_back(WriteSlot::Write(write)),
             Work::Ready(completion) if !self.writes.is_empty() => {
-                self.writes.push_back(Slot::Ready(completion.into()))
+                self.writes.push_back(WriteSlot::Ready(completion.into()))
             }
             // The running reads or scripts may give some back, which must precede this reply.
             Work::Ready(completion) if self.has_series => {
@@ -140,16 +144,16 @@ impl Pending {
             return false;
         }
         let mut run = RunSize::default();
-        let fits = |slot: &&Slot| match slot {
-            Slot::Write(write) => run.add(&write.ops),
-            Slot::Ready(_) => true,
+        let fits = |slot: &&WriteSlot| match slot {
+            WriteSlot::Write(write) => run.add(&write.ops),
+            WriteSlot::Ready(_) => true,
         };
         let count = self.writes.iter().take_while(fits).count();
         let mut slots = self.writes.drain(..count).peekable();
-        let alone = slots.next_if(|slot| count == 1 && matches!(slot, Slot::Write(_)));
+        let alone = slots.next_if(|slot| count == 1 && matches!(slot, WriteSlot::Write(_)));
         self.running.push_back(match alone {
-            Some(Slot::Write(write)) => Running::One(client.write_one(write)),
-            _ => Running::Many(client.write_each(slots)),
+            Some(WriteSlot::Write(write)) => RunningWork::One(client.write_one(write)),
+            _ => RunningWork::Many(client.write_each(slots)),
         });
         true
     }
@@ -166,13 +170,13 @@ impl Pending {
             return false;
         }
         self.has_series = !self.series.is_empty();
-        if awaits_repeat || completed.iter().any(Completion::is_unread) {
+        if awaits_repeat || completed.iter().any(Completion::awaits_repeat) {
             return false;
         }
         match self.series.pop_front() {
             Some(Series::Reads(reads)) => {
                 let future = client.read_some(reads);
-                self.running.push_back(Running::Reads(future));
+                self.running.push_back(RunningWork::Reads(future));
             }
             // A script's reply may be long, and the script cannot be repeated like a read. So
             // further scripts wait until the earlier replies are collected.
@@ -182,7 +186,7 @@ impl Pending {
             }
             Some(Series::Scripts(pipeline)) => self
                 .running
-                .push_back(Running::Scripts(client.run_some(pipeline))),
+                .push_back(RunningWork::Scripts(client.run_some(pipeline))),
             Some(Series::Ready(ready)) => completed.push_back(*ready),
             None => return false,
         }
@@ -202,8 +206,8 @@ impl Pending {
         let before = completed.len();
         loop {
             match self.running.poll_next(cx) {
-                Poll::Ready(Some(Ended::One(completion))) => completed.push_back(completion),
-                Poll::Ready(Some(Ended::Many(completions, rest))) => {
+                Poll::Ready(Some(FinishedWork::One(completion))) => completed.push_back(completion),
+                Poll::Ready(Some(FinishedWork::Many(completions, rest))) => {
                     completed.extend(completions);
                     if let Some(rest) = rest {
                         self.series.push_front(rest);

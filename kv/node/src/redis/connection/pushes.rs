@@ -2,7 +2,7 @@
 //! invalidations of client-side caching. [`ConnectionTask::poll`] calls it after it has collected
 //! the replies, and before it writes.
 
-use super::{ConnectionTask, Intake, SHORT};
+use super::{ConnectionTask, Intake, SHORT_REPLY};
 use kv_redis::Reply;
 use raft::measure::Limit;
 use std::task::{Context, Poll};
@@ -13,13 +13,13 @@ const BATCH: usize = 64 << 10;
 impl ConnectionTask<'_> {
     /// Puts the next lines of `MONITOR` into the outbox, once all earlier output is sent. Returns
     /// false if the connection must end, because it has fallen behind or lost its right.
-    pub(super) fn feed(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(feed) = self.session.feed() else {
+    pub(super) fn deliver_monitor_lines(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some(feed) = self.client.feed() else {
             return true;
         };
-        let has_room = self.is_answered() && self.watch.stops.is_none();
+        let has_room = self.is_answered() && self.timers.leaving_since.is_none();
         match feed.poll(if has_room { BATCH } else { 0 }, cx) {
-            Poll::Ready(Some(_)) if !self.session.may_monitor() => return false,
+            Poll::Ready(Some(_)) if !self.client.may_monitor() => return false,
             Poll::Ready(Some(lines)) => {
                 self.turn = self.turn.saturating_sub(BATCH >> 10);
                 for line in lines {
@@ -39,35 +39,35 @@ impl ConnectionTask<'_> {
     /// Queues the invalidations that are due. They come right after the replies that they have
     /// waited for, even if the turn is used up, because a client checks for them before it uses its
     /// cache.
-    fn invalidate(&mut self, cx: &Context<'_>) {
-        while self.session.gets_invalidations(cx)
+    fn deliver_invalidations(&mut self, cx: &Context<'_>) {
+        while self.client.gets_invalidations(cx)
             && self.takes_reply()
-            && let Some(message) = self.session.next_invalidation()
+            && let Some(message) = self.client.next_invalidation()
         {
-            self.show((message, None));
+            self.queue_output((message, None));
         }
     }
 
     /// Queues invalidations and pub/sub messages, which may come between replies. Returns false if
     /// the connection must end, because it would miss messages or has lost its right to them.
-    pub(super) fn deliver(&mut self, cx: &Context<'_>) -> bool {
-        self.invalidate(cx);
-        if !self.session.keeps_up(cx) {
+    pub(super) fn deliver_pushes(&mut self, cx: &Context<'_>) -> bool {
+        self.deliver_invalidations(cx);
+        if !self.client.keeps_up(cx) {
             self.port.pressure.note(world::net::Limited::Slow);
             tracing::warn!("a subscriber was disconnected: it would have missed messages");
             return false;
         }
         // A connection that ends gets only what its last UNSUBSCRIBE waits for.
-        let goes_on = matches!(self.intake, Intake::Open) && self.watch.stops.is_none();
-        while self.session.is_subscriber()
+        let goes_on = matches!(self.intake, Intake::Open) && self.timers.leaving_since.is_none();
+        while self.client.is_subscriber()
             && (goes_on || self.is_under_way())
             && (self.turn > 0 && self.takes_reply())
-            && (self.outbox.is_empty() || self.memory.try_hold(self.held() + SHORT))
-            && let Some(message) = self.session.next_message()
+            && (self.outbox.is_empty() || self.memory.try_hold(self.held() + SHORT_REPLY))
+            && let Some(message) = self.client.next_message()
         {
             let Ok(message) = message else { return false };
             self.turn -= 1;
-            self.show((message, None));
+            self.queue_output((message, None));
         }
         true
     }
@@ -76,6 +76,6 @@ impl ConnectionTask<'_> {
     /// and for monitors and subscribers.
     pub(super) fn idle_timeout(&self) -> Option<std::time::Duration> {
         let timeout = self.port.instruments.idle_timeout();
-        timeout.filter(|_| self.session.feed().is_none() && !self.session.is_subscriber())
+        timeout.filter(|_| self.client.feed().is_none() && !self.client.is_subscriber())
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct Request {
     /// For a `SUBSCRIBE` that waits: the announcement by which publishers know of it.
     pub(super) announced: Option<Announced>,
     /// Set if a burst has given the request back. It then joins no other burst.
-    pub(super) tried: Option<PriorAttempt>,
+    pub(super) prior_attempt: Option<PriorAttempt>,
     /// The bytes that are counted for the request, if it subscribes or unsubscribes.
     subscription: Option<usize>,
 }
@@ -35,7 +35,7 @@ impl Request {
             words,
             is_too_large: false,
             announced: None,
-            tried: None,
+            prior_attempt: None,
             subscription: None,
         }
     }
@@ -105,20 +105,20 @@ impl RetryQueue {
 impl ConnectionTask<'_> {
     /// Parses the requests that follow a change of subscriptions, up to the first of another kind.
     /// That may be a `PUBLISH`, which must not wait for a `SUBSCRIBE` that comes after it.
-    pub(super) fn look_ahead(&mut self) {
-        while self.turn > 0 && self.may_look_ahead() {
+    pub(super) fn parse_ahead(&mut self) {
+        while self.turn > 0 && self.may_parse_ahead() {
             let Some(request) = self.parse() else { break };
             self.turn -= 1;
-            self.ahead.push(request, &self.session);
+            self.retry_queue.push(request, &self.client);
         }
     }
 
-    fn may_look_ahead(&mut self) -> bool {
-        let follows = match self.ahead.requests.back() {
+    fn may_parse_ahead(&mut self) -> bool {
+        let follows = match self.retry_queue.requests.back() {
             Some(last) => last.subscription.is_some(),
-            None => self.phase == Phase::Alone && self.session.is_subscriber(),
+            None => self.phase == Phase::Alone && self.client.is_subscriber(),
         };
-        (follows && self.is_open() && self.ahead.bytes < Threshold::AheadBytes.get())
+        (follows && self.is_open() && self.retry_queue.bytes < Threshold::AheadBytes.get())
             && self.memory.try_hold(self.held() + COMMAND_BYTES)
     }
 }

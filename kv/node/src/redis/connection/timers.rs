@@ -78,15 +78,15 @@ pub(super) enum Verdict {
 /// The moments from which a connection's time limits count, and the alarm that wakes its task.
 pub(super) struct ConnectionTimers {
     /// Since when the connection is to end. `None` in normal operation.
-    pub(super) stops: Option<Instant>,
+    pub(super) leaving_since: Option<Instant>,
     /// Why the connection is to end, for the error of the requests that it refuses.
     reason: &'static str,
     /// When bytes were last read or written.
-    pub(super) active: Instant,
+    pub(super) last_active: Instant,
     /// When the server last chose not to read for the parser. See [`GRACE`].
-    pub(super) held_back: Instant,
+    pub(super) last_read_pause: Instant,
     /// Since when an open transaction, or watched keys, have taken memory of the budget.
-    pub(super) hoards: Option<Instant>,
+    pub(super) hoarding_since: Option<Instant>,
     /// Since when the connection has held more than [`BLOCKED_BYTES`], counted from a moment at
     /// which it was blocked. Further blocking commands of a pipeline do not restart this time.
     blocked_with_memory: Option<Instant>,
@@ -101,11 +101,11 @@ pub(super) struct ConnectionTimers {
 impl ConnectionTimers {
     pub(super) fn new(stalls: u64) -> ConnectionTimers {
         ConnectionTimers {
-            stops: None,
+            leaving_since: None,
             reason: "",
-            active: now(),
-            held_back: now(),
-            hoards: None,
+            last_active: now(),
+            last_read_pause: now(),
+            hoarding_since: None,
             blocked_with_memory: None,
             departure: Departure::new(now()),
             stalls,
@@ -116,7 +116,7 @@ impl ConnectionTimers {
 
     /// Records that the connection is to end, and why.
     pub(super) fn leave(&mut self, reason: &'static str) {
-        (self.stops, self.reason) = (Some(now()), reason);
+        (self.leaving_since, self.reason) = (Some(now()), reason);
     }
 
     /// Has the task woken at `due`, or before.
@@ -128,14 +128,14 @@ impl ConnectionTimers {
 }
 
 /// Whether a condition that began at `since` has lasted for `time`. False if it does not hold.
-fn longer(since: Option<Instant>, time: Duration) -> bool {
+fn has_lasted(since: Option<Instant>, time: Duration) -> bool {
     since.is_some_and(|since| since.elapsed() >= time)
 }
 
 impl ConnectionTask<'_> {
     /// Whether the client takes no replies, perhaps because it is still sending.
     pub(super) fn is_stalled(&self) -> bool {
-        longer(self.outbox.blocked(), STALL)
+        has_lasted(self.outbox.blocked_since(), STALL)
     }
 
     /// Whether the client has reset the connection without a read having shown it. That happens if
@@ -143,7 +143,7 @@ impl ConnectionTask<'_> {
     pub(super) fn is_reset(&self) -> bool {
         !self.is_drained
             && self.is_under_way()
-            && self.watch.active.elapsed() >= UNREAD
+            && self.timers.last_active.elapsed() >= UNREAD
             && (self.socket.socket()).is_some_and(|socket| socket.peer_addr().is_err())
     }
 
@@ -151,13 +151,16 @@ impl ConnectionTask<'_> {
     /// unless it has committed, so that it does not take effect beside the client's retry.
     pub(super) fn has_left(&mut self) -> bool {
         let is_closed = self.inbox.is_closed();
-        let is_waiting = self.is_under_way() && !self.session.is_blocked();
-        if !is_waiting || !is_closed && !self.watch.departure.is_due(now()) {
+        let is_waiting = self.is_under_way() && !self.client.is_blocked();
+        if !is_waiting || !is_closed && !self.timers.departure.is_due(now()) {
             return false;
         }
         let (unread, has_ended) = self.socket.unread();
         let (has_ended, closing) = (has_ended || is_closed, self.socket.closing_bytes());
-        let has_left = self.watch.departure.has_left(unread, has_ended, closing, now());
+        let has_left = self
+            .timers
+            .departure
+            .has_left(unread, has_ended, closing, now());
         if has_left {
             world::mark!("connection: its client has given up on a command");
         }
@@ -168,11 +171,12 @@ impl ConnectionTask<'_> {
     /// then gets no reply to a pop, whose elements go back. So no element is lost even if the
     /// client has only half-closed its connection, and a short wait is evidence enough.
     pub(super) fn has_given_up(&mut self) -> bool {
-        let has_waited = self.watch.departure.has_waited()
-            || self.watch.is_stale
-            || self.watch.active.elapsed() >= SLOW_POP
+        let has_waited = self.timers.departure.has_waited()
+            || self.timers.is_stale
+            || self.timers.last_active.elapsed() >= SLOW_POP
             || self.port.shared.stalls.is_recent()
-            || (self.inbox.silent()).is_some_and(|since| since.elapsed() >= departure::WAITS);
+            || (self.inbox.silent_since())
+                .is_some_and(|since| since.elapsed() >= departure::WAITING_AFTER);
         has_waited && (self.inbox.is_closed() || self.socket.unread().1)
     }
 
@@ -180,18 +184,18 @@ impl ConnectionTask<'_> {
     /// would miss messages, so it stays until it sends a write. `is_woken` says that the caller has
     /// been notified of such a stall.
     pub(super) fn note_stalls(&mut self, is_woken: bool) {
-        self.watch.is_stale = is_woken || self.port.shared.stalls.long() != self.watch.stalls;
-        if self.watch.is_stale && !self.session.is_subscriber() {
+        self.timers.is_stale = is_woken || self.port.shared.stalls.long() != self.timers.stalls;
+        if self.timers.is_stale && !self.client.is_subscriber() {
             self.leave_stale();
         }
     }
 
     fn leave_stale(&mut self) {
-        if self.watch.stops.is_none() {
-            self.watch.leave(STOOD_STILL);
+        if self.timers.leaving_since.is_none() {
+            self.timers.leave(STOOD_STILL);
             // Requests may have arrived of which the runtime has not heard yet.
             self.inbox.forget_silence();
-            self.session.end_waits();
+            self.client.end_waits();
         }
     }
 
@@ -207,7 +211,7 @@ impl ConnectionTask<'_> {
                 )
         };
         let subscribes = |row: &table::Command| row.name.ends_with("subscribe");
-        if self.watch.is_stale
+        if self.timers.is_stale
             && self.is_open()
             && table::named(request).is_some_and(|row| may_write(row) && !subscribes(row))
         {
@@ -219,8 +223,8 @@ impl ConnectionTask<'_> {
 
     /// How many bytes at the end of the outbox must not be sent yet, because the connection is
     /// leaving and they may complete the replies to a pipeline.
-    pub(super) fn held_back(&self) -> usize {
-        let last = self.inbox.is_dry() && self.long.is_none() && !self.starved;
+    pub(super) fn bytes_to_hold_back(&self) -> usize {
+        let last = self.inbox.is_dry() && self.long_reply.is_none() && !self.inbox_starved;
         match self.is_leaving() && last && self.is_between_requests() {
             true => HELD_BACK,
             false => 0,
@@ -230,7 +234,7 @@ impl ConnectionTask<'_> {
     /// Whether the connection is to end, and still takes requests.
     fn is_leaving(&self) -> bool {
         match self.intake {
-            Intake::Open => self.watch.stops.is_some(),
+            Intake::Open => self.timers.leaving_since.is_some(),
             Intake::Refusing => true,
             Intake::Closed => false,
         }
@@ -238,18 +242,18 @@ impl ConnectionTask<'_> {
 
     /// Whether the client could be at the end of a pipeline.
     fn is_between_requests(&self) -> bool {
-        let open = matches!(self.intake, Intake::Open) && self.session.is_in_transaction();
-        !open && self.inbox.half().is_none() && self.ahead.is_empty()
+        let open = matches!(self.intake, Intake::Open) && self.client.is_in_transaction();
+        !open && self.inbox.incomplete_since().is_none() && self.retry_queue.is_empty()
     }
 
     /// Checks all time limits, and acts on the first one that is exceeded.
-    pub(super) fn judge(&mut self) -> Verdict {
+    pub(super) fn check_timers(&mut self) -> Verdict {
         if self.is_leaving() && self.may_end() {
             self.close_intake();
             return Verdict::Changed;
         }
-        if matches!(self.intake, Intake::Open) && longer(self.watch.stops, REFUSE) {
-            self.refuse(self.watch.reason);
+        if matches!(self.intake, Intake::Open) && has_lasted(self.timers.leaving_since, REFUSE) {
+            self.refuse(self.timers.reason);
             return Verdict::Changed;
         }
         if matches!(self.intake, Intake::Open) && self.has_overflowed() {
@@ -259,17 +263,17 @@ impl ConnectionTask<'_> {
                 "the pipeline is too long: a connection may send {most} MiB before it reads \
                  replies, and less while other clients take the memory"
             ));
-            if self.session.is_blocked() {
-                self.session.end_waits();
+            if self.client.is_blocked() {
+                self.client.end_waits();
             }
             return Verdict::Changed;
         }
         // Without a backlog, the blocked command itself holds the memory, so only it has to fail.
         if self.is_open() && self.inbox.backlog() == 0 && self.keeps_others_waiting() {
-            self.session.end_wait_with(self.port.store.no_memory());
+            self.client.end_wait_with(self.port.context.no_memory());
             return Verdict::Changed;
         }
-        let is_request_starved = self.is_open() && self.starved && self.is_answered();
+        let is_request_starved = self.is_open() && self.inbox_starved && self.is_answered();
         if is_request_starved && self.has_waited_for_memory() {
             self.refuse_for_lack_of_memory();
             return Verdict::Changed;
@@ -278,7 +282,7 @@ impl ConnectionTask<'_> {
             return Verdict::Close(Limited::Slow);
         }
         let timeout = self.idle_timeout().filter(|_| self.is_idle());
-        match timeout.is_some_and(|timeout| self.watch.active.elapsed() >= timeout) {
+        match timeout.is_some_and(|timeout| self.timers.last_active.elapsed() >= timeout) {
             true => Verdict::Close(Limited::Idle),
             false => Verdict::Continue,
         }
@@ -286,14 +290,14 @@ impl ConnectionTask<'_> {
 
     /// Whether a connection that is to end takes no further request from now on.
     fn may_end(&self) -> bool {
-        let quiet = longer(self.inbox.silent(), QUIET);
-        let streams = longer(self.watch.stops, STREAMING) && self.inbox.is_caught_up();
-        longer(self.watch.stops, CUT)
+        let quiet = has_lasted(self.inbox.silent_since(), QUIET);
+        let streams = has_lasted(self.timers.leaving_since, STREAMING) && self.inbox.is_caught_up();
+        has_lasted(self.timers.leaving_since, CUT)
             || match self.intake {
                 // The burst may give requests back, and closing now would leave them unanswered.
-                _ if self.session.has_sent_burst() => false,
+                _ if self.client.has_sent_burst() => false,
                 Intake::Open => (quiet || streams) && self.is_between_requests(),
-                _ => quiet && self.refused == 0 && self.ahead.is_empty(),
+                _ => quiet && self.refused == 0 && self.retry_queue.is_empty(),
             }
     }
 
@@ -304,30 +308,33 @@ impl ConnectionTask<'_> {
     /// Whether the connection has waited for memory for so long that its client should get an
     /// error. A quarter of the timeout is left for the delay until the next check.
     pub(super) fn has_waited_for_memory(&self) -> bool {
-        longer(self.memory.waits_since(), self.port.store.timeout() * 3 / 4)
+        has_lasted(
+            self.memory.waits_since(),
+            self.port.context.timeout() * 3 / 4,
+        )
     }
 
     /// Starts or stops the clock for a blocked client that holds memory. `bytes` is what its
     /// requests take, with the backlog.
     pub(super) fn note_blocked_bytes(&mut self, bytes: usize) {
-        let since = &mut self.watch.blocked_with_memory;
+        let since = &mut self.timers.blocked_with_memory;
         if bytes <= BLOCKED_BYTES {
             *since = None;
-        } else if self.session.is_blocked() {
+        } else if self.client.is_blocked() {
             since.get_or_insert_with(now);
         }
     }
 
     /// The time for which a blocked client may hold memory that others need. It also bounds the
     /// time between two checks of that client. Both together are less than those others wait.
-    fn blocked_patience(&self) -> Duration {
-        self.port.store.timeout() / 4
+    fn blocked_memory_grace(&self) -> Duration {
+        self.port.context.timeout() / 4
     }
 
     /// Whether a blocked client holds memory for which others wait.
     fn keeps_others_waiting(&self) -> bool {
-        longer(self.watch.blocked_with_memory, self.blocked_patience())
-            && self.session.is_blocked()
+        has_lasted(self.timers.blocked_with_memory, self.blocked_memory_grace())
+            && self.client.is_blocked()
             && self.is_contended()
     }
 
@@ -335,18 +342,21 @@ impl ConnectionTask<'_> {
     /// more than the server can hold, or a backlog waits after a blocked command while memory is
     /// needed.
     fn has_overflowed(&self) -> bool {
-        if self.session.is_blocked() && self.outbox.blocked().is_none() {
+        if self.client.is_blocked() && self.outbox.blocked_since().is_none() {
             // The client may be gone: the end of the stream can follow bytes that are not read,
             // even in the client's own socket.
-            let is_in_the_way = longer(self.watch.blocked_with_memory, STALL_FULL)
+            let is_in_the_way = has_lasted(self.timers.blocked_with_memory, STALL_FULL)
                 && (self.backlog_full || self.memory.is_scarce());
             return self.backlog_starved && self.has_waited_for_memory()
                 || self.inbox.backlog() > 0 && (is_in_the_way || self.keeps_others_waiting());
         }
         // A client that cannot send gives up as one that gets no reply does, and sends everything
         // again. A quarter of the timeout is left for the next check.
-        let starved = longer(Some(self.watch.active), self.port.store.timeout() * 3 / 4);
-        (self.backlog_full && longer(self.outbox.blocked(), STALL_FULL))
+        let starved = has_lasted(
+            Some(self.timers.last_active),
+            self.port.context.timeout() * 3 / 4,
+        );
+        (self.backlog_full && has_lasted(self.outbox.blocked_since(), STALL_FULL))
             || (self.backlog_starved && starved)
     }
 
@@ -356,43 +366,46 @@ impl ConnectionTask<'_> {
         let contended = self.is_contended();
         let limit = if contended { SLOW_CONTENDED } else { SLOW };
         let allowed = if contended { FLOOR } else { READ_BYTES };
-        let half = self.inbox.held() > allowed && longer(self.inbox.half(), limit);
-        let hoards = contended && longer(self.watch.hoards, SLOW);
-        let unfinished = (half || hoards) && self.watch.held_back.elapsed() >= GRACE;
+        let half = self.inbox.held() > allowed && has_lasted(self.inbox.incomplete_since(), limit);
+        let hoards = contended && has_lasted(self.timers.hoarding_since, SLOW);
+        let unfinished = (half || hoards) && self.timers.last_read_pause.elapsed() >= GRACE;
         // Messages and invalidations cannot be answered with an error, so the connection ends.
-        let misses_pushes = self.long.is_some() && longer(self.memory.waits_since(), SLOW);
-        unfinished || misses_pushes || longer(self.outbox.unmoved(), limit)
+        let misses_pushes =
+            self.long_reply.is_some() && has_lasted(self.memory.waits_since(), SLOW);
+        unfinished || misses_pushes || has_lasted(self.outbox.unmoved_since(), limit)
     }
 
     /// Sets the alarm for the next check of the timers. A blocked connection that holds little
     /// memory gets no alarm, and an idle one only if it has an idle timeout.
     pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
-        let stalls = self.outbox.blocked().map(|since| since + STALL);
-        let due =
-            if let Some(stalls) = stalls.filter(|_| self.may_read_ahead() && !self.reads_ahead) {
-                stalls
-            } else if self.is_leaving() {
-                now() + CHECK_LEAVING
-            } else if self.is_under_way() && !self.session.is_blocked() {
-                // A connection that reads is woken by the end of the stream, so it need not poll
-                // for that. Thousands of connections may be waiting like this.
-                match self.is_drained && self.inbox.silent().is_some() && self.outbox.is_empty() {
-                    true => now() + SLOW_CONTENDED,
-                    false => now() + departure::LOOK,
-                }
-            } else if self.watch.blocked_with_memory.is_some() {
-                now() + CHECK.min(self.blocked_patience())
-            } else if self.session.is_blocked() && self.is_drained && self.outbox.is_empty() {
+        let stalls = self.outbox.blocked_since().map(|since| since + STALL);
+        let due = if let Some(stalls) =
+            stalls.filter(|_| self.may_read_ahead() && !self.reads_ahead)
+        {
+            stalls
+        } else if self.is_leaving() {
+            now() + CHECK_LEAVING
+        } else if self.is_under_way() && !self.client.is_blocked() {
+            // A connection that reads is woken by the end of the stream, so it need not poll
+            // for that. Thousands of connections may be waiting like this.
+            match self.is_drained && self.inbox.silent_since().is_some() && self.outbox.is_empty() {
+                true => now() + SLOW_CONTENDED,
+                false => now() + departure::CHECK_INTERVAL,
+            }
+        } else if self.timers.blocked_with_memory.is_some() {
+            now() + CHECK.min(self.blocked_memory_grace())
+        } else if self.client.is_blocked() && self.is_drained && self.outbox.is_empty() {
+            return;
+        } else if !self.is_idle() || self.inbox_starved || self.held() > FLOOR {
+            now() + CHECK
+        } else {
+            let timeout = self.idle_timeout();
+            let Some(due) = timeout.and_then(|time| self.timers.last_active.checked_add(time))
+            else {
                 return;
-            } else if !self.is_idle() || self.starved || self.held() > FLOOR {
-                now() + CHECK
-            } else {
-                let timeout = self.idle_timeout();
-                let Some(due) = timeout.and_then(|time| self.watch.active.checked_add(time)) else {
-                    return;
-                };
-                due
             };
-        self.watch.wake_by(due, cx);
+            due
+        };
+        self.timers.wake_by(due, cx);
     }
 }

@@ -17,7 +17,7 @@ use world::clock::{Instant, now};
 use world::sync::lock;
 
 /// The capacity, in commands, that an idle connection keeps in its queue.
-const IDLE_ROOM: usize = 4;
+const IDLE_CAPACITY: usize = 4;
 
 /// A command with its row. The words include its name.
 pub(in crate::redis) struct Request<W = Vec<Bytes>> {
@@ -88,7 +88,7 @@ impl Calls {
             began,
         };
         if instruments.monitors.any() && !is_rejected(&call.request, reply) {
-            let database = lock(&self.client.shown).database;
+            let database = lock(&self.client.info).database;
             let all = call.queued.iter().chain([&call.request]);
             for Request { command, words } in all.filter(|one| !one.command.has("admin")) {
                 let words: Vec<Bytes> = redacted(command, words).cloned().collect();
@@ -110,7 +110,7 @@ impl Calls {
             self.record(&call, reply, at);
         }
         if self.under_way.is_empty() {
-            self.under_way.shrink_to(IDLE_ROOM);
+            self.under_way.shrink_to(IDLE_CAPACITY);
         }
     }
 
@@ -154,7 +154,7 @@ impl Calls {
         if !is_rejected || outcome == Outcome::Unavailable {
             measures.spikes.note(row.event, took);
             if instruments.slowlog.wants(took) {
-                let name = lock(&self.client.shown).name.clone();
+                let name = lock(&self.client.info).name.clone();
                 let client = (self.client.peer(), name);
                 instruments.slowlog.add(call.words(), took, client);
             }

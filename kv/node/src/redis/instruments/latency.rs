@@ -62,7 +62,13 @@ pub(super) fn graph(spikes: &Spikes, event: &[u8]) -> Reply {
         "-".repeat(GRAPH_COLUMNS)
     );
     for line in (0..GRAPH_LINES).rev() {
-        let mark = |ms| if ms * GRAPH_LINES > high * line { '#' } else { ' ' };
+        let mark = |ms| {
+            if ms * GRAPH_LINES > high * line {
+                '#'
+            } else {
+                ' '
+            }
+        };
         text += times().map(mark).collect::<String>().trim_end();
         text += "\n";
     }

@@ -73,6 +73,7 @@ impl Announcements {
     /// Whether a SUBSCRIBE is announced that is numbered up to `last`, and younger than `max_age`.
     /// Unless `any` is set, only those for keyspace notifications count.
     pub(in crate::redis) fn want_some(&self, last: u64, max_age: Duration, any: bool) -> bool {
-        self.recent(last, max_age).any(|one| any || one.is_about_keys)
+        self.recent(last, max_age)
+            .any(|one| any || one.is_about_keys)
     }
 }

@@ -16,7 +16,7 @@ const MAX_BEHIND: usize = 8 << 20;
 /// Bytes counted for a message besides its texts.
 const OVERHEAD: usize = 256;
 /// Places that an empty mailbox keeps. Like its connection's task, they are not charged.
-const IDLE_ROOM: usize = 4;
+const IDLE_CAPACITY: usize = 4;
 
 /// A message, which its mailboxes share.
 pub(in crate::redis) struct SharedMessage {
@@ -54,7 +54,7 @@ impl SharedMessage {
 /// A message, and why connections get it. Those with the same filter share it.
 pub(in crate::redis) struct Delivery {
     pub(in crate::redis) filter: Filter,
-    pub(in crate::redis) letter: Arc<SharedMessage>,
+    pub(in crate::redis) shared_message: Arc<SharedMessage>,
     _memory: Charge,
 }
 
@@ -64,14 +64,14 @@ impl Delivery {
         memory.set(size_of::<Delivery>());
         Arc::new(Delivery {
             filter: filter.clone(),
-            letter: shared_message.clone(),
+            shared_message: shared_message.clone(),
             _memory: memory,
         })
     }
 
     /// What the client is sent.
     pub(in crate::redis) fn to_push(&self) -> Vec<Reply> {
-        let (Filter { kind, name }, message) = (self.filter.clone(), &self.letter.message);
+        let (Filter { kind, name }, message) = (self.filter.clone(), &self.shared_message.message);
         let pattern = (kind == Kind::Pattern).then_some(name);
         let head = [kind.word("message").into()].into_iter().chain(pattern);
         head.chain([message.channel.clone(), message.payload.clone()])
@@ -99,7 +99,7 @@ struct State {
 
 impl State {
     fn settle(&mut self) {
-        let bytes = self.waiting.capacity().saturating_sub(IDLE_ROOM) * size_of::<Mail>();
+        let bytes = self.waiting.capacity().saturating_sub(IDLE_CAPACITY) * size_of::<Mail>();
         if bytes != self.memory.bytes() {
             self.memory.set(bytes);
         }
@@ -141,15 +141,17 @@ impl Mailbox {
     }
 
     pub(super) fn put(&self, delivery: Arc<Delivery>) {
-        let limit = delivery.letter.most_behind();
+        let limit = delivery.shared_message.most_behind();
         self.change(|state| {
             // The first does not count: one message may be longer than the limit.
             let first = match state.waiting.front() {
-                Some(Mail::Delivery(first)) if limit.is_some() => first.letter.memory.bytes(),
+                Some(Mail::Delivery(first)) if limit.is_some() => {
+                    first.shared_message.memory.bytes()
+                }
                 _ => 0,
             };
             state.is_closed |= state.bytes - first > limit.unwrap_or(0);
-            state.bytes += delivery.letter.memory.bytes();
+            state.bytes += delivery.shared_message.memory.bytes();
             state.waiting.push_back(Mail::Delivery(delivery));
         });
     }
@@ -191,11 +193,11 @@ impl Mailbox {
             match state.waiting.pop_front() {
                 Some(mail) if state.holds(&mail) => break state.waiting.push_front(mail),
                 Some(Mail::Delivery(delivery)) => {
-                    state.bytes -= delivery.letter.memory.bytes();
+                    state.bytes -= delivery.shared_message.memory.bytes();
                     return Some(delivery);
                 }
                 Some(Mail::Receipt(receipt)) => _ = receipt.send(()),
-                None => break state.waiting.shrink_to(IDLE_ROOM),
+                None => break state.waiting.shrink_to(IDLE_CAPACITY),
             }
         }
         state.settle();

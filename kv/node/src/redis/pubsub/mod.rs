@@ -149,10 +149,10 @@ impl Hub {
                         return Err(never);
                     }
                     // The reader learns what has become of them.
-                    for (shard, _) in &attempt.told {
+                    for (shard, _) in &attempt.replies {
                         busy.remove(shard);
                     }
-                    listens.send(request(&attempt.rest), attempt.failures);
+                    listens.send(request(&attempt.unanswered), attempt.failures);
                 }
                 pulled = reader.step() => match pulled {
                     Ok(entries) => {

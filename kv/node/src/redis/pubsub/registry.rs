@@ -21,7 +21,7 @@ use world::clock::{Duration, Instant, now};
 /// Most [weight](Registry::weight) of one subscription. The least that a server takes of all.
 const ONE_CHANGE: usize = 8 << 20;
 /// The most that a server takes of all, whatever its memory.
-const MAX_ROOM: u64 = 256 << 20;
+const MAX_WEIGHT: u64 = 256 << 20;
 /// The weight of a change, and of those that one call carries. Other writes have to wait for a
 /// call.
 const CALL: usize = 128 << 10;
@@ -57,7 +57,8 @@ struct Members {
 impl Members {
     /// The place of a mailbox. The error is where it belongs.
     fn find(&self, mailbox: u64) -> Result<usize, usize> {
-        self.all.binary_search_by_key(&mailbox, |(member, _)| member.id)
+        self.all
+            .binary_search_by_key(&mailbox, |(member, _)| member.id)
     }
 
     fn insert(&mut self, mailbox: &Arc<Mailbox>, span: Range<u64>) {
@@ -98,7 +99,7 @@ pub(in crate::redis) struct Registry {
     held: usize,
     memory: Option<Charge>,
     /// Most weight of its filters, and again of its changes, if that is above [`ONE_CHANGE`].
-    room: usize,
+    max_weight: usize,
     /// The weight and the bytes of each mailbox that has filters.
     shares: BTreeMap<u64, (usize, usize)>,
     /// Set when a call could not take all changes, so that a further call has to follow.
@@ -122,7 +123,7 @@ impl Registry {
     pub(super) fn new(memory: u64, account: &Account) -> Registry {
         Registry {
             account: account.clone(),
-            room: (memory / 32).min(MAX_ROOM) as usize,
+            max_weight: (memory / 32).min(MAX_WEIGHT) as usize,
             ..Registry::default()
         }
     }
@@ -169,7 +170,7 @@ impl Registry {
             .iter()
             .filter(|filter| !self.filters.contains_key(filter));
         let weight = self.weights.0 + new.map(|filter| self.weight(filter)).sum::<usize>();
-        let (max_weight, more) = (self.room.max(ONE_CHANGE), self.weights_of(&filters));
+        let (max_weight, more) = (self.max_weight.max(ONE_CHANGE), self.weights_of(&filters));
         let share = self.shares.get(&mailbox.id).copied().unwrap_or_default();
         let share = (share.0 + more, share.1 + held(&filters));
         // Subscriptions stay, so they leave a quarter of the share of messages to the messages.

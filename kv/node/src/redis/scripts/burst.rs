@@ -36,9 +36,9 @@ impl Scripts {
             rights: rights.clone(),
             level,
             listings: Default::default(),
-            inquiries: Default::default(),
-            runs: self.runs.clone(),
-            fate: Default::default(),
+            keyless_replies: Default::default(),
+            executions: self.executions.clone(),
+            history: Default::default(),
         };
         let keys = program.keys().collect();
         Some((program, keys))

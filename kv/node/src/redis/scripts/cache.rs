@@ -18,7 +18,7 @@ use world::sync::lock;
 
 pub(super) const LEASE: Duration = Duration::from_millis(100);
 /// Longest time for which a script waits for the library without needing it.
-pub(super) const PATIENCE: Duration = Duration::from_millis(500);
+pub(super) const MAX_WAIT: Duration = Duration::from_millis(500);
 /// After that, scripts leave the library alone for this long. Its group may be down.
 pub(super) const RESPITE: Duration = Duration::from_secs(2);
 /// For this long the library is taken to have a script that it had. It may make room for others.
@@ -152,8 +152,10 @@ impl Cache {
             return;
         }
         // With a time of its own, so that a failure takes none from the connection's commands.
-        let (asked, separate_context) = (now(), context.apart());
-        let Ok(Ok(flushed)) = timeout(PATIENCE, field(&separate_context, SCRIPTS, FLUSHED.into())).await else {
+        let (asked, separate_context) = (now(), context.detached());
+        let Ok(Ok(flushed)) =
+            timeout(MAX_WAIT, field(&separate_context, SCRIPTS, FLUSHED.into())).await
+        else {
             return self.cut_off();
         };
         let before = {
@@ -211,7 +213,9 @@ impl Cache {
             } else if std::mem::replace(&mut last, stored.clone()) == stored {
                 return Err(context.unavailable("the library of the function is being replaced"));
             }
-            if let Some(source) = field(context, FUNCTIONS, library_field(&function.library)).await? {
+            if let Some(source) =
+                field(context, FUNCTIONS, library_field(&function.library)).await?
+            {
                 // Not by way of the cache, which a flush of scripts may clear at any time.
                 let (code, _) = self.add(Code::library(&source)?.into(), STORED);
                 if code.digest == function.digest {
@@ -231,7 +235,7 @@ async fn field(
         unreachable!("HGET only reads");
     };
     world::mark!("script: the library is asked");
-    match Box::pin(context.read(read, true, &context.room(usize::MAX))).await {
+    match Box::pin(context.read(read, true, &context.reply_budget(usize::MAX))).await {
         Ok(Reply::Bulk(value)) => Ok(Some(value)),
         Ok(error @ Reply::Error(_)) | Err(ReadFailure::Error(error)) => Err(error),
         _ => Ok(None),

@@ -1,7 +1,7 @@
 //! Executes the commands that a script calls, on the workspace and with the rights of its user.
 
-use super::inquiries::{Inquiries, Inquiry};
 use super::keyless::Keyless;
+use super::keyless_replies::{KeylessCommand, KeylessReplies};
 use super::listings::Listings;
 use crate::access;
 use crate::redis::acl::{self, Denial};
@@ -25,7 +25,7 @@ pub(super) struct Host<'a, 'source> {
     pub(super) keys: &'a mut Workspace<'source>,
     pub(super) rights: &'a Rights,
     pub(super) listings: &'a Listings,
-    pub(super) inquiries: &'a Inquiries,
+    pub(super) keyless_replies: &'a KeylessReplies,
     pub(super) limits: &'a Limits,
     /// Gets the first reason for which a command is denied.
     pub(super) denied: &'a OnceLock<Denial>,
@@ -97,9 +97,9 @@ impl Host<'_, '_> {
             keys: self.keys,
             rights: self.rights,
             listings: self.listings,
-            inquiries: self.inquiries,
+            keyless_replies: self.keyless_replies,
         };
-        keyless.answer(&Inquiry {
+        keyless.answer(&KeylessCommand {
             remote,
             database: self.database,
             args: row.args(request).to_vec(),

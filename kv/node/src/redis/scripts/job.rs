@@ -5,7 +5,7 @@ use super::program::{Program, Step};
 use bytes::Bytes;
 use ctrler_client::users::Right;
 use kv_engine::route::Kind;
-use kv_engine::{Allowance, Done, Job};
+use kv_engine::{Allowance, Job, JobResult};
 use kv_redis::database;
 use kv_script::Limits;
 use kv_wire::api::{MAX_BATCH_BYTES, Outcome};
@@ -37,13 +37,13 @@ impl Program {
 
 impl Job for Program {
     fn kind(&self) -> Kind {
-        let is_followed = self.fate.trace.is_some() || self.fate.footprint.is_some();
+        let is_followed = self.history.trace.is_some() || self.history.footprint.is_some();
         // Only grants go to another server.
         let has_rules =
             self.rights.rules().is_some() && self.rights.grants().is_some_and(|all| all.is_empty());
         match !is_followed
             && !has_rules
-            && !self.fate.is_full
+            && !self.history.is_full
             && self.steps.iter().all(Step::is_light)
         {
             true => Kind::Script,
@@ -98,17 +98,17 @@ impl Job for Program {
     }
 
     /// With as much memory as it turns out to need.
-    fn run_on(&self, keys: &mut Workspace<'_>, allowance: &Allowance) -> Done {
+    fn run_on(&self, keys: &mut Workspace<'_>, allowance: &Allowance) -> JobResult {
         let (unix_us, deadline) = (allowance.unix_us, allowance.deadline);
         if allowance.is_light {
             return self.run_within(keys, &self.light_limits(), unix_us, Some(allowance));
         }
-        let (failures, spent) = (&self.fate.failures, keys.spending());
+        let (failures, spent) = (&self.history.failures, keys.limit_usage());
         let input = self.input_bytes(keys);
-        let size = || self.runs.size(failures.load(Relaxed), input);
+        let size = || self.executions.size(failures.load(Relaxed), input);
         loop {
             let Some((memory, _taken)) =
-                size().and_then(|bytes| Some((bytes, self.runs.take(bytes, deadline)?)))
+                size().and_then(|bytes| Some((bytes, self.executions.take(bytes, deadline)?)))
             else {
                 let why =
                     "other scripts have held the memory that it needs; it has changed nothing";
@@ -117,10 +117,10 @@ impl Job for Program {
                     Vec::new(),
                 );
             };
-            let limits = Limits::new(memory, self.fate.killed.clone());
+            let limits = Limits::new(memory, self.history.killed.clone());
             let done = self.run_within(keys, &limits, unix_us, Some(allowance));
             if !limits.lacks_memory()
-                || self.runs.size(failures.load(Relaxed) + 1, input) <= Some(memory)
+                || self.executions.size(failures.load(Relaxed) + 1, input) <= Some(memory)
             {
                 return done;
             }
@@ -131,7 +131,7 @@ impl Job for Program {
     }
 
     /// Its first script, with the first key of that, or else of the program.
-    fn habit(&self) -> Option<u64> {
+    fn pattern_id(&self) -> Option<u64> {
         self.steps.iter().find_map(|step| match step {
             Step::Script {
                 invocation,
@@ -151,11 +151,11 @@ impl Job for Program {
         })
     }
 
-    fn can_ship(&self) -> bool {
+    fn can_forward(&self) -> bool {
         self.kind() == Kind::Script
     }
 
-    fn ship(&self, with_source: bool) -> Bytes {
-        light::ship(self, with_source)
+    fn encode(&self, with_source: bool) -> Bytes {
+        light::encode_program(self, with_source)
     }
 }

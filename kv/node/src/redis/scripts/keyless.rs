@@ -1,7 +1,7 @@
 //! Commands without keys within a transaction or a script. They show the cluster as it was just
 //! before, with the program's own changes so far.
 
-use super::inquiries::{Inquiries, Inquiry};
+use super::keyless_replies::{KeylessCommand, KeylessReplies};
 use super::listings::{Listings, Page, Pattern};
 use crate::redis::all_keys::{Scan, check_flush, parse_scan};
 use bytes::Bytes;
@@ -18,21 +18,23 @@ pub(super) struct Keyless<'a, 'source> {
     pub(super) keys: &'a mut Workspace<'source>,
     pub(super) rights: &'a Rights,
     pub(super) listings: &'a Listings,
-    pub(super) inquiries: &'a Inquiries,
+    pub(super) keyless_replies: &'a KeylessReplies,
 }
 
 impl Keyless<'_, '_> {
     /// Answers a command that the user may send.
-    pub(super) fn answer(&mut self, command: &Inquiry) -> Result<Reply, String> {
+    pub(super) fn answer(&mut self, command: &KeylessCommand) -> Result<Reply, String> {
         let Remote::AllKeys(subject) = command.remote else {
-            return self.inquiries.reply(command);
+            return self.keyless_replies.reply(command);
         };
         let (selected, args) = (command.database, &command.args[..]);
         match subject {
             AllKeys::Keys => Ok(bulks(self.list(filter(selected), &args[0], None)?.0)),
             AllKeys::Scan => self.scan(selected, args),
-            AllKeys::Size => Ok(match self.inquiries.reply(command)? {
-                Reply::Integer(before) => Reply::Integer((before + self.keys.added(selected)).max(0)),
+            AllKeys::Size => Ok(match self.keyless_replies.reply(command)? {
+                Reply::Integer(before) => {
+                    Reply::Integer((before + self.keys.added(selected)).max(0))
+                }
                 error => error,
             }),
             AllKeys::Random => self.random_key(command),
@@ -79,12 +81,12 @@ impl Keyless<'_, '_> {
     }
 
     /// The first key stands in for one that it has deleted itself.
-    fn random_key(&mut self, command: &Inquiry) -> Result<Reply, String> {
+    fn random_key(&mut self, command: &KeylessCommand) -> Result<Reply, String> {
         let is_gone = |name: &Bytes| {
             let found = self.keys.peek(&database::key(command.database, name));
             found.is_some_and(|found| !found.exists())
         };
-        match self.inquiries.reply(command)? {
+        match self.keyless_replies.reply(command)? {
             Reply::Null => {}
             Reply::Bulk(name) if is_gone(&name) => {}
             reply => return Ok(reply),

@@ -4,17 +4,17 @@
 //! It shares the thread of the replica, so it has a few milliseconds. A script that needs more runs
 //! again on its own server, under locks.
 
+use super::executions::Executions;
 use super::program::{MAX_SOURCE, Program, Step};
-use super::runs::Runs;
 use crate::server::service::Runner;
 use bytes::Bytes;
 use ctrler::access::Rights;
-use kv_engine::{Job, Plain};
+use kv_engine::{Job, PlainJob};
 use kv_machine::query::Programs;
 use kv_redis::Keyspace;
 use kv_script::{Code, Invocation};
 use kv_thresholds::Threshold;
-use kv_wire::program::{EncodedProgram, ShippedStep};
+use kv_wire::program::{EncodedProgram, EncodedStep};
 use kv_wire::txn::workspace::Workspace;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -27,18 +27,18 @@ use world::sync::lock;
 const TURN: Duration = Duration::from_millis(5);
 
 /// Encodes a program whose steps a leader may execute, so that it can be forwarded there.
-pub(super) fn ship(program: &Program, with_source: bool) -> Bytes {
+pub(super) fn encode_program(program: &Program, with_source: bool) -> Bytes {
     let steps = program.steps.iter().filter_map(|step| {
         Some(match *step {
-            Step::Op(ref op) => ShippedStep::Op(Cow::Borrowed(op)),
-            Step::Reply(ref reply) => ShippedStep::Reply(Cow::Borrowed(reply)),
+            Step::Op(ref op) => EncodedStep::Op(Cow::Borrowed(op)),
+            Step::Reply(ref reply) => EncodedStep::Reply(Cow::Borrowed(reply)),
             Step::Script {
                 ref invocation,
                 database,
                 writes,
             } => {
                 let Code { digest, source, .. } = &*invocation.code;
-                ShippedStep::Script {
+                EncodedStep::Script {
                     digest: digest.into(),
                     source: (with_source || source.len() <= Threshold::ShortSource.get())
                         .then(|| source.clone()),
@@ -61,22 +61,22 @@ pub(super) fn ship(program: &Program, with_source: bool) -> Bytes {
 }
 
 /// Decodes the programs that servers forward to this leader, and executes them.
-pub(crate) struct LightRuns {
-    runs: Arc<Runs>,
+pub(crate) struct LightRunner {
+    executions: Arc<Executions>,
     /// By their digests, and the bytes of all. Whether a script was flushed is its sender's matter.
     sources: Mutex<(BTreeMap<String, Arc<Code>>, usize)>,
 }
 
-impl Default for LightRuns {
-    fn default() -> LightRuns {
-        LightRuns {
-            runs: Arc::new(Runs::new(0, &Default::default())),
+impl Default for LightRunner {
+    fn default() -> LightRunner {
+        LightRunner {
+            executions: Arc::new(Executions::new(0, &Default::default())),
             sources: Mutex::default(),
         }
     }
 }
 
-impl LightRuns {
+impl LightRunner {
     fn code(&self, digest: &str, source: Option<Bytes>, is_library: bool) -> Option<Arc<Code>> {
         let (known, bytes) = &mut *lock(&self.sources);
         if let Some(code) = known
@@ -108,11 +108,11 @@ impl LightRuns {
             level,
             steps,
         } = decode(encoded)?;
-        let step = |step: ShippedStep<'_>| {
+        let step = |step: EncodedStep<'_>| {
             Some(match step {
-                ShippedStep::Op(op) => Step::Op(op.into_owned()),
-                ShippedStep::Reply(reply) => Step::Reply(reply.into_owned()),
-                ShippedStep::Script {
+                EncodedStep::Op(op) => Step::Op(op.into_owned()),
+                EncodedStep::Reply(reply) => Step::Reply(reply.into_owned()),
+                EncodedStep::Script {
                     digest,
                     source,
                     function,
@@ -143,19 +143,19 @@ impl LightRuns {
             // A server of 0.5.0 sends the level of its own group, which may have none yet.
             level: level.max(ctrler_client::level::LOWEST_SERVED),
             listings: Default::default(),
-            inquiries: Default::default(),
-            runs: self.runs.clone(),
-            fate: Default::default(),
+            keyless_replies: Default::default(),
+            executions: self.executions.clone(),
+            history: Default::default(),
         })
     }
 }
 
-impl Runner for LightRuns {
+impl Runner for LightRunner {
     fn job(&self, program: &Bytes) -> Option<Arc<dyn Job>> {
         let program = self.program(program)?;
         // A write knows which values it needs, and what it stores.
         Some(match program.as_write() {
-            Some(ops) if ops.len() == program.steps.len() => Plain::new(ops),
+            Some(ops) if ops.len() == program.steps.len() => PlainJob::new(ops),
             _ => Arc::new(program),
         })
     }

@@ -104,7 +104,9 @@ impl Listings {
         };
         let earlier = {
             let mut known = lock(&self.known);
-            known.extract_if(.., |(listed, _)| *listed == pattern).next()
+            known
+                .extract_if(.., |(listed, _)| *listed == pattern)
+                .next()
         };
         let mut pages = earlier.map(|(_, pages)| pages).unwrap_or_default();
         let (page_keys, enough) = match pattern.in_pages {
@@ -113,8 +115,10 @@ impl Listings {
         };
         let (filter, glob) = (pattern.filter, &pattern.glob);
         let memory = &mut context.account().charge(world::account::Use::Listings);
-        let mut more =
-            Box::pin(all_keys::pages(context, filter, glob, cursor, page_keys, enough, memory)).await?;
+        let mut more = Box::pin(all_keys::pages(
+            context, filter, glob, cursor, page_keys, enough, memory,
+        ))
+        .await?;
         let sorted = move || {
             more.values_mut().for_each(|page| page.0.sort_unstable());
             more

@@ -7,22 +7,22 @@
 
 mod burst;
 mod cache;
+mod executions;
 mod host;
-mod inquiries;
 mod job;
 mod keyless;
+mod keyless_replies;
 mod library;
 mod light;
 mod listings;
 mod pipeline;
 mod program;
 mod request;
-mod runs;
 mod sharing;
 mod trace;
 
-pub(super) use inquiries::Inquiry;
-pub(crate) use light::LightRuns;
+pub(super) use keyless_replies::KeylessCommand;
+pub(crate) use light::LightRunner;
 pub(super) use pipeline::Pipeline;
 pub(super) use request::Request;
 
@@ -32,9 +32,10 @@ use super::errors::noperm;
 use bytes::Bytes;
 use cache::{Cache, STORED};
 use ctrler::access::{Rights, audit};
+use executions::Executions;
 use futures_util::future::join;
-use inquiries::Ask;
-use kv_engine::Plain;
+use keyless_replies::KeylessExecutor;
+use kv_engine::PlainJob;
 use kv_engine::are_spread;
 use kv_redis::level::JSON;
 use kv_redis::table::{Killed, Library, Script};
@@ -45,7 +46,6 @@ use kv_wire::capacity::{MAX_KEYS, are_many};
 use kv_wire::txn::workspace::Workspace;
 use listings::Listings;
 use program::{Program, Step};
-use runs::Runs;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,18 +53,18 @@ use std::time::Duration;
 /// What the scripts of a server share.
 pub(super) struct Scripts {
     cache: Cache,
-    runs: Arc<Runs>,
+    executions: Arc<Executions>,
     pace: sharing::Pace,
 }
 
 /// The connection that has sent tasks.
 pub(super) struct Caller {
     /// All keys, as the proxy port sees them.
-    pub(super) store: CommandContext,
+    pub(super) context: CommandContext,
     pub(super) rights: Rights,
     pub(super) from: IpAddr,
     pub(super) port: Kind,
-    pub(super) ask: Ask,
+    pub(super) execute_keyless: KeylessExecutor,
     /// Records a denial for `ACL LOG`.
     pub(super) denied: Box<dyn Fn(&Denial) + Send + Sync>,
     /// The instruments of its port, while that has monitors.
@@ -80,7 +80,7 @@ pub(super) enum Task {
     Op(Op),
     Script(Request),
     Library(Library, Vec<Bytes>),
-    Keyless(Inquiry),
+    Keyless(KeylessCommand),
 }
 
 impl Task {
@@ -125,7 +125,7 @@ impl Task {
 impl Caller {
     fn log_denial_in(&self, program: &Program) {
         program
-            .fate
+            .history
             .denied
             .get()
             .inspect(|why| self.log_denial(why));
@@ -134,7 +134,7 @@ impl Caller {
     fn log_denial(&self, denial: &Denial) {
         (self.denied)(denial);
         let by = audit::who_at(self.rights.user().map(|(name, _)| name), self.from);
-        self.store
+        self.context
             .guard()
             .log_denial(&by, &denial.brief(&self.rights));
     }
@@ -145,14 +145,14 @@ impl Scripts {
     pub(super) fn new(memory: u64, account: &world::account::Account) -> Scripts {
         Scripts {
             cache: Cache::new(memory),
-            runs: Arc::new(Runs::new(memory, account)),
+            executions: Arc::new(Executions::new(memory, account)),
             pace: Default::default(),
         }
     }
 
     /// `SCRIPT KILL`, `FUNCTION KILL`.
     pub(super) fn kill(&self, killed: Killed, by: &Rights) -> Reply {
-        self.runs.kill(killed, by)
+        self.executions.kill(killed, by)
     }
 
     /// Number of the scripts and libraries in its cache.
@@ -173,10 +173,10 @@ impl Scripts {
                 Task::Op(op) => Some(op),
                 _ => None,
             });
-            return caller.store.compute(Plain::new(ops.collect())).await;
+            return caller.context.compute(PlainJob::new(ops.collect())).await;
         }
         // A script finds out only while it runs whether it needs the commands of JSON.
-        caller.store.has_level(JSON).await?;
+        caller.context.has_level(JSON).await?;
         let flushes = |task: &Task| matches!(task, Task::Library(Library::ScriptFlush, _));
         let flushes = tasks.iter().any(flushes);
         let (mut steps, mut unshared) = (Vec::with_capacity(tasks.len()), Vec::new());
@@ -185,7 +185,7 @@ impl Scripts {
                 Task::Op(op) => Step::Op(op),
                 Task::Keyless(asked) => Step::Keyless(asked),
                 Task::Script(request) => self.with_code(&caller, request, &mut unshared).await?,
-                Task::Library(asked, args) => self.about_code(&caller.store, asked, args).await?,
+                Task::Library(asked, args) => self.about_code(&caller.context, asked, args).await?,
             });
         }
         let program = self.program(&caller, steps);
@@ -195,8 +195,10 @@ impl Scripts {
             let share = Box::pin(self.share(&caller, unshared));
             join(self.run(&caller, &program), share).await.0
         };
-        if let Some((instruments, trace)) =
-            caller.monitored.as_ref().zip(program.fate.trace.as_ref())
+        if let Some((instruments, trace)) = caller
+            .monitored
+            .as_ref()
+            .zip(program.history.trace.as_ref())
         {
             trace.show(instruments);
         }
@@ -214,11 +216,11 @@ impl Scripts {
         Arc::new(Program {
             steps,
             rights: caller.rights.clone(),
-            level: caller.store.level(),
+            level: caller.context.level(),
             listings: Listings::default(),
-            inquiries: Default::default(),
-            runs: self.runs.clone(),
-            fate: program::ExecutionHistory::followed(
+            keyless_replies: Default::default(),
+            executions: self.executions.clone(),
+            history: program::ExecutionHistory::followed(
                 caller.monitored.is_some(),
                 footprint,
                 caller.is_full,
@@ -227,7 +229,7 @@ impl Scripts {
     }
 
     async fn run(&self, caller: &Caller, program: &Arc<Program>) -> Outcomes {
-        let context = &caller.store;
+        let context = &caller.context;
         if let Some(ops) = program.as_write() {
             let outcomes = if ops.is_empty() {
                 Vec::new()
@@ -246,7 +248,8 @@ impl Scripts {
         }
         loop {
             // Listing many keys may have taken all its time.
-            let later = are_many(program.listings.count()).then(|| context.anew(Duration::ZERO));
+            let later = are_many(program.listings.count())
+                .then(|| context.with_new_timeout(Duration::ZERO));
             let outcomes = later
                 .as_ref()
                 .unwrap_or(context)
@@ -277,7 +280,7 @@ impl Scripts {
         let with_flags = |code: Arc<Code>| (code.writes, code);
         let found = match request.script {
             Script::Source => {
-                self.cache.refresh(&caller.store).await;
+                self.cache.refresh(&caller.context).await;
                 Code::script(&request.name).map(|code| {
                     let (code, is_stored) = self.cache.add(code.into(), !STORED);
                     unshared.extend((!is_stored).then(|| code.clone()));
@@ -286,15 +289,17 @@ impl Scripts {
             }
             Script::Digest => (self
                 .cache
-                .script(&caller.store, &lower())
+                .script(&caller.context, &lower())
                 .await?
                 .map(with_flags))
             .ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into())),
-            Script::Function => (self.cache.function(&caller.store, &lower()).await?)
+            Script::Function => (self.cache.function(&caller.context, &lower()).await?)
                 .map(|(writes, code)| (Some(writes), code))
                 .ok_or_else(|| Reply::error("Function not found")),
         };
-        let step = found.and_then(|(writes, code)| request.into_step(writes, code, world::random::random_u64()));
+        let step = found.and_then(|(writes, code)| {
+            request.into_step(writes, code, world::random::random_u64())
+        });
         Ok(step.unwrap_or_else(Step::Reply))
     }
 
@@ -333,10 +338,14 @@ impl Scripts {
 /// Fetches the listing or keyless reply that the last execution was missing, and returns false if
 /// there is none. Missing keys and pages are the engine's business.
 async fn supply(caller: &Caller, program: &Program) -> Result<bool, Reply> {
-    let later = are_many(program.listings.count()).then(|| caller.store.anew(Duration::ZERO));
-    let context = later.as_ref().unwrap_or(&caller.store);
+    let later =
+        are_many(program.listings.count()).then(|| caller.context.with_new_timeout(Duration::ZERO));
+    let context = later.as_ref().unwrap_or(&caller.context);
     if !program.listings.supply(context).await? {
-        return program.inquiries.supply(&caller.ask).await;
+        return program
+            .keyless_replies
+            .supply(&caller.execute_keyless)
+            .await;
     }
     // The transaction's limit must also allow for the program's other keys.
     let count = program.listings.count();

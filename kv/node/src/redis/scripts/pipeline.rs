@@ -92,7 +92,7 @@ impl Scripts {
             .iter()
             .map_while(|(_, program)| has_script(program).then(|| program.clone() as Arc<dyn Job>));
         let mut done = caller
-            .store
+            .context
             .compute_some(Vec::from_iter(jobs).into_iter())
             .await;
         // The first script may be missing a listing or a keyless reply. Then none has followed it.

@@ -1,16 +1,16 @@
 //! One script, or one transaction with scripts, as a function of its keys.
 
+use super::executions::{Executions, LEAST_MEMORY};
 use super::host::Host;
-use super::inquiries::{Inquiries, Inquiry};
 use super::keyless::Keyless;
+use super::keyless_replies::{KeylessCommand, KeylessReplies};
 use super::library;
 use super::listings::Listings;
-use super::runs::{LEAST_MEMORY, Runs};
 use super::trace::Trace;
 use crate::redis::tracking::Footprint;
 use bytes::Bytes;
 use ctrler::access::Rights;
-use kv_engine::{Allowance, Done};
+use kv_engine::{Allowance, JobResult};
 use kv_redis::table::{Killed, Library};
 use kv_redis::{Reply, Words, database};
 use kv_script::{Code, Invocation, Limits};
@@ -30,11 +30,11 @@ pub(super) struct Program {
     pub(super) steps: Vec<Step>,
     pub(super) rights: Rights,
     pub(super) listings: Listings,
-    pub(super) inquiries: Inquiries,
+    pub(super) keyless_replies: KeylessReplies,
     /// The feature level of the cluster.
     pub(super) level: u32,
-    pub(super) runs: Arc<Runs>,
-    pub(super) fate: ExecutionHistory,
+    pub(super) executions: Arc<Executions>,
+    pub(super) history: ExecutionHistory,
 }
 
 /// What has happened in the executions of a program so far.
@@ -76,7 +76,7 @@ pub(super) enum Step {
         writes: bool,
     },
     Library(Library, Vec<Bytes>),
-    Keyless(Inquiry),
+    Keyless(KeylessCommand),
     /// Lets other servers find a script that `EVAL` has brought.
     Share(Arc<Code>),
     Reply(Reply),
@@ -135,9 +135,9 @@ impl Program {
         if self.keys().next().is_none() && self.steps.iter().all(Step::is_light) {
             let mut nothing = Workspace::new(self.level);
             self.run_lightly(&mut nothing, 1000 * unix_ms());
-            if let Some(key) = nothing.first_lacking {
+            if let Some(key) = nothing.first_missing_key {
                 world::mark!("script: it names no key, and its first is found");
-                self.fate.first_key.get_or_init(|| key);
+                self.history.first_key.get_or_init(|| key);
             }
         }
     }
@@ -149,7 +149,7 @@ impl Program {
             let outcomes = self.run_lightly(&mut nothing, 1000 * unix_ms());
             let is_error = |outcome: &Outcome| matches!(outcome, Outcome::Reply(Reply::Error(_)));
             let has_failed = outcomes.iter().flatten().any(is_error);
-            match nothing.lack() {
+            match nothing.missing_data() {
                 Some(MissingData::Keys(keys)) => (keys, has_failed),
                 _ => Default::default(),
             }
@@ -157,12 +157,16 @@ impl Program {
     }
 
     /// Answers one of the program's commands without keys. The error ends the execution.
-    pub(super) fn keyless(&self, keys: &mut Workspace, command: &Inquiry) -> Result<Reply, String> {
+    pub(super) fn keyless(
+        &self,
+        keys: &mut Workspace,
+        command: &KeylessCommand,
+    ) -> Result<Reply, String> {
         let mut keyless = Keyless {
             keys,
             rights: &self.rights,
             listings: &self.listings,
-            inquiries: &self.inquiries,
+            keyless_replies: &self.keyless_replies,
         };
         keyless.answer(command)
     }
@@ -184,12 +188,12 @@ impl Program {
             Step::Share(_) => vec![library::key_of(Library::ScriptLoad)],
             Step::Keyless(_) | Step::Reply(_) => Vec::new(),
         });
-        named.chain(self.fate.first_key.get().cloned())
+        named.chain(self.history.first_key.get().cloned())
     }
 
     /// The limits of a light execution, which has little memory and time.
     pub(super) fn light_limits(&self) -> Limits {
-        let mut limits = Limits::new(LEAST_MEMORY, self.fate.killed.clone());
+        let mut limits = Limits::new(LEAST_MEMORY, self.history.killed.clone());
         limits.is_light = true;
         limits
     }
@@ -211,11 +215,14 @@ impl Program {
         limits: &Limits,
         unix_us: i64,
         allowance: Option<&Allowance>,
-    ) -> Done {
+    ) -> JobResult {
         let mut outcomes = Vec::with_capacity(self.steps.len());
         keys.begin_write();
-        self.fate.trace.iter().for_each(Trace::restart);
-        self.fate.footprint.iter().for_each(|footprint| footprint.restart());
+        self.history.trace.iter().for_each(Trace::restart);
+        self.history
+            .footprint
+            .iter()
+            .for_each(|footprint| footprint.restart());
         for step in &self.steps {
             // Nobody waits for its result any more, and its thread is needed.
             let is_late = allowance.is_some_and(|allowance| now() > allowance.deadline);
@@ -235,7 +242,7 @@ impl Program {
             };
             // An execution that is missing pages counts for nothing. It goes on to find more of
             // them.
-            let goes_on = keys.lacks_pages() && !keys.is_stuck();
+            let goes_on = keys.has_missing_pages() && !keys.is_stuck();
             if is_late || limits.lacks_memory() || outcome.fails() && !goes_on {
                 keys.undo_write();
                 return (
@@ -245,9 +252,11 @@ impl Program {
             }
             outcomes.push(outcome);
         }
-        if allowance.is_some_and(|allowance| execute::reply_bytes(&outcomes) > allowance.room) {
+        if allowance
+            .is_some_and(|allowance| execute::reply_bytes(&outcomes) > allowance.max_reply_bytes)
+        {
             keys.undo_write();
-            return Done::default();
+            return JobResult::default();
         }
         match keys.keep_write() {
             Ok(used) => (outcomes, used),
@@ -284,15 +293,15 @@ impl Program {
                     keys,
                     rights,
                     listings: &self.listings,
-                    inquiries: &self.inquiries,
+                    keyless_replies: &self.keyless_replies,
                     limits,
-                    denied: &self.fate.denied,
-                    trace: self.fate.trace.as_ref(),
-                    footprint: self.fate.footprint.as_deref(),
+                    denied: &self.history.denied,
+                    trace: self.history.trace.as_ref(),
+                    footprint: self.history.footprint.as_deref(),
                     level: self.level,
                     database,
                     writes,
-                    is_full: self.fate.is_full,
+                    is_full: self.history.is_full,
                     unix_us,
                     rng,
                 };
@@ -301,7 +310,7 @@ impl Program {
                     None => Killed::Scripts,
                 };
                 let run = || kv_script::run(invocation, host, limits);
-                self.runs
+                self.executions
                     .run(kind, rights, limits, run)
                     .map_err(|why| format!("{why}; it has changed nothing"))?
             }

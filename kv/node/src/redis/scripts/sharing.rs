@@ -1,7 +1,7 @@
 //! Puts the scripts that `EVAL` brings into the library, so that `EVALSHA` finds them on every
 //! server. No `EVAL` fails for that.
 
-use super::cache::{PATIENCE, RESPITE};
+use super::cache::{MAX_WAIT, RESPITE};
 use super::library::max_shared_bytes;
 use super::program::Step;
 use super::{Caller, Scripts};
@@ -47,7 +47,7 @@ impl Scripts {
         codes.sort_by(|a, b| a.digest.cmp(&b.digest));
         codes.dedup_by(|a, b| a.digest == b.digest);
         codes.retain(|code| code.source.len() <= max_shared_bytes());
-        if !matches!(timeout(PATIENCE, self.store(caller, codes)).await, Ok(true)) {
+        if !matches!(timeout(MAX_WAIT, self.store(caller, codes)).await, Ok(true)) {
             *lock(&self.pace.failed) = Some(now());
         }
     }
@@ -55,7 +55,7 @@ impl Scripts {
     /// Returns whether the library has taken what it was given.
     async fn store(&self, caller: &Caller, all: Vec<Arc<Code>>) -> bool {
         // Apart from the connection: its outcome must not delay any later command.
-        let (context, mut codes) = (caller.store.apart(), Vec::new());
+        let (context, mut codes) = (caller.context.detached(), Vec::new());
         for code in all {
             if !self.cache.is_still_stored(&context, &code).await && self.pace.admits() {
                 codes.push(code);

@@ -24,10 +24,10 @@ use world::codec::{decode, encode};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The longest `TIMEOUT` that a search can have.
-const LONGEST: Duration = Duration::from_secs(120);
+const MAX_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time limit for telling the groups that a search is over. A group that is not reached forgets
 /// the search by itself.
-const FAREWELL: Duration = Duration::from_secs(1);
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The error of a search that has timed out. It begins with the words of Redis's error.
 const LATE: &str = "Timeout limit was reached, which a search can raise with TIMEOUT";
@@ -35,7 +35,7 @@ const LATE: &str = "Timeout limit was reached, which a search can raise with TIM
 /// Sends the requests of one command about one index to all groups. When it is dropped, it tells
 /// them to forget its search.
 pub(super) struct Groups<'a> {
-    store: &'a CommandContext,
+    context: &'a CommandContext,
     index: &'a Index,
     /// A shard of each group, by which requests are routed to it.
     anchors: Vec<ShardId>,
@@ -53,11 +53,11 @@ impl Drop for Groups<'_> {
         };
         let (definition, task) = (Bytes::new(), Task::End(id));
         let (cluster, end) = (
-            self.store.cluster(),
+            self.context.cluster(),
             encode(&IndexRequest { definition, task }),
         );
         for anchor in std::mem::take(&mut self.anchors) {
-            let (cluster, end) = (cluster.with_timeout(FAREWELL), end.clone());
+            let (cluster, end) = (cluster.with_timeout(END_TIMEOUT), end.clone());
             world::sync::spawn(async move { drop(cluster.search(anchor, end).await) });
         }
     }
@@ -66,7 +66,7 @@ impl Drop for Groups<'_> {
 impl<'a> Groups<'a> {
     pub(super) fn new(context: &'a CommandContext, index: &'a Index) -> Groups<'a> {
         Groups {
-            store: context,
+            context,
             index,
             anchors: Vec::new(),
             backfill: None,
@@ -76,8 +76,8 @@ impl<'a> Groups<'a> {
 
     /// Adds one of these shards as an anchor for each group that has some of them, as far as this
     /// server knows.
-    fn anchor(&mut self, shards: impl Iterator<Item = ShardId>) {
-        let (cluster, mut firsts) = (self.store.cluster(), BTreeMap::new());
+    fn add_anchors(&mut self, shards: impl Iterator<Item = ShardId>) {
+        let (cluster, mut firsts) = (self.context.cluster(), BTreeMap::new());
         for shard in shards {
             firsts.entry(cluster.group_of(shard)).or_insert(shard);
         }
@@ -86,24 +86,29 @@ impl<'a> Groups<'a> {
 
     /// Sends a task to all groups. Returns their replies, which cover no shard twice, and whether
     /// they cover all shards.
-    async fn round(&mut self, task: Task) -> CommandResult<(Vec<IndexReply>, bool)> {
-        let (context, total) = (self.store, self.store.shards().await?);
+    async fn ask_all(&mut self, task: Task) -> CommandResult<(Vec<IndexReply>, bool)> {
+        let (context, total) = (self.context, self.context.shards().await?);
         if self.anchors.is_empty() {
-            self.anchor(0..total);
+            self.add_anchors(0..total);
         }
         let definition = self.index.encoded.clone();
         let (request, anchors) = (encode(&IndexRequest { definition, task }), &self.anchors);
         let call = |cluster: Cluster| async move {
-            try_join_all(anchors.iter().map(|anchor| cluster.search(*anchor, request.clone()))).await
+            try_join_all(
+                anchors
+                    .iter()
+                    .map(|anchor| cluster.search(*anchor, request.clone())),
+            )
+            .await
         };
-        let answers = match context.context().call_everywhere(call).await {
+        let answers = match context.engine().call_everywhere(call).await {
             Err(Failure::Unavailable(why)) => Err(context.unavailable(&format!("{LATE}; {why}"))),
-            answers => context.told(answers),
+            answers => context.or_refusal(answers),
         }?;
         let (mut replies, mut is_covered) = (Vec::new(), vec![false; total as usize]);
         for (anchor, answer) in std::mem::take(&mut self.anchors).into_iter().zip(answers) {
             let unreadable = || context.unavailable("the answer of a group is unreadable");
-            let Answer { shards, told: reply } = decode(&answer).ok_or_else(unreadable)?;
+            let Answer { shards, reply } = decode(&answer).ok_or_else(unreadable)?;
             if let IndexReply::Refused(error) = reply {
                 // The anchor is kept so that this group is told when the search is over.
                 self.anchors.push(anchor);
@@ -124,7 +129,7 @@ impl<'a> Groups<'a> {
         }
         // The shards that no answer has covered get new anchors for the next pass.
         let before = self.anchors.len();
-        self.anchor((0..total).filter(|shard| !is_covered[*shard as usize]));
+        self.add_anchors((0..total).filter(|shard| !is_covered[*shard as usize]));
         let mut sum = Status::default();
         for reply in &replies {
             if let IndexReply::Status(status) = reply {
@@ -141,7 +146,8 @@ impl<'a> Groups<'a> {
     /// Returns the status of the index, summed over all shards.
     pub(super) async fn status(&mut self) -> CommandResult<Status> {
         loop {
-            let (mut sum, (replies, is_whole)) = (Status::default(), self.round(Task::Status).await?);
+            let (mut sum, (replies, is_whole)) =
+                (Status::default(), self.ask_all(Task::Status).await?);
             for reply in replies {
                 if let IndexReply::Status(status) = reply {
                     sum.add(status);
@@ -161,7 +167,7 @@ impl<'a> Groups<'a> {
             let replies;
             (sum, (replies, is_whole)) = (
                 Counts::default(),
-                self.round(Task::Count(words.to_vec())).await?,
+                self.ask_all(Task::Count(words.to_vec())).await?,
             );
             for reply in replies {
                 match reply {
@@ -186,8 +192,8 @@ impl<'a> Groups<'a> {
         let id = *self.search.insert(world::random::random_u64());
         let mut search = ScatterGather::new(request, command, args, counts, id);
         loop {
-            let task = Task::Pass(search.look().clone().into());
-            let (replies, is_whole) = self.round(task).await?;
+            let task = Task::Pass(search.next_pass().clone().into());
+            let (replies, is_whole) = self.ask_all(task).await?;
             let groups = replies.len();
             let results = Vec::from_iter(replies.into_iter().filter_map(|reply| match reply {
                 IndexReply::Pass(result) => Some(result),
@@ -195,9 +201,9 @@ impl<'a> Groups<'a> {
             }));
             // A group that is still scanning or backfilling has no result yet.
             let is_whole = is_whole && results.len() == groups;
-            let is_over = search.take(results, is_whole);
-            check_size(search.size(), self.store.capacity().read)?;
-            self.store.hold_listing(memory, search.size()).await?;
+            let is_over = search.add_pass(results, is_whole);
+            check_size(search.size(), self.context.capacity().read)?;
+            self.context.hold_listing(memory, search.size()).await?;
             if is_over {
                 return Ok(search);
             }
@@ -215,17 +221,17 @@ pub(super) async fn search(
     memory: &mut Charge,
 ) -> CommandResult<ScatterGather> {
     let request = Arc::new(Request::parse(index.definition.clone(), command, args)?);
-    let requested = request.timeout.map(|time| time.min(LONGEST));
+    let requested = request.timeout.map(|time| time.min(MAX_TIMEOUT));
     // A `TIMEOUT` beyond the usual time limit needs a context whose calls may take that long.
     let longer = requested
         .filter(|time| *time > context.timeout())
-        .map(|time| context.anew(time));
+        .map(|time| context.with_new_timeout(time));
     let mut groups = Groups::new(longer.as_ref().unwrap_or(context), index);
     let time = requested.unwrap_or(context.timeout());
     let result = timeout(time, async {
         // Admission tells searches apart by their index, as a number that must not be 0.
-        let (context, class) = (groups.store, xxh3_64(&index.encoded) | 1);
-        let permit = context.told(context.context().admit_search(class).await)?;
+        let (context, class) = (groups.context, xxh3_64(&index.encoded) | 1);
+        let permit = context.or_refusal(context.engine().admit_search(class).await)?;
         let search = groups.find(request, command, args, memory).await?;
         permit.finish(1);
         Ok(search)
@@ -237,7 +243,7 @@ pub(super) async fn search(
         (_, Some(status)) => Err(context.unavailable(&format!(
             "the index `{}` is being built, and has {:.0} % of the keys{}",
             shown(&index.name),
-            100.0 * status.share(),
+            100.0 * status.backfill_fraction(),
             status
                 .obstacle
                 .map_or(String::new(), |why| format!("; {why}"))

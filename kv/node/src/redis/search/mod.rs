@@ -27,9 +27,9 @@ use world::clock::{Duration, timeout};
 const MAX_NAME: usize = 1024;
 /// How long `FT.CREATE` waits for the groups to install and backfill the index. A group that it
 /// does not reach installs the index at the first search.
-const BEGIN: Duration = Duration::from_secs(1);
+const INSTALL_WAIT: Duration = Duration::from_secs(1);
 /// How many documents `FT.DROPINDEX … DD` finds and deletes at a time, if their keys are short.
-const DELETED: usize = 16 << 10;
+const DELETE_PAGE_KEYS: usize = 16 << 10;
 
 /// An index of the catalogue.
 struct Index {
@@ -41,9 +41,9 @@ struct Index {
 /// An `FT.*` command that a connection has sent, with what it needs of the connection's state.
 pub(super) struct Call {
     /// A context that reaches the keys of all groups, as on the proxy port.
-    pub(super) store: CommandContext,
+    pub(super) context: CommandContext,
     pub(super) command: &'static table::Command,
-    pub(super) asked: Search,
+    pub(super) kind: Search,
     pub(super) database: u8,
     pub(super) protocol: Protocol,
 }
@@ -58,7 +58,7 @@ impl Call {
     /// Executes the command. `args` are the arguments after its name, and `memory` is charged for
     /// the hits of a search.
     pub(super) async fn answer(self, args: Vec<Bytes>, memory: &mut Charge) -> Reply {
-        let result = match (self.asked, &args[..]) {
+        let result = match (self.kind, &args[..]) {
             (Search::List, _) => self.list().await,
             (Search::Create, [name, rest @ ..]) => self.create(name, rest).await,
             (Search::Info, [name]) => self.info(name).await,
@@ -82,7 +82,7 @@ impl Call {
     /// Whether the user has this right on all keys that the index can cover.
     fn may(&self, right: Right, definition: &Definition) -> bool {
         let may = |prefix: &Bytes| {
-            super::acl::has_prefix(self.store.rights(), self.command, right, prefix)
+            super::acl::has_prefix(self.context.rights(), self.command, right, prefix)
         };
         definition.prefixes.iter().all(may)
     }
@@ -97,10 +97,10 @@ impl Call {
     }
 
     /// Reads the whole catalogue: the encoded definitions by their names.
-    async fn all(&self) -> CommandResult<std::collections::BTreeMap<Bytes, Bytes>> {
+    async fn definitions(&self) -> CommandResult<std::collections::BTreeMap<Bytes, Bytes>> {
         let read = |cluster| async move { catalogue::all(&cluster).await };
-        self.store
-            .told(self.store.context().call_everywhere(read).await)
+        self.context
+            .or_refusal(self.context.engine().call_everywhere(read).await)
     }
 
     /// Looks an index up in the catalogue, and checks that the user may read it.
@@ -109,13 +109,13 @@ impl Call {
             catalogue::read(&cluster, catalogue::op("hget", &[name])).await
         };
         let encoded = match self
-            .store
-            .told(self.store.context().call_everywhere(read).await)?
+            .context
+            .or_refusal(self.context.engine().call_everywhere(read).await)?
         {
             Reply::Bulk(encoded) => encoded,
             error @ Reply::Error(_) => return Err(error),
-            _ if self.asked == Search::Info => return exactly("Unknown index name"),
-            _ if self.asked == Search::Drop => return exactly("Unknown Index name"),
+            _ if self.kind == Search::Info => return exactly("Unknown index name"),
+            _ if self.kind == Search::Drop => return exactly("Unknown Index name"),
             _ => return exactly(format!("No such index {}", shown(name))),
         };
         let newer = || Reply::error("the index was made by a newer version");
@@ -130,9 +130,10 @@ impl Call {
 
     async fn list(&self) -> CommandResult<Reply> {
         let is_visible = |encoded: &Bytes| {
-            Definition::from_bytes(encoded).is_some_and(|definition| self.may(Right::Read, &definition))
+            Definition::from_bytes(encoded)
+                .is_some_and(|definition| self.may(Right::Read, &definition))
         };
-        let definitions = self.all().await?.into_iter();
+        let definitions = self.definitions().await?.into_iter();
         let names = definitions.filter(|(_, encoded)| is_visible(encoded));
         Ok(Reply::Set(
             names.map(|(name, _)| Reply::Bulk(name)).collect(),
@@ -142,23 +143,27 @@ impl Call {
     async fn create(&self, name: &Bytes, args: &[Bytes]) -> CommandResult<Reply> {
         if self.database != 0 {
             return exactly("Cannot create index on db != 0");
-        } else if !self.store.has_level(SEARCH_INDEXES).await? {
-            let level = self.store.level();
+        } else if !self.context.has_level(SEARCH_INDEXES).await? {
+            let level = self.context.level();
             let reason =
                 format!("it needs feature level {SEARCH_INDEXES}, and the cluster has {level}");
-            return Err(self.store.refusal(kv_engine::Failure::too_new(&reason)));
+            return Err(self.context.refusal(kv_engine::Failure::too_new(&reason)));
         }
         let definition = Arc::new(Definition::parse(args)?);
         self.check(Right::Write, &definition)?;
-        let (encoded, definitions) = (definition.to_bytes(), self.all().await?);
-        let bytes: usize = definitions.iter().map(|(name, stored)| name.len() + stored.len()).sum();
-        let is_full = definitions.len() >= MAX_INDEXES || bytes + encoded.len() > MAX_CATALOGUE_BYTES;
+        let (encoded, definitions) = (definition.to_bytes(), self.definitions().await?);
+        let bytes: usize = definitions
+            .iter()
+            .map(|(name, stored)| name.len() + stored.len())
+            .sum();
+        let is_full =
+            definitions.len() >= MAX_INDEXES || bytes + encoded.len() > MAX_CATALOGUE_BYTES;
         if name.len() > MAX_NAME || is_full && !definitions.contains_key(name) {
             return Err(Reply::error(format_args!(
                 "a cluster has at most {MAX_INDEXES} indexes, with names of {MAX_NAME} bytes, and {} MiB of definitions",
                 MAX_CATALOGUE_BYTES >> 20
             )));
-        } else if write(&self.store, catalogue::op("hsetnx", &[name, &encoded])).await? == 0 {
+        } else if write(&self.context, catalogue::op("hsetnx", &[name, &encoded])).await? == 0 {
             return exactly("Index already exists");
         }
         // The index exists from here on. Asking for its status makes the groups install it now, but
@@ -170,15 +175,15 @@ impl Call {
                 definition,
                 encoded,
             },
-            self.store.apart(),
+            self.context.detached(),
         );
-        let _ = timeout(BEGIN, Groups::new(&context, &index).status()).await;
+        let _ = timeout(INSTALL_WAIT, Groups::new(&context, &index).status()).await;
         Ok(Reply::ok())
     }
 
     async fn info(&self, name: &Bytes) -> CommandResult<Reply> {
         let index = self.index(name).await?;
-        let status = Groups::new(&self.store, &index).status().await?;
+        let status = Groups::new(&self.context, &index).status().await?;
         Ok(index.definition.info(name, &status, self.protocol))
     }
 
@@ -190,7 +195,7 @@ impl Call {
         memory: &mut Charge,
     ) -> CommandResult<Reply> {
         let index = self.index(name).await?;
-        let search = groups::search(&self.store, &index, command, args, memory).await?;
+        let search = groups::search(&self.context, &index, command, args, memory).await?;
         Ok(search.reply(self.protocol))
     }
 
@@ -203,7 +208,7 @@ impl Call {
             if with_documents {
                 self.delete_documents(&index, &mut deleted).await?;
             }
-            write(&self.store.apart(), catalogue::op("hdel", &[name])).await
+            write(&self.context.detached(), catalogue::op("hdel", &[name])).await
         };
         match dropping.await {
             Ok(_) => Ok(Reply::ok()),
@@ -215,9 +220,9 @@ impl Call {
     /// Deletes the documents of an index page by page, which is not atomic. `deleted` counts them,
     /// so that the caller knows after an error whether some are gone.
     async fn delete_documents(&self, index: &Index, deleted: &mut i64) -> CommandResult<()> {
-        let (mut count, mut has_documents) = (DELETED, true);
+        let (mut count, mut has_documents) = (DELETE_PAGE_KEYS, true);
         while has_documents {
-            let (context, page) = (self.store.apart(), count.to_string().into());
+            let (context, page) = (self.context.detached(), count.to_string().into());
             let args = [
                 "*".into(),
                 "NOCONTENT".into(),
@@ -240,7 +245,8 @@ impl Call {
                 let request = [&["del".into()], part].concat();
                 let op =
                     kv_redis::parse::op("del", &request, kv_redis::parse::Clock { unix_ms: 0 });
-                *deleted += write(&self.store.apart(), op.expect("a command on keys")?).await?;
+                *deleted +=
+                    write(&self.context.detached(), op.expect("a command on keys")?).await?;
             }
         }
         Ok(())
@@ -259,6 +265,7 @@ async fn write(context: &CommandContext, op: Op) -> CommandResult<i64> {
 pub(super) async fn drop_all(context: &CommandContext) -> CommandResult<bool> {
     let read =
         |cluster| async move { catalogue::read(&cluster, catalogue::op("exists", &[])).await };
-    let has_any = context.told(context.context().call_everywhere(read).await)? != Reply::Integer(0);
+    let has_any =
+        context.or_refusal(context.engine().call_everywhere(read).await)? != Reply::Integer(0);
     Ok(has_any && write(context, catalogue::op("del", &[])).await? > 0)
 }

@@ -26,7 +26,7 @@ pub(super) fn works(one: &Candidate, all: &[Candidate]) -> bool {
         .count();
     one.proxy.is_some()
         && one.reach == Reach::Answers
-        && !one.standing.turns_away
+        && !one.sentinel_state.turns_away
         && 2 * answering > group().count()
 }
 
@@ -38,7 +38,11 @@ impl Chooser {
         all: &'a [Candidate],
         [began, ended]: [Instant; 2],
     ) -> Option<&'a Candidate> {
-        let newest = all.iter().map(|one| one.standing.choice).max().flatten();
+        let newest = all
+            .iter()
+            .map(|one| one.sentinel_state.choice)
+            .max()
+            .flatten();
         if newest > self.choice {
             (self.choice, self.missed) = (newest, None);
         }
@@ -47,13 +51,14 @@ impl Chooser {
                 .is_some_and(|choice| choice.master.0 == one.place)
         });
         if let Some(master) =
-            master.filter(|master| master.proxy.is_some() && !master.standing.turns_away)
+            master.filter(|master| master.proxy.is_some() && !master.sentinel_state.turns_away)
         {
             self.missed = (master.reach != Reach::Answers).then(|| self.missed.unwrap_or(began));
             let is_patient = |since| master.reach == Reach::Silent && ended < since + SILENCE;
             // It may be this server that is cut off from it.
             let vouches = |other: &Candidate| {
-                other.place.0 == master.place.0 && other.standing.hears.contains(&master.place.1)
+                other.place.0 == master.place.0
+                    && other.sentinel_state.hears.contains(&master.place.1)
             };
             if self.missed.is_none_or(is_patient) || all.iter().any(vouches) {
                 return Some(master);
@@ -90,7 +95,7 @@ mod tests {
                 's' => Reach::Silent,
                 _ => Reach::Answers,
             },
-            standing: SentinelState {
+            sentinel_state: SentinelState {
                 turns_away: letter == 't',
                 hears: Vec::from_iter((letter == 'h').then_some(1)),
                 ..SentinelState::default()
@@ -129,7 +134,7 @@ mod tests {
         let (mut all, at) = (group("..."), world::clock::now());
         for (place, epoch, node) in [(0, 4, 3), (1, 4, 2), (2, 3, 1)] {
             let master = Reverse((1, node));
-            all[place].standing.choice = Some(Choice { epoch, master });
+            all[place].sentinel_state.choice = Some(Choice { epoch, master });
         }
         let master = Chooser::default().choose(&all, [at; 2]);
         assert_eq!(master.map(|one| one.place), Some((1, 2)));

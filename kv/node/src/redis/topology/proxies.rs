@@ -24,7 +24,7 @@ pub(in crate::redis) struct Candidate {
     pub(in crate::redis) proxy: Option<String>,
     pub(in crate::redis) reach: Reach,
     /// Empty if it does not answer.
-    pub(in crate::redis) standing: SentinelState,
+    pub(in crate::redis) sentinel_state: SentinelState,
 }
 
 impl Topology {
@@ -56,13 +56,13 @@ impl Topology {
             } else {
                 Reach::Silent
             },
-            standing: SentinelState::default(),
+            sentinel_state: SentinelState::default(),
         };
         if member.answers || doubted == Some(place) {
-            let (began, question) = (now(), encode_versioned(&peers::Request::Standing));
+            let (began, question) = (now(), encode_versioned(&peers::Request::SentinelState));
             match link.call(peers::CHANNEL, question, ANSWER).await {
                 Ok(answer) => {
-                    (candidate.reach, candidate.standing) = (
+                    (candidate.reach, candidate.sentinel_state) = (
                         Reach::Answers,
                         decode_versioned(&answer).unwrap_or_default(),
                     )

@@ -56,8 +56,10 @@ impl Topology {
 
     /// Whether a group has a leader. It may have left, and is in no view then.
     async fn has_leader(&self, group: GroupId) -> bool {
-        let report = lock(&self.state).told.clone();
-        let record = report.as_ref().and_then(|report| report.records.get(&group));
+        let report = lock(&self.state).controller_report.clone();
+        let record = report
+            .as_ref()
+            .and_then(|report| report.records.get(&group));
         let servers = record.into_iter().flat_map(|record| &record.group.servers);
         let said = join_all(servers.map(|server| self.ask(group, server))).await;
         said.iter()

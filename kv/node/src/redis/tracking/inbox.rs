@@ -165,7 +165,8 @@ impl Inbox {
         if under_way.last <= finished {
             return *under_way = UnderWay::default();
         }
-        while let Some((number, name)) = under_way.order.front().filter(|first| first.0 <= finished) {
+        while let Some((number, name)) = under_way.order.front().filter(|first| first.0 <= finished)
+        {
             if under_way.by_name.get(name) == Some(number) {
                 under_way.by_name.remove(name);
             }

@@ -44,7 +44,7 @@ pub(super) struct Tracking {
     client: Cluster,
     table: Mutex<Table>,
     /// Most bytes of the table.
-    room: usize,
+    max_bytes: usize,
     /// Number of the [`Tracker`]s.
     trackers: AtomicUsize,
     joined: Notify,
@@ -94,7 +94,7 @@ impl Tracker {
         for name in footprint.read() {
             table.track_late(self.1, name, footprint.since);
         }
-        table.shrink(most, self.0.room);
+        table.shrink(most, self.0.max_bytes);
     }
 
     pub(super) fn follow(&self, prefix: &Bytes) {
@@ -108,7 +108,7 @@ impl Tracking {
         Arc::new(Tracking {
             client,
             table: Mutex::default(),
-            room: (memory / 32).min(256 << 20) as usize,
+            max_bytes: (memory / 32).min(256 << 20) as usize,
             trackers: AtomicUsize::new(0),
             joined: Notify::new(),
             heard: Mutex::default(),
@@ -130,7 +130,7 @@ impl Tracking {
         let mut table = lock(&self.table);
         keys.iter()
             .for_each(|key| table.track(id, database::name(key)));
-        table.shrink(most, self.room);
+        table.shrink(most, self.max_bytes);
     }
 
     pub(super) fn now(&self) -> Moment {
@@ -150,7 +150,7 @@ impl Tracking {
 
     /// Invalidates names until the table has at most so many.
     pub(super) fn shrink(&self, most: usize) {
-        lock(&self.table).shrink(most, self.room);
+        lock(&self.table).shrink(most, self.max_bytes);
     }
 
     /// Its lines of INFO.

@@ -33,7 +33,7 @@ const INTEREST_BYTES: usize = 1 << 20;
 type Inbox = (Arc<Notify>, Vec<Bytes>);
 
 pub(super) struct Following {
-    pub(super) lines: Mutex<WaitQueues>,
+    pub(super) queues: Mutex<WaitQueues>,
     /// The one that the commands use. It knows best where the leaders are.
     commands: Cluster,
     groups: Mutex<BTreeMap<GroupId, Inbox>>,
@@ -45,7 +45,7 @@ pub(super) struct Following {
 struct Set {
     group: GroupId,
     /// The shard that its requests are sent to.
-    home: ShardId,
+    target_shard: ShardId,
     shards: u32,
     id: u64,
     /// The number of the last interest that the leader has confirmed.
@@ -59,7 +59,7 @@ impl Following {
     pub(super) fn new(commands: Cluster) -> Arc<Following> {
         let time = 4 * kv_wire::feed::HOLD;
         Arc::new(Following {
-            lines: Mutex::default(),
+            queues: Mutex::default(),
             commands: commands.with_timeout(time),
             groups: Mutex::default(),
             strays: Mutex::default(),
@@ -68,7 +68,7 @@ impl Following {
 
     /// Finds a follower for a key that has none. The cluster has `shards`.
     pub(super) fn assign(self: &Arc<Self>, key: Bytes, shards: u32) {
-        if lock(&self.lines).forget(&key) {
+        if lock(&self.queues).forget(&key) {
             return;
         }
         let target_shard = slot::shard(&key, shards);
@@ -77,7 +77,10 @@ impl Following {
             Some(group) => {
                 let begin = || {
                     let notify = Arc::<Notify>::default();
-                    spawn(self.clone().follow_group(group, target_shard, shards, notify.clone()));
+                    spawn(
+                        self.clone()
+                            .follow_group(group, target_shard, shards, notify.clone()),
+                    );
                     (notify, Vec::new())
                 };
                 let mut groups = lock(&self.groups);
@@ -125,7 +128,7 @@ impl Following {
         Box::pin(async move {
             let set = Set {
                 group,
-                home: target_shard,
+                target_shard,
                 shards,
                 id: world::random::random_u64(),
                 number: AtomicU64::new(0),
@@ -162,8 +165,8 @@ impl Following {
 
     /// `None`: the set is of no more use.
     async fn call(&self, set: &Set, call: Call) -> Option<StepReply> {
-        match self.commands.call(set.home, call).await {
-            Ok(_) if self.commands.group_of(set.home) != Some(set.group) => None,
+        match self.commands.call(set.target_shard, call).await {
+            Ok(_) if self.commands.group_of(set.target_shard) != Some(set.group) => None,
             Ok(answer) => Some(answer),
             // The leader takes no more awaited keys. It is asked again, and others may be gone by
             // then.
@@ -202,7 +205,7 @@ impl Following {
             let _ = timeout(SWEEP, notify.notified()).await;
             if swept.elapsed() >= SWEEP {
                 swept = now();
-                let (mut queues, mut keys) = (lock(&self.lines), lock(&set.keys));
+                let (mut queues, mut keys) = (lock(&self.queues), lock(&set.keys));
                 let unwanted = queues.unwanted().filter(|key| keys.remove(*key));
                 let unwanted: Vec<Bytes> = unwanted.cloned().collect();
                 unwanted.iter().for_each(|key| _ = queues.forget(key));
@@ -218,7 +221,14 @@ impl Following {
         loop {
             let (id, number) = (set.id, set.number.load(Relaxed));
             let StepReply::Changed(last, states) = self
-                .call(set, Call::Poll(Poll { id, number, heard }))
+                .call(
+                    set,
+                    Call::Poll(Poll {
+                        id,
+                        number,
+                        last_change: heard,
+                    }),
+                )
                 .await?
             else {
                 return None;
@@ -228,7 +238,7 @@ impl Following {
                 match state {
                     _ if !lock(&set.keys).contains(&key) => {}
                     AwaitedKeyState::Here(seen, elements) => {
-                        lock(&self.lines).saw(&key, seen, elements)
+                        lock(&self.queues).saw(&key, seen, elements)
                     }
                     AwaitedKeyState::Elsewhere => {
                         lock(&set.keys).remove(&key);

@@ -49,7 +49,7 @@ impl Waits {
     }
 
     /// In a cluster that has `shards`.
-    pub(super) fn line_up(&self, command: &Blocking, ticket: u64, shards: u32) -> Place<'_> {
+    pub(super) fn enqueue(&self, command: &Blocking, ticket: u64, shards: u32) -> Place<'_> {
         let rivalry = (command.kind as u8, command.rivals.clone().ok_or(ticket));
         let (mut known, woken) = (BTreeSet::new(), Arc::<Notify>::default());
         let firsts = (1..)
@@ -59,7 +59,7 @@ impl Waits {
             .map(|(reach, key)| (reach, Bytes::copy_from_slice(key)))
             .unzip();
         let following = &self.following;
-        let new = lock(&following.lines).join(ticket, keys, command.kind, rivalry, woken.clone());
+        let new = lock(&following.queues).join(ticket, keys, command.kind, rivalry, woken.clone());
         new.into_iter()
             .for_each(|key| following.assign(key, shards));
         Place {
@@ -75,7 +75,7 @@ impl Place<'_> {
     /// Waits until a try may find something. Returns at how many of the command's first keys.
     pub(super) async fn next_turn(&self) -> usize {
         loop {
-            if let Some(turn) = lock(&self.following.lines).turn(self.ticket) {
+            if let Some(turn) = lock(&self.following.queues).turn(self.ticket) {
                 return self.reaches[turn.len() - 1];
             }
             self.woken.notified().await;
@@ -85,24 +85,24 @@ impl Place<'_> {
     /// The try of this turn has found nothing.
     pub(super) fn found_nothing(&self) {
         world::mark!("blocked: a try finds nothing");
-        let mut queues = lock(&self.following.lines);
+        let mut queues = lock(&self.following.queues);
         queues.found_nothing(self.ticket);
         queues.rest(self.ticket);
     }
 
     /// Ends a turn whose try was not executed. The command waits for its next turn.
     pub(super) fn failed(&self) {
-        lock(&self.following.lines).rest(self.ticket);
+        lock(&self.following.queues).rest(self.ticket);
     }
 
     /// Lets the next waiter try.
     pub(super) fn let_pass(&self) {
-        lock(&self.following.lines).let_pass(self.ticket);
+        lock(&self.following.queues).let_pass(self.ticket);
     }
 }
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        lock(&self.following.lines).leave(self.ticket);
+        lock(&self.following.queues).leave(self.ticket);
     }
 }

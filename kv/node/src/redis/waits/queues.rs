@@ -23,7 +23,7 @@ struct Awaited {
     seen: Presence,
     /// Its elements then, less those that this server's waiters have taken since.
     elements: u64,
-    lines: BTreeMap<Rivalry, WaitQueue>,
+    queues: BTreeMap<Rivalry, WaitQueue>,
 }
 
 struct WaitQueue {
@@ -73,10 +73,10 @@ impl WaitQueues {
                 Awaited {
                     seen: UNSEEN,
                     elements: 0,
-                    lines: queues,
+                    queues,
                 }
             });
-            let queue = awaited.lines.entry(rivalry.clone()).or_insert(WaitQueue {
+            let queue = awaited.queues.entry(rivalry.clone()).or_insert(WaitQueue {
                 wanted,
                 exhausted: UNSEEN,
                 members: 0,
@@ -100,13 +100,13 @@ impl WaitQueues {
         new
     }
 
-    fn each_line(&mut self, ticket: u64, mut visit: impl FnMut(usize, &mut WaitQueue)) {
+    fn each_queue(&mut self, ticket: u64, mut visit: impl FnMut(usize, &mut WaitQueue)) {
         let Some(waiter) = self.waiters.get(&ticket) else {
             return;
         };
         for (place, key) in waiter.keys.iter().enumerate() {
             let awaited = self.keys.get_mut(key);
-            if let Some(queue) = awaited.and_then(|of| of.lines.get_mut(&waiter.rivalry)) {
+            if let Some(queue) = awaited.and_then(|of| of.queues.get_mut(&waiter.rivalry)) {
                 visit(place, queue);
             }
         }
@@ -116,7 +116,7 @@ impl WaitQueues {
     pub(super) fn saw(&mut self, key: &Bytes, seen: Presence, elements: u64) {
         if let Some(awaited) = self.keys.get_mut(key) {
             (awaited.seen, awaited.elements) = (seen, elements);
-            let rivalries = Vec::from_iter(awaited.lines.keys().cloned());
+            let rivalries = Vec::from_iter(awaited.queues.keys().cloned());
             rivalries.iter().for_each(|rivalry| self.wake(key, rivalry));
         }
         self.check();
@@ -124,20 +124,24 @@ impl WaitQueues {
 
     fn check(&self) {
         world::check!(
-            self.lines()
+            self.all_queues()
                 .all(|(key, rivalry, _)| self.next_due(key, rivalry).is_none()),
             "no waiter sleeps on a key that its server has seen filled"
         );
         world::check!(
-            self.lines()
+            self.all_queues()
                 .all(|(key, rivalry, queue)| self.is_counted(key, rivalry, queue)),
             "a line knows its waiters, and which of them have a turn"
         );
     }
 
-    fn lines(&self) -> impl Iterator<Item = (&Bytes, &Rivalry, &WaitQueue)> {
+    fn all_queues(&self) -> impl Iterator<Item = (&Bytes, &Rivalry, &WaitQueue)> {
         let all = self.keys.iter();
-        all.flat_map(|(key, of)| of.lines.iter().map(move |(name, queue)| (key, name, queue)))
+        all.flat_map(|(key, of)| {
+            of.queues
+                .iter()
+                .map(move |(name, queue)| (key, name, queue))
+        })
     }
 
     fn is_counted(&self, key: &Bytes, rivalry: &Rivalry, queue: &WaitQueue) -> bool {
@@ -156,7 +160,7 @@ impl WaitQueues {
             let waiter = &self.waiters[&ticket];
             let before = waiter.keys.iter().take_while(|other| *other != key);
             let turn: Turn = before.chain([key]).map(|key| self.keys[key].seen).collect();
-            self.each_line(ticket, |place, queue| {
+            self.each_queue(ticket, |place, queue| {
                 queue.idle.remove(&ticket);
                 queue.trying += u64::from(place + 1 == turn.len());
             });
@@ -171,7 +175,7 @@ impl WaitQueues {
         let Awaited {
             seen,
             elements,
-            lines: queues,
+            queues,
         } = self.keys.get(key)?;
         let queue = queues.get(rivalry)?;
         let turns = match queue.wanted {
@@ -201,7 +205,7 @@ impl WaitQueues {
         let counted = waiter.turn.as_ref().map(Vec::len).filter(|_| waiter.counts);
         waiter.counts = false;
         let keys_and_rivalry = (waiter.keys.clone(), waiter.rivalry.clone());
-        self.each_line(ticket, |place, queue| {
+        self.each_queue(ticket, |place, queue| {
             queue.trying -= u64::from(Some(place + 1) == counted)
         });
         Some(keys_and_rivalry)
@@ -217,7 +221,7 @@ impl WaitQueues {
     /// The try of a waiter has found nothing at the keys of its turn.
     pub(super) fn found_nothing(&mut self, ticket: u64) {
         let turn = self.turn(ticket).unwrap_or_default();
-        self.each_line(ticket, |place, queue| {
+        self.each_queue(ticket, |place, queue| {
             queue.exhausted = turn.get(place).copied().unwrap_or(queue.exhausted);
         });
     }
@@ -228,7 +232,7 @@ impl WaitQueues {
             self.waiters
                 .entry(ticket)
                 .and_modify(|waiter| waiter.turn = None);
-            self.each_line(ticket, |_, queue| _ = queue.idle.insert(ticket));
+            self.each_queue(ticket, |_, queue| _ = queue.idle.insert(ticket));
             self.wake_all_of(&keys, &rivalry);
         }
     }
@@ -247,14 +251,14 @@ impl WaitQueues {
             if taken == Some((place, awaited.seen)) {
                 awaited.elements = awaited.elements.saturating_sub(1);
             }
-            if let Some(queue) = awaited.lines.get_mut(&rivalry) {
+            if let Some(queue) = awaited.queues.get_mut(&rivalry) {
                 queue.idle.remove(&ticket);
                 queue.members -= 1;
                 if queue.members == 0 {
-                    awaited.lines.remove(&rivalry);
+                    awaited.queues.remove(&rivalry);
                 }
             }
-            if awaited.lines.is_empty() {
+            if awaited.queues.is_empty() {
                 self.unwanted.insert(key.clone());
             }
         }
@@ -289,7 +293,8 @@ mod tests {
 
     fn woken(queues: &WaitQueues) -> Vec<u64> {
         let all = queues.waiters.keys().copied();
-        all.filter(|ticket| queues.turn(*ticket).is_some()).collect()
+        all.filter(|ticket| queues.turn(*ticket).is_some())
+            .collect()
     }
 
     #[test]

@@ -39,8 +39,8 @@ impl KvService {
         let Some(topic) = request.call.pulls() else {
             return Served::of_read(self.read(query, deadline, watch).await);
         };
-        let (start, topic_signal) = (now(), self.wakeup.bells().of(topic));
-        let signalled = topic_signal.next_ring();
+        let (start, topic_signal) = (now(), self.shared.topic_notifier().of(topic));
+        let signalled = topic_signal.next_notification();
         // Linearizable: a member that lags would take a position that it has not reached for lost.
         let first = self.read(query.clone(), deadline.min(HOLD), watch).await;
         let is_empty = |(_, reply): &(_, FeedReply)| *reply == FeedReply::Entries(Vec::new());
@@ -52,7 +52,12 @@ impl KvService {
             Served::Read(Response::Feed(all), _) if is_idle(&all) => Response::Feed(all),
             served => return served,
         };
-        match timeout(deadline.min(HOLD).saturating_sub(start.elapsed()), signalled).await {
+        match timeout(
+            deadline.min(HOLD).saturating_sub(start.elapsed()),
+            signalled,
+        )
+        .await
+        {
             Ok(()) => {
                 world::mark!("feed: a pull that waits is woken");
                 let later = self.replica.inspect_typed(query).await;

@@ -31,7 +31,8 @@ impl KvService {
         watch: &Stopwatch,
     ) -> Served {
         let (began, seq) = (now(), Some(jobs.seq));
-        let Some(batch_leader) = self.home.get().filter(|_| self.replica.is_leader()) else {
+        let Some(batch_leader) = self.batch_leader.get().filter(|_| self.replica.is_leader())
+        else {
             return self.not_the_leader().into();
         };
         let here = self
@@ -39,14 +40,14 @@ impl KvService {
             .inspect_typed(Query::Presence(shard, Bytes::new()))
             .await;
         match Served::of_read(here.map_err(|_| Response::Busy)).into_response() {
-            Response::StepReply(_) if self.wakeup.level() >= JOBS => {}
+            Response::StepReply(_) if self.shared.level() >= JOBS => {}
             Response::StepReply(_) => {
                 return Response::Malformed("jobs need feature level 5".into()).into();
             }
             refusal => return refusal.into(),
         }
         // The batch goes on, and the next copy of the request waits for it.
-        let report = match timeout(deadline / 2, batch_leader.carry_out(shard, jobs, times)).await {
+        let report = match timeout(deadline / 2, batch_leader.execute(shard, jobs, times)).await {
             Err(_) => return Response::Unknown.into(),
             Ok(Some(report)) if report.has_done() => {
                 return Response::StepReply(StepReply::Report(report.into())).into();

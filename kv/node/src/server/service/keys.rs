@@ -44,7 +44,7 @@ impl KvService {
                     (expires, Served::Read(response, charge))
                 }
                 Ok((Answer::Locked(keys), _charge)) => {
-                    let join = || self.wakeup.lock_queue().join(shard, keys, Intent::Use);
+                    let join = || self.shared.lock_queue().join(shard, keys, Intent::Use);
                     match Box::pin(place.get_or_insert_with(join).turn(start + deadline / 2)).await
                     {
                         true => continue,
@@ -86,13 +86,13 @@ impl KvService {
             return Err(Response::Busy);
         }
         let mut deadline = deadline;
-        if clocks::are_awaited(&self.replica, &self.wakeup) {
+        if clocks::are_awaited(&self.replica, &self.shared) {
             deadline = Box::pin(self.until_clocks(deadline, watch)).await?;
         }
-        let clocks_term = self.wakeup.clocks_term();
+        let clocks_term = self.shared.clocks_term();
         let read = self.replica.read_typed_timed(query, deadline, watch).await;
         let reply = read.map_err(|error| self.unread(error))?;
-        let level = self.wakeup.level();
+        let level = self.shared.level();
         // A term has begun meanwhile, and the state that was read may lack the outage before it.
         let lacks_outage = level >= LOGGED_CLOCKS && clocks_term < self.replica.leader().1;
         match lacks_outage || level < LOWEST_SERVED {
@@ -112,7 +112,7 @@ impl KvService {
         // This read fails as quickly as any other if there is no leader.
         let probe = replica.read_typed_timed(Query::Archive, deadline, watch);
         probe.await.map_err(|error| self.unread(error))?;
-        while clocks::are_awaited(&replica, &self.wakeup) {
+        while clocks::are_awaited(&replica, &self.shared) {
             let changed = timeout(left(), replica.changed()).await;
             changed.map_err(|_| Response::Busy)?;
         }
@@ -141,7 +141,7 @@ impl KvService {
         watch: &Stopwatch,
     ) -> Served {
         let (mut deadline, mut _admitted) = (deadline, None);
-        if grows && self.wakeup.limits().evict() {
+        if grows && self.shared.limits().evict() {
             let bytes = match &*command {
                 Command::Step { step, .. } => step
                     .bytes()
@@ -152,20 +152,22 @@ impl KvService {
             _admitted = Some(Box::pin(self.headroom.admit(bytes as u64, deadline / 2)).await);
             deadline = deadline.saturating_sub(began.elapsed());
         }
-        let (write_throttle, searches) = (&self.searcher.gate, self.wakeup.searches());
+        let (write_throttle, searches) = (&self.searcher.write_throttle, self.shared.searches());
         if write_throttle.concerns(searches, &command) {
             let waited = Box::pin(write_throttle.pass(searches, &command, deadline / 2)).await;
             deadline = deadline.saturating_sub(waited);
         }
-        let (move_throttle, shards) = (self.wakeup.move_throttle(), self.wakeup.shards());
+        let (move_throttle, shards) = (self.shared.move_throttle(), self.shared.shards());
         let passed = match &*command {
-            Command::Step { step, .. } => Box::pin(move_throttle.pass_step(step, shards, deadline)).await,
+            Command::Step { step, .. } => {
+                Box::pin(move_throttle.pass_step(step, shards, deadline)).await
+            }
             command => move_throttle.pass(command, deadline).await,
         };
         let Some(deadline) = passed else {
             return Response::Busy.into();
         };
-        let Some((pause_guard, deadline)) = self.wakeup.backup_pause().enter(deadline).await else {
+        let Some((pause_guard, deadline)) = self.shared.backup_pause().enter(deadline).await else {
             return Response::Busy.into();
         };
         let bytes = match self.proposer.encode(&command, deadline).await {

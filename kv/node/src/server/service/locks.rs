@@ -59,7 +59,7 @@ impl KvService {
                 _ => Intent::Use,
             };
             let shard = again.changes().unwrap_or_default();
-            let place = _place.insert(self.wakeup.lock_queue().join(shard, keys, intent));
+            let place = _place.insert(self.shared.lock_queue().join(shard, keys, intent));
             if !Box::pin(place.turn(start + max_wait)).await {
                 return Response::Busy.into();
             }
@@ -76,7 +76,7 @@ impl KvService {
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
-        let (lock_queue, grows) = (self.wakeup.lock_queue(), step.stores());
+        let (lock_queue, grows) = (self.shared.lock_queue(), step.stores());
         let (name, claims) = match &*step {
             Step::Begin(secret, claim) | Step::Lock(TxnId { secret, .. }, claim) => {
                 (Some(*secret), vec![(shard, claim)])
@@ -137,7 +137,7 @@ impl KvService {
         };
         // It queues for all keys at once: one after the other, it would wait for newer locks too.
         let passes = |key| async move {
-            let place = self.wakeup.lock_queue().join(0, vec![key], Intent::Use);
+            let place = self.shared.lock_queue().join(0, vec![key], Intent::Use);
             place.turn(start + deadline / 2).await
         };
         let all: FuturesUnordered<_> = keys.into_iter().map(passes).collect();
@@ -189,7 +189,7 @@ impl KvService {
                     return self.too_large(reason);
                 }
                 let claim = claim.into();
-                let query = Query::Look {
+                let query = Query::ReadKeys {
                     shard,
                     holder,
                     claim,
@@ -230,8 +230,8 @@ impl KvService {
                 Response::Malformed("a request that this version does not know".into()).into()
             }
             Call::AwaitTime(unix_ms) => self.await_time(unix_ms, deadline).await.into(),
-            Call::Queue(queue) => self.poll_line(queue, deadline).await,
-            Call::NumberedQueue(poll) => self.poll_line_numbered(poll, deadline).await,
+            Call::Queue(queue) => self.poll_lock_queue(queue, deadline).await,
+            Call::NumberedQueue(poll) => self.poll_lock_queue_numbered(poll, deadline).await,
             Call::Jobs(jobs) => {
                 self.take_jobs(shard, jobs, SenderTimes::default(), deadline, watch)
                     .await
@@ -252,7 +252,9 @@ impl KvService {
                 self.not_the_leader().into()
             }
             Call::Questions(questions) => self.answer_each(questions, deadline, watch).await,
-            Call::Search(request) => Box::pin(self.take_search(shard, &request, deadline, watch)).await,
+            Call::Search(request) => {
+                Box::pin(self.take_search(shard, &request, deadline, watch)).await
+            }
             Call::Interest(interest) => self.take_interest(&interest).into(),
             Call::Poll(poll) => self.poll_awaited(poll, deadline).await.into(),
         }

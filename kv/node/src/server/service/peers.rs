@@ -11,8 +11,8 @@ const HEARD_MS: u64 = 500;
 impl KvService {
     pub(super) fn answer_peer(&self, body: &[u8]) -> Bytes {
         match decode_versioned(body) {
-            Some(Request::Used(hashes)) => self.wakeup.limits().other_reads.add(hashes),
-            Some(Request::Standing) => {
+            Some(Request::Used(hashes)) => self.shared.limits().other_reads.add(hashes),
+            Some(Request::SentinelState) => {
                 let group = self.replica.members();
                 let is_heard = |member: &&raft_api::Member| {
                     member.silent_ms.is_some_and(|ms| ms < HEARD_MS)
@@ -24,7 +24,7 @@ impl KvService {
                     .filter(is_heard)
                     .map(|member| member.node);
                 let hears = hears.filter(|node| *node != group.node).collect();
-                let state = world::sync::lock(&self.standing).clone();
+                let state = world::sync::lock(&self.sentinel_state).clone();
                 return encode_versioned(&SentinelState { hears, ..state });
             }
             None => {}

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_machine::lock_queue::{Intent, WaitRequest};
 use kv_wire::api::Response;
-use kv_wire::lock_queue::{HOLD, NumberedQueue, QueueRequest, QueueStatus, Ticket, WaitCondition};
+use kv_wire::lock_queue::{
+    HOLD, NumberedQueueRequest, QueueRequest, QueueStatus, Ticket, WaitCondition,
+};
 use kv_wire::slot;
 use kv_wire::step::{Obstacle, StepReply};
 use kv_wire::txn::check_keys;
@@ -15,7 +17,7 @@ use world::clock::now;
 
 /// Whether a poll must end although it is not its turn.
 fn is_news(queue_status: &QueueStatus, is_patient: bool) -> bool {
-    match queue_status.lasting.is_empty() {
+    match queue_status.lasting_keys.is_empty() {
         true => queue_status.is_overtaken,
         false => !is_patient,
     }
@@ -47,7 +49,7 @@ impl KvService {
             keys: keys.into_iter().collect(),
             shards: [shard].into(),
         };
-        let place = self.wakeup.lock_queue().queue(name, None, request);
+        let place = self.shared.lock_queue().queue(name, None, request);
         let answer = match place.turn(now() + deadline / 2).await {
             true => StepReply::Done,
             false => StepReply::Stopped(Obstacle::Locked(shard)),
@@ -58,8 +60,8 @@ impl KvService {
         Response::StepReply(answer).into()
     }
 
-    fn wish_of(&self, queue: QueueRequest) -> WaitRequest {
-        let shards = self.wakeup.shards();
+    fn wait_request(&self, queue: QueueRequest) -> WaitRequest {
+        let shards = self.shared.shards();
         let shard_of = |key: &Bytes| slot::shard(key, shards);
         WaitRequest {
             intent: match queue.is_in_order {
@@ -72,39 +74,41 @@ impl KvService {
     }
 
     /// Answers the poll of a coordinator of 0.5.0.
-    pub(super) async fn poll_line(&self, queue: QueueRequest, deadline: Duration) -> Served {
+    pub(super) async fn poll_lock_queue(&self, queue: QueueRequest, deadline: Duration) -> Served {
         if let Some(refusal) = self.without_a_place(&queue.keys) {
             return refusal;
         }
         let (Ticket { time, name }, is_patient) = (queue.ticket, queue.is_patient);
-        let (lock_queue, comes_back) = (self.wakeup.lock_queue(), !queue.keys.is_empty());
-        let place = lock_queue.queue(Some(name), Some(time), self.wish_of(queue));
+        let (lock_queue, comes_back) = (self.shared.lock_queue(), !queue.keys.is_empty());
+        let place = lock_queue.queue(Some(name), Some(time), self.wait_request(queue));
         let until = now() + HOLD.min(deadline / 2);
         let queue_status = place.wait(until, |it| is_news(it, is_patient)).await;
         if comes_back {
             place.keep();
         }
-        Response::StepReply(StepReply::Standing(queue_status.into())).into()
+        Response::StepReply(StepReply::QueueStatus(queue_status.into())).into()
     }
 
     /// Takes, keeps or frees a place, and answers when there is news of it.
-    pub(super) async fn poll_line_numbered(
+    pub(super) async fn poll_lock_queue_numbered(
         &self,
-        poll: NumberedQueue,
+        poll: NumberedQueueRequest,
         deadline: Duration,
     ) -> Served {
         if let Some(refusal) = self.without_a_place(&poll.queue.keys) {
             return refusal;
         }
-        let (ticket, is_patient, wants) = (poll.queue.ticket, poll.queue.is_patient, poll.wants);
+        let (ticket, is_patient, wants) =
+            (poll.queue.ticket, poll.queue.is_patient, poll.condition);
         let hold = Duration::from_millis(poll.hold_ms.into());
         let (until, request) = (
             now() + hold.min(HOLD).min(deadline / 2),
-            self.wish_of(poll.queue),
+            self.wait_request(poll.queue),
         );
-        let (lock_queue, keys) = (self.wakeup.lock_queue(), request.keys.len());
+        let (lock_queue, keys) = (self.shared.lock_queue(), request.keys.len());
         let Some(place) = lock_queue.poll(ticket, poll.number, request) else {
-            return Response::StepReply(StepReply::Waiting(Box::default(), Vec::new())).into();
+            return Response::StepReply(StepReply::NumberedQueueStatus(Box::default(), Vec::new()))
+                .into();
         };
         let has_a_key = || wants == WaitCondition::AnyKey && place.blocked().len() < keys;
         let queue_status = (place.wait(until, |it| is_news(it, is_patient) || has_a_key())).await;
@@ -113,6 +117,6 @@ impl KvService {
             false => place.blocked(),
         };
         place.keep();
-        Response::StepReply(StepReply::Waiting(queue_status.into(), blocked)).into()
+        Response::StepReply(StepReply::NumberedQueueStatus(queue_status.into(), blocked)).into()
     }
 }

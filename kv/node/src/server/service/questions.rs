@@ -40,16 +40,17 @@ impl KvService {
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
-        if questions.all.len() > MAX_QUESTIONS {
+        if questions.questions.len() > MAX_QUESTIONS {
             return self.too_large(format!("more than {MAX_QUESTIONS} questions"));
         }
         let prepare = |question: &Question| match question {
             Question::Programs(programs) => Some(self.runner.prepare(programs)),
-            Question::Read(..) | Question::Probe(..) | Question::Look(..) | Question::Scan(..) => {
-                None
-            }
+            Question::Read(..)
+            | Question::Probe(..)
+            | Question::ReadKeys(..)
+            | Question::Scan(..) => None,
         };
-        let programs: Vec<_> = questions.all.iter().filter_map(prepare).collect();
+        let programs: Vec<_> = questions.questions.iter().filter_map(prepare).collect();
         let now = (!programs.is_empty()).then(|| self.now()).flatten();
         let asked = Asked {
             questions,
@@ -67,7 +68,7 @@ impl KvService {
             None => at.unix_ms.is_some_and(|date| date as i64 <= unix_ms()),
         };
         let judge = |(until, answered): (Option<Deadline>, _)| match until.is_some_and(has_come) {
-            true => QuestionReply::Open,
+            true => QuestionReply::AskAlone,
             false => answered,
         };
         let answers = StepReply::Answered(answers.into_iter().map(judge).collect());

@@ -66,7 +66,7 @@ impl KvService {
             Some(Request::Archive) => Response::Archive(self.archive().await),
             Some(Request::Indexes) => Response::Indexes(self.indexes().await.unwrap_or_default()),
             Some(Request::Sight) => Response::Sight(Box::new(self.sight().await)),
-            Some(Request::Hottest) => Response::Hottest(self.wakeup.heat.rates().keys),
+            Some(Request::Hottest) => Response::Hottest(self.shared.heat.rates().keys),
             Some(Request::Families) => Response::Families(self.families.at(world::clock::now())),
             Some(Request::Largest(shard, from)) => {
                 let sizes = inspect::<Option<_>>(&self.replica, Query::Largest(shard, from));
@@ -94,7 +94,7 @@ impl KvService {
 
     async fn sight(&self) -> report::Sight {
         let mut sight = report::Sight::of(&self.replica);
-        sight.is_busy |= self.wakeup.backup_pause().is_closed();
+        sight.is_busy |= self.shared.backup_pause().is_active();
         let bytes = match sight.leads {
             Some(_) => inspect(&self.replica, Query::RowBytes).await,
             None => Some(Default::default()),
@@ -106,7 +106,7 @@ impl KvService {
                 config: work.config,
                 quota: self.quota().await.map(|quota| quota.limit),
                 bytes,
-                rates: self.wakeup.heat.rates().shards,
+                rates: self.shared.heat.rates().shards,
             });
         }
         sight
@@ -136,14 +136,14 @@ impl KvService {
         if level::Request::from_bytes(body) != Some(level::Request::Build) {
             return level::Response::Invalid("a kv server answers only for its build".to_owned());
         }
-        let level = Some(self.wakeup.level()).filter(|level| *level > 0);
+        let level = Some(self.shared.level()).filter(|level| *level > 0);
         level::Response::Build(Build::own(self.reads, level))
     }
 
     pub(super) async fn ports(&self) -> Response {
         let (leader, term) = self.replica.leader();
         let served = self.served().await;
-        Response::Doors {
+        Response::RedisPorts {
             node: self.replica.identity().node,
             leader,
             term,

@@ -13,7 +13,7 @@ use world::clock::timeout;
 impl KvService {
     /// See [`kv_wire::txn::Call::Interest`].
     pub(super) fn take_interest(&self, interest: &Interest) -> Response {
-        match self.wakeup.awaited().take_in(interest) {
+        match self.shared.awaited().take_in(interest) {
             Ok(()) => Response::StepReply(StepReply::Done),
             Err(Untaken::Unknown) => Response::StepReply(StepReply::Over),
             Err(Untaken::Full) => Response::Invalid("too many keys are awaited".to_owned()),
@@ -22,8 +22,8 @@ impl KvService {
 
     /// See [`kv_wire::txn::Call::Poll`].
     pub(super) async fn poll_awaited(&self, poll: Poll, deadline: Duration) -> Response {
-        let (awaited, over) = (self.wakeup.awaited(), Response::StepReply(StepReply::Over));
-        let Some(notify) = awaited.bell(poll.id) else {
+        let (awaited, over) = (self.shared.awaited(), Response::StepReply(StepReply::Over));
+        let Some(notify) = awaited.notifier(poll.id) else {
             return over;
         };
         // Before the check for changes: a push may land between the two.
@@ -38,7 +38,7 @@ impl KvService {
         };
         // After their numbers, so that it has each of those changes.
         let states: Option<Vec<AwaitedKeyState>> =
-            inspect(&self.replica, Query::Stocks(keys.clone())).await;
+            inspect(&self.replica, Query::AwaitedKeys(keys.clone())).await;
         states.map_or(Response::Busy, |states| {
             Response::StepReply(StepReply::Changed(
                 last,

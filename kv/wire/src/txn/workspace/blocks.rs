@@ -16,11 +16,11 @@ use std::ops::Range;
 #[derive(Clone, Default)]
 pub(super) struct Blocks {
     /// The length of the stored string, which supplies the blocks that are not in `local`.
-    stored: usize,
+    stored_len: usize,
     /// The string replaces what the key held, and the write set does not say so yet.
     fresh: bool,
     /// The blocks that the workspace has written, or has cut from a whole value, by their numbers.
-    own: BTreeMap<u64, Bytes>,
+    local: BTreeMap<u64, Bytes>,
     /// For each changed block, the range of it that is not in the write set yet.
     dirty: BTreeMap<u64, Range<usize>>,
 }
@@ -46,7 +46,7 @@ impl Blocks {
     pub(super) fn of_stored(stored: usize) -> Option<Box<Blocks>> {
         (stored > block_bytes()).then(|| {
             Box::new(Blocks {
-                stored,
+                stored_len: stored,
                 ..Blocks::default()
             })
         })
@@ -60,18 +60,18 @@ impl Blocks {
             (number, value.slice(first..first + within.end))
         };
         Blocks {
-            stored: 0,
+            stored_len: 0,
             fresh,
-            own: spans(0..value.len()).map(block).collect(),
+            local: spans(0..value.len()).map(block).collect(),
             dirty: spans(0..if fresh { value.len() } else { 0 }).collect(),
         }
     }
 
     /// Takes the changes since the last call, for a string that now has `len` bytes.
-    pub(super) fn hand_in(&mut self, len: u64) -> Overwrite {
+    pub(super) fn take_changes(&mut self, len: u64) -> Overwrite {
         let run = |(number, range): (u64, Range<usize>)| {
             let offset = number * block_bytes() as u64 + range.start as u64;
-            (offset, Bytes::copy_from_slice(&self.own[&number][range]))
+            (offset, Bytes::copy_from_slice(&self.local[&number][range]))
         };
         Overwrite {
             runs: std::mem::take(&mut self.dirty)
@@ -87,8 +87,11 @@ impl Blocks {
 impl Key {
     /// Whether the key is a stored long string of which no block is fetched yet.
     fn is_unfetched(&self) -> bool {
-        let has_none = self.fetched.as_ref().is_some_and(|held| held.pages.is_empty());
-        has_none && self.blocks.as_ref().is_some_and(|held| held.stored > 0)
+        let has_none = self
+            .fetched
+            .as_ref()
+            .is_some_and(|held| held.pages.is_empty());
+        has_none && self.blocks.as_ref().is_some_and(|held| held.stored_len > 0)
     }
 }
 
@@ -98,15 +101,15 @@ impl Workspace<'_> {
     fn block(&mut self, name: &Bytes, number: u64) -> Option<Bytes> {
         let key = self.keys.get(name)?;
         let blocks = key.blocks.as_ref()?;
-        if let Some(local) = blocks.own.get(&number) {
+        if let Some(local) = blocks.local.get(&number) {
             return Some(local.clone());
-        } else if number as usize * block_bytes() >= blocks.stored {
+        } else if number as usize * block_bytes() >= blocks.stored_len {
             return Some(Bytes::new());
         }
         let fetched = key.fetched.as_ref()?.pages.get(&number).cloned();
-        let block = fetched.or_else(|| self.take_page(name, number));
+        let block = fetched.or_else(|| self.load_page(name, number));
         if block.is_none() {
-            self.lack_page(name, number);
+            self.record_missing_page(name, number);
         }
         block.map(Option::unwrap_or_default)
     }
@@ -127,14 +130,16 @@ impl Workspace<'_> {
         self.spend(range.len() as u64)?;
         let numbers = spans(range.clone()).map(|(number, _)| number).collect();
         let blocks = self.blocks(name, numbers).inspect_err(|_| {
-            if range.len() as u64 == self.keys[name].found.len {
-                self.lack_strings_like(range.len());
+            if range.len() as u64 == self.keys[name].state.len {
+                self.read_ahead_strings_like(range.len());
             }
         })?;
         let mut joined = BytesMut::with_capacity(range.len());
         for ((_, within), block) in spans(range).zip(blocks) {
             let end = joined.len() + within.len();
-            joined.extend_from_slice(&block[within.start.min(block.len())..within.end.min(block.len())]);
+            joined.extend_from_slice(
+                &block[within.start.min(block.len())..within.end.min(block.len())],
+            );
             joined.resize(end, 0);
         }
         Ok(joined.freeze())
@@ -142,17 +147,17 @@ impl Workspace<'_> {
 
     /// Records the other unfetched strings of a similar length as missing too. A job that reads one
     /// string whole tends to read the others, and would discover only one of them per execution.
-    fn lack_strings_like(&mut self, len: usize) {
+    fn read_ahead_strings_like(&mut self, len: usize) {
         let longest = (4 * len).max(Threshold::HeavyBytes.get()) as u64;
         let mut left = self.capacity.read as u64 / 2;
-        if std::mem::replace(&mut self.lacks_strings, true) || self.source.is_some() {
+        if std::mem::replace(&mut self.has_read_strings_ahead, true) || self.source.is_some() {
             return;
         }
         for (name, key) in &self.keys {
-            if key.is_unfetched() && key.found.len <= longest.min(left) {
-                left -= key.found.len;
-                let numbers = spans(0..key.stored as usize).map(|(number, _)| number);
-                self.lacking_pages
+            if key.is_unfetched() && key.state.len <= longest.min(left) {
+                left -= key.state.len;
+                let numbers = spans(0..key.stored_len as usize).map(|(number, _)| number);
+                self.missing_pages
                     .entry(name.clone())
                     .or_default()
                     .extend(numbers);
@@ -171,7 +176,7 @@ impl Workspace<'_> {
         let range = offset..offset + bytes.len();
         if self.key(name)?.blocks.is_none() {
             let (value, key) = (self.value(name)?, self.key(name)?);
-            let fresh = key.changed || !key.found.exists();
+            let fresh = key.changed || !key.state.exists();
             key.blocks = Some(Box::new(Blocks::of_value(&value, fresh)));
         }
         // Only the blocks at the edges, which are overwritten in part, need their old contents. Get
@@ -181,28 +186,31 @@ impl Workspace<'_> {
             .filter(is_part)
             .map(|(number, _)| number);
         let mut edges = self.blocks(name, edges.collect())?.into_iter();
-        let len = self.key(name)?.found.len as usize;
+        let len = self.key(name)?.state.len as usize;
         // A longer string is stored in pages, where the zeros of a gap take no space.
         if range.end <= MAX_VALUE {
             self.count(range.end.saturating_sub(len))?;
         }
         let key = self.key(name)?;
-        (key.changed, key.found.version) = (true, key.next_version);
-        (key.found.kind, key.found.value) = (Kind::String, None);
-        key.found.len = len.max(range.end) as u64;
+        (key.changed, key.state.version) = (true, key.next_version);
+        (key.state.kind, key.state.value) = (Kind::String, None);
+        key.state.len = len.max(range.end) as u64;
         let blocks = &mut **key.blocks.as_mut().expect("it has got them");
         for span in spans(range) {
             let before = is_part(&span).then(|| edges.next()).flatten();
             let (number, within) = span;
             // Drop this reference, so that the buffer can be changed in place without a copy.
-            blocks.own.remove(&number);
+            blocks.local.remove(&number);
             let mut block = BytesMut::from(before.unwrap_or_default());
             block.resize(block.len().max(within.end), 0);
             let (first, rest) = bytes.split_at(within.len());
             block[within.clone()].copy_from_slice(first);
-            blocks.own.insert(number, block.freeze());
+            blocks.local.insert(number, block.freeze());
             let dirty_range = blocks.dirty.entry(number).or_insert(within.clone());
-            (*dirty_range, bytes) = (dirty_range.start.min(within.start)..dirty_range.end.max(within.end), rest);
+            (*dirty_range, bytes) = (
+                dirty_range.start.min(within.start)..dirty_range.end.max(within.end),
+                rest,
+            );
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ impl Keyspace for Workspace<'_> {
     }
 
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, String> {
-        let (now, key_state) = (self.now, &self.key(key)?.found);
+        let (now, key_state) = (self.now, &self.key(key)?.state);
         Ok(key_state.exists().then(|| Stat {
             kind: key_state.kind,
             len: key_state.len as usize,
@@ -43,7 +43,7 @@ impl Keyspace for Workspace<'_> {
     }
 
     fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, String> {
-        if self.key(key)?.found.kind == Kind::String {
+        if self.key(key)?.state.kind == Kind::String {
             self.count(range.len())?;
         }
         if self.key(key)?.blocks.is_some() {
@@ -70,9 +70,9 @@ impl Keyspace for Workspace<'_> {
             }
             (_, None) => return Ok(None),
         };
-        let page = page.or_else(|| self.take_page(name, number));
+        let page = page.or_else(|| self.load_page(name, number));
         page.ok_or_else(|| {
-            self.lack_page(name, number);
+            self.record_missing_page(name, number);
             "a page is not fetched yet".to_owned()
         })
     }
@@ -86,7 +86,7 @@ impl Keyspace for Workspace<'_> {
 
     fn allocate(&mut self, bytes: usize) -> Result<(), String> {
         if self.heap.is_some_and(|heap| bytes > heap) {
-            self.lacking_heap = self.lacking_heap.max(bytes);
+            self.missing_heap = self.missing_heap.max(bytes);
             return Err("its memory is not granted yet".to_owned());
         }
         Ok(())
@@ -106,14 +106,14 @@ impl KeyspaceMut for Workspace<'_> {
     fn write(&mut self, key: &Bytes, offset: usize, bytes: &[u8]) -> Result<(), String> {
         let end = offset + bytes.len();
         check_length(end, self.longest())?;
-        let len = end.max(self.key(key)?.found.len as usize);
+        let len = end.max(self.key(key)?.state.len as usize);
         if !self.is_whole && len > Threshold::StringBlock.get() {
             return self.write_blocks(key, offset, bytes);
         }
         let (value, stat) = (self.value(key)?, self.stat(key)?);
         self.count(end.saturating_sub(value.len()))?;
         // Drop the key's reference, so that the buffer can be changed in place without a copy.
-        self.key(key)?.found.value = None;
+        self.key(key)?.state.value = None;
         let mut value = BytesMut::from(value);
         value.resize(value.len().max(end), 0);
         value[offset..end].copy_from_slice(bytes);
@@ -134,7 +134,11 @@ impl KeyspaceMut for Workspace<'_> {
             blocks: Some(_), ..
         } = self.key(key)?
         {
-            (long_string.changed, long_string.found.version, long_string.found.expires) = (true, long_string.next_version, expires);
+            (
+                long_string.changed,
+                long_string.state.version,
+                long_string.state.expires,
+            ) = (true, long_string.next_version, expires);
             return Ok(());
         }
         let value = self.value(key)?;
@@ -142,7 +146,7 @@ impl KeyspaceMut for Workspace<'_> {
             return self.replace(key, Some(value), deadline);
         }
         // For a collection, a patch without pages carries the new deadline.
-        self.key(key)?.found.expires = expires;
+        self.key(key)?.state.expires = expires;
         self.patch(
             key,
             Patch {
@@ -162,8 +166,8 @@ impl KeyspaceMut for Workspace<'_> {
             ));
         }
         self.resizing(key, |key| {
-            (key.changed, key.found.version, key.found.kind) = (true, key.next_version, next.kind);
-            (key.found.len, key.found.value) = (next.head.len() as u64, Some(next.head.clone()));
+            (key.changed, key.state.version, key.state.kind) = (true, key.next_version, next.kind);
+            (key.state.len, key.state.value) = (next.head.len() as u64, Some(next.head.clone()));
             key.blocks = None;
             match &mut key.patch {
                 Some(patch) if !next.fresh => {
@@ -177,7 +181,7 @@ impl KeyspaceMut for Workspace<'_> {
 
     fn renew(&mut self, key: &Bytes) {
         if let Some(key) = self.keys.get_mut(key) {
-            key.kept = None;
+            key.kept_ttl = None;
         }
     }
 
@@ -202,7 +206,7 @@ impl KeyspaceMut for Workspace<'_> {
     }
 
     fn delete(&mut self, key: &Bytes) -> Result<bool, String> {
-        let exists = self.key(key)?.found.exists();
+        let exists = self.key(key)?.state.exists();
         if exists {
             self.replace(key, None, None)?;
         }
@@ -247,13 +251,13 @@ impl KeyspaceMut for Workspace<'_> {
     fn publish(&mut self, message: &Message) -> u64 {
         let Ok(&mut Key {
             shard,
-            found: KeyState { audience, .. },
+            state: KeyState { audience, .. },
             ..
         }) = self.key(&message.channel)
         else {
             // This method cannot fail. Record the channel as missing, so that the caller meets the
             // limit when it adds that key.
-            self.lacking_keys.insert(message.channel.clone());
+            self.missing_keys.insert(message.channel.clone());
             return 0;
         };
         let note = Note::Published(message.clone());
@@ -280,10 +284,16 @@ impl Atomic for Workspace<'_> {
     }
 
     fn is_unchanged(&mut self, key: &Bytes, version: Option<u64>) -> Result<bool, String> {
-        let Key { found: key_state, changed, .. } = self.key(key)?;
+        let Key {
+            state: key_state,
+            changed,
+            ..
+        } = self.key(key)?;
         Ok(match version {
             // The key was absent. It must still be, and must not have existed in between.
-            Some(expected @ ABSENT..) => !*changed && (ABSENT..=expected).contains(&key_state.version),
+            Some(expected @ ABSENT..) => {
+                !*changed && (ABSENT..=expected).contains(&key_state.version)
+            }
             Some(expected) => key_state.version == expected,
             None => !key_state.exists(),
         })

@@ -66,7 +66,8 @@ impl FetchedPages {
     fn ahead<'a>(&'a self, missing: &'a BTreeSet<u64>, len: u32) -> impl Iterator<Item = u64> {
         let numbers = 0..u64::from(len).div_ceil(Threshold::StringBlock.get() as u64);
         let count = Some(self.pages.len()).filter(|count| *count >= FEW_BLOCKS);
-        numbers.filter(|number| !self.pages.contains_key(number) && !missing.contains(number))
+        numbers
+            .filter(|number| !self.pages.contains_key(number) && !missing.contains(number))
             .take(count.unwrap_or(0))
     }
 }
@@ -74,25 +75,25 @@ impl FetchedPages {
 impl Workspace<'_> {
     /// What the last execution was missing, or `None` if it had all keys, pages and work that it
     /// needed.
-    pub fn lack(&self) -> Option<MissingData> {
-        if !self.lacking_keys.is_empty() {
-            return Some(MissingData::Keys(self.lacking_keys.clone()));
+    pub fn missing_data(&self) -> Option<MissingData> {
+        if !self.missing_keys.is_empty() {
+            return Some(MissingData::Keys(self.missing_keys.clone()));
         }
         match self.work {
             0 => Some(MissingData::Work),
             _ => self
-                .lacks_pages()
-                .then(|| MissingData::Pages(self.lacking_pages())),
+                .has_missing_pages()
+                .then(|| MissingData::Pages(self.missing_page_requests())),
         }
     }
 
     /// The requests for the pages that the last execution was missing, each with its shard.
-    pub fn lacking_pages(&self) -> Vec<(ShardId, Fetch)> {
+    pub fn missing_page_requests(&self) -> Vec<(ShardId, Fetch)> {
         let mut requests = Vec::new();
-        for (key, numbers) in &self.lacking_pages {
+        for (key, numbers) in &self.missing_pages {
             let Some(Key {
                 shard,
-                stored,
+                stored_len: stored,
                 fetched: Some(fetched),
                 ..
             }) = self.keys.get(key)
@@ -132,17 +133,17 @@ impl Workspace<'_> {
     }
 
     /// How many pages the execution has missed so far.
-    pub fn count_lacking_pages(&self) -> usize {
-        self.lacking_pages.values().map(BTreeSet::len).sum()
+    pub fn count_missing_pages(&self) -> usize {
+        self.missing_pages.values().map(BTreeSet::len).sum()
     }
 
     /// Estimates the bytes of the missing pages and blocks.
-    pub fn lacking_bytes(&self) -> usize {
+    pub fn missing_bytes(&self) -> usize {
         let bytes = |(key, numbers): (&Bytes, &BTreeSet<u64>)| match self.has_blocks(key) {
             true => numbers.len() * Threshold::StringBlock.get(),
             false => numbers.len() << 10,
         };
-        self.lacking_pages.iter().map(bytes).sum()
+        self.missing_pages.iter().map(bytes).sum()
     }
 
     /// Whether the data to fetch for a key are blocks of a string, and not pages of a collection.
@@ -151,16 +152,16 @@ impl Workspace<'_> {
         fetched.is_some_and(|fetched| fetched.is_string)
     }
 
-    pub(super) fn lack_page(&mut self, name: &Bytes, number: u64) {
-        self.lacking_pages
+    pub(super) fn record_missing_page(&mut self, name: &Bytes, number: u64) {
+        self.missing_pages
             .entry(name.clone())
             .or_default()
             .insert(number);
     }
 
     /// Whether the execution has missed a page so far.
-    pub fn lacks_pages(&self) -> bool {
-        !self.lacking_pages.is_empty()
+    pub fn has_missing_pages(&self) -> bool {
+        !self.missing_pages.is_empty()
     }
 
     /// Adds the pages that were received for `fetch`. Returns the bytes of the new ones.
@@ -193,7 +194,7 @@ impl Workspace<'_> {
     pub fn keep_time_of(&mut self, earlier: &Self) {
         let is_new = |name| !earlier.keys.contains_key(name);
         let has_new_existing_key = self
-            .found()
+            .key_states()
             .any(|(name, key_state)| key_state.exists() && is_new(name));
         if earlier.now.unix_ms > 0 && !has_new_existing_key {
             self.now = earlier.now;
@@ -204,10 +205,18 @@ impl Workspace<'_> {
     /// have not changed since.
     pub fn inherit(&mut self, earlier: Self) {
         (self.work, self.is_heavy) = (earlier.work, earlier.is_heavy);
-        for (name, Key { fetched, found: key_state, .. }) in earlier.keys {
+        for (
+            name,
+            Key {
+                fetched,
+                state: key_state,
+                ..
+            },
+        ) in earlier.keys
+        {
             if fetched.is_some()
                 && let Some(key) = self.keys.get_mut(&name)
-                && key.found.version == key_state.version
+                && key.state.version == key_state.version
             {
                 key.fetched = fetched;
             }
@@ -221,7 +230,7 @@ impl Workspace<'_> {
 
     /// Like `clone`, but moves the keys instead of copying them. This workspace is left without
     /// keys.
-    pub fn hand_over(&mut self) -> Self {
+    pub fn clone_moving_keys(&mut self) -> Self {
         let keys = std::mem::take(&mut self.keys);
         Workspace {
             keys,
@@ -240,7 +249,7 @@ impl Workspace<'_> {
     pub fn guess_keys(&mut self) {
         self.models = Some(Arc::new(
             (self
-                .found()
+                .key_states()
                 .filter(|(_, key_state)| key_state.value.is_some() || !key_state.exists()))
             .map(|(name, key_state)| (name.clone(), key_state.clone()))
             .collect(),

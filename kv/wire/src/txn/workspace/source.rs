@@ -29,7 +29,7 @@ pub trait Source: Sync {
 impl<'a> Workspace<'a> {
     /// An empty workspace at the wall-clock time `unix_ms`, which loads each key from `source` when
     /// it is first used.
-    pub fn of(source: &'a dyn Source, level: u32, unix_ms: u64) -> Workspace<'a> {
+    pub fn with_source(source: &'a dyn Source, level: u32, unix_ms: u64) -> Workspace<'a> {
         let mut workspace = Workspace::new(level);
         (workspace.source, workspace.now.unix_ms) = (Some(source), unix_ms);
         workspace
@@ -44,17 +44,17 @@ impl<'a> Workspace<'a> {
     /// Executing again would not help then.
     pub fn is_stuck(&self) -> bool {
         self.source.is_some()
-            && (self.work == 0 || !self.lacking_keys.is_empty() || self.lacks_pages())
+            && (self.work == 0 || !self.missing_keys.is_empty() || self.has_missing_pages())
     }
 
     /// Loads a key from the source. Returns `false` if there is no source. An error means that the
     /// source cannot supply the key, and ends the execution.
-    pub(super) fn take_key(&mut self, name: &Bytes) -> Result<bool, String> {
+    pub(super) fn load_key(&mut self, name: &Bytes) -> Result<bool, String> {
         let Some(source) = self.source else {
             return Ok(false);
         };
         let Some((shard, classes, key_state)) = source.key(name) else {
-            self.lacking_keys.insert(name.clone());
+            self.missing_keys.insert(name.clone());
             return Err("a key is locked, or in another group".to_owned());
         };
         let read = key_state.value.as_ref().map_or(0, Bytes::len) as u64;
@@ -66,7 +66,7 @@ impl<'a> Workspace<'a> {
 
     /// Loads a page of a known key from the source. Returns `None` if there is no source or it
     /// cannot supply the page, and `Some(None)` if the page does not exist.
-    pub(super) fn take_page(&mut self, name: &Bytes, number: u64) -> Option<Option<Bytes>> {
+    pub(super) fn load_page(&mut self, name: &Bytes, number: u64) -> Option<Option<Bytes>> {
         let key = self.keys.get_mut(name)?;
         let page = self.source?.page(key.shard, name, number)?;
         let fetched = Arc::make_mut(key.fetched.as_mut()?);

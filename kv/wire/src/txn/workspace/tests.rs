@@ -55,7 +55,7 @@ fn cost(db: &mut Memory, line: &str, work: u64) -> (bool, usize, usize) {
         0,
         &claim,
         ShardRead {
-            found: states,
+            key_states: states,
             ..ShardRead::default()
         },
     );
@@ -63,7 +63,7 @@ fn cost(db: &mut Memory, line: &str, work: u64) -> (bool, usize, usize) {
         let mut workspace = clean.clone();
         let replies = Vec::from_iter(ops.iter().map_while(|op| op.execute(&mut workspace).ok()));
         executions += 1;
-        let requests = match workspace.lack() {
+        let requests = match workspace.missing_data() {
             Some(MissingData::Pages(requests)) => requests,
             Some(_) => return (false, executions, sent),
             None => {
@@ -84,7 +84,7 @@ fn cost(db: &mut Memory, line: &str, work: u64) -> (bool, usize, usize) {
 }
 
 #[test]
-fn a_long_read_takes_few_runs_and_only_its_own_pages() {
+fn a_long_read_takes_few_executions_and_only_its_own_pages() {
     let db = &mut stored();
     for (line, most_executions, most_pages) in [
         ("zrange z 0 -1", 4, 1500),
@@ -103,12 +103,15 @@ fn a_long_read_takes_few_runs_and_only_its_own_pages() {
 }
 
 #[test]
-fn a_loop_of_reads_takes_far_fewer_runs_than_it_has_turns() {
+fn a_loop_of_reads_takes_far_fewer_executions_than_it_has_turns() {
     let db = &mut stored();
     for read in ["lrange l", "zrange z"] {
         let turns = (0..100).map(|n| format!("{read} {} {};", 300 * n, 300 * n + 299));
         let (is_done, executions, _) = cost(db, &String::from_iter(turns), u64::MAX);
-        assert!(is_done && executions <= 50, "{read}: {executions} executions");
+        assert!(
+            is_done && executions <= 50,
+            "{read}: {executions} executions"
+        );
     }
 }
 
@@ -121,7 +124,7 @@ fn a_key_that_one_write_creates_is_stored_although_the_next_deletes_it() {
         ..Claim::default()
     };
     let shard_read = ShardRead {
-        found: vec![KeyState {
+        key_states: vec![KeyState {
             version: crate::txn::ABSENT,
             ..KeyState::default()
         }],

@@ -15,10 +15,10 @@ pub(super) struct Undo {
     /// The index and the earlier state of each key that the write has used.
     keys: Vec<(usize, Key)>,
     /// How many keys the workspace had before the write.
-    known: usize,
+    key_count: usize,
     /// How many changes and how many notes each part had before the write. Empty parts are left
     /// out.
-    parts: PerShard<(usize, usize)>,
+    part_lengths: PerShard<(usize, usize)>,
 }
 
 impl Workspace<'_> {
@@ -28,8 +28,8 @@ impl Workspace<'_> {
         let lengths = parts.map(|(shard, part)| (*shard, (part.changes.len(), part.notes.len())));
         self.undo = Some(Undo {
             keys: Vec::new(),
-            known: self.keys.len(),
-            parts: lengths.filter(|(_, lengths)| *lengths != (0, 0)).collect(),
+            key_count: self.keys.len(),
+            part_lengths: lengths.filter(|(_, lengths)| *lengths != (0, 0)).collect(),
         });
     }
 
@@ -45,7 +45,7 @@ impl Workspace<'_> {
         self.adds |= ops.iter().any(Op::adds);
         let Ok(outcomes) = execute::all(self, ops);
         if outcomes.iter().any(Outcome::fails) {
-            self.scout(ops);
+            self.find_missing_pages(ops);
             self.undo_write();
             return outcomes;
         }
@@ -99,10 +99,10 @@ impl Workspace<'_> {
         // Without a source, the added keys are guesses and are dropped. Keys from a source stay in
         // the read set, because the write's outcome depends on them.
         if self.source.is_none() {
-            self.keys.truncate(undo.known);
+            self.keys.truncate(undo.key_count);
         }
         for (shard, part) in self.parts.iter_mut() {
-            let (changes, notes) = undo.parts.get(shard).copied().unwrap_or_default();
+            let (changes, notes) = undo.part_lengths.get(shard).copied().unwrap_or_default();
             if (part.changes.len(), part.notes.len()) != (changes, notes) {
                 let part = Arc::make_mut(part);
                 part.changes.truncate(changes);

@@ -18,15 +18,15 @@ use std::sync::Arc;
 
 impl Key {
     /// Moves the key's pending change, if it has one, into `part`.
-    fn hand_in(&mut self, name: &Bytes, part: &mut Arc<Part>) {
+    fn add_to_write_set(&mut self, name: &Bytes, part: &mut Arc<Part>) {
         if std::mem::take(&mut self.changed) {
-            let set = |value| Change::Set(value, self.found.expires);
+            let set = |value| Change::Set(value, self.state.expires);
             let change = match (self.patch.take(), &mut self.blocks) {
-                (Some(patch), _) => Change::Patch(*patch, self.found.expires),
+                (Some(patch), _) => Change::Patch(*patch, self.state.expires),
                 (_, Some(blocks)) => {
-                    Change::Write(blocks.hand_in(self.found.len), self.found.expires)
+                    Change::Write(blocks.take_changes(self.state.len), self.state.expires)
                 }
-                (None, None) => self.found.value.clone().map_or(Change::Delete, set),
+                (None, None) => self.state.value.clone().map_or(Change::Delete, set),
             };
             Arc::make_mut(part).changes.push((name.clone(), change));
         }
@@ -63,15 +63,15 @@ impl Workspace<'_> {
     /// Does [`Workspace::end_write`] for the key at `index`.
     pub(super) fn end_write_at(&mut self, index: usize) -> Result<(), String> {
         if let Some((name, key)) = self.keys.get_index_mut(index)
-            && let is_watched = key.found.audience.watched
-            && (is_watched || key.is_new && key.found.exists())
+            && let is_watched = key.state.audience.watched
+            && (is_watched || key.is_new && key.state.exists())
             && key.changed
         {
             key.is_new = false;
             key.keep_pages();
-            key.hand_in(name, self.parts.entry(key.shard).or_default());
+            key.add_to_write_set(name, self.parts.entry(key.shard).or_default());
             let is_copied = is_watched && key.blocks.is_none();
-            let kept = if is_copied { key.found.len } else { 0 };
+            let kept = if is_copied { key.state.len } else { 0 };
             self.count(kept as usize)?;
         }
         Ok(())
@@ -80,7 +80,8 @@ impl Workspace<'_> {
     /// The keys that have changed since they were read, and the channels that get messages.
     pub fn changed(&self) -> BTreeSet<&Bytes> {
         let keys = self.keys.iter();
-        let keys = keys.filter_map(|(name, key)| (key.found.version != key.seen).then_some(name));
+        let keys =
+            keys.filter_map(|(name, key)| (key.state.version != key.read_version).then_some(name));
         keys.chain(self.parts.values().flat_map(|part| part.subjects()))
             .collect()
     }
@@ -109,15 +110,19 @@ impl Workspace<'_> {
         self.keys.sort_unstable_keys();
         let entry = |(name, key): (&Bytes, &Key)| ReadSetEntry {
             key: name.clone(),
-            version: key.seen,
-            kept: key.kept,
-            audience: key.found.audience.at_any_level(),
+            version: key.read_version,
+            kept_ttl: key.kept_ttl,
+            audience: key.state.audience.at_any_level(),
             classes: key.classes,
         };
         let (read_set, adds) = (self.keys.iter().map(entry).collect(), self.adds);
         let mut parts = self.into_parts();
         parts.retain(|_, part| part.subjects().next().is_some());
-        Effects { seen: read_set, parts, adds }
+        Effects {
+            read_set,
+            parts,
+            adds,
+        }
     }
 
     /// The write set, for keys that were all read just now.
@@ -129,10 +134,13 @@ impl Workspace<'_> {
     /// value weighs more than a key does by itself, the function skips the lookup and returns 0.
     pub fn stored_lens(&self) -> impl Fn(&Bytes) -> usize + Copy + '_ {
         let short = Threshold::SliceBytes.get() / Threshold::SliceKeys.get();
-        let has_long = self.keys.values().any(|key| key.stored as usize > short);
+        let has_long = self
+            .keys
+            .values()
+            .any(|key| key.stored_len as usize > short);
         move |name| {
             let key = has_long.then(|| self.keys.get(name)).flatten();
-            key.map_or(0, |key| key.stored as usize)
+            key.map_or(0, |key| key.stored_len as usize)
         }
     }
 
@@ -150,7 +158,7 @@ impl Workspace<'_> {
     /// transaction may have to store the parts of the others, and such a group would refuse the
     /// notes.
     fn drop_notes_for_low_levels(&mut self) {
-        if (self.keys.values()).all(|key| key.found.audience.takes_pop_events()) {
+        if (self.keys.values()).all(|key| key.state.audience.takes_pop_events()) {
             return;
         }
         let is_for_returns = |note: &Note| matches!(note, Note::Returns(..));
@@ -167,7 +175,7 @@ impl Workspace<'_> {
     /// key would expire early. A TTL that the key has kept stays exact.
     pub fn take_parts_after(&mut self, age: impl Fn(ShardId) -> u64) -> Parts {
         for (name, key) in &mut self.keys {
-            key.hand_in(name, self.parts.entry(key.shard).or_default());
+            key.add_to_write_set(name, self.parts.entry(key.shard).or_default());
         }
         self.drop_notes_for_low_levels();
         for (shard, part) in self.parts.iter_mut() {
@@ -175,7 +183,7 @@ impl Workspace<'_> {
                 let is_kept = |left| {
                     self.keys
                         .get(name)
-                        .is_some_and(|key| key.kept == Some(left))
+                        .is_some_and(|key| key.kept_ttl == Some(left))
                 };
                 if let Some(left) = change.expires_mut().filter(|left| !is_kept(**left)) {
                     left.ms = left.ms.saturating_add(age(*shard));
@@ -192,7 +200,7 @@ impl Workspace<'_> {
                     && self
                         .keys
                         .get(&*name)
-                        .is_none_or(|key| key.kept != Some(left))
+                        .is_none_or(|key| key.kept_ttl != Some(left))
                 {
                     *ms = ms.saturating_add(age(*shard));
                 }

@@ -88,7 +88,9 @@ impl Nemesis {
             Fault::DiskFull { left, .. } => {
                 // The fault hits one machine.
                 let site = running.hit.first().map(|key| self.machines.site(*key));
-                let whole = site.map_or(u64::MAX, |(group, node)| cluster::capacity(&self.plan, group, node));
+                let whole = site.map_or(u64::MAX, |(group, node)| {
+                    cluster::capacity(&self.plan, group, node)
+                });
                 let full = |disk: &SimDisk, on: bool| {
                     let mut options = disk.options();
                     options.capacity = if on { disk.used() + left } else { whole };

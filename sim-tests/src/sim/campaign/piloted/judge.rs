@@ -333,7 +333,7 @@ impl<'a> Judge<'a> {
     fn location(&self, place: Place) -> (String, String) {
         self.options.location(place.0, place.1)
     }
-    
+
     /// Whether the controllers may have made no survey at some moment of this time.
     fn is_blind(&self, from: i64, to: i64) -> bool {
         let spares = (1..)
@@ -432,7 +432,11 @@ impl<'a> Judge<'a> {
             crowding(voters),
             crowding(&Vec::from_iter(voters.iter().map(swap))),
         );
-        if self.options.spare(new.0, new.1).is_some_and(|spare| spare.is_small) {
+        if self
+            .options
+            .spare(new.0, new.1)
+            .is_some_and(|spare| spare.is_small)
+        {
             return Some("the spare's disk is smaller");
         }
         (after.0 > before.0 || after.1 > before.1).then_some("the spare crowds a zone or a machine")

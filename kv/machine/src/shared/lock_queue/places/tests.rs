@@ -29,7 +29,11 @@ fn join(queue: &mut Places, time: Option<u64>, text: &'static str, intent: Inten
 }
 
 fn turns<const N: usize>(queue: &mut Places, places: [Number; N], now: Duration) -> [bool; N] {
-    places.map(|place| queue.standing(place, now).is_some_and(|status| status.is_turn))
+    places.map(|place| {
+        queue
+            .queue_status(place, now)
+            .is_some_and(|status| status.is_turn)
+    })
 }
 
 #[test]
@@ -39,7 +43,12 @@ fn the_lowest_ticket_is_first_whenever_it_comes_and_leaves_with_its_locks() {
     assert_eq!(turns(&mut queue, all, NOW), [false, true, false]);
     queue.lock(id(7), keys("a b").iter());
     assert_eq!(queue.named(7), None);
-    assert_eq!(queue.standing(all[2], NOW).and_then(|status| status.met), Some(3));
+    assert_eq!(
+        queue
+            .queue_status(all[2], NOW)
+            .and_then(|status| status.lowest_holder_primary),
+        Some(3)
+    );
     queue.unlock(keys("a b").iter());
     assert_eq!(turns(&mut queue, all, NOW), [false, false, true]);
     queue.keep(all[2], Some(LASTING));
@@ -84,7 +93,7 @@ fn whoever_may_hold_locks_goes_first_and_an_older_waiter_is_told_of_that() {
         let all = [(7, Intent::LockAll), (time, intent)];
         let all = all.map(|(time, intent)| join(&mut queue, Some(time), "k", intent));
         assert_eq!(turns(&mut queue, all, NOW), [false, true]);
-        let status = queue.standing(all[0], NOW).expect("it waits");
+        let status = queue.queue_status(all[0], NOW).expect("it waits");
         assert_eq!(status.is_overtaken, is_overtaken);
     }
 }
@@ -132,8 +141,8 @@ fn a_place_at_a_lasting_lock_holds_up_nobody_until_that_is_gone() {
     let all = all.map(|(time, keys)| join(&mut queue, Some(time), keys, Intent::LockAll));
     assert_eq!(turns(&mut queue, all, NOW), [false, false]);
     assert_eq!(turns(&mut queue, all, LASTING), [false, true]);
-    let status = queue.standing(all[0], LASTING).expect("it waits");
-    assert_eq!(status.lasting, keys("locked"));
+    let status = queue.queue_status(all[0], LASTING).expect("it waits");
+    assert_eq!(status.lasting_keys, keys("locked"));
     queue.unlock(keys("locked").iter());
     assert_eq!(turns(&mut queue, [all[1], all[0]], LASTING), [false, true]);
 }
@@ -149,7 +158,7 @@ fn a_flush_waits_only_for_the_present_locks_of_its_shard() {
 }
 
 #[test]
-fn a_step_learns_the_lowest_shard_where_it_is_behind() {
+fn a_step_learns_the_lowest_shard_where_another_is_ahead() {
     let mut queue = Places::default();
     let claims = Vec::from_iter(keys("a b c").into_iter().map(|key| Claim {
         keys: [(key, false)].into(),
@@ -158,6 +167,9 @@ fn a_step_learns_the_lowest_shard_where_it_is_behind() {
     join(&mut queue, Some(7), "b c", Intent::Lock);
     for (waited_for, blocked_shard) in [("a b c", Some(1)), ("a", None)] {
         let place = join(&mut queue, Some(9), waited_for, Intent::Lock);
-        assert_eq!(queue.behind(place, (0..).zip(&claims)), blocked_shard);
+        assert_eq!(
+            queue.blocked_shard(place, (0..).zip(&claims)),
+            blocked_shard
+        );
     }
 }

@@ -73,8 +73,8 @@ fn backup(log: &mut Recorder) -> Vec<Record> {
     hold(log, id);
     let state = log
         .member()
-        .wakeup
-        .kept()
+        .shared
+        .pinned_states()
         .get(id, index)
         .expect("it is kept");
     let batch = state.batch(0, None).expect("a shard").expect("rows");

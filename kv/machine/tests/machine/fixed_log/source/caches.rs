@@ -41,7 +41,7 @@ fn evictions(log: &mut Recorder) {
         ));
         log.redis(0, "set {b}kept v; set {b}timed v px 9000");
         let (id, shard_read) = log.lock(0, Step::Begin(stamp, claim("mget {b}kept {b}timed")));
-        let versions = shard_read.found.iter().map(|found| found.version);
+        let versions = shard_read.key_states.iter().map(|found| found.version);
         let keys = ["{b}kept".into(), "{b}timed".into()];
         let victims = Vec::from_iter(keys.into_iter().zip(versions));
         log.propose(Command::Evict(victims.clone()));

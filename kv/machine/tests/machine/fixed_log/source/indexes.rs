@@ -37,7 +37,7 @@ pub fn record(log: &mut Recorder) {
     log.step(0, None, step::Step::Flush([1].into(), None));
     moves::sweep(log);
     documents(log, 2);
-    moves::hand_over(log, 2, [new, old, new], Way::Rounds);
+    moves::hand_over(log, 2, [new, old, new], Way::CopyPasses);
     log.log(Command::Index(Step::Install(definitions[0].clone())));
     catch_up(log);
     for encoded in &definitions {

@@ -64,14 +64,18 @@ pub fn effects(log: &mut Recorder, requests: &str) -> Box<Effects> {
     let see = |(key, found): (&Bytes, &kv_wire::txn::KeyState)| ReadSetEntry {
         key: key.clone(),
         version: found.version,
-        kept: found.expires,
+        kept_ttl: found.expires,
         audience: found.audience.at_any_level(),
         classes: Recorder::classes(),
     };
-    let mut seen = Vec::from_iter(workspace.found().map(see));
+    let mut seen = Vec::from_iter(workspace.key_states().map(see));
     seen.sort_by(|a, b| a.key.cmp(&b.key));
     let (parts, adds) = (changes(workspace, requests), true);
-    Box::new(Effects { seen, parts, adds })
+    Box::new(Effects {
+        read_set: seen,
+        parts,
+        adds,
+    })
 }
 
 fn shared(log: &mut Recorder) {

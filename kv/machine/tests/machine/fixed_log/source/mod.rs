@@ -9,7 +9,7 @@ mod moves;
 mod recorder;
 mod redis;
 mod requests;
-mod rounds;
+mod txn_batches;
 
 pub use redis::GROUP as REDIS_GROUP;
 
@@ -27,7 +27,7 @@ fn record() {
     moves::record(log);
     large::record(log);
     caches::record(log);
-    rounds::record(log);
+    txn_batches::record(log);
     indexes::record(log);
     log.check_replay();
     log.save(&format!("{}/level-{NEWEST}", env!("CARGO_TARGET_TMPDIR")));

@@ -15,7 +15,7 @@ use raft::Machine;
 #[derive(Clone, Copy, PartialEq)]
 pub enum Way {
     Chunks,
-    Rounds,
+    CopyPasses,
     /// In copy passes, and the shard is frozen during the first.
     Frozen,
     /// In copy passes, and the shard is flushed during the first.
@@ -33,7 +33,7 @@ pub fn record(log: &mut Recorder) {
     log.subscribe();
     log.fill();
     let session = log.open(0);
-    let ways = [Way::Rounds, Way::Frozen, Way::Salvaged, Way::Flushed];
+    let ways = [Way::CopyPasses, Way::Frozen, Way::Salvaged, Way::Flushed];
     for (num, way) in (2..).zip(ways) {
         log.write(0, seq(session, num - 1), ops("incr {b}n"));
         let lock =
@@ -119,7 +119,7 @@ fn cancelled(log: &mut Recorder) {
         log.enter(num, &[dropper, dropper, next]);
     }
     for _ in 0..2 {
-        copy_part(log, num, [keeper, dropper], Way::Rounds);
+        copy_part(log, num, [keeper, dropper], Way::CopyPasses);
     }
     for group in [next, keeper, dropper] {
         log.group = group;
@@ -132,7 +132,7 @@ fn cancelled(log: &mut Recorder) {
     log.enter(num, &owners);
     log.twice(Command::Redirect { shard, num, from });
     log.group = keeper;
-    hand_over(log, num, owners, Way::Rounds);
+    hand_over(log, num, owners, Way::CopyPasses);
     super::large::decide(log, id, true);
 }
 
@@ -200,7 +200,7 @@ fn copy_part(log: &mut Recorder, num: ConfigNum, [old, new]: [GroupId; 2], way: 
     let Some(arrival) = log.ask::<PendingWork>(&Query::PendingWork).arriving.pop() else {
         return false;
     };
-    let mut position = kv_machine::copy_passes::Position::start(arrival.attempt, arrival.round);
+    let mut position = kv_machine::copy_passes::Position::start(arrival.attempt, arrival.pass);
     let from = arrival.cursor;
     position.cursor = from.clone();
     let query = match way {

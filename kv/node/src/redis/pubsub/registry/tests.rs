@@ -46,7 +46,10 @@ fn a_subscriber_gets_the_messages_between_its_two_changes() {
     confirm(&mut registry);
     assert!(registry.is_settled() && !registry.lacks(&next, left));
     publish(&mut registry, "late");
-    assert_eq!(mailbox.take().unwrap().letter.message.payload, "counted");
+    assert_eq!(
+        mailbox.take().unwrap().shared_message.message.payload,
+        "counted"
+    );
     assert!(mailbox.take().is_none() && registry.filters.is_empty());
     assert_eq!((registry.weights, registry.held), ((0, 0), 0));
 }

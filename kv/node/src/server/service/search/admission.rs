@@ -35,14 +35,14 @@ fn refused(why: impl Display) -> EarlyExit {
 
 /// Sets the memory charge of a search for matches of this many bytes. If other searches hold the
 /// memory, it waits for up to half of the request's remaining time, and then refuses the search.
-pub(super) async fn hold(
+pub(super) async fn charge_memory(
     context: &RequestContext<'_>,
     memory: &mut Charge,
     bytes: usize,
 ) -> Result<(), EarlyExit> {
     check_size(bytes, context.service.capacity.read)?;
     // The nodes of a B-tree are about two thirds full.
-    let (bytes, deadline) = (bytes + bytes / 2, now() + context.left() / 2);
+    let (bytes, deadline) = (bytes + bytes / 2, now() + context.time_left() / 2);
     if bytes > SMALL && !memory.grow(bytes, deadline).await {
         memory.account().note_refusal();
         return Err(refused(
@@ -56,7 +56,7 @@ pub(super) async fn hold(
 /// The admission of a long scan. It is kept between the requests of its search, so the scan does
 /// not lose its place in the queue when a time slice ends.
 #[derive(Default)]
-pub(super) enum Turn {
+pub(super) enum ScanAdmission {
     /// The scan has not asked for admission, or has finished.
     #[default]
     None,
@@ -66,10 +66,10 @@ pub(super) enum Turn {
     Held(Permit, Instant),
 }
 
-impl Turn {
+impl ScanAdmission {
     /// Waits for admission, at most until the end of the request's time slice.
     pub(super) async fn take(&mut self, context: &RequestContext<'_>) -> Result<(), EarlyExit> {
-        if let Turn::None = self {
+        if let ScanAdmission::None = self {
             let last = *lock(&context.service.searcher.last_scan);
             // The wait has to leave time for the scan itself, which is estimated from the last one.
             let patience = TIMEOUT.saturating_sub(last * 5 / 4).min(TIMEOUT / 2);
@@ -84,20 +84,20 @@ impl Turn {
                 deadline: now() + patience,
             };
             let gate = context.service.usage.gate().clone();
-            *self = Turn::Awaited(Box::pin(async move { gate.enter(request).await }));
+            *self = ScanAdmission::Awaited(Box::pin(async move { gate.enter(request).await }));
         }
-        if let Turn::Awaited(permit) = self {
-            let slice = context.until.saturating_duration_since(now());
+        if let ScanAdmission::Awaited(permit) = self {
+            let slice = context.slice_end.saturating_duration_since(now());
             let permit = timeout(slice, permit).await;
             let permit = permit.map_err(|_| EarlyExit::Working)?;
-            *self = Turn::Held(permit.map_err(|_| refused(Refusal::Overloaded))?, now());
+            *self = ScanAdmission::Held(permit.map_err(|_| refused(Refusal::Overloaded))?, now());
         }
         Ok(())
     }
 
     /// Releases the permit of a scan that is complete, and records how long the scan took.
     pub(super) fn finish(&mut self, context: &RequestContext<'_>) {
-        if let Turn::Held(permit, since) = std::mem::take(self) {
+        if let ScanAdmission::Held(permit, since) = std::mem::take(self) {
             *lock(&context.service.searcher.last_scan) = since.elapsed();
             permit.finish(1);
         }

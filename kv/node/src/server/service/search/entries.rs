@@ -33,7 +33,7 @@ pub(super) struct Source {
 
 struct Cache {
     /// For an index and a key: the key's version, and the entry of that version.
-    all: LruCache<(IndexId, Bytes), (u64, EntryResult), FxBuildHasher>,
+    entries: LruCache<(IndexId, Bytes), (u64, EntryResult), FxBuildHasher>,
     bytes: usize,
 }
 
@@ -55,7 +55,7 @@ impl Entries {
     pub(super) fn new(limit: usize) -> Entries {
         let entries = LruCache::unbounded_with_hasher(FxBuildHasher);
         Entries {
-            cache: Mutex::new(Cache { all: entries, bytes: 0 }),
+            cache: Mutex::new(Cache { entries, bytes: 0 }),
             limit,
             heavy: Semaphore::new(1).into(),
         }
@@ -76,15 +76,15 @@ impl Entries {
     }
 
     /// Returns the cached entry of a document, if it is of the same version.
-    fn known(&self, source: &Source) -> Option<EntryResult> {
+    fn cached(&self, source: &Source) -> Option<EntryResult> {
         let mut cache = lock(&self.cache);
-        let (version, entry) = cache.all.get(&(source.index.0, source.key.clone()))?;
+        let (version, entry) = cache.entries.get(&(source.index.0, source.key.clone()))?;
         (Some(*version) == source.version).then(|| entry.clone())
     }
 
     /// Caches an entry, and evicts the least recently used ones beyond the limit.
-    fn keep(&self, source: &Source, entry: &EntryResult) {
-        let (Some(version), Cache { all: entries, bytes }) = (source.version, &mut *lock(&self.cache))
+    fn add_to_cache(&self, source: &Source, entry: &EntryResult) {
+        let (Some(version), Cache { entries, bytes }) = (source.version, &mut *lock(&self.cache))
         else {
             return;
         };
@@ -101,17 +101,21 @@ impl Entries {
 
     /// Returns the entries of these documents in the same order, from the cache where possible.
     pub(super) async fn make(&self, sources: Vec<Source>) -> Vec<EntryResult> {
-        let mut entries = Vec::from_iter(sources.iter().map(|source| self.known(source)));
+        let mut entries = Vec::from_iter(sources.iter().map(|source| self.cached(source)));
         let missing = sources
             .into_iter()
             .enumerate()
             .filter(|(at, _)| entries[*at].is_none());
         let missing = Vec::from_iter(missing);
-        let bytes: usize = missing.iter().map(|(_, source)| source.document.size()).sum();
-        let make = |(at, source): (usize, Source)| (at, source.index.1.entry(&source.document), source);
+        let bytes: usize = missing
+            .iter()
+            .map(|(_, source)| source.document.size())
+            .sum();
+        let make =
+            |(at, source): (usize, Source)| (at, source.index.1.entry(&source.document), source);
         let work = move || Vec::from_iter(missing.into_iter().map(make));
         for (at, entry, source) in self.compute(bytes > LIGHT, work).await {
-            self.keep(&source, &entry);
+            self.add_to_cache(&source, &entry);
             entries[at] = Some(entry);
         }
         entries.into_iter().flatten().collect()
@@ -119,7 +123,7 @@ impl Entries {
 
     /// Fills in the entry of each document that has only its content. A document that cannot be
     /// indexed gets an empty entry, which matches nothing.
-    pub(super) async fn complete(
+    pub(super) async fn fill_in(
         &self,
         index: (IndexId, Arc<Definition>),
         mut states: Vec<(Bytes, DocumentState)>,

@@ -21,7 +21,7 @@ use world::codec::with_encoded;
 
 /// The approximate limit on the bytes of the documents that are sent with a summary before the
 /// coordinator asks for them.
-const UNASKED: usize = 256 << 10;
+const PREFETCH_BYTES: usize = 256 << 10;
 
 /// The state of one search at one leader.
 pub(super) struct GroupSearch {
@@ -32,7 +32,7 @@ pub(super) struct GroupSearch {
     /// while it works. So a pass that is cancelled or fails halfway leaves no half-updated matches.
     scan: Option<Scan>,
     /// The version of the matches. It outlives a scan, and a new scan counts as a write.
-    edition: ResultVersion,
+    version: ResultVersion,
     /// Delays new writers of the index, while the coordinator asks for that.
     hold: Option<ThrottleGuard>,
 }
@@ -46,9 +46,9 @@ impl GroupSearch {
             request: Request::parse(definition, pass.command, &pass.args)?.into(),
             counts: pass.counts.clone().into(),
             scan: None,
-            edition: ResultVersion {
+            version: ResultVersion {
                 written: world::random::random_u64(),
-                aged: 0,
+                expired: 0,
             },
             hold: None,
         })
@@ -56,15 +56,19 @@ impl GroupSearch {
 
     /// Executes one search pass: brings the matches up to date, and returns their version, their
     /// summary unless the coordinator has it, and documents for the page.
-    pub(super) async fn look(
+    pub(super) async fn search_pass(
         &mut self,
         context: &mut RequestContext<'_>,
         pass: &SearchPass,
     ) -> Result<PassResult, EarlyExit> {
-        let (throttle, definition) = (&context.service.searcher.gate, &self.request.definition);
+        let (throttle, definition) = (
+            &context.service.searcher.write_throttle,
+            &self.request.definition,
+        );
         // An existing hold is kept and not renewed, so that it still ends at its original time.
         let hold = self.hold.take();
-        self.hold = (pass.holds).then(|| hold.unwrap_or_else(|| throttle.hold(definition.clone())));
+        self.hold =
+            (pass.holds_writers).then(|| hold.unwrap_or_else(|| throttle.hold(definition.clone())));
         let (scan, is_settled) = loop {
             // Each attempt begins with a linearizable read. It confirms that this member still
             // leads, and that its state has all writes that were acknowledged before this pass.
@@ -72,9 +76,12 @@ impl GroupSearch {
                 Some(scan) => (scan, context.overview().await?),
                 None => self.begin(context).await?,
             };
-            match self.catch_up(context, &mut scan, overview, pass.ages).await {
+            match self
+                .catch_up(context, &mut scan, overview, pass.applies_expiry)
+                .await
+            {
                 Ok(Some(is_settled)) => break (&*self.scan.insert(scan), is_settled),
-                Ok(None) if context.is_over() => return Err(EarlyExit::Working),
+                Ok(None) if context.is_slice_over() => return Err(EarlyExit::Working),
                 Ok(None) => world::mark!("search: a group begins its part anew"),
                 Err(working @ EarlyExit::Working) => {
                     // The next request continues this scan. After any other early exit, it is
@@ -85,7 +92,8 @@ impl GroupSearch {
                 Err(exit) => return Err(exit),
             }
         };
-        let summary = (!pass.known.contains(&self.edition)).then(|| scan.matches.summary());
+        let summary =
+            (!pass.known_versions.contains(&self.version)).then(|| scan.matches.summary());
         let used = with_encoded(&summary, <[u8]>::len);
         let budget = MAX_ANSWER.checked_sub(used).ok_or_else(|| {
             Reply::error(format_args!(
@@ -94,7 +102,7 @@ impl GroupSearch {
                 MAX_ANSWER >> 20
             ))
         })?;
-        let shards = context.service.wakeup.shards().max(1);
+        let shards = context.service.shared.shards().max(1);
         let is_here = |key: &&Bytes| {
             context
                 .shards
@@ -103,12 +111,12 @@ impl GroupSearch {
         };
         // If the coordinator has named no keys, a new summary comes with the documents of its best
         // hits, which can save a pass. All groups get the same named keys, and each loads its own.
-        let (keys, enough) = match &pass.load[..] {
-            [] if summary.is_some() => (scan.matches.first_page(), UNASKED),
+        let (keys, enough) = match &pass.keys_to_load[..] {
+            [] if summary.is_some() => (scan.matches.first_page(), PREFETCH_BYTES),
             keys => (keys.iter().filter(is_here).cloned().collect(), budget / 2),
         };
         Ok(PassResult {
-            edition: self.edition,
+            version: self.version,
             loaded: load(
                 context,
                 &self.request,
@@ -130,7 +138,7 @@ impl GroupSearch {
     ) -> Result<(Scan, Box<Overview>), EarlyExit> {
         loop {
             // The watch begins before the read, so that no write falls between the two.
-            let watch = context.service.wakeup.searches().watch(context.id);
+            let watch = context.service.shared.searches().watch(context.id);
             let overview = context.overview().await?;
             if overview.status.is_complete() {
                 let (request, counts) = (self.request.clone(), self.counts.clone());
@@ -160,7 +168,7 @@ impl GroupSearch {
         let (service, is_first) = (context.service, !scan.is_complete());
         // Finish the scan, if there is any left. Here and below, `false` means that the watch has
         // lost changes, for example because a shard has moved, so the matches cannot be trusted.
-        if !scan.complete(context).await? {
+        if !scan.read_candidates(context).await? {
             return Ok(None);
         }
         // A transaction that holds locks here may already have committed, and be visible in another
@@ -171,15 +179,18 @@ impl GroupSearch {
         // which has read states later than `overview`. A local read is enough, because the caller
         // has already confirmed the leadership for this pass.
         if is_first || !overview.locked.is_empty() {
-            pass_locks(context, overview.locked).await?;
-            overview = context.glance().await?;
+            await_locks(context, overview.locked).await?;
+            overview = context.local_overview().await?;
         }
         // Hash fields expire by wall-clock time alone. Their earliest deadline is checked only in
         // the pass that finishes the scan.
-        let field_deadline = scan.until.filter(|_| is_first).map(|at| Deadline {
-            log_ms: u64::MAX,
-            unix_ms: Some(at),
-        });
+        let field_deadline = scan
+            .first_field_expiry
+            .filter(|_| is_first)
+            .map(|at| Deadline {
+                log_ms: u64::MAX,
+                unix_ms: Some(at),
+            });
         // The clocks of the replicated state advance only with the log. A deadline is overdue if it
         // has passed by the leader's clocks, but not yet by those of the state.
         let is_overdue = |at: &Deadline| {
@@ -189,17 +200,22 @@ impl GroupSearch {
         // Apply the writes first, because they may add matches, remove them or change their
         // deadlines. Changes after the overview stay in the watch, since their locks have not been
         // checked.
-        if !scan.follow(context, overview.changes).await? {
+        if !scan.apply_changes(context, overview.changes).await? {
             return Ok(None);
         }
         let is_field_overdue = field_deadline.as_ref().is_some_and(is_overdue);
-        if applies_expiry && (is_field_overdue || scan.matches.deadlines().any(|at| is_overdue(&at))) {
+        if applies_expiry
+            && (is_field_overdue || scan.matches.deadlines().any(|at| is_overdue(&at)))
+        {
             world::mark!("search: a match has expired since the last command");
             // The search must not return an expired key. But it cannot just leave the key out,
             // because the next leader's clocks may be slower, and the key would come back. So, as
             // for any read, a log entry first advances the time of the state.
-            service.proposer.expire(context.anchor, context.left()).await;
-            overview = context.glance().await?;
+            service
+                .proposer
+                .expire(context.anchor, context.time_left())
+                .await;
+            overview = context.local_overview().await?;
             // An expired key simply stops matching. A document that loses a field may start or stop
             // matching, and the watch does not report expiry, so only a new scan can tell.
             if is_field_overdue {
@@ -209,39 +225,39 @@ impl GroupSearch {
         // If the time was advanced, the overview is newer, and the writes up to it have to be
         // applied too. `is_ahead` is set again if that fetches a document from an even later state.
         scan.is_ahead = false;
-        if !scan.follow(context, overview.changes).await? {
+        if !scan.apply_changes(context, overview.changes).await? {
             return Ok(None);
         }
         // The coordinator takes an unchanged version as proof that the result was true all the time
         // between two passes. So any write that may have changed the result advances the version,
         // even if a later write has undone it.
         let is_written = std::mem::take(&mut scan.is_written);
-        self.edition.written = self.edition.written.wrapping_add(is_written.into());
+        self.version.written = self.version.written.wrapping_add(is_written.into());
         // A pass that only confirms the previous one leaves expired matches in. Otherwise a search
         // over keys that expire all the time would never end. After a write there is nothing to
         // confirm, because the version has changed anyway.
         if applies_expiry || is_written {
-            self.edition.aged += u64::from(scan.matches.age(overview.now));
+            self.version.expired += u64::from(scan.matches.remove_expired(overview.now));
         }
         // With locks, or with a document from a later state, the matches may not be a snapshot.
         // Then even a search of a single group needs another pass.
         let is_settled = overview.locked.is_empty() && !scan.is_ahead;
         // Writes and expiry may have removed so many of the best hits that evicted ones are needed.
-        Ok((!scan.matches.is_spent(overview.now)).then_some(is_settled))
+        Ok((!scan.matches.needs_rescan(overview.now)).then_some(is_settled))
     }
 }
 
 /// Waits until the locks that these keys have now are released. It does not join the lock queue, so
 /// it delays no transaction.
-async fn pass_locks(context: &RequestContext<'_>, keys: Vec<Bytes>) -> Result<(), EarlyExit> {
+async fn await_locks(context: &RequestContext<'_>, keys: Vec<Bytes>) -> Result<(), EarlyExit> {
     if !keys.is_empty() {
         world::mark!("search: it waits for a lock");
     }
     // The wait may outlast the time slice, because the next pass would only have newer locks to
     // wait for.
     let freed = timeout(
-        context.left() / 2,
-        context.service.wakeup.lock_queue().freed(keys),
+        context.time_left() / 2,
+        context.service.shared.lock_queue().freed(keys),
     );
     freed.await.map_err(|_| EarlyExit::Working)
 }
@@ -263,8 +279,8 @@ async fn load(
         let step = Threshold::SearchBytes.get().min(enough);
         let fetch = IndexQuery::Fetch(context.id, keys.clone(), request.wanted(), step);
         let batch = context.step(fetch, bytes > 0).await?;
-        keys.drain(..batch.found.len());
-        let read: usize = batch.found.iter().map(|(_, state)| state.size()).sum();
+        keys.drain(..batch.states.len());
+        let read: usize = batch.states.iter().map(|(_, state)| state.size()).sum();
         let request = request.clone();
         let load_row = move |(key, state): (Bytes, DocumentState)| match state {
             DocumentState::Document(stored) => {
@@ -276,7 +292,7 @@ async fn load(
         };
         let work = move || {
             batch
-                .found
+                .states
                 .into_iter()
                 .filter_map(load_row)
                 .collect::<CommandResult<Vec<_>>>()

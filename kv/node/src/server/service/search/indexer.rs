@@ -27,7 +27,7 @@ use world::codec::{decode, encode};
 const TICK: Duration = Duration::from_millis(500);
 /// How long a few due keys wait for more, to be indexed as one batch. Each batch is a log entry,
 /// which delays the writes after it.
-const GATHER: Duration = Duration::from_millis(10);
+const BATCH_DELAY: Duration = Duration::from_millis(10);
 /// From this many due keys on, the indexer does not wait for more.
 const BATCH: usize = 256;
 /// The time limit for proposing one command.
@@ -36,24 +36,29 @@ const PROPOSE: Duration = Duration::from_secs(5);
 const REVIEW: Duration = Duration::from_secs(10);
 /// How long an index is still maintained after it has left the catalogue. Some libraries drop their
 /// index and create it again at each start, which then needs no backfill.
-const KEPT: Duration = Duration::from_secs(60);
+const DROP_DELAY: Duration = Duration::from_secs(60);
 
 /// Runs both tasks until the future is dropped. They change nothing on a member that does not lead.
 pub(in crate::server) async fn run(service: KvService, cluster: Cluster) -> Infallible {
-    join(keep_up(&service), review(&service, &cluster)).await.0
+    join(
+        maintain_indexes(&service),
+        review_catalogue(&service, &cluster),
+    )
+    .await
+    .0
 }
 
 /// Reads the indexer's next work, starting after the given shard and key. Returns `None` if this
 /// member does not lead, has neither indexes nor due keys, or cannot read its state.
 async fn chores(service: &KvService, after: Option<(u32, bytes::Bytes)>) -> Option<Box<Chores>> {
-    let is_at_work = service.replica.is_leader() && service.wakeup.searches().has_work();
+    let is_at_work = service.replica.is_leader() && service.shared.searches().has_work();
     let query = Query::Index(IndexQuery::Chores(after).into());
     inspect(&service.replica, is_at_work.then_some(query)?).await
 }
 
 /// Proposes a step to the group's log, once no backup pauses it. Returns whether it took effect.
 async fn propose(service: &KvService, step: Step) -> bool {
-    let Some((_inside, left)) = service.wakeup.backup_pause().enter(PROPOSE).await else {
+    let Some((_inside, left)) = service.shared.backup_pause().enter(PROPOSE).await else {
         return false;
     };
     let reply = service
@@ -63,13 +68,13 @@ async fn propose(service: &KvService, step: Step) -> bool {
 }
 
 /// Indexes the due keys, and advances backfills and removals, whenever there is such work.
-async fn keep_up(service: &KvService) -> Infallible {
-    let searches = service.wakeup.searches();
+async fn maintain_indexes(service: &KvService) -> Infallible {
+    let searches = service.shared.searches();
     loop {
         let _ = timeout(TICK, searches.until_work()).await;
-        service.searcher.lapse();
+        service.searcher.drop_idle_searches();
         if (1..BATCH).contains(&searches.due()) || !service.replica.is_leader() {
-            sleep(GATHER).await;
+            sleep(BATCH_DELAY).await;
         }
         let mut after = None;
         while let Some(work) = chores(service, after.take()).await {
@@ -100,13 +105,23 @@ async fn update(service: &KvService, mut jobs: Vec<Job>) -> bool {
     // Not every job needs an entry: its key may have been deleted, for example. `ids` remembers
     // which jobs do, so that the computed entries can be paired with them again.
     let sources = Vec::from_iter(jobs.iter_mut().map(source));
-    let ids = Vec::from_iter(sources.iter().map(|source| source.as_ref().map(|(id, _)| *id)));
-    let sources = sources.into_iter().flatten().map(|(_, source)| source).collect();
+    let ids = Vec::from_iter(
+        sources
+            .iter()
+            .map(|source| source.as_ref().map(|(id, _)| *id)),
+    );
+    let sources = sources
+        .into_iter()
+        .flatten()
+        .map(|(_, source)| source)
+        .collect();
     let mut computed = service.searcher.entries.make(sources).await.into_iter();
     let (mut updates, mut postings, mut bytes) = (Vec::new(), 0, 0);
     for (job, id) in jobs.into_iter().zip(ids) {
         let entry = id.and_then(|id| Some((id, computed.next()?)));
-        let new = entry.as_ref().and_then(|(_, computed)| computed.as_deref().ok());
+        let new = entry
+            .as_ref()
+            .and_then(|(_, computed)| computed.as_deref().ok());
         let new = new.unwrap_or_default();
         // Applying an update may delete all old postings and write all new ones, so both count
         // towards the size of the log entry.
@@ -132,12 +147,12 @@ async fn update(service: &KvService, mut jobs: Vec<Job>) -> bool {
 }
 
 /// Periodically reconciles the group's indexes with the catalogue.
-async fn review(service: &KvService, cluster: &Cluster) -> Infallible {
+async fn review_catalogue(service: &KvService, cluster: &Cluster) -> Infallible {
     // When each installed index was first found to be absent from the catalogue.
     let mut absent_since = BTreeMap::<IndexId, Instant>::new();
     loop {
         sleep(REVIEW).await;
-        begin_lacking(service, cluster).await;
+        install_missing(service, cluster).await;
         let mut installed = chores(service, None)
             .await
             .map_or(Vec::new(), |work| work.indexes);
@@ -150,7 +165,7 @@ async fn review(service: &KvService, cluster: &Cluster) -> Infallible {
         }
         absent_since.retain(|id, _| installed.contains(id));
         for id in installed {
-            if absent_since.entry(id).or_insert_with(now).elapsed() >= KEPT {
+            if absent_since.entry(id).or_insert_with(now).elapsed() >= DROP_DELAY {
                 while chores(service, None)
                     .await
                     .is_some_and(|work| work.indexes.contains(&id))
@@ -166,7 +181,7 @@ async fn review(service: &KvService, cluster: &Cluster) -> Infallible {
 /// that it still lacks the index and tries again if another group is down.
 ///
 /// Returns `None` if it has stopped early, which needs no handling.
-async fn begin_lacking(service: &KvService, cluster: &Cluster) -> Option<()> {
+async fn install_missing(service: &KvService, cluster: &Cluster) -> Option<()> {
     let query = (service.replica.is_leader()).then(|| Query::Index(IndexQuery::Census.into()))?;
     let Census { total, sums } = inspect(&service.replica, query).await?;
     let named = service.catalogue(total).await?.into_values();
@@ -181,7 +196,10 @@ async fn begin_lacking(service: &KvService, cluster: &Cluster) -> Option<()> {
         while let Some(anchor) = remaining.iter().copied().min_by_key(is_own) {
             remaining.remove(&anchor);
             let answer: Answer = decode(&cluster.search(anchor, request.clone()).await.ok()?)?;
-            answer.shards.iter().for_each(|shard| _ = remaining.remove(shard));
+            answer
+                .shards
+                .iter()
+                .for_each(|shard| _ = remaining.remove(shard));
         }
     }
     Some(())

@@ -49,9 +49,9 @@ use world::sync::lock;
 use write_throttle::WriteThrottle;
 
 /// A request is answered after about this long, even if its work is not finished.
-const SLICE: Duration = Duration::from_millis(250);
+const TIME_SLICE: Duration = Duration::from_millis(250);
 /// The state of a search is dropped when no request has used it for this long.
-const LAPSE: Duration = Duration::from_secs(3);
+const IDLE_LIMIT: Duration = Duration::from_secs(3);
 /// The longest wait for the indexer's next step, before the index is checked again.
 const POLL: Duration = Duration::from_millis(50);
 /// The most words of a query whose documents are counted. Further words are scored as rare ones.
@@ -67,9 +67,9 @@ type SearchSlot = (Instant, Arc<tokio::sync::Mutex<Option<GroupSearch>>>);
 /// The state that all searches and the indexer of one server share.
 pub(crate) struct Searcher {
     /// The searches under way, by their ids.
-    parts: Mutex<BTreeMap<u64, SearchSlot>>,
+    searches: Mutex<BTreeMap<u64, SearchSlot>>,
     entries: Entries,
-    pub(super) gate: WriteThrottle,
+    pub(super) write_throttle: WriteThrottle,
     /// How long the last long scan took, as an estimate for the next one.
     last_scan: Mutex<Duration>,
     /// Has [`LONG_SCANS`] permits. A long scan holds one during each of its steps.
@@ -116,9 +116,9 @@ struct RequestContext<'a> {
     /// The encoded definition of the index.
     encoded: Bytes,
     /// The end of the request's time slice.
-    until: Instant,
+    slice_end: Instant,
     deadline: Instant,
-    watch: &'a Stopwatch,
+    stopwatch: &'a Stopwatch,
     /// The shards that the group served when the request last checked. The answer covers these.
     shards: Vec<ShardId>,
 }
@@ -128,9 +128,9 @@ impl Searcher {
     /// entries gets an eighth of that.
     pub(in crate::server) fn new(memory: usize) -> Searcher {
         Searcher {
-            parts: Mutex::default(),
+            searches: Mutex::default(),
             entries: Entries::new(memory / 8),
-            gate: WriteThrottle::default(),
+            write_throttle: WriteThrottle::default(),
             last_scan: Mutex::default(),
             long_scans: Semaphore::new(LONG_SCANS),
             installing: tokio::sync::Mutex::default(),
@@ -139,9 +139,10 @@ impl Searcher {
 
     /// Drops the searches whose coordinators have gone silent, unless a request is still using
     /// them.
-    fn lapse(&self) {
-        lock(&self.parts)
-            .retain(|_, (used, search)| used.elapsed() < LAPSE || Arc::strong_count(search) > 1);
+    fn drop_idle_searches(&self) {
+        lock(&self.searches).retain(|_, (used, search)| {
+            used.elapsed() < IDLE_LIMIT || Arc::strong_count(search) > 1
+        });
     }
 }
 
@@ -163,17 +164,17 @@ impl KvService {
             anchor,
             id: Definition::id(&definition),
             encoded: definition,
-            until: now() + SLICE.min(deadline / 2),
+            slice_end: now() + TIME_SLICE.min(deadline / 2),
             deadline: now() + deadline,
-            watch,
+            stopwatch: watch,
             shards: Vec::new(),
         };
         let reply = match task {
             Task::Status => context.status().await.map(IndexReply::Status),
             Task::Count(words) => context.count(words).await.map(IndexReply::Counts),
-            Task::Pass(pass) => context.look(&pass).await,
+            Task::Pass(pass) => context.search_pass(&pass).await,
             Task::End(id) => {
-                lock(&self.searcher.parts).remove(&id);
+                lock(&self.searcher.searches).remove(&id);
                 Ok(IndexReply::Ended)
             }
         };
@@ -185,17 +186,17 @@ impl KvService {
             Err(EarlyExit::Retry(response)) => return (*response).into(),
         };
         let shards = context.shards;
-        Response::StepReply(StepReply::Searched(encode(&Answer { shards, told: reply }))).into()
+        Response::StepReply(StepReply::Searched(encode(&Answer { shards, reply }))).into()
     }
 }
 
 impl RequestContext<'_> {
-    fn left(&self) -> Duration {
+    fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(now())
     }
 
-    fn is_over(&self) -> bool {
-        now() >= self.until
+    fn is_slice_over(&self) -> bool {
+        now() >= self.slice_end
     }
 
     fn definition(&self) -> Result<Arc<Definition>, Reply> {
@@ -205,10 +206,7 @@ impl RequestContext<'_> {
     }
 
     /// Queries this member's current state, without confirming that the member leads.
-    async fn inspect<T: TryFrom<query::Answer>>(
-        &self,
-        query: IndexQuery,
-    ) -> Result<T, EarlyExit> {
+    async fn inspect<T: TryFrom<query::Answer>>(&self, query: IndexQuery) -> Result<T, EarlyExit> {
         let answer = inspect(&self.service.replica, Query::Index(query.into())).await;
         answer.ok_or_else(|| EarlyExit::retry(Response::Busy))
     }
@@ -225,7 +223,7 @@ impl RequestContext<'_> {
 
     /// Returns an overview of the index in this member's current state, without confirming that the
     /// member leads.
-    async fn glance(&self) -> Result<Box<Overview>, EarlyExit> {
+    async fn local_overview(&self) -> Result<Box<Overview>, EarlyExit> {
         self.inspect(IndexQuery::Overview(self.id, self.encoded.clone()))
             .await
     }
@@ -235,7 +233,7 @@ impl RequestContext<'_> {
     async fn overview(&mut self) -> Result<Box<Overview>, EarlyExit> {
         let service = self.service;
         let query = Query::Index(IndexQuery::Overview(self.id, self.encoded.clone()).into());
-        let answer = service.read(query, self.left(), self.watch).await;
+        let answer = service.read(query, self.time_left(), self.stopwatch).await;
         let query::Answer::Overview(overview) = answer.map_err(EarlyExit::retry)?.0 else {
             return Err(EarlyExit::retry(Response::Busy));
         };
@@ -243,12 +241,12 @@ impl RequestContext<'_> {
             // The anchor is not served here. An ordinary read of that shard yields the refusal that
             // tells the caller why. If the shard has arrived meanwhile, the caller just retries.
             let here = Query::Presence(self.anchor, Bytes::new());
-            let here = Served::of_read(service.read(here, self.left(), self.watch).await);
+            let here = Served::of_read(service.read(here, self.time_left(), self.stopwatch).await);
             return Err(EarlyExit::retry(match here.into_response() {
                 Response::StepReply(_) => Response::Busy,
                 refusal => refusal,
             }));
-        } else if let (level @ ..SEARCH_INDEXES, group) = (service.wakeup.level(), service.group) {
+        } else if let (level @ ..SEARCH_INDEXES, group) = (service.shared.level(), service.group) {
             let reason =
                 format!("it needs feature level {SEARCH_INDEXES}, and group {group} has {level}");
             return Err(EarlyExit::retry(Response::Malformed(reason)));
@@ -263,8 +261,8 @@ impl RequestContext<'_> {
     /// Installs the index in the shards that lack it, and waits briefly for a step of its backfill.
     /// At the end of the time slice, it ends the request with the backfill's status instead.
     async fn await_backfill(&self, overview: Box<Overview>) -> Result<(), EarlyExit> {
-        let (service, progress) = (self.service, self.service.wakeup.searches().next_progress());
-        if self.is_over() {
+        let (service, progress) = (self.service, self.service.shared.searches().next_progress());
+        if self.is_slice_over() {
             world::mark!("search: it waits for a backfill");
             return Err(EarlyExit::Backfilling(Box::new(overview.status)));
         } else if overview.is_lacking
@@ -273,14 +271,14 @@ impl RequestContext<'_> {
             self.definition()?;
             let install = Command::Index(Step::Install(self.encoded.clone())).to_bytes();
             // If the proposal fails, the next overview shows why.
-            let _ = service.replica.propose_own(install, self.left()).await;
+            let _ = service.replica.propose_own(install, self.time_left()).await;
         }
         let _ = timeout(POLL, progress).await;
         Ok(())
     }
 
     /// Waits until the backfill is complete in all served shards, and returns that overview.
-    async fn complete(&mut self) -> Result<Box<Overview>, EarlyExit> {
+    async fn await_complete(&mut self) -> Result<Box<Overview>, EarlyExit> {
         loop {
             match self.overview().await? {
                 overview if overview.status.is_complete() => return Ok(overview),
@@ -292,11 +290,11 @@ impl RequestContext<'_> {
     /// Executes [`Task::Status`]. It waits briefly for the indexer, so that the sums include recent
     /// writes unless more keep coming.
     async fn status(&mut self) -> Result<Status, EarlyExit> {
-        let mut overview = self.complete().await?;
-        let until = self.until.min(now() + POLL);
+        let mut overview = self.await_complete().await?;
+        let until = self.slice_end.min(now() + POLL);
         while overview.status.due > 0 && now() < until {
-            let _ = timeout(POLL, self.service.wakeup.searches().next_progress()).await;
-            overview = self.glance().await?;
+            let _ = timeout(POLL, self.service.shared.searches().next_progress()).await;
+            overview = self.local_overview().await?;
             self.shards.clone_from(&overview.shards);
         }
         Ok(overview.status)
@@ -304,7 +302,7 @@ impl RequestContext<'_> {
 
     /// Executes [`Task::Count`].
     async fn count(&mut self, mut words: Vec<Bytes>) -> Result<Counts, EarlyExit> {
-        self.complete().await?;
+        self.await_complete().await?;
         words.truncate(MAX_COUNTED);
         let batch: Box<Batch> = self
             .inspect(IndexQuery::Count(self.id, words.clone()))
@@ -313,7 +311,7 @@ impl RequestContext<'_> {
         let entries = &self.service.searcher.entries;
         // The stored counts leave out due keys, which are counted here from their documents. So
         // scores do not depend on how far the indexer has got.
-        for (_, state) in entries.complete(index, batch.found).await {
+        for (_, state) in entries.fill_in(index, batch.states).await {
             if let DocumentState::Document(stored) = state
                 && let Some(entry) = stored.entry.filter(|entry| !entry.is_empty())
             {
@@ -329,8 +327,8 @@ impl RequestContext<'_> {
     }
 
     /// Executes [`Task::Pass`], and first creates the state of the search if this server has none.
-    async fn look(&mut self, pass: &SearchPass) -> Result<IndexReply, EarlyExit> {
-        let parts = &self.service.searcher.parts;
+    async fn search_pass(&mut self, pass: &SearchPass) -> Result<IndexReply, EarlyExit> {
+        let parts = &self.service.searcher.searches;
         let slot = (lock(parts).entry(pass.id))
             .or_insert_with(|| (now(), Arc::default()))
             .1
@@ -340,8 +338,10 @@ impl RequestContext<'_> {
             Some(search) => search,
             none => none.insert(GroupSearch::new(self.definition()?, pass)?),
         };
-        let result = search.look(self, pass).await;
-        lock(parts).entry(pass.id).and_modify(|(used, _)| *used = now());
+        let result = search.search_pass(self, pass).await;
+        lock(parts)
+            .entry(pass.id)
+            .and_modify(|(used, _)| *used = now());
         result.map(IndexReply::Pass)
     }
 }

@@ -4,7 +4,7 @@
 //! It has no snapshot. Instead, a [`Watch`] reports each state that a document passes through, and
 //! the scan judges those states too. `GroupSearch` drives it in each search pass.
 
-use super::admission::{Turn, hold};
+use super::admission::{ScanAdmission, charge_memory};
 use super::entries::LIGHT;
 use super::{EarlyExit, RequestContext};
 use bytes::Bytes;
@@ -45,14 +45,14 @@ pub(super) struct Scan {
     /// see [`MatchState::Unread`].
     unread: BTreeMap<Bytes, Option<u64>>,
     /// The earliest Unix time, in milliseconds, at which a hash field of any candidate expires.
-    pub(super) until: Option<u64>,
+    pub(super) first_field_expiry: Option<u64>,
     /// Set when a write may have changed the result. The search pass clears it.
     pub(super) is_written: bool,
     /// Set when a fetched document may be from a later state than the changes applied so far.
     pub(super) is_ahead: bool,
     /// The charge for the matches on the server's memory account.
     memory: Charge,
-    turn: Turn,
+    turn: ScanAdmission,
 }
 
 impl Scan {
@@ -73,11 +73,11 @@ impl Scan {
             watch,
             cursor: Some(Cursor::default()),
             unread: BTreeMap::new(),
-            until: None,
+            first_field_expiry: None,
             is_written: true,
             is_ahead: false,
             memory: context.service.usage.account().charge(Use::Searches),
-            turn: Turn::None,
+            turn: ScanAdmission::None,
         }
     }
 
@@ -87,7 +87,10 @@ impl Scan {
 
     /// Reads and judges the remaining candidates. Returns `false` if the watch is lost. At the end
     /// of the time slice it returns [`EarlyExit::Working`], and can be called again.
-    pub(super) async fn complete(&mut self, context: &RequestContext<'_>) -> Result<bool, EarlyExit> {
+    pub(super) async fn read_candidates(
+        &mut self,
+        context: &RequestContext<'_>,
+    ) -> Result<bool, EarlyExit> {
         while let Some(cursor) = self.cursor.clone() {
             // The first step needs no admission, so that a small search never queues after long
             // scans.
@@ -102,11 +105,11 @@ impl Scan {
             let query = IndexQuery::Scan(context.id, self.plan.clone(), cursor);
             let batch = context.step(query, is_long).await?;
             self.cursor = batch.next;
-            self.absorb(context, batch.found, false).await?;
+            self.absorb(context, batch.states, false).await?;
             // Applying the changes after each step keeps the watch from overflowing in a long scan.
-            if !self.follow(context, u64::MAX).await? {
+            if !self.apply_changes(context, u64::MAX).await? {
                 return Ok(false);
-            } else if context.is_over() && !self.is_complete() {
+            } else if context.is_slice_over() && !self.is_complete() {
                 return Err(EarlyExit::Working);
             }
         }
@@ -116,7 +119,7 @@ impl Scan {
 
     /// Applies the watched changes up to the number `last`, and then fetches the documents that are
     /// needed to judge them or earlier candidates. Returns `false` if the watch is lost.
-    pub(super) async fn follow(
+    pub(super) async fn apply_changes(
         &mut self,
         context: &RequestContext<'_>,
         last: u64,
@@ -130,9 +133,15 @@ impl Scan {
         );
         let index = move || {
             let each = changes.iter();
-            Vec::from_iter(each.map(|change| (change.key.clone(), change.indexed(&request.definition))))
+            Vec::from_iter(
+                each.map(|change| (change.key.clone(), change.indexed(&request.definition))),
+            )
         };
-        let states = context.service.searcher.entries.compute(work > LIGHT, index);
+        let states = context
+            .service
+            .searcher
+            .entries
+            .compute(work > LIGHT, index);
         self.absorb(context, states.await, false).await?;
         let mut keys = Vec::from_iter(self.unread.keys().cloned());
         let total = keys.len();
@@ -140,8 +149,8 @@ impl Scan {
             let (wanted, bytes) = (self.request.wanted_to_judge(), Threshold::SearchBytes.get());
             let fetch = IndexQuery::Fetch(context.id, keys.clone(), wanted, bytes);
             let batch = context.step(fetch, keys.len() < total).await?;
-            keys.drain(..batch.found.len());
-            self.absorb(context, batch.found, true).await?;
+            keys.drain(..batch.states.len());
+            self.absorb(context, batch.states, true).await?;
         }
         Ok(true)
     }
@@ -160,7 +169,7 @@ impl Scan {
         let (request, counts) = (self.request.clone(), self.counts.clone());
         let entries = &context.service.searcher.entries;
         let states = entries
-            .complete((context.id, request.definition.clone()), states)
+            .fill_in((context.id, request.definition.clone()), states)
             .await;
         let bytes: usize = states.iter().map(|(_, state)| state.size()).sum();
         let is_heavy = are_fetched && bytes > LIGHT
@@ -175,7 +184,11 @@ impl Scan {
         for (key, state, judged) in entries.compute(is_heavy, work).await? {
             let version = match state {
                 DocumentState::Document(stored) => {
-                    self.until = self.until.into_iter().chain(stored.until).min();
+                    self.first_field_expiry = self
+                        .first_field_expiry
+                        .into_iter()
+                        .chain(stored.until)
+                        .min();
                     Some(stored.version)
                 }
                 DocumentState::Unread(version) => version,
@@ -183,7 +196,9 @@ impl Scan {
             };
             // The state that was to be fetched has been replaced. It may have matched, so the
             // result has to count as changed.
-            if (self.unread.remove(&key)).is_some_and(|expected| expected.is_none() || expected != version) {
+            if (self.unread.remove(&key))
+                .is_some_and(|expected| expected.is_none() || expected != version)
+            {
                 world::mark!("search: a document has changed before it was read");
                 (self.is_written, self.is_ahead) = (true, self.is_ahead || are_fetched);
             }
@@ -192,7 +207,7 @@ impl Scan {
                 MatchState::Unread(version) => _ = self.unread.insert(key, version),
             }
         }
-        hold(context, &mut self.memory, self.matches.size()).await
+        charge_memory(context, &mut self.memory, self.matches.size()).await
     }
 }
 

@@ -20,9 +20,9 @@ use world::sync::lock;
 /// The longest that a hold lasts, and also the longest that a write waits for all holds together.
 const HOLD: Duration = Duration::from_millis(100);
 /// A write waits up to this long for each [`Threshold::DueKeys`] keys that are due.
-const BRAKE: Duration = Duration::from_millis(50);
+const BACKPRESSURE_STEP: Duration = Duration::from_millis(50);
 /// The longest that a write waits for the indexer, however many keys are due.
-const LONGEST_BRAKE: Duration = Duration::from_millis(500);
+const MAX_BACKPRESSURE: Duration = Duration::from_millis(500);
 
 /// An index whose new writers wait, and until when.
 type Hold = (Arc<Definition>, Instant);
@@ -35,7 +35,7 @@ struct Shared {
     /// Notified when a hold is dropped.
     released: Notify,
     /// Keeps the writes in their order, so a write that waits also delays those after it.
-    line: FairGate,
+    queue: FairGate,
 }
 
 /// The place where a server's writes wait for searches and for the indexer.
@@ -98,9 +98,12 @@ impl WriteThrottle {
                 && due > Threshold::DueKeys.get()
                 && is_indexed()
                 && let times = (due / Threshold::DueKeys.get()) as u32
-                && timeout(left(LONGEST_BRAKE.min(BRAKE * times)), progress)
-                    .await
-                    .is_ok()
+                && timeout(
+                    left(MAX_BACKPRESSURE.min(BACKPRESSURE_STEP * times)),
+                    progress,
+                )
+                .await
+                .is_ok()
             {
                 world::mark!("index: a write waits for the indexer");
             }
@@ -113,7 +116,7 @@ impl WriteThrottle {
                 let _ = timeout(wait, released).await;
             }
         };
-        self.0.line.pass(waiting).await;
+        self.0.queue.pass(waiting).await;
         began.elapsed()
     }
 

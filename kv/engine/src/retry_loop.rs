@@ -14,7 +14,7 @@ const FIRST_INTERVAL: Duration = Duration::from_millis(1);
 const LONGEST_INTERVAL: Duration = Duration::from_millis(128);
 
 /// A read, write or job sequence that can be attempted on any route that is chosen for it.
-pub(crate) trait Task {
+pub(crate) trait RoutedTask {
     type Done;
 
     /// What the sender knows now. The loop asks again before each choice of a route.
@@ -30,7 +30,10 @@ pub(crate) trait Task {
 /// A route may refuse at once, again and again, while the sender's view of the cluster is out of
 /// date. So returns to a route back off exponentially. The time that an attempt has taken counts
 /// towards the interval, so a slow attempt is followed without a pause.
-pub(crate) async fn drive<T: Task>(shape: WorkShape, task: &mut T) -> Result<T::Done, Failure> {
+pub(crate) async fn follow_routes<T: RoutedTask>(
+    shape: WorkShape,
+    task: &mut T,
+) -> Result<T::Done, Failure> {
     let (mut current, mut tried) = (route(shape, task.view()), Vec::new());
     let (mut interval, mut next_return) = (FIRST_INTERVAL, None::<Instant>);
     loop {
@@ -40,7 +43,7 @@ pub(crate) async fn drive<T: Task>(shape: WorkShape, task: &mut T) -> Result<T::
         };
         tried.extend((!tried.contains(&current)).then_some(current));
         let after = |reason| next(current, reason, shape, task.view());
-        current = failure.stop().and_then(after).ok_or(failure)?;
+        current = failure.retry_reason().and_then(after).ok_or(failure)?;
         if tried.contains(&current) {
             if let Some(due) = next_return.filter(|due| now() < *due) {
                 // Boxed, or the future of every command would be larger.

@@ -18,7 +18,7 @@ impl KvMachine {
     /// written.
     ///
     /// `session_shard` is served here. `step_seq` is the session and number of the step itself.
-    pub(super) fn end_round(
+    pub(super) fn commit_txn_batch(
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
@@ -51,7 +51,15 @@ impl KvMachine {
             world::mark!("jobs: a receipt is stored");
             let reply = Response::StepReply(StepReply::Report(report.clone().into()));
             let (sessions, shards) = (&mut self.sessions, &self.shards);
-            sessions.store_reply(shards, rows, at_session_shard, session_shard, *seq, reply, Response::clone)?;
+            sessions.store_reply(
+                shards,
+                rows,
+                at_session_shard,
+                session_shard,
+                *seq,
+                reply,
+                Response::clone,
+            )?;
         }
         Ok(answer)
     }

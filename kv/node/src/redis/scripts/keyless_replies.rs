@@ -11,11 +11,11 @@ use world::net::BoxFuture;
 use world::sync::lock;
 
 /// Most different commands without keys in one program.
-const MAX_INQUIRIES: usize = 64;
+const MAX_KEYLESS_COMMANDS: usize = 64;
 
 /// A command without keys, as a transaction or a script has called it.
 #[derive(Clone, PartialEq)]
-pub(in crate::redis) struct Inquiry {
+pub(in crate::redis) struct KeylessCommand {
     pub(in crate::redis) remote: Remote,
     pub(in crate::redis) database: u8,
     /// The words after the command's name.
@@ -23,34 +23,35 @@ pub(in crate::redis) struct Inquiry {
 }
 
 /// Executes a command without keys, as the connection would.
-pub(in crate::redis) type Ask = Box<dyn Fn(Inquiry) -> BoxFuture<Reply> + Send + Sync>;
+pub(in crate::redis) type KeylessExecutor =
+    Box<dyn Fn(KeylessCommand) -> BoxFuture<Reply> + Send + Sync>;
 
 /// The replies that were fetched for a program, and the command whose reply it needs next.
 #[derive(Default)]
-pub(super) struct Inquiries {
-    known: Mutex<Vec<(Inquiry, Reply)>>,
-    wanted: Mutex<Option<Inquiry>>,
+pub(super) struct KeylessReplies {
+    known: Mutex<Vec<(KeylessCommand, Reply)>>,
+    wanted: Mutex<Option<KeylessCommand>>,
 }
 
-impl Inquiries {
+impl KeylessReplies {
     /// The reply to a command, as it was fetched before this execution. Without one, the command is
     /// recorded for [`Self::supply`] unless the limit is reached, and the error ends the execution.
-    pub(super) fn reply(&self, command: &Inquiry) -> Result<Reply, String> {
+    pub(super) fn reply(&self, command: &KeylessCommand) -> Result<Reply, String> {
         let known = lock(&self.known);
         if let Some((_, reply)) = known.iter().find(|(fetched, _)| fetched == command) {
             return Ok(reply.clone());
-        } else if known.len() < MAX_INQUIRIES {
+        } else if known.len() < MAX_KEYLESS_COMMANDS {
             lock(&self.wanted).get_or_insert_with(|| command.clone());
         }
         Err(format!(
-            "a transaction or script may have {MAX_INQUIRIES} different commands without keys"
+            "a transaction or script may have {MAX_KEYLESS_COMMANDS} different commands without keys"
         ))
     }
 
     /// Fetches the reply that the last execution was missing, and returns false if there is none.
     /// The error ends the whole transaction, which must not commit its other commands around one
     /// that the cluster could not answer.
-    pub(super) async fn supply(&self, execute: &Ask) -> Result<bool, Reply> {
+    pub(super) async fn supply(&self, execute: &KeylessExecutor) -> Result<bool, Reply> {
         let Some(command) = lock(&self.wanted).take() else {
             return Ok(false);
         };

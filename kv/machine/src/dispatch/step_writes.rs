@@ -121,10 +121,12 @@ impl KvMachine {
             }
             let result = match sets.get(number).copied().flatten() {
                 Some(set) if self.set_plainly(rows, at, set, allowance)? => Ok(Ok(Vec::new())),
-                Some(set) => match self.run_one(rows, at, session_shard, &[set.to_op()], allowance)? {
-                    Ok(Ok(done)) if !done.iter().any(Outcome::fails) => Ok(Ok(Vec::new())),
-                    other => other,
-                },
+                Some(set) => {
+                    match self.run_one(rows, at, session_shard, &[set.to_op()], allowance)? {
+                        Ok(Ok(done)) if !done.iter().any(Outcome::fails) => Ok(Ok(Vec::new())),
+                        other => other,
+                    }
+                }
                 None => self.run_one(rows, at, session_shard, ops, allowance)?,
             };
             match result {

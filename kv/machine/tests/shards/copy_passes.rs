@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, done};
 use bytes::Bytes;
 use kv_machine::command::{Ack, Command};
-use kv_machine::copy_passes::{LEAST_JOURNAL_LIMIT, MAX_ROUNDS, Next, Position};
+use kv_machine::copy_passes::{LEAST_JOURNAL_LIMIT, MAX_PASSES, Next, Position};
 use kv_machine::keys::{self, COPY_LEN, FROZEN_AT, SESSIONS};
 use kv_machine::plan;
 use kv_machine::query::{Deadline, PullReply, Query, Timed};
@@ -29,7 +29,7 @@ impl Cluster {
 
     /// Copies until the new owner is at the beginning of this copy pass.
     fn copy_until(&mut self, pass: u8) {
-        while self.groups[1].0.row(0).rounds.round < pass {
+        while self.groups[1].0.row(0).copy_passes.pass < pass {
             assert!(self.step(1));
         }
     }
@@ -101,8 +101,8 @@ fn whatever_changes_between_the_deltas_the_new_copy_equals_the_frozen_one() {
                 };
                 cluster.redis(None, &line);
             }
-            let passes = cluster.owner().row(0).rounds;
-            most_passes = most_passes.max(passes.round);
+            let passes = cluster.owner().row(0).copy_passes;
+            most_passes = most_passes.max(passes.pass);
             most_attempts = most_attempts.max(passes.attempt);
             let new = &mut cluster.groups[1].0;
             done(new, &update);
@@ -146,7 +146,7 @@ fn writers_that_are_always_faster_do_not_keep_the_shard() {
             cluster.redis(None, &format!("set key{n} again"));
         }
     }
-    assert_eq!(cluster.owner().row(0).rounds.round, MAX_ROUNDS);
+    assert_eq!(cluster.owner().row(0).copy_passes.pass, MAX_PASSES);
     cluster.hand_over(1);
 }
 
@@ -226,7 +226,7 @@ fn a_delta_that_cannot_be_changes_nothing() {
 }
 
 #[test]
-fn of_a_copy_whose_last_rounds_are_lost_the_short_values_are_served() {
+fn of_a_copy_whose_last_passes_are_lost_the_short_values_are_served() {
     let mut cluster = leaving(200);
     cluster.redis(None, "setrange long 90000 v");
     cluster.owner().commit(&Command::Open { shard: 0 }, 1);
@@ -243,7 +243,7 @@ fn of_a_copy_whose_last_rounds_are_lost_the_short_values_are_served() {
 
 /// It had asked ahead of what it has committed, and has a new leader.
 #[test]
-fn a_new_owner_that_asks_again_after_the_freeze_gets_the_last_round() {
+fn a_new_owner_that_asks_again_after_the_freeze_gets_the_last_pass() {
     let mut cluster = leaving(1);
     cluster.copy_until(1);
     cluster.redis(None, "mset key1 new key2 new");
@@ -253,7 +253,7 @@ fn a_new_owner_that_asks_again_after_the_freeze_gets_the_last_round() {
     let (mut next, mut passes) = (
         Next::At(Position {
             attempt: 1,
-            round: 1,
+            pass: 1,
             ..Position::default()
         }),
         Vec::new(),
@@ -269,7 +269,7 @@ fn a_new_owner_that_asks_again_after_the_freeze_gets_the_last_round() {
         let PullReply::Delta(delta) = cluster.owner().ask(&copy) else {
             panic!("it is frozen");
         };
-        passes.extend(delta.rows.iter().map(|_| delta.from.round));
+        passes.extend(delta.rows.iter().map(|_| delta.from.pass));
         next = delta.next;
     }
     assert_eq!(passes, [1, 1, 2]);

@@ -55,11 +55,11 @@ fn a_run_stops_at_a_shard_that_is_elsewhere_and_a_repeat_changes_nothing() {
 }
 
 #[test]
-fn what_a_run_changes_between_the_rounds_of_a_move_arrives() {
+fn what_a_run_changes_between_the_passes_of_a_move_arrives() {
     let mut cluster = Cluster::new(&[3, 3], 1);
     run(cluster.owner(), None, [0, 1, 2].map(key).map(append).into());
     cluster.enter(1);
-    while cluster.groups[1].0.row(0).rounds.round == 0 {
+    while cluster.groups[1].0.row(0).copy_passes.pass == 0 {
         assert!(cluster.step(1));
     }
     run(cluster.owner(), None, vec![append("late".into())]);

@@ -26,7 +26,7 @@ const LARGEST: u64 = 8 * MAX_MEMORY as u64;
 /// A script that has run for less is not killed. It is somebody's ordinary work.
 const BUSY: Duration = Duration::from_millis(10);
 
-pub(super) struct Runs {
+pub(super) struct Executions {
     /// The bytes that a program gets, one after the other.
     sizes: [usize; 3],
     /// The most that it gets for a large input.
@@ -42,11 +42,11 @@ struct Running {
     killed: Arc<AtomicBool>,
 }
 
-impl Runs {
+impl Executions {
     /// For a server that may use `memory` bytes, of which one script gets up to a quarter.
-    pub(super) fn new(memory: u64, account: &Account) -> Runs {
+    pub(super) fn new(memory: u64, account: &Account) -> Executions {
         let largest = (memory / 4).clamp(SMALL[1] as u64, LARGEST) as usize;
-        Runs {
+        Executions {
             sizes: [SMALL[0], SMALL[1], largest.min(MAX_MEMORY)],
             largest,
             account: account.clone(),

@@ -16,7 +16,7 @@ pub fn record(log: &mut Recorder) {
     log.start(25, NEWEST, &[25, 25, 19]);
     log.subscribe();
     log.fill();
-    rounds(log);
+    txn_batches(log);
     let across = run(&["json.mset {b}j $.n 5 {c}j $ [1]"]);
     log.step(0, None, Step::Shared(vec![across]));
     messages(log);
@@ -58,7 +58,7 @@ fn outcomes() -> Vec<Outcome> {
 fn receipt(session: u64, number: u64) -> Receipt {
     let (shard, locks) = (1, true);
     let report = JobsReport {
-        fates: vec![
+        outcomes: vec![
             JobOutcome::Done(outcomes()),
             JobOutcome::Again,
             JobOutcome::NoSource,
@@ -68,14 +68,14 @@ fn receipt(session: u64, number: u64) -> Receipt {
             JobOutcome::Free,
         ],
         channels: vec![(0, "{b}news".into())],
-        homes: vec![None, Some(BatchLeader { shard, locks })],
-        hot: vec![7],
+        leader_hints: vec![None, Some(BatchLeader { shard, locks })],
+        hot_key_hashes: vec![7],
     };
     let seq = seq(session, number);
     Receipt { seq, report }
 }
 
-fn rounds(log: &mut Recorder) {
+fn txn_batches(log: &mut Recorder) {
     let [step_session, one, other] = [(); 3].map(|()| log.open(0));
     let script = effects(log, "incr {b}n; json.numincrby {b}j $.n 1; incr {c}n");
     // Only the fourth takes effect. The keys of the last have changed.
@@ -94,7 +94,8 @@ fn rounds(log: &mut Recorder) {
     let (id, workspace) = prepare(log, LockOwner::Begin(2), requests).expect("free keys");
     let (parts, adds) = (changes(workspace, requests), true);
     let commit = BatchCommit::Commit { id, parts, adds };
-    for (number, receipt) in (1..).zip([receipt(step_session, 1), receipt(one, 2), receipt(one, 3)]) {
+    for (number, receipt) in (1..).zip([receipt(step_session, 1), receipt(one, 2), receipt(one, 3)])
+    {
         let step = Step::CommitBatch(vec![receipt], commit.clone());
         log.step(0, Some(seq(step_session, number)), step.clone());
         log.step(0, Some(seq(step_session, number)), step);
