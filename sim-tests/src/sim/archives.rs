@@ -176,7 +176,7 @@ impl Vault {
         self.check_retention();
         let (store, aside) = (self.reading(), Bucket::default());
         let archive = Archive::open(&store, key(), Duration::ZERO).await?;
-        archive::verify((&archive, &aside), &drop).await
+        archive::verify(&archive, &aside, &drop).await
     }
 
     async fn check(&self, cluster: &KvCluster, cut: Index, recorder: &Recorder) {

@@ -143,7 +143,7 @@ impl Scene {
                 lock(&found).push((key, difference));
             }
         };
-        let verified = follow::verify(&client, &source, (false, PATIENCE), &tell).await;
+        let verified = follow::verify(&client, &source, false, PATIENCE, &tell).await;
         let verified =
             verified.unwrap_or_else(|stop| panic!("{stop}; the followers: {:?}", lock(&self.ends)));
         let found = found.into_inner().expect("no panic");

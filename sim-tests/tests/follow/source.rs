@@ -132,7 +132,8 @@ impl Data {
             file::put_key(
                 &mut out,
                 Dialect::Redis(12),
-                (database::name(&key), deadline),
+                database::name(&key),
+                deadline,
                 &payload,
             )
             .expect("a payload");

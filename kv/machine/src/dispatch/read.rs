@@ -62,8 +62,8 @@ impl KvMachine {
             Query::Each(ref asked) => self.answer_each(rows, now_ms, asked)?,
             Query::Index(ref index_query) => self.answer_index_query(rows, now_ms, index_query)?,
             Query::AwaitedKeys(ref keys) => {
-                let stock = |key: &Bytes| reading::awaited_key_state(&self.shards, rows, key);
-                Answer::AwaitedKeys(keys.iter().map(stock).collect::<Result<_, _>>()?)
+                let state_of = |key: &Bytes| reading::awaited_key_state(&self.shards, rows, key);
+                Answer::AwaitedKeys(keys.iter().map(state_of).collect::<Result<_, _>>()?)
             }
             Query::Scan { shard, from, count } => scan(shard, from, count, ScanFilter::default())?,
             Query::ScanFiltered(shard, from, count, filter) => scan(shard, from, count, filter)?,

@@ -330,10 +330,10 @@ impl Row for ShardRow {
                 flushed: Some(flushed),
                 ..row
             },
-            ShardVersion::V3(row, flushed, clock, rounds) => ShardRow {
+            ShardVersion::V3(row, flushed, clock, copy_passes) => ShardRow {
                 flushed,
                 clock,
-                copy_passes: rounds,
+                copy_passes,
                 ..row
             },
         })

@@ -51,7 +51,7 @@ pub(super) async fn frees(machines: &Machines) {
         let (name, left) = (cluster.nodes.name(*full), runs(full));
         assert!(
             since.elapsed() < LIMIT,
-            "I14: {name} keeps {left} of {most} bytes, {LIMIT:?} after {count} × {bytes} were deleted"
+            "I14: {name} keeps {left} of {most} bytes, {LIMIT:?} after {JUNK_KEYS} × {JUNK_BYTES} were deleted"
         );
         sleep(Duration::from_millis(500)).await;
     }

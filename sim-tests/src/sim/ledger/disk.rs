@@ -226,14 +226,8 @@ impl Group {
         let (found, excuse) = node.found.take().expect("a start before it");
         let pending = std::mem::take(&mut node.pending);
         if excuse != Excuse::Full {
-            same_vote(
-                group,
-                me,
-                node.synced.term,
-                node.synced.vote,
-                found.term,
-                found.vote,
-            );
+            let before = (node.synced.term, node.synced.vote);
+            same_vote(group, me, before.0, before.1, found.term, found.vote);
             let mut expected = node.synced.clone();
             let mut same = expected.same_behind_bases(&found);
             if same && !pending.is_empty() {

@@ -40,7 +40,7 @@ async fn retention_waits_for_a_slow_reader_and_not_for_a_dead_one() {
     let (extracted, ()) = tokio::join!(extract, slow_down);
     assert_eq!(records(&disk, &extracted.expect("its cuts stay")).len(), 2);
 
-    let verify = archive::verify((&archive, &aside), &drop);
+    let verify = archive::verify(&archive, &aside, &drop);
     assert!(timeout(Duration::from_secs(30), verify).await.is_err());
     let bases = || store.names("bases/").len();
     assert!(bases() > 4, "{}", bases());

@@ -3,7 +3,7 @@
 //! A large transaction may have only a few keys in each of many shards. One step locks many such
 //! *light* shards whole, as for a small transaction, so their number costs no further log entries.
 //!
-//! Those locks are *loose*: each has its own row, and a group has little room for such rows. A
+//! Such locks are *loose*: each has its own row, and a group has little room for such rows. A
 //! shard that stages a slice, even an empty one, moves its locks into a list, and is then *listed*.
 //! The coordinator uses that whenever it has too many loose locks in one group.
 
