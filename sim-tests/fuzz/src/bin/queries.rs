@@ -3,8 +3,10 @@
 
 use bytes::Bytes;
 use fuzz::{SEPARATOR, pieces};
-use kv_search::messages::{Counts, ResultVersion, PassResult};
-use kv_search::{Command, Definition, Document, Entry, Matches, Request, ScatterGather, Verdict, posting};
+use kv_search::messages::{Counts, PassResult, ResultVersion};
+use kv_search::{
+    Command, Definition, Document, Entry, Matches, Request, ScatterGather, Verdict, posting,
+};
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -37,24 +39,24 @@ fn read(input: &[u8]) -> bool {
     let each = [Command::Search, Command::Aggregate].map(|command| {
         let (args, counts) = (args(search), Counts::default());
         let request = Arc::new(Request::parse(definition.clone(), command, &args).ok()?);
-        let verdict = request.judge((b"k", 1), Entry(&entry), Some(&document), &counts);
+        let verdict = request.judge(b"k", 1, Entry(&entry), Some(&document), &counts);
         let mut matches = Matches::new(request.clone(), Default::default(), 0);
         if let Ok(Verdict::Hit(hit)) = verdict {
             assert!(is_proposed(&request, &Entry(&entry).postings(b"k")));
             matches.put(b"k", Some((hit, None)));
         }
         let seen = PassResult {
-            edition: ResultVersion {
+            version: ResultVersion {
                 written: 0,
-                aged: 0,
+                expired: 0,
             },
             summary: Some(matches.summary()),
             is_settled: true,
             loaded: vec![("k".into(), 1, request.load(&document).ok()?)],
         };
-        let mut rounds = ScatterGather::new(request, (command, &args), counts, 0);
-        assert!(rounds.take(vec![seen], true));
-        Some(rounds.reply(Default::default()))
+        let mut search = ScatterGather::new(request, command, &args, counts, 0);
+        assert!(search.add_pass(vec![seen], true));
+        Some(search.reply(Default::default()))
     });
     each.iter().any(Option::is_some)
 }
