@@ -200,6 +200,10 @@ impl GroupSearch {
         // Apply the writes first, because they may add matches, remove them or change their
         // deadlines. Changes after the overview stay in the watch, since their locks have not been
         // checked.
+        //
+        // The overview includes all that the scan has read so far. `is_ahead` is set again if a
+        // document is fetched from a later state from here on.
+        scan.is_ahead = false;
         if !scan.apply_changes(context, overview.changes).await? {
             return Ok(None);
         }
@@ -223,8 +227,7 @@ impl GroupSearch {
             }
         }
         // If the time was advanced, the overview is newer, and the writes up to it have to be
-        // applied too. `is_ahead` is set again if that fetches a document from an even later state.
-        scan.is_ahead = false;
+        // applied too.
         if !scan.apply_changes(context, overview.changes).await? {
             return Ok(None);
         }
