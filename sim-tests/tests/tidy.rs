@@ -54,9 +54,15 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
     let is_long_tier = long_tier.iter().any(|path| name.starts_with(path));
     let gates = ["(madsim)", "(madsim,"];
     // The profile `sim` turns them off elsewhere.
-    let has_assertions = ["raft/", "kv/redis/", "kv/tests/"]
-        .iter()
-        .any(|path| name.starts_with(path));
+    let has_assertions = [
+        "raft/src/",
+        "raft/protocol/",
+        "raft/world/",
+        "kv/redis/",
+        "kv/tests/",
+    ]
+    .iter()
+    .any(|path| name.starts_with(path));
     let assertion = "debug".to_owned() + "_assert";
     let choice = "select".to_owned() + "! {";
     // Drawings and commands may be wider.
