@@ -5,7 +5,8 @@
 //! ([`Pipeline::begin`]). The coordinator merges these partial results, and executes the other
 //! steps ([`Pipeline::finish`]).
 //!
-//! In this file, a *group* is a set of rows that `GROUPBY` combines, and not a Raft group.
+//! In this file, a *group* is a set of rows that `GROUPBY` combines, and not a Raft group. A *step*
+//! is one stage of the pipeline.
 
 use crate::arguments::Arguments;
 use crate::columns::{Column, DEFAULT_PAGE_SIZE, MAX_COLUMNS, Names, Source, bare, limit, paths};

@@ -6,7 +6,7 @@ use crate::definition::{Definition, Type};
 use crate::{CommandResult, MAX_RESULTS, fail, shown};
 use bytes::Bytes;
 
-/// The number of results on a page whose length is not given.
+/// The number of results in a reply if `LIMIT` does not give it.
 pub(crate) const DEFAULT_PAGE_SIZE: usize = 10;
 /// The most values that a request may name for each result.
 pub(crate) const MAX_COLUMNS: usize = 1024;
@@ -21,7 +21,7 @@ pub(crate) struct Column {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Source {
     Key,
-    /// The document's distance from the probe with this number.
+    /// The document's distance from the query's vector (its *probe*) with this number.
     Distance(usize),
     /// The first value of the indexed field with this number, in the form by which it is sorted.
     Field(usize),

@@ -1,7 +1,8 @@
 //! Documents as a search reads them, and the values that it takes from them.
 //!
-//! `kv-machine` reads a [`Document`] from a shard's rows. It is the input for an entry, and for the
-//! [`Row`] of values that a result shows. [`Rank`] defines how results are sorted by such values.
+//! `kv-machine` reads a [`Document`] from a shard's rows. It is the input for its entry in an
+//! index, and for the [`Row`] of values that a result shows. [`Rank`] defines how results are
+//! sorted by such values.
 
 use crate::{CommandResult, fail};
 use bytes::Bytes;
@@ -87,6 +88,7 @@ impl<'a> LazyDocument<'a> {
             return Ok(None);
         };
         let root = (self.root).get_or_init(|| kv_json::Value::parse(text).unwrap_or_default());
+        // `FREE` is the meter that puts no limit on the work.
         let selected = path.select(root, FREE).map_err(|error| error.0)?;
         let values = Vec::from_iter(selected.into_iter().map(|(_, value)| value));
         Ok((!values.is_empty()).then_some(PathValue::Json(values)))

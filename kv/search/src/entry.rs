@@ -13,6 +13,9 @@
 //! ```
 //!
 //! Lengths and counts are LEB128. Numeric terms are encoded so that they sort like their numbers.
+//!
+//! A *slot* is the number under which a field's postings are stored: the field's own, or one that
+//! all text fields share. It is not a hash slot.
 
 use crate::definition::{Definition, Field, Flag, Type};
 use crate::document::{Document, PathValue, Value, ordered};
@@ -116,7 +119,8 @@ impl<'a> Entry<'a> {
     pub fn postings(self, key: &[u8]) -> Vec<Vec<u8>> {
         let mut sections = Vec::from_iter(self.fields().map(|(_, section)| section));
         // The smallest fields get their postings first. A field whose postings no longer fit gets a
-        // single wide posting instead, which bounds the rows that one log entry writes.
+        // single wide posting (`None`) instead, which stands for all its terms. That bounds the
+        // rows that one log entry writes.
         sections.sort_by_key(|section| section.terms.len());
         let (mut postings, mut budget) =
             (Vec::new(), POSTING_BYTES / (key.len() + POSTING_OVERHEAD));

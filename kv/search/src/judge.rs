@@ -1,8 +1,9 @@
 //! Evaluates a query on one document: whether it matches, its BM25 score, and its values.
 //!
 //! A leader calls [`Request::judge`] for each candidate of its scan, and for each document that is
-//! written during the search. The entry is usually enough for that. [`Request::load`] later reads
-//! what the reply shows from the documents on the page.
+//! written during the search. The document's entry in the index is usually enough for that.
+//! [`Request::load`] later reads what the reply shows from the documents on the *page*, the results
+//! that `LIMIT` selects. A *probe* is a vector that the query gives, to measure distances from.
 
 use crate::columns::{Column, Source};
 use crate::definition::{Flag, Type};
@@ -61,6 +62,7 @@ impl Request {
         if entry.0.is_empty() || !judge.matches(&self.query.filter) {
             return Ok(Verdict::Miss);
         }
+        // The probe of `KNN` is the last one. A document without a vector is nobody's neighbour.
         let rank = match self.query.nearest {
             Some(_) => match judge.distance(self.query.probes.len() - 1) {
                 None => return Ok(Verdict::Miss),
@@ -180,6 +182,8 @@ impl<'a> Judge<'a> {
             Node::Not(node) => !self.matches(node),
             Node::Optional(_) => true,
             Node::Weighted(_, node) => self.matches(node),
+            // The first form is the word itself, and the others are stems. A field without stems is
+            // searched for those only if the query names no fields.
             Node::Word(fields, forms, is_anywhere) => {
                 self.texts(fields).any(|(section, _, stems)| {
                     let mut forms =
@@ -233,6 +237,7 @@ impl<'a> Judge<'a> {
         let value = match (self.entry.field(number).map(Section::value), document) {
             (None | Some((Value::Null, _)), _) => None,
             (Some((value, true)), _) => Some(value),
+            // `false`: only the first value at the path, not an array of all.
             (_, Some(document)) => document.value(&field.path, false)?,
             (_, None) => return Ok(None),
         };

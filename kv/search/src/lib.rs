@@ -8,10 +8,12 @@
 //! write involves no other group, but a search has to ask all groups. An index has a
 //! [`Definition`], and two kinds of rows:
 //!
-//! - The *forward index* has an [`Entry`] for each document, with its terms, sort values and
-//!   vectors.
-//! - The *inverted index* has a [posting] for each term of each document. Postings only propose
-//!   candidates. Whether a candidate matches is decided from its entry.
+//! - The *forward index* has an [`Entry`] for each document. It has the document's *terms* (words,
+//!   stems, tags and numbers), its vectors, and the first value of each other field, for sorting.
+//! - The *inverted index* has a [posting] for each term of each document: a row whose key names
+//!   both. A field with too many terms gets a single *wide* posting instead, which stands for all
+//!   of them. Postings only propose candidates. Whether a candidate matches is decided from its
+//!   entry.
 //!
 //! A write only marks its key as *due*. The group's leader computes the entry later, and proposes
 //! it to the log. Until then a search computes the entry itself, so it is never stale. A new index
@@ -20,23 +22,26 @@
 //! # Scatter-gather
 //!
 //! The server of the client's connection is the search's *coordinator*. It sends the search to the
-//! leader of each group. A leader scans the postings that the [`Plan`] selects, judges each
-//! candidate, and keeps its [`Matches`] current while writes go on. Groups answer at different
-//! times, so the coordinator repeats this *search pass* until no group's result has changed. The
-//! merged result was then true at a single point in time: see [`ScatterGather`].
+//! leader of each group. A leader scans the postings that the [`Plan`] selects, and *judges* each
+//! candidate: it evaluates the query on the entry. It also judges each key that is written
+//! meanwhile, which keeps its [`Matches`] current. It answers with a *summary*: the number of its
+//! matches, and the best of them.
+//!
+//! Groups answer at different times, so the coordinator repeats this *search pass* until no group's
+//! result has changed. The merged result was then true at a single point in time: see
+//! [`ScatterGather`]. If writes keep changing a result, the leaders briefly delay new writers. A
+//! search that still finds no stable result fails at its timeout.
 //!
 //! ```text
-//!  FT.CREATE ─▶ Definition ─┬─ document ─▶ Entry ─▶ postings            rows of each shard
-//!                           │                │          ▲
-//!  FT.SEARCH ─▶ Request ────┴─▶ Plan ────────┼──────────┘ proposes candidates
-//!                  └─ judges ◀───────────────┘
-//!                       └─▶ Matches ─▶ Summary ─▶ ScatterGather ─▶ reply
-//!                           (each leader)         (the coordinator)
+//!  indexing     Definition + document ─▶ Entry ─▶ postings
+//!  each leader  Request ─▶ Plan ─▶ postings ─▶ entries ─▶ judged ─▶ Matches ─▶ Summary
+//!  coordinator  the Summary of each group ─▶ ScatterGather ─▶ reply
 //! ```
 //!
-//! Members never split text or parse JSON while they apply their log, because builds with different
-//! Unicode tables would diverge. They only select keys with [`Definition::covers`], and derive
-//! [`Entry::postings`] from the entry in the log. `kv/docs/internals.md` has all the rules.
+//! The members of a group (its replicas) never split text or parse JSON while they apply their log,
+//! because builds with different Unicode tables would diverge. They only select keys by their
+//! prefixes ([`Definition::covers`]), and derive [`Entry::postings`] from the entry in the log.
+//! `kv/docs/internals.md` has all the rules.
 
 #![allow(
     missing_docs,
@@ -79,8 +84,10 @@ use kv_redis::Reply;
 
 /// The most indexes that a cluster may have.
 pub const MAX_INDEXES: usize = 1024;
-/// The most bytes in the catalogue, which has the names and definitions of all indexes. A flush
-/// copies them.
+/// The most bytes in the catalogue, which has the names and definitions of all indexes.
+///
+/// It has to be small, because a command that empties its shard copies it to keep it. `FLUSHALL`
+/// drops the indexes by a separate write before that.
 pub const MAX_CATALOGUE_BYTES: usize = 4 << 20;
 /// The most fields that an index may have, and also the most prefixes.
 pub const MAX_FIELDS: usize = 1024;
@@ -94,7 +101,8 @@ pub const MAX_REQUEST: usize = 2 << 20;
 pub const MAX_TERMS: usize = 16 << 10;
 /// How deeply the brackets and operators of a query or a `FILTER` may be nested.
 pub const MAX_DEPTH: usize = 128;
-/// The most results up to the end of a page (offset plus count), and the most nearest neighbours.
+/// The most results up to the end of the page that `LIMIT` selects (offset plus count), and the
+/// most nearest neighbours.
 pub const MAX_RESULTS: usize = 1_000_000;
 
 /// The unit in every error of a search whose results are too large. These errors travel as text,
@@ -113,7 +121,8 @@ fn unsupported<T>(what: impl std::fmt::Display) -> CommandResult<T> {
     fail(format_args!("{what} is not supported"))
 }
 
-/// Returns the error for a hash that no reply can hold.
+/// Returns the error for a hash that is to be read whole, and has more bytes than
+/// [`messages::MAX_ANSWER`]. A JSON document never gets this error.
 pub fn too_large(key: &[u8]) -> Reply {
     let (key, mib) = (shown(key), messages::MAX_ANSWER >> 20);
     Reply::error(format_args!(

@@ -4,6 +4,9 @@
 //! written. In every search pass it takes a [`Summary`] for the coordinator. Only the best hits are
 //! kept in full (top-k), with some spares to replace those that stop matching. The other matches
 //! are only counted.
+//!
+//! The *page* is the part of the sorted results that `LIMIT` selects. A *deadline* is the time at
+//! which a key expires.
 
 use crate::document::{Rank, Value};
 use crate::messages::{Hit, Summary};
@@ -150,6 +153,7 @@ impl Matches {
             .iter()
             .filter(|(_, at)| at.remaining(now) == 0);
         let expired = Vec::from_iter(expired.map(|(key, _)| key.clone()));
+        // `|` does not short-circuit, so every expired key is removed.
         (expired.iter()).fold(false, |matters, key| self.put(key, None) | matters)
     }
 

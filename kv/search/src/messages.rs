@@ -4,6 +4,9 @@
 //! The coordinator sends the same [`IndexRequest`] to all groups, and each returns an [`Answer`]. A
 //! search sends [`Task::Count`] if it needs scores, then [`Task::Pass`] until the results are
 //! stable, and finally [`Task::End`].
+//!
+//! An *entry* is what an index stores about one document. A key is *due* from a write until its new
+//! entry is stored, and the *backfill* of a new index marks the existing keys as due.
 
 use crate::document::Row;
 use bytes::Bytes;
@@ -190,7 +193,7 @@ pub struct PassResult {
     /// Whether the result reflects a single state of the group, in which no transaction had locked
     /// keys of the index.
     pub is_settled: bool,
-    /// The documents of some hits: for each the key, its version, and the values that the page
+    /// The documents of some hits: for each the key, its version, and the values that the reply
     /// shows.
     pub loaded: Vec<(Bytes, u64, Row)>,
 }
@@ -200,7 +203,7 @@ pub struct PassResult {
 pub struct Summary {
     /// The number of matches. A search for the nearest neighbours does not count them.
     pub total: u64,
-    /// The best matches, or what the first steps of an `FT.AGGREGATE` have made of all matches.
+    /// The best matches, or what the start of an `FT.AGGREGATE`'s pipeline has made of all matches.
     pub hits: Vec<Hit>,
 }
 

@@ -3,6 +3,10 @@
 //! A leader derives one [`Plan`] from the query, and `kv-machine` [chooses](Plan::choose) among its
 //! alternatives for each shard. Posting lists are never intersected. For an AND, only the operand
 //! with the fewest postings is scanned, and the whole query is checked on each candidate's entry.
+//!
+//! Postings are sorted by *slot*, and then by term. A slot here is not a hash slot: it is the
+//! number of a field, or [`TEXT`] for all text fields together. A document with too many terms in a
+//! slot is *wide*. It has one posting for the whole slot, and is a candidate of every search there.
 
 use crate::posting::{Range, TEXT};
 use crate::query::{Affix, Node, Query};
@@ -37,12 +41,15 @@ impl Request {
 }
 
 fn plan(node: &Node, query: &Query) -> Option<Plan> {
+    // The postings that may match a term with a wildcard. With a leading one (`open[0]`), that is
+    // the whole slot.
     let like = |slot, affix: &Affix| {
         let prefix = if affix.open[0] { &[] } else { &affix.text[..] };
         Plan::Range(Range::with_prefix(slot, prefix))
     };
     let word = |word: &[u8]| Plan::Range(Range::of_word(word));
     Some(match node {
+        // No posting tells the matches of `-x`, `~x`, `ismissing(@f)` or a `VECTOR_RANGE`.
         Node::Not(_) | Node::Optional(_) | Node::Missing(_) | Node::Within(..) => return None,
         Node::Weighted(_, node) => plan(node, query)?,
         Node::Or(children) => {
@@ -53,9 +60,11 @@ fn plan(node: &Node, query: &Query) -> Option<Plan> {
             let each = Vec::from_iter(children.iter().filter_map(|node| plan(node, query)));
             Plan::Choice(Some(each).filter(|each| !each.is_empty())?)
         }
+        // The forms are the word and its stems. Its fields do not matter, as they share a slot.
         Node::Word(_, forms, _) => {
             Plan::Union(forms.iter().map(|n| word(&query.words[*n])).collect())
         }
+        // A match has every word of the phrase, and the parser makes no phrase without words.
         Node::Phrase(_, words, _) => Plan::Choice(words.iter().map(|text| word(text)).collect()),
         // A leading wildcard would need all postings of all text, which are many more than the
         // entries.
@@ -78,6 +87,7 @@ fn plan(node: &Node, query: &Query) -> Option<Plan> {
             )
         }
         Node::Range(field, range) => {
+            // The bounds are already integers that sort like the numbers, as the terms are.
             let [first, last] = [range.start(), range.end()].map(|number| number.to_be_bytes());
             Plan::Range(Range::between(*field as u16, &first, &last))
         }
@@ -86,12 +96,14 @@ fn plan(node: &Node, query: &Query) -> Option<Plan> {
 
 impl Plan {
     /// Returns the ranges that seem to have the fewest postings in a shard. If the shard `has_wide`
-    /// documents, the wide postings of the chosen slots are included.
+    /// documents, which have no postings for single terms, their postings in the chosen slots are
+    /// added. Otherwise the search would miss them.
     ///
     /// # Errors
     /// Passes on an error of `count`.
     pub fn choose<E>(&self, has_wide: bool, count: &mut Count<'_, E>) -> Result<Vec<Range>, E> {
         let mut chosen = Vec::new();
+        // The budget is in postings: about four counts up to the highest limit.
         self.collect(&mut chosen, count, &mut (4 * LIMITS[2]))?;
         let wide = chosen.iter().filter(|_| has_wide).map(Range::wide);
         let wide = BTreeSet::from_iter(wide.map(|Range(from, to)| (from, to)));
@@ -143,6 +155,7 @@ impl Plan {
             _ if limit == 0 || *budget < limit => return Ok(None),
             Plan::Range(range) => {
                 sum = count(range, limit)?;
+                // Each count also has a fixed cost, so that empty ranges use the budget up too.
                 *budget = budget.saturating_sub(sum + LIMITS[0]);
             }
             Plan::Union(plans) => {
@@ -154,6 +167,7 @@ impl Plan {
                 }
             }
             Plan::Choice(plans) => {
+                // Only one alternative is scanned, so here `sum` is the least of their sizes.
                 sum = limit;
                 for plan in plans {
                     sum = plan.size(sum, count, budget)?.unwrap_or(sum);

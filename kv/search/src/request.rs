@@ -37,7 +37,8 @@ pub struct Request {
     pub(crate) returns_arrays: bool,
 }
 
-/// What is made of the matches: a page for `FT.SEARCH`, or rows for `FT.AGGREGATE`.
+/// What is made of the matches: for `FT.SEARCH` a *page*, the part of the sorted matches that
+/// `LIMIT` selects, and for `FT.AGGREGATE` the rows of a pipeline.
 #[derive(Debug)]
 pub(crate) enum Output {
     Page(Page),
@@ -167,7 +168,8 @@ impl Request {
         let dialect = common.dialect.unwrap_or(1);
         let is_verbatim = common.is_verbatim;
         let query = query::parse(text, &definition, &common.parameters, dialect, is_verbatim)?;
-        // The distances become columns first, because other options may refer to them by name.
+        // The distances from the query's vectors (its probes) become columns first, because other
+        // options may refer to them by name.
         let mut columns = Vec::new();
         for (number, probe) in query.probes.iter().enumerate() {
             let source = Source::Distance(number);
@@ -228,6 +230,7 @@ impl Request {
         self.query.nearest.unwrap_or(match &self.output {
             Output::Page(Page { count: 0, .. }) => 0,
             Output::Page(page) => page.offset + page.count,
+            // A pipeline needs all matches.
             Output::Rows(_) => usize::MAX,
         })
     }

@@ -4,9 +4,10 @@
 //! to all groups, and gives their results to [`ScatterGather::add_pass`]. The search ends with a
 //! pass in which every group reports the same [`ResultVersion`] as in the pass before.
 //!
-//! Each group's summary was then true from its previous answer until this one. All those intervals
-//! contain the moment at which the last pass began, so the merged result is a snapshot of that
-//! moment, although the search has taken no locks.
+//! Each group's summary (the number of its matches, and the best of them) was then true from its
+//! previous answer until this one. All those intervals contain the moment at which the last pass
+//! began, so the merged result is a snapshot of that moment, although the search has taken no
+//! locks.
 
 use crate::document::Row;
 use crate::messages::{Command, Counts, Hit, PassResult, ResultVersion, SearchPass, Summary};
@@ -30,7 +31,8 @@ pub struct ScatterGather {
     summaries: Vec<(ResultVersion, Summary)>,
     /// The number of matches in all groups.
     pub(crate) total: u64,
-    /// The hits on the requested page in their order, or all input rows of a pipeline.
+    /// The hits on the *page*, the results that `LIMIT` selects, in their order. For
+    /// `FT.AGGREGATE`, all input rows of its pipeline.
     pub(crate) hits: Vec<Hit>,
     /// The documents that have arrived, by key: the key's version, and the values to show.
     pub(crate) loaded: BTreeMap<Bytes, (u64, Row)>,
@@ -86,8 +88,8 @@ impl ScatterGather {
                 .all(|(version, _)| version.written != result.version.written)
         };
         let (is_quiet, is_written) = (results.iter().all(is_known), results.iter().any(is_written));
-        // The results are a snapshot if no version has changed. A single group whose result is
-        // settled is a snapshot by itself, and needs no second pass.
+        // The results are a snapshot if no version has changed. A single group needs no second pass
+        // if its result is settled: it reflects one state, without locks on keys of the index.
         let is_snapshot = is_quiet || matches!(&results[..], [only] if only.is_settled);
         for result in results {
             let known = before
@@ -150,6 +152,7 @@ impl ScatterGather {
         }
         let (offset, count) = match &request.output {
             Output::Page(page) => (page.offset, page.count),
+            // A pipeline gets all rows, and applies its own `LIMIT` later.
             Output::Rows(_) => (0, usize::MAX),
         };
         self.hits = hits.into_iter().skip(offset).take(count).cloned().collect();

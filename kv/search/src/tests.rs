@@ -113,6 +113,7 @@ fn search(command: Command, line: &str) -> String {
     };
     let mut search = ScatterGather::new(request.clone(), command, &args, counts.clone(), 0);
     let answers = Vec::from_iter((0..).zip(documents.chunks(3)).map(pass_result));
+    // Both passes cover all shards (`true`). The second confirms the first, and ends the search.
     assert!(!search.add_pass(answers.clone(), true) && search.add_pass(answers, true));
     printed(&search.reply(Protocol::V2))
 }
@@ -126,6 +127,7 @@ fn is_proposed(request: &Request, postings: &[Vec<u8>]) -> bool {
         in_range.count()
     };
     request.plan().is_none_or(|plan| {
+        // `true` includes the wide postings, of which one stands for all terms of a large field.
         let Ok(ranges) = plan.choose(true, &mut |range, _| Ok::<_, Infallible>(within(range)));
         ranges.iter().any(|range| within(range) > 0)
     })

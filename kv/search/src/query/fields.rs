@@ -11,7 +11,7 @@ use crate::{CommandResult, MAX_RESULTS, arguments, fail, shown, unsupported};
 use kv_redis::double;
 use std::ops::RangeInclusive;
 
-/// The most vectors in a query.
+/// The most *probes* in a query, which are the vectors that it measures distances from.
 const MAX_PROBES: usize = 64;
 /// Options of `KNN` that tune the approximate search of Redis. They are accepted and ignored.
 const HINTS: [&str; 5] = [
@@ -102,6 +102,7 @@ impl Parser<'_> {
             if text.is_empty() && field.is_some_and(|field| !field.has(Flag::IndexEmpty)) {
                 return fail("Use `INDEXEMPTY` in field creation to query for empty strings");
             }
+            // A tag without a star on either side is matched exactly.
             match open == [false; 2] || text.is_empty() {
                 true => exact.push(text),
                 false => affixes.push(Affix { text, open }),
@@ -164,6 +165,7 @@ impl Parser<'_> {
             && let Some(number) = double::parse(text)
         {
             self.lexer.next();
+            // `true`: the number itself is excluded.
             return Ok(Bound::new(number, true));
         }
         let is_excluded = self.lexer.takes(&Token::Mark(b'('));
@@ -200,6 +202,7 @@ impl Parser<'_> {
             return Ok(None);
         };
         let field = self.field(name, "NUMERIC")?;
+        // `<` and `>` exclude the number. The infinite end of a range is included (`false`).
         let bound = Bound::new(self.number()?, sign.len() == 1);
         let range = match sign {
             ">" | ">=" => between(bound, Bound::new(f64::INFINITY, false)),

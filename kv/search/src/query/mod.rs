@@ -19,8 +19,9 @@ pub(crate) struct Query {
     /// The condition that a document has to satisfy.
     pub(crate) filter: Node,
     /// The k of a `KNN` clause: of the documents that pass the filter, only the k nearest to the
-    /// last probe match.
+    /// clause's vector match. That vector is the last of `probes`.
     pub(crate) nearest: Option<usize>,
+    /// The vectors that the query gives, from which distances are measured.
     pub(crate) probes: Vec<Probe>,
     /// The words and stems that contribute to scores.
     pub(crate) words: Vec<Bytes>,
@@ -49,13 +50,13 @@ pub(crate) enum Node {
     /// Matches if any child does. Without children, it matches nothing.
     Or(Vec<Node>),
     Not(Box<Node>),
-    /// Matches everything, and adds the child's score where the child matches.
+    /// `~x`: matches everything, and adds the child's score where the child matches.
     Optional(Box<Node>),
     /// Matches like the child, and multiplies its score by a weight.
     Weighted(f64, Box<Node>),
     /// A word in any of these fields. The numbers are positions in [`Query::words`]: first the word
-    /// itself, and then its stemmed forms. Those count in fields with stems, or in all fields if
-    /// the flag is set, which means that the query names no fields.
+    /// itself, and then its stemmed forms. The flag is set if the query names no fields. The
+    /// stemmed forms then match in all fields, and otherwise only in those that index stems.
     Word(Texts, Vec<usize>, bool),
     /// One or more consecutive words in any of these fields. [`Query::words`] has them too, from
     /// the given position on.
@@ -68,7 +69,7 @@ pub(crate) enum Node {
     Range(usize, RangeInclusive<u64>),
     /// A field that the document lacks.
     Missing(usize),
-    /// The number of a probe, and the greatest distance from it that matches.
+    /// `VECTOR_RANGE`: the number of a probe, and the greatest distance from it that matches.
     Within(usize, f64),
 }
 

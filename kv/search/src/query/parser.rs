@@ -151,6 +151,7 @@ impl<'a> Parser<'a> {
     fn continues(&self, open: OpenOperator, next: &Token<'_>) -> bool {
         let is_or = *next == Token::Mark(b'|');
         let is_word = matches!(next, Token::Word(_) | Token::Starred(..));
+        // From dialect 2 on, only these tokens extend the operand of `-`, `~` or `@f:`.
         let is_clinging = matches!(
             next,
             Token::Number(_) | Token::Starred(..) | Token::Parameter(_)
@@ -255,6 +256,7 @@ impl<'a> Parser<'a> {
         loop {
             let word = text::folded(&unescaped(text));
             if !self.options.definition.is_stopword(&word) {
+                // `false` joins the words with AND.
                 node = joined(node, Some(self.word(word, texts)), false);
             }
             match self.lexer.peek() {

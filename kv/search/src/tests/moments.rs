@@ -136,6 +136,7 @@ fn a_reply_was_true_at_some_moment_of_its_search() {
                 }
                 answers.push(model.search_pass(&documents, group, &mut parts[group]));
             }
+            // `true`: the answers cover all shards.
             (is_over, count) = (search.add_pass(answers, true), count + 1);
         }
         assert!(truths.contains(&search.keys()), "schedule {chance}");

@@ -39,8 +39,8 @@ pub(super) struct Groups<'a> {
     index: &'a Index,
     /// A shard of each group, by which requests are routed to it.
     anchors: Vec<ShardId>,
-    /// The progress of the backfill, if the last pass found it incomplete. A search that fails
-    /// reports it.
+    /// The progress of the backfill (a new index's walk over the existing keys), if the last pass
+    /// found it incomplete. A search that fails reports it.
     backfill: Option<Status>,
     /// The id of the search for which the groups keep state, once that has begun.
     search: Option<u64>,
@@ -101,6 +101,7 @@ impl<'a> Groups<'a> {
             )
             .await
         };
+        // `call_everywhere` sends nothing itself: it gives `call` the command's time limit.
         let answers = match context.engine().call_everywhere(call).await {
             Err(Failure::Unavailable(why)) => Err(context.unavailable(&format!("{LATE}; {why}"))),
             answers => context.or_refusal(answers),
@@ -203,6 +204,7 @@ impl<'a> Groups<'a> {
             let is_whole = is_whole && results.len() == groups;
             let is_over = search.add_pass(results, is_whole);
             check_size(search.size(), self.context.capacity().read)?;
+            // Charges the hits to `memory`, and waits if the server is short of it.
             self.context.hold_listing(memory, search.size()).await?;
             if is_over {
                 return Ok(search);
@@ -233,6 +235,7 @@ pub(super) async fn search(
         let (context, class) = (groups.context, xxh3_64(&index.encoded) | 1);
         let permit = context.or_refusal(context.engine().admit_search(class).await)?;
         let search = groups.find(request, command, args, memory).await?;
+        // Tells admission control that the one search has succeeded, which may raise its limit.
         permit.finish(1);
         Ok(search)
     });

@@ -1,10 +1,14 @@
 //! Executes the `FT.*` commands on the server of the client's connection. On both Redis ports they
 //! concern the whole cluster.
 //!
-//! Each command begins with the *catalogue*, a hidden hash that maps the names of indexes to their
-//! definitions. `FT.CREATE` and `FT.DROPINDEX` write to it, and the groups follow. `FT.SEARCH`,
-//! `FT.AGGREGATE` and `FT.INFO` look the definition up, and then ask all groups through
-//! `groups.rs`. The overview in [`kv_search`] explains the design.
+//! Each command begins with the *catalogue*, which maps the names of indexes to their definitions.
+//! It is one hash, in a database that clients cannot select, so a single shard stores it.
+//! `FT.SEARCH`, `FT.AGGREGATE` and `FT.INFO` look the definition up, and then ask all groups
+//! through `groups.rs`. The overview in [`kv_search`] explains the design.
+//!
+//! `FT.CREATE` and `FT.DROPINDEX` write to the catalogue, and the groups follow. A group installs
+//! an index at the first request about it. Its leader checks the catalogue periodically, and drops
+//! an index that has been absent from it for a minute.
 
 mod groups;
 
@@ -25,8 +29,8 @@ use world::clock::{Duration, timeout};
 
 /// The most bytes in the name of an index.
 const MAX_NAME: usize = 1024;
-/// How long `FT.CREATE` waits for the groups to install and backfill the index. A group that it
-/// does not reach installs the index at the first search.
+/// How long `FT.CREATE` waits for the groups to install the index and to backfill it with their
+/// existing keys. A group that it does not reach installs the index at the first search.
 const INSTALL_WAIT: Duration = Duration::from_secs(1);
 /// How many documents `FT.DROPINDEX … DD` finds and deletes at a time, if their keys are short.
 const DELETE_PAGE_KEYS: usize = 16 << 10;
@@ -38,11 +42,14 @@ struct Index {
     encoded: Bytes,
 }
 
-/// An `FT.*` command that a connection has sent, with what it needs of the connection's state.
+/// An `FT.*` command that a connection has sent, with what it needs of the connection's state. It
+/// is unrelated to the `Call` of `kv_wire`, which is a request to a group.
 pub(super) struct Call {
     /// A context that reaches the keys of all groups, as on the proxy port.
     pub(super) context: CommandContext,
+    /// The command's row in the command table, for checking the user's rights.
     pub(super) command: &'static table::Command,
+    /// Which of the `FT.*` commands it is.
     pub(super) kind: Search,
     pub(super) database: u8,
     pub(super) protocol: Protocol,
@@ -68,8 +75,9 @@ impl Call {
             (Search::Aggregate, [name, rest @ ..]) => {
                 self.search(name, Command::Aggregate, rest, memory).await
             }
+            // The flag says whether the documents are deleted too, which `DD` asks for.
             (Search::Drop, [name]) => self.drop(name, false).await,
-            // Releases of redis-py send an empty word for none.
+            // Releases of redis-py send an empty argument in place of `DD` to keep the documents.
             (Search::Drop, [name, word]) if word.is_empty() => self.drop(name, false).await,
             (Search::Drop, [name, word]) if word.eq_ignore_ascii_case(b"dd") => {
                 self.drop(name, true).await
@@ -98,6 +106,8 @@ impl Call {
 
     /// Reads the whole catalogue: the encoded definitions by their names.
     async fn definitions(&self) -> CommandResult<std::collections::BTreeMap<Bytes, Bytes>> {
+        // `call_everywhere` is no broadcast: it makes one call that may wait for any group, within
+        // the command's time. `or_refusal` turns its failure into an error reply.
         let read = |cluster| async move { catalogue::all(&cluster).await };
         self.context
             .or_refusal(self.context.engine().call_everywhere(read).await)
@@ -114,6 +124,7 @@ impl Call {
         {
             Reply::Bulk(encoded) => encoded,
             error @ Reply::Error(_) => return Err(error),
+            // The three texts differ on purpose: clients expect each from its command.
             _ if self.kind == Search::Info => return exactly("Unknown index name"),
             _ if self.kind == Search::Drop => return exactly("Unknown Index name"),
             _ => return exactly(format!("No such index {}", shown(name))),
@@ -167,7 +178,8 @@ impl Call {
             return exactly("Index already exists");
         }
         // The index exists from here on. Asking for its status makes the groups install it now, but
-        // the command succeeds even if they do not answer.
+        // the command succeeds even if they do not answer. The detached context gives this a
+        // timeout of its own, apart from the connection's.
         let name = name.clone();
         let (index, context) = (
             Index {
@@ -212,13 +224,18 @@ impl Call {
         };
         match dropping.await {
             Ok(_) => Ok(Reply::ok()),
+            // `in_part` rewords the error to say that the command has already changed keys.
             Err(Reply::Error(why)) if deleted > 0 => Err(super::command_context::in_part(&why)),
             Err(error) => Err(error),
         }
     }
 
-    /// Deletes the documents of an index page by page, which is not atomic. `deleted` counts them,
-    /// so that the caller knows after an error whether some are gone.
+    /// Deletes the documents of an index, one page of search results at a time, which is not
+    /// atomic. `deleted` counts them, so that the caller knows after an error whether some are
+    /// gone.
+    ///
+    /// Each search and each write has a detached context, with a timeout of its own. So the whole
+    /// command may take longer than one timeout.
     async fn delete_documents(&self, index: &Index, deleted: &mut i64) -> CommandResult<()> {
         let (mut count, mut has_documents) = (DELETE_PAGE_KEYS, true);
         while has_documents {
@@ -230,10 +247,12 @@ impl Call {
                 "0".into(),
                 page,
             ];
+            // The charge begins empty, and the search raises it for the hits that it collects.
             let mut memory = context.account().charge(Use::Listings);
             let result = groups::search(&context, index, Command::Search, &args, &mut memory).await;
             let (keys, total) = match result {
-                // Keys may be so long that the page exceeds a limit.
+                // Keys may be so long that the page exceeds a size limit. Every such error contains
+                // `TOO_LARGE_UNIT`.
                 Err(Reply::Error(why)) if why.contains(TOO_LARGE_UNIT) && count > 1 => {
                     count = count.div_ceil(16);
                     continue;
@@ -241,7 +260,9 @@ impl Call {
                 search => search?.keys(),
             };
             has_documents = total > keys.len() as u64;
+            // Each `DEL` has no more keys than a large transaction changes in one log entry.
             for part in keys.chunks(kv_thresholds::Threshold::SliceKeys.get()) {
+                // The parser needs the clock only for TTLs, so any time will do.
                 let request = [&["del".into()], part].concat();
                 let op =
                     kv_redis::parse::op("del", &request, kv_redis::parse::Clock { unix_ms: 0 });
@@ -261,7 +282,8 @@ async fn write(context: &CommandContext, op: Op) -> CommandResult<i64> {
     }
 }
 
-/// Drops all indexes, as a flush of database 0 does in Redis. Returns whether there were any.
+/// Drops all indexes, as `FLUSHALL`, or `FLUSHDB` on database 0, does in Redis. Returns whether
+/// there were any.
 pub(super) async fn drop_all(context: &CommandContext) -> CommandResult<bool> {
     let read =
         |cluster| async move { catalogue::read(&cluster, catalogue::op("exists", &[])).await };

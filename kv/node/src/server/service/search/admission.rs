@@ -1,5 +1,5 @@
 //! Admission control for searches at a leader: the memory of their matches, and the number of long
-//! scans, which are those that need more than one step.
+//! scans, which are those that need more than one step (one bounded query of the state machine).
 //!
 //! Many concurrent long scans would share the processor evenly, and all time out together. So only
 //! a few are [admitted](world::admission), and the others wait only as long as they could still
@@ -43,6 +43,7 @@ pub(super) async fn charge_memory(
     check_size(bytes, context.service.capacity.read)?;
     // The nodes of a B-tree are about two thirds full.
     let (bytes, deadline) = (bytes + bytes / 2, now() + context.time_left() / 2);
+    // A small charge is set without waiting. A refusal is counted on the server's memory account.
     if bytes > SMALL && !memory.grow(bytes, deadline).await {
         memory.account().note_refusal();
         return Err(refused(
@@ -74,6 +75,7 @@ impl ScanAdmission {
             // The wait has to leave time for the scan itself, which is estimated from the last one.
             let patience = TIMEOUT.saturating_sub(last * 5 / 4).min(TIMEOUT / 2);
             let request = Request {
+                // All long scans share the class 0. Coordinators use the others, one per index.
                 class: (Work::Searches, 0),
                 flow: 0,
                 commands: 1,
@@ -99,6 +101,7 @@ impl ScanAdmission {
     pub(super) fn finish(&mut self, context: &RequestContext<'_>) {
         if let ScanAdmission::Held(permit, since) = std::mem::take(self) {
             *lock(&context.service.searcher.last_scan) = since.elapsed();
+            // Reports the scan's weight of 1 as a success, which may raise the limit of its class.
             permit.finish(1);
         }
     }

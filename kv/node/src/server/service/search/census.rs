@@ -15,8 +15,9 @@ use kv_wire::slot;
 use std::collections::BTreeMap;
 
 impl KvService {
-    /// Returns the sums of each index over this group's shards. The group that stores the catalogue
-    /// also returns the names. Returns `None` if this member cannot read its state.
+    /// Returns each index's size and backfill progress, summed over this group's shards. The group
+    /// that stores the catalogue also returns the names. Returns `None` if this member cannot read
+    /// its state.
     pub(in crate::server::service) async fn indexes(&self) -> Option<Indexes> {
         let census: Census =
             inspect(&self.replica, Query::Index(IndexQuery::Census.into())).await?;
@@ -48,6 +49,7 @@ impl KvService {
         let query = Query::Read {
             shard: slot::shard(&catalogue::key(), shards.max(1)),
             reads: vec![catalogue::reading(catalogue::op("hgetall", &[]))],
+            // No limit on the reply's bytes: the catalogue has a limit of its own.
             limit: u64::MAX,
         };
         match inspect(&self.replica, query).await? {

@@ -71,7 +71,8 @@ impl Entries {
             return work();
         }
         let turn = self.heavy.clone().acquire_owned().await;
-        // The permit moves to the thread, because the work goes on even if this future is dropped.
+        // `aside` runs the work on the blocking pool. The permit moves to that thread, because the
+        // work goes on even if this future is dropped.
         aside(move || (work(), drop(turn)).0).await
     }
 
@@ -136,6 +137,7 @@ impl Entries {
                 sources.push(Source {
                     index: index.clone(),
                     key: key.clone(),
+                    // `until` is when the first field of the hash expires, if any has a TTL.
                     version: stored.until.is_none().then_some(stored.version),
                     document: document.clone(),
                 });

@@ -3,6 +3,10 @@
 //! The first pass scans the index. Later passes only apply the writes since then, and tell the
 //! coordinator by a [`ResultVersion`] whether the result has changed. The coordinator ends the
 //! search when no group's version has changed: see [`kv_search::ScatterGather`].
+//!
+//! A scan learns of those writes from its *watch*, a queue in memory to which the state machine
+//! adds each change of the index's documents. It is unrelated to the watches of clients and to
+//! `WATCH`. A *deadline* in this file is the time at which a key or a hash field expires.
 
 use super::entries::LIGHT;
 use super::scan::Scan;
@@ -188,18 +192,19 @@ impl GroupSearch {
             .first_field_expiry
             .filter(|_| is_first)
             .map(|at| Deadline {
+                // Never, by log time.
                 log_ms: u64::MAX,
                 unix_ms: Some(at),
             });
         // The clocks of the replicated state advance only with the log. A deadline is overdue if it
-        // has passed by the leader's clocks, but not yet by those of the state.
+        // has passed by the leader's clocks (`has_come`), but not yet by those of the state.
         let is_overdue = |at: &Deadline| {
             let has_come = |log_ms| service.has_come(*at, log_ms);
             at.remaining(overview.now) > 0 && service.replica.log_time().is_some_and(has_come)
         };
         // Apply the writes first, because they may add matches, remove them or change their
-        // deadlines. Changes after the overview stay in the watch, since their locks have not been
-        // checked.
+        // deadlines. `overview.changes` is the number of the last change that the overview
+        // includes. Later ones stay in the watch, since their locks have not been checked.
         //
         // The overview includes all that the scan has read so far. `is_ahead` is set again if a
         // document is fetched from a later state from here on.

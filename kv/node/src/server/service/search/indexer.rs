@@ -4,6 +4,10 @@
 //! the state machine, and proposes them to the log. It also drives backfills and the removal of
 //! dropped indexes. The second task compares the group's indexes with the catalogue, installs those
 //! that are missing, and drops those that the catalogue no longer names.
+//!
+//! The catalogue is the hash that maps the names of all indexes to their definitions. In this file,
+//! a [`Step`] is a command in the log that changes indexes, and a [`Job`] is one update to make for
+//! a due key. Neither has to do with transactions.
 
 use super::entries::Source;
 use crate::catalogue;
@@ -23,7 +27,7 @@ use std::convert::Infallible;
 use world::clock::{Duration, Instant, now, sleep, timeout};
 use world::codec::{decode, encode};
 
-/// The time between two checks for work that nobody has announced.
+/// The longest time between two checks for work, if the state machine reports none.
 const TICK: Duration = Duration::from_millis(500);
 /// How long a few due keys wait for more, to be indexed as one batch. Each batch is a log entry,
 /// which delays the writes after it.
@@ -56,8 +60,11 @@ async fn chores(service: &KvService, after: Option<(u32, bytes::Bytes)>) -> Opti
     inspect(&service.replica, is_at_work.then_some(query)?).await
 }
 
-/// Proposes a step to the group's log, once no backup pauses it. Returns whether it took effect.
+/// Proposes a [`Step`] to the group's log, once no backup pauses it. Returns whether it took
+/// effect.
 async fn propose(service: &KvService, step: Step) -> bool {
+    // The start of a backup pauses all changes. `left` is what remains of the time limit after
+    // that.
     let Some((_inside, left)) = service.shared.backup_pause().enter(PROPOSE).await else {
         return false;
     };
@@ -72,12 +79,14 @@ async fn maintain_indexes(service: &KvService) -> Infallible {
     let searches = service.shared.searches();
     loop {
         let _ = timeout(TICK, searches.until_work()).await;
+        // This is unrelated to indexing, and only shares the loop's timer.
         service.searcher.drop_idle_searches();
         if (1..BATCH).contains(&searches.due()) || !service.replica.is_leader() {
             sleep(BATCH_DELAY).await;
         }
         let mut after = None;
         while let Some(work) = chores(service, after.take()).await {
+            // `Proceed` advances a backfill, or deletes some rows of a dropped index.
             let is_done = update(service, work.jobs).await
                 && (!work.proceeds || propose(service, Step::Proceed).await);
             // After a failure, the next sweep begins again with the first due key.
@@ -97,6 +106,7 @@ async fn update(service: &KvService, mut jobs: Vec<Job>) -> bool {
         let source = Source {
             index: (id, definition),
             key: job.key.clone(),
+            // `is_timed` means that fields of the hash have TTLs, so its entry is not cached.
             version: job.version.filter(|_| !job.is_timed),
             document,
         };
@@ -166,6 +176,7 @@ async fn review_catalogue(service: &KvService, cluster: &Cluster) -> Infallible 
         absent_since.retain(|id, _| installed.contains(id));
         for id in installed {
             if absent_since.entry(id).or_insert_with(now).elapsed() >= DROP_DELAY {
+                // One `Drop` covers only some of the shards, so it is repeated until none is left.
                 while chores(service, None)
                     .await
                     .is_some_and(|work| work.indexes.contains(&id))
@@ -193,6 +204,8 @@ async fn install_missing(service: &KvService, cluster: &Cluster) -> Option<()> {
             BTreeSet::from_iter(0..total),
         );
         let is_own = |shard: &u32| cluster.group_of(*shard) == Some(service.group);
+        // A request is routed to a group by any one of its shards, the anchor. The answer lists all
+        // shards of that group, so each group is asked once.
         while let Some(anchor) = remaining.iter().copied().min_by_key(is_own) {
             remaining.remove(&anchor);
             let answer: Answer = decode(&cluster.search(anchor, request.clone()).await.ok()?)?;

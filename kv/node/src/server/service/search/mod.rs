@@ -1,15 +1,26 @@
 //! The side of search that runs at a group's leader. The overview in [`kv_search`] explains the
-//! terms, and [`kv_search::messages`] has the protocol.
+//! design, and [`kv_search::messages`] has the protocol.
 //!
 //! The coordinator of a search (`redis/search`) sends an [`IndexRequest`] to every group, and it
 //! arrives in [`KvService::take_search`]. A request works for about one time slice. Longer work
 //! keeps its state in the [`Searcher`], and continues with the coordinator's next request.
 //!
+//! Terms in this directory:
+//!
+//! - An *entry* is what an index stores about one document. An entry of Raft's is a *log entry*.
+//! - A key is *due* from a write until the indexer has stored its new entries. The *backfill* of a
+//!   new index marks the existing keys as due.
+//! - An [`Overview`] is the state of an index in all shards that the group serves, at one moment.
+//! - A *step* is one bounded query of the state machine, which returns a [`Batch`] of keys. A
+//!   [`Step`] is something else: a command in the log that changes indexes. Neither has a session.
+//!
+//! The modules:
+//!
 //! - `group_search` executes the passes of one search, and `scan` finds and maintains its matches.
 //! - `admission` limits the memory of searches, and the number of long scans.
 //! - `indexer` brings the stored indexes up to date in the background.
 //! - `entries` computes and caches index entries, for both searches and the indexer.
-//! - `write_throttle` delays writes for a search or for the indexer.
+//! - `write_throttle` delays writes, so that a search's result settles or the indexer catches up.
 //! - `census` reports the indexes for the cluster's status.
 
 mod admission;
@@ -52,12 +63,13 @@ use write_throttle::WriteThrottle;
 const TIME_SLICE: Duration = Duration::from_millis(250);
 /// The state of a search is dropped when no request has used it for this long.
 const IDLE_LIMIT: Duration = Duration::from_secs(3);
-/// The longest wait for the indexer's next step, before the index is checked again.
+/// The longest wait for the next [`Step`] to be applied, before the index is checked again.
 const POLL: Duration = Duration::from_millis(50);
-/// The most words of a query whose documents are counted. Further words are scored as rare ones.
+/// The most words of a query for which the documents that contain them are counted, for scores. A
+/// further word is scored as if only one document had it.
 const MAX_COUNTED: usize = 512;
-/// How many long scans may execute a step at the same time. So writes wait for no more than this
-/// many of their steps.
+/// How many long scans, which need more than one step, may execute a step at the same time. Steps
+/// run on the task that applies the log, so this bounds how many of them a write waits for.
 const LONG_SCANS: usize = 2;
 
 /// When a search was last used, and its state, which is `None` until its first pass has created it.
@@ -81,8 +93,8 @@ pub(crate) struct Searcher {
 /// Why a request ends without the result of its task. [`KvService::take_search`] turns all variants
 /// but `Retry` into an [`IndexReply`].
 enum EarlyExit {
-    /// This member cannot answer. The caller gets this response, and may try again here or
-    /// elsewhere.
+    /// This member cannot answer. The caller gets this response as it is, which tells it whether to
+    /// try again, here or elsewhere.
     Retry(Box<Response>),
     /// The work has used up its time slice, and continues with the caller's next request.
     Working,
@@ -118,6 +130,7 @@ struct RequestContext<'a> {
     /// The end of the request's time slice.
     slice_end: Instant,
     deadline: Instant,
+    /// Times the stages of the request, for the metrics.
     stopwatch: &'a Stopwatch,
     /// The shards that the group served when the request last checked. The answer covers these.
     shards: Vec<ShardId>,
@@ -147,8 +160,9 @@ impl Searcher {
 }
 
 impl KvService {
-    /// Executes an encoded [`IndexRequest`] that was routed here by the shard `anchor`. See
-    /// [`Call::Search`](kv_wire::txn::Call::Search).
+    /// Executes an encoded [`IndexRequest`] that was routed here by the shard `anchor`, in a
+    /// [`Call::Search`](kv_wire::txn::Call::Search). `deadline` is the time that the request has
+    /// left, and `watch` times it for the metrics.
     pub(super) async fn take_search(
         &self,
         anchor: ShardId,
@@ -186,6 +200,7 @@ impl KvService {
             Err(EarlyExit::Retry(response)) => return (*response).into(),
         };
         let shards = context.shards;
+        // `StepReply` also carries the replies to calls, such as this one, that have no session.
         Response::StepReply(StepReply::Searched(encode(&Answer { shards, reply }))).into()
     }
 }
@@ -238,8 +253,9 @@ impl RequestContext<'_> {
             return Err(EarlyExit::retry(Response::Busy));
         };
         if overview.shards.binary_search(&self.anchor).is_err() {
-            // The anchor is not served here. An ordinary read of that shard yields the refusal that
-            // tells the caller why. If the shard has arrived meanwhile, the caller just retries.
+            // The anchor is not served here. An ordinary read of that shard, here of the empty key,
+            // yields the refusal that tells the caller why. If the shard has arrived meanwhile, the
+            // caller just retries.
             let here = Query::Presence(self.anchor, Bytes::new());
             let here = Served::of_read(service.read(here, self.time_left(), self.stopwatch).await);
             return Err(EarlyExit::retry(match here.into_response() {
@@ -249,8 +265,11 @@ impl RequestContext<'_> {
         } else if let (level @ ..SEARCH_INDEXES, group) = (service.shared.level(), service.group) {
             let reason =
                 format!("it needs feature level {SEARCH_INDEXES}, and group {group} has {level}");
+            // The group's level is below `SEARCH_INDEXES`. The caller reports `Malformed` as a
+            // request that is too new, and does not retry.
             return Err(EarlyExit::retry(Response::Malformed(reason)));
         } else if overview.is_taken {
+            // A shard has a different definition under this id, which is the hash of a definition.
             let reason = "another index has the hash of this one: change its definition";
             return Err(Reply::error(reason).into());
         }
@@ -258,9 +277,12 @@ impl RequestContext<'_> {
         Ok(overview)
     }
 
-    /// Installs the index in the shards that lack it, and waits briefly for a step of its backfill.
-    /// At the end of the time slice, it ends the request with the backfill's status instead.
+    /// Installs the index in the shards that lack it, and waits briefly for its backfill to
+    /// advance. At the end of the time slice, it ends the request with the backfill's status
+    /// instead.
     async fn await_backfill(&self, overview: Box<Overview>) -> Result<(), EarlyExit> {
+        // `progress` resolves when the next `Step` is applied, even if that is before it is
+        // awaited.
         let (service, progress) = (self.service, self.service.shared.searches().next_progress());
         if self.is_slice_over() {
             world::mark!("search: it waits for a backfill");
@@ -268,9 +290,11 @@ impl RequestContext<'_> {
         } else if overview.is_lacking
             && let Ok(_turn) = service.searcher.installing.try_lock()
         {
+            // A definition that this build cannot decode is refused before it reaches the log.
             self.definition()?;
             let install = Command::Index(Step::Install(self.encoded.clone())).to_bytes();
-            // If the proposal fails, the next overview shows why.
+            // As the server's own command, it does not queue after those of clients. If the
+            // proposal fails, the next overview shows why.
             let _ = service.replica.propose_own(install, self.time_left()).await;
         }
         let _ = timeout(POLL, progress).await;
@@ -287,8 +311,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Executes [`Task::Status`]. It waits briefly for the indexer, so that the sums include recent
-    /// writes unless more keep coming.
+    /// Executes [`Task::Status`]: returns the index's size and progress in this group. It waits
+    /// briefly for the indexer, so that the numbers include recent writes unless more keep coming.
     async fn status(&mut self) -> Result<Status, EarlyExit> {
         let mut overview = self.await_complete().await?;
         let until = self.slice_end.min(now() + POLL);
@@ -300,7 +324,7 @@ impl RequestContext<'_> {
         Ok(overview.status)
     }
 
-    /// Executes [`Task::Count`].
+    /// Executes [`Task::Count`]: returns this group's statistics for scoring these words.
     async fn count(&mut self, mut words: Vec<Bytes>) -> Result<Counts, EarlyExit> {
         self.await_complete().await?;
         words.truncate(MAX_COUNTED);
@@ -309,8 +333,9 @@ impl RequestContext<'_> {
             .await?;
         let (mut counts, index) = (batch.counts, (self.id, self.definition()?));
         let entries = &self.service.searcher.entries;
-        // The stored counts leave out due keys, which are counted here from their documents. So
-        // scores do not depend on how far the indexer has got.
+        // The batch has the due keys, up to a limit in bytes, and its counts leave them out. They
+        // are counted here from entries that `fill_in` computes, so that scores do not depend on
+        // how far the indexer has got. An empty entry means that the document cannot be indexed.
         for (_, state) in entries.fill_in(index, batch.states).await {
             if let DocumentState::Document(stored) = state
                 && let Some(entry) = stored.entry.filter(|entry| !entry.is_empty())

@@ -1,8 +1,12 @@
 //! Finds the matches of a search in one group, and keeps them current while writes go on.
 //!
-//! A [`Scan`] reads its candidates in short steps, so that the group can apply writes in between.
-//! It has no snapshot. Instead, a [`Watch`] reports each state that a document passes through, and
-//! the scan judges those states too. `GroupSearch` drives it in each search pass.
+//! A [`Scan`] reads its candidates in short *steps*, each one query of the state machine, so that
+//! the group can apply writes in between. It has no snapshot. Instead, a [`Watch`] reports each
+//! state that a document passes through, and the scan *judges* those states too: it evaluates the
+//! query on them. `GroupSearch` drives it in each search pass.
+//!
+//! This watch is a queue in the leader's memory, unrelated to the watches of clients and to
+//! `WATCH`.
 
 use super::admission::{ScanAdmission, charge_memory};
 use super::entries::LIGHT;
@@ -23,7 +27,7 @@ const LIGHT_TERMS: usize = 16 << 10;
 
 /// The result of judging one key.
 enum MatchState {
-    /// The key's hit and deadline, or `None` if the key does not match.
+    /// The key's hit and the time at which it expires, or `None` if the key does not match.
     Known(Option<(Hit, Option<Deadline>)>),
     /// The document has to be fetched first. This is the version that was to be judged, or `None`
     /// if a large transaction has written only a part of the document.
@@ -41,8 +45,8 @@ pub(super) struct Scan {
     /// Where the scan continues, or `None` when all candidates have been read.
     cursor: Option<Cursor>,
     pub(super) matches: Matches,
-    /// The keys whose documents still have to be fetched, each with the version that is expected:
-    /// see [`MatchState::Unread`].
+    /// The keys whose documents still have to be fetched, each with the version that was to be
+    /// judged. It is `None` for a document that a large transaction had only partly written.
     unread: BTreeMap<Bytes, Option<u64>>,
     /// The earliest Unix time, in milliseconds, at which a hash field of any candidate expires.
     pub(super) first_field_expiry: Option<u64>,
@@ -52,6 +56,7 @@ pub(super) struct Scan {
     pub(super) is_ahead: bool,
     /// The charge for the matches on the server's memory account.
     memory: Charge,
+    /// The permission to go on after the first step, or the wait for it.
     turn: ScanAdmission,
 }
 
@@ -95,6 +100,7 @@ impl Scan {
             // The first step needs no admission, so that a small search never queues after long
             // scans.
             let is_long = cursor != Cursor::default();
+            // A long scan is admitted once, and also takes one of a few permits for each step.
             let turns = &context.service.searcher.long_scans;
             let _turn = if is_long {
                 self.turn.take(context).await?;
@@ -105,8 +111,10 @@ impl Scan {
             let query = IndexQuery::Scan(context.id, self.plan.clone(), cursor);
             let batch = context.step(query, is_long).await?;
             self.cursor = batch.next;
+            // `false`: the candidates were not fetched with the fields that judging may need.
             self.absorb(context, batch.states, false).await?;
-            // Applying the changes after each step keeps the watch from overflowing in a long scan.
+            // Applying all changes (`u64::MAX`) after each step keeps the watch from overflowing in
+            // a long scan.
             if !self.apply_changes(context, u64::MAX).await? {
                 return Ok(false);
             } else if context.is_slice_over() && !self.is_complete() {
@@ -117,8 +125,9 @@ impl Scan {
         Ok(true)
     }
 
-    /// Applies the watched changes up to the number `last`, and then fetches the documents that are
-    /// needed to judge them or earlier candidates. Returns `false` if the watch is lost.
+    /// Applies the watched changes, which are numbered in log order, up to `last`, and then fetches
+    /// the documents that are needed to judge them or earlier candidates. Returns `false` if the
+    /// watch is lost.
     pub(super) async fn apply_changes(
         &mut self,
         context: &RequestContext<'_>,
@@ -131,6 +140,8 @@ impl Scan {
             changes.iter().map(|change| change.work()).sum::<usize>(),
             self.request.clone(),
         );
+        // `indexed` turns a changed document into its entry, once for all searches. `work` is the
+        // bytes for which that is still to do.
         let index = move || {
             let each = changes.iter();
             Vec::from_iter(
@@ -142,6 +153,8 @@ impl Scan {
             .searcher
             .entries
             .compute(work > LIGHT, index);
+        // `false`: these states have only entries. Keys that need more are fetched below, and then
+        // absorbed with `true`.
         self.absorb(context, states.await, false).await?;
         let mut keys = Vec::from_iter(self.unread.keys().cloned());
         let total = keys.len();

@@ -1,7 +1,8 @@
 //! Delays new writes to indexed keys before the leader proposes them, for two reasons:
 //!
 //! - A *hold* gives a search a quiet moment, if writes keep changing its result.
-//! - Backpressure lets the indexer catch up, if too many keys are due.
+//! - Backpressure lets the indexer catch up, if too many keys are *due*: written, but not yet
+//!   indexed.
 //!
 //! Both delays are bounded, and the correctness of a search depends on neither. A transaction that
 //! already holds locks is not delayed.
@@ -87,6 +88,8 @@ impl WriteThrottle {
         command: &Command,
         max_wait: Duration,
     ) -> Duration {
+        // `first_keys` is empty for a transaction that already holds locks, so it gets no delay of
+        // its own. `None` enters the throttle as a write, not as a hold.
         let (began, keys, _user) = (now(), command.first_keys(), self.enter(None));
         let left = |wait: Duration| (began + wait.min(max_wait)).saturating_duration_since(now());
         let waiting = async {
